@@ -18,13 +18,13 @@ mod wire;
 
 #[cfg(feature = "wire")]
 pub use blocking::Client;
-pub use cluster::{Cluster, Page, Span, Txn};
+pub use cluster::{Cluster, Hold, Page, Span, Txn};
 pub use error::{ClusterError, NextStep, Result};
 pub use net::{Job, Net, Unreachable};
 pub use nokv_percolator::unix_ms;
 pub use nokv_proto::Bytes;
 pub use nokv_proto::v1::{
-    Mutation, MutationKind, OverviewAnswer, Pair, StatusAnswer, StoreInfo, StoreState, Value,
+    Mutation, MutationKind, OverviewAnswer, Pair, Sickness, StatusAnswer, StoreInfo, StoreState, Value,
 };
 pub use options::ClusterOptions;
 #[cfg(feature = "wire")]

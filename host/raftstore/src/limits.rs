@@ -49,3 +49,7 @@ pub const TIMEOUT_MS_MAX: u64 = 600_000;
 pub const HISTORY: Duration = Duration::from_secs(900);
 /// A region is split when its data takes more on a disk.
 pub const SPLIT_BYTES: u64 = 256 << 20;
+/// A region is split when it gets more commands in a second, for some time.
+pub const SPLIT_LOAD: u64 = 3000;
+/// A disk counts as full when less is free. Deletes, flushes and compactions live on the rest.
+pub const RESERVE_BYTES: u64 = 512 << 20;

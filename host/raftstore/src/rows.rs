@@ -6,7 +6,7 @@ use nokv_db::{CfId, Db, Error, MemIndex, Result, Vfs, WriteBatch};
 use nokv_proto::Message;
 use nokv_proto::v1::{AppliedState, KnownDisk, PeerState, RemovedPeer, StoreIdentity};
 
-/// The form of everything that a store keeps.
+/// The form of what a new store keeps. It rises with the level of the cluster.
 pub const FORM: u32 = nokv_db::core::formats::versions::CLUSTER_CHANGE as u32;
 /// The family of these rows.
 pub const FAMILY_NAME: &str = "nokv.peers";

@@ -82,8 +82,20 @@ impl Node {
         // So little that those who were away need snapshots.
         let raft = RaftOptions { log_bytes_kept: 16 << 10, ..RaftOptions::default() };
         let (address, zone) = (address(self.id), String::new());
-        let options =
-            StoreOptions { id: self.id, address, others, seed, raft, split_bytes, history_ms, zone };
+        let options = StoreOptions {
+            id: self.id,
+            address,
+            others,
+            seed,
+            raft,
+            split_bytes,
+            history_ms,
+            zone,
+            no_data: false,
+            level: nokv_raftstore::store::LEVEL,
+            reserve_bytes: 0,
+            split_load: 0,
+        };
         self.store = Some(Store::open(db, options)?);
         Ok(())
     }

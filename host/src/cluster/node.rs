@@ -26,6 +26,16 @@ pub struct NodeOptions {
     pub zone: String,
     /// A region that takes more bytes is split; `None`: 256 MiB.
     pub split_bytes: Option<u64>,
+    /// A region that gets more commands in a second is split; `None`: 3,000; 0: never.
+    pub split_load: Option<u64>,
+    /// Old versions stay for so long, and longer for open snapshots; `None`: 15 minutes.
+    pub history: Option<Duration>,
+    /// The disk counts as full when less is free; `None`: 512 MiB.
+    pub reserve_bytes: Option<u64>,
+    /// Keeps the cluster at this level of features, so that an upgrade can be undone; `None`: the highest.
+    pub level: Option<u32>,
+    /// It takes no replicas but one of the control region.
+    pub no_data: bool,
     /// Options of its database. Those that would make its replicas differ have no effect.
     pub database: Options,
     /// Listen where other machines can reach it, without encryption or password.
@@ -43,6 +53,11 @@ impl NodeOptions {
             join: Vec::new(),
             zone: String::new(),
             split_bytes: None,
+            split_load: None,
+            history: None,
+            reserve_bytes: None,
+            level: None,
+            no_data: false,
             database: Options::new(dir),
             insecure: false,
         }
@@ -116,10 +131,17 @@ impl Node {
             // Of two addresses the later one counts.
             others: options.others.into_iter().chain(known).collect(),
             zone: options.zone,
+            no_data: options.no_data,
             ..ServerOptions::new(options.id, options.listen, seed)
         };
-        let server =
-            ServerOptions { split_bytes: options.split_bytes.unwrap_or(server.split_bytes), ..server };
+        let server = ServerOptions {
+            split_bytes: options.split_bytes.unwrap_or(server.split_bytes),
+            split_load: options.split_load.unwrap_or(server.split_load),
+            history: options.history.unwrap_or(server.history),
+            reserve_bytes: options.reserve_bytes.unwrap_or(server.reserve_bytes),
+            level: options.level.unwrap_or(server.level),
+            ..server
+        };
         let others = server.others.clone();
         let server = Server::start_with(db.clone(), server, |routes, runtime, address| {
             super::tinykv::serve(routes, runtime, address, &others)

@@ -8,10 +8,10 @@ use nokv_db::{BoxedIter, CoreApi, Entry, Error, Expiry, IterOptions, Seq, StatsS
 use nokv_proto::v1::{self, Mutation};
 
 use super::Client;
-use crate::cluster::{Page, Span};
+use crate::cluster::{Hold, Page, Span};
 use crate::error::ClusterError;
 use crate::space::{cluster_key, family_span, user_key};
-use crate::{delete, put};
+use crate::{Wire, delete, put};
 
 type Result<T> = nokv_db::Result<T>;
 
@@ -90,7 +90,13 @@ impl CoreApi for Client {
         let span = family_span(options.cf, &prefix, &lower, options.upper.as_deref())?;
         let span = Span { reverse: options.reverse, keys_only: options.key_only, ..span };
         let at = self.wait(self.cluster.timestamps(1))?;
-        Ok(Box::new(Pages { client: self.clone(), at, rest: Some(span), page: Vec::new().into_iter() }))
+        Ok(Box::new(Pages {
+            client: self.clone(),
+            at,
+            _hold: self.cluster.hold(at),
+            rest: Some(span),
+            page: Vec::new().into_iter(),
+        }))
     }
 
     /// A client has none: each store shows its own at its metrics address.
@@ -109,6 +115,7 @@ impl CoreApi for Client {
 struct Pages {
     client: Client,
     at: u64,
+    _hold: Hold<Wire>,
     rest: Option<Span>,
     page: std::vec::IntoIter<v1::Pair>,
 }

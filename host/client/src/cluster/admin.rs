@@ -5,7 +5,7 @@ use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{
-    Init, MoveLeader, MoveReplica, Overview, OverviewAnswer, Request, SetStore, SplitAt, Status,
+    Init, Merge, MoveLeader, MoveReplica, Overview, OverviewAnswer, Request, SetStore, SplitAt, Status,
     StatusAnswer, StoreInfo, StoreState,
 };
 
@@ -61,6 +61,14 @@ impl<N: Net> Cluster<N> {
     /// [`ClusterError`]; after [`ClusterError::Busy`] it may still happen.
     pub async fn split_at(&self, key: Bytes) -> Result<()> {
         self.operate(Command::SplitAt(SplitAt { key })).await.map(drop)
+    }
+
+    /// Joins a region to its left neighbour. Done when there is no such region any more.
+    ///
+    /// # Errors
+    /// As [`Cluster::split_at`].
+    pub async fn merge(&self, region: u64) -> Result<()> {
+        self.operate(Command::Merge(Merge { region })).await.map(drop)
     }
 
     /// Moves a replica of a region from one store to another. Done when the new one has all data and a vote, and the old one has none.

@@ -9,6 +9,7 @@
 //! locks              what others left behind, or are busy with
 //! admin              one store's state, and a new cluster
 //! times              timestamps, one request for all who wait
+//! holds              open snapshots, of which the control region is told
 //! background         what goes on after the answer
 //! locate, group      which region has a key; which cluster this is; keys cut into requests
 //! send               one command, one try: what the answer means
@@ -30,6 +31,7 @@ use crate::patience::Patience;
 mod admin;
 mod background;
 mod group;
+mod holds;
 mod locate;
 mod locks;
 mod read;
@@ -41,10 +43,12 @@ mod two_phase;
 mod txn;
 mod write;
 
+pub use holds::Hold;
 pub use scan::{Page, Span};
 pub use txn::Txn;
 
 use background::Background;
+use holds::Holds;
 use routes::Routes;
 use times::Times;
 
@@ -57,6 +61,7 @@ struct Inner<N> {
     id: AtomicU64,
     routes: Mutex<Routes>,
     times: Times,
+    holds: Holds,
     background: Background,
 }
 
@@ -87,6 +92,7 @@ impl<N: Net> Cluster<N> {
             options,
             routes: Mutex::new(Routes::default()),
             times: Times::default(),
+            holds: Holds::default(),
             background: Background::default(),
         };
         Self { inner: Arc::new(inner) }

@@ -13,7 +13,7 @@ use nokv_proto::v1::{Mutation, MutationKind, Pair, Value};
 
 use super::locks::Reader;
 use super::read::is_visible;
-use super::{Cluster, Page, Span};
+use super::{Cluster, Hold, Page, Span};
 use crate::error::Result;
 use crate::net::Net;
 
@@ -21,6 +21,7 @@ use crate::net::Net;
 pub struct Txn<N: Net> {
     cluster: Cluster<N>,
     reader: Reader,
+    _hold: Hold<N>,
     begun_ms: u64,
     writes: BTreeMap<Bytes, Mutation>,
     checks: BTreeSet<Bytes>,
@@ -38,6 +39,7 @@ impl<N: Net> Cluster<N> {
         Ok(Txn {
             cluster: self.clone(),
             reader: Reader::at(at),
+            _hold: self.hold(at),
             begun_ms,
             writes: BTreeMap::new(),
             checks: BTreeSet::new(),

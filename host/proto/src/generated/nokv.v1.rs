@@ -36,9 +36,13 @@ pub struct StoreInfo {
     /// Where it stands. The replicas of a region are spread over zones.
     #[prost(string, tag = "3")]
     pub zone: ::prost::alloc::string::String,
-    /// The newest steps of regions that it knows: 1 = they split and move. None is taken that a store does not know.
+    /// The newest features that it knows. None is used before all stores know it.
+    /// 1: regions split and move. 2: they merge, rest and forget outcomes; followers serve reads; commands run at leaders.
     #[prost(uint32, tag = "4")]
     pub level: u32,
+    /// It takes no replicas but one of the control region.
+    #[prost(bool, tag = "5")]
+    pub no_data: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RaftEntry {
@@ -156,6 +160,9 @@ pub struct RaftBatch {
     /// From the leader of the control region.
     #[prost(message, repeated, tag = "10")]
     pub orders: ::prost::alloc::vec::Vec<Order>,
+    /// The level that all stores know, as far as the sender has heard.
+    #[prost(uint32, tag = "11")]
+    pub level: u32,
 }
 /// What a store says of itself.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -298,10 +305,50 @@ impl RaftEntryKind {
         }
     }
 }
+/// Why a store should not lead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Sickness {
+    Well = 0,
+    /// Its syncs take much longer than those of the others.
+    Slow = 1,
+    /// Its database has taken no writes for seconds.
+    Stalled = 2,
+    /// Only the reserve of its disk is left.
+    Full = 3,
+    /// Most of the reserve is used, too: it takes no more data.
+    Exhausted = 4,
+}
+impl Sickness {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Well => "WELL",
+            Self::Slow => "SLOW",
+            Self::Stalled => "STALLED",
+            Self::Full => "FULL",
+            Self::Exhausted => "EXHAUSTED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "WELL" => Some(Self::Well),
+            "SLOW" => Some(Self::Slow),
+            "STALLED" => Some(Self::Stalled),
+            "FULL" => Some(Self::Full),
+            "EXHAUSTED" => Some(Self::Exhausted),
+            _ => None,
+        }
+    }
+}
 /// Row "store": whose disk this is.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StoreIdentity {
-    /// The form of all that is stored here: 1.
+    /// The form of all that is stored here: the level that the cluster has reached.
     #[prost(uint32, tag = "1")]
     pub form: u32,
     #[prost(uint64, tag = "2")]
@@ -472,7 +519,7 @@ pub struct Request {
     pub time_token: u64,
     #[prost(
         oneof = "request::Command",
-        tags = "10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 28, 30, 31"
+        tags = "10, 11, 12, 13, 14, 15, 16, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31"
     )]
     pub command: ::core::option::Option<request::Command>,
 }
@@ -500,6 +547,8 @@ pub mod request {
         Time(super::Time),
         #[prost(message, tag = "21")]
         Ids(super::Ids),
+        #[prost(message, tag = "22")]
+        Hold(super::Hold),
         /// At any store that holds the control region.
         #[prost(message, tag = "23")]
         Locate(super::Locate),
@@ -514,6 +563,8 @@ pub mod request {
         MoveLeader(super::MoveLeader),
         #[prost(message, tag = "28")]
         SetStore(super::SetStore),
+        #[prost(message, tag = "29")]
+        Merge(super::Merge),
         /// At any store.
         #[prost(message, tag = "30")]
         Status(super::Status),
@@ -527,7 +578,7 @@ pub struct Response {
     pub id: u64,
     #[prost(
         oneof = "response::Answer",
-        tags = "2, 10, 11, 12, 13, 16, 20, 21, 23, 24, 30, 31"
+        tags = "2, 10, 11, 12, 13, 16, 20, 21, 22, 23, 24, 30, 31"
     )]
     pub answer: ::core::option::Option<response::Answer>,
 }
@@ -551,6 +602,8 @@ pub mod response {
         TimeRange(super::TimeRange),
         #[prost(message, tag = "21")]
         IdRange(super::IdRange),
+        #[prost(message, tag = "22")]
+        Held(super::Held),
         #[prost(message, tag = "23")]
         Location(super::Location),
         #[prost(message, tag = "24")]
@@ -872,6 +925,18 @@ pub struct IdRange {
     #[prost(uint32, tag = "2")]
     pub count: u32,
 }
+/// A snapshot is still in use: what it sees is to stay.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Hold {
+    #[prost(uint64, tag = "1")]
+    pub at: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Held {
+    /// Say so again after so many milliseconds.
+    #[prost(uint64, tag = "1")]
+    pub again_ms: u64,
+}
 /// Which region has this key?
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Locate {
@@ -915,13 +980,14 @@ pub struct StoreOverview {
     /// Roughly what its replicas take.
     #[prost(uint64, tag = "5")]
     pub bytes: u64,
-    #[prost(uint64, tag = "6")]
-    pub disk_bytes: u64,
+    /// On its disk; 0 = unknown.
     #[prost(uint64, tag = "7")]
     pub free_bytes: u64,
     /// Since it was heard of.
     #[prost(uint64, tag = "8")]
     pub silent_ms: u64,
+    #[prost(enumeration = "Sickness", tag = "9")]
+    pub sick: i32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RegionOverview {
@@ -933,7 +999,7 @@ pub struct RegionOverview {
     #[prost(uint64, tag = "3")]
     pub leader: u64,
 }
-/// A region starts at this key from then on. These four are asked for again until they are done: who leads may change on the way.
+/// A region starts at this key from then on. These five are asked for again until they are done: who leads may change on the way.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SplitAt {
     #[prost(bytes = "bytes", tag = "1")]
@@ -955,6 +1021,12 @@ pub struct MoveLeader {
     pub region: u64,
     #[prost(uint64, tag = "2")]
     pub to_store: u64,
+}
+/// The region joins its left neighbour.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Merge {
+    #[prost(uint64, tag = "1")]
+    pub region: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetStore {

@@ -62,6 +62,8 @@ pub struct Around<'a> {
     pub now: Now,
     /// No timestamp above this one was handed out, as far as the store knows.
     pub time_limit: u64,
+    /// The level that all stores know: nothing of a higher one may be written or sent.
+    pub level: u32,
     /// The rows that are applied.
     pub data: &'a dyn Data,
     /// Snapshots can be read for so many milliseconds.

@@ -31,7 +31,7 @@ use tokio::runtime::{Builder, Handle};
 
 use crate::group::raft::RaftOptions;
 use crate::limits;
-use crate::store::{Store, StoreOptions};
+use crate::store::{LEVEL, Store, StoreOptions};
 
 mod input;
 mod links;
@@ -65,6 +65,14 @@ pub struct ServerOptions {
     pub history: Duration,
     /// Where the store stands: replicas of a region are spread over zones. May be empty.
     pub zone: String,
+    /// See [`StoreOptions::no_data`].
+    pub no_data: bool,
+    /// See [`StoreOptions::level`].
+    pub level: u32,
+    /// See [`StoreOptions::reserve_bytes`].
+    pub reserve_bytes: u64,
+    /// See [`StoreOptions::split_load`].
+    pub split_load: u64,
 }
 
 impl ServerOptions {
@@ -81,6 +89,10 @@ impl ServerOptions {
             split_bytes: limits::SPLIT_BYTES,
             history: limits::HISTORY,
             zone: String::new(),
+            no_data: false,
+            level: LEVEL,
+            reserve_bytes: limits::RESERVE_BYTES,
+            split_load: limits::SPLIT_LOAD,
         }
     }
 }
@@ -150,6 +162,10 @@ impl Server {
                 split_bytes: options.split_bytes,
                 history_ms: options.history.as_millis() as u64,
                 zone: options.zone.clone(),
+                no_data: options.no_data,
+                level: options.level,
+                reserve_bytes: options.reserve_bytes,
+                split_load: options.split_load,
             },
         )?;
         let (inputs, receiver) = input::channel(store.cluster());

@@ -7,7 +7,7 @@ use nokv_proto::{Bytes, Message};
 
 use super::{Outbox, Record, Store};
 use crate::group::raft::Role;
-use crate::group::{Around, Group, Now, control};
+use crate::group::{Group, Now, control};
 
 /// Ticks from one beat to the next.
 const BEAT_TICKS: u64 = 16;
@@ -23,12 +23,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.ticks += 1;
         for (region, group) in self.groups.iter_mut().filter(|(id, _)| !self.installing.contains_key(id)) {
             group.tick();
-            group.collect(&Around {
-                now,
-                time_limit: self.time_limit,
-                data: &self.db,
-                history_ms: self.options.history_ms,
-            })?;
+            group.collect(&around!(self, now))?;
             self.awake.insert(*region);
         }
         for region in std::mem::take(&mut self.campaigns) {
@@ -101,8 +96,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             return Ok(());
         }
         let Some(group) = self.groups.get_mut(&control::REGION) else { return Ok(()) };
-        let around =
-            Around { now, time_limit: self.time_limit, data: &self.db, history_ms: self.options.history_ms };
+        let around = around!(self, now);
         group.hear(from, beat, &around, from.id == self.options.id)?;
         self.awake.insert(control::REGION);
         Ok(())

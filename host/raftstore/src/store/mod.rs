@@ -28,21 +28,34 @@ use nokv_proto::v1::{
 
 use self::open::Logged;
 use crate::group::raft::Work;
-use crate::group::{Around, Group, Now, Reply, Ticket, control};
+use crate::group::{Group, Now, Reply, Ticket, control};
 use crate::log_use::LogUse;
 use crate::refusal::refused;
 use crate::snapshot::{Export, Install};
 
+/// What a group is told of its store. A method would borrow the groups, too.
+macro_rules! around {
+    ($store:ident, $now:expr) => {
+        $crate::group::Around {
+            now: $now,
+            time_limit: $store.time_limit,
+            level: $store.level,
+            data: &$store.db,
+            history_ms: $store.options.history_ms,
+        }
+    };
+}
+
 mod housekeeping;
 mod init;
 mod letters;
+mod level;
 mod open;
 mod peers;
 mod removal;
 mod turn;
 
-/// The newest steps of regions that this release knows.
-const LEVEL: u32 = 1;
+pub use self::level::LEVEL;
 
 /// How a store is made.
 #[derive(Debug, Clone)]
@@ -63,6 +76,14 @@ pub struct StoreOptions {
     pub history_ms: u64,
     /// Where the store stands: replicas of a region are spread over zones. May be empty.
     pub zone: String,
+    /// It takes no replicas but one of the control region.
+    pub no_data: bool,
+    /// The level that it admits to knowing, [`LEVEL`] at most. The cluster stays there, so the way back to an older build is open.
+    pub level: u32,
+    /// The disk counts as full when less is free.
+    pub reserve_bytes: u64,
+    /// A region is split when it gets more commands in a second, for some time; 0 = never.
+    pub split_load: u64,
 }
 
 /// What happened.
@@ -173,6 +194,8 @@ pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     exports: BTreeMap<(u64, u64), Export<V, I>>,
     next_file: u64,
     time_limit: u64,
+    /// The level that all stores know.
+    level: u32,
     log: LogUse,
     ticks: u64,
 }
@@ -190,8 +213,14 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     /// Its number and address.
     pub fn info(&self) -> StoreInfo {
-        let StoreOptions { id, ref address, ref zone, .. } = self.options;
-        StoreInfo { id, address: address.clone(), zone: zone.clone(), level: LEVEL }
+        let StoreOptions { id, ref address, ref zone, no_data, level, .. } = self.options;
+        StoreInfo {
+            id,
+            address: address.clone(),
+            zone: zone.clone(),
+            level: level.clamp(self.level, LEVEL),
+            no_data,
+        }
     }
 
     /// The other stores, and where they are, as far as it is known.
@@ -228,6 +257,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             messages,
             time_limit: self.time_limit,
             unix_ms: now.unix_ms,
+            level: self.level,
             beat: None,
             orders: Vec::new(),
         }
@@ -298,8 +328,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             out.replies.push((ticket, Reply::Answer(refused(Why::UnknownRegion(region)))));
             return Ok(());
         };
-        let around =
-            Around { now, time_limit: self.time_limit, data: &self.db, history_ms: self.options.history_ms };
+        let around = around!(self, now);
         group.call(ticket, request, &around)?;
         self.awake.insert(region);
         Ok(())

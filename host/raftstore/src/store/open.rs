@@ -15,7 +15,7 @@ use nokv_proto::Message;
 use nokv_proto::v1::{AppliedState, PeerState, RaftEntry, RaftRecord, RaftVote};
 
 use super::removal::last_known;
-use super::{Store, StoreOptions};
+use super::{LEVEL, Store, StoreOptions};
 use crate::group::control;
 use crate::group::raft::{HardState, Place, Start};
 use crate::log_use::LogUse;
@@ -123,7 +123,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     pub fn open(db: Db<V, I>, options: StoreOptions) -> Result<Self> {
         let Stored { identity, mut peers, disks, removed } = rows::load(&db)?;
         if let Some(identity) = &identity {
-            if identity.form != rows::FORM {
+            if !(rows::FORM..=LEVEL).contains(&identity.form) {
                 let what = format!("form {} of a cluster's data", identity.form);
                 return Err(Error::Unsupported { what, file: db.engine().dir().to_owned() });
             }
@@ -166,6 +166,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             // Files of two senders, or of two lives of one, must not meet at a receiver.
             next_file: options.seed,
             time_limit: 0,
+            level: identity.map_or(rows::FORM, |identity| identity.form),
             log,
             ticks: 0,
             options,

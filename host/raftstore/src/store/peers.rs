@@ -55,7 +55,16 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             return Ok(());
         }
         self.time_limit = self.time_limit.max(batch.time_limit);
+        if !self.reach(batch.level)? {
+            return Ok(());
+        }
         if let Some(from) = batch.from {
+            if from.level.max(rows::FORM) < self.level {
+                if batch.beat.is_some() {
+                    tracing::warn!(store = from.id, "a store of an older build is not heard: upgrade it");
+                }
+                return Ok(());
+            }
             if !self.knows(from.id, batch.from_disk)? {
                 tracing::warn!(store = from.id, "a store with another disk than before is not heard");
                 return Ok(());

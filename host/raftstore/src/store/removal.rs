@@ -10,7 +10,7 @@
 //! 2. A replica made by a split goes on with the log that it had before a crash: the split is applied again then. So before anyone
 //!    relies on that log, the old region's says that the split is committed.
 
-use nokv_db::{Error, MemIndex, RecordKind, Result, Seq, Vfs, WriteBatch};
+use nokv_db::{MemIndex, RecordKind, Result, Seq, Vfs, WriteBatch};
 use nokv_proto::Message;
 use nokv_proto::v1::{AppliedState, PeerState, RaftEntry, RaftVote, RegionSplit, RemovedPeer};
 
@@ -83,12 +83,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let mut batch = WriteBatch::new();
         snapshot::clear(&mut batch, group.region())?;
         rows::remove_peer(&mut batch, RemovedPeer { region, peer })?;
-        let seq = match self.db.try_apply(&batch) {
-            Ok(seq) => seq,
-            Err(Error::Busy(_)) => return Ok(()),
-            Err(error) if error.is_no_space() => return Ok(()),
-            Err(error) => return Err(error),
-        };
+        let Some(seq) = self.try_write(&batch)? else { return Ok(()) };
         tracing::info!(region, peer, "a replica was removed");
         self.removed.insert(region, peer);
         self.buried.push((seq, peer));

@@ -1,7 +1,7 @@
 //! The second half of a turn: what the groups store, send, apply and answer.
 
 use nokv_db::core::formats::versions::CLUSTER_STEP;
-use nokv_db::{Error, MemIndex, RecordKind, Result, TypedSection, Vfs, WriteBatch};
+use nokv_db::{Error, MemIndex, RecordKind, Result, Seq, TypedSection, Vfs, WriteBatch};
 use nokv_proto::Message;
 use nokv_proto::v1::{
     AppliedState, GroupMessage, PeerState, RaftEntry, RaftEntryKind, RaftMessage, RaftRecord, RaftVote,
@@ -10,7 +10,7 @@ use nokv_proto::v1::{
 
 use super::{Outbox, Record, Store};
 use crate::group::raft::{Place, Work};
-use crate::group::{Applying, Around, Group, Now, control};
+use crate::group::{Applying, Group, Now, control};
 use crate::limits::RECORD_BYTES;
 use crate::planted::{self, Bug};
 use crate::snapshot::{self, Export, Install};
@@ -27,12 +27,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 continue;
             }
             let Some(group) = self.groups.get_mut(&region) else { continue };
-            group.propose(&Around {
-                now,
-                time_limit: self.time_limit,
-                data: &self.db,
-                history_ms: self.options.history_ms,
-            })?;
+            group.propose(&around!(self, now))?;
             self.turn.insert(region);
             let before = group.vote();
             let (peer, work) = (group.peer(), group.work());
@@ -185,28 +180,16 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             let (peer, readable_from) = (group.peer(), group.state().readable_from);
             let child =
                 split.map(|split| self.child(&split, readable_from, &mut batch)).transpose()?.flatten();
-            let seq = match self.db.try_apply(&batch) {
-                Ok(seq) => seq,
-                // The entries stay in the log until there is room: the next tick tries again.
-                Err(Error::Busy(_)) => return Ok(()),
-                Err(error) if error.is_no_space() => return Ok(()),
-                Err(error) => return Err(error),
-            };
+            // The entries stay in the log until there is room: the next tick tries again.
+            let Some(seq) = self.try_write(&batch)? else { return Ok(()) };
             batch.clear();
             self.log.applied(peer, seq, last.index, true);
             if region == control::REGION {
+                self.reach(control::map::level(&self.db)?)?;
                 self.time_limit = self.time_limit.max(control::time_limit(&self.db)?);
             }
             let Some(group) = self.groups.get_mut(&region) else { return Ok(()) };
-            group.applied(
-                last,
-                &Around {
-                    now,
-                    time_limit: self.time_limit,
-                    data: &self.db,
-                    history_ms: self.options.history_ms,
-                },
-            )?;
+            group.applied(last, &around!(self, now))?;
             let leads = group.reign().is_some();
             if changes_region {
                 // ORDER: before the next change, and before anything of a new region. After a crash this one must not be forgotten:
@@ -220,6 +203,15 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
         }
         Ok(())
+    }
+
+    /// Writes to the memtable without waiting. `None`: there is no room now.
+    pub(super) fn try_write(&self, batch: &WriteBatch) -> Result<Option<Seq>> {
+        match self.db.try_apply(batch) {
+            Err(Error::Busy(_)) => Ok(None),
+            Err(error) if error.is_no_space() => Ok(None),
+            written => written.map(Some),
+        }
     }
 
     /// A follower lags too far for the log: pins what it will get.

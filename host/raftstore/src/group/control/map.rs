@@ -4,6 +4,7 @@
 //! 00 "s" store u64 BE  -> StoreInfo   where a store is
 //! 00 "r" start         -> Region      the region that starts at this key
 //! 00 "n"               -> u64         replicas that each region is to have
+//! 00 "v"               -> u64         the level that all stores know
 //! 00 "l" store u64 BE  -> SetStore    a store that an operator sends away
 //! ```
 //! 1. Only leaders say what a region is, and only what they have applied.
@@ -24,6 +25,7 @@ use crate::group::evaluate::push_op;
 const STORES: &[u8] = &[CONTROL_BYTE, b's'];
 const REGIONS: &[u8] = &[CONTROL_BYTE, b'r'];
 const REPLICAS: &[u8] = &[CONTROL_BYTE, b'n'];
+const LEVEL: &[u8] = &[CONTROL_BYTE, b'v'];
 const STATES: &[u8] = &[CONTROL_BYTE, b'l'];
 
 fn store_key(store: u64) -> Vec<u8> {
@@ -63,6 +65,19 @@ pub fn first_rows(
 /// What the store met.
 pub fn replicas(data: &dyn Data) -> Result<u64> {
     number(data, REPLICAS)
+}
+
+/// The level that all stores know; 0 if none was noted.
+///
+/// # Errors
+/// What the store met.
+pub fn level(data: &dyn Data) -> Result<u32> {
+    Ok(u32::try_from(number(data, LEVEL)?).unwrap_or(u32::MAX))
+}
+
+/// Writes down that all stores know this level.
+pub fn set_level(level: u32, ops: &mut Vec<u8>) {
+    put(ops, LEVEL, &u64::from(level).to_le_bytes());
 }
 
 /// What operators said of stores.

@@ -207,6 +207,9 @@ impl Control {
             let stores = map::stores(around.data)?;
             let (states, replicas) = (map::states(around.data)?, map::replicas(around.data)?);
             self.steer.think(&stores, &states, around.now.mono_ms, replicas);
+            if self.steer.level() > around.level {
+                map::set_level(self.steer.level(), ops);
+            }
             let readable_from = self.time(around.now).saturating_sub(around.history_ms << COUNTER_BITS);
             self.steer.forget_history(readable_from, around.now.mono_ms, around.history_ms);
             if let Some(count) = self.steer.wants_ids() {

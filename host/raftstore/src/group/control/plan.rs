@@ -24,10 +24,18 @@ pub struct StoreView {
     pub state: StoreState,
     /// Where it stands.
     pub zone: String,
+    /// It takes no replicas but one of the control region.
+    pub no_data: bool,
     /// Bytes of all its replicas, with [`REGION_BYTES`] for each.
     pub bytes: u64,
     /// Regions that it leads.
     pub led: u64,
+}
+
+impl StoreView {
+    fn may_hold(&self, region: &Region) -> bool {
+        self.state == StoreState::Good && (!self.no_data || region.id == super::REGION)
+    }
 }
 
 /// A region as its leader described it.
@@ -84,7 +92,7 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
     };
     let voters = peers(&members.voters);
     let leader = voters.iter().find(|peer| peer.store == view.leader)?;
-    let good = stores.values().filter(|store| store.state == StoreState::Good).count();
+    let good = stores.values().filter(|store| store.may_hold(region)).count();
     let wanted = replicas.min(odd(good)).max(1);
 
     if let Some(new) = peers(&members.learners).first() {
@@ -113,7 +121,7 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
     if !view.cut.is_empty() {
         return Some(Wish::Split(view.cut.clone()));
     }
-    let to = target(&voters, stores);
+    let to = target(region, &voters, stores);
     let leaves = |peer: &&Peer| peer.id != leader.id && state(peer.store) != StoreState::Good;
     if let Some(extra) = voters.iter().find(leaves).filter(|_| to.is_none() && voters.len().is_multiple_of(2))
     {
@@ -174,13 +182,13 @@ fn heir(voters: &[Peer], ready: &[u64], leader: &Peer, stores: &Stores) -> Optio
 }
 
 /// Where a new replica goes: to a zone without one, and there to the store with the least data.
-fn target(voters: &[Peer], stores: &Stores) -> Option<u64> {
+fn target(region: &Region, voters: &[Peer], stores: &Stores) -> Option<u64> {
     let is_there = |store: u64| voters.iter().any(|peer| peer.store == store);
     let taken = |zone: &str| {
         let mut others = voters.iter().filter_map(|peer| stores.get(&peer.store));
         !zone.is_empty() && others.any(|other| other.zone == zone && other.state == StoreState::Good)
     };
-    let free = stores.iter().filter(|(id, store)| store.state == StoreState::Good && !is_there(**id));
+    let free = stores.iter().filter(|(id, store)| store.may_hold(region) && !is_there(**id));
     free.min_by_key(|(id, store)| (taken(&store.zone), store.bytes, **id)).map(|(id, _)| *id)
 }
 

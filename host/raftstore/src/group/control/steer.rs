@@ -78,8 +78,8 @@ pub struct Steer {
     ids: std::ops::Range<u64>,
     asked: Option<IdRange>,
     orders: Vec<(u64, Order)>,
-    /// Does every store know how regions change?
-    all_know: bool,
+    /// The lowest level of a store that counts.
+    level: u32,
 }
 
 impl Steer {
@@ -123,6 +123,11 @@ impl Steer {
         let is_member = known.peers.iter().any(|peer| peer.id == lost.peer);
         let what = Some(What::Forget(lost.peer));
         (is_newer && !is_member).then(|| Order { region: region.id, what, ..Order::default() })
+    }
+
+    /// The level that all stores know.
+    pub const fn level(&self) -> u32 {
+        self.level
     }
 
     /// Are ids asked for that are not sure yet?
@@ -174,7 +179,7 @@ impl Steer {
                 replicas: heard.map_or(0, |heard| heard.replicas),
                 led: view.map_or(0, |view| view.led),
                 bytes: view.map_or(0, |view| view.bytes),
-                disk_bytes: heard.map_or(0, |heard| heard.disk_bytes),
+                sick: 0,
                 free_bytes: heard.map_or(0, |heard| heard.free_bytes),
                 silent_ms: now_ms
                     .saturating_sub(heard.map_or(self.since_ms.unwrap_or(now_ms), |heard| heard.at_ms)),
@@ -258,7 +263,7 @@ impl Steer {
     /// Gives an order for what an operator wants. The plan leaves the region alone for a while, or it would undo it.
     fn ask(&mut self, region: u64, wish: Wish, now_ms: u64) -> Asked {
         if let Some(heard) =
-            self.regions.get(&region).filter(|heard| self.all_know && heard.asked_until <= now_ms)
+            self.regions.get(&region).filter(|heard| self.level >= LEVEL && heard.asked_until <= now_ms)
         {
             let (leader, known) = (heard.leader, heard.region.clone());
             if let Some(what) = self.what(wish, &known) {
@@ -296,7 +301,10 @@ impl Steer {
                 () if is_full || states.contains_key(&info.id) => StoreState::Leaving,
                 () => StoreState::Good,
             };
-            views.insert(info.id, StoreView { state, zone: info.zone.clone(), bytes: 0, led: 0 });
+            views.insert(
+                info.id,
+                StoreView { state, zone: info.zone.clone(), no_data: info.no_data, bytes: 0, led: 0 },
+            );
         }
         for heard in self.regions.values() {
             for peer in &heard.region.peers {
@@ -319,9 +327,10 @@ impl Steer {
     ) {
         self.regions.retain(|_, heard| now_ms.saturating_sub(heard.at_ms) < REPORT_MS);
         let is_given_up = |store: &StoreInfo| states.get(&store.id) == Some(&StoreState::Gone);
-        self.all_know = stores.iter().all(|store| store.level >= LEVEL || is_given_up(store));
+        self.level =
+            stores.iter().filter(|store| !is_given_up(store)).map(|store| store.level).min().unwrap_or(0);
         // A new leader hears all the others first.
-        if !self.all_know || self.since_ms.is_none_or(|since| now_ms < since + REPORT_MS) {
+        if self.level < LEVEL || self.since_ms.is_none_or(|since| now_ms < since + REPORT_MS) {
             return;
         }
         let mut views = self.views(stores, states, now_ms);
@@ -370,7 +379,7 @@ impl Steer {
 
     /// Tells regions from when on there are readers, each of them a few times in the time that a snapshot lives.
     pub fn forget_history(&mut self, readable_from: u64, now_ms: u64, history_ms: u64) {
-        if !self.all_know {
+        if self.level < LEVEL {
             return;
         }
         let due = self.regions.values_mut().filter(|heard| heard.forgets_at <= now_ms);

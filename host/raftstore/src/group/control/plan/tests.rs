@@ -9,6 +9,7 @@ fn stores(bytes: &[u64]) -> Stores {
         zone: String::new(),
         bytes: bytes * REGION_BYTES,
         led: 0,
+        no_data: false,
     };
     (1..).zip(bytes.iter().map(view)).collect()
 }

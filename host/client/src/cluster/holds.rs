@@ -1,0 +1,85 @@
+//! Open snapshots, which hold back the removal of old versions.
+//!
+//! The client tells the control region of its oldest one at intervals, so taking a hold sends nothing. A client that dies stops
+//! telling, and its holds lapse. A hold that fails causes an error at a later read, never a wrong answer.
+
+use std::collections::BTreeMap;
+use std::mem;
+
+use nokv_proto::v1;
+use nokv_proto::v1::request::Command;
+use nokv_proto::v1::response::Answer;
+use parking_lot::Mutex;
+
+use super::Cluster;
+use super::locate::CONTROL;
+use crate::net::Net;
+
+/// Between two looks at the open snapshots.
+const LOOK_MS: u64 = 500;
+
+#[derive(Default)]
+pub(super) struct Holds(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// How many holds each timestamp has.
+    open: BTreeMap<u64, usize>,
+    /// A job tells the control region of them.
+    is_told: bool,
+}
+
+/// Keeps a snapshot readable until it is dropped. See [`Cluster::hold`].
+#[must_use = "the snapshot is held only while this lives"]
+pub struct Hold<N: Net> {
+    cluster: Cluster<N>,
+    at: u64,
+}
+
+impl<N: Net> Drop for Hold<N> {
+    fn drop(&mut self) {
+        let open = &mut self.cluster.inner.holds.0.lock().open;
+        match open.get_mut(&self.at) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => drop(open.remove(&self.at)),
+        }
+    }
+}
+
+impl<N: Net> Cluster<N> {
+    /// Keeps what is readable at the timestamp `at` or later, until that is a day old. Transactions and iterators do this by
+    /// themselves. What is gone already does not come back.
+    pub fn hold(&self, at: u64) -> Hold<N> {
+        let is_told = {
+            let mut state = self.inner.holds.0.lock();
+            *state.open.entry(at).or_default() += 1;
+            mem::replace(&mut state.is_told, true)
+        };
+        if !is_told {
+            let cluster = self.clone();
+            self.inner.net.spawn(Box::pin(async move { cluster.tell_of_holds().await }));
+        }
+        Hold { cluster: self.clone(), at }
+    }
+
+    async fn tell_of_holds(&self) {
+        let net = &self.inner.net;
+        let (mut told, mut due_ms) = (u64::MAX, 0);
+        loop {
+            net.sleep(LOOK_MS).await;
+            let oldest = {
+                let mut state = self.inner.holds.0.lock();
+                state.is_told = !state.open.is_empty();
+                state.open.keys().next().copied()
+            };
+            let Some(at) = oldest else { return };
+            if at >= told && net.now_ms() < due_ms {
+                continue;
+            }
+            let answer = self.send(&CONTROL, &Command::Hold(v1::Hold { at }), &mut self.patience()).await;
+            if let Ok(Ok(Answer::Held(held))) = answer {
+                (told, due_ms) = (at, net.now_ms().saturating_add(held.again_ms));
+            }
+        }
+    }
+}
