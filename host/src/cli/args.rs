@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use clap::{Arg, Args, Parser, Subcommand, ValueEnum, ValueHint};
 
-use super::cluster::{ClusterArgs, ServeArgs};
+use super::cluster::{ClusterArgs, PdArgs, ServeArgs};
 use super::inspect::{RemoteArgs, StatsArgs};
 use super::records::tsv::Escapes;
 #[cfg(feature = "redis")]
@@ -47,15 +47,16 @@ pub struct Cli {
 
     /// Use a cluster instead of a directory: the address of one of its nodes
     ///
-    /// Separate several addresses with commas. For get, set, del, scan, import, export, workload, redis and the commands of
-    /// `nokv cluster`.
+    /// Separate several addresses with commas. For get, set, del, scan, import, export, workload, redis, top and the commands of
+    /// `nokv cluster`. For `serve` it is the address of `nokv pd`.
     #[arg(long, global = true, value_name = "HOST:PORT")]
     pub pd_addr: Option<String>,
 
     /// File with options of the database, as `nokv options --toml` prints it
     ///
     /// Commands that write to the database use all of its options; the others use only its work_dir. --workdir overrides
-    /// that directory. `redis` also takes a redis.conf: any file whose name does not end in .toml.
+    /// that directory. `redis` also takes a redis.conf: any file whose name does not end in .toml. `pd` and `config`
+    /// take a topology file.
     #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub config: Option<PathBuf>,
 
@@ -146,12 +147,21 @@ Example:
     ///
     /// A node with a new directory belongs to no cluster until `nokv cluster init` forms one, or until it joins one with --join.
     /// To run all nodes on this machine, use `nokv cluster`. To serve a single database, use `nokv redis`.
+    ///
+    /// With --pd-addr or --raft-config it starts as a store of NoKV 0.7 does. The nodes then form their cluster by themselves, from
+    /// the regions of the file or of `nokv config manifest`.
     Serve(ServeArgs),
+
+    /// Run a node without data, in the place of PD of NoKV 0.7
+    ///
+    /// It holds a replica of the control region, and joins the cluster of the nodes that name it with --pd-addr. Its directory is
+    /// that of --workdir, that of the topology file of --config, or nokv-pd. A cluster works without such a node.
+    Pd(PdArgs),
 
     /// Show a topology file of NoKV 0.7
     ///
-    /// The file is that of --config, or raft_config.example.json in this directory. For scripts that start clients from such a
-    /// file; nodes do not need one. For the options of a database, see `nokv options`.
+    /// The file is that of --config, or raft_config.example.json in this directory. It is for scripts that start nodes and
+    /// clients from such a file. For the options of a database, see `nokv options`.
     #[command(subcommand)]
     Config(ConfigCommand),
 
@@ -169,7 +179,7 @@ Examples:
     /// Watch a running process on one screen; q quits
     ///
     /// Shows rates, levels, cache hits, stalls and hot keys. With --workdir instead of --expvar it reads the files again
-    /// and again, which gives levels and sizes but no rates.
+    /// and again, which gives levels and sizes but no rates. With --pd-addr it shows the stores and regions of a cluster.
     #[command(after_help = "\
 Examples:
   nokv top --expvar 9090
@@ -204,7 +214,8 @@ Example:
 
     /// Show the regions that this node of a cluster stores
     ///
-    /// A database outside a cluster has none. Works while another process has the database open.
+    /// A database outside a cluster has none. Works while another process has the database open, but the files of a running node
+    /// may lag: `nokv cluster regions` tells the present.
     Regions,
 
     /// Show all options of the database and what they mean

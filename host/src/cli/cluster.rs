@@ -2,18 +2,24 @@
 //!
 //! All of it needs the feature `cluster`. Without it the same flags are there, and say so.
 
+use std::time::Duration;
+
 use clap::Args;
 
-use super::args::Cli;
-#[cfg(any(feature = "cluster", feature = "redis"))]
-use super::args::Command;
+use super::args::{Cli, Command};
 use super::service::ServiceArgs;
+use super::store::Result;
 
 mod commands;
 #[cfg(feature = "cluster")]
 mod figures;
 #[cfg(feature = "cluster")]
+mod founder;
+#[cfg(feature = "cluster")]
+mod launch;
+#[cfg(feature = "cluster")]
 mod operate;
+mod original;
 #[cfg(feature = "cluster")]
 mod page;
 #[cfg(feature = "cluster")]
@@ -22,15 +28,22 @@ mod run;
 #[path = "cluster/missing.rs"]
 mod run;
 #[cfg(feature = "cluster")]
+mod serve;
+#[cfg(feature = "cluster")]
 mod shape;
 #[cfg(feature = "cluster")]
 mod store;
+#[cfg(feature = "cluster")]
+mod timing;
+#[cfg(feature = "cluster")]
+mod top;
 #[cfg(feature = "cluster")]
 mod view;
 #[cfg(feature = "cluster")]
 mod waiting;
 
 pub use commands::ClusterCommand;
+pub use original::PdArgs;
 pub(super) use run::run;
 
 /// The directory of a cluster, if none is named.
@@ -70,17 +83,43 @@ pub struct ServeArgs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub store_id: u64,
 
-    /// Address where clients and the other nodes reach this node
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:20160")]
-    pub addr: String,
+    /// Address where clients and the other nodes reach this node [default: 127.0.0.1:20160]
+    #[arg(long, value_name = "HOST:PORT")]
+    pub addr: Option<String>,
 
+    /// Number and address of another node; can be repeated
+    ///
+    /// With --pd-addr, N may be the number of a replica on that node.
+    #[arg(long, value_name = "N=HOST:PORT")]
+    pub peer: Vec<String>,
+
+    /// Split regions that take more bytes than this [default: 256 MiB]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(SPLIT_BYTES_MIN..))]
+    pub split_bytes: Option<u64>,
+
+    /// Split regions that get more commands in a second than this; 0: never [default: 3000]
+    #[arg(long, value_name = "N")]
+    pub split_load: Option<u64>,
+
+    /// What every node takes.
+    #[command(flatten)]
+    pub node: NodeArgs,
+
+    /// The topology of NoKV 0.7.
+    #[command(flatten)]
+    pub topology: original::TopologyArgs,
+
+    /// Raft.
+    #[command(flatten)]
+    pub raft: original::RaftArgs,
+}
+
+/// What `nokv serve` and `nokv pd` have in common.
+#[derive(Debug, Args)]
+pub struct NodeArgs {
     /// Address that the others should use, if it differs from --addr
     #[arg(long, value_name = "HOST:PORT")]
     pub advertise: Option<String>,
-
-    /// Number and address of another node; can be repeated
-    #[arg(long, value_name = "N=HOST:PORT")]
-    pub peer: Vec<String>,
 
     /// Join the running cluster that has a node at this address
     ///
@@ -95,9 +134,19 @@ pub struct ServeArgs {
     #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
     pub zone: String,
 
-    /// Split regions that take more bytes than this [default: 256 MiB]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(SPLIT_BYTES_MIN..))]
-    pub split_bytes: Option<u64>,
+    /// Keep old versions for this time, such as 90s or 2h [default: 15m]
+    ///
+    /// Open snapshots keep theirs for longer. Give all nodes the same time: that of the control region's leader counts.
+    #[arg(long, value_name = "TIME", value_parser = history)]
+    pub history: Option<Duration>,
+
+    /// Count the disk as full when fewer bytes are free [default: 512 MiB]
+    #[arg(long, value_name = "N")]
+    pub reserve_bytes: Option<u64>,
+
+    /// Keep the cluster at this level of features, so that an upgrade can be undone [default: the highest]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub level: Option<u32>,
 
     /// Accept other machines, without encryption or password
     #[arg(long)]
@@ -114,15 +163,21 @@ pub struct ServeArgs {
     pub service: ServiceArgs,
 }
 
+fn history(text: &str) -> std::result::Result<Duration, String> {
+    let time = humantime::parse_duration(text).map_err(|error| error.to_string())?;
+    let is_sound = (1..=365 * 86_400).contains(&time.as_secs());
+    is_sound.then_some(time).ok_or_else(|| "it must be between 1s and 365d".to_owned())
+}
+
 /// The cluster that a command is to work on, if it is one.
-pub(super) fn addresses(cli: &Cli) -> Option<String> {
-    #[cfg(feature = "redis")]
-    if let Command::Redis(args) = &cli.command
-        && args.pd_addr.is_some()
-    {
-        return args.pd_addr.clone();
+pub(super) fn addresses(cli: &Cli) -> Result<Option<String>> {
+    match &cli.command {
+        #[cfg(feature = "redis")]
+        Command::Redis(args) => args.cluster(cli.pd_addr.as_ref()),
+        // A node is no client: this is its PD.
+        Command::Serve(_) => Ok(None),
+        _ => Ok(cli.pd_addr.clone()),
     }
-    cli.pd_addr.clone()
 }
 
 /// Can this command work on a cluster?
@@ -136,6 +191,7 @@ fn takes_cluster(command: &Command) -> bool {
         || matches!(
             command,
             Command::Import(_)
+                | Command::Top(_)
                 | Command::Export(_)
                 | Command::Get(_)
                 | Command::Set(_)

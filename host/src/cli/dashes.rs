@@ -1,40 +1,70 @@
-//! Flags with one dash, as NoKV 0.7 takes them: `-addr` is `--addr` for the commands that it has, too.
+//! Flags as Go programs take them, for the commands that NoKV 0.7 has, too: `-addr`, `-json=true`, `-store-id 0x10`.
 
+use std::any::TypeId;
 use std::ffi::OsString;
 
-use clap::Command;
+use clap::{Arg, Command};
 
-/// The commands whose flags may have one dash.
-const COMMANDS: [&str; 2] = ["config", "serve"];
+/// The commands whose flags may be spelled so.
+const COMMANDS: [&str; 8] = ["config", "manifest", "pd", "redis", "regions", "serve", "stats", "vlog"];
+/// Of `redis` only these: a word like `-sync` is a rule of a user there.
+const OF_REDIS: [&str; 6] = ["addr", "addr-scope", "metrics-addr", "pd-addr", "raft-config", "workdir"];
 
-/// Does the command, or one below it, have this long flag?
-fn has(command: &Command, name: &str) -> bool {
-    command.get_arguments().any(|arg| arg.get_long() == Some(name))
-        || command.get_subcommands().any(|sub| has(sub, name))
+/// This long flag of the command, or of one below it.
+fn find<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
+    let own = command.get_arguments().find(|arg| arg.get_long() == Some(name));
+    own.or_else(|| command.get_subcommands().find_map(|sub| find(sub, name)))
 }
 
-/// The arguments, with two dashes before long flags.
+/// The value of a flag in decimal digits, if it is a hexadecimal number.
+fn decimal(flag: &Arg, value: &str) -> Option<String> {
+    let kind = flag.get_value_parser().type_id();
+    let is_number =
+        [TypeId::of::<u64>(), TypeId::of::<u32>(), TypeId::of::<u16>()].iter().any(|id| kind == *id);
+    let digits = value.strip_prefix("0x").or_else(|| value.strip_prefix("0X")).filter(|_| is_number)?;
+    u64::from_str_radix(digits, 16).ok().map(|number| number.to_string())
+}
+
+/// The arguments as the parser takes them.
 pub(super) fn take(command: &Command, args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
-    let mut args: Vec<OsString> = args.into_iter().collect();
+    let mut args = args.into_iter();
+    let mut taken: Vec<OsString> = args.by_ref().take(2).collect();
     // Only as the first word: further on it may be a key.
-    let Some(sub) = args.get(1).and_then(|name| name.to_str()).filter(|name| COMMANDS.contains(name)) else {
-        return args;
+    let sub = taken.get(1).and_then(|name| command.find_subcommand(name));
+    let sub = sub.filter(|sub| COMMANDS.contains(&sub.get_name()));
+    let flag = |name: &str| {
+        let sub = sub.filter(|sub| sub.get_name() != "redis" || OF_REDIS.contains(&name))?;
+        find(sub, name).or_else(|| command.get_arguments().find(|arg| arg.get_long() == Some(name)))
     };
-    let own = command.find_subcommand(sub);
-    let is_flag = |name: &str| {
-        let is_global =
-            command.get_arguments().any(|arg| arg.is_global_set() && arg.get_long() == Some(name));
-        name.len() > 1 && (is_global || own.is_some_and(|own| has(own, name)))
-    };
-    for arg in args.iter_mut().skip(2).take_while(|arg| *arg != "--") {
-        let name = arg.to_str().and_then(|text| text.strip_prefix('-')).map(|text| text.split('=').next());
-        if name.flatten().is_some_and(is_flag) {
-            let mut long = OsString::from("-");
-            long.push(&*arg);
-            *arg = long;
+    while let Some(arg) = args.next() {
+        let text = arg.to_str().and_then(|text| text.strip_prefix("--").or_else(|| text.strip_prefix('-')));
+        let text = text.unwrap_or_default();
+        let (name, value) = text.split_once('=').map_or((text, None), |(name, value)| (name, Some(value)));
+        let Some(flag) = flag(name) else {
+            let is_end = arg == "--";
+            taken.push(arg);
+            if is_end {
+                break;
+            }
+            continue;
+        };
+        let long = format!("--{name}");
+        match (flag.get_action().takes_values(), value) {
+            (false, Some("0" | "f" | "F" | "false" | "False" | "FALSE")) => {}
+            (false, None | Some("1" | "t" | "T" | "true" | "True" | "TRUE")) => taken.push(long.into()),
+            (_, Some(value)) => {
+                taken.push(format!("{long}={}", decimal(flag, value).as_deref().unwrap_or(value)).into())
+            }
+            (true, None) => {
+                let plain = |value: OsString| {
+                    value.to_str().and_then(|text| decimal(flag, text)).map_or(value, Into::into)
+                };
+                taken.extend([long.into()].into_iter().chain(args.next().map(plain)));
+            }
         }
     }
-    args
+    taken.extend(args);
+    taken
 }
 
 #[cfg(test)]
@@ -52,6 +82,12 @@ mod tests {
             ("nokv serve -workdir d -store-id=1 --addr x", "nokv serve --workdir d --store-id=1 --addr x"),
             ("nokv config pd -config f -scope docker", "nokv config pd --config f --scope docker"),
             ("nokv serve -h -unknown 1", "nokv serve -h -unknown 1"),
+            (
+                "nokv pd -id-start 0x10 -workdir 0x10 -json=true",
+                "nokv pd --id-start 16 --workdir 0x10 --json",
+            ),
+            ("nokv regions -json=false", "nokv regions"),
+            ("nokv redis --user bob -sync", "nokv redis --user bob -sync"),
             ("nokv set -json v", "nokv set -json v"),
         ] {
             assert_eq!(of(line), taken);

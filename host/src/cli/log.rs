@@ -11,6 +11,11 @@ use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::reload::{Handle, Layer};
 
+mod lines;
+
+pub use lines::Format;
+pub(super) use lines::Lines;
+
 /// Changes the level of the log that was started.
 static LEVEL: OnceLock<Handle<Targets, Registry>> = OnceLock::new();
 
@@ -42,9 +47,10 @@ pub(super) fn check(file: &Path) -> io::Result<()> {
 }
 
 /// Starts the log. Whoever embeds the command line may have one of its own: then nothing changes.
-pub(super) fn start(level: Targets, file: Option<PathBuf>) {
+pub(super) fn start(level: Targets, file: Option<PathBuf>, lines: Lines) {
     let (level, handle) = Layer::new(level);
-    let lines = tracing_subscriber::fmt::layer().with_writer(Place(file)).with_ansi(false);
+    let lines =
+        tracing_subscriber::fmt::layer().with_writer(Place(file)).with_ansi(false).event_format(lines);
     if tracing::subscriber::set_global_default(Registry::default().with(level).with(lines)).is_ok() {
         let _ = LEVEL.set(handle);
     }

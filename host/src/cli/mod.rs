@@ -15,6 +15,7 @@ pub mod inspect;
 mod interrupt;
 mod log;
 mod man;
+mod names;
 mod options;
 pub mod output;
 pub mod page;
@@ -26,6 +27,7 @@ pub mod records;
 pub mod redis;
 #[cfg(feature = "redis")]
 mod redis_checkpoint;
+mod regions;
 pub mod remote;
 pub mod screen;
 pub mod service;
@@ -75,39 +77,31 @@ pub fn run(
     draw: bool,
 ) -> Exit {
     let command = help::command();
+    let mut args = args.into_iter().collect();
+    let name = names::Name::take(&mut args);
     let args = dashes::take(&command, args);
     #[cfg(feature = "redis")]
     let args = redis::settings::take(&command, args);
     let parsed = command.try_get_matches_from(args);
-    let cli = match parsed.and_then(|matches| Cli::from_arg_matches(&matches)) {
+    let mut cli = match parsed.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
-        Err(usage) => {
-            let usage = help::suggest(usage);
-            let text = usage.render();
-            // Nothing is left to tell it to if printing fails.
-            if usage.use_stderr() {
-                let _ = write!(err, "{text}");
-                return Exit::Error;
-            }
-            let _ = write!(out, "{text}").and_then(|()| out.flush());
-            return Exit::Done;
+        Err(usage) => return name.usage(&help::suggest(usage), out, err),
+    };
+    let result = cluster::addresses(&cli).and_then(|addresses| {
+        name.complete(&mut cli, addresses.is_some());
+        match addresses {
+            Some(addresses) => cluster::run(&addresses, &cli, (out, err), draw),
+            None => Session::new(backend, (out, err), cli.json, draw).run(&cli),
         }
-    };
-    let result = match cluster::addresses(&cli) {
-        Some(addresses) => cluster::run(&addresses, &cli, (out, err), draw),
-        None => Session::new(backend, (out, err), cli.json, draw).run(&cli),
-    };
+    });
     // What was printed before a failure is part of the answer: `wal dump` shows the records before the damage.
     let flushed = out.flush().map_err(|e| Failure::output(&e));
-    let failure = match (result, flushed) {
-        (Ok(()), Ok(())) => return Exit::Done,
-        (Err(failure), _) | (Ok(()), Err(failure)) => failure,
-    };
-    if !failure.quiet {
-        // As above.
-        let _ = writeln!(err, "{failure}");
-    }
-    failure.exit
+    result.and(flushed).map_or_else(|failure| name.complain(&failure, err), |()| Exit::Done)
+}
+
+/// A command lacks its directory.
+fn unnamed() -> Failure {
+    Failure::new("no database is named", "command line", "name its directory with --workdir DIR")
 }
 
 /// One command at work.
@@ -154,8 +148,11 @@ impl<B: Backend> Session<'_, B> {
             let next = "name the directory of the log instead: nokv wal COMMAND DIR";
             return Err(Failure::new("nokv wal does not use --workdir or --config", "command line", next));
         }
-        if let Command::Config(command) = &cli.command {
-            return self.topology(cli.config.as_deref(), command);
+        // For these, `--config` is a topology file.
+        match &cli.command {
+            Command::Config(command) => return self.topology(cli, command),
+            Command::Pd(args) => return self.serve_pd(cli, args),
+            _ => {}
         }
         let from_config = self.load_config(cli)?;
         let workdir = cli.workdir.clone().or(from_config);
@@ -171,6 +168,7 @@ impl<B: Backend> Session<'_, B> {
             Command::Hot(args) => self.hot(workdir, args),
             Command::Pins(args) => self.pins(workdir, args),
             Command::Top(args) => self.top(workdir, args),
+            Command::Serve(args) => self.serve_node(workdir, cli.pd_addr.as_deref(), args),
             Command::Cluster(args) => {
                 // The default directory of a database is none of a cluster, which has its own.
                 let is_default = cli.workdir.is_none() && workdir == Some(&Options::default().work_dir);
@@ -236,11 +234,10 @@ impl<B: Backend> Session<'_, B> {
             }
             Command::Manifest => self.inspect(dir, B::Store::manifest),
             Command::Vlog => self.inspect(dir, B::Store::vlog),
-            Command::Regions => self.inspect(dir, B::Store::regions),
+            Command::Regions => self.regions(dir),
             Command::Workload(args) => self.workload(dir, args),
             #[cfg(feature = "redis")]
             Command::Redis(args) => self.redis(dir, args),
-            Command::Serve(args) => self.serve_node(dir, args),
             Command::Compact(args) => self.compact(dir, args),
             Command::Checkpoint(args) => {
                 let store = self.open(dir, Access::Write)?;
@@ -263,6 +260,8 @@ impl<B: Backend> Session<'_, B> {
             | Command::Pins(_)
             | Command::Top(_)
             | Command::Cluster(_)
+            | Command::Serve(_)
+            | Command::Pd(_)
             | Command::Completions(_)
             | Command::Config(_)
             | Command::Man(_)
@@ -295,9 +294,7 @@ impl<B: Backend> Session<'_, B> {
 
     /// The directory that was given.
     fn named<'p>(&self, workdir: Option<&'p Path>) -> Result<&'p Path> {
-        workdir.ok_or_else(|| {
-            Failure::new("no database is named", "command line", "name its directory with --workdir DIR")
-        })
+        workdir.ok_or_else(unnamed)
     }
 
     /// Opens for writing, and tells what the open changed.

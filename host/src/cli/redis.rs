@@ -15,6 +15,7 @@ pub(super) mod settings;
 use super::Session;
 use super::service::ServiceArgs;
 use super::store::{Access, Backend, Failure, Result, Store};
+use super::topology::{Scope, Topology};
 use crate::redis::{Bound, Config, SyncPolicy, TlsClients, conf_file};
 
 /// `nokv redis`.
@@ -58,9 +59,13 @@ pub struct RedisArgs {
     #[arg(long, value_enum, value_name = "WHO")]
     pub tls_auth_clients: Option<AuthClients>,
 
-    /// Not supported yet; use --pd-addr
+    /// Serve the cluster of this topology file of NoKV 0.7
     #[arg(long, value_name = "FILE")]
     pub raft_config: Option<PathBuf>,
+
+    /// Which addresses of that file count: host or docker
+    #[arg(long, value_name = "SCOPE", default_value = "host")]
+    pub addr_scope: String,
 
     /// Serve a cluster instead of a directory: the address of one of its nodes
     #[arg(long, value_name = "HOST:PORT")]
@@ -174,7 +179,7 @@ fn set_address(config: &mut Config, addr: &str) -> Result<()> {
         |what: &str| Failure::new(what, format!("address {addr}"), "use HOST:PORT, such as 127.0.0.1:6380");
     let (host, port) = addr.rsplit_once(':').ok_or_else(|| wrong("the port is missing"))?;
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-    config.bind = vec![host.to_owned()];
+    config.bind = vec![if host.is_empty() { "0.0.0.0" } else { host }.to_owned()];
     config.port = port.parse().map_err(|_| wrong("the port is not a number up to 65535"))?;
     config.takes_free_port = true;
     Ok(())
@@ -194,11 +199,23 @@ pub(super) fn bind(addr: &str) -> Result<Bound> {
 }
 
 impl RedisArgs {
-    fn apply(&self, config: &mut Config) -> Result<()> {
-        if self.raft_config.is_some() {
-            let next = "name a node of the cluster with --pd-addr";
-            return Err(Failure::new("a file with the nodes is not supported yet", "--raft-config", next));
+    /// The addresses of the cluster that is to be served: PD first, then the stores of the file.
+    pub(super) fn cluster(&self, pd: Option<&String>) -> Result<Option<String>> {
+        let pd = self.pd_addr.as_ref().or(pd).cloned();
+        let Some(path) = &self.raft_config else { return Ok(pd) };
+        let file = Topology::load(path)?;
+        let scope = if self.addr_scope.eq_ignore_ascii_case("docker") { Scope::Docker } else { Scope::Host };
+        let mut all = vec![pd.unwrap_or_else(|| file.pd_address(scope))];
+        all.extend(file.stores.iter().map(|store| store.address(scope)));
+        all.retain(|address| !address.is_empty());
+        if all.is_empty() {
+            let next = "add pd.addr, or name a node with --pd-addr";
+            return Err(Failure::new("the file has no address", path.display().to_string(), next));
         }
+        Ok(Some(all.join(",")))
+    }
+
+    fn apply(&self, config: &mut Config) -> Result<()> {
         config.port = self.port.unwrap_or(config.port);
         if let Some(addr) = &self.addr {
             set_address(config, addr)?;

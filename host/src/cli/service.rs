@@ -32,6 +32,10 @@ pub struct ServiceArgs {
     /// One of off, error, warn, info, debug and trace, or TARGET=LEVEL pairs separated by commas.
     #[arg(long, value_name = "LEVEL", help_heading = "Metrics and log")]
     pub log: Option<String>,
+
+    /// Form of the lines of the log
+    #[arg(long, value_enum, value_name = "FORM", default_value = "text", help_heading = "Metrics and log")]
+    pub log_format: log::Format,
 }
 
 impl ServiceArgs {
@@ -40,7 +44,15 @@ impl ServiceArgs {
     /// # Errors
     /// The level makes no sense.
     pub fn start_log(&self) -> Result<()> {
-        log::start(self.level()?, None);
+        log::start(self.level()?, None, log::Lines { format: self.log_format, node: None });
+        Ok(())
+    }
+
+    /// Starts the log of a node, whose number stands in every line. `raft`: with all that its replicas do.
+    #[cfg(feature = "cluster")]
+    pub(super) fn start_log_of_node(&self, node: u64, raft: bool) -> Result<()> {
+        let level = self.level()?.with_targets(raft.then_some(("nokv_raftstore", LevelFilter::DEBUG)));
+        log::start(level, None, log::Lines { format: self.log_format, node: Some(node) });
         Ok(())
     }
 
@@ -61,7 +73,7 @@ impl ServiceArgs {
                 Failure::new(error.to_string(), format!("logfile {}", file.display()), next)
             })?;
         }
-        log::start(level, config.log_file.clone());
+        log::start(level, config.log_file.clone(), log::Lines { format: self.log_format, node: None });
         Ok(())
     }
 

@@ -7,7 +7,7 @@ pub mod local;
 mod node;
 #[cfg(feature = "redis")]
 pub mod redis;
-mod tinykv;
+pub(crate) mod tinykv;
 
 pub use node::{Node, NodeError, NodeOptions};
 pub use nokv_client::{Client, ClusterError, ClusterOptions};

@@ -36,6 +36,10 @@ pub struct NodeOptions {
     pub level: Option<u32>,
     /// It takes no replicas but one of the control region.
     pub no_data: bool,
+    /// How its Raft groups behave, in ticks of 50 ms; `None`: the defaults.
+    pub raft: Option<nokv_raftstore::group::raft::RaftOptions>,
+    /// Its service `pb.PD` hands out no id below this one.
+    pub first_id: u64,
     /// Options of its database. Those that would make its replicas differ have no effect.
     pub database: Options,
     /// Listen where other machines can reach it, without encryption or password.
@@ -58,6 +62,8 @@ impl NodeOptions {
             reserve_bytes: None,
             level: None,
             no_data: false,
+            raft: None,
+            first_id: 0,
             database: Options::new(dir),
             insecure: false,
         }
@@ -140,11 +146,12 @@ impl Node {
             history: options.history.unwrap_or(server.history),
             reserve_bytes: options.reserve_bytes.unwrap_or(server.reserve_bytes),
             level: options.level.unwrap_or(server.level),
+            raft: options.raft.unwrap_or(server.raft),
             ..server
         };
         let others = server.others.clone();
         let server = Server::start_with(db.clone(), server, |routes, runtime, address| {
-            super::tinykv::serve(routes, runtime, address, &others)
+            super::tinykv::serve(routes, runtime, address, &others, (db.clone(), options.first_id))
         })?;
         let node = Self { server, db };
         if let Some(found) = found

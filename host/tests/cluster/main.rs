@@ -8,3 +8,4 @@ mod process;
 mod records;
 mod start;
 mod tinykv;
+mod topology;

@@ -33,12 +33,20 @@ impl<N: Net> Cluster<N> {
     /// # Errors
     /// [`ClusterError::OtherCluster`] if the first store has been part of a cluster; [`ClusterError::Invalid`] for what cannot be.
     pub async fn init(&self, stores: Vec<StoreInfo>, cuts: Vec<Bytes>) -> Result<()> {
+        self.init_with(stores, cuts, 0).await
+    }
+
+    /// [`Cluster::init`] with so many replicas of each region: 1, 3 or 5. 0 stands for 5 with five stores or more, else 3.
+    ///
+    /// # Errors
+    /// As [`Cluster::init`].
+    pub async fn init_with(&self, stores: Vec<StoreInfo>, cuts: Vec<Bytes>, replicas: u32) -> Result<()> {
         let Some(address) = stores.first().map(|store| store.address.clone()) else {
             return Err(ClusterError::Invalid("a cluster without stores".to_owned()));
         };
         // 0 stands for none.
         let cluster = self.inner.net.random().max(1);
-        match self.ask(&address, Command::Init(Init { cluster, stores, cuts, replicas: 0 })).await? {
+        match self.ask(&address, Command::Init(Init { cluster, stores, cuts, replicas })).await? {
             Answer::Done(_) => Ok(()),
             _ => Err(protocol(&address, "no word on a new cluster")),
         }

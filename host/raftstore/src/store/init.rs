@@ -36,6 +36,8 @@ fn check(init: &v1::Init, own: u64) -> Option<&'static str> {
         Some("0 is no number of a cluster")
     } else if !stores.contains(&own) || stores.contains(&0) || stores.len() != init.stores.len() {
         Some("the stores must have different numbers, and this one must be among them")
+    } else if init.stores.iter().any(|store| store.id == own && store.no_data) {
+        Some("the first store must be one that takes data")
     } else if !cuts_rise || init.cuts.first().is_some_and(|cut| cut[..] <= [CONTROL_BYTE + 1][..]) {
         Some("the cuts must rise, and leave the control region alone")
     } else if init.cuts.iter().any(is_long) {
@@ -49,14 +51,19 @@ fn check(init: &v1::Init, own: u64) -> Option<&'static str> {
 
 /// How many replicas a region is to have: an odd number.
 fn replicas(init: &v1::Init) -> usize {
-    let wanted = if init.replicas == 0 { init.stores.len() } else { init.replicas as usize };
+    let stores = init.stores.iter().filter(|store| !store.no_data).count();
+    let wanted = if init.replicas == 0 { stores } else { init.replicas as usize };
     let count = REPLICAS_MAX.min(wanted).max(1);
     count - usize::from(count.is_multiple_of(2))
 }
 
-/// As many stores as there are replicas, `own` first.
-fn members(init: &v1::Init, own: u64, next: &mut u64) -> Vec<Peer> {
-    let others = init.stores.iter().map(|store| store.id).filter(|id| *id != own);
+/// As many stores as there are replicas, `own` first. Stores without data come next for the control region, and take no other.
+fn members(init: &v1::Init, region: u64, own: u64, next: &mut u64) -> Vec<Peer> {
+    let control = init.stores.iter().filter(|store| store.no_data && region == control::REGION);
+    let others = control
+        .chain(init.stores.iter().filter(|store| !store.no_data))
+        .map(|store| store.id)
+        .filter(|id| *id != own);
     let stores = std::iter::once(own).chain(others).take(replicas(init));
     stores
         .map(|store| {
@@ -82,7 +89,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let ends = std::iter::once(Bytes::from_static(&[CONTROL_BYTE + 1])).chain(init.cuts.iter().cloned());
         for end in ends.chain([Bytes::new()]) {
             let id = control::REGION + regions.len() as u64;
-            let peers = members(init, own, &mut peer);
+            let peers = members(init, id, own, &mut peer);
             regions.push(Region { id, start, end: end.clone(), version: 1, members_version: 1, peers });
             start = end;
         }
@@ -97,7 +104,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let vote = RaftVote { term: BEFORE.term, ..RaftVote::default() };
         let applied = AppliedState { index: BEFORE.index, term: BEFORE.term, vote: Some(vote) };
         let mut batch = WriteBatch::new();
-        control::map::first_rows(&init.stores, &regions, replicas(init).max(REPLICAS) as u64, &mut batch)?;
+        let wanted = if init.replicas == 0 { replicas(init).max(REPLICAS) } else { replicas(init) };
+        control::map::first_rows(&init.stores, &regions, wanted as u64, &mut batch)?;
         let mut states = Vec::with_capacity(regions.len());
         for region in regions {
             let Some(peer) = region.peers.first().copied() else { continue };

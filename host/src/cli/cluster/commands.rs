@@ -40,12 +40,17 @@ Examples:
     #[command(after_help = "\
 Example:
   nokv cluster init --pd-addr 10.0.0.1:20160,10.0.0.2:20160,10.0.0.3:20160")]
-    Init(PatienceArgs),
+    Init(InitArgs),
 
     /// Split the region of a key: another region starts at the key then
     ///
     /// Large regions are split without this command.
     Split(SplitArgs),
+
+    /// Merge a region into its left neighbour
+    ///
+    /// Small regions are merged without this command.
+    Merge(MergeArgs),
 
     /// Move a replica of a region from one store to another
     ///
@@ -92,6 +97,35 @@ pub struct StatusArgs {
     /// Wait until all is well
     #[arg(long)]
     pub wait: bool,
+
+    /// How long it goes on.
+    #[command(flatten)]
+    pub patience: PatienceArgs,
+}
+
+/// `nokv cluster init`.
+#[derive(Debug, Args)]
+pub struct InitArgs {
+    /// Replicas of each region: 1, 3 or 5 [default: 3; 5 with five nodes or more]
+    ///
+    /// A cluster with fewer nodes gets the missing replicas when more join.
+    #[arg(long, value_name = "N", value_parser = replicas)]
+    pub replicas: Option<u32>,
+
+    /// How long it goes on.
+    #[command(flatten)]
+    pub patience: PatienceArgs,
+}
+
+fn replicas(text: &str) -> Result<u32, &'static str> {
+    text.parse().ok().filter(|count| [1, 3, 5].contains(count)).ok_or("take 1, 3 or 5")
+}
+
+/// `nokv cluster merge`.
+#[derive(Debug, Args)]
+pub struct MergeArgs {
+    /// Number of the region that goes
+    pub region: u64,
 
     /// How long it goes on.
     #[command(flatten)]

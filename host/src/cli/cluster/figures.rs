@@ -6,7 +6,7 @@
 use nokv_client::StoreState;
 use nokv_proto::v1::StoreOverview;
 
-use super::shape::{Shape, id_of};
+use super::shape::{Shape, free, id_of, sickness};
 use crate::metrics::prometheus::gauge;
 
 /// Name, help and number of a metric about the whole cluster.
@@ -14,7 +14,10 @@ type OfAll = (&'static str, &'static str, fn(&Shape) -> usize);
 /// The same about each store.
 type OfStore = (&'static str, &'static str, fn(&StoreOverview) -> f64);
 
-const OF_ALL: [OfAll; 4] = [
+const OF_ALL: [OfAll; 5] = [
+    ("nokv_cluster_available", "1 if every key is in a region that has a leader.", |shape| {
+        usize::from(shape.is_whole() && shape.regions_without_leader() == 0)
+    }),
     ("nokv_cluster_stores", "Stores of the cluster, those that are gone included.", |shape| {
         shape.0.stores.len()
     }),
@@ -23,7 +26,13 @@ const OF_ALL: [OfAll; 4] = [
     ("nokv_cluster_short_regions", "Regions with too few replicas.", Shape::regions_short),
 ];
 
-const OF_STORE: [OfStore; 5] = [
+const OF_STORE: [OfStore; 7] = [
+    ("nokv_cluster_store_sick", "1 if the disk of the store is slow, stalled or full.", |store| {
+        f64::from(u8::from(sickness(store).is_some()))
+    }),
+    ("nokv_cluster_store_free_bytes", "Free space on the disk of the store; NaN if unknown.", |store| {
+        free(store).map_or(f64::NAN, |bytes| bytes as f64)
+    }),
     ("nokv_cluster_store_good", "1 if the store takes replicas, 0 if it is leaving or gone.", |store| {
         f64::from(u8::from(store.state() == StoreState::Good))
     }),
@@ -35,8 +44,17 @@ const OF_STORE: [OfStore; 5] = [
     }),
 ];
 
-/// Appends the metrics to `text`.
-pub(super) fn render(shape: &Shape, text: &mut String) {
+/// Appends the metrics to `text`. `None`: the control region did not answer.
+pub(super) fn render(shape: Option<&Shape>, text: &mut String) {
+    let is_up = f64::from(u8::from(shape.is_some()));
+    gauge(
+        text,
+        "nokv_cluster_control_up",
+        "1 if the leader of the control region answers.",
+        "",
+        &[(0, is_up)],
+    );
+    let Some(shape) = shape else { return };
     for (name, help, number) in OF_ALL {
         gauge(text, name, help, "", &[(0, number(shape) as f64)]);
     }
@@ -58,7 +76,7 @@ mod tests {
         let info = StoreInfo { id: 7, ..StoreInfo::default() };
         let store = StoreOverview { store: Some(info), led: 3, silent_ms: 1500, ..StoreOverview::default() };
         let mut text = String::new();
-        render(&Shape(OverviewAnswer { stores: vec![store], ..OverviewAnswer::default() }), &mut text);
+        render(Some(&Shape(OverviewAnswer { stores: vec![store], ..OverviewAnswer::default() })), &mut text);
         for line in [
             "nokv_cluster_stores 1",
             "nokv_cluster_store_good{store=\"7\"} 1",

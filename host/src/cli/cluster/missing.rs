@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::path::Path;
 
-use super::{ClusterArgs, ServeArgs};
+use super::{ClusterArgs, PdArgs, ServeArgs};
 use crate::cli::Session;
 use crate::cli::args::Cli;
 use crate::cli::store::{Backend, Failure, Result};
@@ -18,8 +18,17 @@ pub(in crate::cli) fn run(_: &str, _: &Cli, _: (&mut dyn Write, &mut dyn Write),
 }
 
 impl<B: Backend> Session<'_, B> {
-    pub(in crate::cli) fn serve_node(&mut self, _: &Path, _: &ServeArgs) -> Result<()> {
+    pub(in crate::cli) fn serve_node(
+        &mut self,
+        _: Option<&Path>,
+        _: Option<&str>,
+        _: &ServeArgs,
+    ) -> Result<()> {
         missing("nokv serve")
+    }
+
+    pub(in crate::cli) fn serve_pd(&mut self, _: &Cli, _: &PdArgs) -> Result<()> {
+        missing("nokv pd")
     }
 
     pub(in crate::cli) fn cluster(&mut self, _: &Path, _: &ClusterArgs) -> Result<()> {

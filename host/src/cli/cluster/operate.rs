@@ -15,6 +15,7 @@ use super::waiting::Waiting;
 use crate::CfId;
 use crate::cli::progress::{Progress, Unit};
 use crate::cli::store::{Backend, Exit, Failure, Result};
+use crate::cli::top::TopArgs;
 use crate::cli::units::whole_seconds;
 use crate::cli::{Session, bytes_of, output};
 use crate::cluster::{Client, ClusterError, ClusterOptions};
@@ -126,6 +127,10 @@ impl<B: Backend> Session<'_, B> {
     pub(super) fn operate(&mut self, addresses: &[String], command: &ClusterCommand) -> Result<()> {
         let open = |patience: &PatienceArgs| Asked::of_cluster(addresses, *patience);
         match command {
+            // The nodes of a topology form their cluster by themselves.
+            ClusterCommand::Status(args) if args.wait => {
+                self.cluster_status(&Asked::new(addresses, args.patience)?, args)
+            }
             ClusterCommand::Status(args) => self.cluster_status(&open(&args.patience)?, args),
             ClusterCommand::Stores(patience) => {
                 let shape = open(patience)?.shape()?;
@@ -141,7 +146,8 @@ impl<B: Backend> Session<'_, B> {
                     false => shape.regions(self.out).map_err(|error| Failure::output(&error)),
                 }
             }
-            ClusterCommand::Init(patience) => self.init(&Asked::new(addresses, *patience)?),
+            ClusterCommand::Init(args) => self.init(&Asked::new(addresses, args.patience)?, args.replicas),
+            ClusterCommand::Merge(args) => self.merge(&open(&args.patience)?, args.region),
             ClusterCommand::Split(args) => self.split(&open(&args.patience)?, args),
             ClusterCommand::Move(args) => {
                 let &super::commands::MoveArgs { region, from, to, .. } = args;
@@ -184,6 +190,13 @@ impl<B: Backend> Session<'_, B> {
         }
     }
 
+    /// `nokv top`. No note of a slow answer disturbs its screen.
+    pub(super) fn top_of_cluster(&mut self, addresses: &[String], args: &TopArgs) -> Result<()> {
+        let asked = Asked::of_cluster(addresses, PatienceArgs { timeout: REFUSED_FOR })?;
+        let overview = || asked.client.wait(asked.client.cluster().overview());
+        self.watch_cluster(&|| overview().map(Shape).map_err(|error| asked.fail(&error)), args)
+    }
+
     /// Says what was done.
     fn done(&mut self, text: String, json: Json) -> Result<()> {
         if self.json {
@@ -209,7 +222,7 @@ impl<B: Backend> Session<'_, B> {
         }
     }
 
-    fn init(&mut self, asked: &Asked) -> Result<()> {
+    fn init(&mut self, asked: &Asked, replicas: Option<u32>) -> Result<()> {
         let mut stores: Vec<StoreInfo> = Vec::new();
         for address in &asked.addresses {
             let status = asked.status(address, |_| true)?;
@@ -220,7 +233,9 @@ impl<B: Backend> Session<'_, B> {
             stores.extend(status.store);
         }
         let ids: Vec<u64> = stores.iter().map(|store| store.id).collect();
-        asked.wait(asked.client.cluster().init(stores, Vec::new()))?;
+        // The first one makes the first replica of every region.
+        stores.sort_by_key(|store| store.no_data);
+        asked.wait(asked.client.cluster().init_with(stores, Vec::new(), replicas.unwrap_or(0)))?;
         // Whichever is asked next knows it.
         for address in &asked.addresses {
             asked.status(address, |status| status.cluster != 0)?;
@@ -238,6 +253,16 @@ impl<B: Backend> Session<'_, B> {
         let region = shape.0.regions.iter().filter_map(|r| r.region.as_ref()).find(starts).map(|r| r.id);
         let name = region.map_or_else(|| "a region".to_owned(), |id| format!("region {id}"));
         self.done(format!("{name} starts at this key"), json!({ "region": region }))
+    }
+
+    fn merge(&mut self, asked: &Asked, region: u64) -> Result<()> {
+        // To the cluster, a region that never was looks like one that is merged already.
+        let shape = asked.shape()?;
+        if shape.is_whole() && shape.0.regions.iter().flat_map(|r| &r.region).all(|r| r.id != region) {
+            return Err(asked.fail(&ClusterError::Invalid(format!("the cluster has no region {region}"))));
+        }
+        asked.wait(asked.client.cluster().merge(region))?;
+        self.done(format!("region {region} is part of its left neighbour now"), json!({ "region": region }))
     }
 
     /// A store is to have no replicas; says how many it still has.

@@ -8,15 +8,15 @@ use std::time::Instant;
 use serde_json::{Value as Json, json};
 
 use super::view::{View, hot};
+use crate::BuiltinIndex;
 use crate::cli::service::{ServiceArgs, not_served};
 use crate::cli::store::{Failure, Result};
 use crate::cluster::local::told;
-use crate::cluster::{ClusterError, StoreInfo};
+use crate::cluster::{ClusterError, Node, StoreInfo};
 use crate::metrics::{
     CLUSTER_KEY, Condition, Handle, Listener, MetricsOptions, MetricsServer, Need, REDIS_KEY, Source, process,
 };
 use crate::stats::RedisMetrics;
-use crate::{BuiltinIndex, Db};
 
 /// The counters of a Redis server, once it serves.
 pub(super) type Counters = Box<dyn Fn() -> Option<Arc<dyn RedisMetrics>> + Send + Sync>;
@@ -39,7 +39,7 @@ fn no_client(error: ClusterError) -> Failure {
 /// Serves the metrics of a node, which knows these others.
 pub(super) fn serve_node(
     listener: Listener,
-    db: &Db,
+    node: &Node,
     own: &StoreInfo,
     others: &[StoreInfo],
 ) -> Result<MetricsServer> {
@@ -48,7 +48,7 @@ pub(super) fn serve_node(
     members.sort_by_key(|member| member["id"].as_u64());
     let view = View::new(std::slice::from_ref(&own.address), Box::new(move || members.clone()))
         .map_err(no_client)?;
-    start(listener, NodeSource { own: Handle::new(db.clone()), view })
+    start(listener, NodeSource { own: Handle::new(node.db().clone()), view })
 }
 
 /// Serves those of the cluster whose file is in `dir`.
@@ -62,6 +62,16 @@ pub(super) fn serve_cluster(
     let name = dir.display().to_string();
     let view = View::new(addresses, Box::new(move || told(&dir))).map_err(no_client)?;
     start(listener, ClusterSource { view, dir: name, since: Instant::now(), redis })
+}
+
+/// Serves those of a client of the cluster at `addresses`, such as a Redis server.
+pub(super) fn serve_client(
+    listener: Listener,
+    addresses: &[String],
+    redis: Counters,
+) -> Result<MetricsServer> {
+    let view = View::new(addresses, Box::new(Vec::new)).map_err(no_client)?;
+    start(listener, ClusterSource { view, dir: addresses.join(","), since: Instant::now(), redis })
 }
 
 type Later<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
@@ -104,7 +114,7 @@ impl Source for NodeSource {
     }
 }
 
-/// All of a cluster, seen by the process that looks after it.
+/// All of a cluster, seen by a process that is none of its nodes.
 struct ClusterSource {
     view: View,
     dir: String,

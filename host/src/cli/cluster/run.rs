@@ -1,8 +1,8 @@
 //! The commands of a cluster.
 
 use std::io::Write;
-use std::net::SocketAddr;
 use std::path::Path;
+#[cfg(feature = "redis")]
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -11,19 +11,16 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use super::store::Clusters;
-use super::{ClusterArgs, ServeArgs, page, takes_cluster};
+use super::{ClusterArgs, page, takes_cluster};
 use crate::cli::Session;
 use crate::cli::args::{Cli, Command};
-use crate::cli::db::{Files, failure};
+use crate::cli::db::Files;
 use crate::cli::store::{Backend, Exit, Failure, Result};
 use crate::cluster::local::{FILE, Local, told};
-use crate::cluster::{Client, ClusterError, ClusterOptions, Node, NodeError, NodeOptions, StoreInfo};
-use crate::{Error, Options};
+use crate::cluster::{Client, ClusterError, ClusterOptions, StoreInfo};
 
 /// How often a node looks whether it is to end, and `nokv cluster` after its nodes.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// How long a node waits for its directory.
-const HANDOVER: Duration = Duration::from_secs(25);
+pub(super) const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// How long nodes may take until they answer: one that recovers a large log takes a while.
 const START: Duration = Duration::from_secs(120);
 
@@ -50,6 +47,9 @@ pub(in crate::cli) fn run(
         let mut session = Session::new(&Files, (out, err), cli.json, draw);
         return session.operate(&split_list(addresses), command);
     }
+    if let Command::Top(args) = &cli.command {
+        return Session::new(&Files, (out, err), cli.json, draw).top_of_cluster(&split_list(addresses), args);
+    }
     #[cfg(feature = "redis")]
     let is_server = matches!(cli.command, Command::Redis(_));
     #[cfg(not(feature = "redis"))]
@@ -60,7 +60,7 @@ pub(in crate::cli) fn run(
     session.run_in(Path::new(addresses), &cli.command)
 }
 
-fn split_list(addresses: &str) -> Vec<String> {
+pub(super) fn split_list(addresses: &str) -> Vec<String> {
     addresses.split(',').map(str::trim).filter(|one| !one.is_empty()).map(str::to_owned).collect()
 }
 
@@ -75,63 +75,7 @@ fn nodes_in(dir: &Path) -> Result<Vec<String>> {
     Ok(nodes)
 }
 
-fn address(flag: &'static str, text: &str) -> Result<SocketAddr> {
-    let wrong = || {
-        Failure::new(
-            "this is not an address",
-            format!("{flag} {text}"),
-            "use IP:PORT, such as 127.0.0.1:20160",
-        )
-    };
-    text.parse().map_err(|_| wrong())
-}
-
-fn peer(text: &str) -> Result<StoreInfo> {
-    let parts = text.split_once('=').and_then(|(id, address)| Some((id.parse().ok()?, address.to_owned())));
-    let (id, address) = parts.ok_or_else(|| {
-        Failure::new(
-            "this is not a node",
-            format!("--peer {text}"),
-            "use N=HOST:PORT, such as 2=10.0.0.2:20160",
-        )
-    })?;
-    Ok(StoreInfo { id, address, ..StoreInfo::default() })
-}
-
-fn node_failure(dir: &Path, error: &NodeError) -> Failure {
-    let place = dir.display().to_string();
-    match error {
-        NodeError::Database(error) => failure(&place, error),
-        NodeError::Unprotected(_) => {
-            let next =
-                "use an address that only this machine can reach, or add --insecure if you trust the network";
-            Failure::new(error.to_string(), "--addr", next)
-        }
-        NodeError::Join { .. } => {
-            let next = "check the addresses of --join: one of them must be a node of the cluster that runs";
-            Failure::new(error.to_string(), place, next)
-        }
-        NodeError::Taken { .. } => {
-            let next = "choose another --store-id; nokv cluster stores lists those in use";
-            Failure::new(error.to_string(), place, next)
-        }
-        NodeError::Start(_) => Failure::new(error.to_string(), place, "choose another port with --addr"),
-    }
-}
-
-/// Set when standard input ends.
-fn end_of_input() -> Arc<AtomicBool> {
-    let ended = Arc::new(AtomicBool::new(false));
-    let tell = ended.clone();
-    std::thread::spawn(move || {
-        // However it ends, it has ended.
-        let _ = std::io::copy(&mut std::io::stdin().lock(), &mut std::io::sink());
-        tell.store(true, Ordering::Release);
-    });
-    ended
-}
-
-fn signals() -> Result<Signals> {
+pub(super) fn signals() -> Result<Signals> {
     Signals::new([SIGINT, SIGTERM]).map_err(|error| Failure::new(error.to_string(), "signals", "try again"))
 }
 
@@ -164,55 +108,7 @@ fn form(client: &Client, local: &mut Local, signals: &mut Signals, place: &str) 
     if are_new { client.wait(client.cluster().init(stores, Vec::new())).map_err(refused) } else { Ok(()) }
 }
 
-/// Starts a node. One that was started by another process may find its directory in the hands of the node before it, which is
-/// about to end because that process has ended.
-fn start(options: NodeOptions, may_follow_another: bool) -> std::result::Result<Node, NodeError> {
-    let end = Instant::now() + HANDOVER;
-    loop {
-        match Node::start(options.clone()) {
-            Err(NodeError::Database(Error::Locked { .. })) if may_follow_another && Instant::now() < end => {
-                std::thread::sleep(LOOK_EVERY);
-            }
-            started => return started,
-        }
-    }
-}
-
 impl<B: Backend> Session<'_, B> {
-    pub(in crate::cli) fn serve_node(&mut self, dir: &Path, args: &ServeArgs) -> Result<()> {
-        let others = args.peer.iter().map(|text| peer(text)).collect::<Result<Vec<_>>>()?;
-        let options = NodeOptions {
-            listen: address("--addr", &args.addr)?,
-            address: args.advertise.clone().unwrap_or_default(),
-            others: others.clone(),
-            database: Options { work_dir: dir.to_owned(), ..self.config.clone().unwrap_or_default() },
-            insecure: args.insecure,
-            join: args.join.clone(),
-            zone: args.zone.clone(),
-            split_bytes: args.split_bytes,
-            ..NodeOptions::new(args.store_id, dir)
-        };
-        args.service.start_log()?;
-        let mut signals = signals()?;
-        let page = page::listener(&args.service)?;
-        let input = if args.end_with_stdin { end_of_input() } else { Arc::default() };
-        let node = start(options, args.end_with_stdin).map_err(|error| node_failure(dir, &error))?;
-        let at = node.address();
-        // Commands that meet the lock say how to ask the cluster instead.
-        crate::cli::db::announce(&dir.to_string_lossy(), &format!("nokv://{at}"));
-        let own = StoreInfo { id: args.store_id, address: at.to_string(), ..StoreInfo::default() };
-        let page = page.map(|listener| page::serve_node(listener, node.db(), &own, &others)).transpose()?;
-        if let Some(server) = &page {
-            self.tell_page(server)?;
-        }
-        let written = writeln!(self.out, "nokv node {} of {} listens at {at}", args.store_id, dir.display());
-        written.and_then(|()| self.out.flush()).map_err(|error| Failure::output(&error))?;
-        while signals.pending().next().is_none() && !input.load(Ordering::Acquire) && !node.has_ended() {
-            std::thread::sleep(LOOK_EVERY);
-        }
-        node.stop().map_err(|error| node_failure(dir, &error))
-    }
-
     pub(in crate::cli) fn cluster(&mut self, dir: &Path, args: &ClusterArgs) -> Result<()> {
         if let Some(command) = &args.command {
             return self.operate(&nodes_in(dir)?, command);

@@ -6,7 +6,8 @@
 use std::io::{self, Write};
 
 use nokv_client::{OverviewAnswer, StoreState, space};
-use nokv_proto::v1::{RegionOverview, StoreOverview};
+use nokv_proto::v1::{RegionOverview, Sickness, StoreOverview};
+use nokv_raftstore::group::control;
 use serde_json::{Value as Json, json};
 
 use crate::cli::records::tsv;
@@ -51,6 +52,31 @@ const fn name(state: StoreState) -> &'static str {
         StoreState::Leaving => "leaving",
         StoreState::Gone => "gone",
     }
+}
+
+/// Why a store should not lead: a word, and what it means.
+pub(super) fn sickness(store: &StoreOverview) -> Option<(&'static str, &'static str)> {
+    Some(match store.sick() {
+        Sickness::Well => return None,
+        Sickness::Slow => ("slow", "syncs much more slowly than the others"),
+        Sickness::Stalled => ("stalled", "has taken no writes for seconds"),
+        Sickness::Full => ("full", "has only the reserve of its disk left"),
+        Sickness::Exhausted => ("exhausted", "has a full disk and takes no more data"),
+    })
+}
+
+/// Free bytes of its disk, if it has told them.
+pub(super) fn free(store: &StoreOverview) -> Option<u64> {
+    Some(store.free_bytes).filter(|bytes| *bytes != 0)
+}
+
+fn no_data(store: &StoreOverview) -> bool {
+    store.store.as_ref().is_some_and(|info| info.no_data)
+}
+
+/// Does this store take replicas of such a region?
+fn may_hold(store: &StoreOverview, region: &RegionOverview) -> bool {
+    !no_data(store) || region.region.as_ref().is_some_and(|region| region.id == control::REGION)
 }
 
 fn size(bytes: u64) -> String {
@@ -110,7 +136,7 @@ impl Shape {
     }
 
     /// Is there a region of every key?
-    fn is_whole(&self) -> bool {
+    pub(super) fn is_whole(&self) -> bool {
         let mut regions = self.0.regions.iter().filter_map(|region| region.region.as_ref());
         let Some(first) = regions.next().filter(|first| first.start[..] <= [0][..]) else { return false };
         let end = regions.try_fold(&first.end, |end, next| (*end == next.start).then_some(&next.end));
@@ -130,30 +156,37 @@ impl Shape {
 
     /// A region of this store that would have too few replicas without it, because there are not enough other stores.
     pub(super) fn stuck(&self, store: u64) -> Option<u64> {
-        let others =
-            self.0.stores.iter().filter(|other| id_of(other) != store && Self::is_good(other)).count();
+        let others = |region: &RegionOverview| {
+            let good = self.0.stores.iter().filter(|other| id_of(other) != store && Self::is_good(other));
+            good.filter(|other| may_hold(other, region)).count()
+        };
         let replicas = usize::try_from(self.0.replicas).unwrap_or(usize::MAX);
         let is_stuck = |region: &&RegionOverview| {
-            stores_of(region).contains(&store) && voters(region).len().min(replicas) > others
+            stores_of(region).contains(&store) && voters(region).len().min(replicas) > others(region)
         };
         let stuck = self.0.regions.iter().find(is_stuck)?;
         stuck.region.as_ref().map(|region| region.id)
     }
 
     /// Replicas that a region is to have now.
-    fn wanted(&self) -> usize {
-        let good = self.0.stores.iter().filter(|store| store.state() == StoreState::Good).count();
+    fn wanted(&self, region: &RegionOverview) -> usize {
+        let good = self
+            .0
+            .stores
+            .iter()
+            .filter(|store| store.state() == StoreState::Good && may_hold(store, region))
+            .count();
         let odd = good - usize::from(good.is_multiple_of(2) && good > 0);
         usize::try_from(self.0.replicas).unwrap_or(usize::MAX).min(odd)
     }
 
     /// Regions with fewer replicas that vote than they are to have, without counting those on stores that are gone.
     pub(super) fn regions_short(&self) -> usize {
-        let wanted = self.wanted();
         let is_gone = |id| self.store(id).is_none_or(|store| store.state() == StoreState::Gone);
         let is_short = |region: &&RegionOverview| {
             let peers = region.region.iter().flat_map(|region| &region.peers);
-            peers.filter(|peer| voters(region).contains(&peer.id) && !is_gone(peer.store)).count() < wanted
+            peers.filter(|peer| voters(region).contains(&peer.id) && !is_gone(peer.store)).count()
+                < self.wanted(region)
         };
         self.0.regions.iter().filter(is_short).count()
     }
@@ -173,6 +206,8 @@ impl Shape {
             let has_replicas = self.regions_on(id).is_some_and(|count| count > 0);
             if store.silent_ms >= SILENT_MS && (has_replicas || store.state() == StoreState::Good) {
                 troubles.push(format!("store {id} at {address} was last heard of {silent} ago"));
+            } else if let Some((_, what)) = sickness(store).filter(|_| store.silent_ms < SILENT_MS) {
+                troubles.push(format!("store {id} at {address} {what}"));
             }
         }
         for (count, what) in [
@@ -203,6 +238,9 @@ impl Shape {
             "regions": self.0.regions.len(),
             "replicas": self.0.replicas,
             "bytes": self.bytes(),
+            "free_bytes_min": self.0.stores.iter().filter(|store| Self::is_good(store)).filter_map(free).min(),
+            "sick": self.0.stores.iter().filter(|store| sickness(store).is_some()).map(id_of).collect::<Vec<_>>(),
+            "no_data": self.0.stores.iter().filter(|store| no_data(store)).map(id_of).collect::<Vec<_>>(),
         })
     }
 
@@ -235,6 +273,9 @@ impl Shape {
                 "leads": store.led,
                 "bytes": store.bytes,
                 "silent_ms": store.silent_ms,
+                "free_bytes": free(store),
+                "sick": sickness(store).map(|(word, _)| word),
+                "no_data": no_data(store),
             })
         };
         json!({ "stores": self.0.stores.iter().map(store).collect::<Vec<_>>() })
@@ -243,6 +284,7 @@ impl Shape {
     pub(super) fn stores(&self, out: &mut dyn Write) -> io::Result<()> {
         let row = |store: &StoreOverview| {
             let zone = store.store.as_ref().map_or("", |info| &info.zone);
+            let notes = [sickness(store).map(|(word, _)| word), no_data(store).then_some("no data")];
             vec![
                 id_of(store).to_string(),
                 address_of(store).to_owned(),
@@ -252,10 +294,33 @@ impl Shape {
                 store.led.to_string(),
                 size(store.bytes),
                 format!("{} ago", whole_seconds(store.silent_ms / 1000)),
+                free(store).map_or_else(|| "-".to_owned(), size),
+                notes.into_iter().flatten().collect::<Vec<_>>().join(", "),
             ]
         };
         let rows: Vec<Vec<String>> = self.0.stores.iter().map(row).collect();
-        table(out, &["store", "address", "zone", "state", "replicas", "leads", "size", "heard"], &rows)
+        table(
+            out,
+            &["store", "address", "zone", "state", "replicas", "leads", "size", "heard", "free", "note"],
+            &rows,
+        )
+    }
+
+    /// The stores in a table that is narrow enough for a screen.
+    pub(super) fn loads(&self, out: &mut dyn Write) -> io::Result<()> {
+        let row = |store: &StoreOverview| {
+            vec![
+                id_of(store).to_string(),
+                address_of(store).to_owned(),
+                sickness(store).map_or(name(store.state()), |(word, _)| word).to_owned(),
+                store.replicas.to_string(),
+                store.led.to_string(),
+                size(store.bytes),
+                free(store).map_or_else(|| "-".to_owned(), size),
+            ]
+        };
+        let rows: Vec<Vec<String>> = self.0.stores.iter().map(row).collect();
+        table(out, &["store", "address", "state", "replicas", "leads", "size", "free"], &rows)
     }
 
     pub(super) fn regions_json(&self) -> Json {

@@ -3,17 +3,21 @@
 use std::io;
 use std::net::{TcpStream, ToSocketAddrs};
 use std::path::Path;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use serde_json::Value as Json;
 
+use super::page;
+use super::run::split_list;
 use super::waiting::Waiting;
 use crate::cli::progress::Progress;
+use crate::cli::service::not_served;
 use crate::cli::store::{
     Access, Backend, CheckReport, Failure, RepairReport, Result, Store, Visit, WalEnd, WalRecord, Walk,
 };
 use crate::cluster::{Client, ClusterError, ClusterOptions};
-use crate::metrics::{MetricsOptions, MetricsServer};
+use crate::metrics::{Listener, MetricsOptions, MetricsServer};
 use crate::{CfId, CoreApi, IterOptions};
 
 /// How long an operation waits for a cluster that does not answer, such as one that elects a leader.
@@ -37,6 +41,8 @@ pub struct ClusterStore {
     client: Client,
     addresses: String,
     waiting: Waiting,
+    /// Those of the Redis server, once there is one.
+    counters: Arc<OnceLock<page::Counters>>,
 }
 
 /// Does no address have a listener? Only a refused connection says so.
@@ -101,7 +107,7 @@ impl Backend for Clusters {
             .map_err(|error| Failure::new(error.to_string(), "--pd-addr", "use HOST:PORT of a node"))?;
         let waiting = Waiting::new(addresses.clone());
         wait_for_listener(&list, self.refused_for, &waiting)?;
-        Ok(ClusterStore { client, addresses, waiting })
+        Ok(ClusterStore { client, addresses, waiting, counters: Arc::default() })
     }
 
     fn check(&self, dir: &Path, _: &Progress) -> Result<CheckReport> {
@@ -225,14 +231,18 @@ impl Store for ClusterStore {
         self.unsupported()
     }
 
-    fn serve(&self, _: &str, _: MetricsOptions) -> Result<MetricsServer> {
-        let next = "leave out --metrics-addr, or use it with nokv serve";
-        Err(Failure::new("a client of a cluster has no metrics", self.addresses.clone(), next))
+    fn serve(&self, addr: &str, options: MetricsOptions) -> Result<MetricsServer> {
+        let listener = Listener::bind(addr, options).map_err(|error| not_served(&error))?;
+        let counters = self.counters.clone();
+        page::serve_client(listener, &split_list(&self.addresses), Box::new(move || counters.get()?()))
     }
 
     #[cfg(feature = "redis")]
-    fn redis(&self) -> Result<std::sync::Arc<dyn crate::redis::store::backend::Backend>> {
-        Ok(std::sync::Arc::new(crate::cluster::redis::Gateway::new(self.client.clone())))
+    fn redis(&self) -> Result<Arc<dyn crate::redis::store::backend::Backend>> {
+        let gateway = Arc::new(crate::cluster::redis::Gateway::new(self.client.clone()));
+        let counted = Arc::downgrade(&gateway);
+        self.counters.get_or_init(|| Box::new(move || counted.upgrade()?.metrics()));
+        Ok(gateway)
     }
 
     fn compact(&self, _: &Progress) -> Result<Json> {

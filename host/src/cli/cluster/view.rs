@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use nokv_client::{Cluster, StatusAnswer, Wire, space};
+use nokv_client::{Cluster, StatusAnswer, StoreState, Wire, space};
 use nokv_proto::v1::Region;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
@@ -106,7 +106,17 @@ impl View {
     /// Asks all nodes.
     pub(super) async fn look(&self) {
         let cluster = self.client.cluster();
-        let asked = (self.members)().into_iter().map(|member| tokio::spawn(ask(cluster.clone(), member)));
+        let mut members = (self.members)();
+        if members.is_empty() {
+            // A client learns them from the cluster.
+            let stores = cluster.overview().await.unwrap_or_default().stores;
+            let stores = stores
+                .into_iter()
+                .filter(|store| store.state() != StoreState::Gone)
+                .filter_map(|store| store.store);
+            members.extend(stores.map(|store| json!({"id": store.id, "addr": store.address})));
+        }
+        let asked = members.into_iter().map(|member| tokio::spawn(ask(cluster.clone(), member)));
         let mut nodes = Vec::new();
         for node in asked.collect::<Vec<_>>() {
             // It ends early only together with the server.
@@ -121,11 +131,9 @@ impl View {
         *self.shape.lock() = shape;
     }
 
-    /// Adds the shape to the metrics, if the control region answered.
+    /// Adds the shape to the metrics.
     pub(super) fn add_metrics(&self, text: &mut String) {
-        if let Some(shape) = &*self.shape.lock() {
-            figures::render(shape, text);
-        }
+        figures::render(self.shape.lock().as_ref(), text);
     }
 
     /// Nodes and regions.

@@ -6,6 +6,8 @@
 //! 2. Every error becomes one line: what, where, and what to do next.
 
 mod failures;
+#[cfg(feature = "cluster")]
+mod replicas;
 mod store;
 
 use std::path::Path;
@@ -27,6 +29,8 @@ use crate::{Db, Error, Options, repair};
 pub(super) use failures::announce;
 use failures::{cut_note, finding, in_use, no_database, not_a_database, notes_of};
 pub(super) use failures::{failure, is_database, node_failure, text_of};
+#[cfg(feature = "cluster")]
+pub(super) use replicas::replicas;
 pub use store::FileStore;
 
 /// How long looks begin again beside a process that changes files.
@@ -71,7 +75,7 @@ fn follows_a_master(db: &Db) -> std::result::Result<bool, Error> {
     Ok(db.get_cf(system, redis::SYSTEM_MASTER)?.is_some())
 }
 
-fn open_read_only(dir: &str) -> std::result::Result<Db, Error> {
+pub(super) fn open_read_only(dir: &str) -> std::result::Result<Db, Error> {
     let mut options = Options::new(dir);
     options.read_only = true;
     options.create_if_missing = false;

@@ -31,6 +31,11 @@ pub struct FileStore {
 }
 
 impl FileStore {
+    /// Notes a region in the catalog.
+    pub(in crate::cli) fn set_region(&self, region: &crate::RegionMeta) -> Result<()> {
+        self.db.set_region(region).map_err(|error| self.fail(&error))
+    }
+
     fn fail(&self, error: &Error) -> Failure {
         failure(&self.dir, error)
     }
@@ -178,27 +183,10 @@ impl Store for FileStore {
     }
 
     fn regions(&self) -> Result<Json> {
-        let regions: Vec<Json> = self
-            .db
-            .engine()
-            .regions()
-            .iter()
-            .map(|region| {
-                let peers: Vec<Json> = region
-                    .peers
-                    .iter()
-                    .map(|peer| json!({"store_id": peer.store_id, "peer_id": peer.peer_id}))
-                    .collect();
-                json!({
-                    "id": region.id,
-                    "state": format!("{:?}", region.state).to_lowercase(),
-                    "start_key": region.start_key.escape_ascii().to_string(),
-                    "end_key": region.end_key.escape_ascii().to_string(),
-                    "epoch": {"version": region.epoch.version, "conf_version": region.epoch.conf_version},
-                    "peers": peers,
-                })
-            })
-            .collect();
+        let regions = self.db.regions();
+        #[cfg(feature = "cluster")]
+        let regions = super::replicas(&self.db).map_err(|error| self.fail(&error))?.unwrap_or(regions);
+        let regions: Vec<Json> = regions.iter().map(crate::cli::regions::to_json).collect();
         Ok(json!({ "regions": regions }))
     }
 

@@ -21,17 +21,18 @@ use super::store::{Backend, Failure, Result, Store};
 use crate::metrics::STATS_KEY;
 use model::Model;
 use terminal::Terminal;
+pub(super) use view::{Line, Look};
 
 /// A screen that stops for longer than this is taken for dead.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// Rows of the screen of `--once`.
-const ONCE_ROWS: usize = 24;
+pub(super) const ONCE_ROWS: usize = 24;
 
 /// `nokv top`.
 #[derive(Debug, Args)]
 pub struct TopArgs {
     /// Metrics address of the running process: http://HOST:PORT, or PORT
-    #[arg(long, value_name = "URL", conflicts_with = "workdir")]
+    #[arg(long, value_name = "URL", conflicts_with_all = ["workdir", "pd_addr"])]
     pub expvar: Option<String>,
 
     /// Time between two updates, such as 500ms, 1s or 1m
@@ -91,35 +92,57 @@ impl<B: Backend> Session<'_, B> {
             model.take(ask()?, Instant::now());
             return self.print(&view::text(&model, ONCE_ROWS, now()));
         }
-        let screen = |error: std::io::Error| {
-            let next = "run the command in a terminal, or use --once";
-            Failure::new(format!("the terminal cannot be used ({error})"), "terminal", next)
-        };
-        let mut terminal = Terminal::open().map_err(screen)?;
-        watch(&mut terminal, &mut model, args.interval, &ask).map_err(screen)
+        show(&mut Process { model, ask: &ask }, args.interval)
     }
 }
 
-/// Until somebody quits.
-fn watch(
-    terminal: &mut Terminal,
-    model: &mut Model,
-    interval: Duration,
-    ask: &dyn Fn() -> Result<Json>,
-) -> std::io::Result<()> {
+/// What is watched.
+pub(super) trait Screen {
+    /// Asks for new numbers.
+    fn refresh(&mut self);
+    /// What fits a terminal of this size.
+    fn lines(&self, columns: usize, rows: usize) -> Vec<Line>;
+}
+
+/// One process, or its files.
+struct Process<'a> {
+    model: Model,
+    ask: &'a dyn Fn() -> Result<Json>,
+}
+
+impl Screen for Process<'_> {
+    fn refresh(&mut self) {
+        match (self.ask)() {
+            Ok(vars) => self.model.take(vars, Instant::now()),
+            Err(failure) => self.model.miss(failure.what),
+        }
+    }
+
+    fn lines(&self, columns: usize, rows: usize) -> Vec<Line> {
+        view::lines(&self.model, columns, rows, now())
+    }
+}
+
+/// Shows a screen until somebody quits.
+pub(super) fn show(screen: &mut dyn Screen, interval: Duration) -> Result<()> {
+    watch(screen, interval).map_err(|error| {
+        let next = "run the command in a terminal, or use --once";
+        Failure::new(format!("the terminal cannot be used ({error})"), "terminal", next)
+    })
+}
+
+fn watch(screen: &mut dyn Screen, interval: Duration) -> std::io::Result<()> {
+    let mut terminal = Terminal::open()?;
     let mut asked = Instant::now();
     loop {
-        terminal.draw(|columns, rows| view::lines(model, columns, rows, now()))?;
+        terminal.draw(|columns, rows| screen.lines(columns, rows))?;
         match wait(interval.saturating_sub(asked.elapsed()))? {
             Next::Quit => return Ok(()),
             Next::Draw => continue,
             Next::Ask => {}
         }
         asked = Instant::now();
-        match ask() {
-            Ok(vars) => model.take(vars, Instant::now()),
-            Err(failure) => model.miss(failure.what),
-        }
+        screen.refresh();
     }
 }
 

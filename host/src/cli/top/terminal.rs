@@ -10,7 +10,7 @@ use crossterm::terminal::{
 };
 use crossterm::{cursor, queue};
 
-use super::view::{Line, Look};
+use super::{Line, Look};
 
 pub(super) struct Terminal(BufWriter<Stdout>);
 

@@ -20,13 +20,13 @@ const KEYS: &str = "   q quits";
 
 /// How a line looks.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Look {
+pub(in crate::cli) enum Look {
     Plain,
     Title,
     Alarm,
 }
 
-pub(super) type Line = (String, Look);
+pub(in crate::cli) type Line = (String, Look);
 
 /// The screen as text that nobody watches: no keys.
 pub(super) fn text(model: &Model, rows: usize, now: u64) -> Vec<String> {

@@ -2,7 +2,17 @@
 //!
 //! Unknown names are ignored, and so are blanks around addresses and directories.
 
+use std::io::Read;
+use std::path::Path;
+
 use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+
+use super::Scope;
+use crate::cli::store::{self, Failure};
+
+/// A longer file is something else.
+const BYTES_MAX: u64 = 16 << 20;
 
 /// The file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,7 +84,7 @@ pub struct Peer {
 }
 
 /// The first of these that is not blank, without its blanks; else nothing.
-pub fn first<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
+fn first<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
     texts.into_iter().map(str::trim).find(|text| !text.is_empty()).unwrap_or_default().to_owned()
 }
 
@@ -88,13 +98,88 @@ pub fn key(text: &str) -> Option<Vec<u8>> {
     is_whole.then(|| (0..digits.len()).step_by(2).filter_map(byte).collect())
 }
 
+/// What counts in a scope: in containers their own value, if there is one.
+fn in_scope(scope: Scope, docker: &str, host: &str) -> String {
+    first([if scope == Scope::Docker { docker } else { "" }, host])
+}
+
+/// As Go reads JSON: the case of a name does not count, and `null` is a value that is left out.
+fn relax(value: Json) -> Json {
+    match value {
+        Json::Object(fields) => {
+            let fields = fields.into_iter().filter(|(_, value)| !value.is_null());
+            fields.map(|(name, value)| (name.to_lowercase(), relax(value))).collect()
+        }
+        Json::Array(items) => items.into_iter().map(relax).collect(),
+        other => other,
+    }
+}
+
+impl Store {
+    /// Where others reach it; empty if the file does not say.
+    pub fn address(&self, scope: Scope) -> String {
+        in_scope(scope, &self.docker_addr, &self.addr)
+    }
+
+    /// Where it listens.
+    pub fn listen_address(&self, scope: Scope) -> String {
+        in_scope(scope, &self.docker_listen_addr, &first([self.listen_addr.as_str(), &self.addr]))
+    }
+}
+
 impl Topology {
+    /// Reads a file.
+    ///
+    /// # Errors
+    /// What is wrong with it.
+    pub fn load(path: &Path) -> store::Result<Self> {
+        let failed = |what: String| {
+            let next = "name a topology file: JSON in UTF-8, with the keys that docs/nokv-0.7.md lists";
+            Failure::new(what, path.display().to_string(), next)
+        };
+        let mut text = String::new();
+        let read = std::fs::File::open(path).and_then(|file| file.take(BYTES_MAX).read_to_string(&mut text));
+        read.map_err(|error| failed(error.to_string()))?;
+        Self::parse(text.trim_start_matches('\u{feff}')).map_err(failed)
+    }
+
+    /// The address of PD; empty if the file does not say.
+    pub fn pd_address(&self, scope: Scope) -> String {
+        self.pd.as_ref().map(|pd| in_scope(scope, &pd.docker_addr, &pd.addr)).unwrap_or_default()
+    }
+
+    /// Its directory.
+    pub fn pd_dir(&self, scope: Scope) -> String {
+        self.pd.as_ref().map(|pd| in_scope(scope, &pd.docker_work_dir, &pd.work_dir)).unwrap_or_default()
+    }
+
+    /// The regions, as `nokv config manifest` would note them.
+    #[cfg(feature = "cluster")]
+    pub fn seeds(&self) -> Vec<crate::RegionMeta> {
+        let peer = |&Peer { store_id, peer_id }: &Peer| crate::RegionPeer { store_id, peer_id };
+        let seed = |region: &Region| crate::RegionMeta {
+            id: region.id,
+            start_key: key(&region.start_key).unwrap_or_default(),
+            end_key: key(&region.end_key).unwrap_or_default(),
+            epoch: crate::RegionEpoch {
+                version: region.epoch.version,
+                conf_version: region.epoch.conf_version,
+            },
+            peers: region.peers.iter().map(peer).collect(),
+            state: crate::RegionState::Running,
+        };
+        self.regions.iter().map(seed).collect()
+    }
+
     /// Reads the text of a file.
     ///
     /// # Errors
     /// What is wrong with it.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let topology: Self = serde_json::from_str(text).map_err(|error| error.to_string())?;
+        let topology: Self = serde_json::from_str(text)
+            .map(relax)
+            .and_then(serde_json::from_value)
+            .map_err(|error| error.to_string())?;
         topology.flaw().map_or(Ok(topology.clone()), Err)
     }
 
@@ -175,7 +260,8 @@ mod tests {
             let error = Topology::parse(text).expect_err(text);
             assert!(error.contains(told), "{text}: {error}");
         }
-        assert_eq!(Topology::parse(r#"{"unknown": 1}"#), Ok(Topology::default()));
+        assert_eq!(Topology::parse(r#"{"unknown": 1, "stores": null}"#), Ok(Topology::default()));
+        assert_eq!(Topology::parse(r#"{"Max_Retries": 3}"#).map(|file| file.max_retries), Ok(3));
     }
 
     #[test]

@@ -6,11 +6,14 @@ use std::path::Path;
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
 
-use self::file::{Region, Store, Topology, first, key};
+pub(super) use self::file::Topology;
+use self::file::{Region, Store, key};
 use super::Session;
+use super::args::Cli;
 use super::store::{Backend, Failure, Result};
 
 mod file;
+mod manifest;
 
 /// The file if none is named.
 const FILE: &str = "raft_config.example.json";
@@ -31,6 +34,12 @@ pub enum ConfigCommand {
 
     /// Print the address or the directory of PD
     Pd(PdArgs),
+
+    /// Note a first region in the directory of a new store
+    ///
+    /// Creates the directory of --workdir if it is missing. Give all stores all regions: `nokv serve --pd-addr` forms the cluster
+    /// from them. A cluster that is formed already does not change.
+    Manifest(manifest::ManifestArgs),
 }
 
 /// How the answer is printed.
@@ -70,6 +79,7 @@ pub enum Format {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Scope {
     /// On this machine.
+    #[value(alias = "local")]
     Host,
     /// In containers.
     Docker,
@@ -104,16 +114,15 @@ fn shown(text: &str) -> String {
 }
 
 fn store_line(topology: &Topology, store: &Store) -> String {
-    let Store { store_id, listen_addr, addr, docker_listen_addr, docker_addr, .. } = store;
     let words = [
-        first([listen_addr.as_str(), addr]),
-        first([addr.as_str()]),
-        first([docker_listen_addr.as_str(), listen_addr, addr]),
-        first([docker_addr.as_str(), addr]),
+        store.listen_address(Scope::Host),
+        store.address(Scope::Host),
+        store.listen_address(Scope::Docker),
+        store.address(Scope::Docker),
         topology.dir(store, false),
         topology.dir(store, true),
     ];
-    format!("{store_id} {}", words.map(word).join(" "))
+    format!("{} {}", store.store_id, words.map(word).join(" "))
 }
 
 fn region_line(region: &Region) -> String {
@@ -134,37 +143,36 @@ fn region_line(region: &Region) -> String {
 
 /// The value that is asked for; empty if the file has none.
 fn of_pd(topology: &Topology, scope: Scope, field: Field) -> String {
-    let pd = topology.pd.clone().unwrap_or_default();
-    let (host, docker) = match field {
-        Field::Addr => (pd.addr, pd.docker_addr),
-        Field::Workdir => (pd.work_dir, pd.docker_work_dir),
-    };
-    match scope {
-        Scope::Host => first([host.as_str()]),
-        Scope::Docker => first([docker.as_str(), &host]),
+    match field {
+        Field::Addr => topology.pd_address(scope),
+        Field::Workdir => topology.pd_dir(scope),
     }
 }
 
 impl<B: Backend> Session<'_, B> {
-    pub(super) fn topology(&mut self, path: Option<&Path>, command: &ConfigCommand) -> Result<()> {
-        let path = path.unwrap_or(Path::new(FILE));
-        let place = path.display().to_string();
-        let failed =
-            |what: String| Failure::new(what, place.clone(), "name a topology file with --config FILE");
-        let text = std::fs::read_to_string(path).map_err(|error| failed(error.to_string()))?;
-        let topology = Topology::parse(&text).map_err(failed)?;
+    pub(super) fn topology(&mut self, cli: &Cli, command: &ConfigCommand) -> Result<()> {
+        let path = cli.config.as_deref().unwrap_or(Path::new(FILE));
+        let load = || Topology::load(path);
         let is_json = |args: &FormatArgs| self.json || args.format == Format::Json;
         let lines = match command {
-            ConfigCommand::Stores(args) if is_json(args) => vec![json!(topology.stores).to_string()],
+            ConfigCommand::Stores(args) if is_json(args) => vec![json!(load()?.stores).to_string()],
             ConfigCommand::Stores(_) => {
+                let topology = load()?;
                 topology.stores.iter().map(|store| store_line(&topology, store)).collect()
             }
-            ConfigCommand::Regions(args) if is_json(args) => vec![json!(topology.regions).to_string()],
-            ConfigCommand::Regions(_) => topology.regions.iter().map(region_line).collect(),
+            ConfigCommand::Regions(args) if is_json(args) => vec![json!(load()?.regions).to_string()],
+            ConfigCommand::Regions(_) => load()?.regions.iter().map(region_line).collect(),
+            ConfigCommand::Manifest(args) => {
+                vec![manifest::write(self.named(cli.workdir.as_deref())?, args)?]
+            }
             ConfigCommand::Pd(args) => {
-                let value = of_pd(&topology, args.scope, args.field);
+                let value = of_pd(&load()?, args.scope, args.field);
                 if value.is_empty() {
-                    return Err(failed("the file does not say this of PD".to_owned()));
+                    return Err(Failure::new(
+                        "the file does not say this of PD",
+                        path.display().to_string(),
+                        "add it to the block pd",
+                    ));
                 }
                 vec![if is_json(&args.format) { json!(value).to_string() } else { value }]
             }

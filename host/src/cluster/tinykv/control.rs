@@ -5,6 +5,7 @@
 use std::pin::pin;
 
 use futures_util::future::{Either, select};
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use nokv_client::{Cluster, ClusterError, Net, Wire};
 use nokv_proto::Bytes;
 use nokv_proto::pb::RegionMeta;
@@ -12,10 +13,10 @@ use nokv_proto::tonic::Status;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
-use nokv_proto::v1::{IdRange, Ids, Locate, Location, Request};
+use nokv_proto::v1::{Get, IdRange, Ids, Locate, Location, Refusal, Request};
 
 use super::errors::status_of;
-use super::here::PATIENCE_MS;
+use super::here::{ELECTION_MS, PATIENCE_MS};
 use super::keys;
 
 /// How long one store may take to answer.
@@ -29,12 +30,13 @@ const OWN_KEY: Bytes = Bytes::from_static(&[0]);
 pub struct Control {
     cluster: Cluster<Wire>,
     addresses: Vec<String>,
+    first_id: u64,
 }
 
 impl Control {
     /// That of `cluster`, of which some stores are at `addresses`.
-    pub const fn new(cluster: Cluster<Wire>, addresses: Vec<String>) -> Self {
-        Self { cluster, addresses }
+    pub const fn new(cluster: Cluster<Wire>, addresses: Vec<String>, first_id: u64) -> Self {
+        Self { cluster, addresses, first_id }
     }
 
     async fn ask(&self, address: &str, request: Request) -> Option<Answer> {
@@ -57,10 +59,19 @@ impl Control {
         let net = self.cluster.net();
         let until_ms = net.now_ms() + PATIENCE_MS;
         while net.now_ms() < until_ms {
+            let command = Some(Command::Locate(Locate { key: key.clone() }));
+            let request = Request { cluster, command, ..Request::default() };
             for address in &self.addresses {
-                let command = Some(Command::Locate(Locate { key: key.clone() }));
-                if let Some(Answer::Location(location)) =
-                    self.ask(address, Request { cluster, command, ..Request::default() }).await
+                let mut answer = self.ask(address, request.clone()).await;
+                // A store without the control region says where that is.
+                if let Some(Answer::Refusal(Refusal { why: Some(Why::NotLeader(hint)) })) = &answer
+                    && let Some(store) = &hint.store
+                {
+                    answer = self.ask(&store.address, request.clone()).await;
+                }
+                // Just after a split, the map may lack one half.
+                if let Some(Answer::Location(location)) = answer
+                    && location.region.as_ref().is_some_and(|region| keys::covers(region, key))
                 {
                     return Ok(location);
                 }
@@ -76,8 +87,42 @@ impl Control {
         if cluster == 0 {
             return Ok(None);
         }
-        let location = self.locate(cluster, &keys::inward(key)?).await?;
-        Ok(location.region.and_then(|region| keys::meta(&region, location.leader)))
+        let (net, key) = (self.cluster.net(), keys::inward(key)?);
+        let until_ms = net.now_ms() + ELECTION_MS;
+        loop {
+            let location = self.locate(cluster, &key).await?;
+            let leader = self.leader(cluster, &location).await;
+            if leader.is_some() || net.now_ms() >= until_ms {
+                return Ok(location
+                    .region
+                    .and_then(|region| keys::meta(&region, leader.unwrap_or(location.leader))));
+            }
+            net.sleep(PAUSE_MS).await;
+        }
+    }
+
+    /// The peer that answers as the leader of a region now. These clients give up if the first peer is on a dead store.
+    async fn leader(&self, cluster: u64, location: &Location) -> Option<u64> {
+        let region = location.region.as_ref()?;
+        let command = Some(Command::Get(Get::default()));
+        let request = Request {
+            cluster,
+            region: region.id,
+            region_version: region.version,
+            command,
+            ..Request::default()
+        };
+        let mut asked = FuturesUnordered::new();
+        for peer in &region.peers {
+            let Some(store) = location.stores.iter().find(|store| store.id == peer.store) else { continue };
+            let (id, answer) = (peer.id, self.ask(&store.address, request.clone()));
+            asked.push(async move { (id, answer.await) });
+        }
+        loop {
+            if let (peer, Some(Answer::Values(_))) = asked.next().await? {
+                return Some(peer);
+            }
+        }
     }
 
     /// `count` timestamps in a row: the first of them.
@@ -87,6 +132,20 @@ impl Control {
 
     /// `count` numbers in a row that nobody had.
     pub async fn ids(&self, count: u32) -> Result<IdRange, Status> {
+        loop {
+            let range = self.next_ids(count).await?;
+            if range.first >= self.first_id {
+                return Ok(range);
+            }
+            // Those below the first one are used up, once in the life of the cluster.
+            let missing = self.first_id.saturating_sub(range.first + u64::from(count));
+            if missing > 0 {
+                self.next_ids(missing.min(super::pd::COUNT_MAX) as u32).await?;
+            }
+        }
+    }
+
+    async fn next_ids(&self, count: u32) -> Result<IdRange, Status> {
         let net = self.cluster.net();
         let until_ms = net.now_ms() + PATIENCE_MS;
         let cluster = self.id().await?;

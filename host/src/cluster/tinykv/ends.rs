@@ -12,9 +12,9 @@ use nokv_proto::pb::{
 };
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
-use nokv_proto::v1::{Commit, Get, Lock, Rollback};
+use nokv_proto::v1::{Commit, Get, Rollback};
 
-use super::errors::{Answered, Refused, abort, commit_expired, locked};
+use super::errors::{Answered, Refused, abort, commit_expired};
 use super::here::Visit;
 use super::reads::nonsense;
 use super::{AT_ONCE, keys};
@@ -38,24 +38,6 @@ fn flaw(start: u64, commit: u64) -> Option<KeyError> {
 }
 
 impl Visit<'_> {
-    /// The first lock that the transaction has on any of these keys. Locks that write nothing are not seen.
-    async fn own_lock(&self, keys: &[Bytes], start: u64) -> Answered<Option<Lock>> {
-        let (mut keys, mut others) = (keys, Vec::new());
-        while !keys.is_empty() {
-            let some = keys.get(..KEYS_MAX).unwrap_or(keys).to_vec();
-            match self.ask(&Command::Get(Get { keys: some, at: 0, pushed: others.clone() })).await? {
-                Err(Refused::Locked(lock)) if lock.start == start => return Ok(Some(lock)),
-                // The next look passes over it.
-                Err(Refused::Locked(lock)) => others.push(lock.start),
-                Ok(Answer::Values(found)) if !found.values.is_empty() => {
-                    keys = keys.get(found.values.len()..).unwrap_or_default();
-                }
-                _ => return Err(nonsense()),
-            }
-        }
-        Ok(None)
-    }
-
     /// Commits one key; gives what speaks against it.
     async fn commit_key(&self, key: &Bytes, start: u64, commit: u64) -> Answered<Option<KeyError>> {
         let (primary, keys) = (key.clone(), vec![key.clone()]);
@@ -64,7 +46,7 @@ impl Visit<'_> {
             // A repetition finds it committed.
             Ok(_) | Err(Refused::Committed(_)) => None,
             Err(Refused::CommitTooLow(least)) => Some(commit_expired(keys::outward(key), commit, least)),
-            Err(Refused::Locked(lock)) => Some(locked(&lock)),
+            Err(Refused::Locked(lock)) => Some(self.rows().locked(&lock)?),
             Err(Refused::RolledBack | Refused::Conflict(_)) => self.no_lock(key, start, commit).await?,
         })
     }
@@ -75,7 +57,7 @@ impl Visit<'_> {
         match self.ask(&Command::Get(get)).await? {
             Ok(Answer::Values(found)) if found.values.iter().any(|value| value.version == commit) => Ok(None),
             Ok(_) => Ok(Some(abort("the transaction holds no lock on the key: it was rolled back"))),
-            Err(Refused::Locked(lock)) => Ok(Some(locked(&lock))),
+            Err(Refused::Locked(lock)) => Ok(Some(self.rows().locked(&lock)?)),
             Err(_) => Err(nonsense()),
         }
     }
@@ -91,7 +73,8 @@ impl Visit<'_> {
         let named = keys.iter().position(Bytes::is_empty).unwrap_or(keys.len());
         let mut open = all_inward(keys.get(..named).unwrap_or_default())?;
         if !open.is_empty() {
-            let lock = self.own_lock(&open, *start).await?;
+            let lock =
+                open.iter().find_map(|key| self.rows().lock_of(key, *start).transpose()).transpose()?;
             let first = lock.and_then(|lock| open.iter().position(|key| *key == lock.primary)).unwrap_or(0);
             let first = open.remove(first);
             if let Some(error) = self.commit_key(&first, *start, *commit).await? {
@@ -110,7 +93,7 @@ impl Visit<'_> {
     }
 
     /// Gives the transaction up at these keys, but for those where it has committed.
-    async fn give_up(&self, keys: &[Bytes], start: u64) -> Answered<()> {
+    pub async fn give_up(&self, keys: &[Bytes], start: u64) -> Answered<()> {
         let rollback = |keys: &[Bytes]| {
             let primary = keys.first().cloned().unwrap_or_default();
             Command::Rollback(Rollback { start, primary, keys: keys.to_vec() })
@@ -143,14 +126,14 @@ impl Visit<'_> {
 
     /// Ends the transaction at one key: whether it had a lock there, or what speaks against it.
     async fn resolve_key(&self, key: &Bytes, start: u64, commit: u64) -> Answered<Result<bool, KeyError>> {
-        let is_locked = self.own_lock(std::slice::from_ref(key), start).await?.is_some();
-        // A lock that writes nothing is not seen, and has to go, too.
+        if self.rows().lock_of(key, start)?.is_none() {
+            return Ok(Ok(false));
+        }
         if commit == 0 {
             self.give_up(std::slice::from_ref(key), start).await?;
-            return Ok(Ok(is_locked));
+            return Ok(Ok(true));
         }
-        let error = self.commit_key(key, start, commit).await?;
-        Ok(error.filter(|_| is_locked).map_or(Ok(is_locked), Err))
+        Ok(self.commit_key(key, start, commit).await?.map_or(Ok(true), Err))
     }
 
     /// KvResolveLock.

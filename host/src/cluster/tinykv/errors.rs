@@ -2,7 +2,9 @@
 
 use nokv_client::ClusterError;
 use nokv_client::space::default_key;
+use nokv_percolator::MutationKind;
 use nokv_proto::Bytes;
+use nokv_proto::pb::mutation::Op;
 use nokv_proto::pb::{
     CommitTsExpired, EpochNotMatch, KeyAlreadyExists, KeyError, Locked, NotLeader, RaftEntryTooLarge,
     RegionError, RegionMeta, WriteConflict,
@@ -33,6 +35,12 @@ impl From<Status> for Stop {
 impl From<ClusterError> for Stop {
     fn from(error: ClusterError) -> Self {
         Self::Status(status_of(&error))
+    }
+}
+
+impl From<crate::Error> for Stop {
+    fn from(error: crate::Error) -> Self {
+        Self::Status(Status::internal(error.to_string()))
     }
 }
 
@@ -87,19 +95,25 @@ pub fn abort(why: &str) -> KeyError {
     KeyError { abort: why.to_owned(), ..KeyError::default() }
 }
 
-/// A lock is in the way.
-pub fn locked(lock: &Lock) -> KeyError {
+/// A lock is in the way. `row` tells more of it, unless it has just gone.
+pub fn locked(lock: &Lock, row: Option<&nokv_percolator::Lock>) -> KeyError {
     if default_key(&lock.primary).is_none() {
         // Its transaction is decided at a key that the client cannot name, and will be over soon.
         let retryable = "the key is locked by a transaction of another client".to_owned();
         return KeyError { retryable, ..KeyError::default() };
     }
+    let lock_type = match row.map(|row| row.kind) {
+        Some(MutationKind::Put) | None => Op::Put,
+        Some(MutationKind::Delete) => Op::Delete,
+        Some(MutationKind::Check) => Op::Lock,
+    };
     let locked = Locked {
         primary_lock: outward(&lock.primary),
         key: outward(&lock.key),
         lock_version: lock.start,
         lock_ttl: lock.ttl_ms,
-        ..Locked::default()
+        lock_type: lock_type.into(),
+        min_commit_ts: row.map_or(0, |row| row.commit_min),
     };
     KeyError { locked: Some(locked), ..KeyError::default() }
 }
@@ -122,7 +136,7 @@ pub fn not_prewritten(refused: &Refused, key: Bytes, primary: Bytes, start: u64)
         KeyError { write_conflict: Some(conflict), ..KeyError::default() }
     };
     match refused {
-        Refused::Locked(lock) => locked(lock),
+        Refused::Locked(lock) => locked(lock, None),
         Refused::Conflict(found) => conflict(found.version, 0),
         // What a transaction left of itself is a write of its own: a rollback stands at its start.
         Refused::RolledBack => conflict(start, start),
@@ -141,10 +155,10 @@ mod tests {
 
     #[test]
     fn a_lock_is_told_with_the_keys_of_the_client() {
-        let found = locked(&lock(b"\x01p")).locked.expect("a lock");
+        let found = locked(&lock(b"\x01p"), None).locked.expect("a lock");
         assert_eq!((&found.key[..], &found.primary_lock[..]), (&b"k"[..], &b"p"[..]));
         assert_eq!((found.lock_version, found.lock_ttl), (9, 30));
-        let other = locked(&lock(b"\xcap"));
+        let other = locked(&lock(b"\xcap"), None);
         assert!(other.locked.is_none() && !other.retryable.is_empty());
     }
 

@@ -22,11 +22,12 @@ use parking_lot::Mutex;
 
 use super::errors::{self, Answered, Refused, Stop};
 use super::keys;
+use super::rows::Rows;
 
 /// How long a request may take.
 pub const PATIENCE_MS: u64 = 3_000;
 /// How long a new leader, or news of a region, is waited for.
-const ELECTION_MS: u64 = 1_000;
+pub const ELECTION_MS: u64 = 1_000;
 /// How long the list of regions is good for, unless something speaks against it.
 const MAP_MS: u64 = 1_000;
 /// A request that has no more time than this tells of a lock instead of waiting for it.
@@ -47,6 +48,7 @@ struct Map {
 pub struct Here {
     cluster: Cluster<Wire>,
     address: String,
+    rows: Rows,
     map: Mutex<Option<Arc<Map>>>,
 }
 
@@ -64,8 +66,8 @@ fn age_of(epoch: RegionEpoch) -> (u64, u64) {
 
 impl Here {
     /// The store at `address`, which is one of `cluster`.
-    pub fn new(cluster: Cluster<Wire>, address: String) -> Self {
-        Self { cluster, address, map: Mutex::default() }
+    pub fn new(cluster: Cluster<Wire>, address: String, rows: Rows) -> Self {
+        Self { cluster, address, rows, map: Mutex::default() }
     }
 
     /// The regions as they were at most so long ago.
@@ -118,6 +120,18 @@ impl Here {
         }
     }
 
+    /// A region that is not on this store, or no longer. A write of these clients fails unless it is told of its region again.
+    async fn elsewhere(&self, map: &Map, id: u64) -> Option<RegionMeta> {
+        if map.cluster == 0 {
+            return None;
+        }
+        self.cluster.overview().await.ok()?.regions.into_iter().find_map(|found| {
+            let mut region = found.region.filter(|region| region.id == id)?;
+            region.peers.sort_by_key(|peer| (peer.store == map.store, peer.store != found.leader));
+            keys::meta(&region, 0)
+        })
+    }
+
     /// What a client is told whose description of a region is not right: the region as it is now, and the one behind it, which
     /// may have been a part of it.
     async fn changed(&self, id: u64) -> Stop {
@@ -126,7 +140,8 @@ impl Here {
             Err(stop) => return stop,
         };
         let Some(region) = map.regions.get(&id).filter(|region| keys::span(region).is_some()) else {
-            return errors::epoch_not_match(None, Vec::new()).into();
+            return errors::epoch_not_match(None, self.elsewhere(&map, id).await.into_iter().collect())
+                .into();
         };
         let next = map.regions.values().find(|next| !region.end.is_empty() && next.start == region.end);
         let mut regions: Vec<RegionMeta> = Vec::new();
@@ -184,6 +199,11 @@ impl Here {
 }
 
 impl Visit<'_> {
+    /// The rows of the store.
+    pub const fn rows(&self) -> &Rows {
+        &self.here.rows
+    }
+
     /// The region that was asked.
     pub const fn region(&self) -> &Region {
         &self.region

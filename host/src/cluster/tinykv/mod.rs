@@ -7,6 +7,7 @@
 //! keys        keys and regions: these clients see the family `default` alone
 //! errors      refusals as errors of `pb`
 //! here        the node's own store: which region is meant, and one command until it is answered
+//! rows        locks and outcomes, read from the store's database
 //! reads       KvGet, KvBatchGet, KvScan
 //! prewrite    KvPrewrite
 //! ends        KvCommit, KvBatchRollback, KvResolveLock
@@ -32,10 +33,11 @@ mod control;
 mod ends;
 mod errors;
 mod here;
-mod keys;
+pub(crate) mod keys;
 mod pd;
 mod prewrite;
 mod reads;
+mod rows;
 mod service;
 mod status;
 
@@ -47,8 +49,14 @@ const AT_ONCE: usize = 64;
 /// The largest answer: these clients take 4 MiB unless they are told otherwise.
 const ANSWER_BYTES_MAX: usize = 32 << 20;
 
-/// Adds the services to those of a store that listens at `address`.
-pub(super) fn serve(routes: Routes, runtime: Handle, address: SocketAddr, others: &[StoreInfo]) -> Routes {
+/// Adds the services to those of a store that listens at `address` and has this database. No id below `first_id` is handed out.
+pub(super) fn serve(
+    routes: Routes,
+    runtime: Handle,
+    address: SocketAddr,
+    others: &[StoreInfo],
+    (db, first_id): (crate::Db, u64),
+) -> Routes {
     let own = match address.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => SocketAddr::new(Ipv4Addr::LOCALHOST.into(), address.port()),
         IpAddr::V6(ip) if ip.is_unspecified() => SocketAddr::new(Ipv6Addr::LOCALHOST.into(), address.port()),
@@ -58,8 +66,8 @@ pub(super) fn serve(routes: Routes, runtime: Handle, address: SocketAddr, others
     addresses.extend(others.iter().map(|store| store.address.clone()));
     let options = ClusterOptions { deadline_ms: PATIENCE_MS, try_ms: PATIENCE_MS / 3, ..Default::default() };
     let cluster = Cluster::new(Wire::new(runtime), &addresses, options);
-    let control = Control::new(cluster.clone(), addresses);
-    let here = Here::new(cluster, own.to_string());
+    let control = Control::new(cluster.clone(), addresses, first_id);
+    let here = Here::new(cluster, own.to_string(), rows::Rows(db));
     routes
         .add_service(TinyKvServer::new(service::Service(Arc::new(here))))
         .add_service(PdServer::new(pd::Service(Arc::new(control))))

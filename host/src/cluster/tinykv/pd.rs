@@ -16,7 +16,7 @@ use nokv_proto::tonic::{self, Request, Response, Status};
 use super::control::Control;
 
 /// Timestamps or ids in one request.
-const COUNT_MAX: u64 = 1 << 16;
+pub const COUNT_MAX: u64 = 1 << 16;
 
 /// See the module.
 pub struct Service(pub Arc<Control>);
@@ -45,7 +45,19 @@ impl Pd for Service {
         &self,
         request: Request<RegionHeartbeatRequest>,
     ) -> Result<Response<RegionHeartbeatResponse>, Status> {
-        check(request.into_inner().region.unwrap_or_default().id, "region")?;
+        let told = request.into_inner().region.unwrap_or_default();
+        check(told.id, "region")?;
+        if let Some(known) = self.0.region(&told.start_key).await? {
+            let is_longer =
+                !known.end_key.is_empty() && (told.end_key.is_empty() || told.end_key > known.end_key);
+            if known.id != told.id || is_longer {
+                return Err(Status::failed_precondition("the range overlaps another region"));
+            }
+            if (told.epoch_version, told.epoch_conf_version) < (known.epoch_version, known.epoch_conf_version)
+            {
+                return Err(Status::failed_precondition("the region has a newer epoch"));
+            }
+        }
         Ok(Response::new(RegionHeartbeatResponse { accepted: true }))
     }
 

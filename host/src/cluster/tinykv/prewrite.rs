@@ -13,7 +13,7 @@ use nokv_proto::v1::request::Command;
 use nokv_proto::v1::{self, CheckTxn, MutationKind, Prewrite};
 use nokv_raftstore::limits::LOCK_MS_MAX;
 
-use super::errors::{self, Answered, Refused, abort, not_prewritten};
+use super::errors::{self, Answered, Refused, abort};
 use super::here::Visit;
 use super::{AT_ONCE, keys};
 
@@ -111,23 +111,63 @@ impl Visit<'_> {
                 commands.extend(rest);
                 for (at, mutation) in failed {
                     let key = keys::outward(&mutation.key);
-                    let error = not_prewritten(&refused, key, request.primary_lock.clone(), start);
+                    let error = self.not_prewritten(&refused, key, request.primary_lock.clone(), start)?;
                     errors.insert(at, error);
                 }
             }
         }
-        let is_primary =
-            |(at, m): (usize, &Mutation)| m.key == request.primary_lock && !errors.contains_key(&at);
-        if request.min_commit_ts > start.saturating_add(1)
-            && request.mutations.iter().enumerate().any(is_primary)
+        let locked: Vec<_> =
+            request.mutations.iter().enumerate().filter(|(at, _)| !errors.contains_key(at)).collect();
+        for some in locked.chunks(AT_ONCE) {
+            let settled =
+                join_all(some.iter().map(|(_, mutation)| self.settle(&mutation.key, request))).await;
+            for ((at, _), error) in some.iter().zip(settled) {
+                errors.extend(error?.map(|error| (*at, error)));
+            }
+        }
+        Ok(PrewriteResponse { errors: errors.into_values().collect() })
+    }
+
+    /// What is left to do for a key that the store has locked.
+    async fn settle(&self, own_key: &Bytes, request: &PrewriteRequest) -> Answered<Option<KeyError>> {
+        let (key, start) = (keys::inward(own_key)?, request.start_version);
+        // A committed `Lock` leaves no version, so the store saw no conflict. None can commit behind the lock that is there now.
+        if let Some((_, version)) =
+            self.rows().last_commit(&key)?.filter(|(of, at)| *of != start && *at > start)
         {
-            // The first key alone decides when the transaction commits.
+            self.give_up(std::slice::from_ref(&key), start).await?;
+            let refused = Refused::Conflict(v1::Conflict { key, version });
+            return self
+                .not_prewritten(&refused, own_key.clone(), request.primary_lock.clone(), start)
+                .map(Some);
+        }
+        if request.min_commit_ts > start.saturating_add(1) {
             let push = request.min_commit_ts - 1;
-            let check = CheckTxn { primary, start, now: start, push, ttl_ms: u64::MAX };
+            let check = CheckTxn { primary: key, start, now: start, push, ttl_ms: u64::MAX };
             // If it is over already, its commit will be told.
             let _ = self.ask(&Command::CheckTxn(check)).await?;
         }
-        Ok(PrewriteResponse { errors: errors.into_values().collect() })
+        Ok(None)
+    }
+
+    /// Why a key was not locked, with what the rows know beyond the refusal.
+    fn not_prewritten(
+        &self,
+        refused: &Refused,
+        key: Bytes,
+        primary: Bytes,
+        start: u64,
+    ) -> Answered<KeyError> {
+        let mut error = errors::not_prewritten(refused, key, primary, start);
+        match (refused, &mut error.write_conflict) {
+            (Refused::Locked(lock), _) => return self.rows().locked(lock),
+            (Refused::Conflict(found), Some(conflict)) => {
+                let last = self.rows().last_commit(&found.key)?.filter(|(_, at)| *at == found.version);
+                conflict.start_ts = last.map_or(0, |(start, _)| start);
+            }
+            _ => {}
+        }
+        Ok(error)
     }
 
     /// What the store is to do for a mutation, unless something speaks against it by itself. A key that must have no value is
@@ -142,7 +182,7 @@ impl Visit<'_> {
         Ok(match self.value(keys::inward(&mutation.key)?, start).await? {
             Ok(None) => Ok(kind),
             Ok(Some(_)) => Err(errors::already_exists(mutation.key.clone())),
-            Err(refused) => Err(not_prewritten(&refused, mutation.key.clone(), Bytes::new(), start)),
+            Err(refused) => Err(self.not_prewritten(&refused, mutation.key.clone(), Bytes::new(), start)?),
         })
     }
 }

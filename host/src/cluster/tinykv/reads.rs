@@ -59,13 +59,16 @@ impl Visit<'_> {
             0 => 1,
             version => version,
         };
-        Ok(match self.value(keys::inward(&request.key)?, at).await? {
-            Ok(Some(value)) => GetResponse { value: value.value, ..GetResponse::default() },
-            Ok(None) => GetResponse { not_found: true, ..GetResponse::default() },
-            Err(errors::Refused::Locked(lock)) => {
-                GetResponse { error: Some(errors::locked(&lock)), ..GetResponse::default() }
-            }
+        let key = keys::inward(&request.key)?;
+        let (value, error) = match self.value(key.clone(), at).await? {
+            Ok(value) => (value, self.rows().met_at(key, at)?),
+            Err(errors::Refused::Locked(lock)) => (None, Some(self.rows().locked(&lock)?)),
             Err(_) => return Err(nonsense()),
+        };
+        Ok(match value {
+            _ if error.is_some() => GetResponse { error, ..GetResponse::default() },
+            Some(value) => GetResponse { value: value.value, ..GetResponse::default() },
+            None => GetResponse { not_found: true, ..GetResponse::default() },
         })
     }
 
@@ -102,15 +105,17 @@ impl Visit<'_> {
         let (mut kvs, mut bytes) = (Vec::new(), 0);
         while kvs.len() < limit && start < end {
             let left = u32::try_from(limit - kvs.len()).unwrap_or(u32::MAX);
-            let scan = Scan { start, end: end.clone(), limit: left, at, ..Scan::default() };
+            let scan = Scan { start: start.clone(), end: end.clone(), limit: left, at, ..Scan::default() };
             let page = match self.ask(&Command::Scan(scan)).await? {
                 Ok(Answer::Pairs(page)) => page,
                 Err(errors::Refused::Locked(lock)) => {
-                    return Ok(ScanResponse { kvs, error: Some(errors::locked(&lock)) });
+                    return Ok(ScanResponse { kvs, error: Some(self.rows().locked(&lock)?) });
                 }
                 _ => return Err(nonsense()),
             };
-            for pair in page.pairs {
+            let lock = self.rows().met_in(&start, if page.more { &page.next } else { &end }, at)?;
+            let is_before = |key: &Bytes| lock.as_ref().is_none_or(|(locked, _)| key < locked);
+            for pair in page.pairs.into_iter().take_while(|pair| is_before(&pair.key)) {
                 let Some(value) = pair.value.filter(|value| is_there(value, at)) else { continue };
                 bytes += pair.key.len() + value.value.len();
                 if bytes > ANSWER_BYTES_MAX {
@@ -118,6 +123,9 @@ impl Visit<'_> {
                 }
                 let (key, value) = (keys::outward(&pair.key), value.value);
                 kvs.push(Kv { key, value, version, ..Kv::default() });
+            }
+            if let Some((_, error)) = lock.filter(|_| kvs.len() < limit) {
+                return Ok(ScanResponse { kvs, error: Some(error) });
             }
             if !page.more {
                 break;

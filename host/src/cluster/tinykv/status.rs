@@ -64,8 +64,8 @@ impl Visit<'_> {
             Status::AliveMs(ttl_ms) => ttl_ms,
         };
         let now = self.now().await?;
-        // A transaction commits above its start in any case.
-        let push = if request.caller_start_ts > start { request.caller_start_ts } else { 0 };
+        let least = self.rows().lock_of(&look.primary, start)?.map_or(u64::MAX, |lock| lock.commit_min);
+        let push = if request.caller_start_ts >= least { request.caller_start_ts } else { 0 };
         if push == 0 && unix_ms(start).saturating_add(ttl_ms) > unix_ms(now) {
             return Ok(alive(ttl_ms, Action::CheckTxnStatusNoAction));
         }

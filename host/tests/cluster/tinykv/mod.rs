@@ -317,3 +317,54 @@ fn pd_gives_rising_numbers() {
         assert!(old.pd.tso(TsoRequest { count: u64::MAX }).await.is_err());
     });
 }
+
+#[test]
+fn locks_of_all_kinds_are_told_with_their_lowest_commit() {
+    World::start(1).run(async |old| {
+        let early = old.ts().await;
+        let written = old.write(vec![put("a", "1"), put("b", "1")], &["a", "b"]).await;
+        let pair = |errors: Vec<KeyError>| {
+            errors[0].write_conflict.as_ref().map(|found| (found.start_ts, found.conflict_ts))
+        };
+        assert_eq!(pair(old.prewrite(early, "b", vec![put("b", "0")]).await), Some(written));
+
+        let (start, reader, least) = (old.ts().await, old.ts().await, old.ts().await);
+        let request = PrewriteRequest {
+            mutations: vec![mutation(Op::Lock, "b", ""), mutation(Op::Delete, "c", "")],
+            primary_lock: "b".into(),
+            start_version: start,
+            min_commit_ts: least,
+            ..PrewriteRequest::default()
+        };
+        assert_eq!(ask!(old, b"b", kv_prewrite, KvPrewriteRequest, request).errors, []);
+        let told = |error: Option<KeyError>| error?.locked.map(|lock| (lock.lock_type(), lock.min_commit_ts));
+        for version in [reader, least] {
+            assert_eq!(told(old.get_at(version, "b").await.error), Some((Op::Lock, least)));
+            assert_eq!(told(old.get_at(version, "c").await.error), Some((Op::Delete, least)));
+            let found = old.scan(ScanRequest { limit: 9, version, ..ScanRequest::default() }).await;
+            assert_eq!((found.kvs.len(), told(found.error)), (1, Some((Op::Lock, least))));
+        }
+        assert_eq!(old.scan(ScanRequest::default()).await.error, None, "the limit comes before the lock");
+        assert_eq!(old.check(start, reader, true, "b").await.action(), Action::CheckTxnStatusNoAction);
+        assert!(
+            old.commit(start, reader, &["c"])
+                .await
+                .error
+                .is_some_and(|error| error.commit_ts_expired.is_some())
+        );
+        assert_eq!(old.resolve(start, least, &["b", "c"]).await, 2);
+
+        // Two transactions that overlap cannot both lock a key, although neither writes it.
+        assert_eq!(
+            pair(old.prewrite(reader, "b", vec![mutation(Op::Lock, "b", "")]).await),
+            Some((start, least))
+        );
+        assert_eq!(old.get("b").await.as_deref(), Some(&b"1"[..]));
+        assert_eq!(old.resolve(reader, 0, &["d"]).await, 0);
+        assert_eq!(
+            old.prewrite(reader, "d", vec![put("d", "1")]).await,
+            [],
+            "a key without a lock was skipped"
+        );
+    });
+}

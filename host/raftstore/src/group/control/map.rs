@@ -108,6 +108,14 @@ pub fn stores(data: &dyn Data) -> Result<Vec<StoreInfo>> {
     data.plain_rows(STORES)?.iter().map(|(_, row)| decode(row)).collect()
 }
 
+/// The regions of the cluster, in the order of their keys.
+///
+/// # Errors
+/// What the store met.
+pub fn regions(data: &dyn Data) -> Result<Vec<Region>> {
+    data.plain_rows(REGIONS)?.iter().map(|(_, row)| decode(row)).collect()
+}
+
 /// The region that has a key, as far as this replica of the control region knows.
 ///
 /// # Errors

@@ -64,8 +64,8 @@ fn tables_are_aligned_and_keys_escaped() {
     assert_eq!(
         stores.lines().take(2).collect::<Vec<_>>(),
         [
-            "store  address         zone  state  replicas  leads      size    heard",
-            "    1  10.0.0.1:20160  -     good          2      1  3.00 MiB  0 s ago",
+            "store  address         zone  state  replicas  leads      size    heard  free  note",
+            "    1  10.0.0.1:20160  -     good          2      1  3.00 MiB  0 s ago  -",
         ]
     );
     assert_eq!(

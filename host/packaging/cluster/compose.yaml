@@ -1,0 +1,93 @@
+# A cluster in containers: PD, three stores, and a Redis server.
+#
+#   docker compose -f host/packaging/cluster/compose.yaml up -d --build --wait
+#   redis-cli -p 6380 set hello world
+#
+# There is no encryption and no password, so ports are published to this machine only.
+name: nokv
+
+x-common: &common
+  build:
+    context: ../../..
+    dockerfile: host/packaging/Containerfile
+  user: "999"
+  read_only: true
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+  restart: unless-stopped
+  stop_signal: SIGINT
+  stop_grace_period: 30s
+  # A node is healthy when its database takes writes; the Redis server, when all regions do.
+  healthcheck:
+    test:
+      - CMD
+      - bash
+      - -c
+      - exec 3<>/dev/tcp/127.0.0.1/9090 && printf 'GET /health HTTP/1.0\r\n\r\n' >&3 && head -n 1 <&3 | grep -q ' 200 '
+    interval: 5s
+    timeout: 5s
+    start_period: 60s
+
+x-topology: &topology ./raft_config.example.json:/etc/nokv/raft_config.json:ro
+
+services:
+  pd:
+    <<: *common
+    container_name: nokv-pd
+    command: >-
+      pd --config /etc/nokv/raft_config.json --scope docker --addr 0.0.0.0:2379
+      --insecure --metrics-addr 0.0.0.0:9090 --metrics-allow-remote
+    ports: ["127.0.0.1:2379:2379"]
+    volumes: [*topology, "pd-data:/var/lib/nokv-pd"]
+
+  node1:
+    <<: *common
+    container_name: nokv-node1
+    command: >-
+      serve --raft-config /etc/nokv/raft_config.json --scope docker --store-id 1
+      --insecure --metrics-addr 0.0.0.0:9090 --metrics-allow-remote
+    ports: ["127.0.0.1:20160:20160"]
+    volumes: [*topology, "node1-data:/var/lib/nokv"]
+    depends_on:
+      pd: {condition: service_healthy}
+
+  node2:
+    <<: *common
+    container_name: nokv-node2
+    command: >-
+      serve --raft-config /etc/nokv/raft_config.json --scope docker --store-id 2
+      --insecure --metrics-addr 0.0.0.0:9090 --metrics-allow-remote
+    ports: ["127.0.0.1:20161:20160"]
+    volumes: [*topology, "node2-data:/var/lib/nokv"]
+    depends_on:
+      pd: {condition: service_healthy}
+
+  node3:
+    <<: *common
+    container_name: nokv-node3
+    command: >-
+      serve --raft-config /etc/nokv/raft_config.json --scope docker --store-id 3
+      --insecure --metrics-addr 0.0.0.0:9090 --metrics-allow-remote
+    ports: ["127.0.0.1:20162:20160"]
+    volumes: [*topology, "node3-data:/var/lib/nokv"]
+    depends_on:
+      pd: {condition: service_healthy}
+
+  redis:
+    <<: *common
+    container_name: nokv-redis
+    command: >-
+      redis --raft-config /etc/nokv/raft_config.json --addr-scope docker --addr 0.0.0.0:6380
+      --insecure --metrics-addr 0.0.0.0:9090 --metrics-allow-remote
+    ports: ["127.0.0.1:6380:6380"]
+    volumes: [*topology]
+    depends_on:
+      node1: {condition: service_healthy}
+      node2: {condition: service_healthy}
+      node3: {condition: service_healthy}
+
+volumes:
+  pd-data:
+  node1-data:
+  node2-data:
+  node3-data:

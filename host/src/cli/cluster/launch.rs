@@ -1,0 +1,244 @@
+//! What a node starts with: flags first, then the topology file, then its directory, then the defaults.
+//!
+//! Who may call it: [`super::serve`]. Files are only read here, and nobody is asked.
+
+use std::collections::BTreeMap;
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use nokv_raftstore::group::control::{FIRST_ID, map};
+
+use super::original::RaftArgs;
+use super::{PdArgs, ServeArgs, founder, timing};
+use crate::cli::args::Cli;
+use crate::cli::db::{failure, open_read_only, replicas, text_of};
+use crate::cli::regions;
+use crate::cli::store::{Failure, Result};
+use crate::cli::topology::{Scope, Topology};
+use crate::cluster::{NodeOptions, StoreInfo};
+use crate::{RegionMeta, RegionState};
+
+const ADDRESS: &str = "127.0.0.1:20160";
+const PD_ADDRESS: &str = "127.0.0.1:2379";
+const PD_DIR: &str = "nokv-pd";
+/// Regions that a greeting shows.
+const SAMPLES: usize = 5;
+
+/// A node that is about to start.
+pub(super) struct Launch {
+    pub options: NodeOptions,
+    /// The address of PD, and how long an answer may take.
+    pub pd: Option<String>,
+    pub timeout: Duration,
+    /// Has the directory never been part of a cluster? Known only for nodes of a topology.
+    pub is_new: bool,
+    /// The regions that the cluster is to begin with.
+    pub seeds: Vec<RegionMeta>,
+    /// What it prints once it listens at an address.
+    pub greeting: Box<dyn FnOnce(SocketAddr) -> Vec<String>>,
+}
+
+/// What a directory knows of its cluster.
+#[derive(Default)]
+struct Known {
+    /// What `nokv config manifest` wrote.
+    seeds: Vec<RegionMeta>,
+    /// Its replicas, if it belongs to a cluster.
+    replicas: Option<Vec<RegionMeta>>,
+    stores: Vec<StoreInfo>,
+}
+
+impl Known {
+    fn read(dir: &Path) -> Result<Self> {
+        let dir = text_of(dir)?;
+        // What is wrong with a directory is told when the node opens it.
+        if !nokv_core::manifest::probe(&nokv_vfs_std::StdFs::new(), dir).unwrap_or(false) {
+            return Ok(Self::default());
+        }
+        let known = open_read_only(dir).and_then(|db| {
+            let replicas = replicas(&db)?;
+            let stores = if replicas.is_some() { map::stores(&db)? } else { Vec::new() };
+            let seeds = db.regions().into_iter().filter(|region| region.state != RegionState::Tombstone);
+            Ok(Self { seeds: seeds.collect(), replicas, stores })
+        });
+        known.map_err(|error| failure(dir, &error))
+    }
+}
+
+/// `HOST:PORT`, or `:PORT` for all addresses of this machine.
+fn address(text: &str) -> Result<SocketAddr> {
+    let whole = if text.starts_with(':') { format!("0.0.0.0{text}") } else { text.to_owned() };
+    whole.to_socket_addrs().ok().and_then(|all| all.min_by_key(SocketAddr::is_ipv6)).ok_or_else(|| {
+        Failure::new(
+            "this is not an address",
+            format!("--addr {text}"),
+            "use IP:PORT, such as 127.0.0.1:20160",
+        )
+    })
+}
+
+fn peer(text: &str) -> Result<(u64, String)> {
+    let parts = text.split_once('=').and_then(|(id, address)| Some((id.parse().ok()?, address.to_owned())));
+    parts.ok_or_else(|| {
+        Failure::new(
+            "this is not a node",
+            format!("--peer {text}"),
+            "use N=HOST:PORT, such as 2=10.0.0.2:20160",
+        )
+    })
+}
+
+fn others(addresses: impl IntoIterator<Item = (u64, String)>, own: u64) -> Vec<StoreInfo> {
+    let others = addresses.into_iter().filter(|(id, _)| *id != own);
+    others.map(|(id, address)| StoreInfo { id, address, ..StoreInfo::default() }).collect()
+}
+
+fn given(text: String) -> Option<String> {
+    Some(text).filter(|text| !text.is_empty())
+}
+
+/// The store that a number of `--peer` means. In NoKV 0.7 it is that of a replica, although its help speaks of stores.
+fn store_of(id: u64, seeds: &[RegionMeta]) -> Option<u64> {
+    let peers = || seeds.iter().flat_map(|region| &region.peers);
+    let peer = peers().find(|peer| peer.peer_id == id).or_else(|| peers().find(|peer| peer.store_id == id));
+    peer.map(|peer| peer.store_id)
+}
+
+/// The first lines that a store of NoKV 0.7 prints.
+fn regions_lines(regions: &[RegionMeta], id: u64) -> Vec<String> {
+    if regions.is_empty() {
+        return vec!["Manifest contains no regions; waiting for bootstrap".to_owned()];
+    }
+    let here = regions.iter().filter(|region| region.peers.iter().any(|peer| peer.store_id == id)).count();
+    let mut lines = vec![format!("Manifest regions: {}, local peers started: {here}", regions.len())];
+    if here < regions.len() {
+        lines.push(format!("Store {id} not present in {} region(s)", regions.len() - here));
+    }
+    lines.push("Sample regions:".to_owned());
+    lines.extend(regions.iter().take(SAMPLES).map(regions::line));
+    lines
+}
+
+impl Launch {
+    /// Of `nokv serve`.
+    pub(super) fn of_store(dir: Option<&Path>, pd: Option<&str>, args: &ServeArgs) -> Result<Self> {
+        let (id, scope, path) = (args.store_id, args.topology.scope, args.topology.raft_config.as_deref());
+        let file = path.map(Topology::load).transpose()?.unwrap_or_default();
+        let own = file.stores.iter().find(|store| store.store_id == id);
+        if let (Some(path), None) = (path, own) {
+            let next = "nokv config stores lists them";
+            return Err(Failure::new(
+                format!("the file has no store {id}"),
+                path.display().to_string(),
+                next,
+            ));
+        }
+        let of_file = || given(file.dir(own?, scope == Scope::Docker)).map(PathBuf::from);
+        let dir = dir.map(Path::to_owned).or_else(of_file).ok_or_else(crate::cli::unnamed)?;
+        let pd = pd.map(str::to_owned).or_else(|| given(file.pd_address(scope)));
+        let is_original = pd.is_some() || path.is_some();
+        let listen = args.addr.clone().or_else(|| given(own?.listen_address(scope)));
+        let listen = address(listen.as_deref().unwrap_or(ADDRESS))?;
+        let is_as_in_file = args.addr.is_none() || listen.ip().is_unspecified();
+        let options = NodeOptions {
+            listen,
+            address: own.filter(|_| is_as_in_file).map(|own| own.address(scope)).unwrap_or_default(),
+            others: others(args.peer.iter().map(|text| peer(text)).collect::<Result<Vec<_>>>()?, id),
+            split_bytes: args.split_bytes,
+            split_load: args.split_load,
+            raft: Some(timing::options(&args.raft, is_original)?),
+            ..NodeOptions::new(id, &dir)
+        };
+        let greeting =
+            Box::new(move |at| vec![format!("nokv node {id} of {} listens at {at}", dir.display())]);
+        let launch = Self {
+            options,
+            pd,
+            timeout: args.topology.pd_timeout,
+            is_new: false,
+            seeds: Vec::new(),
+            greeting,
+        };
+        if is_original { launch.in_topology(&file, args) } else { Ok(launch) }
+    }
+
+    /// Adds what the file and the directory say of regions and of the other stores.
+    fn in_topology(mut self, file: &Topology, args: &ServeArgs) -> Result<Self> {
+        let id = self.options.id;
+        let known = Known::read(&self.options.database.work_dir)?;
+        self.seeds = if file.regions.is_empty() { known.seeds } else { file.seeds() };
+        self.is_new = known.replicas.is_none();
+        let mut addresses: BTreeMap<u64, String> =
+            known.stores.into_iter().map(|store| (store.id, store.address)).collect();
+        for store in &file.stores {
+            addresses.extend(given(store.address(args.topology.scope)).map(|at| (store.store_id, at)));
+        }
+        for StoreInfo { id, address, .. } in self.options.others {
+            match store_of(id, &self.seeds) {
+                Some(store) => drop(addresses.insert(store, address)),
+                None => tracing::warn!("--peer {id}={address} is ignored: no region has such a replica"),
+            }
+        }
+        let mut stores = self.seeds.iter().flat_map(|region| &region.peers).map(|peer| peer.store_id);
+        let unknown = stores.find(|store| *store != id && !addresses.contains_key(store));
+        match (founder::of(&self.seeds), unknown) {
+            _ if !self.is_new || self.seeds.is_empty() => {}
+            (None, _) => {
+                tracing::warn!("no region has the first key: form the cluster with nokv cluster init")
+            }
+            (Some(founder), Some(store)) if founder == id => {
+                let what = format!("the regions have replicas on store {store}, whose address is unknown");
+                return Err(Failure::new(what, "--peer", format!("add --peer {store}=HOST:PORT")));
+            }
+            _ => {}
+        }
+        self.options.others = others(addresses, id);
+        let mut lines = regions_lines(known.replicas.as_ref().unwrap_or(&self.seeds), id);
+        let (pd, peers) = (self.pd.clone(), given(args.peer.join(", ")));
+        self.greeting = Box::new(move |at| {
+            lines.push(format!("TinyKv service listening on {at} (store={id})"));
+            lines.extend(pd.iter().map(|pd| format!("Serve mode: cluster (PD enabled, addr={pd})")));
+            lines.extend(peers.map(|peers| format!("Configured peers: {peers}")));
+            lines.extend(pd.map(|pd| format!("PD heartbeat sink enabled: {pd}")));
+            lines
+        });
+        Ok(self)
+    }
+
+    /// Of `nokv pd`.
+    pub(super) fn of_pd(cli: &Cli, args: &PdArgs) -> Result<Self> {
+        let file = cli.config.as_deref().map(Topology::load).transpose()?.unwrap_or_default();
+        let dir = cli.workdir.clone().or_else(|| given(file.pd_dir(args.scope)).map(PathBuf::from));
+        let dir = dir.unwrap_or_else(|| PD_DIR.into());
+        let of_file = given(file.pd_address(args.scope));
+        let listen = address(args.addr.as_deref().or(of_file.as_deref()).unwrap_or(PD_ADDRESS))?;
+        let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+        if nokv_client::unix_ms(args.ts_start) >= now_ms {
+            let next = "leave it out: timestamps are Unix milliseconds times 2^18";
+            return Err(Failure::new("this timestamp lies in the future", "--ts-start", next));
+        }
+        let known = Known::read(&dir)?;
+        let options = NodeOptions {
+            listen,
+            address: of_file
+                .filter(|_| args.addr.is_none() || listen.ip().is_unspecified())
+                .unwrap_or_default(),
+            others: others(known.stores.into_iter().map(|store| (store.id, store.address)), args.store_id),
+            no_data: true,
+            first_id: args.id_start,
+            raft: Some(timing::options(&RaftArgs::default(), true)?),
+            ..NodeOptions::new(args.store_id, &dir)
+        };
+        let (is_new, first_id) = (known.replicas.is_none(), args.id_start.max(FIRST_ID));
+        let regions = known.replicas.map_or(0, |regions| regions.len());
+        let greeting = Box::new(move |at| {
+            vec![
+                format!("PD restored {regions} region(s) from manifest: {}", dir.display()),
+                format!("PD allocator starts: id={first_id} ts={}", now_ms << 18),
+                format!("PD-lite service listening on {at}"),
+            ]
+        });
+        Ok(Self { options, pd: None, timeout: Duration::ZERO, is_new, seeds: Vec::new(), greeting })
+    }
+}

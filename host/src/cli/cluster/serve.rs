@@ -1,0 +1,180 @@
+//! `nokv serve` and `nokv pd`: one node, until it is told to end.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use super::founder::{self, Founder};
+use super::launch::Launch;
+use super::run::{LOOK_EVERY, signals, split_list};
+use super::{NodeArgs, PdArgs, ServeArgs, page};
+use crate::cli::Session;
+use crate::cli::args::Cli;
+use crate::cli::db::failure;
+use crate::cli::store::{Backend, Failure, Result};
+use crate::cluster::{Client, ClusterError, ClusterOptions, Node, NodeError, NodeOptions, StoreInfo};
+use crate::{Error, Options};
+
+/// How long a node waits for its directory.
+const HANDOVER: Duration = Duration::from_secs(25);
+/// How long a new node waits for its PD.
+const PD_PATIENCE: Duration = Duration::from_secs(5);
+
+fn node_failure(dir: &Path, error: &NodeError) -> Failure {
+    let place = dir.display().to_string();
+    match error {
+        NodeError::Database(error) => failure(&place, error),
+        NodeError::Unprotected(_) => {
+            let next =
+                "use an address that only this machine can reach, or add --insecure if you trust the network";
+            Failure::new(error.to_string(), "--addr", next)
+        }
+        NodeError::Join { .. } => {
+            let next = "check the addresses of --join: one of them must be a node of the cluster that runs";
+            Failure::new(error.to_string(), place, next)
+        }
+        NodeError::Taken { .. } => {
+            let next = "choose another --store-id; nokv cluster stores lists those in use";
+            Failure::new(error.to_string(), place, next)
+        }
+        NodeError::Start(_) => Failure::new(error.to_string(), place, "choose another port with --addr"),
+    }
+}
+
+/// Set when standard input ends.
+fn end_of_input() -> Arc<AtomicBool> {
+    let ended = Arc::new(AtomicBool::new(false));
+    let tell = ended.clone();
+    std::thread::spawn(move || {
+        // However it ends, it has ended.
+        let _ = std::io::copy(&mut std::io::stdin().lock(), &mut std::io::sink());
+        tell.store(true, Ordering::Release);
+    });
+    ended
+}
+
+/// Starts a node. One that was started by another process may find its directory in the hands of the node before it, which is
+/// about to end because that process has ended.
+fn start(options: NodeOptions, may_follow_another: bool) -> std::result::Result<Node, NodeError> {
+    let end = Instant::now() + HANDOVER;
+    loop {
+        match Node::start(options.clone()) {
+            Err(NodeError::Database(Error::Locked { .. })) if may_follow_another && Instant::now() < end => {
+                std::thread::sleep(LOOK_EVERY);
+            }
+            started => return started,
+        }
+    }
+}
+
+/// A client for the questions of a node that starts.
+fn client(address: &str, launch: &Launch) -> std::result::Result<Client, ClusterError> {
+    let ms = launch.timeout.clamp(LOOK_EVERY, HANDOVER).as_millis() as u64;
+    Client::new(&[address], ClusterOptions { deadline_ms: ms, try_ms: ms, ..ClusterOptions::default() })
+}
+
+/// Adds PD to the nodes that this one knows. Only a new node needs it to answer.
+fn meet_pd(launch: &mut Launch, address: &str) -> std::result::Result<(), ClusterError> {
+    let client = client(address, launch)?;
+    let end = Instant::now() + PD_PATIENCE;
+    let status = loop {
+        match client.wait(client.cluster().status(address)) {
+            Ok(status) => break status,
+            Err(error) if !launch.is_new => {
+                tracing::warn!(%error, "PD does not answer: the node starts without it");
+                return Ok(());
+            }
+            Err(error) if Instant::now() >= end => return Err(error),
+            Err(_) => std::thread::sleep(LOOK_EVERY),
+        }
+    };
+    let pd = StoreInfo { address: address.to_owned(), ..status.store.unwrap_or_default() };
+    if pd.id == launch.options.id {
+        return Err(ClusterError::Invalid(format!("PD has the number {}, too", pd.id)));
+    }
+    if launch.is_new && launch.seeds.is_empty() && status.cluster != 0 {
+        launch.options.join.push(pd.address.clone());
+    }
+    launch.options.others.retain(|other| other.id != pd.id);
+    launch.options.others.push(pd);
+    Ok(())
+}
+
+impl<B: Backend> Session<'_, B> {
+    pub(in crate::cli) fn serve_node(
+        &mut self,
+        dir: Option<&Path>,
+        pd: Option<&str>,
+        args: &ServeArgs,
+    ) -> Result<()> {
+        args.node.service.start_log_of_node(args.store_id, args.raft.raft_debug_log)?;
+        self.run_node(Launch::of_store(dir, pd, args)?, &args.node)
+    }
+
+    pub(in crate::cli) fn serve_pd(&mut self, cli: &Cli, args: &PdArgs) -> Result<()> {
+        args.node.service.start_log_of_node(args.store_id, false)?;
+        self.run_node(Launch::of_pd(cli, args)?, &args.node)
+    }
+
+    fn run_node(&mut self, mut launch: Launch, args: &NodeArgs) -> Result<()> {
+        let (id, dir) = (launch.options.id, launch.options.database.work_dir.clone());
+        launch.options = NodeOptions {
+            address: args.advertise.clone().unwrap_or(launch.options.address),
+            database: Options { work_dir: dir.clone(), ..self.config.clone().unwrap_or_default() },
+            insecure: args.insecure,
+            join: args.join.clone(),
+            zone: args.zone.clone(),
+            history: args.history,
+            reserve_bytes: args.reserve_bytes,
+            level: args.level,
+            ..launch.options
+        };
+        for pd in split_list(launch.pd.as_deref().unwrap_or_default()) {
+            let next = "start nokv pd first, or check --pd-addr";
+            meet_pd(&mut launch, &pd).map_err(|error| Failure::new(error.to_string(), pd, next))?;
+        }
+        let mut signals = signals()?;
+        let page = page::listener(&args.service)?;
+        let input = if args.end_with_stdin { end_of_input() } else { Arc::default() };
+        let node =
+            start(launch.options.clone(), args.end_with_stdin).map_err(|error| node_failure(&dir, &error))?;
+        let (at, others) = (node.address(), &launch.options.others);
+        // Commands that meet the lock say how to ask the cluster instead.
+        crate::cli::db::announce(&dir.to_string_lossy(), &format!("nokv://{at}"));
+        let own = StoreInfo { id, address: at.to_string(), ..StoreInfo::default() };
+        let page = page.map(|listener| page::serve_node(listener, &node, &own, others)).transpose()?;
+        if let Some(server) = &page {
+            self.tell_page(server)?;
+        }
+        if at.ip().is_unspecified() && launch.options.address.is_empty() {
+            self.note(&format!(
+                "other machines cannot reach {at}: name this node with --advertise HOST:PORT"
+            ))?;
+        }
+        let not_formed = |error: ClusterError| {
+            Failure::new(
+                error.to_string(),
+                "forming the cluster",
+                "check the addresses and regions of the topology",
+            )
+        };
+        let mut founder = None;
+        if launch.is_new && founder::of(&launch.seeds) == Some(id) {
+            let address =
+                Some(&launch.options.address).filter(|at| !at.is_empty()).unwrap_or(&own.address).clone();
+            let client = client(&address, &launch).map_err(not_formed)?;
+            let stores = [StoreInfo { address, ..own }].into_iter().chain(others.clone());
+            founder = Some(Founder::new(client, stores.collect(), launch.seeds));
+        }
+        self.print(&(launch.greeting)(at))?;
+        self.out.flush().map_err(|error| Failure::output(&error))?;
+        while signals.pending().next().is_none() && !input.load(Ordering::Acquire) && !node.has_ended() {
+            if founder.as_mut().map(Founder::step).transpose().map_err(not_formed)? == Some(true) {
+                founder = None;
+            }
+            std::thread::sleep(LOOK_EVERY);
+        }
+        node.stop().map_err(|error| node_failure(&dir, &error))
+    }
+}

@@ -1,0 +1,60 @@
+//! The Raft flags of `nokv serve` as options of its groups.
+//!
+//! A store's clock always ticks at the same rate, because its reports and its housekeeping count the same ticks. The flags give
+//! times, and these are counted in the store's ticks.
+
+use std::time::Duration;
+
+use nokv_raftstore::group::raft::RaftOptions;
+use nokv_raftstore::server::ServerOptions;
+
+use super::original::RaftArgs;
+use crate::cli::store::{Failure, Result};
+
+/// The defaults of NoKV 0.7: a tick, ticks before an election, messages in flight.
+const ORIGINAL: (Duration, usize, usize) = (Duration::from_millis(100), 10, 256);
+/// Clients give up long before a slower election ends.
+const ELECTION_MAX: Duration = Duration::from_secs(60);
+
+/// The options that the flags ask for. `is_original`: what they leave open is as in NoKV 0.7.
+pub(super) fn options(args: &RaftArgs, is_original: bool) -> Result<RaftOptions> {
+    let ServerOptions { tick: own_tick, raft, .. } = ServerOptions::new(0, ([127, 0, 0, 1], 0).into(), 0);
+    let (tick, election, inflight) =
+        if is_original { ORIGINAL } else { (own_tick, raft.election_ticks, raft.inflight_messages_max) };
+    let tick = args.raft_tick_interval.filter(|tick| !tick.is_zero()).unwrap_or(tick);
+    let election = tick.saturating_mul(args.election_tick.unwrap_or(election as u32));
+    let heartbeat = tick.saturating_mul(args.heartbeat_tick.unwrap_or(raft.heartbeat_ticks as u32));
+    if election <= heartbeat || election > ELECTION_MAX {
+        let what = format!("an election after {election:?} does not go with heartbeats every {heartbeat:?}");
+        return Err(Failure::new(
+            what,
+            "--election-tick",
+            "make it longer than a heartbeat, and a minute at most",
+        ));
+    }
+    let ticks = |time: Duration| time.as_nanos().div_ceil(own_tick.as_nanos()) as usize;
+    Ok(RaftOptions {
+        election_ticks: ticks(election).max(ticks(heartbeat) + 1),
+        heartbeat_ticks: ticks(heartbeat),
+        message_bytes_max: args.raft_max_msg_bytes.unwrap_or(raft.message_bytes_max),
+        inflight_messages_max: args.raft_max_inflight.map_or(inflight, usize::from),
+        ..raft
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_counted_in_the_ticks_of_the_store() {
+        let of = |ms, election_tick, is_original| {
+            let raft_tick_interval = Some(Duration::from_millis(ms));
+            let args = RaftArgs { raft_tick_interval, election_tick, ..RaftArgs::default() };
+            options(&args, is_original).ok().map(|raft| (raft.election_ticks, raft.heartbeat_ticks))
+        };
+        assert_eq!((of(0, None, false), of(0, None, true)), (Some((8, 2)), Some((20, 4))));
+        assert_eq!(of(1, None, true), Some((2, 1)));
+        assert_eq!((of(0, Some(2), true), of(u64::MAX, None, true)), (None, None));
+    }
+}

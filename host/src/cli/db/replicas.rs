@@ -1,0 +1,44 @@
+//! The regions in the directory of a node, as far as its tables tell them.
+
+use nokv_raftstore::group::control::{REGION, map};
+use nokv_raftstore::rows;
+
+use crate::cluster::tinykv::keys;
+use crate::{Db, Error, RegionEpoch, RegionMeta, RegionPeer, RegionState};
+
+/// The regions of plain keys that a node has replicas of, by id. A node that has only the control region tells its map of the
+/// cluster. `None`: the database belongs to no cluster.
+pub(in crate::cli) fn replicas(db: &Db) -> Result<Option<Vec<RegionMeta>>, Error> {
+    if db.cf(rows::FAMILY_NAME).is_none() {
+        return Ok(None);
+    }
+    let stored = rows::load(db)?;
+    if stored.identity.is_none() {
+        return Ok(None);
+    }
+    let mut regions: Vec<_> = stored
+        .peers
+        .into_iter()
+        .filter_map(|(state, _)| Some((state.region?, state.installing == 0)))
+        .collect();
+    if regions.iter().all(|(region, _)| region.id == REGION) {
+        regions = map::regions(db)?.into_iter().map(|region| (region, true)).collect();
+    }
+    regions.sort_by_key(|(region, _)| region.id);
+    let shown = regions.into_iter().filter_map(|(region, runs)| {
+        let meta = keys::meta(&region, 0)?;
+        Some(RegionMeta {
+            id: region.id,
+            start_key: meta.start_key.to_vec(),
+            end_key: meta.end_key.to_vec(),
+            epoch: RegionEpoch { version: region.version, conf_version: region.members_version },
+            peers: region
+                .peers
+                .iter()
+                .map(|peer| RegionPeer { store_id: peer.store, peer_id: peer.id })
+                .collect(),
+            state: if runs { RegionState::Running } else { RegionState::New },
+        })
+    });
+    Ok(Some(shown.collect()))
+}

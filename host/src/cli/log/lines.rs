@@ -1,0 +1,84 @@
+//! The form of a line of the log. The number of the node stands in each, whichever thread writes it.
+
+use std::fmt;
+
+use serde_json::{Value as Json, json};
+use tracing::field::{Field, Visit};
+use tracing::{Event, Subscriber};
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
+use tracing_subscriber::registry::LookupSpan;
+
+/// `--log-format`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
+pub enum Format {
+    /// Time, level, message, then NAME=VALUE
+    #[default]
+    Text,
+    /// One JSON object on each line
+    Json,
+}
+
+/// Writes events as lines.
+pub(in crate::cli) struct Lines {
+    pub format: Format,
+    pub node: Option<u64>,
+}
+
+/// The fields of an event as an object.
+struct Fields(Json);
+
+impl Visit for Fields {
+    fn record_u64(&mut self, field: &Field, value: u64) {
+        self.0[field.name()] = value.into();
+    }
+
+    fn record_i64(&mut self, field: &Field, value: i64) {
+        self.0[field.name()] = value.into();
+    }
+
+    fn record_bool(&mut self, field: &Field, value: bool) {
+        self.0[field.name()] = value.into();
+    }
+
+    fn record_str(&mut self, field: &Field, value: &str) {
+        self.0[field.name()] = value.into();
+    }
+
+    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        self.0[field.name()] = format!("{value:?}").into();
+    }
+}
+
+impl<S, N> FormatEvent<S, N> for Lines
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    N: for<'a> FormatFields<'a> + 'static,
+{
+    fn format_event(
+        &self,
+        context: &FmtContext<'_, S, N>,
+        mut out: Writer<'_>,
+        event: &Event<'_>,
+    ) -> fmt::Result {
+        if self.format == Format::Text {
+            let mut line = String::new();
+            tracing_subscriber::fmt::format().format_event(context, Writer::new(&mut line), event)?;
+            return match self.node {
+                Some(node) => writeln!(out, "{} node={node}", line.trim_end()),
+                None => out.write_str(&line),
+            };
+        }
+        // Not "level": events of compactions have a field of that name.
+        let mut fields = Fields(json!({
+            "time": humantime::format_rfc3339_micros(std::time::SystemTime::now()).to_string(),
+            "severity": event.metadata().level().as_str(),
+            "target": event.metadata().target(),
+        }));
+        if let Some(node) = self.node {
+            fields.0["node"] = node.into();
+        }
+        event.record(&mut fields);
+        writeln!(out, "{}", fields.0)
+    }
+}

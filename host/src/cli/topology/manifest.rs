@@ -1,0 +1,71 @@
+//! `nokv config manifest`: notes a first region in the directory of a store that has not started yet.
+
+use std::path::Path;
+
+use clap::{Args, value_parser};
+
+use super::file::key;
+use crate::cli::db::Files;
+use crate::cli::store::{Access, Backend, Failure, Result, Store};
+use crate::{RegionEpoch, RegionMeta, RegionPeer, RegionState};
+
+/// `nokv config manifest`.
+#[derive(Debug, Args)]
+pub struct ManifestArgs {
+    /// Number of the region
+    #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..))]
+    pub region_id: u64,
+
+    /// A replica: the number of its store, and its own; can be repeated
+    #[arg(long, value_name = "STORE:PEER", required = true, value_parser = peer)]
+    pub peer: Vec<RegionPeer>,
+
+    /// First key: text, or hex: and digits
+    #[arg(long, value_name = "KEY", default_value = "-", allow_hyphen_values = true)]
+    pub start_key: String,
+
+    /// First key of the next region
+    #[arg(long, value_name = "KEY", default_value = "-", allow_hyphen_values = true)]
+    pub end_key: String,
+
+    /// Version of the range
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    pub epoch_version: u64,
+
+    /// Version of the members; 0 stands for their number
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    pub epoch_conf_version: u64,
+
+    /// running, or tombstone for a region that is gone
+    #[arg(long, default_value = "running")]
+    pub state: String,
+}
+
+fn peer(text: &str) -> std::result::Result<RegionPeer, &'static str> {
+    let number = |text: &str| text.trim().parse().ok().filter(|number| *number != 0);
+    text.split_once(':')
+        .and_then(|(store, peer)| Some(RegionPeer { store_id: number(store)?, peer_id: number(peer)? }))
+        .ok_or("write STORE:PEER with two numbers above 0, such as 1:101")
+}
+
+/// Writes the region; gives the line that says so.
+pub(super) fn write(dir: &Path, args: &ManifestArgs) -> Result<String> {
+    let key = |text: &str| {
+        key(text).ok_or_else(|| Failure::new("this is not a key", text, "after hex: come pairs of digits"))
+    };
+    let conf_version =
+        if args.epoch_conf_version == 0 { args.peer.len() as u64 } else { args.epoch_conf_version };
+    let is_gone = args.state.trim().eq_ignore_ascii_case("tombstone");
+    let region = RegionMeta {
+        id: args.region_id,
+        start_key: key(&args.start_key)?,
+        end_key: key(&args.end_key)?,
+        epoch: RegionEpoch { version: args.epoch_version, conf_version },
+        peers: args.peer.clone(),
+        state: if is_gone { RegionState::Tombstone } else { RegionState::Running },
+    };
+    let store = Files.open(dir, Access::Create)?;
+    store.set_region(&region)?;
+    store.close()?;
+    Ok(format!("logged region {} to {}", region.id, dir.display()))
+}

@@ -1,0 +1,237 @@
+//! The example topology file starts a cluster: by hand, as users of NoKV 0.7 do it, and through the script.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+
+use serde_json::{Value as Json, json};
+
+use crate::page::until;
+use crate::process::NOKV;
+
+const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/cluster");
+
+/// A directory with the three programs, the script, and the example file with free ports.
+struct Site {
+    dir: tempfile::TempDir,
+    /// PD, then the stores.
+    addresses: Vec<String>,
+}
+
+/// A server and its output. It is stopped when it is dropped.
+struct Running(Child, PathBuf);
+
+impl Running {
+    fn said(&self) -> String {
+        fs::read_to_string(&self.1).expect("its output")
+    }
+
+    /// Waits for these words; gives the word behind them.
+    fn says(&self, words: &str) -> String {
+        until(|| {
+            let said = self.said();
+            let (line, _) = said.split_once(words)?.1.split_once('\n')?;
+            Some(line.split(' ').next()?.trim_end_matches(':').to_owned())
+        })
+    }
+
+    fn get(&self, path: &str) -> String {
+        let mut stream = TcpStream::connect(self.says("served: http://")).expect("a connection");
+        write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n").expect("a request");
+        let mut text = String::new();
+        stream.read_to_string(&mut text).expect("an answer");
+        text.split_once("\r\n\r\n").expect("HTTP").1.to_owned()
+    }
+
+    fn stats(&self) -> Json {
+        serde_json::from_str::<Json>(&self.get("/debug/vars")).expect("JSON")["NoKV.Stats"].take()
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = Command::new("kill").arg(self.0.id().to_string()).status();
+        let _ = self.0.wait();
+        if std::thread::panicking() {
+            eprintln!("{}:\n{}", self.1.display(), self.said());
+        }
+    }
+}
+
+impl Site {
+    /// On a loopback address of its own, so that no other test takes the port of a node that is down.
+    fn new(host: &str) -> Self {
+        let dir = tempfile::tempdir().expect("a directory");
+        let free = [(); 4].map(|()| TcpListener::bind((host, 0)).expect("a port"));
+        let addresses: Vec<String> =
+            free.iter().map(|port| port.local_addr().expect("an address").to_string()).collect();
+        let mut text = fs::read_to_string(format!("{FILES}/raft_config.example.json")).expect("the example");
+        for (port, address) in [2379, 20170, 20171, 20172].iter().zip(&addresses) {
+            text = text.replace(&format!("127.0.0.1:{port}"), address);
+        }
+        fs::write(dir.path().join("raft_config.example.json"), text).expect("a file");
+        let script = format!("{FILES}/run_local_cluster.sh");
+        for (name, program) in
+            [("nokv", NOKV), ("nokv-config", NOKV), ("nokv-redis", NOKV), ("script", &script)]
+        {
+            std::os::unix::fs::symlink(program, dir.path().join(name)).expect("a link");
+        }
+        Self { dir, addresses }
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let line = line.replace("$PD", &self.addresses[0]);
+        let mut words = line.split_whitespace();
+        let mut command = Command::new(self.dir.path().join(words.next().expect("a program")));
+        command.args(words).current_dir(&self.dir).env("NOKV", NOKV).stdin(Stdio::null());
+        command
+    }
+
+    fn ends(&self, code: i32, line: &str) -> String {
+        let output = self.command(line).output().expect("it runs");
+        assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
+        String::from_utf8(if code == 0 { output.stdout } else { output.stderr }).expect("text")
+    }
+
+    fn json(&self, line: &str) -> Json {
+        serde_json::from_str(&self.ends(0, &format!("{line} --json"))).expect("JSON")
+    }
+
+    fn start(&self, name: &str, line: &str) -> Running {
+        let path = self.dir.path().join(format!("{name}.out"));
+        let out = fs::File::create(&path).expect("a file");
+        let child = self.command(line).stderr(out.try_clone().expect("a handle")).stdout(out).spawn();
+        Running(child.expect("it runs"), path)
+    }
+
+    /// Seeds a store and starts it, with the commands that the scripts of NoKV 0.7 use.
+    fn store(&self, id: usize) -> Running {
+        let mut flags = String::new();
+        for line in self.ends(0, "nokv-config regions").lines() {
+            let words: Vec<&str> = line.split(' ').collect();
+            let [region, start, end, _, _, peers, _] = words[..] else { panic!("{line}") };
+            let seed = format!(
+                "-region-id {region} -start-key {start} -end-key={end} -peer {}",
+                peers.replace(',', " -peer ")
+            );
+            let said = self.ends(0, &format!("nokv-config manifest -workdir s{id} {seed}"));
+            assert_eq!(said, format!("logged region {region} to s{id}\n"));
+            for other in (1..=3).filter(|other| *other != id) {
+                flags += &format!(" -peer {other}0{region}={}", self.addresses[other]);
+            }
+        }
+        flags += " -raft-debug-log=true -raft-tick-interval 0.1s --metrics-addr 0 --log-format json";
+        let at = &self.addresses[id];
+        self.start(
+            &format!("s{id}"),
+            &format!("nokv serve -workdir s{id} -store-id 0x{id} -addr {at} -pd-addr $PD {flags}"),
+        )
+    }
+
+    /// Each region's first key and stores.
+    fn regions(&self) -> Json {
+        let found = self.json("nokv cluster regions --pd-addr $PD");
+        let of = |region: &Json| {
+            let stores = region["stores"].as_array().expect("stores").iter().filter_map(Json::as_u64);
+            json!([region["start"], stores.collect::<BTreeSet<_>>()])
+        };
+        found["regions"].as_array().expect("regions").iter().skip(1).map(of).collect()
+    }
+}
+
+#[test]
+fn the_commands_of_the_original_form_one_cluster_and_never_a_second() {
+    let site = Site::new("127.0.0.71");
+    let pd = site.start("pd", "nokv pd -config raft_config.example.json -id-start 1 -ts-start 100");
+    assert_eq!(pd.says("PD-lite service listening on "), site.addresses[0]);
+    let (first, second) = (site.store(1), site.store(2));
+    first.says("Manifest regions: 2, local peers started: 2");
+    assert_eq!(second.says("TinyKv service listening on "), site.addresses[2]);
+    assert!(
+        site.ends(2, "nokv cluster status --pd-addr $PD").contains("no cluster yet"),
+        "one store is missing"
+    );
+    let _third = site.store(3);
+    site.ends(0, "nokv cluster status --wait --pd-addr $PD");
+    assert_eq!(site.regions(), json!([["", [1, 2, 3]], ["m", [1, 2, 3]]]));
+    assert_eq!(site.json("nokv cluster status --wait --pd-addr $PD")["no_data"], json!([2379]));
+    assert_eq!(site.json("nokv regions -workdir s1")["regions"][1]["ID"], 3, "a replica, not the seed");
+
+    let redis = site.start(
+        "redis",
+        "nokv-redis -raft-config raft_config.example.json -addr 127.0.0.1:0 -workdir unused -metrics-addr 0",
+    );
+    let mut stream = TcpStream::connect(format!("127.0.0.1:{}", redis.says(" -p "))).expect("a connection");
+    stream.write_all(b"MSET a 1 z 2\r\n").expect("a command");
+    assert_eq!(BufReader::new(stream).lines().next().and_then(Result::ok).as_deref(), Some("+OK"));
+    assert_eq!(redis.stats()["redis"]["commands_total"], 1);
+    dashboard_and_alerts_name_what_is_served(&second);
+    let top = site.ends(0, "nokv top --once --interval 100ms --pd-addr $PD");
+    assert!(top.contains("4 stores") && top.contains(&site.addresses[3]), "{top}");
+
+    // The founder loses its disk, and is seeded again.
+    drop(first);
+    fs::remove_dir_all(site.dir.path().join("s1")).expect("its directory");
+    site.store(1).says("had another disk");
+    assert_eq!(site.ends(0, "nokv get --pd-addr $PD z"), "2\n");
+}
+
+fn dashboard_and_alerts_name_what_is_served(node: &Running) {
+    let served =
+        until(|| Some(node.get("/metrics")).filter(|text| text.contains("\nnokv_cluster_available 1")));
+    let served: BTreeSet<&str> = served.lines().filter_map(|line| line.split([' ', '{']).next()).collect();
+    for file in ["alerts.yaml", "dashboard.json"] {
+        let text = fs::read_to_string(format!("{FILES}/{file}")).expect("a file");
+        let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+        let named: BTreeSet<&str> = words.filter(|word| word.starts_with("nokv_")).collect();
+        assert!(named.len() >= 10 && named.is_subset(&served), "{file}: {:?}", &named - &served);
+    }
+}
+
+#[test]
+fn the_script_starts_the_example_and_goes_on_with_its_data() {
+    let site = Site::new("127.0.0.72");
+    let script = site.start("script", "script --config raft_config.example.json");
+    script.says("the cluster runs");
+    assert_eq!(site.regions(), json!([["", [1, 2, 3]], ["m", [1, 2, 3]]]));
+    site.ends(0, "nokv set --pd-addr $PD hello world");
+    drop(script);
+    assert!(site.addresses.iter().all(|at| TcpStream::connect(at).is_err()), "a node outlives the script");
+    fs::rename(site.dir.path().join("artifacts/cluster"), site.dir.path().join("moved")).expect("its data");
+    assert_eq!(site.json("nokv regions --workdir moved/pd")["regions"][0]["EndKey"], "bQ==");
+    let script = site.start("script", "script --config raft_config.example.json --workdir=moved");
+    script.says("the cluster runs");
+    assert_eq!(site.ends(0, "nokv get --pd-addr $PD hello"), "world\n");
+}
+
+#[test]
+fn the_tools_answer_in_the_words_of_the_original() {
+    let site = Site::new("127.0.0.73");
+    site.ends(0, "nokv-config manifest -workdir s -region-id 1 -end-key m -peer 1:101 -peer 2:201");
+    assert_eq!(
+        site.ends(0, "nokv regions -workdir s"),
+        "Regions:\n  - id=1 state=running epoch={ver:1 conf:2} range=[\"\",\"m\") \
+         peers=[{store:1 peer:101} {store:2 peer:201}]\n"
+    );
+    let region = &site.json("nokv regions -workdir s")["regions"][0];
+    assert_eq!(
+        json!([region["StartKey"], region["EndKey"], region["Epoch"], region["Peers"][1], region["State"]]),
+        json!([null, "bQ==", {"Version": 1, "ConfVersion": 2}, {"StoreID": 2, "PeerID": 201}, 1])
+    );
+    for (code, line, words) in [
+        (1, "nokv-config stores -config nothing", "nokv-config stores: "),
+        (2, "nokv-config stores --nothing", "--nothing"),
+        (2, "nokv regions -workdir nothing", "nothing"),
+        (2, "nokv serve -workdir s -store-id 1 -pd-addr $PD", "store 2, whose address is unknown"),
+        (2, "nokv serve -workdir s -store-id 1 -election-tick 2", "--election-tick"),
+        (2, "nokv serve -raft-config raft_config.example.json -store-id 9", "no store 9"),
+        (2, "nokv pd -addr $PD -ts-start 0xffffffffffffffff", "future"),
+    ] {
+        let said = site.ends(code, line);
+        assert!(said.contains(words), "{line}: {said}");
+    }
+    assert!(!site.dir.path().join("nothing").exists());
+}
