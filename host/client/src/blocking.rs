@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::Thread;
 
+use nokv_net::Credentials;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::cluster::Cluster;
@@ -60,10 +61,23 @@ impl Wake for Awake {
 
 impl Client {
     /// A client of the cluster of which some stores are at `addresses` (`HOST:PORT`). Nothing is sent before the first operation.
+    /// It uses [`Credentials::of_process`].
     ///
     /// # Errors
     /// [`ClusterError::Invalid`]: no address, or the system gives no threads.
     pub fn new<A: AsRef<str>>(addresses: &[A], options: ClusterOptions) -> Result<Self> {
+        Self::with_credentials(addresses, options, Credentials::of_process())
+    }
+
+    /// The same with other credentials.
+    ///
+    /// # Errors
+    /// As [`Client::new`].
+    pub fn with_credentials<A: AsRef<str>>(
+        addresses: &[A],
+        options: ClusterOptions,
+        credentials: Credentials,
+    ) -> Result<Self> {
         if addresses.is_empty() {
             return Err(ClusterError::Invalid("a client needs the address of a store".to_owned()));
         }
@@ -73,7 +87,8 @@ impl Client {
             .enable_all()
             .build()
             .map_err(|error| ClusterError::Invalid(format!("the system gives no threads: {error}")))?;
-        let cluster = Cluster::new(Wire::new(runtime.handle().clone()), addresses, options);
+        let cluster =
+            Cluster::new(Wire::with_credentials(runtime.handle().clone(), credentials), addresses, options);
         Ok(Self { cluster, closed: Arc::default(), _threads: Arc::new(Threads(Some(runtime))) })
     }
 

@@ -37,6 +37,14 @@ pub enum ClusterError {
         /// The cluster of the store.
         found: u64,
     },
+    /// A store and this client do not accept each other, or the token lacks a right. Look at certificates and token.
+    #[error("no access to {address}: {why}")]
+    Denied {
+        /// The store.
+        address: String,
+        /// What is wrong.
+        why: String,
+    },
     /// A store has too much to do. Send less at a time.
     #[error("{0} is busy")]
     Busy(String),
@@ -124,6 +132,7 @@ impl ClusterError {
             Self::OutcomeUnknown { .. } => NextStep::Look,
             Self::NoCluster(_)
             | Self::OtherCluster { .. }
+            | Self::Denied { .. }
             | Self::TooLarge(_)
             | Self::Invalid(_)
             | Self::Protocol { .. }

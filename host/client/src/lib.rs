@@ -21,6 +21,8 @@ pub use blocking::Client;
 pub use cluster::{Cluster, Hold, Page, Span, Txn};
 pub use error::{ClusterError, NextStep, Result};
 pub use net::{Job, Net, Unreachable};
+#[cfg(feature = "wire")]
+pub use nokv_net::{CredentialFiles, Credentials};
 pub use nokv_percolator::unix_ms;
 pub use nokv_proto::Bytes;
 pub use nokv_proto::v1::{

@@ -64,6 +64,9 @@ pub(crate) const PAUSE_MS_MAX: u64 = 100;
 /// Tries that follow at once, because the answer before said where to go.
 pub(crate) const HOPS_MAX: u32 = 3;
 
+/// An operation ends when it was denied so often. That is once for each replica: a single store may have a bad certificate.
+pub(crate) const DENIALS_MAX: u32 = 5;
+
 /// When any store will do: how long the first one is waited for before the next is asked, too.
 pub(crate) const HEDGE_MS: u64 = 200;
 

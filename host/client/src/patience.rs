@@ -5,7 +5,7 @@
 
 use crate::error::ClusterError;
 use crate::net::Net;
-use crate::options::{HOPS_MAX, PAUSE_MS_MAX, PAUSE_MS_MIN};
+use crate::options::{DENIALS_MAX, HOPS_MAX, PAUSE_MS_MAX, PAUSE_MS_MIN};
 
 /// The time that an operation has left.
 #[derive(Debug, Clone)]
@@ -13,12 +13,13 @@ pub(crate) struct Patience {
     until: u64,
     pauses: u32,
     hops: u32,
+    denials: u32,
 }
 
 impl Patience {
     /// For an operation that begins now and may take so long.
     pub(crate) fn new<N: Net>(net: &N, ms: u64) -> Self {
-        Self { until: net.now_ms().saturating_add(ms), pauses: 0, hops: 0 }
+        Self { until: net.now_ms().saturating_add(ms), pauses: 0, hops: 0, denials: 0 }
     }
 
     pub(crate) fn left_ms<N: Net>(&self, net: &N) -> u64 {
@@ -39,7 +40,8 @@ impl Patience {
     ) -> Result<(), ClusterError> {
         let longest = PAUSE_MS_MIN.saturating_mul(1 << self.pauses.min(16)).min(PAUSE_MS_MAX);
         let ms = at_least.saturating_add(longest / 2 + net.random() % (longest / 2 + 1));
-        if ms >= self.left_ms(net) {
+        self.denials += u32::from(matches!(cause, ClusterError::Denied { .. }));
+        if ms >= self.left_ms(net) || self.denials >= DENIALS_MAX {
             return Err(cause);
         }
         self.pauses = self.pauses.saturating_add(1);

@@ -14,10 +14,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use futures_channel::oneshot;
+use nokv_net::{ConnectError, Credentials};
 use nokv_proto::tonic::Streaming;
-use nokv_proto::tonic::transport::Endpoint;
+use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::store_client::StoreClient;
-use nokv_proto::v1::{Request, Response};
+use nokv_proto::v1::{Refusal, Request, Response, response};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -29,8 +30,8 @@ use crate::net::{Job, Net, Unreachable};
 const REQUESTS_MAX: usize = 1024;
 /// The largest answer.
 const ANSWER_BYTES_MAX: usize = 128 << 20;
-/// How long a connection may take to come about.
-const CONNECT: Duration = Duration::from_secs(1);
+/// A store that is silent for so long is pinged.
+const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
 type Answer = Result<Response, Unreachable>;
 
@@ -46,6 +47,7 @@ struct Link {
 /// Connections over TCP.
 pub struct Wire {
     runtime: Handle,
+    credentials: Credentials,
     since: Instant,
     chance: RandomState,
     drawn: AtomicU64,
@@ -53,10 +55,16 @@ pub struct Wire {
 }
 
 impl Wire {
-    /// One whose connections live on this runtime, which has timers and sockets.
+    /// One whose connections live on this runtime, which has timers and sockets. It uses [`Credentials::of_process`].
     pub fn new(runtime: Handle) -> Self {
+        Self::with_credentials(runtime, Credentials::of_process())
+    }
+
+    /// The same with other credentials.
+    pub fn with_credentials(runtime: Handle, credentials: Credentials) -> Self {
         Self {
             runtime,
+            credentials,
             since: Instant::now(),
             chance: RandomState::new(),
             drawn: AtomicU64::new(0),
@@ -75,25 +83,30 @@ impl Wire {
         let link = Arc::new(Link { requests, waiting, last: AtomicU64::new(0) });
         links.insert(address.to_owned(), link.clone());
         let (links, address, own) = (self.links.clone(), address.to_owned(), link.clone());
+        let credentials = self.credentials.clone();
         self.runtime.spawn(async move {
-            let (sent, why) = run(&address, receiver, &own).await;
+            let last = match connect(&credentials, &address, receiver).await {
+                Ok(answers) => Err(Unreachable { sent: true, why: run(answers, &own).await }),
+                Err((sent, ConnectError::Unreachable(why))) => Err(Unreachable { sent, why }),
+                // The store has read none of the requests.
+                Err((_, ConnectError::Denied(why))) => {
+                    let refusal = Refusal { why: Some(Why::Denied(why)) };
+                    Ok(Response { id: 0, answer: Some(response::Answer::Refusal(refusal)) })
+                }
+            };
             links.lock().retain(|_, link| !Arc::ptr_eq(link, &own));
             let waiting = own.waiting.lock().take().unwrap_or_default();
             for caller in waiting.into_values() {
                 // One that is gone need not be told.
-                let _ = caller.send(Err(Unreachable { sent, why: why.clone() }));
+                let _ = caller.send(last.clone());
             }
         });
         link
     }
 }
 
-/// Carries requests and answers until the stream ends: whether any request may have arrived, and why it ended.
-async fn run(address: &str, requests: mpsc::Receiver<Request>, link: &Link) -> (bool, String) {
-    let mut answers = match connect(address, requests).await {
-        Ok(answers) => answers,
-        Err(failed) => return failed,
-    };
+/// Hands out answers until the stream ends, and says why it did.
+async fn run(mut answers: Streaming<Response>, link: &Link) -> String {
     loop {
         match answers.message().await {
             Ok(Some(response)) => {
@@ -103,40 +116,25 @@ async fn run(address: &str, requests: mpsc::Receiver<Request>, link: &Link) -> (
                     let _ = caller.send(Ok(response));
                 }
             }
-            Ok(None) => return (true, "the connection was closed".to_owned()),
-            Err(status) => return (true, status.message().to_owned()),
+            Ok(None) => return "the connection was closed".to_owned(),
+            Err(status) => return status.message().to_owned(),
         }
     }
 }
 
+/// Opens the stream. An error says whether any request may have left.
 async fn connect(
+    credentials: &Credentials,
     address: &str,
     requests: mpsc::Receiver<Request>,
-) -> Result<Streaming<Response>, (bool, String)> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))
-        .map_err(|_| (false, "this is no address: HOST:PORT is one".to_owned()))?
-        .connect_timeout(CONNECT)
-        .tcp_nodelay(true)
-        .http2_keep_alive_interval(Duration::from_secs(5))
-        .keep_alive_timeout(Duration::from_secs(5))
-        .initial_stream_window_size(4 << 20)
-        .initial_connection_window_size(16 << 20);
-    let channel = endpoint.connect().await.map_err(|error| (false, cause_of(&error)))?;
+) -> Result<Streaming<Response>, (bool, ConnectError)> {
+    let channel = credentials.connect(address, KEEP_ALIVE).await.map_err(|error| (false, error))?;
     let client = StoreClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
     let mut client = client.max_encoding_message_size(ANSWER_BYTES_MAX);
     match client.calls(ReceiverStream::new(requests)).await {
         Ok(response) => Ok(response.into_inner()),
-        Err(status) => Err((true, status.message().to_owned())),
+        Err(status) => Err((true, status.into())),
     }
-}
-
-/// The last cause of an error: those before it say only that something failed.
-fn cause_of(error: &dyn std::error::Error) -> String {
-    let mut cause = error;
-    while let Some(next) = cause.source() {
-        cause = next;
-    }
-    cause.to_string()
 }
 
 impl Net for Wire {

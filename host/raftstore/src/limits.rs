@@ -28,6 +28,14 @@ pub const SCAN_STEPS_MAX: usize = 100_000;
 pub const WAITING_MAX: usize = 65_536;
 /// A piece of a snapshot on the wire.
 pub const PIECE_BYTES: usize = 256 << 10;
+/// Bytes of snapshots that a store sends and receives in a second, by default.
+pub const SNAPSHOT_RATE: u64 = 100 << 20;
+/// The lowest such rate. Below it, transfers that take turns would time out.
+pub const SNAPSHOT_RATE_MIN: u64 = 1 << 20;
+/// Snapshots that a store sends at the same time. More of them wait.
+pub const SNAPSHOTS_SENT_AT_ONCE: usize = 8;
+/// Snapshots of which a store has a part. More of them are refused, and Raft offers them again.
+pub const SNAPSHOTS_RECEIVED_AT_ONCE: usize = 32;
 
 const _: () = assert!(
     ENTRY_BYTES + COMMAND_BYTES_MAX + ROWS_BYTES_MAX < MESSAGE_BYTES_MAX,

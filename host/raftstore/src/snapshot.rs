@@ -147,6 +147,11 @@ impl<V: Vfs> Receive<V> {
         Ok(Self { file, fs, dir, folder, part, path, bytes: 0 })
     }
 
+    /// Bytes that it has taken.
+    pub const fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
     /// The next piece.
     ///
     /// # Errors

@@ -64,6 +64,10 @@ pub struct Cli {
     #[arg(long, global = true)]
     pub json: bool,
 
+    /// Certificates and token for a cluster.
+    #[command(flatten)]
+    pub credentials: super::cluster::CredentialArgs,
+
     /// What to do.
     #[command(subcommand)]
     pub command: Command,
@@ -157,6 +161,12 @@ Example:
     /// It holds a replica of the control region, and joins the cluster of the nodes that name it with --pd-addr. Its directory is
     /// that of --workdir, that of the topology file of --config, or nokv-pd. A cluster works without such a node.
     Pd(PdArgs),
+
+    /// Make a token for a client of a cluster
+    ///
+    /// It prints the token, and adds its hash and rights to the list that `nokv serve --tokens` reads. To revoke the token, delete
+    /// its line.
+    Token(super::cluster::TokenArgs),
 
     /// Show a topology file of NoKV 0.7
     ///

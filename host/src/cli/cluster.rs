@@ -27,6 +27,7 @@ mod run;
 #[cfg(not(feature = "cluster"))]
 #[path = "cluster/missing.rs"]
 mod run;
+mod security;
 #[cfg(feature = "cluster")]
 mod serve;
 #[cfg(feature = "cluster")]
@@ -45,6 +46,7 @@ mod waiting;
 pub use commands::ClusterCommand;
 pub use original::PdArgs;
 pub(super) use run::run;
+pub use security::{AccessArgs, CredentialArgs, TokenArgs};
 
 /// The directory of a cluster, if none is named.
 pub(super) const DIR: &str = "nokv-cluster";
@@ -151,6 +153,14 @@ pub struct NodeArgs {
     /// Accept other machines, without encryption or password
     #[arg(long)]
     pub insecure: bool,
+
+    /// Bytes of snapshots that the node sends and receives in a second, all together [default: 100 MiB]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1 << 20..))]
+    pub snapshot_rate: Option<u64>,
+
+    /// Which clients it lets in.
+    #[command(flatten)]
+    pub access: AccessArgs,
 
     /// Stop when standard input ends
     ///

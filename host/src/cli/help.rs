@@ -14,7 +14,7 @@ use super::args::Cli;
 /// All commands by what people want to do. A build may lack some of them.
 pub(super) const GROUPS: &[(&str, &[&str])] = &[
     ("Records", &["get", "set", "del", "scan", "import", "export"]),
-    ("Servers", &["redis", "cluster", "serve", "pd", "config"]),
+    ("Servers", &["redis", "cluster", "serve", "pd", "config", "token"]),
     ("Monitoring", &["stats", "top", "hot", "pins", "manifest", "vlog", "regions", "options"]),
     ("Maintenance", &["check", "repair", "compact", "checkpoint", "wal"]),
     ("Tools", &["workload", "completions", "man", "help"]),

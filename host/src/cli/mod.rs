@@ -88,6 +88,7 @@ pub fn run(
         Err(usage) => return name.usage(&help::suggest(usage), out, err),
     };
     let result = cluster::addresses(&cli).and_then(|addresses| {
+        cli.credentials.install()?;
         name.complete(&mut cli, addresses.is_some());
         match addresses {
             Some(addresses) => cluster::run(&addresses, &cli, (out, err), draw),
@@ -162,6 +163,7 @@ impl<B: Backend> Session<'_, B> {
             Command::Completions(args) => {
                 self.out.write_all(&help::completions(args.shell)).map_err(|e| Failure::output(&e))
             }
+            Command::Token(args) => self.token(args),
             Command::Man(args) => self.man(args),
             Command::Wal(command) => self.wal(command),
             Command::Stats(args) => self.stats(workdir, args),
@@ -263,6 +265,7 @@ impl<B: Backend> Session<'_, B> {
             | Command::Serve(_)
             | Command::Pd(_)
             | Command::Completions(_)
+            | Command::Token(_)
             | Command::Config(_)
             | Command::Man(_)
             | Command::Options(_) => Ok(()),

@@ -5,12 +5,12 @@
 //! 1. A store with a new directory says hello to those that it was told of, and belongs to the cluster that first writes to it.
 //! 2. What was asked before the start counts only if the directory is new.
 
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use nokv_proto::v1::StatusAnswer;
 
-use super::{Client, ClusterError, ClusterOptions, NodeError, StoreInfo};
+use super::{Client, ClusterError, ClusterOptions, Credentials, NodeError, StoreInfo};
 
 /// How long the cluster may take until one of the addresses answers: it may be starting, too.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -29,14 +29,16 @@ pub(super) struct Found {
     /// Where a store with the number of the new one runs.
     namesake: Option<String>,
     addresses: String,
+    credentials: Credentials,
 }
 
 fn refused(addresses: &str, why: impl ToString) -> NodeError {
     NodeError::Join { addresses: addresses.to_owned(), why: why.to_string() }
 }
 
-fn client(addresses: &[String]) -> Result<Client, ClusterError> {
-    Client::new(addresses, ClusterOptions { deadline_ms: OVERVIEW_MS, ..ClusterOptions::default() })
+fn client(addresses: &[impl AsRef<str>], credentials: &Credentials) -> Result<Client, ClusterError> {
+    let options = ClusterOptions { deadline_ms: OVERVIEW_MS, ..ClusterOptions::default() };
+    Client::with_credentials(addresses, options, credentials.clone())
 }
 
 /// Asks until a store answers that belongs to a cluster.
@@ -45,17 +47,21 @@ fn any_status(client: &Client, addresses: &[String]) -> Result<Vec<StatusAnswer>
     loop {
         let mut error = ClusterError::NoCluster(addresses.join(","));
         let mut answers = Vec::new();
+        let mut denials = 0;
         for address in addresses {
             match client.wait(client.cluster().status(address)) {
                 Ok(status) if status.cluster != 0 => answers.push(status),
                 Ok(_) => {}
-                Err(other) => error = other,
+                Err(other) => {
+                    denials += usize::from(matches!(other, ClusterError::Denied { .. }));
+                    error = other;
+                }
             }
         }
         if !answers.is_empty() {
             return Ok(answers);
         }
-        if Instant::now() >= end {
+        if Instant::now() >= end || denials == addresses.len() {
             return Err(error);
         }
         std::thread::sleep(LOOK_EVERY);
@@ -63,9 +69,9 @@ fn any_status(client: &Client, addresses: &[String]) -> Result<Vec<StatusAnswer>
 }
 
 /// Looks for the cluster of the nodes at `addresses`, for store `own`.
-pub(super) fn find(addresses: &[String], own: u64) -> Result<Found, NodeError> {
+pub(super) fn find(addresses: &[String], own: u64, credentials: &Credentials) -> Result<Found, NodeError> {
     let names = addresses.join(",");
-    let client = client(addresses).map_err(|error| refused(&names, error))?;
+    let client = client(addresses, credentials).map_err(|error| refused(&names, error))?;
     let answers = any_status(&client, addresses).map_err(|error| refused(&names, error))?;
     let cluster = answers.first().map_or(0, |status| status.cluster);
     let mut others: Vec<StoreInfo> = answers.into_iter().filter_map(|status| status.store).collect();
@@ -87,20 +93,14 @@ pub(super) fn find(addresses: &[String], own: u64) -> Result<Found, NodeError> {
     }
     others.retain(|store| store.id != own);
     client.close();
-    Ok(Found { cluster, others, namesake, addresses: names })
+    Ok(Found { cluster, others, namesake, addresses: names, credentials: credentials.clone() })
 }
 
 /// Makes the store at `address`, which is this process's own, part of the cluster, unless it belongs to one.
 pub(super) fn enter(found: &Found, id: u64, address: SocketAddr) -> Result<(), NodeError> {
-    let ip = address.ip();
-    let reached = match ip.is_unspecified() {
-        true if ip.is_ipv4() => Ipv4Addr::LOCALHOST.into(),
-        true => Ipv6Addr::LOCALHOST.into(),
-        false => ip,
-    };
-    let address = SocketAddr::new(reached, address.port()).to_string();
+    let address = super::node::from_inside(address);
     let failed = |error: ClusterError| refused(&found.addresses, error);
-    let client = client(std::slice::from_ref(&address)).map_err(failed)?;
+    let client = client(&[&address], &found.credentials).map_err(failed)?;
     let status = || client.wait(client.cluster().status(&address));
     let own = status().map_err(failed)?;
     if own.cluster == found.cluster {
@@ -127,8 +127,7 @@ pub(super) fn enter(found: &Found, id: u64, address: SocketAddr) -> Result<(), N
 /// Waits until the cluster counts with the new store. Without a majority that takes longer than anybody should wait here.
 fn wait_for_others(found: &Found, id: u64, end: Instant) {
     let addresses: Vec<&str> = found.others.iter().map(|store| &store.address[..]).collect();
-    let options = ClusterOptions { deadline_ms: OVERVIEW_MS, ..ClusterOptions::default() };
-    let Ok(client) = Client::new(&addresses, options) else { return };
+    let Ok(client) = client(&addresses, &found.credentials) else { return };
     while let Ok(overview) = client.wait(client.cluster().overview()) {
         let is_known = overview.stores.iter().any(|s| s.store.as_ref().is_some_and(|info| info.id == id));
         if is_known || Instant::now() >= end {

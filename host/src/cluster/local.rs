@@ -198,6 +198,9 @@ impl Local {
         for other in others.iter().filter(|other| other.id != node.place.id) {
             command.args(["--peer", &format!("{}={}", other.id, other.addr)]);
         }
+        let super::CredentialFiles { ca, cert, key, .. } = super::Credentials::of_process().files().clone();
+        let files = [("NOKV_CLUSTER_CA", ca), ("NOKV_CLUSTER_CERT", cert), ("NOKV_CLUSTER_KEY", key)];
+        command.envs(files.into_iter().filter_map(|(name, path)| Some((name, path?))));
         command.stdin(Stdio::piped()).stdout(log.try_clone()?).stderr(log);
         // Ctrl-C is for this process: it ends the others in order.
         #[cfg(unix)]

@@ -7,8 +7,12 @@ pub mod local;
 mod node;
 #[cfg(feature = "redis")]
 pub mod redis;
+mod resolver;
 pub(crate) mod tinykv;
+pub mod tokens;
 
 pub use node::{Node, NodeError, NodeOptions};
 pub use nokv_client::{Client, ClusterError, ClusterOptions};
+pub use nokv_net::{CredentialFiles, Credentials};
 pub use nokv_proto::v1::StoreInfo;
+pub use nokv_raftstore::server::SnapshotCounters;

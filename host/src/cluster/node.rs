@@ -1,12 +1,18 @@
 //! One process of a cluster: a store with its database in a directory.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
+use nokv_client::{Cluster, Wire};
+use nokv_net::{Gate, TokenFile};
+use nokv_raftstore::limits::SNAPSHOT_RATE;
 use nokv_raftstore::server::{Server, ServerOptions, StartError};
 
-use super::{StoreInfo, join};
+use super::{
+    ClusterOptions, CredentialFiles, Credentials, SnapshotCounters, StoreInfo, join, resolver, tokens,
+};
 use crate::{Db, Error, Options};
 
 /// How a node is started.
@@ -44,6 +50,14 @@ pub struct NodeOptions {
     pub database: Options,
     /// Listen where other machines can reach it, without encryption or password.
     pub insecure: bool,
+    /// Its authorities, certificate and key, for TLS; by default those of [`Credentials::of_process`]. A node uses no token.
+    pub credentials: CredentialFiles,
+    /// The list of [`tokens`] that clients are asked for. Without one, a node with TLS asks them for a certificate.
+    pub tokens: Option<PathBuf>,
+    /// Ask clients for a certificate even if they have a token.
+    pub require_client_cert: bool,
+    /// Bytes of snapshots in a second, sent and received together, at least 1 MiB; `None`: 100 MiB.
+    pub snapshot_rate: Option<u64>,
 }
 
 impl NodeOptions {
@@ -66,7 +80,27 @@ impl NodeOptions {
             first_id: 0,
             database: Options::new(dir),
             insecure: false,
+            credentials: Credentials::of_process().files().clone(),
+            tokens: None,
+            require_client_cert: false,
+            snapshot_rate: None,
         }
+    }
+
+    /// Whom the node lets in.
+    fn gate(&self) -> Result<Gate, NodeError> {
+        let needs_certificate = self.require_client_cert;
+        let tokens =
+            self.tokens.clone().map(|path| TokenFile { path, parse: tokens::parse, needs_certificate });
+        let gate = Gate::load(self.credentials.clone(), tokens).map_err(NodeError::Credentials)?;
+        if gate.is_open() && needs_certificate {
+            let what = "client certificates need TLS, and no authority is named";
+            return Err(NodeError::Credentials(std::io::Error::other(what)));
+        }
+        if gate.is_open() && !self.listen.ip().is_loopback() && !self.insecure {
+            return Err(NodeError::Unprotected(self.listen));
+        }
+        Ok(gate)
     }
 }
 
@@ -77,6 +111,9 @@ pub enum NodeError {
     /// Other machines could reach it, and nothing would keep them out.
     #[error("{0} can be reached by other machines, and there is neither encryption nor a password")]
     Unprotected(SocketAddr),
+    /// Its certificate, key, authorities or list of tokens cannot be used.
+    #[error(transparent)]
+    Credentials(std::io::Error),
     /// The directory cannot be opened, or belongs to another node.
     #[error(transparent)]
     Database(#[from] Error),
@@ -122,18 +159,21 @@ impl Node {
     /// # Errors
     /// [`NodeError`].
     pub fn start(options: NodeOptions) -> Result<Self, NodeError> {
-        if !options.listen.ip().is_loopback() && !options.insecure {
-            return Err(NodeError::Unprotected(options.listen));
-        }
+        let gate = options.gate()?;
+        let credentials = gate.credentials().clone();
+        let (resolver, locks) = tokio::sync::mpsc::channel(resolver::LOCKS_MAX);
         let found = match options.join.is_empty() {
             true => None,
-            false => Some(join::find(&options.join, options.id)?),
+            false => Some(join::find(&options.join, options.id, &credentials)?),
         };
         let known = found.iter().flat_map(|found| found.others.clone());
         let db = Db::open(database(options.database))?;
         let seed = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), std::process::id());
         let server = ServerOptions {
             address: options.address,
+            gate,
+            resolver: Some(resolver),
+            snapshot_rate: options.snapshot_rate.unwrap_or(SNAPSHOT_RATE),
             // Of two addresses the later one counts.
             others: options.others.into_iter().chain(known).collect(),
             zone: options.zone,
@@ -151,7 +191,12 @@ impl Node {
         };
         let others = server.others.clone();
         let server = Server::start_with(db.clone(), server, |routes, runtime, address| {
-            super::tinykv::serve(routes, runtime, address, &others, (db.clone(), options.first_id))
+            let wire = || Wire::with_credentials(runtime.clone(), credentials.clone());
+            let own = from_inside(address);
+            let all: Vec<String> =
+                [own.clone()].into_iter().chain(others.into_iter().map(|store| store.address)).collect();
+            runtime.spawn(resolver::run(Cluster::new(wire(), &all, ClusterOptions::default()), locks));
+            super::tinykv::serve(routes, wire(), own, all, (db.clone(), options.first_id))
         })?;
         let node = Self { server, db };
         if let Some(found) = found
@@ -173,6 +218,11 @@ impl Node {
         &self.db
     }
 
+    /// What its snapshots have moved.
+    pub const fn snapshots(&self) -> &Arc<SnapshotCounters> {
+        self.server.snapshots()
+    }
+
     /// Has it ended by itself?
     pub fn has_ended(&self) -> bool {
         self.server.has_ended()
@@ -186,6 +236,16 @@ impl Node {
         self.server.stop()?;
         Ok(self.db.close()?)
     }
+}
+
+/// Where a node that listens at `address` reaches itself.
+pub(super) fn from_inside(address: SocketAddr) -> String {
+    let own = match address.ip() {
+        IpAddr::V4(ip) if ip.is_unspecified() => SocketAddr::new(Ipv4Addr::LOCALHOST.into(), address.port()),
+        IpAddr::V6(ip) if ip.is_unspecified() => SocketAddr::new(Ipv6Addr::LOCALHOST.into(), address.port()),
+        _ => address,
+    };
+    own.to_string()
 }
 
 /// The largest command has to fit, with what is applied along with it.

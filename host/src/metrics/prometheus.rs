@@ -47,6 +47,13 @@ pub(crate) fn gauge(text: &mut String, name: &str, help: &str, label: &str, samp
     }
 }
 
+/// Appends a counter without labels.
+#[cfg(all(feature = "cli", feature = "cluster"))]
+pub(crate) fn total(text: &mut String, name: &str, help: &str, value: u64) {
+    head(text, name, Kind::Counter, help);
+    sample(text, name, "", &[], &value.to_string());
+}
+
 fn one(text: &mut String, stats: &Json, metric: &Metric) {
     let mut is_first = true;
     for from in metric.from {

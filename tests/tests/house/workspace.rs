@@ -17,6 +17,7 @@ pub(crate) const PACKAGES: &[(&str, &str, u8)] = &[
     ("vfs-mem", "nokv-vfs-mem", 2),
     ("host/db", "nokv-db", 3),
     ("host/lua", "nokv-lua", 3),
+    ("host/net", "nokv-net", 3),
     ("host/proto", "nokv-proto", 3),
     ("host/percolator", "nokv-percolator", 3),
     ("host/raftstore", "nokv-raftstore", 4),

@@ -94,6 +94,14 @@ impl<N: Net> Cluster<N> {
         }
     }
 
+    /// Removes a lock that somebody else met, if its transaction is over.
+    ///
+    /// # Errors
+    /// [`ClusterError::Locked`] while the transaction lives; any other [`ClusterError`].
+    pub async fn resolve_lock(&self, lock: Lock) -> Result<()> {
+        self.remove_if_over(lock, &mut self.patience()).await?.map_or(Ok(()), Err)
+    }
+
     /// Removes a lock whose transaction is over. Else it gives the error of who can't wait.
     pub(super) async fn remove_if_over(
         &self,

@@ -53,7 +53,7 @@ pub(super) struct Stale {
     /// Goes with the timestamp.
     pub(super) token: u64,
     /// A key of the region.
-    key: Bytes,
+    pub(super) key: Bytes,
 }
 
 /// What the rules of transactions say against a command.
@@ -157,6 +157,9 @@ impl<N: Net> Cluster<N> {
         request.timeout_ms = u32::try_from(ms).unwrap_or(u32::MAX);
         let silent = || Err(Unreachable { sent: true, why: format!("no answer within {ms} ms") });
         match within(net, ms, net.call(address, request)).await.unwrap_or_else(silent) {
+            Ok(Response {
+                answer: Some(Answer::Refusal(Refusal { why: Some(Why::Denied(why)) })), ..
+            }) => Err((ClusterError::Denied { address: address.to_string(), why }, false)),
             Ok(Response { answer: Some(answer), .. }) => Ok(answer),
             Ok(_) => Err((protocol(address, "nothing that this version knows"), true)),
             Err(Unreachable { sent, why }) => {
@@ -192,6 +195,7 @@ impl<N: Net> Cluster<N> {
                 Again::at_once(no_leader)
             }
             Some(Why::Busy(ms)) => Again { after_ms: Some(u64::from(ms)), ..busy() },
+            Some(Why::Denied(why)) => Again::soon(ClusterError::Denied { address: address(), why }),
             Some(Why::Deadline(_)) => busy(),
             // The store has not heard of the newest timestamps yet.
             Some(Why::TimeAhead(limit)) => Again { time_limit: Some(limit), ..busy() },

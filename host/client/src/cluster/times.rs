@@ -40,8 +40,7 @@ struct State {
 struct Waiter {
     count: u32,
     above: u64,
-    /// `None`: the cluster's time is far below `above`.
-    give: oneshot::Sender<Option<u64>>,
+    give: oneshot::Sender<Result<u64>>,
 }
 
 /// What a request brought.
@@ -68,8 +67,7 @@ impl<N: Net> Cluster<N> {
             self.inner.net.spawn(Box::pin(async move { cluster.ask_for_all().await }));
         }
         match within(&self.inner.net, patience.left_ms(&self.inner.net), given).await {
-            Some(Ok(Some(first))) => Ok(first),
-            Some(Ok(None)) => Err(protocol("a store", "a timestamp far above the cluster's time")),
+            Some(Ok(given)) => given,
             Some(Err(oneshot::Canceled)) => Err(ClusterError::Closed),
             None => {
                 let trouble = self.inner.times.0.lock().trouble.clone();
@@ -101,6 +99,9 @@ impl<N: Net> Cluster<N> {
                     pace = Patience::new(&self.inner.net, u64::MAX);
                 }
                 Ok(Asked::Limit(limit)) => times.refuse_above(batch, limit),
+                Err(error @ ClusterError::Denied { .. }) => {
+                    batch.into_iter().for_each(|waiter| drop(waiter.give.send(Err(error.clone()))));
+                }
                 Err(error) => {
                     times.put_back(batch, error.clone());
                     let _ = pace.pause(&self.inner.net, 0, error).await;
@@ -167,7 +168,7 @@ impl Times {
                 continue;
             }
             // If it is gone, so is its timestamp.
-            let _ = waiter.give.send(Some(next));
+            let _ = waiter.give.send(Ok(next));
             next = after;
         }
         state.last = end - 1;
@@ -179,7 +180,7 @@ impl Times {
     fn refuse_above(&self, batch: Vec<Waiter>, limit: u64) {
         let (refused, others): (Vec<_>, Vec<_>) = batch.into_iter().partition(|waiter| waiter.above > limit);
         for waiter in refused {
-            let _ = waiter.give.send(None);
+            let _ = waiter.give.send(Err(protocol("a store", "a timestamp far above the cluster's time")));
         }
         self.0.lock().waiting.splice(..0, others);
     }

@@ -176,7 +176,11 @@ impl<N: Net> Cluster<N> {
                 Err(protocol(&route.address, "no commit timestamp to a write"))
             }
             Err(Miss::Never(error)) => Err(error),
-            Err(Miss::Again(again)) => {
+            Err(Miss::Again(mut again)) => {
+                if let Some(stale) = &mut again.stale {
+                    // The client's token may not cover any other key of the region.
+                    stale.key = plan.primary().clone();
+                }
                 plan.lost |= again.lost;
                 // Under the same start: a copy of the command may still be on its way.
                 self.go_on(again, patience).await.map(|()| Step::Again)

@@ -621,7 +621,7 @@ pub struct Done {}
 pub struct Refusal {
     #[prost(
         oneof = "refusal::Why",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 60"
     )]
     pub why: ::core::option::Option<refusal::Why>,
 }
@@ -679,6 +679,9 @@ pub mod refusal {
         /// The transaction has committed before, at this timestamp.
         #[prost(uint64, tag = "17")]
         Committed(u64),
+        /// The caller's credentials do not allow it.
+        #[prost(string, tag = "60")]
+        Denied(::prost::alloc::string::String),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1241,7 +1244,7 @@ pub mod store_client {
             req.extensions_mut().insert(GrpcMethod::new("nokv.v1.Store", "Raft"));
             self.inner.client_streaming(req, path, codec).await
         }
-        /// The data of snapshots, one way.
+        /// The data of snapshots, one way, from stores that do not know Transfer.
         pub async fn snapshot(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::SnapshotPiece>,
@@ -1259,6 +1262,28 @@ pub mod store_client {
             let mut req = request.into_streaming_request();
             req.extensions_mut().insert(GrpcMethod::new("nokv.v1.Store", "Snapshot"));
             self.inner.client_streaming(req, path, codec).await
+        }
+        /// The data of a snapshot. Each piece is acknowledged. After a broken stream, a new one goes on with the first piece that was not.
+        pub async fn transfer(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::SnapshotPiece>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::Received>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/nokv.v1.Store/Transfer");
+            let mut req = request.into_streaming_request();
+            req.extensions_mut().insert(GrpcMethod::new("nokv.v1.Store", "Transfer"));
+            self.inner.streaming(req, path, codec).await
         }
         /// Commands: many may be under way, and answers come as they are ready.
         pub async fn calls(
@@ -1303,11 +1328,22 @@ pub mod store_server {
             &self,
             request: tonic::Request<tonic::Streaming<super::RaftBatch>>,
         ) -> std::result::Result<tonic::Response<super::Received>, tonic::Status>;
-        /// The data of snapshots, one way.
+        /// The data of snapshots, one way, from stores that do not know Transfer.
         async fn snapshot(
             &self,
             request: tonic::Request<tonic::Streaming<super::SnapshotPiece>>,
         ) -> std::result::Result<tonic::Response<super::Received>, tonic::Status>;
+        /// Server streaming response type for the Transfer method.
+        type TransferStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::Received, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// The data of a snapshot. Each piece is acknowledged. After a broken stream, a new one goes on with the first piece that was not.
+        async fn transfer(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::SnapshotPiece>>,
+        ) -> std::result::Result<tonic::Response<Self::TransferStream>, tonic::Status>;
         /// Server streaming response type for the Calls method.
         type CallsStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::Response, tonic::Status>,
@@ -1485,6 +1521,52 @@ pub mod store_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.client_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/nokv.v1.Store/Transfer" => {
+                    #[allow(non_camel_case_types)]
+                    struct TransferSvc<T: Store>(pub Arc<T>);
+                    impl<T: Store> tonic::server::StreamingService<super::SnapshotPiece>
+                    for TransferSvc<T> {
+                        type Response = super::Received;
+                        type ResponseStream = T::TransferStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                tonic::Streaming<super::SnapshotPiece>,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Store>::transfer(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TransferSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -1,17 +1,18 @@
 //! Streams to the other stores. What cannot be sent is lost, and the groups hear of it: Raft sends it again.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use nokv_db::{MemIndex, Vfs};
-use nokv_proto::tonic::transport::{Channel, Endpoint};
+use nokv_net::{ConnectError, Connection, Credentials};
 use nokv_proto::v1::store_client::StoreClient;
 use nokv_proto::v1::{GroupMessage, RaftBatch};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::input::{Input, Inputs};
-use super::snapshots;
+use super::transfer::{self, Budget};
 use crate::group::Now;
 use crate::limits;
 use crate::snapshot::Export;
@@ -21,6 +22,10 @@ use crate::store::{Event, Store};
 const BATCHES_MAX: usize = 256;
 /// Between two tries to reach a store.
 const PAUSE: Duration = Duration::from_millis(20);
+/// The same after one of the two did not accept the other.
+const DENIED_PAUSE: Duration = Duration::from_secs(1);
+/// A store that is silent for so long is pinged.
+const KEEP_ALIVE: Duration = Duration::from_secs(2);
 
 struct Link {
     address: String,
@@ -30,29 +35,25 @@ struct Link {
 /// See the module.
 pub(super) struct Links {
     inputs: Inputs,
+    credentials: Credentials,
+    budget: Arc<Budget>,
     links: BTreeMap<u64, Link>,
 }
 
-/// A connection to a store, made when it is used first.
-pub(super) fn connect(address: &str) -> Option<StoreClient<Channel>> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}")).ok()?;
-    let endpoint = endpoint
-        .connect_timeout(Duration::from_secs(1))
-        .http2_keep_alive_interval(Duration::from_secs(2))
-        .keep_alive_timeout(Duration::from_secs(2))
-        .initial_stream_window_size(4 << 20)
-        .initial_connection_window_size(16 << 20);
-    let client = StoreClient::new(endpoint.connect_lazy());
-    Some(
-        client
-            .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(limits::MESSAGE_BYTES_MAX),
-    )
+/// A new connection to a store.
+pub(super) async fn connect(
+    credentials: &Credentials,
+    address: &str,
+) -> Result<StoreClient<Connection>, ConnectError> {
+    let client = StoreClient::new(credentials.connect(address, KEEP_ALIVE).await?);
+    Ok(client
+        .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(limits::MESSAGE_BYTES_MAX))
 }
 
 impl Links {
-    pub fn new(inputs: Inputs) -> Self {
-        Self { inputs, links: BTreeMap::new() }
+    pub fn new(inputs: Inputs, credentials: Credentials, budget: Arc<Budget>) -> Self {
+        Self { inputs, credentials, budget, links: BTreeMap::new() }
     }
 
     /// The link to a store, made anew when that has moved.
@@ -62,7 +63,13 @@ impl Links {
         let start = || {
             let (batches, receiver) = mpsc::channel(BATCHES_MAX);
             let address = address.to_owned();
-            tokio::spawn(run(store, address.clone(), receiver, self.inputs.clone()));
+            tokio::spawn(run(
+                store,
+                address.clone(),
+                self.credentials.clone(),
+                receiver,
+                self.inputs.clone(),
+            ));
             Link { address, batches }
         };
         match link {
@@ -109,8 +116,9 @@ impl Links {
         };
         let batches = self.link(to.store, &address).batches.clone();
         let (inputs, batch) = (self.inputs.clone(), store.batch_to(to.store, vec![message], now));
+        let (credentials, budget) = (self.credentials.clone(), self.budget.clone());
         tokio::spawn(async move {
-            if let Err(error) = snapshots::send(&address, &batch, export).await {
+            if let Err(error) = transfer::send((&address, &credentials), &budget, &batch, export).await {
                 tracing::warn!(store = to.store, %error, "a snapshot was not sent");
                 inputs.send(Input::Event(lost, None));
             } else if batches.send(batch).await.is_err() {
@@ -123,11 +131,14 @@ impl Links {
 }
 
 /// Keeps a stream to a store open for as long as there may be something to send.
-async fn run(store: u64, address: String, mut batches: mpsc::Receiver<RaftBatch>, inputs: Inputs) {
-    let Some(mut client) = connect(&address) else {
-        tracing::error!(store, address, "this is no address of a store");
-        return;
-    };
+async fn run(
+    store: u64,
+    address: String,
+    credentials: Credentials,
+    mut batches: mpsc::Receiver<RaftBatch>,
+    inputs: Inputs,
+) {
+    let mut was_denied = false;
     while let Some(first) = batches.recv().await {
         // The stream ends when the other side goes: what was in it is lost.
         let (sender, receiver) = mpsc::channel(1);
@@ -140,18 +151,30 @@ async fn run(store: u64, address: String, mut batches: mpsc::Receiver<RaftBatch>
             }
             false
         };
+        let stream = async {
+            let mut client = connect(&credentials, &address).await?;
+            client.raft(ReceiverStream::new(receiver)).await.map_err(ConnectError::from)
+        };
+        let mut is_denied = false;
         let is_open = tokio::select! {
-            ended = client.raft(ReceiverStream::new(receiver)) => {
-                tracing::debug!(store, ?ended, "the stream to a store ended");
+            // When the stream ends, so does `feed`; only the stream says why.
+            biased;
+            ended = stream => {
+                is_denied = matches!(ended, Err(ConnectError::Denied(_)));
+                match ended {
+                    Err(error) if is_denied && !was_denied => tracing::error!(store, address, %error, "no access to a store"),
+                    ended => tracing::debug!(store, ?ended, "the stream to a store ended"),
+                }
                 true
             }
             is_open = feed => is_open,
         };
+        was_denied = is_denied;
         inputs.send(Input::Event(Event::Unreachable(store), None));
         if !is_open {
             return;
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(if is_denied { DENIED_PAUSE } else { PAUSE }).await;
         // What waited is too old to be of use.
         while batches.try_recv().is_ok() {}
     }

@@ -6,7 +6,9 @@
 //! service     streams of clients and of other stores     -> inputs
 //! turns       inputs, one log record and one sync for all of them, outputs
 //! links       one stream to each other store             <- outputs
-//! snapshots   data of replicas that lag, beside that
+//! guard       the rights that each command needs
+//! transfer    data of replicas that lag, sent and received beside that
+//! snapshots   the same, installed
 //! ```
 //! All of it is one thread, so a command costs no switch between threads. Large reads and snapshots have threads of their own.
 //!
@@ -20,27 +22,35 @@
 )]
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use nokv_db::{Db, Error, MemIndex, Result, Vfs};
+use nokv_net::Gate;
 use nokv_proto::tonic::service::Routes;
-use nokv_proto::v1::StoreInfo;
 use nokv_proto::v1::store_server::StoreServer;
+use nokv_proto::v1::{Lock, StoreInfo};
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Handle};
+use tokio::sync::mpsc;
 
 use crate::group::raft::RaftOptions;
 use crate::limits;
 use crate::store::{LEVEL, Store, StoreOptions};
 
+mod guard;
 mod input;
 mod links;
 mod service;
 mod snapshots;
+mod transfer;
 mod turns;
 
 use input::Inputs;
+use links::Links;
 use service::Service;
+pub use transfer::SnapshotCounters;
+use transfer::{Budget, Parts};
 
 /// How a server is made.
 #[derive(Debug, Clone)]
@@ -59,6 +69,14 @@ pub struct ServerOptions {
     pub tick: Duration,
     /// How groups behave.
     pub raft: RaftOptions,
+    /// Bytes of snapshots in a second, sent and received together; at least [`limits::SNAPSHOT_RATE_MIN`].
+    pub snapshot_rate: u64,
+    /// A snapshot is given up when none of its pieces gets through for so long.
+    pub snapshot_patience: Duration,
+    /// Whom it lets in, and what it shows to other stores.
+    pub gate: Gate,
+    /// Takes the locks that are in the way of callers who may not resolve them.
+    pub resolver: Option<mpsc::Sender<Lock>>,
     /// A region that takes more on the disk is split.
     pub split_bytes: u64,
     /// Snapshots can be read for so long: then what only they could see goes.
@@ -86,6 +104,10 @@ impl ServerOptions {
             seed,
             tick: Duration::from_millis(50),
             raft: RaftOptions { election_ticks: 8, heartbeat_ticks: 2, ..RaftOptions::default() },
+            snapshot_rate: limits::SNAPSHOT_RATE,
+            snapshot_patience: Duration::from_secs(30),
+            gate: Gate::default(),
+            resolver: None,
             split_bytes: limits::SPLIT_BYTES,
             history: limits::HISTORY,
             zone: String::new(),
@@ -121,6 +143,7 @@ pub struct Server {
     thread: Option<std::thread::JoinHandle<Result<()>>>,
     inputs: Inputs,
     address: SocketAddr,
+    snapshots: Arc<SnapshotCounters>,
 }
 
 impl Server {
@@ -136,7 +159,8 @@ impl Server {
     }
 
     /// [`Server::start`], with more services on its port: `more` adds them to those of the store. They run in the store's thread,
-    /// whose runtime it is given, so none may block. The address is where the store listens.
+    /// whose runtime it is given, so none may block. The address is where the store listens. Each request carries its
+    /// [`nokv_net::Caller`], whose rights the service has to check.
     ///
     /// # Errors
     /// As [`Server::start`].
@@ -169,24 +193,35 @@ impl Server {
             },
         )?;
         let (inputs, receiver) = input::channel(store.cluster());
-        let service = StoreServer::new(Service::new(db, options.id, inputs.clone()))
+        let budget = Arc::new(Budget::new(options.snapshot_rate, options.snapshot_patience));
+        let (parts, snapshots) = (Parts::new(db.clone(), budget.clone()), budget.counters.clone());
+        runtime.spawn(parts.clone().sweep());
+        let links = Links::new(inputs.clone(), options.gate.credentials().clone(), budget);
+        let service =
+            Service { db, id: options.id, inputs: inputs.clone(), parts, resolver: options.resolver };
+        let service = StoreServer::new(service)
             .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
             .max_encoding_message_size(limits::MESSAGE_BYTES_MAX);
         let services = more(Routes::new(service), runtime.handle().clone(), address);
         let own = inputs.clone();
         let run = move || {
-            runtime.spawn(service::serve(listener, services));
-            let result = runtime.block_on(turns::run(store, receiver, own, options.tick));
+            runtime.spawn(nokv_net::serve(listener, options.gate, services));
+            let result = runtime.block_on(turns::run(store, receiver, own, links, options.tick));
             runtime.shutdown_timeout(Duration::from_secs(1));
             result
         };
         let thread = std::thread::Builder::new().name("nokv-store".to_owned()).spawn(run);
-        Ok(Self { thread: Some(thread.map_err(StartError::Threads)?), inputs, address })
+        Ok(Self { thread: Some(thread.map_err(StartError::Threads)?), inputs, address, snapshots })
     }
 
     /// Where it listens.
     pub const fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// What its snapshots have moved.
+    pub const fn snapshots(&self) -> &Arc<SnapshotCounters> {
+        &self.snapshots
     }
 
     /// Has the store ended by itself, as it does after an error?

@@ -5,22 +5,20 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nokv_db::{Db, MemIndex, Vfs};
+use nokv_net::Caller;
 use nokv_proto::Message;
-use nokv_proto::tonic::service::Routes;
-use nokv_proto::tonic::transport::Server;
-use nokv_proto::tonic::transport::server::TcpIncoming;
 use nokv_proto::tonic::{self, Status, Streaming};
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::store_server::Store;
-use nokv_proto::v1::{RaftBatch, Received, Request, Response, SnapshotPiece};
-use tokio::net::TcpListener;
+use nokv_proto::v1::{Lock, RaftBatch, Received, Request, Response, SnapshotPiece};
 use tokio::sync::{Semaphore, mpsc};
-use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::{Stream, StreamExt};
 
+use super::guard::{self, Screen};
 use super::input::{Input, Inputs, ReplyTo, Room};
-use super::snapshots;
+use super::transfer::Parts;
 use crate::group::{Permit, Read, Reply};
 use crate::refusal::refused;
 use crate::store::Event;
@@ -31,28 +29,11 @@ const ANSWERS_MAX: usize = 64;
 
 /// See the module.
 pub(super) struct Service<V: Vfs, I: MemIndex> {
-    db: Db<V, I>,
-    id: u64,
-    inputs: Inputs,
-}
-
-impl<V: Vfs, I: MemIndex> Service<V, I> {
-    pub const fn new(db: Db<V, I>, id: u64, inputs: Inputs) -> Self {
-        Self { db, id, inputs }
-    }
-}
-
-/// Serves until the runtime ends.
-pub(super) async fn serve(listener: TcpListener, services: Routes) {
-    let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
-    let server = Server::builder()
-        .http2_keepalive_interval(Some(Duration::from_secs(10)))
-        .initial_stream_window_size(4 << 20)
-        .initial_connection_window_size(16 << 20);
-    let mut server = server;
-    if let Err(error) = server.add_routes(services).serve_with_incoming(incoming).await {
-        tracing::error!(%error, "the network of the store ends");
-    }
+    pub db: Db<V, I>,
+    pub id: u64,
+    pub inputs: Inputs,
+    pub parts: Arc<Parts<V, I>>,
+    pub resolver: Option<mpsc::Sender<Lock>>,
 }
 
 #[tonic::async_trait]
@@ -61,6 +42,7 @@ impl<V: Vfs, I: MemIndex> Store for Service<V, I> {
         &self,
         request: tonic::Request<Streaming<RaftBatch>>,
     ) -> Result<tonic::Response<Received>, Status> {
+        Caller::of(&request)?.require_store()?;
         let mut batches = request.into_inner();
         while let Some(batch) = batches.message().await? {
             let own = self.inputs.cluster();
@@ -80,8 +62,19 @@ impl<V: Vfs, I: MemIndex> Store for Service<V, I> {
         &self,
         request: tonic::Request<Streaming<SnapshotPiece>>,
     ) -> Result<tonic::Response<Received>, Status> {
-        snapshots::receive(self.db.clone(), self.inputs.cluster(), request.into_inner()).await?;
+        let mut acks = self.transfer(request).await?.into_inner();
+        while acks.try_next().await?.is_some() {}
         Ok(tonic::Response::new(Received {}))
+    }
+
+    type TransferStream = ReceiverStream<Result<Received, Status>>;
+
+    async fn transfer(
+        &self,
+        request: tonic::Request<Streaming<SnapshotPiece>>,
+    ) -> Result<tonic::Response<Self::TransferStream>, Status> {
+        Caller::of(&request)?.require_store()?;
+        Ok(tonic::Response::new(self.parts.clone().receive(self.inputs.cluster(), request.into_inner())))
     }
 
     type CallsStream = Pin<Box<dyn Stream<Item = Result<Response, Status>> + Send>>;
@@ -90,16 +83,19 @@ impl<V: Vfs, I: MemIndex> Store for Service<V, I> {
         &self,
         request: tonic::Request<Streaming<Request>>,
     ) -> Result<tonic::Response<Self::CallsStream>, Status> {
+        let caller = Caller::of(&request)?;
+        let screen = Screen { caller: caller.clone(), resolver: self.resolver.clone() };
         let (stream, replies) = mpsc::unbounded_channel();
         let (answers, receiver) = mpsc::channel(ANSWERS_MAX);
-        tokio::spawn(take_calls(request.into_inner(), stream, self.inputs.clone()));
-        tokio::spawn(answer(self.db.clone(), replies, answers));
+        tokio::spawn(take_calls(caller, request.into_inner(), stream, self.inputs.clone()));
+        tokio::spawn(answer(self.db.clone(), screen, replies, answers));
         Ok(tonic::Response::new(Box::pin(ReceiverStream::new(receiver))))
     }
 }
 
 /// Takes requests of one caller for as long as there is room for them.
 async fn take_calls(
+    caller: Caller,
     mut requests: Streaming<Request>,
     stream: mpsc::UnboundedSender<(u64, Reply, Room)>,
     inputs: Inputs,
@@ -108,6 +104,11 @@ async fn take_calls(
         let timeout = Duration::from_millis(u64::from(request.timeout_ms).clamp(1, limits::TIMEOUT_MS_MAX));
         let deadline = Instant::now() + timeout;
         let room = inputs.room_for_call(request.encoded_len()).await;
+        if let Some(Err(lack)) = request.command.as_ref().map(|command| guard::check(&caller, command)) {
+            // A caller that has left does not mind.
+            let _ = stream.send((request.id, Reply::Answer(refused(Why::Denied(lack))), room));
+            continue;
+        }
         let to = ReplyTo { id: request.id, stream: stream.clone(), room };
         if !inputs.send(Input::Call { request, to, deadline }) {
             return;
@@ -118,6 +119,7 @@ async fn take_calls(
 /// Sends answers to one caller. Reads are done here, so that the store's thread need not.
 async fn answer<V: Vfs, I: MemIndex>(
     db: Db<V, I>,
+    screen: Screen,
     mut replies: mpsc::UnboundedReceiver<(u64, Reply, Room)>,
     answers: mpsc::Sender<Result<Response, Status>>,
 ) {
@@ -132,17 +134,17 @@ async fn answer<V: Vfs, I: MemIndex>(
             // It keeps its place until the caller has taken the answer, and no thread meanwhile.
             Reply::Read(permit) => {
                 let Ok(place) = large.clone().acquire_owned().await else { return };
-                let (db, answers) = (db.clone(), answers.clone());
+                let (db, screen, answers) = (db.clone(), screen.clone(), answers.clone());
                 tokio::spawn(async move {
                     if let Ok(answer) = tokio::task::spawn_blocking(move || find(&db, &permit)).await {
-                        let _ = answers.send(Ok(Response { id, answer: Some(answer) })).await;
+                        let _ = answers.send(Ok(Response { id, answer: Some(screen.pass(answer)) })).await;
                     }
                     drop((place, room));
                 });
                 continue;
             }
         };
-        if answers.send(Ok(Response { id, answer: Some(answer) })).await.is_err() {
+        if answers.send(Ok(Response { id, answer: Some(screen.pass(answer)) })).await.is_err() {
             return;
         }
     }

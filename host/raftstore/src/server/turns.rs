@@ -39,9 +39,9 @@ pub(super) async fn run<V: Vfs, I: MemIndex>(
     store: Store<V, I>,
     mut receiver: UnboundedReceiver<Input>,
     inputs: Inputs,
+    links: Links,
     tick: Duration,
 ) -> Result<()> {
-    let links = Links::new(inputs.clone());
     let mut turns = Turns { store, inputs, links, since: Instant::now(), waiting: BTreeMap::new(), last: 0 };
     let result = turns.run(&mut receiver, tick).await;
     if let Err(error) = &result {

@@ -8,7 +8,7 @@ use crate::cli::Session;
 use crate::cli::args::Cli;
 use crate::cli::store::{Backend, Failure, Result};
 
-fn missing<T>(what: &str) -> Result<T> {
+pub(super) fn missing<T>(what: &str) -> Result<T> {
     let next = "build nokv with the feature cluster: cargo build --release --features cluster";
     Err(Failure::new("this build of nokv does not support clusters", what, next))
 }

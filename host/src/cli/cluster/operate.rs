@@ -66,6 +66,7 @@ impl Asked {
             let answer = self.client.wait(self.client.cluster().status(address));
             match answer {
                 Ok(status) if accept(&status) => return Ok(status),
+                Err(error @ ClusterError::Denied { .. }) => return Err(self.fail(&error)),
                 Err(error) if Instant::now() >= self.until => return Err(self.fail(&error)),
                 Ok(_) if Instant::now() >= self.until => {
                     return Err(self.late(&format!("{address} is not part of the cluster yet")));

@@ -12,7 +12,8 @@ use crate::BuiltinIndex;
 use crate::cli::service::{ServiceArgs, not_served};
 use crate::cli::store::{Failure, Result};
 use crate::cluster::local::told;
-use crate::cluster::{ClusterError, Node, StoreInfo};
+use crate::cluster::{ClusterError, Node, SnapshotCounters, StoreInfo};
+use crate::metrics::prometheus::total;
 use crate::metrics::{
     CLUSTER_KEY, Condition, Handle, Listener, MetricsOptions, MetricsServer, Need, REDIS_KEY, Source, process,
 };
@@ -48,7 +49,10 @@ pub(super) fn serve_node(
     members.sort_by_key(|member| member["id"].as_u64());
     let view = View::new(std::slice::from_ref(&own.address), Box::new(move || members.clone()))
         .map_err(no_client)?;
-    start(listener, NodeSource { own: Handle::new(node.db().clone()), view })
+    start(
+        listener,
+        NodeSource { own: Handle::new(node.db().clone()), snapshots: node.snapshots().clone(), view },
+    )
 }
 
 /// Serves those of the cluster whose file is in `dir`.
@@ -79,6 +83,7 @@ type Later<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 /// A node together with what it knows of the others.
 struct NodeSource {
     own: Handle<nokv_vfs_std::StdFs, BuiltinIndex>,
+    snapshots: Arc<SnapshotCounters>,
     view: View,
 }
 
@@ -105,6 +110,20 @@ impl Source for NodeSource {
 
     fn add_metrics(&self, text: &mut String) {
         self.view.add_metrics(text);
+        let moved = &self.snapshots;
+        total(text, "nokv_snapshot_sent_bytes_total", "Bytes of Raft snapshots sent.", moved.sent_bytes());
+        total(
+            text,
+            "nokv_snapshot_received_bytes_total",
+            "Bytes of Raft snapshots received.",
+            moved.received_bytes(),
+        );
+        total(
+            text,
+            "nokv_snapshot_resumed_total",
+            "Times that a Raft snapshot was resumed.",
+            moved.resumed(),
+        );
     }
 
     fn more(&self) -> Vec<(&'static str, Json)> {

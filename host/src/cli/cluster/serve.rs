@@ -27,9 +27,14 @@ fn node_failure(dir: &Path, error: &NodeError) -> Failure {
         NodeError::Database(error) => failure(&place, error),
         NodeError::Unprotected(_) => {
             let next =
-                "use an address that only this machine can reach, or add --insecure if you trust the network";
+                "use TLS (--cluster-ca) or a loopback address, or add --insecure if you trust the network";
             Failure::new(error.to_string(), "--addr", next)
         }
+        NodeError::Credentials(_) => Failure::new(
+            error.to_string(),
+            place,
+            "check --cluster-ca, --cluster-cert, --cluster-key and --tokens",
+        ),
         NodeError::Join { .. } => {
             let next = "check the addresses of --join: one of them must be a node of the cluster that runs";
             Failure::new(error.to_string(), place, next)
@@ -123,6 +128,9 @@ impl<B: Backend> Session<'_, B> {
             address: args.advertise.clone().unwrap_or(launch.options.address),
             database: Options { work_dir: dir.clone(), ..self.config.clone().unwrap_or_default() },
             insecure: args.insecure,
+            tokens: args.access.tokens(),
+            require_client_cert: args.access.require_client_cert,
+            snapshot_rate: args.snapshot_rate,
             join: args.join.clone(),
             zone: args.zone.clone(),
             history: args.history,

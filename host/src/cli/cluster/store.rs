@@ -79,6 +79,7 @@ pub(super) const fn next_step(error: &ClusterError) -> &'static str {
             "a cluster needs a majority of its nodes: start those that are down"
         }
         ClusterError::OutcomeUnknown { .. } => "read the key to see whether it was written",
+        ClusterError::Denied { .. } => super::security::CHECK_CREDENTIALS,
         ClusterError::TooLarge(_) => "shorten the record",
         _ => "run the command again",
     }

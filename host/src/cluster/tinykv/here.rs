@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use nokv_client::space::default_key;
 use nokv_client::{Cluster, Net, Wire};
+use nokv_net::{Caller, Level};
 use nokv_proto::Bytes;
 use nokv_proto::pb::{Context, RegionEpoch, RegionMeta};
 use nokv_proto::tonic::Status;
@@ -55,6 +56,7 @@ pub struct Here {
 /// A request that was let in: its region, and how long it may take.
 pub struct Visit<'a> {
     here: &'a Here,
+    caller: Caller,
     cluster: u64,
     region: Region,
     until_ms: u64,
@@ -152,8 +154,15 @@ impl Here {
         errors::epoch_not_match(Some(region), regions).into()
     }
 
-    /// Lets a request in that names its region as it is, and only keys in it.
-    pub async fn enter(&self, context: &Context, keys: &[&Bytes]) -> Answered<Visit<'_>> {
+    /// Lets a request in that names its region as it is, and only keys in it for which the caller has `level`.
+    pub async fn enter(
+        &self,
+        caller: Caller,
+        level: Level,
+        context: &Context,
+        keys: &[&Bytes],
+    ) -> Answered<Visit<'_>> {
+        keys::require(&caller, level, keys)?;
         let net = self.cluster.net();
         let begun_ms = net.now_ms();
         let id = context.region_id;
@@ -171,7 +180,13 @@ impl Here {
                         }
                     }
                     let until_ms = begun_ms + PATIENCE_MS;
-                    return Ok(Visit { here: self, cluster: map.cluster, region: region.clone(), until_ms });
+                    return Ok(Visit {
+                        here: self,
+                        caller,
+                        cluster: map.cluster,
+                        region: region.clone(),
+                        until_ms,
+                    });
                 }
                 // What is known here may be old.
                 _ if age_ms != 0 => age_ms = 0,
@@ -202,6 +217,11 @@ impl Visit<'_> {
     /// The rows of the store.
     pub const fn rows(&self) -> &Rows {
         &self.here.rows
+    }
+
+    /// Who asks.
+    pub const fn caller(&self) -> &Caller {
+        &self.caller
     }
 
     /// The region that was asked.
@@ -256,8 +276,11 @@ impl Visit<'_> {
                 Some(Why::RegionChanged(_) | Why::UnknownRegion(_) | Why::OtherCluster(_)) => {
                     return Err(self.here.changed(self.region.id).await);
                 }
-                // The client cannot ask about a transaction that began in another space: it is waited for.
-                Some(Why::Locked(lock)) => {
+                // The client cannot ask about a transaction that began in another space, or beyond its rights: it is waited for.
+                Some(Why::Locked(mut lock)) => {
+                    if !self.caller.may_resolve(&lock.key, &lock.primary) {
+                        lock.primary.clear();
+                    }
                     let can_ask = default_key(&lock.primary).is_some();
                     if can_ask || left_ms < LOCK_LEFT_MS || !self.here.clean(lock.key.clone()).await {
                         return Ok(Err(Refused::Locked(lock)));
@@ -269,6 +292,7 @@ impl Visit<'_> {
                 Some(Why::CommitTooLow(least)) => return Ok(Err(Refused::CommitTooLow(least))),
                 Some(Why::TooLarge(_)) => return Err(errors::too_large(self.region.id).into()),
                 Some(Why::Invalid(why)) => return Err(Status::invalid_argument(why).into()),
+                Some(Why::Denied(why)) => return Err(Status::internal(why).into()),
                 Some(Why::Failed(why)) => return Err(Status::internal(why).into()),
                 Some(Why::Busy(ms)) => pause_ms = u64::from(ms),
                 // The store may not have heard of the newest timestamps yet.

@@ -5,6 +5,7 @@
 
 use nokv_client::ClusterError;
 use nokv_client::space::{cluster_key, default_key};
+use nokv_net::{Caller, Level};
 use nokv_proto::Bytes;
 use nokv_proto::pb::{RegionEpoch, RegionMeta, RegionPeer};
 use nokv_proto::tonic::Status;
@@ -19,6 +20,13 @@ const END: &[u8] = &[2];
 /// The cluster's key.
 pub fn inward(key: &[u8]) -> Result<Bytes, Status> {
     cluster_key(CfId::DEFAULT, key).map_err(|error: ClusterError| Status::invalid_argument(error.to_string()))
+}
+
+/// Refuses a caller that lacks `level` for one of the client's `keys`.
+pub fn require(caller: &Caller, level: Level, keys: &[&Bytes]) -> Result<(), Status> {
+    caller
+        .require_keys(level, keys.iter().map(|key| [FIRST, key].concat()))
+        .map_err(Status::permission_denied)
 }
 
 /// The client's key; empty for a key that it cannot name.

@@ -19,15 +19,14 @@
 //! 2. An answer without a region error has a response, if only an empty one.
 //! 3. A transaction leaves an outcome under each of its keys, not under the first one alone: a request to commit does not name
 //!    the first key, and each key must be able to say what became of it.
+//! 4. The store sees these commands as the node's own. So the rights of the caller are checked here, when a request enters.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
-use nokv_client::{Cluster, ClusterOptions, StoreInfo, Wire};
+use nokv_client::{Cluster, ClusterOptions, Wire};
 use nokv_proto::pb::pd_server::PdServer;
 use nokv_proto::pb::tiny_kv_server::TinyKvServer;
 use nokv_proto::tonic::service::Routes;
-use tokio::runtime::Handle;
 
 mod control;
 mod ends;
@@ -49,25 +48,19 @@ const AT_ONCE: usize = 64;
 /// The largest answer: these clients take 4 MiB unless they are told otherwise.
 const ANSWER_BYTES_MAX: usize = 32 << 20;
 
-/// Adds the services to those of a store that listens at `address` and has this database. No id below `first_id` is handed out.
+/// Adds the services to those of the store at `own`. `addresses` are those of all known stores, this one first.
+/// `db` is the store's database. No id below `first_id` is handed out.
 pub(super) fn serve(
     routes: Routes,
-    runtime: Handle,
-    address: SocketAddr,
-    others: &[StoreInfo],
+    wire: Wire,
+    own: String,
+    addresses: Vec<String>,
     (db, first_id): (crate::Db, u64),
 ) -> Routes {
-    let own = match address.ip() {
-        IpAddr::V4(ip) if ip.is_unspecified() => SocketAddr::new(Ipv4Addr::LOCALHOST.into(), address.port()),
-        IpAddr::V6(ip) if ip.is_unspecified() => SocketAddr::new(Ipv6Addr::LOCALHOST.into(), address.port()),
-        _ => address,
-    };
-    let mut addresses = vec![own.to_string()];
-    addresses.extend(others.iter().map(|store| store.address.clone()));
     let options = ClusterOptions { deadline_ms: PATIENCE_MS, try_ms: PATIENCE_MS / 3, ..Default::default() };
-    let cluster = Cluster::new(Wire::new(runtime), &addresses, options);
+    let cluster = Cluster::new(wire, &addresses, options);
     let control = Control::new(cluster.clone(), addresses, first_id);
-    let here = Here::new(cluster, own.to_string(), rows::Rows(db));
+    let here = Here::new(cluster, own, rows::Rows(db));
     routes
         .add_service(TinyKvServer::new(service::Service(Arc::new(here))))
         .add_service(PdServer::new(pd::Service(Arc::new(control))))

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use nokv_net::{Caller, Level};
 use nokv_proto::pb::pd_server::Pd;
 use nokv_proto::pb::{
     AllocIdRequest, AllocIdResponse, GetRegionByKeyRequest, GetRegionByKeyResponse, RegionHeartbeatRequest,
@@ -31,12 +32,18 @@ fn check(id: u64, what: &str) -> Result<(), Status> {
     if id == 0 { Err(Status::invalid_argument(format!("the request names no {what}"))) } else { Ok(()) }
 }
 
+/// Reports are for those who run the cluster. Time, ids and the map are for every client that was let in.
+fn require_admin<T>(request: &Request<T>) -> Result<(), Status> {
+    Caller::of(request)?.require_all(Level::Admin).map_err(Status::permission_denied)
+}
+
 #[tonic::async_trait]
 impl Pd for Service {
     async fn store_heartbeat(
         &self,
         request: Request<StoreHeartbeatRequest>,
     ) -> Result<Response<StoreHeartbeatResponse>, Status> {
+        require_admin(&request)?;
         check(request.into_inner().store_id, "store")?;
         Ok(Response::new(StoreHeartbeatResponse { accepted: true, operations: Vec::new() }))
     }
@@ -45,6 +52,7 @@ impl Pd for Service {
         &self,
         request: Request<RegionHeartbeatRequest>,
     ) -> Result<Response<RegionHeartbeatResponse>, Status> {
+        require_admin(&request)?;
         let told = request.into_inner().region.unwrap_or_default();
         check(told.id, "region")?;
         if let Some(known) = self.0.region(&told.start_key).await? {
@@ -65,6 +73,7 @@ impl Pd for Service {
         &self,
         request: Request<RemoveRegionRequest>,
     ) -> Result<Response<RemoveRegionResponse>, Status> {
+        require_admin(&request)?;
         check(request.into_inner().region_id, "region")?;
         Ok(Response::new(RemoveRegionResponse { removed: false }))
     }

@@ -97,6 +97,11 @@ impl Visit<'_> {
         };
         let Some((first, end)) = keys::span(self.region()) else { return Err(nonsense()) };
         let mut start = keys::inward(&request.start_key)?;
+        // These scans name no end: they stop where the caller's right to read does.
+        let end = match self.caller().reach(nokv_net::Level::Read, &start).unwrap_or(&start) {
+            [] => end,
+            reach => end.min(reach.to_vec().into()),
+        };
         if !request.include_start {
             start = [&start[..], &[0]].concat().into();
         }

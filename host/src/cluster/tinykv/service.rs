@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use nokv_net::Caller;
+use nokv_net::Level::{Read, Write};
 use nokv_proto::pb::tiny_kv_server::TinyKv;
 use nokv_proto::pb::{
     BatchGetResponse, Context, KvBatchGetRequest, KvBatchGetResponse, KvBatchRollbackRequest,
@@ -36,12 +38,18 @@ fn split<T>(answered: Answered<T>) -> Result<(Option<T>, Option<RegionError>), S
 }
 
 impl Service {
-    async fn get(&self, context: &Context, request: &pb::GetRequest) -> Answered<pb::GetResponse> {
-        self.0.enter(context, &[&request.key]).await?.get(request).await
+    async fn get(
+        &self,
+        caller: Caller,
+        context: &Context,
+        request: &pb::GetRequest,
+    ) -> Answered<pb::GetResponse> {
+        self.0.enter(caller, Read, context, &[&request.key]).await?.get(request).await
     }
 
     async fn batch_get(
         &self,
+        caller: Caller,
         context: &Context,
         request: &pb::BatchGetRequest,
     ) -> Answered<BatchGetResponse> {
@@ -49,59 +57,74 @@ impl Service {
             return Ok(BatchGetResponse::default());
         }
         let keys: Vec<&Bytes> = request.requests.iter().map(|get| &get.key).collect();
-        self.0.enter(context, &keys).await?.batch_get(request).await
+        self.0.enter(caller, Read, context, &keys).await?.batch_get(request).await
     }
 
-    async fn scan(&self, context: &Context, request: &pb::ScanRequest) -> Answered<pb::ScanResponse> {
+    async fn scan(
+        &self,
+        caller: Caller,
+        context: &Context,
+        request: &pb::ScanRequest,
+    ) -> Answered<pb::ScanResponse> {
         if request.reverse {
             return Err(Status::unimplemented("a scan goes forward").into());
         }
-        self.0.enter(context, &[&request.start_key]).await?.scan(request).await
+        self.0.enter(caller, Read, context, &[&request.start_key]).await?.scan(request).await
     }
 
     async fn prewrite(
         &self,
+        caller: Caller,
         context: &Context,
         request: &pb::PrewriteRequest,
     ) -> Answered<pb::PrewriteResponse> {
+        super::keys::require(&caller, Write, &[&request.primary_lock])?;
         let keys: Vec<&Bytes> = request.mutations.iter().map(|mutation| &mutation.key).collect();
-        let visit = self.0.enter(context, &keys).await?;
+        let visit = self.0.enter(caller, Write, context, &keys).await?;
         visit.confirm().await?;
         visit.prewrite(request).await
     }
 
-    async fn commit(&self, context: &Context, request: &pb::CommitRequest) -> Answered<pb::CommitResponse> {
-        let visit = self.0.enter(context, &request.keys.iter().collect::<Vec<_>>()).await?;
+    async fn commit(
+        &self,
+        caller: Caller,
+        context: &Context,
+        request: &pb::CommitRequest,
+    ) -> Answered<pb::CommitResponse> {
+        let visit = self.0.enter(caller, Write, context, &request.keys.iter().collect::<Vec<_>>()).await?;
         visit.confirm().await?;
         visit.commit(request).await
     }
 
     async fn rollback(
         &self,
+        caller: Caller,
         context: &Context,
         request: &pb::BatchRollbackRequest,
     ) -> Answered<pb::BatchRollbackResponse> {
-        let visit = self.0.enter(context, &request.keys.iter().collect::<Vec<_>>()).await?;
+        let visit = self.0.enter(caller, Write, context, &request.keys.iter().collect::<Vec<_>>()).await?;
         visit.confirm().await?;
         visit.rollback(request).await
     }
 
     async fn resolve(
         &self,
+        caller: Caller,
         context: &Context,
         request: &pb::ResolveLockRequest,
     ) -> Answered<pb::ResolveLockResponse> {
-        let visit = self.0.enter(context, &request.keys.iter().collect::<Vec<_>>()).await?;
+        let visit = self.0.enter(caller, Write, context, &request.keys.iter().collect::<Vec<_>>()).await?;
         visit.confirm().await?;
         visit.resolve(request).await
     }
 
     async fn check_txn(
         &self,
+        caller: Caller,
         context: &Context,
         request: &pb::CheckTxnStatusRequest,
     ) -> Answered<pb::CheckTxnStatusResponse> {
-        self.0.enter(context, &[&request.primary_key]).await?.check_txn(request).await
+        self.0.enter(caller, Write, context, &[&request.primary_key]).await?.check_txn(request).await
     }
 }
 
@@ -111,9 +134,10 @@ macro_rules! methods {
         #[tonic::async_trait]
         impl TinyKv for Service {
             $(async fn $name(&self, request: Request<$request>) -> Result<Response<$response>, Status> {
+                let caller = Caller::of(&request)?;
                 let $request { context, request } = request.into_inner();
                 let (context, request) = parts(context, request)?;
-                let (response, region_error) = split(self.$answer(&context, &request).await)?;
+                let (response, region_error) = split(self.$answer(caller, &context, &request).await)?;
                 Ok(Response::new($response { response, region_error }))
             })*
         }

@@ -1,0 +1,51 @@
+//! Connections to and between the stores of a cluster.
+//!
+//! ```text
+//! credentials   what a process shows and trusts, and how it connects
+//! gate          whom a store lets in, and as what
+//! listen        a store's connections, from the handshake until their credentials are withdrawn
+//! rights        what a caller may do with which keys
+//! reloaded      files that may change while the process runs
+//! tls           handshakes
+//! ```
+
+use std::io;
+
+use tokio::io::{AsyncRead, AsyncWrite};
+
+mod credentials;
+mod gate;
+mod listen;
+mod reloaded;
+mod rights;
+#[cfg_attr(not(feature = "tls"), path = "no_tls.rs")]
+mod tls;
+
+pub use credentials::{ConnectError, Connection, CredentialFiles, Credentials};
+pub use gate::{Gate, TokenFile, TokenHash, Tokens, hash_token};
+pub use listen::serve;
+pub use rights::{Caller, Grant, Level, Right};
+
+/// The DNS name that makes a certificate that of a store. It has one label, so no wildcard matches it.
+pub const STORE_NAME: &str = "nokv-store";
+
+/// Flow control of HTTP/2, at both ends.
+const STREAM_WINDOW_BYTES: u32 = 4 << 20;
+const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
+
+/// A socket, encrypted or not.
+trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
+
+/// What the other side showed in the handshake.
+enum Shown {
+    /// It does not speak TLS.
+    Plain,
+    /// TLS, with a valid certificate or none.
+    Tls(Option<tls::Certificate>),
+}
+
+fn invalid(what: impl Into<String>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidInput, what.into())
+}

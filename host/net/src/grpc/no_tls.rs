@@ -1,0 +1,36 @@
+//! In place of `tls.rs` in a build without the feature `tls`: whoever asks for encryption is refused.
+
+use std::io;
+use std::path::Path;
+
+use tokio::net::TcpStream;
+
+use super::{ConnectError, Io, invalid};
+
+pub(super) enum Tls {}
+
+pub(super) enum Certificate {}
+
+impl Certificate {
+    pub const fn is_store(&self) -> bool {
+        match *self {}
+    }
+}
+
+impl Tls {
+    pub fn load(_: &Path, _: Option<(&Path, &Path)>, _: bool) -> io::Result<Self> {
+        Err(invalid("this program was built without TLS: build it with --features cluster,tls"))
+    }
+
+    pub async fn connect(&self, _: TcpStream) -> Result<Box<dyn Io>, ConnectError> {
+        match *self {}
+    }
+
+    pub async fn accept(&self, _: TcpStream) -> io::Result<(Box<dyn Io>, Option<Certificate>)> {
+        match *self {}
+    }
+
+    pub const fn trusts(&self, _: &Certificate) -> bool {
+        match *self {}
+    }
+}

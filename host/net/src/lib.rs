@@ -1,0 +1,12 @@
+//! Connections: how they are encrypted, and who is at the other end.
+//!
+//! Who may call it: the servers and clients of NoKV. No error, log line or `Debug` output of this package holds a key or a token.
+#![forbid(unsafe_code)]
+
+#[cfg(feature = "grpc")]
+mod grpc;
+#[cfg(feature = "tls")]
+pub mod pem;
+
+#[cfg(feature = "grpc")]
+pub use grpc::*;

@@ -1,0 +1,70 @@
+//! Which rights each command needs, and what of an answer its caller may see.
+//!
+//! Whoever meets a lock asks at the first key of its transaction, and then commits or rolls back the locked key. Both steps can
+//! change what others read, so they need the right to write both keys. For a caller without it, the node takes these steps. The
+//! caller is told to come again, and never learns the first key.
+
+use nokv_net::Caller;
+use nokv_net::Level::{Admin, Read, Write};
+use nokv_proto::v1::refusal::Why;
+use nokv_proto::v1::request::Command;
+use nokv_proto::v1::response::Answer;
+use nokv_proto::v1::{Lock, Refusal};
+use tokio::sync::mpsc;
+
+use crate::refusal::refused;
+
+/// About what it takes to resolve a lock.
+const RESOLVE_MS: u32 = 2;
+
+/// May `caller` send `command`? If not: what it lacks.
+#[deny(clippy::wildcard_enum_match_arm, reason = "every new command has to say what it needs")]
+pub(super) fn check(caller: &Caller, command: &Command) -> Result<(), String> {
+    match command {
+        // Every client needs time and the map.
+        Command::Status(_)
+        | Command::Locate(_)
+        | Command::Overview(_)
+        | Command::Time(_)
+        | Command::Ids(_) => Ok(()),
+        Command::Get(get) => caller.require_keys(Read, &get.keys),
+        Command::Scan(scan) => caller.require_range(Read, &scan.start, &scan.end),
+        // A mutation that only checks its key counts, too: it can lock the key, and leave an outcome there.
+        Command::Write(write) => caller.require_keys(Write, write.mutations.iter().map(|m| &m.key)),
+        Command::Prewrite(prewrite) => {
+            caller.require_keys(Write, prewrite.mutations.iter().map(|m| &m.key).chain([&prewrite.primary]))
+        }
+        Command::Commit(commit) => caller.require_keys(Write, commit.keys.iter().chain([&commit.primary])),
+        Command::Rollback(back) => caller.require_keys(Write, back.keys.iter().chain([&back.primary])),
+        Command::CheckTxn(check) => caller.require_keys(Write, [&check.primary]),
+        Command::SplitAt(split) => caller.require_keys(Admin, [&split.key]),
+        Command::MoveReplica(_) | Command::MoveLeader(_) | Command::SetStore(_) | Command::Init(_) => {
+            caller.require_all(Admin)
+        }
+    }
+}
+
+/// Stands between the answers of a store and one caller.
+#[derive(Clone)]
+pub(super) struct Screen {
+    pub caller: Caller,
+    pub resolver: Option<mpsc::Sender<Lock>>,
+}
+
+impl Screen {
+    /// The answer as the caller gets it.
+    pub fn pass(&self, answer: Answer) -> Answer {
+        match answer {
+            Answer::Refusal(Refusal { why: Some(Why::Locked(lock)) })
+                if !self.caller.may_resolve(&lock.key, &lock.primary) =>
+            {
+                if let Some(resolver) = &self.resolver {
+                    // If there is no room, the caller's next try brings the lock again.
+                    let _ = resolver.try_send(lock);
+                }
+                refused(Why::Busy(RESOLVE_MS))
+            }
+            answer => answer,
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! The receiving end of transfers: parts of files, which outlive their connections.
+//!
+//! 1. A replica has one part at most. The first piece of another file replaces it.
+//! 2. A piece may come twice, also on two connections at once. It is written once.
+//! 3. Files are touched on other threads than the store's.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+use nokv_db::{Db, Error, MemIndex, Vfs};
+use nokv_proto::tonic::{Status, Streaming};
+use nokv_proto::v1::{Received, SnapshotPiece};
+use tokio::sync::{Mutex, mpsc};
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+use tokio_stream::wrappers::ReceiverStream;
+
+use super::{Budget, WINDOW};
+use crate::limits;
+use crate::snapshot::{self, Receive};
+
+struct Part<V: Vfs> {
+    file: u64,
+    receive: Receive<V>,
+    touched: Instant,
+}
+
+/// The snapshots that a store is receiving.
+pub struct Parts<V: Vfs, I: MemIndex> {
+    db: Db<V, I>,
+    budget: Arc<Budget>,
+    by_peer: Mutex<BTreeMap<u64, Part<V>>>,
+}
+
+impl<V: Vfs, I: MemIndex> Parts<V, I> {
+    pub fn new(db: Db<V, I>, budget: Arc<Budget>) -> Arc<Self> {
+        Arc::new(Self { db, budget, by_peer: Mutex::default() })
+    }
+
+    /// Takes the pieces of a stream. Each is acknowledged once it is written, the last one once the file is durable. A stream
+    /// that ends before that gives an error.
+    pub fn receive(
+        self: Arc<Self>,
+        cluster: u64,
+        mut pieces: Streaming<SnapshotPiece>,
+    ) -> ReceiverStream<Result<Received, Status>> {
+        let (acks, receiver) = mpsc::channel(WINDOW);
+        tokio::spawn(async move {
+            loop {
+                let is_whole = self.clone().take(cluster, &mut pieces).await;
+                let goes_on = matches!(is_whole, Ok(false));
+                if acks.send(is_whole.map(|_| Received {})).await.is_err() || !goes_on {
+                    return;
+                }
+            }
+        });
+        ReceiverStream::new(receiver)
+    }
+
+    /// Takes one piece; true if it is the last one.
+    async fn take(
+        self: Arc<Self>,
+        cluster: u64,
+        pieces: &mut Streaming<SnapshotPiece>,
+    ) -> Result<bool, Status> {
+        let piece = timeout(2 * self.budget.patience, pieces.message()).await.unwrap_or(Ok(None))?;
+        let piece = piece.ok_or_else(|| Status::data_loss("the snapshot ended too early"))?;
+        if piece.cluster != cluster || cluster == 0 {
+            return Err(Status::failed_precondition("this store belongs to another cluster"));
+        }
+        self.budget.spend(piece.bytes.len(), &self.budget.counters.received).await;
+        let written = spawn_blocking(move || self.write(&piece).map(|()| piece.last)).await;
+        written.unwrap_or(Err(Error::Closed)).map_err(|error| Status::failed_precondition(error.to_string()))
+    }
+
+    fn write(&self, piece: &SnapshotPiece) -> nokv_db::Result<()> {
+        let (peer, file) = (piece.to_peer, piece.file);
+        let mut parts = self.by_peer.blocking_lock();
+        if parts.get(&peer).is_none_or(|part| part.file != file) {
+            // Only the last acknowledgements were lost.
+            if snapshot::is_here(&self.db, peer, file) {
+                return Ok(());
+            }
+            if piece.offset != 0 {
+                return Err(Error::InvalidArgument("the start of this snapshot is not here".to_owned()));
+            }
+            if parts.remove(&peer).is_none() && parts.len() >= limits::SNAPSHOTS_RECEIVED_AT_ONCE {
+                return Err(Error::Busy("too many snapshots are coming"));
+            }
+        }
+        // After an error it is not put back, and its file goes.
+        let mut receive = match parts.remove(&peer) {
+            Some(part) => part.receive,
+            None => Receive::new(&self.db, peer, file)?,
+        };
+        if piece.last || piece.offset >= receive.bytes() {
+            receive.piece(piece.offset, &piece.bytes)?;
+        }
+        if piece.last {
+            // ORDER: under the lock, so that a repeated piece does not find the file before it is durable.
+            return receive.finish();
+        }
+        parts.insert(peer, Part { file, receive, touched: Instant::now() });
+        Ok(())
+    }
+
+    /// Removes the parts that their senders have given up, until the runtime ends.
+    pub async fn sweep(self: Arc<Self>) {
+        let patience = self.budget.patience;
+        loop {
+            sleep(patience / 4).await;
+            let this = self.clone();
+            let sweep =
+                move || this.by_peer.blocking_lock().retain(|_, part| part.touched.elapsed() < 2 * patience);
+            let _ = spawn_blocking(sweep).await;
+        }
+    }
+}

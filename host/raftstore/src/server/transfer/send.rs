@@ -1,0 +1,151 @@
+//! The sending end of a transfer.
+
+use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use nokv_db::{Error, MemIndex, Vfs};
+use nokv_net::{Connection, Credentials};
+use nokv_proto::tonic::{Code, Status};
+use nokv_proto::v1::store_client::StoreClient;
+use nokv_proto::v1::{RaftBatch, SnapshotPiece};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_stream::wrappers::ReceiverStream;
+
+use super::{Budget, WINDOW};
+use crate::limits::PIECE_BYTES;
+use crate::server::links::connect;
+use crate::snapshot::Export;
+
+/// Pieces that are read ahead.
+const AHEAD: usize = 4;
+/// Before a new connection.
+const PAUSE: Duration = Duration::from_millis(100);
+
+type Pieces = mpsc::Receiver<nokv_db::Result<SnapshotPiece>>;
+
+/// Sends the data that the message in `batch` speaks of, and waits until it is on the other disk.
+pub async fn send<V: Vfs, I: MemIndex>(
+    (address, credentials): (&str, &Credentials),
+    budget: &Budget,
+    batch: &RaftBatch,
+    export: Export<V, I>,
+) -> Result<(), Status> {
+    let message = batch.messages.first().ok_or_else(|| Status::internal("a snapshot without a message"))?;
+    let snapshot = message.message.as_ref().and_then(|message| message.snapshot.as_ref());
+    let label = SnapshotPiece {
+        cluster: batch.cluster,
+        to_peer: message.to.unwrap_or_default().id,
+        file: snapshot.map_or(0, |snapshot| snapshot.file),
+        ..SnapshotPiece::default()
+    };
+    let _place = budget.senders.acquire().await;
+    let mut transfer =
+        Transfer { budget, pieces: read(export, label), open: VecDeque::new(), progress: None };
+    loop {
+        let result = match connect(credentials, address).await {
+            Ok(client) => transfer.over(client).await,
+            Err(error) => Err(Status::unavailable(error.to_string())),
+        };
+        // Before the first acknowledgement there is nothing to resume.
+        let is_worth_it = transfer.progress.is_some_and(|at| at.elapsed() < budget.patience);
+        match result {
+            Err(status) if is_worth_it && status.code() != Code::FailedPrecondition => sleep(PAUSE).await,
+            result => return result,
+        }
+    }
+}
+
+/// Reads the pieces on another thread, until nobody takes them any more.
+fn read<V: Vfs, I: MemIndex>(export: Export<V, I>, label: SnapshotPiece) -> Pieces {
+    let (sender, receiver) = mpsc::channel(AHEAD);
+    tokio::task::spawn_blocking(move || {
+        let mut offset = 0;
+        let read = export.frames(|mut frame| {
+            // A frame with a large value is cut, so that the window is bounded in bytes.
+            while !frame.is_empty() {
+                let len = if frame.len() < 2 * PIECE_BYTES { frame.len() } else { PIECE_BYTES };
+                let piece = SnapshotPiece { offset, bytes: frame.split_to(len), ..label.clone() };
+                sender.blocking_send(Ok(piece)).map_err(|_| Error::Closed)?;
+                offset += len as u64;
+            }
+            Ok(())
+        });
+        let _ = sender.blocking_send(read.map(|()| SnapshotPiece { offset, last: true, ..label }));
+    });
+    receiver
+}
+
+struct Transfer<'a> {
+    budget: &'a Budget,
+    pieces: Pieces,
+    /// Pieces without an acknowledgement, at most [`WINDOW`].
+    open: VecDeque<SnapshotPiece>,
+    /// When the last acknowledgement came.
+    progress: Option<Instant>,
+}
+
+impl Transfer<'_> {
+    /// Sends what is left over one connection. [`Code::FailedPrecondition`] says that another one would not help.
+    async fn over(&mut self, mut client: StoreClient<Connection>) -> Result<(), Status> {
+        let (wire, receiver) = mpsc::channel(WINDOW);
+        let mut acks = match client.transfer(ReceiverStream::new(receiver)).await {
+            Err(status) if status.code() == Code::Unimplemented => return self.in_one_stream(client).await,
+            answer => answer?.into_inner(),
+        };
+        let (budget, mut is_resuming) = (self.budget, self.progress.is_some());
+        // So many of the open pieces went over this connection.
+        let mut sent = 0;
+        loop {
+            let is_all_sent = sent == self.open.len() && self.open.back().is_some_and(|piece| piece.last);
+            tokio::select! {
+                biased;
+                ack = timeout(budget.patience, acks.message()), if sent > 0 => {
+                    let ack = ack.map_err(|_| Status::deadline_exceeded("the receiver takes no more pieces"))?;
+                    ack?.ok_or_else(|| Status::unavailable("the receiver ended the stream"))?;
+                    budget.counters.resumed.fetch_add(std::mem::take(&mut is_resuming).into(), Ordering::Relaxed);
+                    self.progress = Some(Instant::now());
+                    sent -= 1;
+                    if self.open.pop_front().is_some_and(|piece| piece.last) {
+                        return Ok(());
+                    }
+                }
+                piece = self.piece(sent), if sent < WINDOW && !is_all_sent => {
+                    let piece = piece?;
+                    budget.spend(piece.bytes.len(), &budget.counters.sent).await;
+                    // If the stream has ended, `acks` says why.
+                    let _ = wire.send(piece).await;
+                    sent += 1;
+                }
+            }
+        }
+    }
+
+    /// The open piece at `index`, which is read if it is the next one. Nothing is lost if this is cancelled.
+    async fn piece(&mut self, index: usize) -> Result<SnapshotPiece, Status> {
+        if index == self.open.len() {
+            let piece = self.pieces.recv().await.unwrap_or(Err(Error::Closed));
+            self.open.push_back(piece.map_err(|error| Status::failed_precondition(error.to_string()))?);
+        }
+        Ok(self.open[index].clone())
+    }
+
+    /// For a store that does not know the call `Transfer`.
+    async fn in_one_stream(&mut self, mut client: StoreClient<Connection>) -> Result<(), Status> {
+        self.progress = None;
+        let (wire, receiver) = mpsc::channel(1);
+        let feed = async move {
+            loop {
+                let piece = self.piece(0).await?;
+                self.open.pop_front();
+                self.budget.spend(piece.bytes.len(), &self.budget.counters.sent).await;
+                let is_last = piece.last;
+                if wire.send(piece).await.is_err() || is_last {
+                    return Ok(());
+                }
+            }
+        };
+        tokio::try_join!(client.snapshot(ReceiverStream::new(receiver)), feed).map(drop)
+    }
+}
