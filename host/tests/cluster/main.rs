@@ -6,6 +6,9 @@ mod operate;
 mod page;
 mod process;
 mod records;
+#[cfg(feature = "tls")]
+mod security;
+mod snapshots;
 mod start;
 mod tinykv;
 mod topology;

@@ -1,0 +1,144 @@
+//! Who gets a connection, and how certificates change.
+
+use std::io::Read;
+use std::net::TcpStream;
+
+use futures_util::stream::empty;
+use nokv_proto::tonic::Code;
+use nokv_proto::v1::store_client::StoreClient;
+
+use super::*;
+use crate::snapshots::until;
+
+#[test]
+fn each_mistake_of_a_client_has_its_own_error() {
+    let place = Place::new();
+    place.certificate("expired", "ca", "app", 0);
+    place.authority("other");
+    place.certificate("foreign", "other", "nokv-store", 2);
+    let (nodes, _root) = place.cluster(1);
+    let with = |ca, cert| client(&nodes[0], place.files(ca, cert, ""));
+    set(&with("ca", "client"), &["a"], "1").expect("a write");
+    until("it expires", || get(&with("ca", "expired"), "a").is_err());
+    for (ca, cert, words) in [
+        ("", "", "accepts only TLS"),
+        ("ca", "", "asks for a client certificate"),
+        ("other", "client", "node's certificate is signed by another authority"),
+        ("ca", "foreign", "our certificate, which is signed by another authority"),
+        ("ca", "expired", "our certificate, which has expired"),
+    ] {
+        denied(get(&with(ca, cert), "a"), words);
+        denied(set(&with(ca, cert), &["a"], "2"), words);
+    }
+    assert_eq!(get(&with("ca", "client"), "a").expect("a read"), "1");
+    let plain = Node::start(NodeOptions::new(9, place.path("9"))).expect("a node");
+    denied(get(&client(&plain, place.files("ca", "client", "")), "a"), "does not speak TLS");
+}
+
+#[test]
+fn a_node_with_wrong_files_does_not_start() {
+    let place = Place::new();
+    place.authority("other");
+    place.token("app", &["read"]);
+    place.write("flat.key", &place.read("node.key").replace('\n', " "));
+    let with_key = |name| CredentialFiles { key: Some(place.path(name)), ..place.files("ca", "node", "") };
+    for (credentials, words) in [
+        (place.files("ca", "client", ""), "lacks the DNS name nokv-store"),
+        (place.files("other", "node", ""), "another authority"),
+        (place.files("ca", "", ""), "needs a certificate"),
+        (place.files("", "node", ""), "no authority"),
+        (place.files("", "", ""), "tokens need TLS"),
+        (place.files("absent", "node", ""), "absent.pem"),
+        (with_key("client.key"), "client.key"),
+        (with_key("flat.key"), "flat.key: it is not valid PEM"),
+    ] {
+        let error =
+            Node::start(NodeOptions { credentials, ..place.options(1) }).err().expect(words).to_string();
+        assert!(error.contains(words), "{error}");
+    }
+    assert!(!place.path("1").exists());
+}
+
+#[test]
+fn neither_a_certificate_nor_a_token_of_a_client_makes_a_store() {
+    let place = Place::new();
+    let without_tokens = Node::start(place.options(1)).expect("a node");
+    place.token("boss", &["admin"]);
+    let with_tokens =
+        Node::start(NodeOptions { require_client_cert: true, ..place.options(2) }).expect("a node");
+    for (node, cert, token, code) in [
+        (&without_tokens, "client", "", Code::PermissionDenied),
+        (&with_tokens, "client", "boss", Code::PermissionDenied),
+        (&with_tokens, "client", "", Code::Unauthenticated),
+        (&with_tokens, "", "boss", Code::Unauthenticated),
+    ] {
+        over(node, place.files("ca", cert, token), async |connection| {
+            let mut store = StoreClient::new(connection);
+            let errors = [
+                store.raft(empty()).await.err(),
+                store.snapshot(empty()).await.err(),
+                store.transfer(empty()).await.err(),
+            ];
+            assert_eq!(
+                errors.map(|error| error.map(|status| status.code())),
+                [Some(code); 3],
+                "{cert} {token}"
+            );
+        });
+    }
+}
+
+#[test]
+fn the_authority_of_a_running_cluster_is_replaced() {
+    let place = Place::new();
+    let (nodes, root) = place.cluster(3);
+    place.authority("next");
+    place.certificate("renewed", "next", "app", 2);
+    let all_answer = |ca| {
+        nodes.iter().all(|node| {
+            let client = client(node, place.files(ca, "renewed", ""));
+            client.wait(client.cluster().status(&node.address().to_string())).is_ok()
+        })
+    };
+    let old = client(&nodes[0], place.files("ca", "client", ""));
+    set(&old, &["a", "z"], "1").expect("a write");
+    assert!(!all_answer("ca"));
+
+    // The nodes read a key that does not fit their certificate, and keep the old pair.
+    place.write("node.key", &place.read("client.key"));
+    assert!(nodes.iter().all(|node| root.wait(root.cluster().status(&node.address().to_string())).is_ok()));
+    place.certificate("node", "ca", "nokv-store", 2);
+
+    place.write("ca.pem", &(place.read("ca.pem") + &place.read("next.pem")));
+    until("both authorities count", || all_answer("ca"));
+    place.certificate("node", "next", "nokv-store", 2);
+    until("the nodes show the new certificate", || all_answer("next"));
+    set(&old, &["a", "z"], "2").expect("a write");
+    place.write("ca.pem", &place.read("next.pem"));
+    until("the open connection of the old client ends", || get(&old, "a").is_err());
+    denied(get(&old, "a"), "another authority");
+    set(&root, &["z"], "3").expect("a write with the files as they are now");
+
+    let join = vec![nodes[0].address().to_string()];
+    let fourth = Node::start(NodeOptions { join, ..place.options(4) }).expect("it joins");
+    until("a replica moves", || {
+        let _ = root.wait(root.cluster().move_replica(2, 3, 4));
+        fourth.snapshots().received_bytes() > 0
+    });
+    assert_eq!(get(&root, "a").expect("a read"), "2");
+}
+
+#[test]
+fn silent_connections_are_closed_and_keep_nobody_out() {
+    let place = Place::new();
+    let (nodes, root) = place.cluster(1);
+    let silent: Vec<_> =
+        (0..270).map(|_| TcpStream::connect(nodes[0].address()).expect("a connection")).collect();
+    set(&client(&nodes[0], place.files("ca", "client", "")), &["a"], "1").expect("a write");
+    // The first ones have made room, and the others run out of time.
+    for mut socket in silent {
+        socket.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
+        assert_eq!(socket.read(&mut [0]).expect("it is closed"), 0);
+    }
+    assert_eq!(get(&root, "a").expect("a read"), "1");
+}

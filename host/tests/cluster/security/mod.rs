@@ -1,0 +1,142 @@
+//! TLS and tokens. Certificates come from the program `openssl`, as in the manual.
+
+use std::fmt::Debug;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use nokv::cluster::{
+    Client, ClusterError, ClusterOptions, CredentialFiles, Credentials, Node, NodeOptions, StoreInfo,
+};
+use nokv_client::{Bytes, put};
+use nokv_net::Connection;
+use tempfile::TempDir;
+
+mod certificates;
+mod commands;
+mod rights;
+
+/// A directory with the authority `ca`, and its certificates `node` and `client`.
+struct Place(TempDir);
+
+impl Place {
+    fn new() -> Self {
+        let place = Self(tempfile::tempdir().expect("a directory"));
+        place.authority("ca");
+        place.certificate("node", "ca", "nokv-store", 2);
+        place.certificate("client", "ca", "localhost,IP:127.0.0.1", 2);
+        place
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn read(&self, name: &str) -> String {
+        std::fs::read_to_string(self.path(name)).unwrap_or_default()
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        std::fs::write(self.path("new"), text).expect("a file");
+        std::fs::rename(self.path("new"), self.path(name)).expect("a file");
+    }
+
+    fn openssl(&self, line: &str) {
+        let output = Command::new("openssl").args(line.split(' ')).current_dir(&self.0).output();
+        let output = output.expect("these tests need the program openssl");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    }
+
+    fn request(&self, name: &str, more: &str) {
+        self.openssl(&format!("req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name} -keyout {name}.key {more}"));
+    }
+
+    fn authority(&self, name: &str) {
+        self.request(name, &format!("-x509 -out {name}.pem"));
+    }
+
+    fn certificate(&self, name: &str, ca: &str, names: &str, days: u32) {
+        self.request(name, "-out csr");
+        self.write("ext", &format!("subjectAltName=DNS:{names}"));
+        self.openssl(&format!("x509 -req -in csr -extfile ext -CA {ca}.pem -CAkey {ca}.key -CAcreateserial -days {days} -out {name}.pem"));
+    }
+
+    /// The files of these names; an empty name is none.
+    fn files(&self, ca: &str, cert: &str, token: &str) -> CredentialFiles {
+        let file = |name: &str, ending| (!name.is_empty()).then(|| self.path(&format!("{name}.{ending}")));
+        CredentialFiles {
+            ca: file(ca, "pem"),
+            cert: file(cert, "pem"),
+            key: file(cert, "key"),
+            token: file(token, "token"),
+        }
+    }
+
+    /// Adds a token to the list, and gives the files of its client.
+    fn token(&self, name: &str, rights: &[&str]) -> CredentialFiles {
+        let token = nokv::cluster::tokens::make(name, rights).expect("a token");
+        self.write("tokens", &format!("{}{}\n", self.read("tokens"), token.line));
+        self.write(&format!("{name}.token"), &token.secret);
+        self.files("ca", "", name)
+    }
+
+    /// A node with TLS, and with tokens if there are any.
+    fn options(&self, id: u64) -> NodeOptions {
+        NodeOptions {
+            credentials: self.files("ca", "node", ""),
+            tokens: Some(self.path("tokens")).filter(|path| path.exists()),
+            ..NodeOptions::new(id, self.path(&id.to_string()))
+        }
+    }
+
+    /// A cluster whose keys are cut at `m`, and a client with the rights of a store.
+    fn cluster(&self, count: u64) -> (Vec<Node>, Client) {
+        let (mut nodes, mut others) = (Vec::new(), Vec::new());
+        for id in 1..=count {
+            let node =
+                Node::start(NodeOptions { others: others.clone(), ..self.options(id) }).expect("a node");
+            others.push(StoreInfo { id, address: node.address().to_string(), ..StoreInfo::default() });
+            nodes.push(node);
+        }
+        let root = client(&nodes[0], self.files("ca", "node", ""));
+        root.wait(root.cluster().init(others, vec![key("m")])).expect("a cluster");
+        (nodes, root)
+    }
+}
+
+fn key(text: &str) -> Bytes {
+    format!("\x01{text}").into()
+}
+
+/// Its deadline is so far away that a test would not end if denials were repeated until then.
+fn client(node: &Node, files: CredentialFiles) -> Client {
+    let options = ClusterOptions { deadline_ms: 600_000, try_ms: 10_000, ..ClusterOptions::default() };
+    let credentials = Credentials::load(files).expect("credentials");
+    Client::with_credentials(&[node.address().to_string()], options, credentials).expect("a client")
+}
+
+fn set(client: &Client, keys: &[&str], value: &'static str) -> Result<u64, ClusterError> {
+    client.wait(client.cluster().write(keys.iter().map(|text| put(key(text), value)).collect()))
+}
+
+/// The value; empty if there is none.
+fn get(client: &Client, text: &str) -> Result<Bytes, ClusterError> {
+    client.wait(client.cluster().get(key(text))).map(|value| value.unwrap_or_default().value)
+}
+
+#[track_caller]
+fn denied<T: Debug>(result: Result<T, ClusterError>, words: &str) {
+    assert!(
+        matches!(&result, Err(ClusterError::Denied { why, .. }) if why.contains(words)),
+        "{words}: {result:?}"
+    );
+}
+
+/// Runs generated clients on a connection.
+fn over(node: &Node, files: CredentialFiles, work: impl AsyncFnOnce(Connection)) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let (credentials, address) = (Credentials::load(files).expect("credentials"), node.address().to_string());
+    runtime.block_on(async {
+        work(credentials.connect(&address, Duration::from_secs(30)).await.expect("a connection")).await;
+    });
+}

@@ -1,0 +1,139 @@
+//! Raft snapshots over connections that break.
+
+use std::io::Read;
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::time::{Duration, Instant};
+
+use nokv::cluster::{Client, ClusterOptions, Node, NodeOptions, StoreInfo};
+use nokv::{Db, Options};
+use nokv_client::{Bytes, put};
+use nokv_proto::tonic::Code;
+use nokv_proto::v1::SnapshotPiece;
+use nokv_proto::v1::store_client::StoreClient;
+use nokv_raftstore::server::{Server, ServerOptions};
+
+const MIB: u64 = 1 << 20;
+
+/// Makes a cluster of the one store at `address`.
+fn cluster_of(address: SocketAddr) -> Client {
+    let store = StoreInfo { id: 1, address: address.to_string(), ..StoreInfo::default() };
+    let options = ClusterOptions { deadline_ms: 60_000, ..ClusterOptions::default() };
+    let client = Client::new(&[&store.address], options).expect("a client");
+    client.wait(client.cluster().init(vec![store], Vec::new())).expect("a cluster");
+    client
+}
+
+pub fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+    let end = Instant::now() + Duration::from_secs(60);
+    while !is_so() {
+        assert!(Instant::now() < end, "never: {what}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// Passes connections on to `to`, and cuts each one after so many bytes.
+fn proxy(listener: TcpListener, to: SocketAddr, bytes: u64) {
+    std::thread::spawn(move || {
+        for near in listener.incoming().flatten() {
+            let Ok(far) = TcpStream::connect(to) else { return };
+            let copy = |socket: &TcpStream| socket.try_clone().expect("a socket");
+            for (from, mut to) in [(copy(&near), copy(&far)), (far, near)] {
+                std::thread::spawn(move || {
+                    let _ = to.set_nodelay(true);
+                    let _ = std::io::copy(&mut (&from).take(bytes), &mut to);
+                    let _ = (from.shutdown(Shutdown::Both), to.shutdown(Shutdown::Both));
+                });
+            }
+        }
+    });
+}
+
+#[test]
+fn a_snapshot_arrives_within_its_rate_though_no_connection_carries_half_of_it() {
+    const RATE: u64 = 8 * MIB;
+    let dir = tempfile::tempdir().expect("a directory");
+    let sender = NodeOptions { snapshot_rate: Some(RATE), ..NodeOptions::new(1, dir.path().join("1")) };
+    let sender = Node::start(sender).expect("a node");
+    let client = cluster_of(sender.address());
+    let pairs: Vec<(Bytes, Bytes)> =
+        (0..16).map(|n| (vec![1, n].into(), vec![n; MIB as usize].into())).collect();
+    for (key, value) in pairs.clone() {
+        client.wait(client.cluster().write(vec![put(key, value)])).expect("a write");
+    }
+
+    let begun = Instant::now();
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let receiver = Node::start(NodeOptions {
+        address: listener.local_addr().expect("an address").to_string(),
+        others: vec![StoreInfo { id: 1, address: sender.address().to_string(), ..StoreInfo::default() }],
+        ..NodeOptions::new(2, dir.path().join("2"))
+    })
+    .expect("a node");
+    proxy(listener, receiver.address(), 7 * MIB);
+    let (sent, received) = (sender.snapshots(), receiver.snapshots());
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            until("the replica moves", || client.wait(client.cluster().move_replica(2, 1, 2)).is_ok())
+        });
+        // A slow machine only sends less.
+        let mut idle_at = begun;
+        until("the data arrives", || {
+            let (now, bytes) = (Instant::now(), sent.sent_bytes());
+            if bytes == 0 {
+                idle_at = now;
+            }
+            assert!(bytes <= MIB + RATE * idle_at.elapsed().as_millis() as u64 / 1000, "above the rate");
+            received.received_bytes() >= 16 * MIB
+        });
+    });
+    println!("sender {sent:?}, receiver {received:?}");
+    assert!(sent.resumed() >= 2 && sent.sent_bytes() >= 16 * MIB, "{sent:?}");
+    for (key, value) in pairs {
+        assert!(client.wait(client.cluster().get(key)).expect("a read").expect("the key").value == value);
+    }
+}
+
+#[test]
+fn pieces_are_written_once_and_abandoned_parts_go() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let options = ServerOptions::new(1, ([127, 0, 0, 1], 0).into(), 1);
+    let options = ServerOptions { snapshot_patience: Duration::from_secs(2), ..options };
+    let server =
+        Server::start(Db::open(Options::new(dir.path())).expect("a database"), options).expect("a store");
+    let client = cluster_of(server.address());
+    let cluster =
+        client.wait(client.cluster().status(&server.address().to_string())).expect("a status").cluster;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    // As a store without the call `Transfer` sends them. An empty piece is the last one.
+    let send = |file, pieces: &[(u64, &'static str)]| {
+        let piece = |&(offset, text): &(u64, &'static str)| SnapshotPiece {
+            cluster,
+            to_peer: 77,
+            file,
+            offset,
+            bytes: text.into(),
+            last: text.is_empty(),
+        };
+        let pieces = futures_util::stream::iter(pieces.iter().map(piece).collect::<Vec<_>>());
+        runtime.block_on(async {
+            let mut store =
+                StoreClient::connect(format!("http://{}", server.address())).await.expect("a store");
+            store.snapshot(pieces).await.map_or_else(|status| status.code(), |_| Code::Ok)
+        })
+    };
+    let file = |name: &str| std::fs::read_to_string(dir.path().join("snapshots").join(name)).ok();
+
+    assert_eq!(send(1, &[(0, "ab"), (2, "cd")]), Code::DataLoss);
+    assert_eq!(send(1, &[(2, "cd"), (4, "ef"), (6, "")]), Code::Ok);
+    assert_eq!(send(1, &[(4, "ef"), (6, "")]), Code::Ok, "the last acknowledgements were lost");
+    assert_eq!(file("77-1.snapshot").as_deref(), Some("abcdef"));
+
+    assert_eq!(send(2, &[(0, "ab"), (3, "d")]), Code::FailedPrecondition, "a gap");
+    assert_eq!(send(2, &[(0, "ab"), (1, "")]), Code::FailedPrecondition, "an early end");
+    assert_eq!((file("77-2.snapshot"), file("77-2.snapshot.part")), (None, None));
+
+    assert_eq!((send(3, &[(0, "ab")]), send(4, &[(0, "xy")])), (Code::DataLoss, Code::DataLoss));
+    assert_eq!((file("77-3.snapshot.part"), file("77-4.snapshot.part")), (None, Some("xy".to_owned())));
+    until("the part goes", || file("77-4.snapshot.part").is_none());
+    assert_eq!(send(4, &[(2, "z")]), Code::FailedPrecondition, "its start is gone");
+}
