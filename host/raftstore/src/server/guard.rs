@@ -27,6 +27,8 @@ pub(super) fn check(caller: &Caller, command: &Command) -> Result<(), String> {
         | Command::Overview(_)
         | Command::Time(_)
         | Command::Ids(_) => Ok(()),
+        // Whoever may read anything may keep a snapshot open.
+        Command::Hold(_) => Ok(()),
         Command::Get(get) => caller.require_keys(Read, &get.keys),
         Command::Scan(scan) => caller.require_range(Read, &scan.start, &scan.end),
         // A mutation that only checks its key counts, too: it can lock the key, and leave an outcome there.
@@ -38,9 +40,11 @@ pub(super) fn check(caller: &Caller, command: &Command) -> Result<(), String> {
         Command::Rollback(back) => caller.require_keys(Write, back.keys.iter().chain([&back.primary])),
         Command::CheckTxn(check) => caller.require_keys(Write, [&check.primary]),
         Command::SplitAt(split) => caller.require_keys(Admin, [&split.key]),
-        Command::MoveReplica(_) | Command::MoveLeader(_) | Command::SetStore(_) | Command::Init(_) => {
-            caller.require_all(Admin)
-        }
+        Command::Merge(_)
+        | Command::MoveReplica(_)
+        | Command::MoveLeader(_)
+        | Command::SetStore(_)
+        | Command::Init(_) => caller.require_all(Admin),
     }
 }
 
