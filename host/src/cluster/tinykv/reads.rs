@@ -61,7 +61,7 @@ impl Visit<'_> {
         };
         let key = keys::inward(&request.key)?;
         let (value, error) = match self.value(key.clone(), at).await? {
-            Ok(value) => (value, self.rows().met_at(key, at)?),
+            Ok(value) => (value, self.rows().met_at(self.caller(), key, at)?),
             Err(errors::Refused::Locked(lock)) => (None, Some(self.rows().locked(&lock)?)),
             Err(_) => return Err(nonsense()),
         };
@@ -118,7 +118,8 @@ impl Visit<'_> {
                 }
                 _ => return Err(nonsense()),
             };
-            let lock = self.rows().met_in(&start, if page.more { &page.next } else { &end }, at)?;
+            let lock =
+                self.rows().met_in(self.caller(), &start, if page.more { &page.next } else { &end }, at)?;
             let is_before = |key: &Bytes| lock.as_ref().is_none_or(|(locked, _)| key < locked);
             for pair in page.pairs.into_iter().take_while(|pair| is_before(&pair.key)) {
                 let Some(value) = pair.value.filter(|value| is_there(value, at)) else { continue };

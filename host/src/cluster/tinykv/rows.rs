@@ -4,6 +4,7 @@
 //! before. Nothing is written here.
 
 use nokv_client::space::default_key;
+use nokv_net::Caller;
 use nokv_percolator::{Lock, Outcome};
 use nokv_proto::Bytes;
 use nokv_proto::pb::KeyError;
@@ -20,9 +21,10 @@ const ROLLBACKS_MAX: usize = 4096;
 pub struct Rows(pub Db);
 
 /// The lock as a reader at `at` is told of it. NoKV 0.7 tells of all that began by then, also of those that cannot change the answer.
-fn met(key: Bytes, lock: &Lock, at: u64) -> Option<KeyError> {
+fn met(caller: &Caller, key: Bytes, lock: &Lock, at: u64) -> Option<KeyError> {
     let told = v1::Lock { key, primary: lock.primary.clone().into(), start: lock.start, ttl_ms: lock.ttl_ms };
-    (lock.start <= at && default_key(&lock.primary).is_some()).then(|| errors::locked(&told, Some(lock)))
+    let can_ask = default_key(&lock.primary).is_some() && caller.may_resolve(&told.key, &lock.primary);
+    (lock.start <= at && can_ask).then(|| errors::locked(&told, Some(lock)))
 }
 
 impl Rows {
@@ -37,17 +39,23 @@ impl Rows {
     }
 
     /// The lock that a reader of this key meets.
-    pub fn met_at(&self, key: Bytes, at: u64) -> Answered<Option<KeyError>> {
-        Ok(self.0.lock(&key)?.and_then(|lock| met(key, &lock, at)))
+    pub fn met_at(&self, caller: &Caller, key: Bytes, at: u64) -> Answered<Option<KeyError>> {
+        Ok(self.0.lock(&key)?.and_then(|lock| met(caller, key, &lock, at)))
     }
 
     /// The first lock that a reader of `start..end` meets, with its key.
-    pub fn met_in(&self, start: &[u8], end: &[u8], at: u64) -> Answered<Option<(Bytes, KeyError)>> {
+    pub fn met_in(
+        &self,
+        caller: &Caller,
+        start: &[u8],
+        end: &[u8],
+        at: u64,
+    ) -> Answered<Option<(Bytes, KeyError)>> {
         let (lower, upper) = (Some(start.to_vec()), Some(end.to_vec()));
         for row in self.0.iter(IterOptions { cf: CfId::LOCK, lower, upper, ..Default::default() })? {
             let (key, row) = row?;
             let key = Bytes::from(key);
-            if let Some(error) = met(key.clone(), &decode_lock(&row)?, at) {
+            if let Some(error) = met(caller, key.clone(), &decode_lock(&row)?, at) {
                 return Ok(Some((key, error)));
             }
         }
