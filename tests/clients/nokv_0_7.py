@@ -3,6 +3,7 @@
 It starts `PROGRAM cluster` in a new directory, and needs grpcio-tools.
 """
 
+import copy
 import json
 import os
 import pathlib
@@ -17,6 +18,7 @@ from grpc_tools import protoc
 
 PROTO = pathlib.Path(__file__).parents[2] / "host/proto/proto"
 TRIES = 5
+METHODS = ("Get", "BatchGet", "Scan", "Prewrite", "Commit", "BatchRollback", "ResolveLock", "CheckTxnStatus")
 checks = 0
 
 
@@ -41,6 +43,9 @@ class Client:
         self.stores = {id: tinykv_rpc.TinyKvStub(grpc.insecure_channel(at)) for id, at in stores.items()}
         self.pd = pd_rpc.PDStub(grpc.insecure_channel(pd))
         self.regions = {}
+        self.met = set()
+        # For the test: the regions as each method is to know them at its next call.
+        self.stale = {}
 
     def ts(self):
         return self.pd.Tso(pd.TsoRequest(count=1), timeout=10).timestamp
@@ -58,8 +63,13 @@ class Client:
         return found.region.id
 
     def ask(self, method, key, request):
+        if method in self.stale:
+            self.regions = self.stale.pop(method)
         id = self.region(key)
         for _ in range(TRIES):
+            # A read looks its region up again. A write keeps the id, and fails unless it was told of that region anew.
+            if method in ("Get", "BatchGet", "Scan"):
+                id = self.region(key)
             region, store = self.regions[id]
             epoch = region_pb.RegionEpoch(conf_ver=region.epoch_conf_version, version=region.epoch_version)
             message = getattr(kv, f"Kv{method}Request")(
@@ -70,6 +80,7 @@ class Client:
                 same(answer.HasField("response"), True)
                 return answer.response
             error = answer.region_error
+            self.met.add((method, error.ListFields()[0][0].name))
             if error.HasField("not_leader"):
                 if error.not_leader.HasField("leader"):
                     self.regions[id][1] = error.not_leader.leader.store_id
@@ -85,13 +96,32 @@ class Client:
         """Two phases, as TwoPhaseCommit does them; gives start and commit."""
         start = self.ts()
         primary = next(iter(pairs))
-        puts = [mutation.Mutation(key=key, value=value) for key, value in pairs.items()]
-        request = kv.PrewriteRequest(mutations=puts, primary_lock=primary, start_version=start, lock_ttl=3000)
-        same(list(self.ask("Prewrite", primary, request).errors), [])
+        # Grouped once, the region of the primary first. A value of None deletes.
+        groups = {}
+        for key, value in pairs.items():
+            one = mutation.Mutation(op="Delete" if value is None else "Put", key=key, value=value)
+            groups.setdefault(self.region(key), []).append(one)
+        for group in groups.values():
+            request = kv.PrewriteRequest(mutations=group, primary_lock=primary, start_version=start, lock_ttl=3000)
+            same(list(self.ask("Prewrite", group[0].key, request).errors), [])
         commit = self.ts()
-        request = kv.CommitRequest(keys=list(pairs), start_version=start, commit_version=commit)
-        same(self.ask("Commit", primary, request).HasField("error"), False)
+        for group in groups.values():
+            request = kv.CommitRequest(keys=[one.key for one in group], start_version=start, commit_version=commit)
+            same(self.ask("Commit", group[0].key, request).HasField("error"), False)
         return start, commit
+
+    def scan(self, key, limit):
+        """Goes on behind a page with its last byte increased, and behind an empty one at the region's end."""
+        pairs, version = [], self.ts()
+        while len(pairs) < limit:
+            request = kv.ScanRequest(start_key=key, include_start=True, limit=limit - len(pairs), version=version)
+            page = self.ask("Scan", key, request).kvs
+            pairs += [(pair.key, pair.value) for pair in page]
+            if page:
+                key = page[-1].key[:-1] + bytes([page[-1].key[-1] + 1])
+            elif not (key := self.regions[self.region(key)][0].end_key):
+                break
+        return pairs
 
     def get(self, key):
         found = self.ask("Get", key, kv.GetRequest(key=key, version=self.ts()))
@@ -100,6 +130,7 @@ class Client:
 
 
 def keys(client):
+    client.write({b"a": None})
     start, commit = client.write({b"a": b"1", b"b": b""})
     same((client.get(b"a"), client.get(b"b"), client.get(b"c")), (b"1", b"", None))
     gets = [kv.GetRequest(key=b"a", version=at) for at in (start, commit)]
@@ -148,6 +179,44 @@ def connect(dir, down=None):
     return Client(places, next(at for id, at in places.items() if id != down))
 
 
+def operate(dir, *words):
+    return subprocess.check_output([sys.argv[1], "cluster", *map(str, words), "--workdir", str(dir)])
+
+
+def everything(client):
+    keys(client)
+    locks(client)
+    control(client)
+
+
+def everything_after(client, error):
+    """Each method begins with what the client knew before a change, meets the error, and succeeds."""
+    client.stale = {method: copy.deepcopy(client.regions) for method in METHODS}
+    client.met.clear()
+    everything(client)
+    same({method for method, met in client.met if met == error}, set(METHODS))
+
+
+def split(dir, client):
+    before, _ = client.regions[client.region(b"a")]
+    operate(dir, "split", "m")
+    everything_after(client, "epoch_not_match")
+    same(client.region(b"a") != client.region(b"z"), True)
+    client.write({b"z": b"9", b"a": b"1"})
+    same(client.scan(b"", 9), [(b"a", b"1"), (b"b", b""), (b"z", b"9")])
+    beat = client.pd.RegionHeartbeat.future(pd.RegionHeartbeatRequest(region=before), timeout=10)
+    same(beat.code(), grpc.StatusCode.FAILED_PRECONDITION)
+
+
+def new_leader(dir, client):
+    region, leader = client.regions[client.region(b"a")]
+    heir = next(peer.store_id for peer in region.peers if peer.store_id != leader)
+    operate(dir, "lead", region.id, heir)
+    found = client.pd.GetRegionByKey(pd.GetRegionByKeyRequest(key=b"a"), timeout=10)
+    same(found.region.peers[0].store_id, heir)
+    everything_after(client, "not_leader")
+
+
 def death_of_a_leader(dir, client):
     """The original gives up when a store dies; a client that begins then finds the new leader."""
     leader = client.regions[client.region(b"a")][1]
@@ -179,9 +248,10 @@ with tempfile.TemporaryDirectory() as temporary:
         for _ in range(4):
             cluster.stdout.readline()
         client = connect(data)
-        keys(client)
-        locks(client)
-        control(client)
+        operate(data, "status", "--wait")
+        everything(client)
+        split(data, client)
+        new_leader(data, client)
         death_of_a_leader(data, client)
     finally:
         cluster.send_signal(signal.SIGINT)
