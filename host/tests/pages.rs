@@ -83,7 +83,7 @@ fn server(line: &str) -> Option<&'static str> {
         Some("--addr")
     } else if is("cluster") && !line["nokv cluster".len()..].trim_start().starts_with(char::is_alphabetic) {
         Some("--redis-addr")
-    } else if is("serve") || (is("workload") && line.contains("--hold")) {
+    } else if is("serve") || is("pd") || (is("workload") && line.contains("--hold")) {
         Some("")
     } else {
         None

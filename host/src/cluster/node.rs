@@ -223,6 +223,11 @@ impl Node {
         self.server.snapshots()
     }
 
+    /// What it has sent to the other nodes: the statistics `transport`.
+    pub fn traffic(&self) -> nokv_raftstore::server::Traffic {
+        self.server.traffic()
+    }
+
     /// Has it ended by itself?
     pub fn has_ended(&self) -> bool {
         self.server.has_ended()

@@ -171,3 +171,24 @@ fn commands_say_what_to_do_without_a_cluster() {
     let said = refused(&["cluster", "init", "--pd-addr", &node.address]);
     assert!(said.contains("part of a cluster already"), "{said}");
 }
+
+#[test]
+fn a_cluster_has_the_replicas_that_init_names_and_none_of_data_on_pd() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let options = nokv::cluster::NodeOptions::new(9, dir.path().join("pd"));
+    let options = nokv::cluster::NodeOptions { no_data: true, first_id: 200_000, ..options };
+    let pd = nokv::cluster::Node::start(options).expect("a node");
+    let node = Node::start(dir.path(), 1, "127.0.0.1:0", &["--history", "1h"]);
+    let all = format!("{},{}", pd.address(), node.address);
+    assert!(refused(&["cluster", "init", "--replicas", "2", "--pd-addr", &all]).contains("1, 3 or 5"));
+    ok(&["cluster", "init", "--replicas", "1", "--pd-addr", &all]);
+    assert_eq!(json(&["cluster", "status", "--wait", "--pd-addr", &all])["replicas"], 1);
+    assert_eq!(stores_of(&all, 2), [1]);
+    assert!(refused(&["cluster", "merge", "77", "--pd-addr", &all]).contains("no region 77"));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let ids = runtime.block_on(async {
+        let pd = nokv_proto::pb::pd_client::PdClient::connect(format!("http://{}", pd.address())).await;
+        pd.expect("PD").alloc_id(nokv_proto::pb::AllocIdRequest::default()).await.expect("an id")
+    });
+    assert!(ids.into_inner().first_id >= 200_000);
+}

@@ -172,8 +172,27 @@ fn the_commands_of_the_original_form_one_cluster_and_never_a_second() {
     let top = site.ends(0, "nokv top --once --interval 100ms --pd-addr $PD");
     assert!(top.contains("4 stores") && top.contains(&site.addresses[3]), "{top}");
 
+    until(|| (first.stats()["region"]["running"] == 3).then_some(()));
+    assert_eq!(first.stats()["raft"]["group_count"], 3);
+    let led = until(|| {
+        let said = second.said();
+        let mut lines = said.lines().filter_map(|line| serde_json::from_str::<Json>(line).ok());
+        lines.find(|line| line["message"] == "a store leads a region" && line["region"] == 3)
+    });
+    assert!(led["node"] == 2 && led["store"].is_u64(), "{led}");
+    let sent = |is_down: bool| {
+        until(|| Some(second.stats()["transport"].take()).filter(|sent| sent["WatchdogActive"] == is_down))
+    };
+    let before = sent(false);
+
     // The founder loses its disk, and is seeded again.
     drop(first);
+    let after = sent(true);
+    assert_eq!(after["WatchdogReason"], "store 1 is out of reach");
+    assert!(before["SendSuccesses"].as_u64() > Some(0));
+    for name in ["DialsTotal", "DialFailures", "Retries", "SendAttempts", "SendFailures", "RetryExhausted"] {
+        assert!(after[name].as_u64() > before[name].as_u64(), "{name}: {before} {after}");
+    }
     fs::remove_dir_all(site.dir.path().join("s1")).expect("its directory");
     site.store(1).says("had another disk");
     assert_eq!(site.ends(0, "nokv get --pd-addr $PD z"), "2\n");

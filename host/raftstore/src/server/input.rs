@@ -40,6 +40,8 @@ pub(super) struct Inputs {
     stopping: Arc<AtomicBool>,
     /// The cluster of the store, for those who meet it before its turns do.
     cluster: Arc<AtomicU64>,
+    /// What the links count.
+    pub traffic: super::Traffic,
 }
 
 pub(super) fn channel(cluster: u64) -> (Inputs, mpsc::UnboundedReceiver<Input>) {
@@ -48,6 +50,7 @@ pub(super) fn channel(cluster: u64) -> (Inputs, mpsc::UnboundedReceiver<Input>) 
         sender,
         calls: Arc::new(Semaphore::new(limits::CALL_BYTES_WAITING)),
         messages: Arc::new(Semaphore::new(limits::RAFT_BYTES_WAITING)),
+        traffic: super::Traffic::default(),
         stopping: Arc::default(),
         cluster: Arc::new(AtomicU64::new(cluster)),
     };

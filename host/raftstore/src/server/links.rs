@@ -9,9 +9,11 @@ use nokv_net::{ConnectError, Connection, Credentials};
 use nokv_proto::v1::store_client::StoreClient;
 use nokv_proto::v1::{GroupMessage, RaftBatch};
 use tokio::sync::mpsc;
+use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::input::{Input, Inputs};
+use super::traffic::Step;
 use super::transfer::{self, Budget};
 use crate::group::Now;
 use crate::limits;
@@ -91,7 +93,9 @@ impl Links {
         for batch in letters {
             let to = batch.to_store;
             let Some(address) = addresses.get(&to).filter(|_| broken != Some(to)) else { continue };
-            if self.link(to, address).batches.try_send(batch).is_err() {
+            let is_queued = self.link(to, address).batches.try_send(batch).is_ok();
+            self.inputs.traffic.count(to, if is_queued { Step::Queued } else { Step::Overflow });
+            if !is_queued {
                 self.inputs.send(Input::Event(Event::Unreachable(to), None));
                 broken = Some(to);
             }
@@ -124,6 +128,7 @@ impl Links {
             } else if batches.send(batch).await.is_err() {
                 inputs.send(Input::Event(lost, None));
             } else {
+                inputs.traffic.count(to.store, Step::Queued);
                 inputs.send(Input::Event(Event::SnapshotLeft { region, to: to.id }, None));
             }
         });
@@ -152,8 +157,13 @@ async fn run(
             false
         };
         let stream = async {
-            let mut client = connect(&credentials, &address).await?;
-            client.raft(ReceiverStream::new(receiver)).await.map_err(ConnectError::from)
+            let (client, traffic) = (connect(&credentials, &address).await, inputs.traffic.clone());
+            traffic.count(store, Step::Dialed(client.is_ok()));
+            let counted = ReceiverStream::new(receiver).map(move |batch| {
+                traffic.count(store, Step::Sent);
+                batch
+            });
+            client?.raft(counted).await.map_err(ConnectError::from)
         };
         let mut is_denied = false;
         let is_open = tokio::select! {
@@ -177,5 +187,6 @@ async fn run(
         tokio::time::sleep(if is_denied { DENIED_PAUSE } else { PAUSE }).await;
         // What waited is too old to be of use.
         while batches.try_recv().is_ok() {}
+        inputs.traffic.count(store, Step::Broken);
     }
 }

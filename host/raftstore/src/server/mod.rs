@@ -38,17 +38,20 @@ use crate::group::raft::RaftOptions;
 use crate::limits;
 use crate::store::{LEVEL, Store, StoreOptions};
 
+mod census;
 mod guard;
 mod input;
 mod links;
 mod service;
 mod snapshots;
+mod traffic;
 mod transfer;
 mod turns;
 
 use input::Inputs;
 use links::Links;
 use service::Service;
+pub use traffic::Traffic;
 pub use transfer::SnapshotCounters;
 use transfer::{Budget, Parts};
 
@@ -222,6 +225,11 @@ impl Server {
     /// What its snapshots have moved.
     pub const fn snapshots(&self) -> &Arc<SnapshotCounters> {
         &self.snapshots
+    }
+
+    /// What it has sent to the other stores.
+    pub fn traffic(&self) -> Traffic {
+        self.inputs.traffic.clone()
     }
 
     /// Has the store ended by itself, as it does after an error?

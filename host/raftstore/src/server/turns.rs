@@ -9,6 +9,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::yield_now;
 use tokio::time::timeout_at;
 
+use super::census::Census;
 use super::input::{Input, Inputs, ReplyTo};
 use super::links::Links;
 use super::snapshots;
@@ -59,6 +60,7 @@ impl<V: Vfs, I: MemIndex> Turns<V, I> {
     }
 
     async fn run(&mut self, receiver: &mut UnboundedReceiver<Input>, tick: Duration) -> Result<()> {
+        let mut census = Census::new(&self.store);
         let mut next_tick = Instant::now() + tick;
         loop {
             let mut next = if self.store.is_busy() {
@@ -79,6 +81,7 @@ impl<V: Vfs, I: MemIndex> Turns<V, I> {
                 next_tick = Instant::now() + tick;
                 self.store.step(now, Event::Tick, &mut out)?;
                 self.refuse_late();
+                census.look(&self.store);
             }
             let mut inputs = 0;
             while let Some(input) = next {

@@ -46,6 +46,7 @@ macro_rules! around {
     };
 }
 
+mod counts;
 mod housekeeping;
 mod init;
 mod letters;

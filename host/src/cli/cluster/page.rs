@@ -51,7 +51,12 @@ pub(super) fn serve_node(
         .map_err(no_client)?;
     start(
         listener,
-        NodeSource { own: Handle::new(node.db().clone()), snapshots: node.snapshots().clone(), view },
+        NodeSource {
+            own: Handle::new(node.db().clone()),
+            traffic: node.traffic(),
+            snapshots: node.snapshots().clone(),
+            view,
+        },
     )
 }
 
@@ -83,6 +88,7 @@ type Later<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 /// A node together with what it knows of the others.
 struct NodeSource {
     own: Handle<nokv_vfs_std::StdFs, BuiltinIndex>,
+    traffic: nokv_raftstore::server::Traffic,
     snapshots: Arc<SnapshotCounters>,
     view: View,
 }
@@ -97,7 +103,9 @@ impl Source for NodeSource {
     }
 
     fn stats(&self) -> Option<Json> {
-        self.own.stats()
+        let mut stats = self.own.stats()?;
+        stats["transport"] = json!(self.traffic.snapshot());
+        Some(stats)
     }
 
     fn condition(&self) -> Condition {

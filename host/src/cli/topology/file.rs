@@ -176,10 +176,14 @@ impl Topology {
     /// # Errors
     /// What is wrong with it.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let topology: Self = serde_json::from_str(text)
-            .map(relax)
-            .and_then(serde_json::from_value)
-            .map_err(|error| error.to_string())?;
+        let topology: Self =
+            serde_json::from_str(text).map(relax).and_then(serde_json::from_value).map_err(|error| {
+                // Only the text knows the line of a value of the wrong type.
+                let with_line = serde_json::from_str::<Self>(text).err().map(|error| error.to_string());
+                with_line
+                    .filter(|told| told.starts_with(&error.to_string()))
+                    .unwrap_or_else(|| error.to_string())
+            })?;
         topology.flaw().map_or(Ok(topology.clone()), Err)
     }
 
@@ -247,6 +251,7 @@ mod tests {
     #[test]
     fn the_first_flaw_is_told() {
         for (text, told) in [
+            (r#"{"max_retries": "5"}"#, "at line 1"),
             ("3", "invalid type"),
             (r#"{"store_work_dir_template": "x"}"#, "has no {id}"),
             (r#"{"stores": [{}]}"#, "number of a store"),

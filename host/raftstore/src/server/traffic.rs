@@ -1,0 +1,101 @@
+//! Counts what goes to the other stores, under the names of the statistics `transport`.
+//!
+//! Who may call it: the links count, and any thread reads. A message is one batch for one store.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use nokv_db::stats::TransportSnapshot;
+
+/// A store is out of reach after so many failures in a row.
+const FAILURES: u64 = 3;
+
+/// The way to one store.
+#[derive(Debug, Default)]
+struct Way {
+    /// Messages in its queue.
+    waiting: u64,
+    /// Failures since the last message that left.
+    failures: u64,
+}
+
+#[derive(Debug, Default)]
+struct Counts {
+    total: TransportSnapshot,
+    ways: BTreeMap<u64, Way>,
+}
+
+/// What happens on the way to a store.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Step {
+    /// A message entered the queue.
+    Queued,
+    /// The queue had no room for it.
+    Overflow,
+    /// A connection was made, or could not be made.
+    Dialed(bool),
+    /// A connection took a message.
+    Sent,
+    /// There is no connection, and the queue was emptied.
+    Broken,
+}
+
+/// The counters of one store.
+#[derive(Debug, Clone, Default)]
+pub struct Traffic(Arc<Mutex<Counts>>);
+
+impl Traffic {
+    fn counts(&self) -> MutexGuard<'_, Counts> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn count(&self, store: u64, step: Step) {
+        let Counts { total, ways } = &mut *self.counts();
+        let way = ways.entry(store).or_default();
+        match step {
+            Step::Queued => {
+                total.send_attempts += 1;
+                way.waiting += 1;
+            }
+            Step::Overflow => {
+                total.send_attempts += 1;
+                total.send_failures += 1;
+            }
+            Step::Dialed(is_made) => {
+                total.dials_total += 1;
+                total.dial_failures += u64::from(!is_made);
+                total.retries += u64::from(way.failures > 0);
+            }
+            Step::Sent => {
+                total.send_successes += 1;
+                *way = Way { waiting: way.waiting.saturating_sub(1), failures: 0 };
+            }
+            Step::Broken => {
+                total.send_failures += way.waiting;
+                total.retry_exhausted += std::mem::take(&mut way.waiting);
+            }
+        }
+        if matches!(step, Step::Overflow | Step::Broken) {
+            way.failures += 1;
+            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+            total.last_failure_unix = now.as_secs().cast_signed();
+        }
+    }
+
+    /// The numbers of this moment.
+    pub fn snapshot(&self) -> TransportSnapshot {
+        let counts = self.counts();
+        let blocked = counts.ways.iter().filter(|(_, way)| way.failures >= FAILURES);
+        let blocked: Vec<String> =
+            blocked.map(|(store, _)| format!("store {store} is out of reach")).collect();
+        TransportSnapshot {
+            blocked_peers: blocked.len() as u64,
+            watchdog_active: !blocked.is_empty(),
+            watchdog_consecutive_fails: counts.ways.values().map(|way| way.failures).max().unwrap_or(0),
+            watchdog_threshold: FAILURES,
+            watchdog_reason: blocked.join("; "),
+            ..counts.total.clone()
+        }
+    }
+}

@@ -1,0 +1,26 @@
+//! The replicas of a store by their state, for the statistics.
+
+use nokv_db::stats::RegionStatsSnapshot;
+use nokv_db::{MemIndex, Vfs};
+
+use super::Store;
+
+impl<V: Vfs, I: MemIndex> Store<V, I> {
+    /// Its replicas: new ones wait for their data, and a removed one is a tombstone once its removal is flushed.
+    pub fn region_counts(&self) -> RegionStatsSnapshot {
+        let regions = self.groups().map(|group| group.region());
+        let new =
+            regions.filter(|region| region.version == 0 || self.installing.contains_key(&region.id)).count();
+        let gone = self.removed.keys().filter(|region| !self.groups.contains_key(region)).count();
+        let removing = self.buried.len().min(gone);
+        let [here, new, gone, removing] = [self.groups.len(), new, gone, removing].map(|count| count as i64);
+        RegionStatsSnapshot {
+            total: here + gone,
+            new,
+            running: here - new,
+            removing,
+            tombstone: gone - removing,
+            other: 0,
+        }
+    }
+}
