@@ -23,7 +23,7 @@ fn check(package: &str, files: &[&str]) {
 
 #[test]
 fn the_generated_code_is_up_to_date() {
-    check("nokv.v1", &["nokv/v1/region", "nokv/v1/raft", "nokv/v1/state", "nokv/v1/store"]);
+    check("nokv.v1", &["nokv/v1/region", "nokv/v1/raft", "nokv/v1/state", "nokv/v1/store", "nokv/v1/redis"]);
 }
 
 #[test]

@@ -3,14 +3,21 @@
 //! Who may call it: evaluation at the leader, and reads on any thread. A key's lock, versions and outcomes stand in the
 //! families `lock`, `default` and `write`; the forms are in `nokv_formats::cluster` and in `state.proto`.
 
-use nokv_db::core::formats::cluster::{self, decode_outcome};
+use std::sync::Arc;
+
+use nokv_db::core::formats::cluster;
 use nokv_db::{CfId, Db, Error, IterOptions, MemIndex, Result, Version, Vfs};
 use nokv_percolator::{Lock, MutationKind, Outcome};
 use nokv_proto::Message;
 use nokv_proto::v1::StoredLock;
 
+use crate::group::run::Applied;
+
 /// What evaluation looks up.
 pub trait Data {
+    /// The same rows, for a program to own.
+    fn applied(&self) -> Arc<dyn Applied>;
+
     /// The lock of a key.
     ///
     /// # Errors
@@ -74,6 +81,10 @@ pub struct Hidden {
 pub type Row = (Vec<u8>, Vec<u8>);
 
 impl<V: Vfs, I: MemIndex> Data for Db<V, I> {
+    fn applied(&self) -> Arc<dyn Applied> {
+        Arc::new(self.clone())
+    }
+
     fn lock(&self, key: &[u8]) -> Result<Option<Lock>> {
         self.get_entry(CfId::LOCK, key)?.map(|entry| decode_lock(&entry.value)).transpose()
     }
@@ -83,10 +94,7 @@ impl<V: Vfs, I: MemIndex> Data for Db<V, I> {
     }
 
     fn outcome(&self, first_key: &[u8], start: u64) -> Result<Option<Outcome>> {
-        let entry = self.get_versioned_entry(CfId::WRITE, first_key, Version(start))?;
-        let Some(entry) = entry.filter(|entry| entry.version.0 == start) else { return Ok(None) };
-        let commit = decode_outcome(&entry.value).map_err(|m| Error::malformed("family write", 0, m))?;
-        Ok(Some(commit.map_or(Outcome::RolledBack, Outcome::Committed)))
+        Ok(self.outcome_with_reply(first_key, start)?.map(|(outcome, _)| outcome))
     }
 
     fn hidden(&self, start: &[u8], end: Option<&[u8]>, from: u64, keys: usize) -> Result<Hidden> {

@@ -51,7 +51,7 @@ struct Look<'a, V: Vfs, I: MemIndex> {
     handed: u64,
 }
 
-fn value_of(stored: &[u8], version: u64, meta: u8) -> Result<v1::Value> {
+pub(crate) fn value_of(stored: &[u8], version: u64, meta: u8) -> Result<v1::Value> {
     let what = cluster::Version::decode(stored).map_err(|m| Error::malformed("family default", 0, m))?;
     let meta = meta.into();
     Ok(match what {

@@ -199,6 +199,17 @@ impl Default for Replicated {
     }
 }
 
+/// Where clients reach a server that is behind address translation. Empty, or 0: where it listens.
+#[derive(Debug, Clone, Default)]
+pub struct Announced {
+    /// `cluster-announce-ip`.
+    pub host: String,
+    /// `cluster-announce-port`.
+    pub port: u16,
+    /// `cluster-announce-tls-port`.
+    pub tls_port: u16,
+}
+
 /// The settings.
 #[derive(Debug, Clone)]
 pub struct Config {
@@ -302,6 +313,8 @@ pub struct Config {
     pub notify: Class,
     /// Entries that an approximate trim of a stream takes for one node; 0: as many as usual.
     pub stream_node_entries: u64,
+    /// The address that clients in Redis Cluster mode are told.
+    pub announced: Announced,
     /// Who may use DEBUG.
     pub debug: DebugAccess,
     /// Who may change what is protected.
@@ -371,6 +384,7 @@ impl Default for Config {
             stream_node_entries: 100,
             debug: DebugAccess::No,
             protected_settings: DebugAccess::No,
+            announced: Announced::default(),
             noted: BTreeMap::new(),
             active_expire: true,
         }

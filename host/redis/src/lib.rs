@@ -5,6 +5,7 @@
 //!   commands   what each command means: arguments in, a reply out
 //!     types      lists, sets, sorted sets, hashes
 //!       store      keys with types and expiry, transactions, the database
+//! cluster    what is different on a cluster: commands at leaders, other servers
 //! resp       the protocol's bytes
 //! ```
 //!
@@ -18,6 +19,8 @@
 
 #[doc(hidden)]
 pub mod acl;
+#[doc(hidden)]
+pub mod cluster;
 #[doc(hidden)]
 pub mod commands;
 #[doc(hidden)]

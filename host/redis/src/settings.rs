@@ -240,6 +240,33 @@ pub const SETTINGS: &[Setting] = &[
             Ok(())
         },
     ),
+    live(
+        "cluster-announce-ip",
+        "On a cluster: the address that Redis Cluster clients are told; empty for the one they came to",
+        |c| c.announced.host.clone(),
+        |c, v| {
+            c.announced.host = v.to_owned();
+            Ok(())
+        },
+    ),
+    live(
+        "cluster-announce-port",
+        "The same for the port; 0 for the one they came to",
+        |c| c.announced.port.to_string(),
+        |c, v| {
+            c.announced.port = number(v, 0, 65_535)? as u16;
+            Ok(())
+        },
+    ),
+    live(
+        "cluster-announce-tls-port",
+        "The same for encrypted connections",
+        |c| c.announced.tls_port.to_string(),
+        |c, v| {
+            c.announced.tls_port = number(v, 0, 65_535)? as u16;
+            Ok(())
+        },
+    ),
     fixed("cluster-enabled", "Only `no`", |_| "no".into(), |_, v| only(v, "no")),
     at_start(
         "daemonize",

@@ -91,6 +91,7 @@ impl Node {
             split_bytes,
             history_ms,
             zone,
+            evaluator: None,
             no_data: false,
             level: nokv_raftstore::store::LEVEL,
             reserve_bytes: 0,

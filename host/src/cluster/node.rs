@@ -177,6 +177,8 @@ impl Node {
             // Of two addresses the later one counts.
             others: options.others.into_iter().chain(known).collect(),
             zone: options.zone,
+            #[cfg(feature = "redis")]
+            evaluator: Some(std::sync::Arc::new(super::redis::Commands)),
             no_data: options.no_data,
             ..ServerOptions::new(options.id, options.listen, seed)
         };

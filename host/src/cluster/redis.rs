@@ -1,4 +1,5 @@
-//! A cluster as the store of a Redis server: each command is a transaction of the client.
+//! A cluster as the store of a Redis server. A command runs at the leader of its keys (`lanes`, `evaluator`), or as a
+//! transaction of the client (this file). `news` connects the servers.
 //!
 //! Keys of space 0 are the plain keys of the family `default`: strings of the server are plain values to other programs, and the
 //! other way round.
@@ -13,20 +14,30 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use nokv_client::space::{Space, user_key};
-use nokv_client::{Bytes, Client, ClusterError, Mutation, MutationKind, Page, Pair, Span, Txn, Wire};
+use nokv_client::space::Space;
+use nokv_client::{Bytes, Client, ClusterError, Mutation, MutationKind, Span, Txn, Wire};
 use nokv_db::core::formats::redis::{SYSTEM_BUILDING, collection_prefix, split_building};
 use nokv_db::stats::RedisMetrics;
 use nokv_db::{Error, Result, Value};
+use nokv_redis::cluster::{Batch, Card, Cluster, Heard, Later, News, Place, Report};
 use nokv_redis::store::backend::{
     Backend, BatchLimit, CommitError, Conditions, Cursor, Stored, Table, Unchanged,
 };
 use nokv_redis::store::changes::{Changes, DeletedRange};
 use parking_lot::Mutex;
 
+pub(super) use self::evaluator::Commands;
+use self::lanes::Lanes;
+use self::news::Exchange;
 use self::outage::Outage;
+use self::walk::Walk;
 
+mod evaluator;
+mod lanes;
+mod messages;
+mod news;
 mod outage;
+mod walk;
 
 /// Bytes of keys and values in one commit.
 const COMMIT_BYTES_MAX: u64 = 32 << 20;
@@ -36,6 +47,8 @@ const PIECE_BYTES: usize = 4 << 20;
 const FIRST_PAGE: u32 = 32;
 /// Each next page is so many times larger.
 const PAGE_GROWTH: u32 = 8;
+/// Where servers leave notes for each other.
+const NOTES: Space = Space::of_front(5);
 
 /// The store of a Redis server on a cluster.
 pub struct Gateway {
@@ -49,6 +62,8 @@ pub struct Gateway {
     /// The cluster's time less that of this machine.
     ahead_ms: AtomicI64,
     outage: Outage,
+    lanes: Arc<Lanes>,
+    exchange: Exchange,
     /// The counters of the server.
     metrics: Mutex<Option<Arc<dyn RedisMetrics>>>,
 }
@@ -85,14 +100,29 @@ fn span_of(table: Table, lower: &[u8], upper: Option<&[u8]>) -> Result<Span> {
     Ok(Span { with_expired: true, ..span })
 }
 
-/// What the front sees of a value; nothing if it was deleted.
-fn stored(value: nokv_client::Value) -> Option<Stored> {
-    let is_there = value.version != 0 && !value.deleted;
-    is_there.then(|| Stored {
-        value: Value::owned(value.value.into()),
-        kind: value.meta as u8,
-        expires_at: value.expires_at,
-    })
+/// What the front sees of a value.
+fn stored(value: nokv_client::Value) -> Stored {
+    Stored { value: Value::owned(value.value.into()), kind: value.meta as u8, expires_at: value.expires_at }
+}
+
+/// Adds the puts and deletes of single keys.
+fn point_writes(changes: &Changes, mutations: &mut Vec<Mutation>) -> Result<()> {
+    for (table, writes) in changes.tables() {
+        for (key, put) in writes.iter() {
+            let key = key_of(table, key)?;
+            mutations.push(match put {
+                Some(put) => Mutation {
+                    kind: MutationKind::Put.into(),
+                    key,
+                    value: put.value.clone().into(),
+                    meta: put.kind.into(),
+                    expires_at: put.expires_at,
+                },
+                None => nokv_client::delete(key),
+            });
+        }
+    }
+    Ok(())
 }
 
 /// Does nobody find what is in a table without its key in another one?
@@ -108,13 +138,16 @@ fn is_flush(range: &DeletedRange) -> bool {
 impl Gateway {
     /// On the cluster of `client`.
     pub fn new(client: Client) -> Self {
+        let outage = Outage::default();
         Self {
+            lanes: Lanes::new(client.clone(), outage.clone()),
+            exchange: Exchange::new(client.cluster().clone()),
             client,
             txn: Mutex::default(),
             trouble: Mutex::default(),
             at: AtomicU64::new(0),
             ahead_ms: AtomicI64::new(0),
-            outage: Outage::default(),
+            outage,
             metrics: Mutex::default(),
         }
     }
@@ -215,21 +248,7 @@ impl Gateway {
             if is_hidden(range.table) { &mut hidden } else { &mut keys }.extend(left);
         }
         keys.append(&mut hidden);
-        for (table, writes) in changes.tables() {
-            for (key, put) in writes.iter() {
-                let key = key_of(table, key)?;
-                mutations.push(match put {
-                    Some(put) => Mutation {
-                        kind: MutationKind::Put.into(),
-                        key,
-                        value: put.value.clone().into(),
-                        meta: put.kind.into(),
-                        expires_at: put.expires_at,
-                    },
-                    None => nokv_client::delete(key),
-                });
-            }
-        }
+        point_writes(changes, &mut mutations)?;
         Ok((mutations, keys))
     }
 
@@ -288,6 +307,10 @@ impl Backend for Gateway {
         true
     }
 
+    fn cluster(self: Arc<Self>) -> Option<Arc<dyn Cluster>> {
+        Some(self)
+    }
+
     fn attach(&self, metrics: Arc<dyn RedisMetrics>) {
         *self.metrics.lock() = Some(metrics);
     }
@@ -303,7 +326,7 @@ impl Backend for Gateway {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
         let key = key_of(table, key)?;
         let found = self.wait(self.client.cluster().stored(self.at()?, &[key]))?;
-        Ok(found.into_iter().next().and_then(stored))
+        Ok(found.into_iter().find(|value| value.version != 0 && !value.deleted).map(stored))
     }
 
     fn expiry_of(&self, table: Table, key: &[u8]) -> Result<Option<u64>> {
@@ -370,58 +393,52 @@ impl Backend for Gateway {
 
 impl Gateway {
     fn walk(&self, table: Table, span: Span) -> Result<Box<dyn Cursor>> {
-        Ok(Box::new(Walk {
-            client: self.client.clone(),
-            outage: self.outage.clone(),
-            at: self.at()?,
-            skip: usize::from(place_of(table)?.1.is_some()),
-            rest: Some(span),
-            page: Vec::new().into_iter(),
-            limit: FIRST_PAGE,
-            current: None,
-        }))
+        let (client, outage, at) = (self.client.clone(), self.outage.clone(), self.at()?);
+        let (mut rest, mut limit) = (Some(span), FIRST_PAGE);
+        Walk::over(table, move || {
+            let Some(span) = &rest else { return Ok(None) };
+            let page = outage.wait(&client, client.cluster().scan(at, span, limit))?;
+            (rest, limit) = (page.rest, limit.saturating_mul(PAGE_GROWTH));
+            Ok(Some(page.pairs.into_iter().map(|pair| (pair.key, pair.value.unwrap_or_default())).collect()))
+        })
     }
 }
 
-/// A range at one moment, page by page.
-struct Walk {
-    client: Client,
-    outage: Outage,
-    at: u64,
-    /// Bytes before each key of the front.
-    skip: usize,
-    rest: Option<Span>,
-    page: std::vec::IntoIter<Pair>,
-    limit: u32,
-    current: Option<(Bytes, nokv_client::Value)>,
-}
+impl Cluster for Gateway {
+    fn place(&self, space: u8, key: &[u8]) -> Option<Place> {
+        let key = key_of(Table::Keys(space), key).ok().filter(|_| self.lanes.are_open())?;
+        let region = self.client.cluster().known_region(&key)?;
+        // Elements lie behind all keys, and those of new collections last.
+        let has_elements =
+            region.end.is_empty() || region.end >= key_of(Table::Elements, &[space + 1]).ok()?;
+        Some(Place { region: region.id, has_elements })
+    }
 
-impl Cursor for Walk {
-    fn advance(&mut self) -> Result<bool> {
-        loop {
-            if let Some(pair) = self.page.next() {
-                self.current = Some((user_key(&pair.key), pair.value.unwrap_or_default()));
-                return Ok(true);
-            }
-            self.current = None;
-            let Some(span) = &self.rest else { return Ok(false) };
-            let Page { pairs, rest, .. } =
-                self.outage.wait(&self.client, self.client.cluster().scan(self.at, span, self.limit))?;
-            self.limit = self.limit.saturating_mul(PAGE_GROWTH);
-            (self.page, self.rest) = (pairs.into_iter(), rest);
+    fn forward(&self, region: u64, key: &[u8], writes: bool, batch: Batch) -> Later<Result<Report>> {
+        match key_of(Table::Keys(batch.space), key) {
+            Ok(key) => self.lanes.send((region, writes), key, batch),
+            Err(error) => Box::pin(std::future::ready(Err(error))),
         }
     }
 
-    fn key(&self) -> &[u8] {
-        self.current.as_ref().and_then(|(key, _)| key.get(self.skip..)).unwrap_or_default()
+    fn introduce(&self, card: &Card) {
+        self.exchange.introduce(card);
     }
 
-    fn entry(&self) -> Result<Stored> {
-        let on_nothing = || Error::InvalidArgument("a cursor that stands on nothing".to_owned());
-        self.current.as_ref().and_then(|(_, value)| stored(value.clone())).ok_or_else(on_nothing)
+    fn tell(&self, news: News) {
+        self.exchange.tell(news);
     }
 
-    fn expires_at(&self) -> Result<u64> {
-        Ok(self.current.as_ref().map_or(0, |(_, value)| value.expires_at))
+    fn hear(&self) -> Later<Heard> {
+        self.exchange.hear()
+    }
+
+    fn keep_note(&self, name: &[u8], note: &[u8], expires_at: u64) -> Result<()> {
+        let put = Mutation { expires_at, ..nokv_client::put(NOTES.key(name)?, note.to_vec()) };
+        Ok(self.wait(self.client.cluster().write(vec![put])).map(drop)?)
+    }
+
+    fn note(&self, name: &[u8]) -> Result<Option<Vec<u8>>> {
+        Ok(self.wait(self.client.cluster().get(NOTES.key(name)?))?.map(|note| note.value.into()))
     }
 }

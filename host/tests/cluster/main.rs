@@ -6,6 +6,7 @@ mod operate;
 mod page;
 mod process;
 mod records;
+mod redis;
 #[cfg(feature = "tls")]
 mod security;
 mod snapshots;

@@ -7,6 +7,7 @@
 //! read, scan, txn    what programs call
 //! write              a write or commit: in one round if one region has all its keys, else by `two_phase`
 //! locks              what others left behind, or are busy with
+//! gateway            programs that run at a leader; the board
 //! admin              one store's state, and a new cluster
 //! times              timestamps, one request for all who wait
 //! holds              open snapshots, of which the control region is told
@@ -30,6 +31,7 @@ use crate::patience::Patience;
 
 mod admin;
 mod background;
+mod gateway;
 mod group;
 mod holds;
 mod locate;

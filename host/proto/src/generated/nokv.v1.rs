@@ -498,6 +498,91 @@ pub struct SnapshotEntry {
     #[prost(bytes = "bytes", tag = "5")]
     pub value: ::prost::bytes::Bytes,
 }
+/// Runs a program at the leader of a region. Its writes commit in one round, like a Write.
+/// A store that runs no programs refuses it as invalid.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Run {
+    /// The command's id. The next timestamp is its own, too.
+    #[prost(uint64, tag = "1")]
+    pub start: u64,
+    /// Selects the region. The outcome is stored under this key, with the reply.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub program: ::prost::bytes::Bytes,
+    /// The program may write.
+    #[prost(bool, tag = "4")]
+    pub writes: bool,
+    /// An earlier copy may still arrive, so the outcome is stored even if the program writes nothing.
+    #[prost(bool, tag = "5")]
+    pub repeated: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Ran {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub reply: ::prost::bytes::Bytes,
+    /// Not 0: the control region has to pass this timestamp before the reply is shown to anyone.
+    #[prost(uint64, tag = "2")]
+    pub pass: u64,
+}
+/// Leaves notices for the other gateways on the board, which the leader of the control region keeps in memory.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Post {
+    /// The board that the sender knows. Another board takes nothing, and answers with its own number.
+    #[prost(uint64, tag = "1")]
+    pub board: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub notices: ::prost::alloc::vec::Vec<Notice>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Notice {
+    #[prost(uint64, tag = "1")]
+    pub sender: u64,
+    /// Rises with each notice of a sender.
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub body: ::prost::bytes::Bytes,
+}
+/// Waits for notices of other gateways or a change of the members, for a second at most. Listening makes a gateway a member.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Listen {
+    #[prost(message, optional, tag = "1")]
+    pub member: ::core::option::Option<Member>,
+    /// These three are from the last answer.
+    #[prost(uint64, tag = "2")]
+    pub board: u64,
+    #[prost(uint64, tag = "3")]
+    pub next: u64,
+    #[prost(uint64, tag = "4")]
+    pub members_version: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Member {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// What the gateway says about itself.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub card: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Heard {
+    /// Each leader has a new board.
+    #[prost(uint64, tag = "1")]
+    pub board: u64,
+    /// The place on the board behind these notices, and whether more are there already.
+    #[prost(uint64, tag = "2")]
+    pub next: u64,
+    #[prost(bool, tag = "3")]
+    pub more: bool,
+    #[prost(message, repeated, tag = "4")]
+    pub notices: ::prost::alloc::vec::Vec<Notice>,
+    #[prost(uint64, tag = "5")]
+    pub members_version: u64,
+    /// Without the listener.
+    #[prost(message, repeated, tag = "6")]
+    pub members: ::prost::alloc::vec::Vec<Member>,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Request {
     /// The caller's number, which the answer repeats.
@@ -519,7 +604,7 @@ pub struct Request {
     pub time_token: u64,
     #[prost(
         oneof = "request::Command",
-        tags = "10, 11, 12, 13, 14, 15, 16, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31"
+        tags = "10, 11, 12, 13, 14, 15, 16, 40, 20, 21, 41, 42, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31"
     )]
     pub command: ::core::option::Option<request::Command>,
 }
@@ -542,11 +627,17 @@ pub mod request {
         Rollback(super::Rollback),
         #[prost(message, tag = "16")]
         CheckTxn(super::CheckTxn),
+        #[prost(message, tag = "40")]
+        Run(super::Run),
         /// At the leader of the control region.
         #[prost(message, tag = "20")]
         Time(super::Time),
         #[prost(message, tag = "21")]
         Ids(super::Ids),
+        #[prost(message, tag = "41")]
+        Post(super::Post),
+        #[prost(message, tag = "42")]
+        Listen(super::Listen),
         #[prost(message, tag = "22")]
         Hold(super::Hold),
         /// At any store that holds the control region.
@@ -578,7 +669,7 @@ pub struct Response {
     pub id: u64,
     #[prost(
         oneof = "response::Answer",
-        tags = "2, 10, 11, 12, 13, 16, 20, 21, 22, 23, 24, 30, 31"
+        tags = "2, 10, 11, 12, 13, 16, 40, 41, 20, 21, 22, 23, 24, 30, 31"
     )]
     pub answer: ::core::option::Option<response::Answer>,
 }
@@ -598,6 +689,10 @@ pub mod response {
         Prewritten(super::Prewritten),
         #[prost(message, tag = "16")]
         TxnStatus(super::TxnStatus),
+        #[prost(message, tag = "40")]
+        Ran(super::Ran),
+        #[prost(message, tag = "41")]
+        Heard(super::Heard),
         #[prost(message, tag = "20")]
         TimeRange(super::TimeRange),
         #[prost(message, tag = "21")]
@@ -1654,4 +1749,120 @@ pub mod store_server {
     impl<T> tonic::server::NamedService for StoreServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
+}
+/// Run.program: commands of several clients. Each command owns one timestamp from start + 2 on, as the number of a new collection.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RedisProgram {
+    #[prost(message, repeated, tag = "1")]
+    pub batches: ::prost::alloc::vec::Vec<RedisBatch>,
+}
+/// Commands of one client, in order, and the settings that they depend on.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RedisBatch {
+    #[prost(message, repeated, tag = "1")]
+    pub commands: ::prost::alloc::vec::Vec<RedisCommand>,
+    #[prost(uint32, tag = "2")]
+    pub db: u32,
+    /// The space of keys that the database has.
+    #[prost(uint32, tag = "3")]
+    pub space: u32,
+    #[prost(bool, tag = "4")]
+    pub resp3: bool,
+    /// The classes of keyspace events to report.
+    #[prost(uint32, tag = "5")]
+    pub events: u32,
+    #[prost(uint64, tag = "6")]
+    pub hll_sparse_bytes_max: u64,
+    #[prost(uint64, tag = "7")]
+    pub stream_node_entries: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RedisCommand {
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub args: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+}
+/// Ran.reply: one report for each batch.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RedisReports {
+    #[prost(message, repeated, tag = "1")]
+    pub reports: ::prost::alloc::vec::Vec<RedisReport>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RedisReport {
+    /// Of the first commands of the batch, in RESP. The other commands did not run.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub replies: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// The next command needs a transaction.
+    #[prost(bool, tag = "2")]
+    pub declined: bool,
+    #[prost(message, repeated, tag = "3")]
+    pub events: ::prost::alloc::vec::Vec<RedisEvent>,
+    /// The earliest expiry that was set, in Unix milliseconds.
+    #[prost(uint64, optional, tag = "4")]
+    pub first_expiry: ::core::option::Option<u64>,
+    #[prost(uint64, tag = "5")]
+    pub hits: u64,
+    #[prost(uint64, tag = "6")]
+    pub misses: u64,
+    #[prost(uint64, tag = "7")]
+    pub expired: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RedisEvent {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+}
+/// Member.card.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RedisCard {
+    #[prost(string, tag = "1")]
+    pub run_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub host: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "3")]
+    pub port: u32,
+    #[prost(uint32, tag = "4")]
+    pub tls_port: u32,
+    /// Its notify-keyspace-events.
+    #[prost(uint32, tag = "5")]
+    pub events: u32,
+    /// Its clients use blocking commands.
+    #[prost(bool, tag = "6")]
+    pub blocks: bool,
+}
+/// Notice.body.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RedisNews {
+    #[prost(oneof = "redis_news::News", tags = "1, 2, 3")]
+    pub news: ::core::option::Option<redis_news::News>,
+}
+/// Nested message and enum types in `RedisNews`.
+pub mod redis_news {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum News {
+        #[prost(message, tag = "1")]
+        Message(super::RedisMessage),
+        #[prost(message, tag = "2")]
+        Written(super::RedisKey),
+        #[prost(bool, tag = "3")]
+        Swapped(bool),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RedisMessage {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub channel: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub message: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "3")]
+    pub sharded: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RedisKey {
+    #[prost(uint32, tag = "1")]
+    pub db: u32,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
 }

@@ -21,7 +21,7 @@ fn covers<'a>(region: &v1::Region, mut keys: impl Iterator<Item = &'a [u8]>) -> 
     keys.all(|key| key >= &region.start[..] && (region.end.is_empty() || key < &region.end[..]))
 }
 
-fn mutations(list: &[v1::Mutation]) -> std::result::Result<Vec<Mutation<'_>>, &'static str> {
+pub(super) fn mutations(list: &[v1::Mutation]) -> std::result::Result<Vec<Mutation<'_>>, &'static str> {
     let one = |m: &'_ v1::Mutation| -> std::result::Result<_, &'static str> {
         let kind = match v1::MutationKind::try_from(m.kind) {
             Ok(v1::MutationKind::Put) => MutationKind::Put,
@@ -56,6 +56,7 @@ fn keys_of(command: &Command) -> Vec<&[u8]> {
         Command::Commit(commit) => all(&commit.keys),
         Command::Rollback(rollback) => all(&rollback.keys),
         Command::CheckTxn(check) => vec![&check.primary],
+        Command::Run(run) => vec![&run.key],
         _ => Vec::new(),
     }
 }
@@ -65,6 +66,8 @@ const fn is_for_control(command: &Command) -> bool {
         command,
         Command::Time(_)
             | Command::Ids(_)
+            | Command::Post(_)
+            | Command::Listen(_)
             | Command::Overview(_)
             | Command::SplitAt(_)
             | Command::MoveReplica(_)
@@ -105,6 +108,7 @@ fn timestamp_of(command: &Command) -> u64 {
         Command::Get(get) => get.at,
         Command::Scan(scan) => scan.at,
         Command::Write(write) => write.start.saturating_add(1),
+        Command::Run(run) => run.start.saturating_add(1),
         Command::Prewrite(prewrite) => prewrite.start,
         Command::Commit(commit) => commit.commit.max(commit.start),
         Command::Rollback(rollback) => rollback.start,
@@ -146,6 +150,17 @@ impl Group {
                 let why = Why::StaleTime(self.raft.term());
                 debug_assert!(write.start <= around.time_limit);
                 self.replies.push((ticket, Reply::Answer(refused(why))));
+            }
+            Command::Run(run) if run.writes && self.fresh_term != self.raft.term() => {
+                self.replies.push((ticket, Reply::Answer(refused(Why::StaleTime(self.raft.term())))));
+            }
+            Command::Post(post) => {
+                let answer = self.board.post(post, self.reign.1, around.now.mono_ms);
+                self.replies.push((ticket, Reply::Answer(answer)));
+            }
+            Command::Listen(listen) => {
+                let refusal = self.board.listen(ticket, listen, self.reign.1, around.now.mono_ms);
+                self.replies.extend(refusal.map(|answer| (ticket, Reply::Answer(answer))));
             }
             command => self.evaluate(ticket, &command, around)?,
         }
@@ -237,13 +252,21 @@ impl Group {
     }
 
     fn data_command(&mut self, command: &Command, around: &Around<'_>) -> Result<Answer> {
+        if let Command::Run(run) = command {
+            return self.run(run, around);
+        }
         if self.is_too_old(command, around)? {
             return Ok(refused(Why::RolledBack(true)));
         }
         self.written = around.time_limit;
         let index = self.next_index();
-        let rows =
-            &mut Evaluation { overlay: &mut self.overlay, data: around.data, ops: &mut self.change, index };
+        let rows = &mut Evaluation {
+            overlay: &mut self.overlay,
+            data: around.data,
+            ops: &mut self.change,
+            index,
+            reply: Bytes::new(),
+        };
         let invalid = |what: &str| Ok(refused(Why::Invalid(what.to_owned())));
         let result = match command {
             Command::Write(write) => {
@@ -302,6 +325,10 @@ impl Group {
             }
             _ => return invalid("this region does not take such a command"),
         };
+        if let Err(rules::Refusal::Conflict { key, version }) = &result {
+            let age_ms = rules::unix_ms(self.handed.saturating_sub(timestamp_of(command)));
+            self.contended.note(key, *version, age_ms, around.now.mono_ms);
+        }
         result.or_else(refusal_of)
     }
 }
@@ -335,6 +362,7 @@ fn command_len(command: &Command) -> usize {
     match command {
         Command::Write(write) => write.encoded_len(),
         Command::Prewrite(prewrite) => prewrite.encoded_len(),
+        Command::Run(run) => run.encoded_len(),
         Command::Get(get) => get.encoded_len(),
         Command::Commit(commit) => commit.encoded_len(),
         Command::Rollback(rollback) => rollback.encoded_len(),

@@ -6,6 +6,8 @@ use nokv_db::core::formats::cluster::{self, encode_outcome};
 use nokv_db::core::formats::{CfId, KeyRef, Kind, NEVER, Version};
 use nokv_db::{Error, Result};
 use nokv_percolator::{Change, Lock, Outcome, Rows};
+use nokv_proto::Bytes;
+use nokv_proto::v1::Value;
 
 use super::overlay::Overlay;
 use crate::data::{Data, encode_lock};
@@ -21,6 +23,8 @@ pub struct Evaluation<'a> {
     pub ops: &'a mut Vec<u8>,
     /// The index that the entry will have.
     pub index: u64,
+    /// Stored with the outcome: the reply of a program, else empty.
+    pub reply: Bytes,
 }
 
 /// Appends an operation of a family.
@@ -43,12 +47,12 @@ impl Rows for Evaluation<'_> {
     }
 
     fn newest(&self, key: &[u8]) -> Result<u64> {
-        self.overlay.newest(key).map_or_else(|| self.data.newest(key), Ok)
+        self.overlay.newest(key).map_or_else(|| self.data.newest(key), |value| Ok(value.version))
     }
 
     fn outcome(&self, first_key: &[u8], start: u64) -> Result<Option<Outcome>> {
         let outcome = match self.overlay.outcome(first_key, start) {
-            Some(outcome) => Some(outcome),
+            Some((outcome, _)) => Some(outcome),
             None => self.data.outcome(first_key, start)?,
         };
         let is_forgotten = match outcome {
@@ -72,7 +76,9 @@ impl Rows for Evaluation<'_> {
                 let kind = if is_removal { Kind::Delete } else { Kind::Put };
                 let stored = if is_removal { &[] } else { &stored[..] };
                 push_op(self.ops, kind, (CfId::DEFAULT, key), Version(commit), meta, stored);
-                self.overlay.set_newest(key, self.index, commit);
+                let (deleted, value) = (value.is_none(), Bytes::copy_from_slice(value.unwrap_or_default()));
+                let version = Value { value, version: commit, meta: meta.into(), expires_at, deleted };
+                self.overlay.set_newest(key, self.index, version);
             }
             Change::Lock(key, lock) => {
                 push_op(self.ops, Kind::Put, (CfId::LOCK, key), Version::MAX, 0, &encode_lock(lock));
@@ -89,8 +95,9 @@ impl Rows for Evaluation<'_> {
                 };
                 let mut stored = Vec::new();
                 encode_outcome(commit, &mut stored);
+                stored.extend_from_slice(&self.reply);
                 push_op(self.ops, Kind::Put, (CfId::WRITE, key), Version(start), 0, &stored);
-                self.overlay.set_outcome(key, self.index, start, outcome);
+                self.overlay.set_outcome(key, self.index, start, outcome, self.reply.clone());
             }
         }
     }

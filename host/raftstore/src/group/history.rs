@@ -63,7 +63,7 @@ impl Group {
         let Some(first) = first else { return Ok(true) };
         let index = self.next_index();
         let (overlay, ops) = (&mut self.overlay, &mut Vec::new());
-        let rows = Evaluation { overlay, data: around.data, ops, index };
+        let rows = Evaluation { overlay, data: around.data, ops, index, reply: Default::default() };
         Ok(rows.outcome(&first, start)?.is_none())
     }
 

@@ -33,6 +33,7 @@ use crate::planted::{self, Bug};
 use crate::refusal::refused;
 
 mod apply;
+mod board;
 mod call;
 pub mod control;
 mod evaluate;
@@ -41,6 +42,7 @@ mod orders;
 mod overlay;
 pub mod raft;
 mod rounds;
+pub mod run;
 
 pub use self::apply::Applying;
 
@@ -66,6 +68,8 @@ pub struct Around<'a> {
     pub level: u32,
     /// The rows that are applied.
     pub data: &'a dyn Data,
+    /// What runs programs.
+    pub evaluator: Option<&'a dyn run::Evaluator>,
     /// Snapshots can be read for so many milliseconds.
     pub history_ms: u64,
 }
@@ -120,6 +124,8 @@ pub struct Group {
     next_state: Option<PeerState>,
     raft: Raft,
     overlay: Overlay,
+    contended: run::Contended,
+    board: board::Board,
     /// The entry of this turn, and who gets which answer once it is applied.
     change: Vec<u8>,
     staged: Vec<(Ticket, Answer)>,
@@ -156,6 +162,8 @@ impl Group {
             next_state: None,
             raft,
             overlay: Overlay::default(),
+            contended: run::Contended::default(),
+            board: board::Board::default(),
             change: Vec::new(),
             staged: Vec::new(),
             proposed: VecDeque::new(),
@@ -343,6 +351,7 @@ impl Group {
         }
         let mut open: Vec<Ticket> = self.staged.drain(..).map(|(ticket, _)| ticket).collect();
         open.extend(self.rounds.take_from(0));
+        open.extend(self.board.close());
         open.extend(self.control.take().map(Control::leave).unwrap_or_default());
         for ticket in open {
             let answer = refused(self.not_leader());
@@ -491,6 +500,7 @@ impl Group {
                 }
             }
         }
+        self.board.answer(self.reign.1, now.mono_ms, &mut self.replies);
         std::mem::take(&mut self.replies)
     }
 }

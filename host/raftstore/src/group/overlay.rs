@@ -8,22 +8,23 @@ use std::collections::{BTreeMap, VecDeque};
 
 use nokv_percolator::{Lock, Outcome};
 use nokv_proto::Bytes;
+use nokv_proto::v1::Value;
 
 /// What is pending for a key. What is not known here stands in the store.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Pending {
     /// The last entry that writes the key.
     until: u64,
-    /// The newest commit timestamp; 0 = as stored.
-    newest: u64,
+    /// The newest version.
+    newest: Option<Value>,
     /// Its lock, or that it has none.
     lock: Option<Option<Lock>>,
-    /// Outcomes of transactions whose first key it is: the entry that writes it, the start, and which.
-    outcomes: Vec<(u64, u64, Outcome)>,
+    /// Outcomes of transactions whose first key it is: the entry that writes it, the start, which, and a program's reply.
+    outcomes: Vec<(u64, u64, Outcome, Bytes)>,
 }
 
 /// See the module.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Overlay {
     keys: BTreeMap<Bytes, Pending>,
     /// Which entry wrote which key, in order.
@@ -31,9 +32,14 @@ pub struct Overlay {
 }
 
 impl Overlay {
-    /// The newest pending commit timestamp of a key.
-    pub fn newest(&self, key: &[u8]) -> Option<u64> {
-        self.keys.get(key).map(|pending| pending.newest).filter(|newest| *newest != 0)
+    /// The newest pending version of a key.
+    pub fn newest(&self, key: &[u8]) -> Option<&Value> {
+        self.keys.get(key)?.newest.as_ref()
+    }
+
+    /// The keys in `start..end` for which something is pending.
+    pub fn keys(&self, start: &Bytes, end: &Bytes) -> impl Iterator<Item = &Bytes> + use<'_> {
+        self.keys.range::<Bytes, _>(start..end).map(|(key, _)| key)
     }
 
     /// The pending lock of a key: `Some(None)` if it goes.
@@ -41,10 +47,10 @@ impl Overlay {
         self.keys.get(key)?.lock.as_ref()
     }
 
-    /// A pending outcome.
-    pub fn outcome(&self, first_key: &[u8], start: u64) -> Option<Outcome> {
+    /// A pending outcome, with its reply.
+    pub fn outcome(&self, first_key: &[u8], start: u64) -> Option<(Outcome, Bytes)> {
         let outcomes = &self.keys.get(first_key)?.outcomes;
-        outcomes.iter().find(|(_, of, _)| *of == start).map(|(.., outcome)| *outcome)
+        outcomes.iter().find(|(_, of, ..)| *of == start).map(|(.., outcome, reply)| (*outcome, reply.clone()))
     }
 
     /// What the entry `index` writes to a key.
@@ -60,9 +66,9 @@ impl Overlay {
         self.keys.get_mut(key).expect("it was just put there")
     }
 
-    /// A version at `commit` is written by entry `index`.
-    pub fn set_newest(&mut self, key: &[u8], index: u64, commit: u64) {
-        self.pending(key, index).newest = commit;
+    /// A version is written by entry `index`.
+    pub fn set_newest(&mut self, key: &[u8], index: u64, version: Value) {
+        self.pending(key, index).newest = Some(version);
     }
 
     /// A lock is set or goes by entry `index`.
@@ -71,8 +77,8 @@ impl Overlay {
     }
 
     /// An outcome is written by entry `index`.
-    pub fn set_outcome(&mut self, first_key: &[u8], index: u64, start: u64, outcome: Outcome) {
-        self.pending(first_key, index).outcomes.push((index, start, outcome));
+    pub fn set_outcome(&mut self, first_key: &[u8], index: u64, start: u64, outcome: Outcome, reply: Bytes) {
+        self.pending(first_key, index).outcomes.push((index, start, outcome, reply));
     }
 
     /// Entries up to `index` are applied.

@@ -39,6 +39,9 @@ pub(super) fn check(caller: &Caller, command: &Command) -> Result<(), String> {
         Command::Commit(commit) => caller.require_keys(Write, commit.keys.iter().chain([&commit.primary])),
         Command::Rollback(back) => caller.require_keys(Write, back.keys.iter().chain([&back.primary])),
         Command::CheckTxn(check) => caller.require_keys(Write, [&check.primary]),
+        // A program can reach any key of its region, and notices name any key.
+        Command::Run(run) => caller.require_all(if run.writes { Write } else { Read }),
+        Command::Post(_) | Command::Listen(_) => caller.require_all(Write),
         Command::SplitAt(split) => caller.require_keys(Admin, [&split.key]),
         Command::Merge(_)
         | Command::MoveReplica(_)

@@ -68,6 +68,8 @@ pub struct ServerOptions {
     pub others: Vec<StoreInfo>,
     /// Any number that no other start of a store has.
     pub seed: u64,
+    /// See [`StoreOptions::evaluator`].
+    pub evaluator: Option<std::sync::Arc<dyn crate::group::run::Evaluator>>,
     /// The unit of [`RaftOptions`].
     pub tick: Duration,
     /// How groups behave.
@@ -105,6 +107,7 @@ impl ServerOptions {
             address: String::new(),
             others: Vec::new(),
             seed,
+            evaluator: None,
             tick: Duration::from_millis(50),
             raft: RaftOptions { election_ticks: 8, heartbeat_ticks: 2, ..RaftOptions::default() },
             snapshot_rate: limits::SNAPSHOT_RATE,
@@ -185,6 +188,7 @@ impl Server {
                 address: advertised,
                 others: options.others.clone(),
                 seed: options.seed,
+                evaluator: options.evaluator.clone(),
                 raft: options.raft.clone(),
                 split_bytes: options.split_bytes,
                 history_ms: options.history.as_millis() as u64,

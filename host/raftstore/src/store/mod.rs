@@ -41,6 +41,7 @@ macro_rules! around {
             time_limit: $store.time_limit,
             level: $store.level,
             data: &$store.db,
+            evaluator: $store.options.evaluator.as_deref(),
             history_ms: $store.options.history_ms,
         }
     };
@@ -69,6 +70,8 @@ pub struct StoreOptions {
     pub others: Vec<StoreInfo>,
     /// Any number that no other start of a store has. Election timeouts follow from it, and the names of files.
     pub seed: u64,
+    /// What runs programs. Without one the store declines them.
+    pub evaluator: Option<std::sync::Arc<dyn crate::group::run::Evaluator>>,
     /// The clock of the groups.
     pub raft: crate::group::raft::RaftOptions,
     /// A region that takes more on the disk is split.

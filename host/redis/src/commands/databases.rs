@@ -2,6 +2,7 @@
 
 use super::args::{is, parse_integer};
 use super::{Answer, Call, Command, Fail, Flags, Reply};
+use crate::cluster::census;
 use nokv_core::formats::redis::SPACES;
 
 /// The commands.
@@ -51,6 +52,9 @@ pub const COMMANDS: &[Command] = &[
 /// # Errors
 /// What the store met while it counted.
 pub(super) fn size(call: &mut Call<'_>, db: u8) -> Answer<Option<u64>> {
+    if call.state.others.is_some() {
+        return census::recent(call, db);
+    }
     let space = call.keys.space(db);
     let pending = call.keys.effects().counts[usize::from(space)];
     let is_zeroed = call.keys.effects().counts.zeroed[usize::from(space)];
@@ -61,6 +65,9 @@ pub(super) fn size(call: &mut Call<'_>, db: u8) -> Answer<Option<u64>> {
 }
 
 fn dbsize(call: &mut Call<'_>) -> Answer<Reply> {
+    if call.state.others.is_some() {
+        return census::exact(call);
+    }
     match size(call, call.db)? {
         Some(keys) => Ok(Reply::count(keys)),
         None => call.wait_for_count(),

@@ -34,8 +34,8 @@ const SECTIONS: &[Section] = &[
     ("Commandstats", false, command_stats),
     ("Errorstats", true, error_stats),
     ("Latencystats", false, latency_stats),
-    ("Cluster", true, |_, out| {
-        out.push_str("cluster_enabled:0\r\n");
+    ("Cluster", true, |call, out| {
+        line(out, format_args!("cluster_enabled:{}", u8::from(call.state.others.is_some())));
         Ok(())
     }),
     ("Keyspace", true, keyspace),

@@ -227,12 +227,11 @@ fn unsubscribe(call: &mut Call<'_>, side: &Side) -> Answer<Reply> {
 /// A message of a transaction is one of its effects: told in its place among the events when it is committed.
 fn publish(call: &mut Call<'_>, to: Listeners) -> Reply {
     let (channel, message) = (call.args[1], call.args[2]);
-    let pubsub = &call.state.pubsub;
     if !call.in_exec {
-        return Reply::count(pubsub.publish(&call.state.clients, to, channel, message));
+        return Reply::count(call.state.publish(to, channel, message));
     }
-    let count = pubsub.count(to, channel);
-    if count > 0 {
+    let count = call.state.pubsub.count(to, channel);
+    if count > 0 || call.state.others.is_some() {
         call.keys.effects().message(to, channel, message);
     }
     Reply::count(count)

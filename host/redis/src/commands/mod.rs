@@ -73,6 +73,7 @@ use nokv_core::formats::redis::Kind;
 use nokv_core::read::point::Value;
 
 use super::acl::categories::Categories;
+use super::cluster::leader::{self, Needs};
 use super::fail::{Answer, Fail};
 use super::resp::reply::Reply;
 use super::server::client::ClientRef;
@@ -503,6 +504,8 @@ pub struct Entry {
     pub counted: usize,
     /// It may share a commit; see [`pipeline`].
     pub is_plain: bool,
+    /// What it needs to run at the leader of a region, if it can.
+    pub at_leader: Option<Needs>,
 }
 
 /// All commands by name.
@@ -579,7 +582,8 @@ impl Table {
         let counted = debug.unwrap_or(index);
         let categories = Categories::of(command, parent);
         let is_plain = parent.is_none() && pipeline::is_plain(command.name);
-        self.entries.push(Entry { command, parent, full, categories, index, counted, is_plain });
+        let at_leader = leader::needs(&full);
+        self.entries.push(Entry { command, parent, full, categories, index, counted, is_plain, at_leader });
     }
 
     /// The table that all share.

@@ -108,7 +108,7 @@ fn scan(call: &mut Call<'_>) -> Answer<Reply> {
     let number = parse(call.args[1])?;
     let wanted = Wanted::parse(&call.args[2..], true)?;
     let scope = Scope::Keys { space: call.keys.space(call.db) };
-    let from = call.state.cursors.resume(&scope, number)?.map(after).unwrap_or_default();
+    let from = call.resume_cursor(&scope, number)?.map(after).unwrap_or_default();
     // What cannot match is not looked at.
     let prefix = wanted.pattern.map_or(&b""[..], literal);
     let mut cursor = call.keys.all_keys(call.db, prefix.max(&from))?;
@@ -120,7 +120,7 @@ fn scan(call: &mut Call<'_>) -> Answer<Reply> {
             break 0;
         }
         if looked_at == wanted.count || bytes > REPLY_BYTES_MAX {
-            break call.state.cursors.hold(scope, number, last);
+            break call.hold_cursor(scope, number, last);
         }
         looked_at += 1;
         let key = cursor.key();

@@ -31,11 +31,11 @@ pub fn scan(call: &mut Call<'_>, kind: Kind) -> Answer<Reply> {
     }
     // Not by the collection's number: positions are names, which mean the same in whatever the key holds by now.
     let scope = Scope::Elements { db: call.db, key: call.args[1].to_vec() };
-    let from = if is_whole { None } else { call.state.cursors.resume(&scope, cursor)? };
+    let from = if is_whole { None } else { call.resume_cursor(&scope, cursor)? };
     let limit = if is_whole { u64::MAX } else { options.count };
     let (found, next) = piece(call, &of, &from.unwrap_or_default(), limit, &options)?;
     let next = match next {
-        Some(position) => call.state.cursors.hold(scope, cursor, position),
+        Some(position) => call.hold_cursor(scope, cursor, position),
         None => {
             call.state.cursors.end(cursor);
             0

@@ -1,4 +1,4 @@
-//! Commands for whoever runs the server: durability, the end, what a server without cluster says.
+//! Commands for whoever runs the server: durability, the end, the names of cluster mode.
 //!
 //! Everything that was acknowledged is in the log; SAVE and its kin make it durable (sync), whatever `appendfsync` says, and write a
 //! file for others.
@@ -11,14 +11,13 @@ use crate::rdb::save;
 
 const SERVER: Command = Command { group: "server", ..Command::NEW };
 const ADMIN: Flags = Flags::ADMIN.and(Flags::NO_SCRIPT);
-const NO_CLUSTER: Fail = Fail::of("ERR This instance has cluster support disabled");
 
 const fn cluster(name: &'static str, arity: i32, summary: &'static str, usage: &'static str) -> Command {
     Command {
         name,
         arity,
         flags: Flags::LOADING.and(Flags::STALE),
-        handler: |_| Err(NO_CLUSTER),
+        handler: crate::cluster::topology::command,
         group: "cluster",
         since: "3.0.0",
         summary,

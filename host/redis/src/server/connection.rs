@@ -14,12 +14,14 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::watch;
 
+use self::forwarding::Forwarding;
 use super::client::{ClientRef, Close};
 use super::exec::Server;
 use super::pipeline::Pipeline;
 use super::syncer::{Durable, SyncHandle};
 use crate::resp::request::Parser;
 
+mod forwarding;
 mod requests;
 
 /// Room for what arrives.
@@ -69,6 +71,12 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
         // What it tells of may have to be durable first.
         if !link.flush(&mut reader, &mut writer, &mut durable).await {
             break;
+        }
+        if link.forwarding.is_sent() {
+            if link.forwarding.waits() {
+                wake.notified().await;
+            }
+            continue;
         }
         if client.borrow().is_done() {
             break;
@@ -144,6 +152,8 @@ pub(super) struct Link<'s> {
     pipeline_from: usize,
     /// Requests before this place join none: they were undone.
     alone_to: usize,
+    /// Requests for the leader of a region.
+    forwarding: Forwarding,
     /// There may be more to do without anything new from the client.
     is_more: bool,
     /// The client sends nothing more.
@@ -161,6 +171,7 @@ impl<'s> Link<'s> {
             pipeline: Pipeline::default(),
             pipeline_from: 0,
             alone_to: 0,
+            forwarding: Forwarding::default(),
             is_more: false,
             is_at_end: false,
         }

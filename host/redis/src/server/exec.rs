@@ -56,6 +56,7 @@ impl Server {
         if self.is_busy_for(client) {
             return;
         }
+        self.state.introduce();
         client.borrow_mut().answer(&reply);
         // The first step of a reply that has several.
         self.go_on(client);
@@ -252,13 +253,13 @@ impl Server {
     pub(crate) fn begin(&mut self) {
         debug_assert!(!self.is_busy(), "a script's transaction is open");
         self.keys.begin(self.clock.unix_ms());
-        let listened = self.state.config.notify;
+        let listened = self.state.listened();
         self.keys.note_own(self.state.is_replica());
         let feeds_replicas = self.state.feeds_replicas();
         let effects = self.keys.effects();
         effects.stream.is_on = feeds_replicas;
         effects.listened = listened;
-        effects.is_watched = !self.state.common.waiting.is_empty() || self.state.tracking.is_on();
+        effects.is_watched = self.state.has_blocked() || self.state.tracking.is_on();
         self.state.rewatched.clear();
         self.keys.txn().leave_traces(self.state.has_watches);
     }

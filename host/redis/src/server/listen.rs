@@ -24,6 +24,7 @@ use super::syncer::Syncer;
 use super::tls::Tls;
 use super::unix_socket::UnixSocket;
 use crate::acl::Acl;
+use crate::cluster::others;
 use crate::config::{Config, TlsClients};
 use crate::fail::Fail;
 use crate::rdb::{start, unread};
@@ -37,8 +38,6 @@ const TICK: Duration = Duration::from_millis(100);
 /// How much of that may go into taking expired keys out, and how many of them are taken at once.
 const EXPIRE_TIME: Duration = Duration::from_millis(25);
 const EXPIRE_AT_ONCE: usize = 128;
-/// Keys that clients wait for, of which one tick asks whether another server wrote them.
-const WAITING_AT_ONCE: usize = 32;
 /// How long accepting pauses after it failed, for example for want of file descriptors.
 pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How long a client may take until its connection is encrypted.
@@ -202,6 +201,10 @@ impl Bound {
         let server = Server { keys, state, clock };
         let shared = Rc::new(Shared { server: RefCell::new(server), sync: syncer.handle() });
         // Before anybody is served.
+        if let Some(cluster) = backend.clone().cluster() {
+            let bound = self.listeners.iter().chain(&self.encrypted).find_map(|l| l.local_addr().ok());
+            others::join(shared.clone(), cluster, bound.map(|at| at.ip())).await;
+        }
         if let Some(name) = to_load {
             tokio::task::spawn_local(follow::load_at_start(shared.clone(), name));
         }
@@ -354,9 +357,7 @@ impl Server {
     /// What is due.
     fn tick(&mut self) {
         self.look_at_clock();
-        if self.keys.txn().backend().is_shared() && !self.is_busy() {
-            self.look_at_others();
-        }
+        self.look_at_others();
         self.serve_waiting();
         self.serve_counted();
         self.look_at_threads();
@@ -379,16 +380,6 @@ impl Server {
     /// The clock of the store counts: all who use it agree on what has expired.
     pub(crate) fn look_at_clock(&mut self) {
         self.clock = Clock::now().ahead_by(self.keys.txn().backend().clock_ahead_ms());
-    }
-
-    /// Other servers of the same store may have written what clients wait for here, and swapped databases.
-    fn look_at_others(&mut self) {
-        if let Err(fail) = self.keys.refresh() {
-            tracing::debug!(error = %fail.line(), "nothing is heard of other servers");
-            return;
-        }
-        // Each of them is a question to the store: some at a time.
-        self.state.common.waiting.note_some_ready(WAITING_AT_ONCE);
     }
 
     /// Takes some keys out whose time has come; true if there are no more, or if it cannot be done now.

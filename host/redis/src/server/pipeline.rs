@@ -171,6 +171,15 @@ impl Server {
     }
 
     fn may_join(&self, client: &ClientRef, entry: &Entry, args: &[&[u8]]) -> bool {
+        self.is_ordinary(client, entry, args)
+            && self.state.monitors == 0
+            && self.state.config.slow_micros != 0
+            && self.state.common.waiting.is_empty()
+            && self.keys.next_due() > self.clock.unix_ms()
+    }
+
+    /// May the command run now, and does its client simply wait for the reply?
+    pub(crate) fn is_ordinary(&self, client: &ClientRef, entry: &Entry, args: &[&[u8]]) -> bool {
         let client = client.borrow();
         !self.is_busy()
             && client.queue.is_none()
@@ -178,12 +187,8 @@ impl Server {
             && !client.is_listener()
             && !client.tracks.as_ref().is_some_and(|tracks| tracks.is_asked)
             && client.user.as_ref().is_some_and(|user| user.check(entry, args).is_ok())
-            && self.state.monitors == 0
             && self.state.pause.is_none()
             && (client.is_master || self.state.takes_all())
-            && self.state.config.slow_micros != 0
-            && self.state.common.waiting.is_empty()
-            && self.keys.next_due() > self.clock.unix_ms()
     }
 
     /// Commits what joined, and answers; false if nothing was written: [`Server::undo`] is next.

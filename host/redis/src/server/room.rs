@@ -202,10 +202,15 @@ pub fn look_at_uses(keys: &mut Keyspace, command: &Command, client: &ClientRef) 
     if keys.uses().noted() == Noted::Nothing {
         return;
     }
-    let is_spared = client.borrow().no_touch && command.name != "touch";
-    if is_spared || ASKING.contains(&command.name) {
+    if !is_use(command, client) {
         keys.spare_uses();
     }
+}
+
+/// Does a command count as a use of its keys?
+pub(crate) fn is_use(command: &Command, client: &ClientRef) -> bool {
+    let is_spared = client.borrow().no_touch && command.name != "touch";
+    !is_spared && !ASKING.contains(&command.name)
 }
 
 #[cfg(test)]

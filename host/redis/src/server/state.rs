@@ -22,6 +22,7 @@ use super::syncer::SyncHandle;
 use super::tracking::Tracking;
 use super::watching::Rewatched;
 use crate::acl::{Acl, User};
+use crate::cluster::others::Others;
 use crate::commands::expiring::Expiring;
 use crate::commands::figures::Memory;
 use crate::commands::migrate::connections::Connections;
@@ -59,6 +60,8 @@ pub struct State {
     pub clients: BTreeMap<u64, ClientRef>,
     /// Who listens to which channel.
     pub pubsub: PubSub,
+    /// The cluster and its other servers, if the store is one.
+    pub(crate) others: Option<Others>,
     /// Who caches which keys.
     pub tracking: Tracking,
     /// What the transaction under way does to watched keys, beside what it writes.
@@ -265,6 +268,7 @@ impl State {
             config,
             clients: BTreeMap::new(),
             pubsub: PubSub::default(),
+            others: None,
             tracking: Tracking::default(),
             rewatched: Rewatched::new(),
             has_watches: false,

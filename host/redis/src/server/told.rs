@@ -4,10 +4,11 @@ use super::client::ClientRef;
 use super::exec::Server;
 use super::state::State;
 use super::tracking::Changed;
+use crate::cluster::News;
 use crate::commands::Call;
 use crate::config::SyncPolicy;
 use crate::resp::reply::push_integer;
-use crate::store::effects::{Class, Event, Listeners, Notice};
+use crate::store::effects::{Class, Listeners, Notice};
 
 impl Server {
     /// After a commit: when its reply may leave, and what listeners are told.
@@ -57,15 +58,16 @@ impl Server {
         let swapped = std::mem::take(&mut effects.swapped);
         for notice in &notices {
             match notice {
-                Notice::Event(event) => self.state.notify(event),
+                Notice::Event(event) => self.state.notify(event.name, event.db, &event.key),
                 Notice::Message { to, channel, message } => {
-                    self.state.pubsub.publish(&self.state.clients, *to, channel, message);
+                    self.state.publish(*to, channel, message);
                 }
             }
         }
         let waiting = &self.state.common.waiting;
-        if !waiting.is_empty() {
-            waiting.note_ready(touched);
+        self.state.wake(touched);
+        if let Some(others) = self.state.others.as_ref().filter(|_| !swapped.is_empty()) {
+            others.cluster.tell(News::Swapped);
         }
         for (a, b) in swapped {
             for db in [a, b] {
@@ -77,17 +79,17 @@ impl Server {
 
 impl State {
     /// Publishes an event on the channels of its key and its name.
-    pub fn notify(&self, event: &Event) {
-        let listened = self.config.notify;
+    pub fn notify(&self, name: &str, db: u8, key: &[u8]) {
+        let listened = self.listened();
         let mut number = Vec::new();
-        push_integer(&mut number, i64::from(event.db));
+        push_integer(&mut number, i64::from(db));
         if listened.meets(Class::KEYSPACE) {
-            let channel = [b"__keyspace@", &number[..], b"__:", &event.key].concat();
-            self.pubsub.publish(&self.clients, Listeners::Channels, &channel, event.name.as_bytes());
+            let channel = [b"__keyspace@", &number[..], b"__:", key].concat();
+            self.publish(Listeners::Channels, &channel, name.as_bytes());
         }
         if listened.meets(Class::KEYEVENT) {
-            let channel = [b"__keyevent@", &number[..], b"__:", event.name.as_bytes()].concat();
-            self.pubsub.publish(&self.clients, Listeners::Channels, &channel, &event.key);
+            let channel = [b"__keyevent@", &number[..], b"__:", name.as_bytes()].concat();
+            self.publish(Listeners::Channels, &channel, key);
         }
     }
 }

@@ -26,6 +26,11 @@ impl Waiting {
         self.by_key.borrow().is_empty()
     }
 
+    /// Does somebody wait for this key?
+    pub fn is_for(&self, db: u8, key: &[u8]) -> bool {
+        !self.is_empty() && self.by_key.borrow().contains_key(&(db, key.to_vec()))
+    }
+
     /// A client waits from now on.
     pub fn add(&self, client: u64, blocked: &Blocked) {
         let mut by_key = self.by_key.borrow_mut();

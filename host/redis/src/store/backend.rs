@@ -9,6 +9,7 @@ use nokv_core::read::point::Value;
 use nokv_core::{Error, Result};
 
 use super::changes::Changes;
+use crate::cluster::Cluster;
 use nokv_db::stats::RedisMetrics;
 
 /// A table of the front: see `nokv_core::formats::redis` for what stands in it.
@@ -123,6 +124,11 @@ pub trait Backend: Send + Sync {
     /// Are there other servers that write to it?
     fn is_shared(&self) -> bool {
         false
+    }
+
+    /// What it offers as a cluster, if it is one.
+    fn cluster(self: Arc<Self>) -> Option<Arc<dyn Cluster>> {
+        None
     }
 
     /// Does a range delete cost the same whatever is in the range? Where it does not, large collections go in steps.

@@ -46,6 +46,9 @@ impl Counts {
     /// # Errors
     /// What the store met.
     pub fn open(txn: &mut Txn) -> Answer<Self> {
+        if txn.backend().is_shared() {
+            return Ok(Self::unkept());
+        }
         let stored = txn.get(Table::System, SYSTEM_COUNTS)?;
         if let Some(stored) = stored {
             let counts = redis::Counts::decode(&stored.value)?;
@@ -82,6 +85,12 @@ impl Counts {
         // Few keys are counted before anybody asks.
         counts.wait(BEFORE_SERVING);
         Ok(counts)
+    }
+
+    /// Of a store that others write, too: no server can keep its numbers.
+    pub(super) const fn unkept() -> Self {
+        let failed = Some(Fail::of("ERR the keys of a shared store are not counted here"));
+        Self { keys: [0; SPACES], counting: None, adds_count: [false; SPACES], has_strays: false, failed }
     }
 
     /// Waits for the count, but not for long. An error is told to those who ask.
@@ -130,7 +139,7 @@ impl Counts {
 
     /// May keys of space 0 have an expiry and no row?
     pub fn may_have_strays(&mut self) -> bool {
-        self.has_strays || !matches!(self.are_known(), Ok(true))
+        self.has_strays || matches!(self.are_known(), Ok(false))
     }
 
     /// Are they known by now?

@@ -91,21 +91,37 @@ impl Keyspace {
         };
         let sizes = Sizes::open(&mut txn)?;
         let counts = Counts::open(&mut txn)?;
+        let mut keyspace = Self { now, sizes, counts, ..Self::new(txn, spaces) };
+        keyspace.remove_unfinished()?;
+        Ok(keyspace)
+    }
+
+    /// For a few commands: it reads nothing ahead and builds no caches. [`Keyspace::next_due`] tells of its own expiries only.
+    pub(crate) fn transient(
+        backend: Arc<dyn Backend>,
+        spaces: [u8; SPACES],
+        numbers: std::ops::Range<u64>,
+    ) -> Self {
+        let (numbers, due, ranks) = (Numbers::reserved(numbers), Due::from(u64::MAX), Ranks::none());
+        Self { numbers, due, ranks, ..Self::new(Txn::new(backend), spaces) }
+    }
+
+    fn new(txn: Txn, spaces: [u8; SPACES]) -> Self {
         let builds = Builds::new(txn.backend().batch_limit());
-        let mut keyspace = Self {
+        Self {
             txn,
-            now,
+            now: 0,
             effects: Effects::default(),
             spaces,
             spaces_now: spaces,
             numbers: Numbers::default(),
-            counts,
-            sizes,
+            counts: Counts::unkept(),
+            sizes: Sizes::UNKNOWN,
             uses: Uses::default(),
             in_place: InPlace::default(),
             spares_uses: false,
             hand: Hand::default(),
-            due: Due::new(),
+            due: Due::from(0),
             takes_expired: false,
             met: Vec::new(),
             own: None,
@@ -113,9 +129,22 @@ impl Keyspace {
             builds,
             ranks: Ranks::new(),
             followed: None,
-        };
-        keyspace.remove_unfinished()?;
-        Ok(keyspace)
+        }
+    }
+
+    /// Does a key have an index of ranks?
+    pub(crate) fn has_ranks(&self, space: u8, key: &[u8]) -> bool {
+        self.ranks.has(space, key)
+    }
+
+    /// A forwarded command named a key. `used_at` is its time, if it counts as a use.
+    pub(crate) fn used_elsewhere(&mut self, space: u8, key: &[u8], used_at: Option<u64>, writes: bool) {
+        if let Some(now) = used_at {
+            self.uses.touch(space, key, now);
+        }
+        if writes {
+            self.in_place.forget(space, key);
+        }
     }
 
     /// The time of this transaction, in Unix milliseconds.

@@ -27,6 +27,11 @@ pub(super) struct Numbers {
 }
 
 impl Numbers {
+    /// With these, which the caller has reserved.
+    pub(super) const fn reserved(numbers: std::ops::Range<u64>) -> Self {
+        Self { next: numbers.start, end: numbers.end, failure: None }
+    }
+
     /// The number that is handed out next, or a lower one.
     pub(super) const fn next(&self) -> u64 {
         self.next

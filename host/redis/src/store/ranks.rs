@@ -72,6 +72,16 @@ impl Ranks {
         }
     }
 
+    /// Ones that make no index.
+    pub(super) fn none() -> Self {
+        Self { sizes: Sizes { entries_min: u64::MAX, ..SIZES }, ..Self::new() }
+    }
+
+    /// Does a key have an index?
+    pub(super) fn has(&self, space: u8, key: &[u8]) -> bool {
+        !self.by_key.is_empty() && self.by_key.contains_key(&(space, key.to_vec()))
+    }
+
     /// The transaction is about to change this entry: does it stand there now? Changes of an entry after the first one
     /// in a transaction may be noted, too. Without a note an index is only lost.
     pub fn note(&mut self, table: Table, key: &[u8], stands: bool) {

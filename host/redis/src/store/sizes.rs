@@ -52,12 +52,15 @@ pub struct Sizes {
 }
 
 impl Sizes {
+    /// Nobody has needed them.
+    pub(super) const UNKNOWN: Self = Self { bytes: [0; SPACES], adds: [true; SPACES], state: State::Unknown };
+
     /// The stored sums, if they still hold.
     ///
     /// # Errors
     /// What the store met.
     pub fn open(txn: &mut Txn) -> Answer<Self> {
-        let unknown = Self { bytes: [0; SPACES], adds: [true; SPACES], state: State::Unknown };
+        let unknown = Self::UNKNOWN;
         let (Some(sizes), Some(counts)) =
             (txn.get(Table::System, SYSTEM_SIZES)?, txn.get(Table::System, SYSTEM_COUNTS)?)
         else {

@@ -22,14 +22,17 @@ impl Outage {
         client: &Client,
         operation: impl Future<Output = Result<T, ClusterError>>,
     ) -> Result<T, ClusterError> {
-        if let Some(cause) = self.0.lock().clone() {
-            return Err(cause);
-        }
+        self.check()?;
         client.wait(operation).inspect_err(|error| self.note(error, client))
     }
 
+    /// Fails while the cluster is known to answer nothing.
+    pub(super) fn check(&self) -> Result<(), ClusterError> {
+        self.0.lock().clone().map_or(Ok(()), Err)
+    }
+
     /// Looks at an error of an operation. If the cluster did not answer it, a thread asks until it does.
-    fn note(&self, error: &ClusterError, client: &Client) {
+    pub(super) fn note(&self, error: &ClusterError, client: &Client) {
         let is_silent = match error {
             ClusterError::OutcomeUnknown { .. } => true,
             // Others hold a key, or a store has too much to do: it answers.

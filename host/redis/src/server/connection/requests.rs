@@ -1,5 +1,6 @@
 //! Requests that arrived: run together where they may be, else one by one.
 
+use super::forwarding::Way;
 use super::{KEPT_BYTES_MAX, Link, READ_BYTES};
 use crate::resp::request::Limits;
 use crate::server::exec::{Server, protocol_error};
@@ -23,10 +24,17 @@ enum Step {
 impl Link<'_> {
     /// Runs what has arrived whole; true if there may be more.
     pub(in crate::server) fn take_requests(&mut self) -> bool {
+        if self.forwarding.waits() {
+            return false;
+        }
+        self.resume();
         let mut server = self.shared.server.borrow_mut();
         if self.client.borrow().rest.is_some() {
             server.go_on(self.client);
             return true;
+        }
+        if self.taken < self.input.len() {
+            server.follow_swaps();
         }
         server.look_at_clock();
         self.alone_to = 0;
@@ -43,6 +51,19 @@ impl Link<'_> {
                 }
             }
         };
+        self.send_batch(&server);
+        if !self.forwarding.is_sent() {
+            self.drop_taken();
+        }
+        drop(server);
+        if !self.holds_to_limits() {
+            self.client.borrow_mut().drop_now();
+        }
+        is_more
+    }
+
+    /// Frees the buffer of requests that are done, once they are half of it.
+    pub(super) fn drop_taken(&mut self) {
         if self.taken > self.input.len() / 2 {
             self.input.drain(..self.taken);
             // The next requests are probably as large as these.
@@ -51,11 +72,6 @@ impl Link<'_> {
                 self.input = Vec::with_capacity(kept);
             }
         }
-        drop(server);
-        if !self.holds_to_limits() {
-            self.client.borrow_mut().drop_now();
-        }
-        is_more
     }
 
     /// Runs the next request, if it has arrived whole: alone, or behind others of the pipeline.
@@ -81,6 +97,8 @@ impl Link<'_> {
         let request = match self.parser.parse(bytes, &limits) {
             Ok(None) => return Step::End { is_more: false },
             Ok(Some(request)) => request,
+            // The replies of the batch come first.
+            Err(_) if self.forwarding.has_batch() => return Step::End { is_more: false },
             Err(error) => {
                 if self.pipeline.is_empty() {
                     protocol_error(self.client, &error.0);
@@ -111,6 +129,16 @@ impl Link<'_> {
             return Step::End { is_more: false };
         }
         let is_first = self.pipeline.is_empty();
+        if is_first && server.state.others.is_some() {
+            let is_plain = || server.state.table.resolve(args).is_ok_and(|entry| entry.is_plain);
+            let may_share = |from| from >= self.alone_to && is_plain();
+            match self.forwarding.way(self.taken, server.forwardable(self.client, args), may_share) {
+                Way::Here => {}
+                Way::Behind => return Step::End { is_more: false },
+                Way::Leader => return self.go_to(self.taken + request.len, Step::Ran),
+                Way::Back(first) => return self.go_to(first, Step::Again),
+            }
+        }
         let is_one_of_many = !is_first || request.len < bytes.len();
         let joined = if is_one_of_many && self.taken >= self.alone_to {
             server.join(&mut self.pipeline, self.client, args)
@@ -134,9 +162,14 @@ impl Link<'_> {
             }
             _ => {}
         }
-        self.taken += request.len;
+        self.go_to(self.taken + request.len, Step::Ran)
+    }
+
+    /// The next request begins at this place.
+    fn go_to(&mut self, place: usize, step: Step) -> Step {
+        self.taken = place;
         self.parser.clear();
-        Step::Ran
+        step
     }
 
     /// Commits the pipeline; false if its requests are to run again.

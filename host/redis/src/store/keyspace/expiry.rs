@@ -44,11 +44,11 @@ pub(super) struct Due {
 }
 
 impl Due {
-    /// Every row may be due.
-    pub(super) fn new() -> Self {
+    /// No row is due before this time.
+    pub(super) fn from(time: u64) -> Self {
         Self {
-            next: std::array::from_fn(|_| (0, Vec::new())),
-            first: 0,
+            next: std::array::from_fn(|_| (time, Vec::new())),
+            first: time,
             has_moved: false,
             kept_from: u64::MAX,
         }
@@ -105,6 +105,11 @@ impl Keyspace {
     /// The earliest time at which [`Keyspace::expire_due`] may have something to do.
     pub const fn next_due(&self) -> u64 {
         self.due.first
+    }
+
+    /// Somebody else may have added a row of this time, or a later one.
+    pub(crate) fn expect_expiry(&mut self, space: u8, time: u64) {
+        self.due.add(space, time, &[]);
     }
 
     /// Takes up to `limit` keys out whose time has come, within the transaction; gives their number. With fewer than

@@ -1,0 +1,104 @@
+//! What gateways need beside transactions: programs that run at a leader, and the board of the control region.
+//!
+//! 1. A program keeps its start and its key through all tries, so it takes effect once.
+//! 2. A program is reported as declined only when no earlier try can take effect any more.
+
+use nokv_proto::Bytes;
+use nokv_proto::v1::request::Command;
+use nokv_proto::v1::response::Answer;
+use nokv_proto::v1::txn_status::Status;
+use nokv_proto::v1::{Heard, Listen, Post, Region, Run};
+
+use super::Cluster;
+use super::locate::CONTROL;
+use super::locks::Asker;
+use super::send::{Miss, Refused, protocol};
+use crate::error::{ClusterError, Result};
+use crate::net::Net;
+use crate::patience::Patience;
+
+impl<N: Net> Cluster<N> {
+    /// The region of `key`, if this client knows one. It may have changed since.
+    pub fn known_region(&self, key: &[u8]) -> Option<std::sync::Arc<Region>> {
+        self.inner.routes.lock().find(key).map(|route| route.region)
+    }
+
+    /// Runs a program at the leader of the region of `key`, and gives its reply. `None`: the store declined it, and it has no
+    /// effect. The program owns `timestamps` timestamps, from its start + 2 on.
+    ///
+    /// # Errors
+    /// [`ClusterError`].
+    pub async fn run(
+        &self,
+        key: Bytes,
+        program: Bytes,
+        writes: bool,
+        timestamps: u32,
+    ) -> Result<Option<Bytes>> {
+        let mut patience = self.patience();
+        let start = self.time(timestamps.saturating_add(2), 0, &patience).await?;
+        let mut run = Run { start, key, program, writes, repeated: false };
+        match self.repeat_run(&mut run, &mut patience).await {
+            Err(why) if run.repeated => Err(ClusterError::OutcomeUnknown { start, why: Box::new(why) }),
+            // A program needs rights to all keys; a transaction only to those that it uses.
+            Err(ClusterError::Denied { .. }) => Ok(None),
+            result => result,
+        }
+    }
+
+    async fn repeat_run(&self, run: &mut Run, patience: &mut Patience) -> Result<Option<Bytes>> {
+        loop {
+            let route = self.locate(&run.key, patience).await?;
+            match self.try_at(&route, Command::Run(run.clone()), 0, patience).await {
+                Ok(answer) => {
+                    // An error from here on does not mean that nothing was written.
+                    run.repeated = run.writes;
+                    let Answer::Ran(ran) = answer else {
+                        return Err(protocol(&route.address, "no reply to a program"));
+                    };
+                    self.pass(ran.pass, patience).await?;
+                    return Ok(Some(ran.reply));
+                }
+                Err(Miss::Again(again)) => {
+                    run.repeated |= again.lost && run.writes;
+                    self.go_on(again, patience).await?;
+                }
+                Err(Miss::Refused(Refused::Locked(lock))) => self.give_way(lock, patience).await?,
+                Err(Miss::Refused(_) | Miss::Never(_)) if !run.repeated => return Ok(None),
+                Err(Miss::Refused(refused)) => return Err(refused.into_error()),
+                Err(Miss::Never(error)) => {
+                    let asker = Asker { now: self.time(1, 0, patience).await?, push: 0, ttl_ms: 0 };
+                    if let Status::RolledBack(_) =
+                        self.check_txn(&run.key, run.start, asker, patience).await?
+                    {
+                        return Ok(None);
+                    }
+                    patience.pause(&self.inner.net, 0, error).await?;
+                }
+            }
+        }
+    }
+
+    /// Leaves notices on the board. They may arrive twice.
+    ///
+    /// # Errors
+    /// [`ClusterError`]; `Invalid` from a store that has no board.
+    pub async fn post(&self, post: Post) -> Result<Heard> {
+        self.ask_board(Command::Post(post)).await
+    }
+
+    /// Waits for news on the board, for a second at most.
+    ///
+    /// # Errors
+    /// As [`Cluster::post`].
+    pub async fn listen(&self, listen: Listen) -> Result<Heard> {
+        self.ask_board(Command::Listen(listen)).await
+    }
+
+    async fn ask_board(&self, command: Command) -> Result<Heard> {
+        match self.send(&CONTROL, &command, &mut self.patience()).await?.map_err(Refused::into_error)? {
+            Answer::Heard(heard) => Ok(heard),
+            _ => Err(protocol("the control region", "no board when asked for it")),
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! Programs: commands that read and write at the leader in one step. An [`Evaluator`] knows what they mean; the store does not.
+//!
+//! ```text
+//! outcome of a program := outcome of a transaction that committed, reply      family write, under its key and start
+//! ```
+//! 1. A program sees the newest rows, proposed ones included. Its writes commit like a plain write, above all that it saw.
+//! 2. The reply is stored in the same entry. A repeated program gets that reply and does not run.
+//! 3. A program without writes is a read: its answer waits for a confirmed leader.
+//! 4. Programs never conflict, so they could starve transactions. After a conflict they leave the key alone for a moment.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use nokv_db::Result;
+use nokv_percolator::{self as rules, Outcome, Rows, unix_ms};
+use nokv_proto::Bytes;
+use nokv_proto::v1::refusal::Why;
+use nokv_proto::v1::response::Answer;
+use nokv_proto::v1::{Mutation, MutationKind, Ran, Run};
+
+use super::call::mutations;
+use super::evaluate::Evaluation;
+use super::{Around, Group};
+use crate::refusal::{refusal_of, refused};
+
+mod applied;
+mod rows;
+
+pub use self::applied::Applied;
+pub use self::rows::{NotAlone, Page, ProgramRows};
+
+/// The level from which all stores read an outcome that has a reply.
+const LEVEL: u32 = 2;
+/// The largest reply.
+const REPLY_BYTES_MAX: usize = 4 << 20;
+/// How long programs give way to a transaction, in milliseconds: twice as long as its failed try took, within these bounds.
+const YIELD_MS_MIN: u64 = 20;
+const YIELD_MS_MAX: u64 = 1000;
+/// Keys of a region on which programs give way.
+const CONTENDED_MAX: usize = 64;
+
+/// Runs programs, on the store's thread. The result depends on the arguments alone.
+pub trait Evaluator: std::fmt::Debug + Send + Sync {
+    /// Gives the rows back with the program's writes, and its reply; `None` for a program that it cannot run.
+    fn run(&self, program: &Bytes, start: u64, rows: ProgramRows) -> Option<(ProgramRows, Bytes)>;
+}
+
+/// Keys on which a transaction failed: the version that was in its way, and until when it has precedence, by [`super::Now`].
+#[derive(Debug, Default)]
+pub(super) struct Contended(BTreeMap<Vec<u8>, (u64, u64)>);
+
+impl Contended {
+    /// A transaction that had run for `age_ms` met `version` of `key`.
+    pub(super) fn note(&mut self, key: &[u8], version: u64, age_ms: u64, now_ms: u64) {
+        self.0.retain(|_, (_, until)| *until > now_ms);
+        if self.0.len() < CONTENDED_MAX {
+            self.0.insert(key.to_vec(), (version, now_ms + (2 * age_ms).clamp(YIELD_MS_MIN, YIELD_MS_MAX)));
+        }
+    }
+
+    /// Is a transaction expected back for one of these keys? Not after it has written the key.
+    fn holds_up(&self, writes: &[Mutation], rows: &Evaluation<'_>, now_ms: u64) -> Result<bool> {
+        for write in writes {
+            if let Some((version, until)) = self.0.get(&write.key[..])
+                && *until > now_ms
+                && rows.newest(&write.key)? == *version
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+impl Group {
+    /// Evaluates a program into the entry of this turn.
+    pub(super) fn run(&mut self, run: &Run, around: &Around<'_>) -> Result<Answer> {
+        if let Some(answer) = self.earlier_answer(run, around)? {
+            return Ok(answer);
+        }
+        if run.start < self.state.readable_from {
+            return Ok(refused(Why::RolledBack(true)));
+        }
+        let declined = || Ok(refused(Why::Invalid("this store does not run this program".to_owned())));
+        let Some(evaluator) = around.evaluator.filter(|_| around.level >= LEVEL) else { return declined() };
+        // The evaluator owns its rows while it runs, so the overlay is lent to them.
+        let overlay = Arc::new(std::mem::take(&mut self.overlay));
+        let rows =
+            ProgramRows::new(around.data.applied(), overlay.clone(), self.region(), unix_ms(self.handed));
+        let ran = evaluator.run(&run.program, run.start, rows).map(|(rows, reply)| (rows.finish(), reply));
+        self.overlay = Arc::unwrap_or_clone(overlay);
+        let Some((used, reply)) = ran else { return declined() };
+        if reply.len() > REPLY_BYTES_MAX || !(run.writes || used.writes.is_empty()) {
+            return declined();
+        }
+        // A reader need not wait for a lock: it gets past it in a transaction.
+        if let Some(lock) = used.lock.filter(|_| run.writes) {
+            return Ok(refused(Why::Locked(lock)));
+        }
+        if used.writes.is_empty() && !(run.writes && run.repeated) {
+            return Ok(self.ran(reply, used.newest));
+        }
+        self.commit_program(run, used.writes, used.newest, reply, around)
+    }
+
+    /// The answer of a program that has an outcome.
+    fn earlier_answer(&mut self, run: &Run, around: &Around<'_>) -> Result<Option<Answer>> {
+        if !run.writes {
+            return Ok(None);
+        }
+        let outcome = match self.overlay.outcome(&run.key, run.start) {
+            None => around.data.applied().outcome_with_reply(&run.key, run.start)?,
+            pending => pending,
+        };
+        Ok(outcome.map(|(outcome, reply)| match outcome {
+            Outcome::Committed(commit) => self.ran(reply, commit),
+            Outcome::RolledBack => refused(Why::RolledBack(true)),
+        }))
+    }
+
+    fn commit_program(
+        &mut self,
+        run: &Run,
+        mut writes: Vec<Mutation>,
+        newest: u64,
+        reply: Bytes,
+        around: &Around<'_>,
+    ) -> Result<Answer> {
+        let (index, data) = (self.next_index(), around.data);
+        let rows = &mut Evaluation {
+            overlay: &mut self.overlay,
+            data,
+            ops: &mut self.change,
+            index,
+            reply: reply.clone(),
+        };
+        let has_waited = unix_ms(self.handed.saturating_sub(run.start)) > YIELD_MS_MAX;
+        if !has_waited && self.contended.holds_up(&writes, rows, around.now.mono_ms)? {
+            return Ok(refused(Why::Busy(2)));
+        }
+        self.written = around.time_limit;
+        // The first key of a write gets the outcome.
+        writes.insert(
+            0,
+            Mutation { kind: MutationKind::Check.into(), key: run.key.clone(), ..Mutation::default() },
+        );
+        let written = mutations(&writes)
+            .map_err(rules::Refusal::Invalid)
+            .and_then(|list| rules::write(rows, run.start, &list, true, self.served.max(newest)));
+        written.map(|written| self.ran(reply, written.commit)).or_else(refusal_of)
+    }
+
+    /// The answer for a reply that shows versions up to `newest`.
+    fn ran(&self, reply: Bytes, newest: u64) -> Answer {
+        Answer::Ran(Ran { reply, pass: if newest > self.handed { newest } else { 0 } })
+    }
+}

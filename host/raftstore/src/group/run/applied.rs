@@ -1,0 +1,94 @@
+//! What programs read of the store's database. Nothing is applied while one runs.
+
+use nokv_db::core::formats::cluster::decode_outcome;
+use nokv_db::{CfId, Db, Error, IterOptions, MemIndex, Result, Version, Vfs};
+use nokv_percolator::Outcome;
+use nokv_proto::Bytes;
+use nokv_proto::v1::Value;
+
+use crate::data::Data;
+use crate::read::value_of;
+
+/// Bytes of the outcome of a transaction that committed.
+const COMMITTED_BYTES: usize = 9;
+
+/// The applied rows, with their values.
+pub trait Applied: Data + Send + Sync {
+    /// The newest version of a key.
+    ///
+    /// # Errors
+    /// What the database met; damage of the row.
+    fn value(&self, key: &[u8]) -> Result<Option<Value>>;
+
+    /// Shows the newest version of each key in `start..end`, until `take` says false.
+    ///
+    /// # Errors
+    /// As [`Applied::value`].
+    fn values(
+        &self,
+        range: (&[u8], &[u8]),
+        reverse: bool,
+        take: &mut dyn FnMut(Bytes, Value) -> bool,
+    ) -> Result<()>;
+
+    /// The first `most` keys in `start..end` that have a lock.
+    ///
+    /// # Errors
+    /// As [`Applied::value`].
+    fn locked(&self, range: (&[u8], &[u8]), most: usize) -> Result<Vec<Vec<u8>>>;
+
+    /// As [`Data::outcome`], with the reply of a program.
+    ///
+    /// # Errors
+    /// As [`Applied::value`].
+    fn outcome_with_reply(&self, first_key: &[u8], start: u64) -> Result<Option<(Outcome, Bytes)>>;
+}
+
+/// The outcome in a row of the family `write`, and the reply behind it.
+fn split_outcome(row: &[u8]) -> Result<(Outcome, &[u8])> {
+    let (outcome, reply) = row.split_at(row.len().min(COMMITTED_BYTES));
+    let commit = decode_outcome(outcome).map_err(|m| Error::malformed("family write", 0, m))?;
+    Ok((commit.map_or(Outcome::RolledBack, Outcome::Committed), reply))
+}
+
+fn between((start, end): (&[u8], &[u8])) -> IterOptions {
+    IterOptions { lower: Some(start.to_vec()), upper: Some(end.to_vec()), ..Default::default() }
+}
+
+impl<V: Vfs, I: MemIndex> Applied for Db<V, I> {
+    fn value(&self, key: &[u8]) -> Result<Option<Value>> {
+        let entry = self.get_versioned_entry(CfId::DEFAULT, key, Version::MAX)?;
+        entry.map(|entry| value_of(&entry.value, entry.version.0, entry.meta)).transpose()
+    }
+
+    fn values(
+        &self,
+        range: (&[u8], &[u8]),
+        reverse: bool,
+        take: &mut dyn FnMut(Bytes, Value) -> bool,
+    ) -> Result<()> {
+        let mut iter = self.iter_at_version(None, IterOptions { reverse, ..between(range) }, Version::MAX)?;
+        iter.rewind()?;
+        while iter.valid() {
+            if let (Some(key), Some(entry)) = (iter.key().map(Bytes::copy_from_slice), iter.entry()?)
+                && !take(key, value_of(&entry.value, entry.version.0, entry.meta)?)
+            {
+                break;
+            }
+            if reverse { iter.prev_entry()? } else { iter.next_entry()? }
+        }
+        Ok(())
+    }
+
+    fn locked(&self, range: (&[u8], &[u8]), most: usize) -> Result<Vec<Vec<u8>>> {
+        let locks = self.iter(IterOptions { cf: CfId::LOCK, ..between(range) })?;
+        locks.take(most).map(|row| row.map(|(key, _)| key)).collect()
+    }
+
+    fn outcome_with_reply(&self, first_key: &[u8], start: u64) -> Result<Option<(Outcome, Bytes)>> {
+        let entry = self.get_versioned_entry(CfId::WRITE, first_key, Version(start))?;
+        let Some(entry) = entry.filter(|entry| entry.version.0 == start) else { return Ok(None) };
+        let (outcome, reply) = split_outcome(&entry.value)?;
+        Ok(Some((outcome, Bytes::copy_from_slice(reply))))
+    }
+}

@@ -1,0 +1,208 @@
+//! The rows of a region as a program sees them: its own writes, over what is proposed, over what is applied.
+//!
+//! 1. A program reads and writes only unlocked rows of its region.
+//! 2. All that it reads and writes counts against a budget, because the store waits for it.
+
+use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Included};
+use std::sync::Arc;
+
+use nokv_db::core::formats::key::KEY_BYTES_MAX;
+use nokv_proto::Bytes;
+use nokv_proto::v1::{self, Mutation, MutationKind, Region, Value};
+
+use super::applied::Applied;
+use crate::group::overlay::Overlay;
+use crate::refusal::lock_of;
+
+/// The budget of a program, in bytes of keys and values.
+const BUDGET_BYTES: usize = 2 << 20;
+/// What each row costs beside its bytes: a program gets 4,096 rows at most.
+const ROW_BYTES: usize = 512;
+
+/// The leader cannot do this alone: a row is in another region, locked or unreadable, or the budget is spent. It takes a
+/// transaction, which also reports what is unreadable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NotAlone;
+
+impl From<nokv_db::Error> for NotAlone {
+    fn from(_: nokv_db::Error) -> Self {
+        Self
+    }
+}
+
+/// A part of a range.
+#[derive(Debug, Default)]
+pub struct Page {
+    /// Keys and values in the order of the scan, without deleted ones.
+    pub rows: Vec<(Bytes, Value)>,
+    /// Start and end of what is left.
+    pub rest: Option<(Bytes, Bytes)>,
+}
+
+/// What a program did.
+pub(super) struct Used {
+    pub(super) writes: Vec<Mutation>,
+    /// The newest version that it saw.
+    pub(super) newest: u64,
+    /// A lock that it met.
+    pub(super) lock: Option<v1::Lock>,
+}
+
+/// See the module.
+pub struct ProgramRows {
+    applied: Arc<dyn Applied>,
+    overlay: Arc<Overlay>,
+    start: Bytes,
+    end: Bytes,
+    unix_ms: u64,
+    writes: BTreeMap<Bytes, Mutation>,
+    spent: usize,
+    newest: u64,
+    lock: Option<v1::Lock>,
+}
+
+fn value_of(write: &Mutation) -> Value {
+    let deleted = write.kind() == MutationKind::Delete;
+    Value { value: write.value.clone(), version: 0, meta: write.meta, expires_at: write.expires_at, deleted }
+}
+
+impl ProgramRows {
+    pub(super) fn new(
+        applied: Arc<dyn Applied>,
+        overlay: Arc<Overlay>,
+        region: &Region,
+        unix_ms: u64,
+    ) -> Self {
+        let (start, end) = (region.start.clone(), region.end.clone());
+        Self {
+            applied,
+            overlay,
+            start,
+            end,
+            unix_ms,
+            writes: BTreeMap::new(),
+            spent: 0,
+            newest: 0,
+            lock: None,
+        }
+    }
+
+    pub(super) fn finish(self) -> Used {
+        Used { writes: self.writes.into_values().collect(), newest: self.newest, lock: self.lock }
+    }
+
+    /// The cluster's time: that of the newest timestamp which the leader has seen.
+    pub const fn unix_ms(&self) -> u64 {
+        self.unix_ms
+    }
+
+    /// Is half of the budget left? Otherwise further work belongs into another program.
+    pub const fn has_room(&self) -> bool {
+        self.spent <= BUDGET_BYTES / 2
+    }
+
+    const fn spend(&mut self, bytes: usize) -> Result<(), NotAlone> {
+        self.spent += ROW_BYTES + bytes;
+        if self.spent <= BUDGET_BYTES { Ok(()) } else { Err(NotAlone) }
+    }
+
+    /// May the program use this key?
+    fn admit(&mut self, key: &[u8]) -> Result<(), NotAlone> {
+        if *key < *self.start || (!self.end.is_empty() && *key >= *self.end) || key.len() > KEY_BYTES_MAX {
+            return Err(NotAlone);
+        }
+        if self.writes.contains_key(key) {
+            return Ok(());
+        }
+        let lock = self.overlay.lock(key).map_or_else(|| self.applied.lock(key), |lock| Ok(lock.clone()))?;
+        let Some(lock) = lock else { return Ok(()) };
+        self.lock = Some(lock_of(key, &lock));
+        Err(NotAlone)
+    }
+
+    /// The value of a key, also one that has expired.
+    ///
+    /// # Errors
+    /// [`NotAlone`].
+    pub fn get(&mut self, key: &[u8]) -> Result<Option<Value>, NotAlone> {
+        self.admit(key)?;
+        let value = match self.writes.get(key).map(value_of).or_else(|| self.overlay.newest(key).cloned()) {
+            None => self.applied.value(key)?,
+            pending => pending,
+        };
+        self.spend(key.len() + value.as_ref().map_or(0, |value| value.value.len()))?;
+        self.newest = self.newest.max(value.as_ref().map_or(0, |value| value.version));
+        Ok(value.filter(|value| !value.deleted))
+    }
+
+    /// About `limit` rows from one end of `start..end`.
+    ///
+    /// # Errors
+    /// [`NotAlone`].
+    pub fn scan(
+        &mut self,
+        (mut start, mut end): (Bytes, Bytes),
+        reverse: bool,
+        limit: usize,
+    ) -> Result<Page, NotAlone> {
+        if start >= end {
+            return Ok(Page::default());
+        }
+        if start < self.start || (!self.end.is_empty() && end > self.end) {
+            return Err(NotAlone);
+        }
+        self.spend(0)?;
+        let (mut found, mut bytes, mut last) = (BTreeMap::new(), self.spent, None);
+        self.applied.values((&start, &end), reverse, &mut |key, value| {
+            bytes += ROW_BYTES + key.len() + value.value.len();
+            found.insert(key.clone(), value);
+            last = (found.len() >= limit || bytes > BUDGET_BYTES).then_some(key);
+            last.is_none()
+        })?;
+        // The page ends with the last applied row.
+        let rest = last.map(|last| {
+            if reverse {
+                (std::mem::replace(&mut start, last.clone()), last)
+            } else {
+                let behind = Bytes::from([&last[..], &[0]].concat());
+                (behind.clone(), std::mem::replace(&mut end, behind))
+            }
+        });
+        // With more locks than these, the budget ends first.
+        for key in self.applied.locked((&start, &end), BUDGET_BYTES / ROW_BYTES)? {
+            self.spend(key.len())?;
+            self.admit(&key)?;
+        }
+        let overlay = self.overlay.clone();
+        for key in overlay.keys(&start, &end) {
+            self.spend(0)?;
+            self.admit(key)?;
+            found.extend(overlay.newest(key).map(|value| (key.clone(), value.clone())));
+        }
+        let own = self.writes.range::<[u8], _>((Included(&start[..]), Excluded(&end[..])));
+        found.extend(own.map(|(key, write)| (key.clone(), value_of(write))));
+        for (key, value) in &found {
+            self.spend(key.len() + value.value.len())?;
+            self.newest = self.newest.max(value.version);
+        }
+        let mut rows: Vec<_> = found.into_iter().filter(|(_, value)| !value.deleted).collect();
+        if reverse {
+            rows.reverse();
+        }
+        Ok(Page { rows, rest })
+    }
+
+    /// Adds all of these puts and deletes to the program's writes, or none.
+    ///
+    /// # Errors
+    /// [`NotAlone`].
+    pub fn write(&mut self, writes: Vec<Mutation>) -> Result<(), NotAlone> {
+        for write in &writes {
+            self.admit(&write.key)?;
+            self.spend(write.key.len() + write.value.len())?;
+        }
+        self.writes.extend(writes.into_iter().map(|write| (write.key.clone(), write)));
+        Ok(())
+    }
+}

@@ -1,0 +1,142 @@
+//! What a server does differently when its store is a cluster with other servers on it.
+//!
+//! ```text
+//! forward    sends commands to the leader of their keys, and answers from its report
+//! leader     runs them there, by the same command code
+//! others     messages, events and wake-ups between servers
+//! census     numbers of keys
+//! cursors    positions of SCAN that every server can resume
+//! topology   what clients in Redis Cluster mode are told
+//! ```
+//! The store brings a [`Cluster`], which carries all of this. A command that is not forwarded runs as a transaction.
+
+use std::pin::Pin;
+
+use nokv_core::Result;
+
+use crate::resp::reply::Protocol;
+use crate::store::effects::{Class, Listeners};
+
+pub(crate) mod census;
+mod cursors;
+pub(crate) mod forward;
+pub mod leader;
+pub(crate) mod others;
+pub(crate) mod topology;
+
+/// A result that comes later.
+pub type Later<T> = Pin<Box<dyn Future<Output = T>>>;
+
+/// What a cluster offers beside its tables.
+pub trait Cluster: Send + Sync {
+    /// Where a key of a space is, as far as that is known without asking; `None`: commands on it are not forwarded now.
+    fn place(&self, space: u8, key: &[u8]) -> Option<Place>;
+
+    /// Has the leader of a region run a batch, once. `key` is one of its keys.
+    fn forward(&self, region: u64, key: &[u8], writes: bool, batch: Batch) -> Later<Result<Report>>;
+
+    /// Makes this server known to the others, or changes what they know of it.
+    fn introduce(&self, card: &Card);
+
+    /// Tells all other servers. They hear the news of one server in order.
+    fn tell(&self, news: News);
+
+    /// Waits for news of the others. The first answer, after [`Cluster::introduce`], says who is there.
+    fn hear(&self) -> Later<Heard>;
+
+    /// Stores a note that all servers can read until `expires_at`, in Unix milliseconds. It is no part of a transaction.
+    ///
+    /// # Errors
+    /// What the store met.
+    fn keep_note(&self, name: &[u8], note: &[u8], expires_at: u64) -> Result<()>;
+
+    /// Reads such a note.
+    ///
+    /// # Errors
+    /// What the store met.
+    fn note(&self, name: &[u8]) -> Result<Option<Vec<u8>>>;
+}
+
+/// Where a key is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Place {
+    /// Its region.
+    pub region: u64,
+    /// The region holds elements of collections, too.
+    pub has_elements: bool,
+}
+
+/// Commands of one client, and the settings that they depend on.
+#[derive(Debug, Clone)]
+pub struct Batch {
+    /// The arguments of each.
+    pub commands: Vec<Vec<Vec<u8>>>,
+    /// The client's database.
+    pub db: u8,
+    /// The space of that database.
+    pub space: u8,
+    /// How replies are written.
+    pub protocol: Protocol,
+    /// The classes of keyspace events to report.
+    pub events: Class,
+    /// `hll-sparse-max-bytes`.
+    pub hll_sparse_bytes_max: usize,
+    /// `stream-node-max-entries`.
+    pub stream_node_entries: u64,
+}
+
+/// What came of a batch.
+#[derive(Debug, Default)]
+pub struct Report {
+    /// Replies of its first commands, as the client reads them. The other commands did not run.
+    pub replies: Vec<Vec<u8>>,
+    /// The next command needs a transaction.
+    pub is_declined: bool,
+    /// Name and key of each keyspace event.
+    pub events: Vec<(String, Vec<u8>)>,
+    /// The earliest expiry that was set, in Unix milliseconds.
+    pub first_expiry: Option<u64>,
+    /// Reads that found their key.
+    pub hits: u64,
+    /// Reads that did not.
+    pub misses: u64,
+    /// Keys that expired.
+    pub expired: u64,
+}
+
+/// What a server says about itself.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Card {
+    /// The random name of its run.
+    pub run_id: String,
+    /// Where clients reach it; empty if it does not know.
+    pub host: String,
+    /// Its port without encryption, or 0.
+    pub port: u16,
+    /// Its port with encryption, or 0.
+    pub tls_port: u16,
+    /// Its `notify-keyspace-events`.
+    pub events: Class,
+    /// Its clients use blocking commands.
+    pub blocks: bool,
+}
+
+/// What one server tells the others.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum News {
+    /// A message was published: to whom, the channel, the message.
+    Message(Listeners, Vec<u8>, Vec<u8>),
+    /// A key of a database was written.
+    Written(u8, Vec<u8>),
+    /// Databases were swapped or flushed.
+    Swapped,
+}
+
+/// What a server hears of the others.
+#[derive(Debug, Default)]
+pub struct Heard {
+    /// All of them; `None` while the cluster carries no news.
+    pub cards: Option<Vec<Card>>,
+    /// Their news.
+    pub news: Vec<News>,
+}

@@ -1,0 +1,203 @@
+//! The other servers of a cluster: what this one tells them, and what it does with their news.
+//!
+//! 1. News only makes blocked clients, swaps and expiry prompt. The store has the truth, and is asked from time to time as well:
+//!    a server may die between its commit and its news.
+//! 2. A server removes the keys to which it gave an expiry, and those that it finds on the way. When one is gone, all look anew.
+//! 3. A server without requests and blocked clients reads the store once in [`EXPIRIES_EVERY`].
+
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use nokv_core::formats::redis::SPACES;
+
+use super::census::Census;
+use super::{Card, Cluster, Heard, News, topology};
+use crate::server::connection::Shared;
+use crate::server::exec::Server;
+use crate::server::state::State;
+use crate::store::effects::{Class, Listeners};
+
+/// How often the store is asked for swaps and for the keys of blocked clients: while news arrives, and while it does not.
+const ASK_EVERY: Duration = Duration::from_secs(1);
+const ASK_WITHOUT_NEWS: Duration = Duration::from_millis(90);
+/// Keys of blocked clients that are read at a time.
+const WAITING_AT_ONCE: usize = 32;
+/// How often the expiries of all servers are looked at.
+const EXPIRIES_EVERY: Duration = Duration::from_secs(60);
+/// How long a start waits to hear who is there.
+const BEFORE_SERVING: Duration = Duration::from_secs(2);
+
+/// What a server on a cluster knows beside its own state.
+pub(crate) struct Others {
+    pub(crate) cluster: Arc<dyn Cluster>,
+    pub(super) census: Census,
+    /// The first address that it listens at.
+    bound: Option<IpAddr>,
+    own: Card,
+    /// `None` while no news arrives.
+    cards: Option<Vec<Card>>,
+    /// When the store was last asked for each of these; `None`: it is due.
+    spaces_asked: Option<Instant>,
+    waiting_asked: Option<Instant>,
+    expiries_asked: Option<Instant>,
+}
+
+/// Is it time? Then the next period begins.
+fn is_due(last: &mut Option<Instant>, every: Duration) -> bool {
+    let is_due = last.is_none_or(|last| last.elapsed() >= every);
+    if is_due {
+        *last = Some(Instant::now());
+    }
+    is_due
+}
+
+impl Others {
+    /// What the others say about themselves.
+    pub(super) fn cards(&self) -> &[Card] {
+        self.cards.as_deref().unwrap_or_default()
+    }
+
+    const fn period(&self) -> Duration {
+        if self.cards.is_some() { ASK_EVERY } else { ASK_WITHOUT_NEWS }
+    }
+
+    fn block(&self) -> bool {
+        self.cards().iter().any(|card| card.blocks)
+    }
+}
+
+/// Joins the other servers, and takes their news from then on.
+pub(crate) async fn join(shared: Rc<Shared>, cluster: Arc<dyn Cluster>, bound: Option<IpAddr>) {
+    let now = Some(Instant::now());
+    shared.server.borrow_mut().state.others = Some(Others {
+        cluster: cluster.clone(),
+        census: Census::default(),
+        bound,
+        own: Card::default(),
+        cards: None,
+        spaces_asked: now,
+        waiting_asked: now,
+        expiries_asked: now,
+    });
+    shared.server.borrow_mut().state.introduce();
+    if let Ok(heard) = tokio::time::timeout(BEFORE_SERVING, cluster.hear()).await {
+        shared.server.borrow_mut().hear(heard);
+    }
+    tokio::task::spawn_local(async move {
+        loop {
+            let heard = cluster.hear().await;
+            shared.server.borrow_mut().hear(heard);
+            // Subscribers send what they got.
+            tokio::task::yield_now().await;
+        }
+    });
+}
+
+impl State {
+    /// Tells the others if something on this server's card has changed.
+    pub(crate) fn introduce(&mut self) {
+        let Some(others) = &mut self.others else { return };
+        let bound = others.bound.filter(|ip| !ip.is_unspecified()).map(|ip| ip.to_string());
+        let card = Card {
+            run_id: self.run_id.clone(),
+            host: topology::announced_host(&self.config).or(bound).unwrap_or_default(),
+            port: topology::announced_port(&self.config, false).unwrap_or(self.tcp_port),
+            tls_port: topology::announced_port(&self.config, true).unwrap_or(self.config.tls.port),
+            events: self.config.notify,
+            blocks: others.own.blocks || !self.common.waiting.is_empty(),
+        };
+        if card != others.own {
+            others.cluster.introduce(&card);
+            // The others report no writes until they have the card.
+            (others.own, others.waiting_asked) = (card, None);
+        }
+    }
+
+    /// The keyspace events that any server asks for.
+    pub(crate) fn listened(&self) -> Class {
+        let cards = self.others.iter().flat_map(Others::cards);
+        cards.fold(self.config.notify, |all, card| Class(all.0 | card.events.0))
+    }
+
+    /// May a client of any server be waiting for keys?
+    pub(crate) fn has_blocked(&self) -> bool {
+        !self.common.waiting.is_empty() || self.others.as_ref().is_some_and(Others::block)
+    }
+
+    /// Sends a message to the subscribers of all servers; gives the number of those here.
+    pub(crate) fn publish(&self, to: Listeners, channel: &[u8], message: &[u8]) -> usize {
+        if let Some(others) = &self.others {
+            others.cluster.tell(News::Message(to, channel.to_vec(), message.to_vec()));
+        }
+        self.pubsub.publish(&self.clients, to, channel, message)
+    }
+
+    /// Keys were written: clients of all servers that wait for them try again.
+    pub(crate) fn wake(&self, keys: Vec<(u8, Vec<u8>)>) {
+        if let Some(others) = self.others.as_ref().filter(|others| others.block()) {
+            keys.iter().for_each(|(db, key)| others.cluster.tell(News::Written(*db, key.clone())));
+        }
+        if !self.common.waiting.is_empty() {
+            self.common.waiting.note_ready(keys);
+        }
+    }
+}
+
+impl Server {
+    fn hear(&mut self, heard: Heard) {
+        let State { others: Some(others), pubsub, clients, common, .. } = &mut self.state else { return };
+        let stays = |old: &Card| heard.cards.iter().flatten().any(|card| card.run_id == old.run_id);
+        if !others.cards().iter().all(stays) {
+            others.expiries_asked = None;
+        }
+        others.cards = heard.cards;
+        let mut written = Vec::new();
+        for news in heard.news {
+            match news {
+                News::Message(to, channel, message) => drop(pubsub.publish(clients, to, &channel, &message)),
+                News::Written(db, key) if common.waiting.is_for(db, &key) => written.push((db, key)),
+                News::Written(..) => {}
+                News::Swapped => (others.spaces_asked, others.waiting_asked) = (None, None),
+            }
+        }
+        if !written.is_empty() {
+            written.sort();
+            written.dedup();
+            common.waiting.note_ready(written);
+            self.look_at_clock();
+            self.follow_swaps();
+            self.serve_waiting();
+        }
+    }
+
+    /// Before commands run: another server may have swapped databases.
+    pub(crate) fn follow_swaps(&mut self) {
+        let is_busy = self.is_busy();
+        let Some(others) = self.state.others.as_mut().filter(|_| !is_busy) else { return };
+        let period = others.period();
+        if is_due(&mut others.spaces_asked, period)
+            && let Err(fail) = self.keys.refresh()
+        {
+            tracing::debug!(error = %fail.line(), "nothing is heard of other servers");
+        }
+    }
+
+    /// At each tick: asks the store for what no news may have told.
+    pub(crate) fn look_at_others(&mut self) {
+        let is_busy = self.is_busy();
+        let Some(others) = self.state.others.as_mut().filter(|_| !is_busy) else { return };
+        if is_due(&mut others.expiries_asked, EXPIRIES_EVERY) {
+            (0..SPACES as u8).for_each(|space| self.keys.expect_expiry(space, 0));
+        }
+        let (waiting, period) = (&self.state.common.waiting, others.period());
+        let asks = !waiting.is_empty() && is_due(&mut others.waiting_asked, period);
+        if asks {
+            waiting.note_some_ready(WAITING_AT_ONCE);
+        }
+        if asks || self.keys.next_due() <= self.clock.unix_ms() {
+            self.follow_swaps();
+        }
+    }
+}

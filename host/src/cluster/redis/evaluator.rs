@@ -1,0 +1,173 @@
+//! Redis commands as the programs of a store: the rows of one region are the backend of the command code.
+//!
+//! The table `System` is out of reach here. A command that needs it leaves work for later, and only a server can do that.
+
+use std::cell::RefCell;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use nokv_client::Bytes;
+use nokv_db::{Error, Result};
+use nokv_proto::Message;
+use nokv_proto::v1::{RedisProgram, RedisReports};
+use nokv_raftstore::group::run::{Evaluator, NotAlone, ProgramRows};
+use nokv_redis::cluster::leader::Runner;
+use nokv_redis::store::backend::{Backend, CommitError, Conditions, Cursor, Stored, Table, Unchanged};
+use nokv_redis::store::changes::Changes;
+use parking_lot::Mutex;
+
+use super::lanes::{COMMANDS_MAX, PROGRAM_BYTES_MAX};
+use super::walk::Walk;
+use super::{key_of, messages, point_writes, span_of, stored};
+
+/// Rows of the first page of a scan. Each next page has twice as many.
+const FIRST_PAGE: usize = 4;
+
+thread_local! {
+    /// Kept between programs only because it takes time to make one.
+    static RUNNER: RefCell<Option<Runner>> = const { RefCell::new(None) };
+}
+
+/// Runs the programs of Redis servers.
+#[derive(Debug)]
+pub(in crate::cluster) struct Commands;
+
+impl Evaluator for Commands {
+    fn run(&self, program: &Bytes, start: u64, rows: ProgramRows) -> Option<(ProgramRows, Bytes)> {
+        if program.len() > PROGRAM_BYTES_MAX {
+            return None;
+        }
+        let program = RedisProgram::decode(program.clone()).ok()?;
+        if program.batches.iter().map(|batch| batch.commands.len().max(1)).sum::<usize>() > COMMANDS_MAX {
+            return None;
+        }
+        let mut runner = RUNNER.take().or_else(|| Runner::new().ok())?;
+        // A bug in one command must not end this store, and then each one that the program is sent to next.
+        let ran = catch_unwind(AssertUnwindSafe(|| run_batches(&mut runner, program, start, rows))).ok()?;
+        RUNNER.set(Some(runner));
+        ran
+    }
+}
+
+fn run_batches(
+    runner: &mut Runner,
+    program: RedisProgram,
+    start: u64,
+    rows: ProgramRows,
+) -> Option<(ProgramRows, Bytes)> {
+    let now = rows.unix_ms();
+    let region = Region(Arc::new(Mutex::new(Lent { rows: Some(rows), has_missed: false })));
+    let has_room = || region.0.lock().rows.as_ref().is_some_and(ProgramRows::has_room);
+    let (mut reports, mut number) = (Vec::new(), start.checked_add(2)?);
+    for batch in program.batches {
+        let batch = messages::read_batch(batch)?;
+        let numbers = number..number.checked_add(batch.commands.len() as u64)?;
+        number = numbers.end;
+        let report = runner.run(&batch, Arc::new(region.clone()), (now, numbers), has_room);
+        reports.push(messages::write_report(report));
+    }
+    let rows = region.0.lock().rows.take()?;
+    Some((rows, RedisReports { reports }.encode_to_vec().into()))
+}
+
+struct Lent {
+    rows: Option<ProgramRows>,
+    /// The command under way asked for something that it did not get.
+    has_missed: bool,
+}
+
+/// The rows of a region as a backend. Nobody else writes while a program runs, so every condition holds.
+#[derive(Clone)]
+struct Region(Arc<Mutex<Lent>>);
+
+impl Region {
+    fn with<T>(&self, work: impl FnOnce(&mut ProgramRows) -> std::result::Result<T, NotAlone>) -> Result<T> {
+        let mut lent = self.0.lock();
+        let result = lent.rows.as_mut().ok_or(NotAlone).and_then(work);
+        lent.has_missed |= result.is_err();
+        result.map_err(|NotAlone| Error::Conflict)
+    }
+}
+
+const fn reach(table: Table) -> std::result::Result<Table, NotAlone> {
+    if matches!(table, Table::System) { Err(NotAlone) } else { Ok(table) }
+}
+
+impl Backend for Region {
+    fn seq(&self) -> u64 {
+        0
+    }
+
+    fn begin(&self) -> u64 {
+        self.0.lock().has_missed = false;
+        self.seq()
+    }
+
+    fn is_shared(&self) -> bool {
+        true
+    }
+
+    fn has_range_deletes(&self) -> bool {
+        false
+    }
+
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
+        Ok(self.with(|rows| rows.get(&key_of(reach(table)?, key)?))?.map(stored))
+    }
+
+    fn expiry_of(&self, table: Table, key: &[u8]) -> Result<Option<u64>> {
+        Ok(self.get(table, key)?.map(|stored| stored.expires_at))
+    }
+
+    fn scan(
+        &self,
+        table: Table,
+        lower: &[u8],
+        upper: Option<&[u8]>,
+        reverse: bool,
+    ) -> Result<Box<dyn Cursor>> {
+        let span = self.with(|_| Ok(span_of(reach(table)?, lower, upper)?))?;
+        let (region, mut rest, mut limit) = (self.clone(), Some((span.start, span.end)), FIRST_PAGE);
+        Walk::over(table, move || {
+            let Some(range) = rest.clone() else { return Ok(None) };
+            let page = region.with(|rows| rows.scan(range, reverse, limit))?;
+            (rest, limit) = (page.rest, limit.saturating_mul(2));
+            Ok(Some(page.rows))
+        })
+    }
+
+    fn commit(&self, changes: &Changes, _: &Conditions) -> std::result::Result<u64, CommitError> {
+        let written = self.with(|rows| {
+            let mut mutations = Vec::new();
+            for range in changes.ranges() {
+                let span = span_of(reach(range.table)?, &range.lower, range.upper.as_deref())?;
+                // Without a limit a page is the whole range, or passes the budget.
+                let page = rows.scan((span.start, span.end), false, usize::MAX)?;
+                if page.rest.is_some() {
+                    return Err(NotAlone);
+                }
+                mutations.extend(page.rows.into_iter().map(|(key, _)| nokv_client::delete(key)));
+            }
+            if changes.concern(Table::System) {
+                return Err(NotAlone);
+            }
+            point_writes(changes, &mut mutations)?;
+            rows.write(mutations)
+        });
+        written.map(|()| self.seq()).map_err(CommitError::Store)
+    }
+
+    fn is_unchanged(&self, _: &Unchanged) -> Result<bool> {
+        Ok(true)
+    }
+
+    fn sync(&self) -> Result<u64> {
+        Ok(u64::MAX)
+    }
+
+    fn keep_expired_from(&self, _: u64) {}
+
+    fn failure(&self) -> Option<String> {
+        self.0.lock().has_missed.then(|| "the command needs a transaction".to_owned())
+    }
+}

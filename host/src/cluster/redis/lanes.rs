@@ -1,0 +1,128 @@
+//! Batches of clients on their way to leaders. Those that wait for the same region share a program, and so one round of Raft.
+//!
+//! 1. Reads have a lane of their own: they wait for no lock, and their replies are not stored.
+//! 2. A client has one batch at most, so `maxclients` bounds the queues.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use nokv_client::{Bytes, Client, Net};
+use nokv_db::{Error, Result};
+use nokv_proto::Message;
+use nokv_proto::v1::{RedisBatch, RedisProgram, RedisReports};
+use nokv_redis::cluster::{Batch, Later, Report};
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use super::messages;
+use super::outage::Outage;
+
+/// Commands and bytes of one program.
+pub(super) const COMMANDS_MAX: usize = 1024;
+pub(super) const PROGRAM_BYTES_MAX: usize = 512 << 10;
+/// What a batch takes in a program beside its own bytes.
+const FRAME_BYTES: usize = 8;
+/// Programs of a lane that are under way: one gets its timestamp while the other is replicated.
+const AT_ONCE: usize = 2;
+/// After a store declined a whole program, as those of an earlier release do, none is sent for so long.
+const PAUSE_MS: u64 = 1000;
+
+/// A region, and whether the batches may write.
+type Name = (u64, bool);
+
+struct Waiter {
+    key: Bytes,
+    batch: RedisBatch,
+    give: oneshot::Sender<Result<Report>>,
+}
+
+#[derive(Default)]
+struct Lane {
+    waiting: VecDeque<Waiter>,
+    running: usize,
+}
+
+/// See the module.
+pub(super) struct Lanes {
+    client: Client,
+    outage: Outage,
+    lanes: Mutex<BTreeMap<Name, Lane>>,
+    paused_until_ms: AtomicU64,
+}
+
+impl Lanes {
+    pub(super) fn new(client: Client, outage: Outage) -> Arc<Self> {
+        Arc::new(Self { client, outage, lanes: Mutex::default(), paused_until_ms: AtomicU64::new(0) })
+    }
+
+    /// Do the stores run programs, for all that is known?
+    pub(super) fn are_open(&self) -> bool {
+        self.paused_until_ms.load(Ordering::Relaxed) <= self.client.cluster().net().now_ms()
+    }
+
+    /// Queues a batch that has the cluster's key `key`.
+    pub(super) fn send(self: &Arc<Self>, name: Name, key: Bytes, batch: Batch) -> Later<Result<Report>> {
+        let (give, given) = oneshot::channel();
+        let batch = messages::write_batch(batch);
+        let mut lanes = self.lanes.lock();
+        let lane = lanes.entry(name).or_default();
+        lane.waiting.push_back(Waiter { key, batch, give });
+        if lane.running < AT_ONCE {
+            lane.running += 1;
+            self.client.cluster().net().spawn(Box::pin(self.clone().drain(name)));
+        }
+        Box::pin(async { given.await.unwrap_or(Err(Error::Closed)) })
+    }
+
+    async fn drain(self: Arc<Self>, name: Name) {
+        while let Some(waiters) = self.next_program(name) {
+            let key = waiters[0].key.clone();
+            let (batches, gives): (Vec<_>, Vec<_>) = waiters.into_iter().map(|w| (w.batch, w.give)).unzip();
+            // The server may have ended.
+            match self.run(key, name.1, batches).await {
+                Ok(reports) => {
+                    gives.into_iter().zip(reports).for_each(|(give, report)| drop(give.send(Ok(report))))
+                }
+                Err(error) => gives.into_iter().for_each(|give| drop(give.send(Err(error.clone())))),
+            }
+        }
+    }
+
+    /// The batches of the next program, at least one; `None` ends the task that asks.
+    fn next_program(&self, name: Name) -> Option<Vec<Waiter>> {
+        let mut lanes = self.lanes.lock();
+        let lane = lanes.get_mut(&name)?;
+        if lane.waiting.is_empty() {
+            lane.running -= 1;
+            if lane.running == 0 {
+                lanes.remove(&name);
+            }
+            return None;
+        }
+        let (mut commands, mut bytes) = (0, 0);
+        let fit = lane.waiting.iter().take_while(|waiter| {
+            commands += waiter.batch.commands.len();
+            bytes += FRAME_BYTES + waiter.batch.encoded_len();
+            commands <= COMMANDS_MAX && bytes <= PROGRAM_BYTES_MAX
+        });
+        let count = fit.count().max(1);
+        Some(lane.waiting.drain(..count).collect())
+    }
+
+    async fn run(&self, key: Bytes, writes: bool, batches: Vec<RedisBatch>) -> Result<Vec<Report>> {
+        self.outage.check()?;
+        let (cluster, count) = (self.client.cluster(), batches.len());
+        let commands = batches.iter().map(|batch| batch.commands.len() as u32).sum();
+        let program = RedisProgram { batches }.encode_to_vec().into();
+        let ran = cluster.run(key, program, writes, if writes { commands } else { 0 }).await;
+        let Some(reply) = ran.inspect_err(|error| self.outage.note(error, &self.client))? else {
+            self.paused_until_ms.store(cluster.net().now_ms() + PAUSE_MS, Ordering::Relaxed);
+            return Ok((0..count).map(|_| Report { is_declined: true, ..Report::default() }).collect());
+        };
+        let decoded = RedisReports::decode(reply).ok().filter(|decoded| decoded.reports.len() == count);
+        let decoded =
+            decoded.ok_or_else(|| Error::OutcomeUnknown("the leader's reply is malformed".to_owned()))?;
+        Ok(decoded.reports.into_iter().map(messages::read_report).collect())
+    }
+}

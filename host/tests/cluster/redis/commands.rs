@@ -1,0 +1,152 @@
+//! Commands give the same replies wherever they run, and take effect once.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+
+use super::world::{Redis, Server, World, await_programs, key, leader, move_leader, until};
+use crate::process::Cluster;
+
+/// Stops the threads of a test, also of one that fails.
+struct Stop<'a>(&'a AtomicBool);
+
+impl Drop for Stop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Relaxed);
+    }
+}
+
+#[test]
+fn no_increment_of_64_clients_is_lost_or_doubled_through_ten_leader_changes() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let cluster = Cluster::start(dir.path());
+    let (client, second) = (cluster.client(), Server::start("--pd-addr", &cluster.addresses()));
+    await_programs(&client);
+    let addresses: Vec<String> = cluster.nodes().into_iter().map(|(address, _)| address).collect();
+    let (servers, end, done) =
+        ([cluster.redis(), second.address.clone()], AtomicBool::new(false), AtomicUsize::new(0));
+    let count = |nth: usize| {
+        let (mut redis, mut seen) = (Redis::connect(&servers[nth % 2]), Vec::new());
+        while !end.load(Relaxed) {
+            for reply in redis.pipeline(if nth < 8 { "INCR n\nINCR n\nINCR n" } else { "INCR n" }) {
+                seen.push(reply[1..].parse::<usize>().unwrap_or_else(|_| panic!("{reply}")));
+                done.fetch_add(1, Relaxed);
+            }
+        }
+        assert!(seen.is_sorted(), "the commands of a client keep their order");
+        seen
+    };
+    let progress = || {
+        let before = done.load(Relaxed);
+        until("increments go on", || (done.load(Relaxed) > before + 100).then_some(()));
+    };
+    let mut seen: Vec<usize> = std::thread::scope(|scope| {
+        let stop = Stop(&end);
+        let clients: Vec<_> = (0..64).map(|nth| scope.spawn(move || count(nth))).collect();
+        for change in 0..10 {
+            progress();
+            match change % 3 {
+                0 | 2 => move_leader(&client, &addresses, &key("n")),
+                _ => cluster.kill(leader(&client, &addresses, &key("n")).1),
+            }
+        }
+        progress();
+        drop(stop);
+        clients.into_iter().flat_map(|client| client.join().expect("a client")).collect()
+    });
+    seen.sort_unstable();
+    println!("{} increments", seen.len());
+    assert!(seen.iter().copied().eq(1..=seen.len()), "each number is given once");
+    assert_eq!(second.connect().ask("GET n"), seen.len().to_string());
+}
+
+/// `@` stands for one of two prefixes, `#` for a digit.
+const COMMANDS: &str = "SET @s #|SET @s # NX|SET @s # PXAT 9999999999999|INCR @s|APPEND @s #|GET @s|GETDEL @s|MSET @s # @t #|\
+    MGET @s @t|PEXPIRETIME @s|PERSIST @s|RENAME @s @t|INCR @l|DEL @l @h|EXISTS @l @h @z|RPUSH @l # # # # #|LPUSH @l #|LPOP @l|\
+    RPOP @l 2|LRANGE @l 0 -1|LTRIM @l 1 -2|LREM @l -1 #|LINSERT @l BEFORE # x|LMOVE @l @l LEFT RIGHT|HSET @h # # # #|HDEL @h #|\
+    HGETALL @h|HINCRBY @h # 2|PEXPIREAT @h 9999999999999|SADD @e # # #|SREM @e #|SMEMBERS @e|ZADD @z # # # # # #|ZPOPMAX @z|\
+    ZREVRANGE @z 0 -1 WITHSCORES|ZRANK @z #|ZREMRANGEBYSCORE @z # #|XADD @x 1-* f #|XREVRANGE @x + -|XTRIM @x MAXLEN #|\
+    PFADD @p #|DBSIZE|PING|GET";
+
+fn draw(seed: &mut u64, below: usize) -> usize {
+    *seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+    (*seed >> 33) as usize % below
+}
+
+fn random_command(seed: &mut u64) -> String {
+    let commands: Vec<&str> = COMMANDS.split('|').collect();
+    let letters = commands[draw(seed, commands.len())].chars().map(|letter| match letter {
+        '@' => ['a', 'z'][draw(seed, 2)],
+        '#' => char::from(b'0' + draw(seed, 10) as u8),
+        letter => letter,
+    });
+    letters.collect()
+}
+
+#[test]
+fn replies_are_those_of_a_server_on_a_directory() {
+    let (world, dir) = (World::start(1), tempfile::tempdir().expect("a directory"));
+    let servers = [world.server(), Server::start("--workdir", dir.path().to_str().expect("UTF-8"))];
+    let [mut ours, mut model] = servers.each_ref().map(Server::connect);
+    let rounds = std::env::var("NOKV_PIPELINES").map_or(12, |rounds| rounds.parse().expect("a number"));
+    let mut seed = 1;
+    for step in ["SELECT 0", "SWAPDB 0 3", "HELLO 3", "SWAPDB 0 3", "split"] {
+        match step {
+            "split" => world.split("m"),
+            _ => drop((ours.ask(step), model.ask(step))),
+        }
+        for _ in 0..rounds {
+            let lines: Vec<String> = (0..=draw(&mut seed, 16)).map(|_| random_command(&mut seed)).collect();
+            let lines = lines.join("\n");
+            assert_eq!(ours.pipeline(&lines), model.pipeline(&lines), "after {step}:\n{lines}");
+        }
+    }
+    // More than the budget of a program: in one command, and in many.
+    let large =
+        format!("SET zbig {}\nMGET{}{}", "x".repeat(60_000), " zbig".repeat(40), "\nGET zbig".repeat(40));
+    assert!(ours.pipeline(&large) == model.pipeline(&large));
+    // A client that has said all, and nonsense at last, still gets its replies in order.
+    ours.send("INCR zn\nINCR zn\n*x\r");
+    ours.0.get_ref().shutdown(std::net::Shutdown::Write).expect("half a close");
+    assert_eq!([ours.reply(), ours.reply()], [":1", ":2"]);
+    assert!(ours.reply().starts_with("-ERR Protocol error"));
+}
+
+#[test]
+fn transactions_over_two_regions_get_their_turn_on_hot_keys() {
+    let world = World::start(1);
+    world.split("m");
+    let (busy, other, end) = (world.server(), world.server(), AtomicBool::new(false));
+    let push = || {
+        let (mut redis, mut places) = (busy.connect(), Vec::new());
+        while !end.load(Relaxed) {
+            places.push(redis.ask("RPUSH z x"));
+        }
+        places
+    };
+    let mut redis = other.connect();
+    let places = std::thread::scope(|scope| {
+        let (stop, mut places) = (Stop(&end), Vec::new());
+        let pushers: Vec<_> = (0..4).map(|_| scope.spawn(push)).collect();
+        for _ in 0..10 {
+            places.push(redis.ask("EVAL \"redis.call('incr', 'a') return redis.call('rpush', 'z', 'y')\" 0"));
+            let exec = redis.pipeline("MULTI\nRPUSH z y\nINCR a\nEXEC").remove(3);
+            places.extend(exec[1..].split(' ').next().map(str::to_owned));
+        }
+        drop(stop);
+        places.extend(pushers.into_iter().flat_map(|pusher| pusher.join().expect("a client")));
+        places
+    });
+    assert_eq!(redis.ask("GET a"), "20");
+    let expected: BTreeSet<String> = (1..=places.len()).map(|place| format!(":{place}")).collect();
+    assert_eq!(BTreeSet::from_iter(places), expected);
+    assert_eq!(redis.ask("LRANGE z 0 -1").matches('y').count(), 20);
+}
+
+#[test]
+fn below_level_2_commands_are_transactions() {
+    let world = World::at_level(1, Some(1));
+    let server = world.server();
+    assert_eq!(server.connect().pipeline("INCR n\nINCR n\nGET n"), [":1", ":2", "2"]);
+    let ran = world.client.wait(world.client.cluster().run(key("n"), Default::default(), true, 0));
+    assert_eq!(ran.expect("an answer"), None);
+}

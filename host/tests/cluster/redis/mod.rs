@@ -1,0 +1,6 @@
+//! Redis servers on a cluster.
+
+mod commands;
+mod programs;
+mod servers;
+mod world;

@@ -1,0 +1,87 @@
+//! Several servers on one cluster act as one.
+
+use super::world::{CONTROL, Redis, World, key, leader, move_leader, until};
+
+#[test]
+fn messages_arrive_once_and_in_order_while_the_control_region_changes_its_leader() {
+    let mut world = World::start(3);
+    let (one, two) = (world.server(), world.server());
+    let (mut publisher, mut subscriber) = (one.connect(), two.connect());
+    assert_eq!(subscriber.pipeline("SUBSCRIBE c\nSSUBSCRIBE s"), ["[subscribe c :1]", "[ssubscribe s :1]"]);
+    let mut sent = 0;
+    std::thread::scope(|scope| {
+        let trouble = scope.spawn(|| {
+            move_leader(&world.client, &world.addresses, CONTROL);
+            let (_, node) = leader(&world.client, &world.addresses, CONTROL);
+            drop(world.nodes.remove(node));
+            leader(&world.client, &world.addresses, CONTROL);
+        });
+        while !trouble.is_finished() {
+            assert_eq!(publisher.ask(&format!("PUBLISH c {sent}")), ":0");
+            sent += 1;
+        }
+    });
+    publisher.pipeline("MULTI\nSPUBLISH s end\nEXEC");
+    (0..sent).for_each(|nth| assert_eq!(subscriber.reply(), format!("[message c {nth}]")));
+    assert_eq!(subscriber.reply(), "[smessage s end]");
+}
+
+fn await_text(redis: &mut Redis, command: &str, text: &str) {
+    until(text, || redis.ask(command).contains(text).then_some(()));
+}
+
+#[test]
+fn blocked_clients_watches_and_counts_see_the_writes_of_another_server() {
+    let world = World::start(3);
+    let servers = [world.server(), world.server()];
+    let (mut one, mut two, mut blocked) = (servers[0].connect(), servers[1].connect(), servers[1].connect());
+    let changes: [&dyn Fn(); 2] =
+        [&|| move_leader(&world.client, &world.addresses, &key("l")), &|| world.split("m")];
+    for change in changes {
+        blocked.send("BLPOP l 0");
+        await_text(&mut two, "INFO clients", "blocked_clients:1");
+        assert_eq!(two.ask("WATCH w"), "+OK");
+        change();
+        assert_eq!([one.ask("RPUSH l x"), one.ask("SET w 1")], [":1", "+OK"]);
+        assert_eq!(blocked.reply(), "[l x]");
+        assert_eq!(two.pipeline("MULTI\nSET a 1\nEXEC")[2], "nil");
+        assert_eq!([one.ask("DBSIZE"), two.ask("DBSIZE")], [":1"; 2]);
+    }
+    let many = (0..2500).map(|nth| nokv_client::put(key(&format!("k{nth}")), "")).collect();
+    world.client.wait(world.client.cluster().write(many)).expect("a write");
+    assert_eq!(one.ask("DBSIZE"), ":2501");
+    await_text(&mut two, "INFO keyspace", "db0:keys=2501,");
+    assert_eq!(one.ask("SWAPDB 0 1"), "+OK");
+    await_text(&mut two, "GET w", "nil");
+}
+
+#[test]
+fn cursors_expiries_and_slots_outlive_their_server() {
+    let world = World::start(1);
+    let survivor = world.server();
+    let (mut two, mut events) = (survivor.connect(), survivor.connect());
+    assert_eq!(two.ask("CONFIG SET notify-keyspace-events KA"), "+OK");
+    events.ask("SUBSCRIBE __keyspace@0__:e");
+    let doomed = world.server();
+    let mut one = doomed.connect();
+    await_text(&mut two, "CLUSTER NODES", &format!("{}@0 slave", doomed.address));
+    let own = format!("[[:0 :8191 [{} {} []]", survivor.address.replace(':', " :"), two.ask("CLUSTER MYID"));
+    assert!(two.ask("CLUSTER SLOTS").starts_with(&own));
+    assert_eq!(two.pipeline("CLUSTER KEYSLOT 123456789\nCLUSTER KEYSLOT a{123456789}{b}"), [":12739"; 2]);
+
+    let mut expect = |name: &str| assert_eq!(events.reply(), format!("[message __keyspace@0__:e {name}]"));
+    assert_eq!(one.ask("SET e 1 PX 1"), "+OK");
+    ["set", "expire", "expired"].into_iter().for_each(&mut expect);
+    assert_eq!(one.ask("MSET a 1 b 1 c 1 d 1"), "+OK");
+    let page = one.ask("SCAN 0 COUNT 2");
+    let cursor = page[1..].strip_suffix(" [a b]]").expect("the first keys");
+    // A paused server removes nothing.
+    assert_eq!(one.pipeline("MULTI\nSET e 1 PX 1\nCLIENT PAUSE 100000\nEXEC")[3], "[+OK +OK]");
+    ["set", "expire"].into_iter().for_each(&mut expect);
+    drop(doomed);
+    world.split("d");
+    expect("expired");
+    assert_eq!(two.ask(&format!("SCAN {cursor}")), "[0 [c d]]");
+    assert_eq!(two.ask("SCAN 7"), "-ERR invalid cursor");
+    await_text(&mut two, "CLUSTER INFO", "cluster_known_nodes:2\r");
+}

@@ -1,0 +1,177 @@
+//! Nodes in this process, Redis servers as processes, and a small Redis client.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use nokv::cluster::{Client, ClusterOptions, Node, NodeOptions, StoreInfo};
+use nokv_client::Bytes;
+use nokv_proto::v1::Region;
+use tempfile::TempDir;
+
+use crate::process::NOKV;
+
+const PATIENCE: Duration = Duration::from_secs(60);
+/// A key of the control region.
+pub const CONTROL: &[u8] = &[0];
+
+/// Waits until `look` finds something.
+pub fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+    let end = Instant::now() + PATIENCE;
+    loop {
+        if let Some(found) = look() {
+            return found;
+        }
+        assert!(Instant::now() < end, "waited in vain: {what}");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+/// The cluster's key for one of database 0.
+pub fn key(name: &str) -> Bytes {
+    [b"\x01", name.as_bytes()].concat().into()
+}
+
+/// Waits until the stores run programs.
+pub fn await_programs(client: &Client) {
+    until("programs run", || client.wait(client.cluster().run(key(""), Bytes::new(), false, 0)).ok()?);
+}
+
+/// The region of a key, and which of `addresses` leads it.
+pub fn leader(client: &Client, addresses: &[String], key: &[u8]) -> (Region, usize) {
+    let led_by = |(node, address): (usize, &String)| {
+        let status = client.wait(client.cluster().status(address)).ok()?;
+        let covers = |r: &Region| *r.start <= *key && (r.end.is_empty() || *key < *r.end);
+        Some((status.regions.into_iter().find(|r| covers(r) && status.led.contains(&r.id))?, node))
+    };
+    until("a leader", || addresses.iter().enumerate().find_map(led_by))
+}
+
+/// Lets the next store lead the region of a key.
+pub fn move_leader(client: &Client, addresses: &[String], key: &[u8]) {
+    let (region, node) = leader(client, addresses, key);
+    let next = ((node + 1) % addresses.len() + 1) as u64;
+    until("the leader moves", || client.wait(client.cluster().move_leader(region.id, next)).ok());
+}
+
+pub struct World {
+    pub client: Client,
+    pub addresses: Vec<String>,
+    pub nodes: Vec<Node>,
+    _dir: TempDir,
+}
+
+impl World {
+    pub fn start(count: u64) -> Self {
+        let world = Self::at_level(count, None);
+        await_programs(&world.client);
+        world
+    }
+
+    pub fn at_level(count: u64, level: Option<u32>) -> Self {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (mut stores, mut nodes) = (Vec::<StoreInfo>::new(), Vec::new());
+        for id in 1..=count {
+            let options = NodeOptions::new(id, dir.path().join(id.to_string()));
+            let node = Node::start(NodeOptions { others: stores.clone(), level, ..options }).expect("a node");
+            stores.push(StoreInfo { id, address: node.address().to_string(), ..StoreInfo::default() });
+            nodes.push(node);
+        }
+        let addresses: Vec<String> = stores.iter().map(|store| store.address.clone()).collect();
+        let options = ClusterOptions { deadline_ms: 30_000, ..ClusterOptions::default() };
+        let client = Client::new(&addresses, options).expect("a client");
+        client.wait(client.cluster().init(stores, Vec::new())).expect("a cluster");
+        Self { client, addresses, nodes, _dir: dir }
+    }
+
+    pub fn server(&self) -> Server {
+        Server::start("--pd-addr", &self.addresses.join(","))
+    }
+
+    pub fn split(&self, at: &str) {
+        until("a split", || self.client.wait(self.client.cluster().split_at(key(at))).ok());
+    }
+}
+
+/// `nokv redis`. It is killed when it is dropped.
+pub struct Server {
+    process: Child,
+    pub address: String,
+}
+
+impl Server {
+    pub fn start(flag: &str, store: &str) -> Self {
+        let log = tempfile::NamedTempFile::new().expect("a file");
+        let output = || Stdio::from(log.as_file().try_clone().expect("the file"));
+        let mut command = Command::new(NOKV);
+        command.args(["redis", "--addr", "127.0.0.1:0", flag, store]).stdout(output()).stderr(output());
+        let mut server = Self { process: command.spawn().expect("nokv runs"), address: String::new() };
+        server.address = until("the server listens", || {
+            let text = std::fs::read_to_string(log.path()).ok()?;
+            let ports = text
+                .split("127.0.0.1:")
+                .skip(1)
+                .filter_map(|rest| rest.split_once(|c: char| !c.is_ascii_digit()));
+            ports.map(|(port, _)| format!("127.0.0.1:{port}")).find(|address| !store.contains(address))
+        });
+        assert_eq!(server.connect().ask("PING"), "+PONG");
+        server
+    }
+
+    pub fn connect(&self) -> Redis {
+        Redis::connect(&self.address)
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+/// A connection. Replies read `+OK`, `:1`, `text`, `nil`, `[a b]`.
+pub struct Redis(pub BufReader<TcpStream>);
+
+impl Redis {
+    pub fn connect(address: &str) -> Self {
+        let stream = TcpStream::connect(address).expect("a connection");
+        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        Self(BufReader::new(stream))
+    }
+
+    pub fn send(&mut self, lines: &str) {
+        self.0.get_mut().write_all(format!("{lines}\n").as_bytes()).expect("a command is sent");
+    }
+
+    pub fn reply(&mut self) -> String {
+        let mut line = String::new();
+        assert!(self.0.read_line(&mut line).expect("a reply") > 0, "the connection ended");
+        let (kind, rest) = line.trim_end().split_at(1);
+        match (kind, rest.parse::<usize>()) {
+            ("$" | "*" | "_", Err(_)) => "nil".to_owned(),
+            ("$", Ok(len)) => {
+                let mut bytes = vec![0; len + 2];
+                self.0.read_exact(&mut bytes).expect("a string");
+                String::from_utf8_lossy(&bytes[..len]).into_owned()
+            }
+            ("*" | "~" | "%", Ok(len)) => {
+                let parts = if kind == "%" { 2 * len } else { len };
+                format!("[{}]", (0..parts).map(|_| self.reply()).collect::<Vec<_>>().join(" "))
+            }
+            _ => line.trim_end().to_owned(),
+        }
+    }
+
+    pub fn ask(&mut self, command: &str) -> String {
+        self.send(command);
+        self.reply()
+    }
+
+    /// Sends all lines at once.
+    pub fn pipeline(&mut self, lines: &str) -> Vec<String> {
+        self.send(lines);
+        lines.lines().map(|_| self.reply()).collect()
+    }
+}
