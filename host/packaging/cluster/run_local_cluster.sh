@@ -2,7 +2,7 @@
 # Runs the cluster of a topology file on this machine: PD and all stores, until Ctrl-C.
 #
 #   --config FILE         the topology file [raft_config.example.json beside this script]
-#   --workdir DIR         all directories and logs go there. Without it, the directories are those of the file,
+#   --workdir DIR         all directories and logs go there. Without it, the directories are those of --config,
 #                         relative to it, and the rest goes to ./artifacts/cluster
 #   --pd-listen ADDR      the address of PD [that of the file, or 127.0.0.1:2379]
 #   --no-raft-debug-log   a short log; --raft-debug-log is the default
@@ -35,6 +35,8 @@ fi
 nokv=$(command -v "${NOKV:-nokv}") || { echo "there is no program ${NOKV:-nokv}: set NOKV" >&2; exit 2; }
 nokv=$(realpath "$nokv")
 workdir=$(realpath -m "${given:-artifacts/cluster}")
+# The example may lie where nobody can write.
+if [ "$config" = "$here/raft_config.example.json" ]; then given=$workdir; fi
 stores=$("$nokv" config stores --config "$config")
 if [ -z "$stores" ] || [ -z "$("$nokv" config regions --config "$config")" ]; then
   echo "$config needs stores and regions" >&2
