@@ -9,7 +9,7 @@
 //! 3. A flush commits the first [`PIECE_BYTES`] of keys with everything else of its command. Other keys follow, and then what nobody
 //!    finds without them: a server that dies meanwhile leaves that to the next flush.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -59,6 +59,8 @@ pub struct Gateway {
     trouble: Mutex<Option<ClusterError>>,
     /// What is read now: its snapshot, or the last write after that.
     at: AtomicU64,
+    /// Expiries that were read ahead, by timestamp and key.
+    expiries: Mutex<HashMap<(u64, Bytes), Option<u64>>>,
     /// The cluster's time less that of this machine.
     ahead_ms: AtomicI64,
     outage: Outage,
@@ -98,6 +100,10 @@ fn span_of(table: Table, lower: &[u8], upper: Option<&[u8]>) -> Result<Span> {
         }
     };
     Ok(Span { with_expired: true, ..span })
+}
+
+const fn is_there(value: &nokv_client::Value) -> bool {
+    value.version != 0 && !value.deleted
 }
 
 /// What the front sees of a value.
@@ -146,6 +152,7 @@ impl Gateway {
             txn: Mutex::default(),
             trouble: Mutex::default(),
             at: AtomicU64::new(0),
+            expiries: Mutex::default(),
             ahead_ms: AtomicI64::new(0),
             outage,
             metrics: Mutex::default(),
@@ -326,11 +333,22 @@ impl Backend for Gateway {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
         let key = key_of(table, key)?;
         let found = self.wait(self.client.cluster().stored(self.at()?, &[key]))?;
-        Ok(found.into_iter().find(|value| value.version != 0 && !value.deleted).map(stored))
+        Ok(found.into_iter().find(is_there).map(stored))
     }
 
     fn expiry_of(&self, table: Table, key: &[u8]) -> Result<Option<u64>> {
+        if let Some(known) = self.expiries.lock().remove(&(self.at()?, key_of(table, key)?)) {
+            return Ok(known);
+        }
         Ok(self.get(table, key)?.map(|stored| stored.expires_at))
+    }
+
+    fn read_expiries_ahead(&self, table: Table, keys: &mut dyn Iterator<Item = &[u8]>) -> Result<()> {
+        let (at, keys) = (self.at()?, keys.map(|key| key_of(table, key)).collect::<Result<Vec<_>>>()?);
+        let values = self.wait(self.client.cluster().stored(at, &keys))?;
+        let expiries = values.iter().map(|value| is_there(value).then_some(value.expires_at));
+        *self.expiries.lock() = keys.into_iter().map(|key| (at, key)).zip(expiries).collect();
+        Ok(())
     }
 
     fn scan(

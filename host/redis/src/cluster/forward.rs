@@ -20,6 +20,8 @@ const COMMANDS_MAX: usize = 128;
 /// Bytes of a batch, and what an argument takes beside its own.
 const BYTES_MAX: usize = 256 << 10;
 const ARG_BYTES: usize = 16;
+/// How far the removal of expired keys may fall behind before commands that set an expiry help with it.
+const EXPIRY_LAG_MS: u64 = 10_000;
 
 /// A command that can be forwarded.
 pub(crate) struct Forwarded {
@@ -62,6 +64,12 @@ impl Server {
             if entry.command.name == "set" && args.len() > 4 { Needs::Elements } else { entry.at_leader? };
         let bytes = args.iter().map(|arg| ARG_BYTES + arg.len()).sum();
         if bytes > BYTES_MAX || !self.is_ordinary(client, entry, args) {
+            return None;
+        }
+        // Expiries must not come faster than they go, and a transaction removes some keys first.
+        let lags = self.state.config.active_expire
+            && self.keys.next_due().saturating_add(EXPIRY_LAG_MS) < self.clock.unix_ms();
+        if lags && needs == Needs::Elements && matches!(entry.command.group, "string" | "generic") {
             return None;
         }
         let db = client.borrow().db;

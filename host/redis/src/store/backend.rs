@@ -153,6 +153,14 @@ pub trait Backend: Send + Sync {
     /// What the store met.
     fn expiry_of(&self, table: Table, key: &[u8]) -> Result<Option<u64>>;
 
+    /// [`Backend::expiry_of`] is about to be called for these keys. A store that has to ask others can ask for all at once.
+    ///
+    /// # Errors
+    /// What the store met.
+    fn read_expiries_ahead(&self, _table: Table, _keys: &mut dyn Iterator<Item = &[u8]>) -> Result<()> {
+        Ok(())
+    }
+
     /// As [`Backend::get`], of an entry whose value nobody looks at: a store may leave it where it is.
     ///
     /// # Errors

@@ -142,6 +142,9 @@ impl Keyspace {
             due.push((time, key.to_vec(), cursor.entry()?.value));
         }
         drop(cursor);
+        self.txn
+            .backend()
+            .read_expiries_ahead(Table::Keys(space), &mut due.iter().map(|(_, key, _)| &key[..]))?;
         for (time, key, row) in &due {
             self.take_row(space, *time, key, row)?;
         }
