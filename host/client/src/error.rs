@@ -81,6 +81,9 @@ pub enum ClusterError {
         /// Why no answer came.
         why: Box<ClusterError>,
     },
+    /// A change feed is behind the history that the cluster keeps. Start again from a snapshot.
+    #[error("the cluster no longer has all changes since timestamp {0}")]
+    HistoryGone(u64),
     /// The command is larger than the cluster takes. Cut it.
     #[error("the command is above the cluster's limit of {0} bytes")]
     TooLarge(u64),
@@ -133,6 +136,7 @@ impl ClusterError {
             Self::NoCluster(_)
             | Self::OtherCluster { .. }
             | Self::Denied { .. }
+            | Self::HistoryGone(_)
             | Self::TooLarge(_)
             | Self::Invalid(_)
             | Self::Protocol { .. }

@@ -18,7 +18,7 @@ mod wire;
 
 #[cfg(feature = "wire")]
 pub use blocking::Client;
-pub use cluster::{Cluster, Hold, Page, Span, Txn};
+pub use cluster::{Cluster, Feed, Hold, Page, Position, Span, Txn};
 pub use error::{ClusterError, NextStep, Result};
 pub use net::{Job, Net, Unreachable};
 #[cfg(feature = "wire")]
@@ -26,9 +26,10 @@ pub use nokv_net::{CredentialFiles, Credentials};
 pub use nokv_percolator::unix_ms;
 pub use nokv_proto::Bytes;
 pub use nokv_proto::v1::{
-    Mutation, MutationKind, OverviewAnswer, Pair, Sickness, StatusAnswer, StoreInfo, StoreState, Value,
+    Change, Mutation, MutationKind, OverviewAnswer, Pair, Sickness, StatusAnswer, StoreInfo, StoreState,
+    Value,
 };
-pub use options::ClusterOptions;
+pub use options::{ClusterOptions, PAIR_BYTES_MAX};
 #[cfg(feature = "wire")]
 pub use wire::Wire;
 

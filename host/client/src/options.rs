@@ -40,7 +40,7 @@ pub(crate) const REQUESTS_AT_ONCE: usize = 16;
 pub(crate) const ONE_ROUND_BYTES: usize = 4 << 20;
 
 /// One key with its value. A store takes commands of 8 MiB, and the first key of a transaction goes along.
-pub(crate) const PAIR_BYTES_MAX: usize = (8 << 20) - (256 << 10);
+pub const PAIR_BYTES_MAX: usize = (8 << 20) - (256 << 10);
 
 /// Keys and values of one transaction, in bytes.
 pub(crate) const WRITE_BYTES_MAX: usize = 64 << 20;

@@ -4,7 +4,7 @@
 //! cluster key = space u8, user's key
 //! space         0  the control region
 //!          1..=200  column family 0..=199
-//!        201..=255  the Redis front
+//!        201..=255  the Redis front, and the mark of a restore
 //! ```
 //! Who may call it: whoever turns keys of users into keys of the cluster, or back.
 //!
@@ -24,6 +24,12 @@ pub const FAMILIES: u32 = 200;
 
 /// The longest key of a user, in bytes.
 pub const USER_KEY_BYTES_MAX: usize = KEY_BYTES_MAX - 1;
+
+/// The first key behind the control region.
+pub const FIRST_KEY: Bytes = Bytes::from_static(&[1]);
+
+/// This key exists while a backup is being restored.
+pub const RESTORE_MARK: Bytes = Bytes::from_static(b"\xffrestore");
 
 /// A part of the key space that belongs to somebody.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,6 +70,11 @@ impl Space {
         Ok([&[self.0], key].concat().into())
     }
 
+    /// The user's key in a cluster key of this space; `None` for any other key.
+    pub fn strip(self, key: &[u8]) -> Option<&[u8]> {
+        key.strip_prefix(&[self.0])
+    }
+
     /// The keys in `lower..upper` that start with `prefix`. No `upper`: to the end of the space.
     pub fn span(self, prefix: &[u8], lower: &[u8], upper: Option<&[u8]>) -> Span {
         let within = |key: &[u8]| -> Bytes { [&[self.0], key].concat().into() };
@@ -73,6 +84,24 @@ impl Space {
         }
         Span { start: within(prefix).max(within(lower)), end, ..Span::default() }
     }
+}
+
+/// The tables of the Redis front.
+pub mod front {
+    use super::Space;
+
+    /// Keys of the databases from 1 on.
+    pub const KEYS: Space = Space::of_front(0);
+    /// Elements of collections.
+    pub const ELEMENTS: Space = Space::of_front(1);
+    /// Members of sorted sets by score.
+    pub const SCORES: Space = Space::of_front(2);
+    /// Keys by expiry.
+    pub const EXPIRIES: Space = Space::of_front(3);
+    /// Functions, and what describes the other tables.
+    pub const SYSTEM: Space = Space::of_front(4);
+    /// Where running servers leave notes for each other.
+    pub const NOTES: Space = Space::of_front(5);
 }
 
 /// The cluster's key for `key` of a column family.

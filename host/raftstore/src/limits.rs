@@ -20,6 +20,8 @@ pub const UNAPPLIED_BYTES_MAX: usize = 256 << 20;
 pub const LOCK_MS_MAX: u64 = 600_000;
 /// An answer to a scan or a list of keys is cut at this size.
 pub const ANSWER_BYTES: usize = 1 << 20;
+/// A page of a change feed; one change always goes.
+pub const CHANGES_BYTES_MAX: usize = 4 << 20;
 /// Pairs of one answer.
 pub const ANSWER_PAIRS_MAX: usize = 10_000;
 /// Keys that one answer to a scan looks at, deleted ones included.

@@ -18,6 +18,8 @@ use crate::planted::{self, Bug};
 use crate::refusal::{lock_of, refused};
 use crate::rows;
 
+mod changes;
+
 /// Reads, and gives what the caller is answered.
 ///
 /// # Errors
@@ -28,6 +30,8 @@ pub fn run<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Result<Answer
     let at = match &permit.read {
         Read::Get(get) => get.at,
         Read::Scan(scan) => scan.at,
+        // 0 would mean "the newest values".
+        Read::Changes(changes) => changes.from.as_ref().map_or(0, |from| from.after).max(1),
     };
     if at != 0 && state.as_ref().is_some_and(|state| at < state.readable_from) {
         return Ok(refused(Why::RolledBack(true)));
@@ -42,6 +46,7 @@ pub fn run<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Result<Answer
     match &permit.read {
         Read::Get(get) => look.get(get),
         Read::Scan(scan) => look.scan(scan, &region),
+        Read::Changes(changes) => look.changes(changes, &region, permit.peer),
     }
 }
 
@@ -98,13 +103,12 @@ impl<V: Vfs, I: MemIndex> Look<'_, V, I> {
     }
 
     /// The first lock in the way, in the direction of the scan.
-    fn first_lock(&self, scan: &v1::Scan, options: &IterOptions) -> Result<Option<v1::Lock>> {
-        let reader = Reader { at: (scan.at != 0).then_some(scan.at), pushed: &scan.pushed };
+    fn first_lock(&self, reader: &Reader<'_>, options: &IterOptions) -> Result<Option<v1::Lock>> {
         let options = IterOptions { cf: CfId::LOCK, ..options.clone() };
         for row in self.db.iter_at(self.snapshot, options)? {
             let (key, row) = row?;
             let lock = decode_lock(&row)?;
-            if is_in_the_way(&lock, &reader) {
+            if is_in_the_way(&lock, reader) {
                 return Ok(Some(lock_of(&key, &lock)));
             }
         }
@@ -120,7 +124,8 @@ impl<V: Vfs, I: MemIndex> Look<'_, V, I> {
             reverse: scan.reverse,
             ..Default::default()
         };
-        let lock = self.first_lock(scan, &options)?;
+        let reader = Reader { at: (scan.at != 0).then_some(scan.at), pushed: &scan.pushed };
+        let lock = self.first_lock(&reader, &options)?;
         match &lock {
             Some(lock) if scan.reverse => options.lower = Some([&lock.key[..], &[0]].concat()),
             Some(lock) => options.upper = Some(lock.key.to_vec()),
@@ -138,11 +143,13 @@ impl<V: Vfs, I: MemIndex> Look<'_, V, I> {
         {
             if let (Some(key), Some(entry)) = (iter.key().map(<[u8]>::to_vec), iter.entry()?) {
                 let mut value = value_of(&entry.value, entry.version.0, entry.meta)?;
-                if scan.keys_only {
-                    value.value.clear();
+                // Also those that are left out: they were read.
+                bytes += if scan.keys_only { 0 } else { value.value.len() };
+                if scan.keys_only || value.version <= scan.values_above {
+                    value.value = Default::default();
                 }
                 if !value.deleted {
-                    bytes += key.len() + value.value.len();
+                    bytes += key.len();
                     pairs.push(Pair { key: key.into(), value: Some(value) });
                 }
             }

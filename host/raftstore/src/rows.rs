@@ -135,6 +135,19 @@ pub fn state_at<V: Vfs, I: MemIndex>(
     entry.map(|entry| decode(&entry.value)).transpose()
 }
 
+/// The sequence number at which the last batch that a replica applied ends, at a snapshot.
+///
+/// # Errors
+/// What the database met.
+pub fn applied_seq_at<V: Vfs, I: MemIndex>(
+    db: &Db<V, I>,
+    snapshot: &nokv_db::Snapshot<V, I>,
+    peer: u64,
+) -> Result<nokv_db::Seq> {
+    let entry = db.get_at(snapshot, FAMILY, &key(b'a', peer), nokv_db::Version::MAX)?;
+    Ok(entry.map_or(snapshot.seq(), |entry| entry.seq))
+}
+
 /// How far a replica has applied at a snapshot.
 ///
 /// # Errors

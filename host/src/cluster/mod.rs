@@ -2,6 +2,7 @@
 //!
 //! Who may call it: programs that are a node, and the command line. Programs that use a cluster need only its [`Client`].
 
+pub mod backup;
 mod join;
 pub mod local;
 mod node;
@@ -12,7 +13,7 @@ pub(crate) mod tinykv;
 pub mod tokens;
 
 pub use node::{Node, NodeError, NodeOptions};
-pub use nokv_client::{Client, ClusterError, ClusterOptions};
+pub use nokv_client::{Change, Client, ClusterError, ClusterOptions, Feed, Position, Span, space};
 pub use nokv_net::{CredentialFiles, Credentials};
 pub use nokv_proto::v1::StoreInfo;
 pub use nokv_raftstore::server::SnapshotCounters;

@@ -259,7 +259,7 @@ pub(super) fn from_inside(address: SocketAddr) -> String {
 const MEM_TABLE_BYTES_MIN: usize = 32 << 20;
 
 /// The options that a store has to have.
-fn database(options: Options) -> Options {
+pub(super) fn database(options: Options) -> Options {
     Options {
         // What is applied was decided by the leader: no store may refuse it for reasons of its own.
         mem_table_bytes: options.mem_table_bytes.max(MEM_TABLE_BYTES_MIN),

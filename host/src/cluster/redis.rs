@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use nokv_client::space::Space;
+use nokv_client::space::front::{self, NOTES};
 use nokv_client::{Bytes, Client, ClusterError, Mutation, MutationKind, Span, Txn, Wire};
 use nokv_db::core::formats::redis::{SYSTEM_BUILDING, collection_prefix, split_building};
 use nokv_db::stats::RedisMetrics;
@@ -47,8 +48,6 @@ const PIECE_BYTES: usize = 4 << 20;
 const FIRST_PAGE: u32 = 32;
 /// Each next page is so many times larger.
 const PAGE_GROWTH: u32 = 8;
-/// Where servers leave notes for each other.
-const NOTES: Space = Space::of_front(5);
 
 /// The store of a Redis server on a cluster.
 pub struct Gateway {
@@ -74,11 +73,11 @@ pub struct Gateway {
 fn place_of(table: Table) -> Result<(Space, Option<u8>)> {
     Ok(match table {
         Table::Keys(0) => (Space::of_family(nokv_db::CfId::DEFAULT)?, None),
-        Table::Keys(space) => (Space::of_front(0), Some(space)),
-        Table::Elements => (Space::of_front(1), None),
-        Table::Scores => (Space::of_front(2), None),
-        Table::Expiries => (Space::of_front(3), None),
-        Table::System => (Space::of_front(4), None),
+        Table::Keys(space) => (front::KEYS, Some(space)),
+        Table::Elements => (front::ELEMENTS, None),
+        Table::Scores => (front::SCORES, None),
+        Table::Expiries => (front::EXPIRIES, None),
+        Table::System => (front::SYSTEM, None),
     })
 }
 

@@ -5,6 +5,7 @@
 //!
 //! ```text
 //! read, scan, txn    what programs call
+//! feed               the changes of a range, in commit order
 //! write              a write or commit: in one round if one region has all its keys, else by `two_phase`
 //! locks              what others left behind, or are busy with
 //! gateway            programs that run at a leader; the board
@@ -31,6 +32,7 @@ use crate::patience::Patience;
 
 mod admin;
 mod background;
+mod feed;
 mod gateway;
 mod group;
 mod holds;
@@ -45,6 +47,7 @@ mod two_phase;
 mod txn;
 mod write;
 
+pub use feed::{Feed, Position};
 pub use holds::Hold;
 pub use scan::{Page, Span};
 pub use txn::Txn;
@@ -103,6 +106,11 @@ impl<N: Net> Cluster<N> {
     /// The world that it was made with.
     pub fn net(&self) -> &N {
         &self.inner.net
+    }
+
+    /// The id of the cluster; 0 until a store has answered.
+    pub fn id(&self) -> u64 {
+        self.inner.id.load(std::sync::atomic::Ordering::Relaxed)
     }
 
     /// Regions that this client knows at the moment.

@@ -32,6 +32,8 @@ pub struct Span {
     pub keys_only: bool,
     /// With pairs that expired.
     pub with_expired: bool,
+    /// Values that were committed up to this timestamp may come empty: the caller has them.
+    pub values_above: u64,
 }
 
 /// A piece of a range.
@@ -104,6 +106,7 @@ impl<N: Net> Cluster<N> {
                 at: reader.at,
                 reverse: span.reverse,
                 keys_only: span.keys_only,
+                values_above: span.values_above,
                 pushed: reader.passed(),
             });
             match self.try_at(&route, scan, 0, &patience).await {

@@ -583,6 +583,80 @@ pub struct Heard {
     #[prost(message, repeated, tag = "6")]
     pub members: ::prost::alloc::vec::Vec<Member>,
 }
+/// Asks the leader of a region for the first changes of a key range, ordered by commit timestamp and then by key.
+/// It is refused as `rolled_back` if the region's history does not reach back to `from`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Changes {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub start: ::prost::bytes::Bytes,
+    /// Not included; empty = to the last key.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub end: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "3")]
+    pub from: ::core::option::Option<FeedPosition>,
+    /// The highest commit timestamp. As after any read, nothing commits at or below it afterwards.
+    #[prost(uint64, tag = "4")]
+    pub at: u64,
+    /// As in Get.
+    #[prost(uint64, repeated, tag = "5")]
+    pub pushed: ::prost::alloc::vec::Vec<u64>,
+    /// The most bytes of the answer. A change exactly at `from` is given whatever its size.
+    #[prost(uint32, tag = "6")]
+    pub bytes: u32,
+    /// From the answer that gave `from` for these keys. Optional: it only saves work.
+    #[prost(message, optional, tag = "7")]
+    pub hint: ::core::option::Option<FeedHint>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ChangeList {
+    #[prost(message, repeated, tag = "1")]
+    pub changes: ::prost::alloc::vec::Vec<Change>,
+    /// The answer covers the keys from `start` up to this one, which may be less than was asked for.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub end: ::prost::bytes::Bytes,
+    /// Where to go on with these keys: at the first change that did not fit, or behind `at`.
+    #[prost(message, optional, tag = "3")]
+    pub next: ::core::option::Option<FeedPosition>,
+    #[prost(message, optional, tag = "4")]
+    pub hint: ::core::option::Option<FeedHint>,
+}
+/// A committed write of one key.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Change {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    /// The commit timestamp.
+    #[prost(uint64, tag = "2")]
+    pub commit: u64,
+    #[prost(bool, tag = "3")]
+    pub deleted: bool,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub value: ::prost::bytes::Bytes,
+    /// The caller's byte.
+    #[prost(uint32, tag = "5")]
+    pub meta: u32,
+    /// Unix milliseconds; 0 = never.
+    #[prost(uint64, tag = "6")]
+    pub expires_at: u64,
+}
+/// Behind all commits up to `after`, and behind the keys below `key` of the commit at `after` + 1.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FeedPosition {
+    #[prost(uint64, tag = "1")]
+    pub after: u64,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+}
+/// While `peer` leads in `term`, all further changes have a sequence number above `seq` in its database.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FeedHint {
+    #[prost(uint64, tag = "1")]
+    pub peer: u64,
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    #[prost(uint64, tag = "3")]
+    pub seq: u64,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Request {
     /// The caller's number, which the answer repeats.
@@ -604,7 +678,7 @@ pub struct Request {
     pub time_token: u64,
     #[prost(
         oneof = "request::Command",
-        tags = "10, 11, 12, 13, 14, 15, 16, 40, 20, 21, 41, 42, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31"
+        tags = "10, 11, 50, 12, 13, 14, 15, 16, 40, 20, 21, 41, 42, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31"
     )]
     pub command: ::core::option::Option<request::Command>,
 }
@@ -617,6 +691,8 @@ pub mod request {
         Get(super::Get),
         #[prost(message, tag = "11")]
         Scan(super::Scan),
+        #[prost(message, tag = "50")]
+        Changes(super::Changes),
         #[prost(message, tag = "12")]
         Write(super::Write),
         #[prost(message, tag = "13")]
@@ -669,7 +745,7 @@ pub struct Response {
     pub id: u64,
     #[prost(
         oneof = "response::Answer",
-        tags = "2, 10, 11, 12, 13, 16, 40, 41, 20, 21, 22, 23, 24, 30, 31"
+        tags = "2, 10, 11, 50, 12, 13, 16, 40, 41, 20, 21, 22, 23, 24, 30, 31"
     )]
     pub answer: ::core::option::Option<response::Answer>,
 }
@@ -683,6 +759,8 @@ pub mod response {
         Values(super::Values),
         #[prost(message, tag = "11")]
         Pairs(super::Pairs),
+        #[prost(message, tag = "50")]
+        ChangeList(super::ChangeList),
         #[prost(message, tag = "12")]
         Written(super::Written),
         #[prost(message, tag = "13")]
@@ -865,6 +943,9 @@ pub struct Scan {
     pub reverse: bool,
     #[prost(bool, tag = "6")]
     pub keys_only: bool,
+    /// The caller has the values that were committed up to this timestamp: they may be left out.
+    #[prost(uint64, tag = "50")]
+    pub values_above: u64,
     #[prost(uint64, repeated, tag = "7")]
     pub pushed: ::prost::alloc::vec::Vec<u64>,
 }

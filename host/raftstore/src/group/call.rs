@@ -47,6 +47,7 @@ fn keys_of(command: &Command) -> Vec<&[u8]> {
     match command {
         Command::Get(get) => all(&get.keys),
         Command::Scan(scan) => vec![&scan.start],
+        Command::Changes(changes) => vec![&changes.start],
         Command::Write(write) => {
             let mut keys = of_mutations(&write.mutations);
             keys.extend(write.mutations.iter().map(|m| &m.key[..]));
@@ -107,6 +108,7 @@ fn timestamp_of(command: &Command) -> u64 {
     match command {
         Command::Get(get) => get.at,
         Command::Scan(scan) => scan.at,
+        Command::Changes(changes) => changes.at,
         Command::Write(write) => write.start.saturating_add(1),
         Command::Run(run) => run.start.saturating_add(1),
         Command::Prewrite(prewrite) => prewrite.start,
@@ -137,6 +139,7 @@ impl Group {
         match command {
             Command::Get(get) => self.read(ticket, get.at, Read::Get(get)),
             Command::Scan(scan) => self.read(ticket, scan.at, Read::Scan(scan)),
+            Command::Changes(changes) => self.read(ticket, changes.at, Read::Changes(changes)),
             Command::Time(time) if planted::is(Bug::TimeWithoutRound) => {
                 self.hand_out(ticket, (time.count, time.above), around.now);
             }

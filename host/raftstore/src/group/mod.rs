@@ -103,6 +103,8 @@ pub enum Read {
     Get(v1::Get),
     /// A range.
     Scan(v1::Scan),
+    /// What was committed in a range. Only a leader may read it.
+    Changes(v1::Changes),
 }
 
 /// What waits for a confirmed leader.

@@ -31,6 +31,7 @@ pub(super) fn check(caller: &Caller, command: &Command) -> Result<(), String> {
         Command::Hold(_) => Ok(()),
         Command::Get(get) => caller.require_keys(Read, &get.keys),
         Command::Scan(scan) => caller.require_range(Read, &scan.start, &scan.end),
+        Command::Changes(changes) => caller.require_range(Read, &changes.start, &changes.end),
         // A mutation that only checks its key counts, too: it can lock the key, and leave an outcome there.
         Command::Write(write) => caller.require_keys(Write, write.mutations.iter().map(|m| &m.key)),
         Command::Prewrite(prewrite) => {

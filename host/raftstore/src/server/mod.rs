@@ -123,6 +123,25 @@ impl ServerOptions {
             split_load: limits::SPLIT_LOAD,
         }
     }
+
+    /// The options of its store, which others reach at `address`.
+    pub fn store(&self, address: String) -> StoreOptions {
+        StoreOptions {
+            id: self.id,
+            address,
+            others: self.others.clone(),
+            seed: self.seed,
+            evaluator: self.evaluator.clone(),
+            raft: self.raft.clone(),
+            split_bytes: self.split_bytes,
+            history_ms: self.history.as_millis() as u64,
+            zone: self.zone.clone(),
+            no_data: self.no_data,
+            level: self.level,
+            reserve_bytes: self.reserve_bytes,
+            split_load: self.split_load,
+        }
+    }
 }
 
 /// Why a server does not start.
@@ -181,24 +200,7 @@ impl Server {
         let address = listener.local_addr().map_err(listen)?;
         let advertised =
             if options.address.is_empty() { address.to_string() } else { options.address.clone() };
-        let store = Store::open(
-            db.clone(),
-            StoreOptions {
-                id: options.id,
-                address: advertised,
-                others: options.others.clone(),
-                seed: options.seed,
-                evaluator: options.evaluator.clone(),
-                raft: options.raft.clone(),
-                split_bytes: options.split_bytes,
-                history_ms: options.history.as_millis() as u64,
-                zone: options.zone.clone(),
-                no_data: options.no_data,
-                level: options.level,
-                reserve_bytes: options.reserve_bytes,
-                split_load: options.split_load,
-            },
-        )?;
+        let store = Store::open(db.clone(), options.store(advertised))?;
         let (inputs, receiver) = input::channel(store.cluster());
         let budget = Arc::new(Budget::new(options.snapshot_rate, options.snapshot_patience));
         let (parts, snapshots) = (Parts::new(db.clone(), budget.clone()), budget.counters.clone());

@@ -9,6 +9,8 @@ use clap::{Args, Subcommand};
 
 use crate::cli::top::interval;
 
+pub mod data;
+
 /// `nokv cluster COMMAND`.
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
@@ -81,6 +83,10 @@ Example:
     ///
     /// New nodes need no such command: see `nokv serve --join`.
     Add(AddArgs),
+
+    /// Backups, the change feed, export and promotion.
+    #[command(flatten)]
+    Data(data::DataCommand),
 }
 
 /// How long a command goes on.

@@ -20,6 +20,9 @@ use crate::cli::units::whole_seconds;
 use crate::cli::{Session, bytes_of, output};
 use crate::cluster::{Client, ClusterError, ClusterOptions};
 
+mod changes;
+mod data;
+
 /// How often a command that waits looks at the cluster.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// All members of a region know of a change after this time. Until then, some may still count on the store that left.
@@ -149,6 +152,7 @@ impl<B: Backend> Session<'_, B> {
             }
             ClusterCommand::Init(args) => self.init(&Asked::new(addresses, args.patience)?, args.replicas),
             ClusterCommand::Merge(args) => self.merge(&open(&args.patience)?, args.region),
+            ClusterCommand::Data(command) => self.copy_data(addresses, command),
             ClusterCommand::Split(args) => self.split(&open(&args.patience)?, args),
             ClusterCommand::Move(args) => {
                 let &super::commands::MoveArgs { region, from, to, .. } = args;
@@ -212,6 +216,7 @@ impl<B: Backend> Session<'_, B> {
             std::thread::sleep(LOOK_EVERY);
             shape = asked.shape()?;
         }
+        self.check_not_restoring(asked, &shape)?;
         match self.json {
             true => self.answer(&shape.status_json())?,
             false => shape.status(self.out).map_err(|error| Failure::output(&error))?,

@@ -110,6 +110,11 @@ fn form(client: &Client, local: &mut Local, signals: &mut Signals, place: &str) 
 
 impl<B: Backend> Session<'_, B> {
     pub(in crate::cli) fn cluster(&mut self, dir: &Path, args: &ClusterArgs) -> Result<()> {
+        if let Some(super::commands::ClusterCommand::Data(command)) = &args.command
+            && let Some(done) = self.on_files(dir, command)
+        {
+            return done;
+        }
         if let Some(command) = &args.command {
             return self.operate(&nodes_in(dir)?, command);
         }

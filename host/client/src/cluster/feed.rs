@@ -1,0 +1,246 @@
+//! The change feed: all committed changes of a key range, ordered by commit timestamp and then by key.
+//!
+//! A feed works in rounds. A round takes a timestamp and reads every part of the range up to it, always the parts that are
+//! furthest behind. A part lies in one region: a store that answers for fewer keys cuts it in two.
+//!
+//! 1. A change is given out when no part is behind it.
+//! 2. Once a part was read at a timestamp, nothing commits there at or below it. So no change appears behind a position.
+//! 3. An error or a dropped future loses nothing: the next call goes on at the same position.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+
+use nokv_proto::Bytes;
+use nokv_proto::v1::request::Command;
+use nokv_proto::v1::response::Answer;
+use nokv_proto::v1::{Change, ChangeList, Changes, FeedHint, FeedPosition};
+
+use super::group::check_key;
+use super::locks::Reader;
+use super::send::{Miss, Refused, protocol, run_all};
+use super::{Cluster, Hold, Span};
+use crate::error::{ClusterError, Result};
+use crate::net::Net;
+use crate::space::FIRST_KEY;
+
+/// The first page of each part in a round.
+const FIRST_PAGE_BYTES: usize = 64 << 10;
+/// Later pages of all parts together.
+const PAGES_BYTES: usize = 64 << 20;
+
+/// A place between two changes. As text it is a timestamp, with `.` and a key in hexadecimal if it lies inside a commit.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Position {
+    /// All commits up to this timestamp are before it,
+    after: u64,
+    /// and the keys below this one of the next timestamp.
+    key: Bytes,
+}
+
+impl Position {
+    /// Behind all that a snapshot at `timestamp` shows.
+    pub const fn after(timestamp: u64) -> Self {
+        Self { after: timestamp, key: Bytes::new() }
+    }
+
+    /// Right behind a change.
+    pub fn behind(change: &Change) -> Self {
+        Self { key: [&change.key[..], &[0]].concat().into(), ..Self::before(change) }
+    }
+
+    fn before(change: &Change) -> Self {
+        Self { after: change.commit.saturating_sub(1), key: change.key.clone() }
+    }
+
+    /// All transactions up to this timestamp lie wholly before the position.
+    pub const fn timestamp(&self) -> u64 {
+        self.after
+    }
+}
+
+impl fmt::Display for Position {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", self.after, if self.key.is_empty() { "" } else { "." })?;
+        self.key.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+    }
+}
+
+impl FromStr for Position {
+    type Err = ClusterError;
+
+    fn from_str(text: &str) -> Result<Self> {
+        let (after, key) = text.split_once('.').unwrap_or((text, ""));
+        let digit = |pair: &[u8], at: usize| char::from(*pair.get(at)?).to_digit(16);
+        let byte = |pair: &[u8]| Some((digit(pair, 0)? << 4 | digit(pair, 1)?) as u8);
+        match (after.parse(), key.as_bytes().chunks(2).map(byte).collect()) {
+            (Ok(after), Some(key)) => Ok(Self { after, key }),
+            _ => Err(ClusterError::Invalid(format!("{text:?} is neither a timestamp nor a position"))),
+        }
+    }
+}
+
+/// Keys that are asked for together.
+#[derive(Debug, Clone)]
+struct Part {
+    start: Bytes,
+    end: Bytes,
+    /// Its changes before this position were read.
+    next: Position,
+    hint: FeedHint,
+    /// It has answered in this round.
+    has_answered: bool,
+}
+
+impl Part {
+    /// Where the part goes on after an answer. `None` if that does not fit the question.
+    fn next_after(&self, list: &ChangeList, at: u64) -> Option<Position> {
+        let next = list.next.clone().map(|FeedPosition { after, key }| Position { after, key })?;
+        let is_below = |key: &Bytes, end: &Bytes| end.is_empty() || key < end;
+        let ends_within = list.end == self.end || (list.end > self.start && is_below(&list.end, &self.end));
+        let is_within = |change: &Change| {
+            let in_range = change.key >= self.start && is_below(&change.key, &list.end);
+            in_range && (&self.next..&next).contains(&&Position::before(change))
+        };
+        let goes_on = self.next < next && next <= Position::after(at);
+        (ends_within && goes_on && list.changes.iter().all(is_within)).then_some(next)
+    }
+}
+
+/// See [`Cluster::changes_since`].
+pub struct Feed<N: Net> {
+    cluster: Cluster<N>,
+    position: Position,
+    /// The timestamp of the round.
+    at: u64,
+    /// In the order of their keys, without gaps.
+    parts: Vec<Part>,
+    /// Read, but some part is still behind them.
+    waiting: BTreeMap<Position, Change>,
+    hold: Hold<N>,
+}
+
+impl<N: Net> Cluster<N> {
+    /// The changes of the keys from `span.start` to `span.end`, from a position on. While the feed lives, the cluster keeps its
+    /// history back to the feed's position, as for [`Cluster::hold`].
+    ///
+    /// # Errors
+    /// [`ClusterError::Invalid`] for a position in the future. One that is too old fails in [`Feed::next`].
+    pub async fn changes_since(&self, span: &Span, from: Position) -> Result<Feed<N>> {
+        let at = self.timestamps(1).await?;
+        if from.after >= at {
+            return Err(ClusterError::Invalid(format!("position {from} is ahead of this cluster's time")));
+        }
+        let (start, end) = (span.start.clone().max(FIRST_KEY), span.end.clone());
+        check_key(&start)?;
+        let all = Part { start, end, next: from.clone(), hint: FeedHint::default(), has_answered: false };
+        let parts = if all.end.is_empty() || all.start < all.end { vec![all] } else { Vec::new() };
+        let hold = self.hold(from.after);
+        Ok(Feed { cluster: self.clone(), position: from, at, parts, waiting: BTreeMap::new(), hold })
+    }
+
+    async fn changes_of(&self, part: &Part, at: u64, bytes: usize) -> Result<(ChangeList, Position)> {
+        let (mut patience, mut reader) = (self.patience(), Reader::at(at));
+        loop {
+            let route = self.locate(&part.start, &mut patience).await?;
+            let changes = Command::Changes(Changes {
+                start: part.start.clone(),
+                end: part.end.clone(),
+                from: Some(FeedPosition { after: part.next.after, key: part.next.key.clone() }),
+                at,
+                pushed: reader.passed(),
+                bytes: bytes as u32,
+                hint: Some(part.hint),
+            });
+            let unfit = || protocol(&route.address, "other changes than were asked for");
+            match self.try_at(&route, changes, 0, &patience).await {
+                Ok(Answer::ChangeList(list)) => {
+                    return part.next_after(&list, at).map(|next| (list, next)).ok_or_else(unfit);
+                }
+                Ok(_) => return Err(unfit()),
+                Err(Miss::Never(error)) => return Err(error),
+                Err(Miss::Again(again)) => self.go_on(again, &mut patience).await?,
+                Err(Miss::Refused(Refused::Locked(lock))) => {
+                    self.read_past(lock, &mut reader, &mut patience).await?;
+                }
+                Err(Miss::Refused(Refused::RolledBack)) => {
+                    return Err(ClusterError::HistoryGone(part.next.after));
+                }
+                Err(Miss::Refused(refused)) => return Err(refused.into_error()),
+            }
+        }
+    }
+}
+
+impl<N: Net> Feed<N> {
+    /// Behind all changes that were given out. It also moves on while nothing changes.
+    pub const fn position(&self) -> &Position {
+        &self.position
+    }
+
+    /// Has it given out all changes of its round? The next call starts another round: pause before it.
+    pub const fn is_caught_up(&self) -> bool {
+        self.position.after >= self.at
+    }
+
+    /// The next changes. It does not wait for new ones: there are none only if the feed [is caught up](Feed::is_caught_up).
+    ///
+    /// # Errors
+    /// [`ClusterError::HistoryGone`]. After any other error, call again.
+    pub async fn next(&mut self) -> Result<Vec<Change>> {
+        // Not earlier: the caller may still fail to store the last changes, and open a new feed before them.
+        self.hold = self.cluster.hold(self.position.after);
+        if self.is_caught_up() {
+            self.at = self.cluster.timestamps(1).await?;
+            self.join_parts();
+        }
+        loop {
+            self.read_hindmost().await?;
+            let hindmost = self.parts.iter().map(|part| &part.next).min();
+            self.position = hindmost.cloned().unwrap_or(Position::after(self.at));
+            let later = self.waiting.split_off(&self.position);
+            let ready = std::mem::replace(&mut self.waiting, later);
+            if !ready.is_empty() || self.is_caught_up() {
+                return Ok(ready.into_values().collect());
+            }
+        }
+    }
+
+    /// Between rounds all parts have one position. Neighbours that one replica answered for become one part again.
+    fn join_parts(&mut self) {
+        self.parts.dedup_by(|right, left| {
+            let is_one = (left.hint.peer, left.hint.term) == (right.hint.peer, right.hint.term);
+            if is_one {
+                left.end = right.end.clone();
+                left.hint.seq = left.hint.seq.min(right.hint.seq);
+            }
+            is_one
+        });
+        self.parts.iter_mut().for_each(|part| part.has_answered = false);
+    }
+
+    /// Reads a page of each part that stands at the feed's position.
+    async fn read_hindmost(&mut self) -> Result<()> {
+        let (cluster, at) = (&self.cluster, self.at);
+        let share = FIRST_PAGE_BYTES.max(PAGES_BYTES / self.parts.len().max(1));
+        let mut reads = Vec::new();
+        for (index, part) in self.parts.iter().enumerate() {
+            if part.next == self.position {
+                let bytes = if part.has_answered { share } else { FIRST_PAGE_BYTES };
+                reads.push(async move { Ok((index, cluster.changes_of(part, at, bytes).await?)) });
+            }
+        }
+        let pages = run_all(reads).await.into_iter().collect::<Result<Vec<_>>>()?;
+        for (index, (list, next)) in pages {
+            let part = self.parts[index].clone();
+            if list.end != part.end {
+                self.parts.push(Part { start: list.end.clone(), ..part.clone() });
+            }
+            let hint = list.hint.unwrap_or_default();
+            self.parts[index] = Part { start: part.start, end: list.end, next, hint, has_answered: true };
+            self.waiting.extend(list.changes.into_iter().map(|change| (Position::before(&change), change)));
+        }
+        self.parts.sort_by(|a, b| a.start.cmp(&b.start));
+        Ok(())
+    }
+}

@@ -1,0 +1,191 @@
+//! One page of a change feed: the first versions of a key range in commit order.
+//!
+//! Who may call it: [`super::run`], at a leader. Versions are stored by key, so a page walks its keys and keeps the oldest
+//! versions that fit. The store remembers nothing between pages.
+//!
+//! 1. A table is left out if its versions are too old, or if the caller's hint says that its entries are.
+//! 2. A hint counts only for the leader and term that gave it. A store uses sequence numbers again after a crash, but it never
+//!    leads in the same term again.
+
+use std::collections::BTreeMap;
+
+use nokv_db::core::engine::Entries;
+use nokv_db::core::formats::{EntryRef, KeyRef, NEVER, ValuePtr};
+use nokv_db::core::read::merge::MergeCursor;
+use nokv_db::core::read::scan::SourceCursor;
+use nokv_db::core::read::view::View;
+use nokv_db::core::table::CursorOptions;
+use nokv_db::{CfId, IterOptions, Kind, MemIndex, Result, Seq, Version, Vfs};
+use nokv_percolator::Reader;
+use nokv_proto::Bytes;
+use nokv_proto::v1::refusal::Why;
+use nokv_proto::v1::response::Answer;
+use nokv_proto::v1::{self, Change, ChangeList, Changes, FeedHint, FeedPosition, Region};
+
+use super::{Look, value_of};
+use crate::refusal::refused;
+use crate::{limits, rows};
+
+/// After so many old versions of one key, a seek to the next key is cheaper than more steps.
+const OLD_VERSIONS: usize = 8;
+
+/// A commit timestamp and a key: the order of a feed.
+type Place = (u64, Vec<u8>);
+
+/// A version as it is stored: its value may be a pointer into the value log.
+struct Stored {
+    seq: Seq,
+    kind: Kind,
+    meta: u8,
+    value: Vec<u8>,
+    /// What it takes in an answer.
+    bytes: usize,
+}
+
+/// The oldest versions from `from` on that fit `room`.
+struct Page {
+    from: Place,
+    /// All versions from here on are left for later pages.
+    next: Place,
+    /// Their sequence numbers are above this one.
+    seq: u64,
+    versions: BTreeMap<Place, Stored>,
+    bytes: usize,
+    room: usize,
+}
+
+impl Page {
+    fn leave(&mut self, seq: Seq) {
+        self.seq = self.seq.min(seq.0.saturating_sub(1));
+    }
+
+    fn offer(&mut self, key: &[u8], entry: &EntryRef<'_>) {
+        let &EntryRef { version, seq, kind, meta, value, .. } = entry;
+        if (version.0, key) >= (self.next.0, &self.next.1[..]) {
+            return self.leave(seq);
+        }
+        let pointer = (kind == Kind::Pointer).then(|| ValuePtr::decode(value).ok()).flatten();
+        let bytes = limits::ROW_BYTES + key.len() + pointer.map_or(value.len(), |to| to.value_len as usize);
+        self.versions.entry((version.0, key.to_vec())).or_insert_with(|| {
+            self.bytes += bytes;
+            Stored { seq, kind, meta, value: value.to_vec(), bytes }
+        });
+        while self.bytes > self.room
+            && let Some(last) = self.versions.last_entry().filter(|last| *last.key() != self.from)
+        {
+            let (place, stored) = last.remove_entry();
+            self.bytes -= stored.bytes;
+            self.next = place;
+            self.leave(stored.seq);
+        }
+    }
+}
+
+/// The memtables, and the tables that may hold a version of `start..end` from `commit` on that was written after `seq`.
+fn sources<V: Vfs, I: MemIndex>(
+    view: &View<V, I>,
+    (start, end): (&[u8], &[u8]),
+    commit: u64,
+    seq: Seq,
+) -> Vec<SourceCursor<V, I>> {
+    let start = KeyRef::new(CfId::DEFAULT, start);
+    let end = KeyRef::new(if end.is_empty() { CfId::LOCK } else { CfId::DEFAULT }, end);
+    let tables = view.tables.tables().filter(|table| {
+        let props = &table.meta().props;
+        let overlaps = props.smallest.as_ref() < end && start <= props.largest.as_ref();
+        overlaps && props.version_max.0 >= commit && props.seq_max > seq
+    });
+    let options = CursorOptions { fill_cache: false, ..CursorOptions::SCAN };
+    let memtables = view.memtables().map(|memtable| SourceCursor::Mem(memtable.index().cursor()));
+    memtables.chain(tables.map(|table| SourceCursor::Table(table.cursor(options)))).collect()
+}
+
+impl<V: Vfs, I: MemIndex> Look<'_, V, I> {
+    pub(super) fn changes(&self, asked: &Changes, region: &Region, peer: u64) -> Result<Answer> {
+        let from = asked.from.clone().unwrap_or_default();
+        if from.after >= asked.at {
+            return Ok(refused(Why::Invalid("changes that end before they begin".to_owned())));
+        }
+        let end = [&asked.end, &region.end].into_iter().filter(|end| !end.is_empty()).min();
+        let (lower, upper) = (Some(asked.start.to_vec()), end.map(|end| end.to_vec()));
+        let reader = Reader { at: Some(asked.at), pushed: &asked.pushed };
+        if let Some(lock) = self.first_lock(&reader, &IterOptions { lower, upper, ..Default::default() })? {
+            return Ok(refused(Why::Locked(lock)));
+        }
+        let term = rows::applied_at(self.db, self.snapshot, peer)?.map_or(0, |applied| applied.term);
+        let hint = asked.hint.filter(|hint| (hint.peer, hint.term) == (peer, term));
+        let seen = Seq(hint.map_or(0, |hint| hint.seq));
+        let mut page = Page {
+            from: (from.after + 1, from.key.to_vec()),
+            next: (asked.at.saturating_add(1), Vec::new()),
+            seq: self.snapshot.seq().0,
+            versions: BTreeMap::new(),
+            bytes: 0,
+            room: limits::CHANGES_BYTES_MAX.min(asked.bytes as usize),
+        };
+        // It keeps the value log's segments, until the values are read.
+        let view = self.db.engine().view();
+        let mut end = end.cloned().unwrap_or_default();
+        if rows::applied_seq_at(self.db, self.snapshot, peer)? > seen {
+            end = self.walk(&view, (&asked.start, &end), seen, &mut page)?.unwrap_or(end);
+        }
+        let changes = page.versions.into_iter().map(|(place, stored)| self.change(place, &stored));
+        Ok(Answer::ChangeList(ChangeList {
+            changes: changes.collect::<Result<_>>()?,
+            end,
+            next: Some(FeedPosition { after: page.next.0 - 1, key: page.next.1.into() }),
+            hint: Some(FeedHint { peer, term, seq: page.seq }),
+        }))
+    }
+
+    /// Fills the page. If the range is too long for one answer, gives the key at which it stopped.
+    fn walk(
+        &self,
+        view: &View<V, I>,
+        (start, end): (&[u8], &[u8]),
+        seen: Seq,
+        page: &mut Page,
+    ) -> Result<Option<Bytes>> {
+        let mut entries = Entries::new(MergeCursor::new(sources(view, (start, end), page.from.0, seen)));
+        // What an earlier replica left on this store lies under a range delete.
+        let cleared = view.ranges()?;
+        let now = self.snapshot.seq();
+        let (mut steps, mut old, mut is_new_key) = (0, 0, true);
+        entries.seek(KeyRef::new(CfId::DEFAULT, start))?;
+        while let Some((entry, _)) = entries.entry() {
+            let key = entries.key();
+            if key.cf != CfId::DEFAULT || (!end.is_empty() && key.user_key >= end) {
+                break;
+            }
+            if is_new_key {
+                if steps >= limits::SCAN_STEPS_MAX {
+                    return Ok(Some(Bytes::copy_from_slice(key.user_key)));
+                }
+                old = 0;
+            }
+            let cleared_at = || cleared.as_ref().and_then(|ranges| ranges.newest_covering(key, now));
+            if (entry.version.0, key.user_key) < (page.from.0, &page.from.1[..]) {
+                old += 1;
+            } else if entry.kind.has_value() && entry.seq <= now && cleared_at() < Some(entry.seq) {
+                page.offer(key.user_key, &entry);
+            }
+            steps += 1;
+            is_new_key = if old < OLD_VERSIONS {
+                entries.next()?
+            } else {
+                let behind = [key.user_key, &[0]].concat();
+                entries.seek(KeyRef::new(CfId::DEFAULT, &behind))?;
+                true
+            };
+        }
+        Ok(None)
+    }
+
+    fn change(&self, (commit, key): Place, stored: &Stored) -> Result<Change> {
+        let &Stored { seq, kind, meta, ref value, .. } = stored;
+        let entry = EntryRef { version: Version(commit), seq, kind, meta, expires_at: NEVER, value };
+        let row = self.db.engine().value_of(KeyRef::new(CfId::DEFAULT, &key), &entry)?;
+        let v1::Value { value, meta, expires_at, deleted, .. } = value_of(&row, commit, meta)?;
+        Ok(Change { key: key.into(), commit, deleted, value, meta, expires_at })
+    }
+}

@@ -1,0 +1,103 @@
+//! `nokv cluster changes`: a change feed as lines.
+//!
+//! ```text
+//! line := position TAB "put" TAB key TAB value | position TAB "delete" TAB key | position TAB "resolved"
+//! ```
+
+use std::io::{self, Write};
+use std::time::{Duration, Instant};
+
+use nokv_client::space::user_key;
+use nokv_client::{Change, ClusterError, NextStep, Position};
+use serde_json::{Value as Json, json};
+
+use super::Asked;
+use crate::cli::cluster::commands::data::ChangesArgs;
+use crate::cli::records::{push_hex, tsv};
+use crate::cli::store::{Backend, Failure, Result};
+use crate::cli::{Session, output};
+
+/// A quiet feed prints its position so often, so that a stored one does not fall behind the cluster's history.
+const RESOLVED_EVERY: Duration = Duration::from_secs(5);
+
+/// As `nokv export` names bytes: `name` for text, `name_hex` for others.
+fn insert(line: &mut Json, name: &str, bytes: &[u8]) {
+    if let Ok(text) = std::str::from_utf8(bytes) {
+        line[name] = text.into();
+    } else {
+        let mut hex = String::new();
+        push_hex(&mut hex, bytes);
+        line[format!("{name}_hex")] = hex.into();
+    }
+}
+
+fn print(out: &mut dyn Write, change: &Change, json: bool) -> io::Result<()> {
+    let (position, key) = (Position::behind(change).to_string(), user_key(&change.key));
+    let op = if change.deleted { "delete" } else { "put" };
+    if json {
+        let mut line = json!({"position": position, "op": op, "commit": change.commit.to_string()});
+        insert(&mut line, "key", &key);
+        if !change.deleted {
+            insert(&mut line, "value", &change.value);
+            line["meta"] = change.meta.into();
+            line["expires_at"] = (change.expires_at != 0).then_some(change.expires_at).into();
+        }
+        return output::json_line(out, &line);
+    }
+    write!(out, "{position}\t{op}\t")?;
+    tsv::write_escaped(out, &key)?;
+    if !change.deleted {
+        out.write_all(b"\t")?;
+        tsv::write_escaped(out, &change.value)?;
+    }
+    writeln!(out)
+}
+
+fn failure(asked: &Asked, error: &ClusterError) -> Failure {
+    let next = match error {
+        ClusterError::HistoryGone(_) => {
+            "start again from a new copy: nokv cluster export prints its timestamp"
+        }
+        ClusterError::Invalid(_) => "check --since, and that all nodes run a release with change feeds",
+        _ => return asked.fail(error),
+    };
+    Failure::new(error.to_string(), asked.addresses.join(","), next)
+}
+
+impl<B: Backend> Session<'_, B> {
+    pub(super) fn changes(&mut self, asked: &Asked, args: &ChangesArgs) -> Result<()> {
+        let (client, span) = (&asked.client, args.range.span()?);
+        let fail = |error| failure(asked, &error);
+        let from = match &args.since {
+            Some(text) => text.parse().map_err(fail)?,
+            None => Position::after(asked.wait(client.cluster().timestamps(1))?),
+        };
+        let mut feed = client.wait(client.cluster().changes_since(&span, from)).map_err(fail)?;
+        let mut resolved_due = Instant::now();
+        loop {
+            let changes = match client.wait(feed.next()) {
+                Err(error) if args.follow && error.next_step() == NextStep::TryAgain => {
+                    self.note(&format!("{error}; trying again"))?;
+                    std::thread::sleep(args.interval);
+                    continue;
+                }
+                changes => changes.map_err(fail)?,
+            };
+            for change in &changes {
+                print(self.out, change, self.json).map_err(|error| Failure::output(&error))?;
+                resolved_due = Instant::now();
+            }
+            if feed.is_caught_up() && Instant::now() >= resolved_due {
+                let position = feed.position().to_string();
+                self.done(format!("{position}\tresolved"), json!({"position": position, "op": "resolved"}))?;
+                resolved_due = Instant::now() + RESOLVED_EVERY;
+            }
+            self.out.flush().map_err(|error| Failure::output(&error))?;
+            match (feed.is_caught_up(), args.follow) {
+                (true, true) => std::thread::sleep(args.interval),
+                (true, false) => return Ok(()),
+                (false, _) => {}
+            }
+        }
+    }
+}

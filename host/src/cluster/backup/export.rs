@@ -1,0 +1,183 @@
+//! A key range of a cluster, copied into a new embedded database.
+//!
+//! | step | crash after it leaves |
+//! |---|---|
+//! | a. the database in `DIR.nokv-export`, flushed and closed | no `DIR`; the next export starts again |
+//! | b. renamed to `DIR` | the whole export |
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use nokv_client::space::front::{ELEMENTS, EXPIRIES, KEYS, SCORES, SYSTEM};
+use nokv_client::space::{Space, default_key};
+use nokv_client::{Client, Pair, Span};
+use nokv_core::formats::batch::Op;
+use nokv_core::formats::{KeyRef, redis};
+use nokv_core::vfs::{IoError, IoErrorKind};
+
+use super::families::{REDIS, is_server_note, numbered};
+use super::restore::check_whole;
+use super::{BATCH_BYTES, BackupError, Progress, Result, create_dir, lock, scan, sync_dir};
+use crate::{CfId, Db, Error, Kind, Options, StdFs, Version, WriteBatch};
+
+/// Copies the keys from `span.start` to `span.end`, as they are now, into a new database in `dir`. Gives the timestamp of that
+/// snapshot. A Redis key brings its elements along, wherever they lie. Column families keep their numbers, and those from 3 on
+/// are named `family-N`.
+///
+/// # Errors
+/// [`BackupError::Occupied`] unless `dir` is missing or empty; what the cluster and the files met.
+pub fn export(client: &Client, span: &Span, dir: &Path, progress: Progress<'_>) -> Result<u64> {
+    let dir: PathBuf = std::path::absolute(dir).map_err(|e| failed("find", dir, &e))?.components().collect();
+    if dir.exists() && !fs::read_dir(&dir).is_ok_and(|mut entries| entries.next().is_none()) {
+        return Err(BackupError::Occupied(dir.display().to_string()));
+    }
+    let at = client.wait(client.cluster().timestamps(1))?;
+    let _hold = client.cluster().hold(at);
+    check_whole(client, at)?;
+    let (files, partial) = (StdFs::new(), format!("{}.nokv-export", dir.display()));
+    create_dir(&files, &partial)?;
+    // An export that still runs holds this lock.
+    let stale = lock(&files, &partial)?;
+    fs::remove_dir_all(&partial).map_err(|e| failed("remove", partial.as_ref(), &e))?;
+    drop(stale);
+    let db = Db::open(Options::new(&partial))?;
+    let mut copy =
+        Export { client, at, db: &db, families: Vec::new(), batch: WriteBatch::new(), keys: 0, progress };
+    copy.range(span)?;
+    db.flush()?;
+    db.close()?;
+    // ORDER: the database is durable before it has its name.
+    fs::rename(&partial, &dir).map_err(|e| failed("rename", &dir, &e))?;
+    sync_dir(&files, &dir.parent().unwrap_or(&dir).to_string_lossy())?;
+    Ok(at)
+}
+
+fn failed(action: &'static str, path: &Path, error: &io::Error) -> Error {
+    let error = IoError { kind: IoErrorKind::Other, code: error.raw_os_error().unwrap_or_default() };
+    Error::io(action, path.to_string_lossy(), error)
+}
+
+fn all_of(space: Space) -> Span {
+    space.span(b"", b"", None)
+}
+
+/// The keys of `span` that lie in `space`.
+fn within(span: &Span, space: Space) -> Span {
+    let all = all_of(space);
+    let end = if span.end.is_empty() { all.end } else { all.end.min(span.end.clone()) };
+    Span { start: all.start.max(span.start.clone()), end, ..Span::default() }
+}
+
+struct Export<'a, 'p> {
+    client: &'a Client,
+    at: u64,
+    db: &'a Db,
+    /// Where the spaces go that have keys to be copied.
+    families: Vec<(Space, CfId)>,
+    batch: WriteBatch,
+    keys: u64,
+    progress: Progress<'p>,
+}
+
+impl Export<'_, '_> {
+    fn range(&mut self, span: &Span) -> Result<()> {
+        self.create_families(span)?;
+        let spaces: Vec<Space> = self.families.iter().map(|(space, _)| *space).chain([KEYS]).collect();
+        let mut has_redis = false;
+        for (_, space) in REDIS {
+            has_redis = has_redis || self.has_keys(all_of(space))?;
+        }
+        if has_redis {
+            for (name, space) in REDIS {
+                self.families.push((space, self.db.create_cf(name)?));
+            }
+            self.copy(all_of(SYSTEM))?;
+        }
+        let is_whole = |space| within(span, space) == all_of(space);
+        // Three scans cost less than some for each key.
+        let has_all_keys = is_whole(Space::of_family(CfId::DEFAULT)?) && is_whole(KEYS);
+        if has_all_keys {
+            [ELEMENTS, SCORES, EXPIRIES].into_iter().try_for_each(|space| self.copy(all_of(space)))?;
+        }
+        for space in spaces {
+            scan(self.client, self.at, within(span, space), |pair| {
+                if has_redis && !has_all_keys {
+                    rows_of(&pair).into_iter().try_for_each(|rows| self.copy(rows))?;
+                }
+                self.put(pair)
+            })?;
+        }
+        self.apply()
+    }
+
+    /// A database numbers its families in the order of their creation, so those between are created and dropped.
+    fn create_families(&mut self, span: &Span) -> Result<()> {
+        let mut last = CfId::WRITE;
+        for (family, space) in numbered() {
+            if !self.has_keys(within(span, space))? {
+                continue;
+            }
+            while last < family {
+                let name = format!("family-{}", last.0 + 1);
+                last = self.db.create_cf(&name)?;
+                if last < family {
+                    self.db.drop_cf(&name)?;
+                }
+            }
+            self.families.push((space, family));
+        }
+        Ok(())
+    }
+
+    fn has_keys(&self, span: Span) -> Result<bool> {
+        let mut rest = Some(Span { keys_only: true, with_expired: true, ..span });
+        while let Some(span) = rest {
+            let page = self.client.wait(self.client.cluster().scan(self.at, &span, 1))?;
+            if !page.pairs.is_empty() {
+                return Ok(true);
+            }
+            rest = page.rest;
+        }
+        Ok(false)
+    }
+
+    fn copy(&mut self, span: Span) -> Result<()> {
+        scan(self.client, self.at, span, |pair| self.put(pair))
+    }
+
+    fn put(&mut self, Pair { key, value }: Pair) -> Result<()> {
+        let place = self.families.iter().find_map(|(space, cf)| Some(KeyRef::new(*cf, space.strip(&key)?)));
+        let (Some(key), Some(value)) = (place.filter(|_| !is_server_note(&key)), value) else {
+            return Ok(());
+        };
+        let (meta, expires_at, value) = (value.meta as u8, value.expires_at, &value.value[..]);
+        self.batch.push(&Op { kind: Kind::Put, key, version: Version::MAX, meta, expires_at, value })?;
+        self.keys += 1;
+        (self.progress)(self.keys);
+        if self.batch.bytes() >= BATCH_BYTES { self.apply() } else { Ok(()) }
+    }
+
+    fn apply(&mut self) -> Result<()> {
+        if !self.batch.is_empty() {
+            self.db.apply(std::mem::take(&mut self.batch))?;
+        }
+        Ok(())
+    }
+}
+
+/// The other rows of a Redis key: its elements, their scores, and its place in the order of expiry.
+fn rows_of(pair: &Pair) -> Vec<Span> {
+    let named = default_key(&pair.key).map(|key| (&0, key)).or_else(|| KEYS.strip(&pair.key)?.split_first());
+    let (Some((&space, key)), Some(value)) = (named, &pair.value) else { return Vec::new() };
+    let mut rows = Vec::new();
+    if value.expires_at != 0 && key.len() <= redis::NAME_BYTES_MAX {
+        let row = redis::expiry_key(space, value.expires_at, key);
+        rows.push(EXPIRIES.span(b"", &row, Some(&[&row[..], &[0]].concat())));
+    }
+    let is_collection = redis::Kind::from_byte(value.meta as u8).is_some_and(|kind| !kind.is_single());
+    if is_collection && let Ok(head) = redis::Head::decode(&value.value) {
+        let prefix = redis::collection_prefix(space, head.collection);
+        rows.extend([ELEMENTS, SCORES].map(|table| table.span(&prefix, b"", None)));
+    }
+    rows
+}

@@ -1,0 +1,132 @@
+//! The file that makes a backup whole: it names the tables, and is written after them.
+//!
+//! ```text
+//! backup-NNNNNN.manifest := json LF crc LF           crc: CRC-32C of json, 8 hexadecimal digits
+//! json                   := {"format": 1, the fields of `Backup`}
+//! ```
+
+use nokv_core::formats::crc::crc32c;
+use nokv_core::vfs::{Vfs, join};
+use serde::{Deserialize, Serialize};
+
+use super::{BackupError, Backups, Result, read_file, write_file};
+use crate::Error;
+
+const FORMAT: u64 = 1;
+/// Enough for the tables of 100 TiB.
+const BYTES_MAX: u64 = 64 << 20;
+
+/// A finished backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backup {
+    format: u64,
+    /// Its number in the directory.
+    pub number: u64,
+    /// The id of its cluster.
+    pub cluster: u64,
+    /// It equals a snapshot at this timestamp.
+    pub timestamp: u64,
+    /// For an incremental backup, the timestamp of the backup before it, which it needs.
+    pub since: Option<u64>,
+    /// Keys of the snapshot.
+    pub keys: u64,
+    /// Keys that it stores itself, deleted ones included.
+    pub changes: u64,
+    /// Bytes of its own tables.
+    pub bytes: u64,
+    /// The ids of its tables in hexadecimal. All checksums of a table cover its id.
+    pub(super) tables: Vec<String>,
+}
+
+impl Backup {
+    pub(super) const fn empty(number: u64, cluster: u64, timestamp: u64, since: Option<u64>) -> Self {
+        let tables = Vec::new();
+        Self { format: FORMAT, number, cluster, timestamp, since, keys: 0, changes: 0, bytes: 0, tables }
+    }
+
+    fn decode(bytes: &[u8], path: &str) -> crate::Result<Self> {
+        let damaged = |what| Error::corrupt(path, 0, what);
+        let json = bytes.split(|byte| *byte == b'\n').next().unwrap_or_default();
+        if sealed(json) != bytes {
+            return Err(damaged("the checksum of a backup's manifest"));
+        }
+        let json: serde_json::Value = serde_json::from_slice(json).map_err(|_| damaged("JSON"))?;
+        if json["format"] != FORMAT {
+            let what = format!("backup format {}", json["format"]);
+            return Err(Error::Unsupported { what, file: path.to_owned() });
+        }
+        serde_json::from_value(json).map_err(|_| damaged("the fields of a backup's manifest"))
+    }
+}
+
+fn sealed(json: &[u8]) -> Vec<u8> {
+    [json, format!("\n{:08x}\n", crc32c(json)).as_bytes()].concat()
+}
+
+/// The name of a file of backup `number`.
+pub(super) fn file_name(number: u64, ending: &str) -> String {
+    format!("backup-{number:06}.{ending}")
+}
+
+impl<V: Vfs> Backups<V> {
+    /// The finished backups, oldest first.
+    ///
+    /// # Errors
+    /// [`BackupError::Files`].
+    pub fn list(&self) -> Result<Vec<Backup>> {
+        self.numbers()?.into_iter().map(|number| self.read(number)).collect()
+    }
+
+    /// Backup `number`; `None`: the newest.
+    ///
+    /// # Errors
+    /// [`BackupError::NoBackup`], [`BackupError::Files`].
+    pub fn get(&self, number: Option<u64>) -> Result<Backup> {
+        let found = self.numbers()?.into_iter().rfind(|found| number.is_none_or(|number| number == *found));
+        self.read(found.ok_or(BackupError::NoBackup(number))?)
+    }
+
+    pub(super) fn names(&self) -> Result<Vec<String>> {
+        let entries = self.fs.list(&self.dir).map_err(|e| Error::io("list", &self.dir, e))?;
+        Ok(entries.into_iter().map(|entry| entry.name).collect())
+    }
+
+    pub(super) fn numbers(&self) -> Result<Vec<u64>> {
+        let number = |name: &String| name.strip_prefix("backup-")?.strip_suffix(".manifest")?.parse().ok();
+        let mut numbers: Vec<u64> = self.names()?.iter().filter_map(number).map(|n: u32| n.into()).collect();
+        numbers.sort_unstable();
+        Ok(numbers)
+    }
+
+    pub(super) fn manifest_path(&self, number: u64) -> String {
+        join(&self.dir, &file_name(number, "manifest"))
+    }
+
+    fn read(&self, number: u64) -> Result<Backup> {
+        let path = self.manifest_path(number);
+        let backup = Backup::decode(&read_file(&self.fs, &path, BYTES_MAX)?, &path)?;
+        if backup.number != number || number == 0 {
+            return Err(Error::corrupt(path, 0, "the manifest of the backup with this number").into());
+        }
+        Ok(backup)
+    }
+
+    /// A backup and those that it needs, newest first.
+    pub(super) fn chain(&self, backup: &Backup) -> Result<Vec<Backup>> {
+        let mut chain = vec![backup.clone()];
+        while let Some(&Backup { since: Some(since), number, .. }) = chain.last() {
+            let base = self.read(number - 1)?;
+            if (base.cluster, base.timestamp) != (backup.cluster, since) {
+                let what = "the backup that the next one is based on";
+                return Err(Error::corrupt(self.manifest_path(base.number), 0, what).into());
+            }
+            chain.push(base);
+        }
+        Ok(chain)
+    }
+
+    pub(super) fn write_manifest(&self, backup: &Backup) -> Result<()> {
+        let json = serde_json::to_vec(backup).expect("numbers and strings are JSON");
+        Ok(write_file(&self.fs, &self.dir, &file_name(backup.number, "manifest"), &sealed(&json))?)
+    }
+}

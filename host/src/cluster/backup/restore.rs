@@ -1,0 +1,91 @@
+//! Restoring a backup: ordinary writes into a cluster without data, which splits and spreads them as it does any others.
+//!
+//! | step | an interruption after it leaves |
+//! |---|---|
+//! | a. all files of the backup are checked | the cluster as it was |
+//! | b. a mark that names the backup, if the cluster has no data | a cluster that takes only this restore, and gives no backup |
+//! | c. the keys, in batches | the same; the next run writes all of them again |
+//! | d. the mark is deleted | the restored cluster |
+
+use futures_util::future::try_join_all;
+use nokv_client::space::{RESTORE_MARK, describe};
+use nokv_client::{Bytes, Client, Mutation, Span, delete, put};
+use nokv_core::vfs::Vfs;
+
+use super::families::is_server_note;
+use super::tables::Content;
+use super::{BATCH_BYTES, Backup, BackupError, Backups, Progress, Result, scan};
+
+/// What a key counts for beside its bytes and its value.
+const ROW_BYTES: usize = 64;
+/// Writes that are under way together.
+const BATCHES: usize = 4;
+
+/// Has a restore into this cluster begun and not finished?
+///
+/// # Errors
+/// What the cluster met.
+pub fn is_being_restored(client: &Client) -> nokv_client::Result<bool> {
+    Ok(client.wait(client.cluster().get(RESTORE_MARK))?.is_some())
+}
+
+fn unfinished(mark: &[u8]) -> BackupError {
+    BackupError::BeingRestored(String::from_utf8_lossy(mark).into_owned())
+}
+
+/// Refuses a snapshot that shows a part of a backup.
+pub(super) fn check_whole(client: &Client, at: u64) -> Result<()> {
+    let mark = client.wait(client.cluster().get_many_at(at, &[RESTORE_MARK]))?.pop().flatten();
+    mark.map_or(Ok(()), |mark| Err(unfinished(&mark.value)))
+}
+
+/// Step b. It is a transaction, so that only one of two different restores begins.
+fn claim(client: &Client, backup: &Backup) -> Result<()> {
+    let name = Bytes::from(format!("backup {} (timestamp {})", backup.number, backup.timestamp));
+    let mut txn = client.wait(client.cluster().begin())?;
+    if let Some(mark) = client.wait(txn.get(RESTORE_MARK))? {
+        return if mark.value == name { Ok(()) } else { Err(unfinished(&mark.value)) };
+    }
+    scan(client, txn.start(), Span { keys_only: true, ..Span::default() }, |pair| {
+        if !is_server_note(&pair.key) {
+            return Err(BackupError::HasData(describe(&pair.key)));
+        }
+        txn.delete(pair.key);
+        Ok(())
+    })?;
+    txn.put(RESTORE_MARK, name);
+    client.wait(txn.commit())?;
+    Ok(())
+}
+
+fn next_batch<V: Vfs>(content: &mut Content<'_, V>) -> Result<Vec<Mutation>> {
+    let (mut batch, mut bytes) = (Vec::new(), 0);
+    while bytes < BATCH_BYTES
+        && let Some((key, value)) = content.next()?
+    {
+        bytes += ROW_BYTES + key.len() + value.value.len();
+        batch.push(Mutation { meta: value.meta, expires_at: value.expires_at, ..put(key, value.value) });
+    }
+    Ok(batch)
+}
+
+impl<V: Vfs> Backups<V> {
+    /// Writes backup `number` (`None`: the newest) into a cluster without data. The keys get new commit timestamps.
+    ///
+    /// # Errors
+    /// [`BackupError`]. If writing had begun, [`is_being_restored`] says so: repeat the call.
+    pub fn restore(&self, client: &Client, number: Option<u64>, progress: Progress<'_>) -> Result<Backup> {
+        let backup = self.verify(number, &mut |_| {})?;
+        claim(client, &backup)?;
+        let (mut content, mut keys) = (self.content(&backup)?, 0);
+        while keys < backup.keys {
+            let batches = (0..BATCHES).map(|_| next_batch(&mut content)).collect::<Result<Vec<_>>>()?;
+            keys += batches.iter().map(|batch| batch.len() as u64).sum::<u64>();
+            client.wait(try_join_all(batches.into_iter().map(|batch| client.cluster().write(batch))))?;
+            progress(keys);
+        }
+        // ORDER: after every batch was acknowledged.
+        client.wait(client.cluster().write(vec![delete(RESTORE_MARK)]))?;
+        Ok(backup)
+    }
+}

@@ -1,0 +1,110 @@
+//! Taking a backup: one scan of the cluster at a timestamp that is held.
+//!
+//! An incremental backup walks the backup before it beside the scan, and stores the difference. So it needs no history in the
+//! cluster, and it checks the files that it builds on.
+//!
+//! | step | crash after it leaves |
+//! |---|---|
+//! | a. the tables, synced with their directory | files that no manifest names: the next backup removes them |
+//! | b. the manifest, by a rename | a finished backup |
+
+use nokv_client::{Client, Pair, Span};
+use nokv_core::vfs::{Vfs, join};
+
+use super::manifest::file_name;
+use super::restore::check_whole;
+use super::tables::{Content, Writer};
+use super::{Backup, BackupError, Backups, Progress, Result, create_dir, lock, scan, sync_dir};
+use crate::Error;
+
+/// The most backups that one restore reads side by side. The next backup is a full one.
+const CHAIN_MAX: usize = 64;
+
+impl<V: Vfs> Backups<V> {
+    /// Adds a backup of the cluster as it is now: an incremental one, unless it is the first, or the last 63 were incremental.
+    ///
+    /// # Errors
+    /// [`BackupError`]. Earlier backups stay as they are, and the call can be repeated.
+    pub fn take(&self, client: &Client, progress: Progress<'_>) -> Result<Backup> {
+        self.add(client, false, progress)
+    }
+
+    /// Adds a backup that needs no earlier one.
+    ///
+    /// # Errors
+    /// As [`Backups::take`].
+    pub fn take_full(&self, client: &Client, progress: Progress<'_>) -> Result<Backup> {
+        self.add(client, true, progress)
+    }
+
+    fn add(&self, client: &Client, is_full: bool, progress: Progress<'_>) -> Result<Backup> {
+        create_dir(&self.fs, &self.dir)?;
+        let _lock = lock(&self.fs, &self.dir)?;
+        let at = client.wait(client.cluster().timestamps(1))?;
+        let _hold = client.cluster().hold(at);
+        check_whole(client, at)?;
+        let cluster = client.cluster().id();
+        let base = match self.get(None) {
+            Ok(last) if last.cluster != cluster || last.timestamp >= at => {
+                return Err(BackupError::OtherCluster);
+            }
+            // Also the way to go on after damage.
+            _ if is_full => None,
+            Ok(last) => (self.chain(&last)?.len() < CHAIN_MAX).then_some(last),
+            Err(BackupError::NoBackup(_)) => None,
+            Err(error) => return Err(error),
+        };
+        let number = self.numbers()?.last().map_or(1, |last| last + 1);
+        for name in self.names()?.iter().filter(|name| name.starts_with(&file_name(number, ""))) {
+            let path = join(&self.dir, name);
+            self.fs.unlink(&path).map_err(|e| Error::io("remove", &path, e))?;
+        }
+        let backup = Backup::empty(number, cluster, at, base.as_ref().map(|base| base.timestamp));
+        let before = base.map_or(Ok(Content::empty()), |base| self.content(&base))?;
+        let backup = self.write_difference(client, backup, before, progress)?;
+        // ORDER: the names of the tables are durable before the manifest names them.
+        sync_dir(&self.fs, &self.dir)?;
+        self.write_manifest(&backup)?;
+        Ok(backup)
+    }
+
+    fn write_difference(
+        &self,
+        client: &Client,
+        backup: Backup,
+        mut before: Content<'_, V>,
+        progress: Progress<'_>,
+    ) -> Result<Backup> {
+        let (at, since) = (backup.timestamp, backup.since.unwrap_or_default());
+        let (mut tables, mut keys) = (Writer::new(self, backup), 0);
+        let mut old = before.next()?;
+        scan(client, at, Span { values_above: since, ..Span::default() }, |Pair { key, value }| {
+            let value = value.unwrap_or_default();
+            let mut old_version = None;
+            while let Some((old_key, old_value)) = old.take_if(|(old_key, _)| *old_key <= key) {
+                if old_key == key {
+                    old_version = Some(old_value.version);
+                } else {
+                    tables.add(&old_key, None)?;
+                }
+                old = before.next()?;
+            }
+            if value.version > since {
+                tables.add(&key, Some(&value))?;
+            } else if old_version != Some(value.version) {
+                // The cluster's past is not the one that was backed up: its disks were set back.
+                return Err(BackupError::OtherCluster);
+            }
+            keys += 1;
+            progress(keys);
+            Ok(())
+        })?;
+        while let Some((old_key, _)) = old {
+            tables.add(&old_key, None)?;
+            old = before.next()?;
+        }
+        let mut backup = tables.finish()?;
+        backup.keys = keys;
+        Ok(backup)
+    }
+}

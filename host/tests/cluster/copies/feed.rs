@@ -1,0 +1,159 @@
+//! The change feed against what its writers were told.
+
+use std::time::Duration;
+
+use nokv::cluster::{Node, NodeOptions};
+use nokv_client::{Change, ClusterError, Feed, Mutation, MutationKind, Position, Span, Wire, delete, put};
+
+use super::{World, key, mutations};
+
+impl World {
+    fn feed(&self, span: &Span, from: Position) -> Feed<Wire> {
+        self.client.wait(self.client.cluster().changes_since(span, from)).unwrap()
+    }
+
+    /// The rest of the feed's round, or one more round.
+    fn drain(&self, feed: &mut Feed<Wire>) -> Vec<Change> {
+        let mut changes = self.client.wait(feed.next()).unwrap();
+        while !feed.is_caught_up() {
+            changes.extend(self.client.wait(feed.next()).unwrap());
+        }
+        changes
+    }
+
+    /// Writes, and gives what a feed has to say of it.
+    fn change(&self, mutations: Vec<Mutation>) -> Vec<Change> {
+        let commit = self.write(mutations.clone());
+        let change = |m: Mutation| {
+            let deleted = m.kind() == MutationKind::Delete;
+            Change { key: m.key, commit, deleted, value: m.value, meta: m.meta, expires_at: m.expires_at }
+        };
+        mutations.into_iter().map(change).collect()
+    }
+
+    fn reshape(&self) {
+        let (client, cluster) = (&self.client, self.client.cluster());
+        for (border, store) in [(110, 2), (10, 3)] {
+            client.wait(cluster.split_at(key(border))).unwrap();
+            client.wait(cluster.move_leader(2, store)).unwrap();
+            self.nodes.iter().for_each(|node| node.db().flush().unwrap());
+        }
+    }
+}
+
+#[track_caller]
+fn assert_same(found: &[Change], model: &[Change]) {
+    let place = |change: &Change| (change.commit, change.key.clone());
+    let differing = found.iter().zip(model).find(|(a, b)| a != b).map(|(a, b)| (place(a), place(b)));
+    assert_eq!((differing, found.len()), (None, model.len()));
+}
+
+#[test]
+fn every_commit_comes_once_and_in_order_while_regions_change() {
+    let world = &World::start(3, None);
+    world.write(mutations(4));
+    let (all, begin) = (Span::default(), Position::after(world.now()));
+    let (mut feed, mut found) = (world.feed(&all, begin.clone()), Vec::new());
+    // Larger than a first page: a transaction, and a single value.
+    let mut model = world.change((0..400).map(|n| put(key(n), vec![n as u8; 900])).collect());
+    model.extend(world.change(vec![put(key(7), vec![7; 200_000])]));
+    std::thread::scope(|threads| {
+        let operator = std::sync::Arc::new(threads.spawn(|| world.reshape()));
+        let writers = [0, 1, 2].map(|first| {
+            let operator = operator.clone();
+            let seeds = (first..).step_by(3).take_while(move |seed| *seed < 60 || !operator.is_finished());
+            threads.spawn(|| seeds.flat_map(|seed| world.change(mutations(seed))).collect::<Vec<_>>())
+        });
+        for turn in (1..).take_while(|_| writers.iter().any(|writer| !writer.is_finished())) {
+            found.extend(world.client.wait(feed.next()).unwrap());
+            if turn % 16 == 2 {
+                feed = world.feed(&all, feed.position().to_string().parse().unwrap());
+            }
+        }
+        model.extend(writers.into_iter().flat_map(|writer| writer.join().unwrap()));
+    });
+    found.extend([world.drain(&mut feed), world.drain(&mut feed)].concat());
+    model.sort_by_key(Position::behind);
+    assert_same(&found, &model);
+    for done in [150, model.len() / 2, model.len() - 1] {
+        assert_same(&world.drain(&mut world.feed(&all, Position::behind(&model[done]))), &model[done + 1..]);
+    }
+    let span = Span { start: key(5), end: key(205), ..all };
+    model.retain(|change| (key(5)..key(205)).contains(&change.key));
+    assert_same(&world.drain(&mut world.feed(&span, begin)), &model);
+}
+
+#[test]
+fn a_poll_reads_no_table_that_the_feed_has_passed_and_goes_on_after_a_restart() {
+    let mut world = World::start(1, None);
+    let begin = Position::after(world.now());
+    let mut feed = world.feed(&Span::default(), begin.clone());
+    let model = world.change((100..2000).map(|n| put(key(n), vec![n as u8; 200])).collect());
+    world.nodes[0].db().flush().unwrap();
+    let span = Span { start: key(100), ..Span::default() };
+    let mut narrow = world.feed(&span, begin.clone());
+    assert_same(&world.drain(&mut narrow), &model);
+
+    // With a damaged block in the middle of the table, only a feed that leaves the table alone goes on.
+    let table = world.nodes[0]
+        .db()
+        .engine()
+        .view()
+        .tables
+        .tables()
+        .max_by_key(|t| t.meta().props.puts)
+        .unwrap()
+        .path()
+        .to_owned();
+    let whole = std::fs::read(&table).unwrap();
+    let file = std::fs::OpenOptions::new().write(true).open(&table).unwrap();
+    let at = whole.len() / 4;
+    let set = |byte: u8| std::os::unix::fs::FileExt::write_all_at(&file, &[byte], at as u64).unwrap();
+    let last = world.change(vec![put(key(1999), "new")]);
+    set(!whole[at]);
+    assert_same(&world.drain(&mut narrow), &last);
+    let options = nokv_client::ClusterOptions { deadline_ms: 300, ..Default::default() };
+    let hasty = nokv_client::Client::new(&[world.address()], options).unwrap();
+    assert!(hasty.wait(async { hasty.cluster().changes_since(&span, begin).await?.next().await }).is_err());
+    set(whole[at]);
+    assert_same(&[world.drain(&mut feed), world.drain(&mut feed)].concat(), &[model, last].concat());
+
+    let listen = world.nodes[0].address();
+    world.nodes.remove(0).stop().unwrap();
+    world.nodes.push(Node::start(NodeOptions { listen, ..NodeOptions::new(1, world.path("1")) }).unwrap());
+    let model = world.change(mutations(4));
+    assert_same(&world.drain(&mut feed), &model);
+}
+
+#[test]
+fn an_open_feed_holds_its_position_and_a_lost_one_is_an_error() {
+    let world = World::start(1, Some(Duration::from_secs(2)));
+    let early = world.write(vec![put(key(1), "early")]);
+    world.write(vec![delete(key(1))]);
+    let mut feed = world.feed(&Span::default(), Position::after(world.now()));
+    assert_eq!(world.drain(&mut feed), []);
+    let model = [world.change(vec![put(key(2), "held")]), world.change(vec![delete(key(2))])].concat();
+    world.wait_until_collected(&key(1));
+    crate::page::until(|| (nokv_client::unix_ms(world.now() - model[1].commit) > 5000).then_some(()));
+    assert_same(&world.drain(&mut feed), &model);
+    let mut late = world.feed(&Span::default(), Position::after(early));
+    assert_eq!(world.client.wait(late.next()), Err(ClusterError::HistoryGone(early)));
+    world.refuses(&["changes", "--since", &early.to_string()], "start again from a new copy");
+}
+
+#[test]
+fn the_command_goes_on_behind_any_line() {
+    let world = World::start(1, None);
+    let since =
+        |line: &serde_json::Value| world.json(&["changes", "--since", line["position"].as_str().unwrap()]);
+    let begin = world.json(&["changes"]).remove(0);
+    let commit = world.write(vec![put(key(1), &b"\xff"[..]), delete(key(200)), put("\x05other", "family")]);
+    let lines = since(&begin);
+    assert_eq!(lines.iter().map(|line| &line["op"]).collect::<Vec<_>>(), ["put", "delete", "resolved"]);
+    assert!(lines[0]["key"] == "key-0001" && lines[0]["value_hex"] == "ff", "{lines:?}");
+    assert_eq!(lines[1]["commit"], commit.to_string());
+    assert_eq!(since(&lines[0])[0], lines[1]);
+    assert_eq!(since(&lines[2]).len(), 1);
+    world.refuses(&["changes", "--since", "12.f"], "neither a timestamp nor a position");
+    world.refuses(&["changes", "--since", &u64::MAX.to_string()], "ahead of this cluster's time");
+}
