@@ -48,6 +48,9 @@ pub enum ClusterError {
     /// A store has too much to do. Send less at a time.
     #[error("{0} is busy")]
     Busy(String),
+    /// Most stores of a region have full disks. Delete something, make room or add stores.
+    #[error("the disks of region {0} are full: only deletes are taken")]
+    DisksFull(u64),
     /// A store cannot go on. Its log says more.
     #[error("{address} cannot go on: {why}")]
     Failed {
@@ -71,7 +74,7 @@ pub enum ClusterError {
         key: Bytes,
     },
     /// Others gave the transaction up, because it took too long or its first key could not be found locked. Begin it again.
-    #[error("the transaction was given up by others")]
+    #[error("the transaction was given up by others, or its snapshot is too old")]
     RolledBack,
     /// The last answer did not come: the write may be there or not. Read to find out.
     #[error("the outcome of write {start} is unknown: {why}")]
@@ -129,6 +132,7 @@ impl ClusterError {
             | Self::NoLeader(_)
             | Self::NoTime(_)
             | Self::Busy(_)
+            | Self::DisksFull(_)
             | Self::Failed { .. }
             | Self::Locked { .. } => NextStep::TryAgain,
             Self::Conflict { .. } | Self::RolledBack => NextStep::BeginAgain,

@@ -30,6 +30,7 @@ pub use nokv_proto::v1::{
     Value,
 };
 pub use options::{ClusterOptions, PAIR_BYTES_MAX};
+pub use options::{ClusterOptions, ReadFrom};
 #[cfg(feature = "wire")]
 pub use wire::Wire;
 

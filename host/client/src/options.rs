@@ -12,11 +12,27 @@ pub struct ClusterOptions {
     /// How long the locks of a transaction live after its commit began. If the client dies, others wait so long to write these
     /// keys; a commit that takes longer may be given up by them.
     pub lock_ms: u64,
+    /// Which replicas are asked to read.
+    pub read_from: ReadFrom,
+}
+
+/// Which replicas serve reads. The answers are the same: one that does not lead asks its leader first, which takes one round more.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum ReadFrom {
+    /// The leader.
+    #[default]
+    Leader,
+    /// Any replica, by chance. Spreads the reads of a busy region.
+    Any,
+    /// Followers and learners. Keeps large scans away from leaders.
+    Followers,
+    /// Those in this zone, if there are any. Keeps the bytes of answers there.
+    Zone(String),
 }
 
 impl Default for ClusterOptions {
     fn default() -> Self {
-        Self { cluster: 0, deadline_ms: 10_000, try_ms: 2_000, lock_ms: 3_000 }
+        Self { cluster: 0, deadline_ms: 10_000, try_ms: 2_000, lock_ms: 3_000, read_from: ReadFrom::Leader }
     }
 }
 

@@ -6,10 +6,10 @@
 use std::sync::Arc;
 
 use nokv_db::core::formats::cluster;
-use nokv_db::{CfId, Db, Error, IterOptions, MemIndex, Result, Version, Vfs};
+use nokv_db::{CfId, Db, Entry, Error, IterOptions, MemIndex, Result, Version, Vfs};
 use nokv_percolator::{Lock, MutationKind, Outcome};
 use nokv_proto::Message;
-use nokv_proto::v1::StoredLock;
+use nokv_proto::v1::{OldLock, StoredLock};
 
 use crate::group::run::Applied;
 
@@ -36,12 +36,24 @@ pub trait Data {
     /// As [`Data::lock`].
     fn outcome(&self, first_key: &[u8], start: u64) -> Result<Option<Outcome>>;
 
-    /// Of the next `keys` keys in `start..end`: the newest version that a newer one, or being deleted, hides from everyone who reads
+    /// Of the first keys in `start..end`: the newest version that a newer one, or being deleted, hides from everyone who reads
     /// at `from` or above. All versions below it are hidden, too.
     ///
     /// # Errors
     /// As [`Data::lock`].
-    fn hidden(&self, start: &[u8], end: Option<&[u8]>, from: u64, keys: usize) -> Result<Hidden>;
+    fn hidden(&self, start: &[u8], end: Option<&[u8]>, from: u64) -> Result<Page<(Vec<u8>, u64)>>;
+
+    /// Of the first keys in `start..end` that have outcomes: the highest start below `from`.
+    ///
+    /// # Errors
+    /// As [`Data::lock`].
+    fn outcomes_below(&self, start: &[u8], end: Option<&[u8]>, from: u64) -> Result<Page<(Vec<u8>, u64)>>;
+
+    /// The first locks in `start..end`.
+    ///
+    /// # Errors
+    /// As [`Data::lock`].
+    fn locks(&self, start: &[u8], end: Option<&[u8]>) -> Result<Page<OldLock>>;
 
     /// A plain row of the control region.
     ///
@@ -68,11 +80,13 @@ pub trait Data {
     fn last_plain(&self, start: &[u8], end: &[u8]) -> Result<Option<Row>>;
 }
 
-/// See [`Data::hidden`].
-#[derive(Debug, Default)]
-pub struct Hidden {
-    /// Keys and versions.
-    pub versions: Vec<(Vec<u8>, u64)>,
+/// What a bounded look at a range found.
+#[derive(Debug)]
+pub struct Page<T> {
+    /// In the order of keys.
+    pub found: Vec<T>,
+    /// What it cost, in rows. A large one counts as several.
+    pub work: usize,
     /// Where to go on; `None`: that was all.
     pub next: Option<Vec<u8>>,
 }
@@ -97,17 +111,9 @@ impl<V: Vfs, I: MemIndex> Data for Db<V, I> {
         Ok(self.outcome_with_reply(first_key, start)?.map(|(outcome, _)| outcome))
     }
 
-    fn hidden(&self, start: &[u8], end: Option<&[u8]>, from: u64, keys: usize) -> Result<Hidden> {
-        let (lower, upper) = (Some(start.to_vec()), end.map(<[u8]>::to_vec));
-        let options = IterOptions { lower, upper, ..Default::default() };
-        let mut iter = self.iter_at_version(None, options, Version(from))?;
-        let mut hidden = Hidden::default();
-        iter.rewind()?;
-        for _ in 0..keys {
-            let (Some(key), Some(entry)) = (iter.key().map(<[u8]>::to_vec), iter.entry()?) else {
-                return Ok(hidden);
-            };
-            // The newest one that readers at `from` find. They find no more if it says "deleted", or is over.
+    fn hidden(&self, start: &[u8], end: Option<&[u8]>, from: u64) -> Result<Page<(Vec<u8>, u64)>> {
+        page(self, CfId::DEFAULT, (start, end), from, |key, entry| {
+            // Readers at `from` find this one. They find no more if it says "deleted", or is over.
             let found = cluster::Version::decode(&entry.value)
                 .map_err(|m| Error::malformed("family default", 0, m))?;
             let is_over = match found {
@@ -116,14 +122,24 @@ impl<V: Vfs, I: MemIndex> Data for Db<V, I> {
                     expires_at != 0 && expires_at <= nokv_percolator::unix_ms(from)
                 }
             };
-            let older =
-                || self.get_versioned_entry(CfId::DEFAULT, &key, Version(entry.version.0.saturating_sub(1)));
-            let version = if is_over { Some(entry.version.0) } else { older()?.map(|older| older.version.0) };
-            hidden.versions.extend(version.map(|version| (key, version)));
-            iter.next_entry()?;
-        }
-        hidden.next = iter.key().map(<[u8]>::to_vec);
-        Ok(hidden)
+            let below = Version(entry.version.0.saturating_sub(1));
+            let hidden =
+                if is_over { Some(entry) } else { self.get_versioned_entry(CfId::DEFAULT, &key, below)? };
+            Ok(hidden.map(|hidden| (key, hidden.version.0)))
+        })
+    }
+
+    fn outcomes_below(&self, start: &[u8], end: Option<&[u8]>, from: u64) -> Result<Page<(Vec<u8>, u64)>> {
+        page(self, CfId::WRITE, (start, end), from.saturating_sub(1), |key, entry| {
+            Ok(Some((key, entry.version.0)))
+        })
+    }
+
+    fn locks(&self, start: &[u8], end: Option<&[u8]>) -> Result<Page<OldLock>> {
+        page(self, CfId::LOCK, (start, end), u64::MAX, |key, entry| {
+            let lock = decode_lock(&entry.value)?;
+            Ok(Some(OldLock { key: key.into(), primary: lock.primary.into(), start: lock.start }))
+        })
     }
 
     fn plain(&self, key: &[u8]) -> Result<Option<Vec<u8>>> {
@@ -146,6 +162,41 @@ impl<V: Vfs, I: MemIndex> Data for Db<V, I> {
         let options = IterOptions { lower, upper, reverse: true, ..Default::default() };
         self.iter(options)?.next().transpose().map(|pair| pair.map(|(key, value)| (key, value.into_vec())))
     }
+}
+
+/// The work of one page, in rows; what starting one costs; and the bytes that cost as much as a row.
+const PAGE_ROWS: usize = 500;
+const SEEK_ROWS: usize = 5;
+const ROW_BYTES: usize = 4 << 10;
+
+/// Shows `look` the newest version at or below `at` of the first keys of a range.
+fn page<V: Vfs, I: MemIndex, T>(
+    db: &Db<V, I>,
+    cf: CfId,
+    (start, end): (&[u8], Option<&[u8]>),
+    at: u64,
+    mut look: impl FnMut(Vec<u8>, Entry) -> Result<Option<T>>,
+) -> Result<Page<T>> {
+    // An iterator at that version would pass any number of newer keys in one step.
+    let (lower, upper) = (Some(start.to_vec()), end.map(<[u8]>::to_vec));
+    let mut iter = db.iter(IterOptions { cf, lower, upper, ..Default::default() })?;
+    let (mut found, mut work) = (Vec::new(), SEEK_ROWS);
+    iter.rewind()?;
+    while work < PAGE_ROWS
+        && let (Some(key), Some(newest)) = (iter.key().map(<[u8]>::to_vec), iter.entry()?)
+    {
+        work += 1 + (key.len() + newest.value.len()) / ROW_BYTES;
+        let entry = if newest.version.0 <= at {
+            Some(newest)
+        } else {
+            db.get_versioned_entry(cf, &key, Version(at))?
+        };
+        if let Some(entry) = entry {
+            found.extend(look(key, entry)?);
+        }
+        iter.next_entry()?;
+    }
+    Ok(Page { found, work, next: iter.key().map(<[u8]>::to_vec) })
 }
 
 /// The stored form of a lock.

@@ -11,6 +11,7 @@ mod log_use;
 pub mod planted;
 pub mod read;
 mod refusal;
+mod region;
 pub mod rows;
 #[cfg(feature = "server")]
 pub mod server;

@@ -55,11 +55,15 @@ pub const RAFT_BYTES_WAITING: usize = 256 << 20;
 pub const READS_AT_ONCE: usize = 16;
 /// The longest time that a caller can be kept waiting.
 pub const TIMEOUT_MS_MAX: u64 = 600_000;
-/// How long a snapshot can be read. More than [`LOCK_MS_MAX`].
+/// How long a snapshot can be read that nobody holds. More than [`LOCK_MS_MAX`].
 pub const HISTORY: Duration = Duration::from_secs(900);
+/// The age up to which an open snapshot is held.
+pub const HOLD_MS_MAX: u64 = 24 * 3_600_000;
 /// A region is split when its data takes more on a disk.
 pub const SPLIT_BYTES: u64 = 256 << 20;
 /// A region is split when it gets more commands in a second, for some time.
 pub const SPLIT_LOAD: u64 = 3000;
 /// A disk counts as full when less is free. Deletes, flushes and compactions live on the rest.
 pub const RESERVE_BYTES: u64 = 512 << 20;
+/// The longest key at which a region starts. Its row in the control region has a key that is a little longer.
+pub const BORDER_BYTES_MAX: usize = nokv_db::core::formats::key::KEY_BYTES_MAX - 16;

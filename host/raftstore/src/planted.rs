@@ -47,6 +47,20 @@ pub enum Bug {
     StepsAreForgotten,
     /// A snapshot from before a split replaces what the new region has.
     SnapshotsOverlap,
+    /// A region that waits to be merged still takes writes: replicas that merge first miss them.
+    FrozenRegionsAnswer,
+    /// After a merge, a write commits below what the right region served to readers.
+    MergesForgetReaders,
+    /// A merge is applied before the right region has all its entries again after a crash.
+    MergesDoNotWait,
+    /// Outcomes are removed while a lock still leads to them: half of a transaction is lost.
+    OutcomesGoBeforeLocks,
+    /// A write whose outcome was removed is called rolled back: its client writes it a second time.
+    ForgottenMeansRolledBack,
+    /// A follower reads before it has applied what the leader named.
+    FollowersReadAtOnce,
+    /// A follower does not tell the leader at which timestamp it reads: that snapshot changes.
+    FollowersKeepTheirTimestamps,
 }
 
 /// All of them.
@@ -71,6 +85,13 @@ pub const ALL: &[Bug] = &[
     Bug::EmptyDisksMayVote,
     Bug::StepsAreForgotten,
     Bug::SnapshotsOverlap,
+    Bug::FrozenRegionsAnswer,
+    Bug::MergesForgetReaders,
+    Bug::MergesDoNotWait,
+    Bug::OutcomesGoBeforeLocks,
+    Bug::ForgottenMeansRolledBack,
+    Bug::FollowersReadAtOnce,
+    Bug::FollowersKeepTheirTimestamps,
 ];
 
 #[cfg(feature = "planted")]

@@ -196,6 +196,8 @@ pub struct Install<V: Vfs, I: MemIndex> {
     file: u64,
     /// The votes of the replica go on.
     vote: nokv_proto::v1::RaftVote,
+    /// Replicas of regions that were merged into this one.
+    replaced: Vec<PeerState>,
 }
 
 /// The frames of a received file.
@@ -236,7 +238,13 @@ impl<F: VfsFile> Frames<'_, F> {
 impl<V: Vfs, I: MemIndex> Install<V, I> {
     /// Prepares it. Nothing is changed yet.
     pub const fn new(db: Db<V, I>, old: PeerState, file: u64, vote: nokv_proto::v1::RaftVote) -> Self {
-        Self { db, old, file, vote }
+        Self { db, old, file, vote, replaced: Vec::new() }
+    }
+
+    /// These replicas go with the first step: their regions were merged into this one.
+    #[must_use]
+    pub fn replacing(self, replaced: Vec<PeerState>) -> Self {
+        Self { replaced, ..self }
     }
 
     /// Replaces the data, durably; see the module. Gives the new state of the replica. May be run again after a crash or an error.
@@ -264,14 +272,23 @@ impl<V: Vfs, I: MemIndex> Install<V, I> {
         let state = PeerState { peer: self.old.peer, generation, installing: self.file, ..state };
         let applied = AppliedState { vote: Some(self.vote), ..applied };
         self.write(|batch| {
+            // ORDER: with the rows that name these ranges. After a crash nobody would know of them.
+            for old in self.replaced.iter().chain([&self.old]) {
+                let Some(range) = old.region.as_ref().filter(|range| range.version > 0) else { continue };
+                clear(batch, range)?;
+                if let Some(other) = old.peer.filter(|other| other.id != peer) {
+                    rows::remove_peer(
+                        batch,
+                        nokv_proto::v1::RemovedPeer { region: range.id, peer: other.id },
+                    )?;
+                }
+            }
             rows::put_state(batch, &state)?;
             rows::put_applied(batch, peer, &AppliedState { vote: Some(self.vote), ..Default::default() })
         })?;
         self.db.flush()?;
         let region = state.region.clone().unwrap_or_default();
-        // What it had of a larger range belongs to nobody here: no other replica shares a key with the old one.
-        let old = self.old.region.as_ref().filter(|old| self.old.installing == 0 && old.version > 0);
-        self.write(|batch| old.map_or(Ok(()), |old| clear(batch, old)).and_then(|()| clear(batch, &region)))?;
+        self.write(|batch| clear(batch, &region))?;
         let mut batch = WriteBatch::new();
         while let Some(list) = frames.next()? {
             let mut list = &list[..];

@@ -1,6 +1,7 @@
 //! `storm FIRST [LAST]`: storms of these seeds, on all cores; the first that fails is printed, and ends it with 1.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "a tool, not a simulation")]
 
+use std::collections::BTreeMap;
 use std::panic::catch_unwind;
 use std::process::ExitCode;
 use std::sync::Mutex;
@@ -19,7 +20,7 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     };
     let (next, failed) = (AtomicU64::new(first), AtomicBool::new(false));
-    let (totals, since) = (Mutex::new((0, 0, 0)), Instant::now());
+    let (totals, since) = (Mutex::new(BTreeMap::<&str, u64>::new()), Instant::now());
     std::thread::scope(|scope| {
         for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
             scope.spawn(|| {
@@ -32,9 +33,21 @@ fn main() -> ExitCode {
                     match result.unwrap_or_else(|_| Err(format!("seed {seed}: a panic"))) {
                         Ok(report) => {
                             let mut totals = totals.lock().expect("nobody fails with it");
-                            totals.0 += report.operations;
-                            totals.1 += report.deaths;
-                            totals.2 += report.ms / 1000;
+                            let counts = report.counts;
+                            for (what, count) in [
+                                ("storms", 1),
+                                ("operations", report.operations),
+                                ("simulated seconds", report.ms / 1000),
+                                ("deaths of stores", report.deaths),
+                                ("splits", counts.splits),
+                                ("merges begun", counts.freezes),
+                                ("merges done", counts.merges),
+                                ("changes of members", counts.changes),
+                                ("snapshots", counts.snapshots),
+                                ("reads at followers", counts.follower_reads),
+                            ] {
+                                *totals.entry(what).or_default() += count;
+                            }
                             if first == last {
                                 println!("{report:?}");
                             }
@@ -48,10 +61,9 @@ fn main() -> ExitCode {
             });
         }
     });
-    let (operations, deaths, seconds) = totals.into_inner().expect("nobody failed with it");
-    println!(
-        "{operations} operations, {deaths} deaths of stores, {seconds} simulated seconds in {:.1} s",
-        since.elapsed().as_secs_f64()
-    );
+    for (what, count) in totals.into_inner().expect("nobody failed with it") {
+        println!("{count:>10} {what}");
+    }
+    println!("in {:.1} s", since.elapsed().as_secs_f64());
     ExitCode::from(u8::from(failed.load(Ordering::Relaxed)))
 }

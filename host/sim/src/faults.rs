@@ -35,3 +35,16 @@ impl Faults {
         slow_sync_ms: 400,
     };
 }
+
+/// The state of one store's disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Disk {
+    /// Fast and endless.
+    Well,
+    /// Each sync takes so many milliseconds.
+    Slow(u64),
+    /// The log works, but flushes and compactions hang.
+    Stalled,
+    /// Others have filled it: so many percent of the store's reserve are left.
+    Free(u64),
+}

@@ -11,11 +11,12 @@ mod dice;
 mod faults;
 pub mod history;
 mod node;
+mod old_build;
 mod replicas;
 pub mod storm;
 mod world;
 
 pub use clients::{Clients, SimNet};
 pub use dice::Dice;
-pub use faults::Faults;
-pub use world::{Call, World, WorldOptions};
+pub use faults::{Disk, Faults};
+pub use world::{Call, Counts, World, WorldOptions};

@@ -8,8 +8,14 @@ use nokv_db::{BuiltinIndex, Db, ManualClock, Options, Result};
 use nokv_proto::v1::StoreInfo;
 use nokv_raftstore::group::Now;
 use nokv_raftstore::group::raft::RaftOptions;
-use nokv_raftstore::store::{Event, Store, StoreOptions};
+use nokv_raftstore::store::{Event, LEVEL, Store, StoreOptions};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
+
+use crate::faults::Disk;
+use crate::world::WorldOptions;
+
+/// What a store keeps free on its disk.
+const RESERVE_BYTES: u64 = 16 << 20;
 
 /// See the module.
 pub(crate) struct Node {
@@ -26,6 +32,10 @@ pub(crate) struct Node {
     pub(crate) syncing: bool,
     /// The process stands still.
     pub(crate) paused: bool,
+    /// The level of its build.
+    pub(crate) level: u32,
+    /// What is wrong with its disk.
+    pub(crate) disk: Disk,
     /// The disk as it was when the power failed, in the middle of a step that still runs.
     crash: Arc<Mutex<Option<MemFs>>>,
 }
@@ -59,6 +69,8 @@ impl Node {
             inbox: VecDeque::new(),
             syncing: false,
             paused: false,
+            level: LEVEL,
+            disk: Disk::Well,
             crash: Arc::default(),
         }
     }
@@ -71,17 +83,16 @@ impl Node {
     }
 
     /// Starts it, on what its disk holds.
-    pub(crate) fn start(
-        &mut self,
-        others: Vec<StoreInfo>,
-        seed: u64,
-        (split_bytes, history_ms): (u64, u64),
-    ) -> Result<()> {
+    pub(crate) fn start(&mut self, others: Vec<StoreInfo>, seed: u64, world: &WorldOptions) -> Result<()> {
+        let &WorldOptions { split_bytes, split_load, history_ms, .. } = world;
+        // A start needs room: the operator has made some.
+        self.set_disk(Disk::Well);
         self.life += 1;
         let db: Db<MemFs, BuiltinIndex> = Db::open_on(self.fs.clone(), options(self.clock.clone(), seed))?;
         // So little that those who were away need snapshots.
         let raft = RaftOptions { log_bytes_kept: 16 << 10, ..RaftOptions::default() };
-        let (address, zone) = (address(self.id), String::new());
+        let (address, zone) =
+            (address(self.id), world.zones.get(self.id as usize - 1).cloned().unwrap_or_default());
         let options = StoreOptions {
             id: self.id,
             address,
@@ -93,12 +104,21 @@ impl Node {
             zone,
             evaluator: None,
             no_data: false,
-            level: nokv_raftstore::store::LEVEL,
-            reserve_bytes: 0,
-            split_load: 0,
+            level: self.level,
+            reserve_bytes: RESERVE_BYTES,
+            split_load,
         };
         self.store = Some(Store::open(db, options)?);
         Ok(())
+    }
+
+    pub(crate) fn set_disk(&mut self, disk: Disk) {
+        self.disk = disk;
+        let free = match disk {
+            Disk::Free(percent) => RESERVE_BYTES / 100 * percent,
+            _ => u64::MAX,
+        };
+        self.fs.set_capacity(self.fs.used().saturating_add(free));
     }
 
     fn stop(&mut self, fs: MemFs) {

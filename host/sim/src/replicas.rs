@@ -52,7 +52,7 @@ pub(crate) fn describe(world: &World) -> String {
             let range = format!("{}..{}", start.escape_ascii(), end.escape_ascii());
             lines += &format!(
                 "\n  store {id} region {number} {range} v{version}.{members_version} peer {}: {:?} term {} leader {:?} \
-                 applied {} committed {} last {} members {:?}",
+                 applied {} committed {} last {} members {:?} {:?}",
                 group.peer(),
                 raft.role(),
                 raft.term(),
@@ -61,6 +61,7 @@ pub(crate) fn describe(world: &World) -> String {
                 raft.committed(),
                 raft.last_index(),
                 raft.members(),
+                group.borders(),
             );
         }
     }
@@ -83,7 +84,7 @@ pub(crate) fn unfinished(world: &World) -> Result<Option<String>, String> {
         let Some(store) = world.store(id) else { continue };
         for group in store.groups() {
             let (region, applied) = (group.region(), group.applied_place().index);
-            if regions.get(&region.id) != Some(region) || group.is_removed() {
+            if regions.get(&region.id) != Some(region) || group.is_removed() || group.is_frozen() {
                 return Ok(Some(format!("store {id} has an old replica: {region:?}")));
             }
             *replicas.entry(region.id).or_default() += 1;

@@ -14,15 +14,15 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use nokv_client::{
-    Bytes, Cluster, ClusterError, ClusterOptions, Net, NextStep, Span, StoreState, delete, put,
+    Bytes, Cluster, ClusterError, ClusterOptions, Net, NextStep, ReadFrom, Span, StoreState, delete, put,
 };
 
 use crate::clients::{Clients, SimNet};
 use crate::dice::Dice;
-use crate::faults::Faults;
+use crate::faults::{Disk, Faults};
 use crate::history::{Did, Op, is_linearizable};
 use crate::replicas::describe;
-use crate::world::{World, WorldOptions};
+use crate::world::{Counts, World, WorldOptions};
 
 /// Keys that are read and written by themselves.
 const KEYS: u64 = 12;
@@ -49,6 +49,8 @@ pub struct Report {
     pub deaths: u64,
     /// Simulated milliseconds.
     pub ms: u64,
+    /// What the cluster did meanwhile.
+    pub counts: Counts,
     /// See [`World::print`].
     pub print: u64,
 }
@@ -62,6 +64,10 @@ struct Seen {
     /// Transfers of each teller: acknowledged, and with unknown outcome.
     transfers: BTreeMap<u64, (u64, u64)>,
     wrong: Option<String>,
+    /// The storm has passed.
+    is_over: bool,
+    /// Clients rest at times, all at once, so that groups go idle.
+    has_lulls: bool,
 }
 
 #[derive(Clone, Default)]
@@ -111,6 +117,13 @@ const fn is_open(error: &ClusterError) -> bool {
     matches!(error.next_step(), NextStep::Look)
 }
 
+async fn rest(cluster: &Cluster<SimNet>, notes: &Notes) {
+    let into_ms = cluster.net().now_ms() % 6_000;
+    if into_ms > 1_500 && notes.with(|seen| seen.has_lulls && !seen.is_over) {
+        cluster.net().sleep(6_000 - into_ms).await;
+    }
+}
+
 /// Reads a key at one moment, and later at the same moment again.
 async fn look_twice(
     cluster: &Cluster<SimNet>,
@@ -130,6 +143,7 @@ async fn look_twice(
 
 async fn read_and_write(cluster: Cluster<SimNet>, notes: Notes, mut dice: Dice, (who, ops): (u64, u64)) {
     for op in 1..=ops {
+        rest(&cluster, &notes).await;
         let at = dice.below(KEYS);
         if dice.chance(500) {
             let value = if dice.chance(100) { 0 } else { op * WRITERS + who };
@@ -197,6 +211,7 @@ async fn look_at_all(
 async fn transfer_and_look(cluster: Cluster<SimNet>, notes: Notes, mut dice: Dice, (who, ops): (u64, u64)) {
     let accounts: Vec<Bytes> = (0..ACCOUNTS).map(|account| key('a', account)).collect();
     for _ in 0..ops {
+        rest(&cluster, &notes).await;
         if dice.chance(300) {
             let Ok(found) = look_at_all(&cluster, &mut dice, &accounts).await else { continue };
             let sum: u64 = found.into_iter().map(number).sum();
@@ -219,18 +234,19 @@ async fn transfer_and_look(cluster: Cluster<SimNet>, notes: Notes, mut dice: Dic
     }
 }
 
-/// An operator who cannot make up their mind: regions are cut, moved and led elsewhere, and stores sent away and taken back.
-async fn operate(cluster: Cluster<SimNet>, mut dice: Dice, stores: u64) {
+/// An operator who cannot make up their mind: regions are cut, merged, moved and led elsewhere, and stores sent away and taken back.
+async fn operate(cluster: Cluster<SimNet>, notes: Notes, mut dice: Dice, stores: u64) {
     let mut away = None;
-    loop {
-        cluster.net().sleep(200 + dice.below(3_000)).await;
+    while !notes.with(|seen| seen.is_over) {
+        cluster.net().sleep(100 + dice.below(1_500)).await;
         let Ok(overview) = cluster.overview().await else { continue };
         let regions: Vec<_> = overview.regions.iter().filter_map(|region| region.region.as_ref()).collect();
         let Some(region) = regions.get(dice.below(regions.len().max(1) as u64) as usize) else { continue };
         let peer = region.peers.get(dice.below(region.peers.len().max(1) as u64) as usize);
         let from = peer.map_or(0, |peer| peer.store);
         // What becomes of it shows at the end: regions and replicas must be whole whatever was begun.
-        let _ = match dice.below(8) {
+        let _ = match dice.below(12) {
+            8.. => cluster.merge(region.id).await,
             0..=2 if regions.len() < REGIONS_MAX => {
                 let key = if dice.chance(500) {
                     key('k', dice.below(KEYS))
@@ -257,7 +273,13 @@ async fn operate(cluster: Cluster<SimNet>, mut dice: Dice, stores: u64) {
 fn trouble(clients: &mut Clients, dice: &mut Dice, down: &mut Vec<u64>, deaths: &mut u64, stores: u64) {
     let world = &mut clients.world;
     let store = 1 + dice.below(stores);
-    match dice.below(10) {
+    match dice.below(11) {
+        10 if down.len() < (stores as usize - 1) / 2 && !down.contains(&store) => {
+            let disks =
+                [Disk::Slow(20 + dice.below(300)), Disk::Stalled, Disk::Free(dice.below(100)), Disk::Free(0)];
+            world.set_disk(store, disks[dice.below(4) as usize]);
+            down.push(store);
+        }
         0..=3 if down.len() < (stores as usize - 1) / 2 && !down.contains(&store) => {
             match dice.below(3) {
                 0 => world.kill(store),
@@ -269,6 +291,8 @@ fn trouble(clients: &mut Clients, dice: &mut Dice, down: &mut Vec<u64>, deaths: 
         }
         0..=5 => {
             if let Some(store) = down.pop() {
+                world.upgrade(store);
+                world.set_disk(store, Disk::Well);
                 world.start(store);
                 world.go_on(store);
             }
@@ -310,6 +334,11 @@ pub fn storm(seed: u64, operations: u64) -> Result<Report, String> {
             cuts,
             replicas,
             history_ms,
+            old_builds: if dice.chance(250) {
+                (1..=stores).filter(|_| dice.chance(400)).collect()
+            } else {
+                Vec::new()
+            },
             ..WorldOptions::default()
         })
     };
@@ -324,6 +353,7 @@ pub fn storm(seed: u64, operations: u64) -> Result<Report, String> {
 
 fn run(clients: &mut Clients, dice: &mut Dice, stores: u64, operations: u64) -> Result<Report, String> {
     let notes = Notes::default();
+    notes.with(|seen| seen.has_lulls = dice.chance(400));
     let options = ClusterOptions { deadline_ms: 5_000, try_ms: 1_000, ..ClusterOptions::default() };
     let first = clients.client(options.clone());
     let accounts = (0..ACCOUNTS).map(|account| put(key('a', account), BALANCE.to_string())).collect();
@@ -333,15 +363,22 @@ fn run(clients: &mut Clients, dice: &mut Dice, stores: u64, operations: u64) -> 
 
     let each = operations.div_ceil(WRITERS + TELLERS) + operations / 10;
     for who in 0..WRITERS + TELLERS {
-        let (cluster, notes, dice) = (clients.client(options.clone()), notes.clone(), Dice::new(dice.next()));
+        let read_from = if dice.chance(400) { ReadFrom::Any } else { ReadFrom::Leader };
+        let options = ClusterOptions { read_from, ..options.clone() };
+        let (cluster, notes, dice) = (clients.client(options), notes.clone(), Dice::new(dice.next()));
         if who < WRITERS {
             clients.spawn(read_and_write(cluster, notes, dice, (who, each)));
         } else {
             clients.spawn(transfer_and_look(cluster, notes, dice, (who, each)));
         }
     }
-    if dice.chance(700) {
-        clients.spawn(operate(clients.client(options.clone()), Dice::new(dice.next()), stores));
+    for _ in 0..dice.below(4) {
+        clients.spawn(operate(
+            clients.client(options.clone()),
+            notes.clone(),
+            Dice::new(dice.next()),
+            stores,
+        ));
     }
     let (mut down, mut deaths) = (Vec::new(), 0);
     let mut progress = (0, 0);
@@ -358,10 +395,12 @@ fn run(clients: &mut Clients, dice: &mut Dice, stores: u64, operations: u64) -> 
             return Err(wrong);
         }
     }
+    notes.with(|seen| seen.is_over = true);
     clients.world.set_faults(Faults::NONE);
     clients.world.heal();
     for id in 1..=stores {
         clients.world.go_on(id);
+        clients.world.set_disk(id, Disk::Well);
         clients.world.start(id);
     }
     let ms = clients.world.time();
@@ -376,7 +415,13 @@ fn run(clients: &mut Clients, dice: &mut Dice, stores: u64, operations: u64) -> 
     if answered < operations {
         return Err(format!("only {answered} operations were answered"));
     }
-    Ok(Report { operations: answered, deaths, ms, print: clients.world.print() })
+    Ok(Report {
+        operations: answered,
+        deaths,
+        ms,
+        counts: clients.world.counts(),
+        print: clients.world.print(),
+    })
 }
 
 /// After the storm: all goes on, and nothing is missing or too much.

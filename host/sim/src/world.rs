@@ -5,17 +5,18 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use nokv_db::Result;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
-use nokv_proto::v1::{Init, RaftBatch, Request, StoreInfo};
+use nokv_proto::v1::{Init, RaftBatch, Region, Request, StoreInfo};
 use nokv_proto::{Bytes, Message};
 use nokv_raftstore::group::{Now, Permit, Reply, Ticket};
 use nokv_raftstore::read;
 use nokv_raftstore::snapshot::{Install, Receive};
-use nokv_raftstore::store::{Event, Outbox, Store};
+use nokv_raftstore::store::{Event, LEVEL, Outbox, Store};
 use nokv_vfs_mem::MemFs;
 
 use crate::dice::Dice;
-use crate::faults::Faults;
+use crate::faults::{Disk, Faults};
 use crate::node::{Node, address};
+use crate::old_build;
 
 /// When a simulation begins, in Unix milliseconds.
 pub(crate) const EPOCH_MS: u64 = 1_700_000_000_000;
@@ -39,6 +40,12 @@ pub struct WorldOptions {
     pub replicas: u32,
     /// Regions are split when they take more.
     pub split_bytes: u64,
+    /// ... or get more commands in a second; 0 = never.
+    pub split_load: u64,
+    /// The zone of each store, if it has one.
+    pub zones: Vec<String>,
+    /// Stores that run the build before this one, until [`World::upgrade`].
+    pub old_builds: Vec<u64>,
     /// Snapshots can be read for so long.
     pub history_ms: u64,
     /// What goes wrong by itself.
@@ -54,10 +61,32 @@ impl Default for WorldOptions {
             cuts: Vec::new(),
             replicas: 0,
             split_bytes: u64::MAX,
+            split_load: 0,
+            zones: Vec::new(),
+            old_builds: Vec::new(),
             history_ms: 900_000,
             faults: Faults::NONE,
         }
     }
+}
+
+/// How often things happened in a world.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Counts {
+    /// Messages between replicas of data regions.
+    pub messages: u64,
+    /// Snapshots that were installed.
+    pub snapshots: u64,
+    /// Regions that were split.
+    pub splits: u64,
+    /// Regions that were frozen for a merge.
+    pub freezes: u64,
+    /// Those of them that were merged.
+    pub merges: u64,
+    /// Changes of members.
+    pub changes: u64,
+    /// Reads that a replica served which did not lead.
+    pub follower_reads: u64,
 }
 
 /// A request that was sent.
@@ -114,6 +143,9 @@ pub struct World {
     leaders: BTreeMap<(u64, u64), u64>,
     /// Follows from all that happened.
     print: u64,
+    counts: Counts,
+    /// Each region as its leaders last had it.
+    regions: BTreeMap<u64, Region>,
 }
 
 impl World {
@@ -152,6 +184,8 @@ impl World {
             ended: Vec::new(),
             leaders: BTreeMap::new(),
             print: 0,
+            counts: Counts::default(),
+            regions: BTreeMap::new(),
             options,
         };
         for id in 1..=world.options.stores {
@@ -208,6 +242,11 @@ impl World {
         self.print
     }
 
+    /// What has happened so far, by kind.
+    pub const fn counts(&self) -> Counts {
+        self.counts
+    }
+
     /// The last things that happened.
     pub fn history(&self) -> impl Iterator<Item = &str> {
         self.history.iter().map(String::as_str)
@@ -241,12 +280,13 @@ impl World {
     /// It cannot start.
     pub fn start(&mut self, id: u64) {
         let (others, seed) = (self.stores(), self.dice.next());
-        let limits = (self.options.split_bytes, self.options.history_ms);
+
         let Some(node) = self.nodes.get_mut(&id) else { return };
         node.keep_power();
         if node.store.is_none() {
             node.now(self.time);
-            node.start(others, seed, limits)
+            node.level = LEVEL - u32::from(self.options.old_builds.contains(&id));
+            node.start(others, seed, &self.options)
                 .unwrap_or_else(|error| panic!("store {id} does not start: {error}"));
             self.note(format!("store {id} starts"));
             let first = self.dice.below(TICK_MS);
@@ -301,6 +341,19 @@ impl World {
         self.note(format!("store {id} goes on"));
         if let Some(node) = self.nodes.get_mut(&id) {
             node.paused = false;
+        }
+    }
+
+    /// A store runs this build from its next start on.
+    pub fn upgrade(&mut self, id: u64) {
+        self.options.old_builds.retain(|old| *old != id);
+    }
+
+    /// Changes the state of a store's disk, until the store starts again.
+    pub fn set_disk(&mut self, id: u64, disk: Disk) {
+        self.note(format!("the disk of store {id} is {disk:?}"));
+        if let Some(node) = self.nodes.get_mut(&id) {
+            node.set_disk(disk);
         }
     }
 
@@ -396,28 +449,45 @@ impl World {
         }
         match due {
             Due::Tick => {
-                store.db().run_background_work()?;
-                node.inbox.push_back(Event::Tick);
+                if node.disk != Disk::Stalled
+                    && let Err(error) = store.db().run_background_work()
+                    && !error.is_no_space()
+                {
+                    return Err(error);
+                }
+                // As in a process, the time that a turn takes too long is not made up for.
+                if !node.inbox.iter().any(|event| matches!(event, Event::Tick)) {
+                    node.inbox.push_back(Event::Tick);
+                }
                 self.push(TICK_MS, id, Due::Tick);
             }
             Due::Event(event) => node.inbox.push_back(event),
             Due::Read(ticket, permit) => {
                 let answer = read::run(store.db(), &permit)?;
+                self.counts.follower_reads += u64::from(
+                    store.groups().any(|group| group.peer() == permit.peer && group.reign().is_none()),
+                );
                 self.reply(ticket, answer);
             }
-            Due::Snapshot(batch, frames) => {
-                receive(store, &batch, &frames)?;
-                node.inbox.push_back(Event::Raft(batch));
-            }
-            Due::Install(region, install) => {
-                node.inbox.push_back(Event::Installed(region, install.run()));
-            }
+            Due::Snapshot(batch, frames) => match receive(store, &batch, &frames) {
+                Ok(()) => node.inbox.push_back(Event::Raft(batch)),
+                Err(error) if error.is_no_space() => {}
+                Err(error) => return Err(error),
+            },
+            Due::Install(region, install) => match install.run() {
+                Err(error) if error.is_no_space() => self.push(1000, id, Due::Install(region, install)),
+                result => {
+                    self.counts.snapshots += 1;
+                    node.inbox.push_back(Event::Installed(region, result));
+                }
+            },
+            Due::Synced if !store.persist()? => self.push(200, id, Due::Synced),
             Due::Synced => {
                 node.syncing = false;
                 let now = node.now(self.time);
                 let store = node.store.as_mut().expect("it lives");
                 let mut out = Outbox::default();
-                assert!(store.persist()?, "simulated disks have room");
+
                 store.finish(now, &mut out)?;
                 self.send(id, out)?;
             }
@@ -439,6 +509,16 @@ impl World {
         }
         for group in store.groups() {
             let Some(term) = group.reign() else { continue };
+            let new = group.region();
+            let old = self.regions.entry(new.id).or_insert_with(|| new.clone());
+            if (old.version, old.members_version) < (new.version, new.members_version) {
+                let growth = (new.end.is_empty(), &new.end).cmp(&(old.end.is_empty(), &old.end));
+                self.counts.splits += u64::from(growth.is_lt());
+                self.counts.merges += u64::from(growth.is_gt());
+                self.counts.freezes += u64::from(group.is_frozen());
+                self.counts.changes += new.members_version - old.members_version;
+                old.clone_from(new);
+            }
             let leader = *self.leaders.entry((group.region().id, term)).or_insert(id);
             if leader != id {
                 let region = group.region().id;
@@ -447,10 +527,14 @@ impl World {
         }
         store.work(now, &mut out)?;
         node.syncing = true;
+        let sync_ms = match node.disk {
+            Disk::Slow(ms) if store.has_to_persist() => ms,
+            _ => 1,
+        };
         self.send(id, out)?;
         let faults = self.options.faults;
         let slow = if self.dice.chance(faults.slow_sync) { self.dice.below(faults.slow_sync_ms) } else { 0 };
-        self.push(1 + slow, id, Due::Synced);
+        self.push(sync_ms + slow, id, Due::Synced);
         Ok(())
     }
 
@@ -520,7 +604,14 @@ impl World {
         !self.cuts.contains(&(from, to)) && !self.dice.chance(self.options.faults.lost)
     }
 
-    fn send_batch(&mut self, from: u64, to: u64, batch: RaftBatch) {
+    fn send_batch(&mut self, from: u64, to: u64, mut batch: RaftBatch) {
+        self.counts.messages += batch.messages.iter().filter(|message| message.region != 1).count() as u64;
+        if [from, to].iter().any(|id| self.nodes.get(id).is_some_and(|node| node.level < LEVEL)) {
+            if old_build::is_too_new(&batch) {
+                self.ended.push(format!("store {from} sent {to} what an old build does not know"));
+            }
+            old_build::strip(&mut batch);
+        }
         let faults = self.options.faults;
         if self.life(to).is_none() {
             // Its machine says that nobody listens.

@@ -31,6 +31,13 @@ const fn scenario_of(bug: Bug) -> Option<fn() -> cases::Outcome> {
         Bug::PushesAreForgotten => cases::a_reader_that_passed_a_lock_keeps_its_snapshot,
         Bug::StepsAreForgotten => cases::a_split_is_not_forgotten,
         Bug::EmptyDisksMayVote => cases::an_emptied_disk_makes_no_majority,
+        Bug::FrozenRegionsAnswer => cases::a_frozen_region_answers_nobody,
+        Bug::MergesForgetReaders => cases::a_merged_region_respects_what_the_right_one_served,
+        Bug::MergesDoNotWait => cases::a_merge_outlives_a_loss_of_power_at_any_moment,
+        Bug::OutcomesGoBeforeLocks => cases::stores_finish_what_a_dead_client_left,
+        Bug::ForgottenMeansRolledBack => cases::a_removed_outcome_is_not_called_a_rollback,
+        Bug::FollowersReadAtOnce => cases::a_follower_that_lags_serves_nothing_old,
+        Bug::FollowersKeepTheirTimestamps => cases::a_leader_respects_what_its_followers_served,
         _ => return None,
     })
 }

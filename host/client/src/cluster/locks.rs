@@ -15,7 +15,7 @@ use nokv_proto::v1::txn_status::Status;
 use nokv_proto::v1::{CheckTxn, Commit, Lock, Rollback};
 
 use super::Cluster;
-use super::send::protocol;
+use super::send::{Refused, protocol};
 use crate::error::{ClusterError, Result};
 use crate::net::Net;
 use crate::options::PASSED_MAX;
@@ -131,6 +131,8 @@ impl<N: Net> Cluster<N> {
             let status = match self.send(primary, &command, patience).await? {
                 Ok(Answer::TxnStatus(status)) => status.status,
                 Ok(_) => None,
+                // The lock that was met is gone since, and so are all others: nothing is left to do, as after a rollback.
+                Err(Refused::Forgotten(_)) if ttl_ms != 0 => Some(Status::RolledBack(true)),
                 Err(refused) => return Err(refused.into_error()),
             };
             match status {
@@ -160,7 +162,7 @@ impl<N: Net> Cluster<N> {
             _ => Command::Rollback(Rollback { start, primary, keys }),
         };
         match self.send(&key, &command, patience).await? {
-            Ok(_) => Ok(()),
+            Ok(_) | Err(Refused::Forgotten(_)) => Ok(()),
             Err(refused) => Err(refused.into_error()),
         }
     }

@@ -15,6 +15,7 @@
 //! background         what goes on after the answer
 //! locate, group      which region has a key; which cluster this is; keys cut into requests
 //! send               one command, one try: what the answer means
+//! replicas           reads that go to another replica than the leader
 //! routes             what is known of regions and stores
 //! ```
 //! 1. A timestamp is asked for after the operation that needs it began, and is never kept for another one.
@@ -39,6 +40,7 @@ mod holds;
 mod locate;
 mod locks;
 mod read;
+mod replicas;
 mod routes;
 mod scan;
 mod send;

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use nokv_proto::Bytes;
 use nokv_proto::v1::{NotLeader, Region, StoreInfo};
 
-use crate::options::{REGIONS_MAX, STORES_MAX};
+use crate::options::{REGIONS_MAX, ReadFrom, STORES_MAX};
 
 /// Where to send the commands for a region.
 #[derive(Debug, Clone)]
@@ -50,6 +50,9 @@ pub(crate) struct Routes {
     /// By first key.
     regions: BTreeMap<Bytes, Known>,
     stores: BTreeMap<u64, Arc<str>>,
+    /// Zones of stores, and until when a store is not asked to read for a leader.
+    zones: BTreeMap<u64, String>,
+    shunned: BTreeMap<u64, u64>,
 }
 
 impl Routes {
@@ -79,17 +82,38 @@ impl Routes {
         addresses
     }
 
+    /// The stores of a region that may be asked to read, and their addresses.
+    pub(crate) fn readers(&self, route: &Route, from: &ReadFrom, now_ms: u64) -> Vec<(u64, Arc<str>)> {
+        let is_wanted = |store: &u64| match from {
+            ReadFrom::Leader => *store == route.store,
+            ReadFrom::Any => true,
+            ReadFrom::Followers => *store != route.store,
+            ReadFrom::Zone(zone) => self.zones.get(store) == Some(zone),
+        };
+        let stores = route.region.peers.iter().map(|peer| peer.store).filter(is_wanted);
+        let stores = stores.filter(|store| self.shunned.get(store).is_none_or(|until| *until <= now_ms));
+        stores.filter_map(|store| Some((store, self.stores.get(&store)?.clone()))).collect()
+    }
+
+    /// A store is not among the [`Routes::readers`] until then.
+    pub(crate) fn shun(&mut self, store: u64, until_ms: u64) {
+        self.shunned.insert(store, until_ms);
+    }
+
     pub(crate) fn regions(&self) -> usize {
         self.regions.len()
     }
 
     pub(crate) fn learn_stores(&mut self, stores: &[StoreInfo]) {
         for store in stores.iter().filter(|store| !store.address.is_empty()) {
+            if !store.zone.is_empty() {
+                self.zones.insert(store.id, store.zone.clone());
+            }
             if self.stores.get(&store.id).is_some_and(|known| **known == *store.address) {
                 continue;
             }
             if self.stores.len() >= STORES_MAX {
-                self.stores.clear();
+                (self.stores, self.zones, self.shunned) = Default::default();
             }
             self.stores.insert(store.id, Arc::from(&*store.address));
         }
@@ -165,7 +189,7 @@ impl Routes {
     /// The store did not help: the next peer is asked. When all were, the region is forgotten, because its members may have
     /// changed.
     pub(crate) fn turn(&mut self, route: &Route) {
-        let Self { regions, stores } = self;
+        let Self { regions, stores, .. } = self;
         let known = regions.get_mut(&route.region.start).filter(|known| known.region.id == route.region.id);
         // Somebody else may have turned already.
         let Some(known) = known.filter(|known| known.store == route.store) else { return };

@@ -69,6 +69,8 @@ pub(super) enum Refused {
     Committed(u64),
     /// The commit timestamp must be at least this one.
     CommitTooLow(u64),
+    /// The transaction with this start ended so long ago that nobody knows how.
+    Forgotten(u64),
 }
 
 impl Refused {
@@ -78,6 +80,11 @@ impl Refused {
             Self::Locked(lock) => ClusterError::Locked { key: lock.key, start: lock.start },
             Self::Conflict(conflict) => ClusterError::Conflict { key: conflict.key },
             Self::RolledBack => ClusterError::RolledBack,
+            Self::Forgotten(start) => {
+                let why =
+                    Box::new(ClusterError::Invalid("it is older than the cluster's history".to_owned()));
+                ClusterError::OutcomeUnknown { start, why }
+            }
             Self::Committed(_) | Self::CommitTooLow(_) => {
                 ClusterError::Invalid("the command does not fit the state of its transaction".to_string())
             }
@@ -132,6 +139,9 @@ impl<N: Net> Cluster<N> {
             command: Some(command),
             ..Request::default()
         };
+        if let Some(answer) = self.try_replica(route, &request, patience).await {
+            return Ok(answer);
+        }
         match self.call(&route.address, request, patience).await {
             Ok(Answer::Refusal(refusal)) => Err(self.refused(route, refusal)),
             Ok(answer) => {
@@ -219,6 +229,8 @@ impl<N: Net> Cluster<N> {
             Some(Why::RolledBack(_)) => return Miss::Refused(Refused::RolledBack),
             Some(Why::Committed(at)) => return Miss::Refused(Refused::Committed(at)),
             Some(Why::CommitTooLow(least)) => return Miss::Refused(Refused::CommitTooLow(least)),
+            Some(Why::Forgotten(start)) => return Miss::Refused(Refused::Forgotten(start)),
+            Some(Why::DisksFull(_)) => Again::soon(ClusterError::DisksFull(route.region.id)),
             Some(Why::TooLarge(bytes)) => return Miss::Never(ClusterError::TooLarge(bytes)),
             Some(Why::Invalid(why)) => return Miss::Never(ClusterError::Invalid(why)),
             None => {

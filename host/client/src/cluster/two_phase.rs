@@ -218,6 +218,7 @@ impl<N: Net> Cluster<N> {
             }
             // An earlier try did it.
             Err(Miss::Refused(Refused::Committed(at))) => at,
+            Err(Miss::Refused(Refused::Forgotten(_))) if !*lost => return Err(ClusterError::RolledBack),
             Err(Miss::Refused(Refused::CommitTooLow(least))) => {
                 *commit = self.time(1, least.saturating_sub(1), patience).await?;
                 return Ok(None);

@@ -190,6 +190,7 @@ impl<N: Net> Cluster<N> {
                 Ok(Step::Again)
             }
             Err(Miss::Refused(Refused::RolledBack)) => Ok(Step::Dead),
+            Err(Miss::Refused(Refused::Forgotten(_))) if !plan.lost => Ok(Step::Dead),
             Err(Miss::Refused(Refused::Committed(commit))) => self.committed(plan, commit, patience).await,
             Err(Miss::Refused(refused)) => Err(refused.into_error()),
         }

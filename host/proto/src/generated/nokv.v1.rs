@@ -16,7 +16,7 @@ pub struct Region {
     pub start: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", tag = "3")]
     pub end: ::prost::bytes::Bytes,
-    /// Grows with each split or merge.
+    /// Grows with each split, and each step of a merge.
     #[prost(uint64, tag = "4")]
     pub version: u64,
     /// Grows with each change of its members.
@@ -24,6 +24,29 @@ pub struct Region {
     pub members_version: u64,
     #[prost(message, repeated, tag = "6")]
     pub peers: ::prost::alloc::vec::Vec<Peer>,
+}
+/// A region at one moment of its life.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Epoch {
+    #[prost(uint64, tag = "1")]
+    pub region: u64,
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+    #[prost(uint64, tag = "3")]
+    pub members_version: u64,
+}
+/// What merges need to know of the ends of a region.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Borders {
+    /// The cluster chose its start, and may remove that border again.
+    #[prost(bool, tag = "1")]
+    pub automatic: bool,
+    /// The region that starts at its end; 0 if that border is older than any merge.
+    #[prost(uint64, tag = "2")]
+    pub right: u64,
+    /// It is frozen, until this left neighbour has taken it over or has changed.
+    #[prost(message, optional, tag = "3")]
+    pub frozen_for: ::core::option::Option<Epoch>,
 }
 /// A process of the cluster.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -131,6 +154,53 @@ pub struct GroupMessage {
     /// Range of the region and its versions as the sender knows them, without peers: for a replica that is not there yet.
     #[prost(message, optional, tag = "5")]
     pub range: ::core::option::Option<Region>,
+    /// In place of a Raft message.
+    #[prost(oneof = "group_message::Note", tags = "6, 7, 8, 9")]
+    pub note: ::core::option::Option<group_message::Note>,
+}
+/// Nested message and enum types in `GroupMessage`.
+pub mod group_message {
+    /// In place of a Raft message.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Note {
+        /// From the leader: the group is idle, and no heartbeats follow.
+        #[prost(message, tag = "6")]
+        Idle(super::Idle),
+        /// From a follower that was idle: somebody needs the group.
+        #[prost(bool, tag = "7")]
+        Wake(bool),
+        /// From a follower: what has to be applied before its readers are answered?
+        #[prost(message, tag = "8")]
+        ReadQuestion(super::ReadQuestion),
+        #[prost(message, tag = "9")]
+        ReadPermission(super::ReadPermission),
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Idle {
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    /// The last entry.
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadQuestion {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// The highest timestamp of the readers.
+    #[prost(uint64, tag = "2")]
+    pub at: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadPermission {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
+    /// The highest timestamp that the leader knows to have been handed out.
+    #[prost(uint64, tag = "3")]
+    pub handed: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RaftBatch {
@@ -179,17 +249,50 @@ pub struct Beat {
     /// Replicas that it has.
     #[prost(uint64, tag = "4")]
     pub replicas: u64,
-    /// Bytes of the disk, and those that are free; 0 = unknown.
-    #[prost(uint64, tag = "5")]
-    pub disk_bytes: u64,
+    /// Bytes of its disk that are free; 0 = unknown.
     #[prost(uint64, tag = "6")]
     pub free_bytes: u64,
     /// Where other stores are, as far as it knows.
     #[prost(message, repeated, tag = "7")]
     pub stores: ::prost::alloc::vec::Vec<StoreInfo>,
+    #[prost(enumeration = "Sickness", tag = "8")]
+    pub sick: i32,
+    /// Its disk will be full soon: it takes only replicas that have no other place.
+    #[prost(bool, tag = "9")]
+    pub crowded: bool,
+    /// What a sync has taken lately.
+    #[prost(uint64, tag = "10")]
+    pub sync_ms: u64,
+    /// Idle regions that it leads. This stands for their heartbeats.
+    #[prost(uint64, repeated, tag = "11")]
+    pub idle: ::prost::alloc::vec::Vec<u64>,
+    /// Regions that are frozen on its disk, with their left neighbour ready to take them.
+    #[prost(message, repeated, tag = "12")]
+    pub frozen: ::prost::alloc::vec::Vec<Epoch>,
+    #[prost(message, repeated, tag = "13")]
+    pub verdicts: ::prost::alloc::vec::Vec<Verdict>,
+}
+/// A lock that is older than every reader: the first one of its transaction in a region.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OldLock {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub primary: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "3")]
+    pub start: u64,
+}
+/// What became of the transaction of a lock.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Verdict {
+    #[prost(message, optional, tag = "1")]
+    pub lock: ::core::option::Option<OldLock>,
+    /// 0 = rolled back.
+    #[prost(uint64, tag = "2")]
+    pub commit: u64,
 }
 /// What the leader of a region knows of it.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RegionReport {
     #[prost(message, optional, tag = "1")]
     pub members: ::core::option::Option<RaftMembers>,
@@ -199,9 +302,22 @@ pub struct RegionReport {
     /// Roughly what its data takes on a disk.
     #[prost(uint64, tag = "3")]
     pub bytes: u64,
-    /// Not empty: the region is too large, and this key halves it.
+    /// Not empty: the region is too large or too busy, and this key halves it.
     #[prost(bytes = "bytes", tag = "4")]
     pub cut: ::prost::bytes::Bytes,
+    /// It may be merged into a region of up to so many bytes; 0 while it is busy, or not measured.
+    #[prost(uint64, tag = "5")]
+    pub merge_bytes: u64,
+    #[prost(message, optional, tag = "6")]
+    pub borders: ::core::option::Option<Borders>,
+    /// It has no lock that started below this timestamp, and will never take one.
+    #[prost(uint64, tag = "7")]
+    pub settled: u64,
+    /// It has no old versions or outcomes that wait to be removed.
+    #[prost(bool, tag = "8")]
+    pub clean: bool,
+    #[prost(message, repeated, tag = "9")]
+    pub locks: ::prost::alloc::vec::Vec<OldLock>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LostPeer {
@@ -221,7 +337,13 @@ pub struct Order {
     pub version: u64,
     #[prost(uint64, tag = "3")]
     pub members_version: u64,
-    #[prost(oneof = "order::What", tags = "4, 5, 6, 7, 8")]
+    /// With `split`: no operator asked for it.
+    #[prost(bool, tag = "14")]
+    pub automatic: bool,
+    /// With `readable_from`: see `PeerState`.
+    #[prost(uint64, tag = "15")]
+    pub outcomes_from: u64,
+    #[prost(oneof = "order::What", tags = "4, 5, 6, 7, 8, 9, 10, 11, 12, 13")]
     pub what: ::core::option::Option<order::What>,
 }
 /// Nested message and enum types in `Order`.
@@ -242,6 +364,21 @@ pub mod order {
         /// Nobody reads below this timestamp any more.
         #[prost(uint64, tag = "8")]
         ReadableFrom(u64),
+        /// Answer nobody: this left neighbour is to take over.
+        #[prost(message, tag = "9")]
+        Freeze(super::Epoch),
+        /// Take over this frozen right neighbour.
+        #[prost(message, tag = "10")]
+        Merge(super::Epoch),
+        /// Take a new version, which ends a merge that has not happened: first on the left, then on the right.
+        #[prost(bool, tag = "11")]
+        GiveUp(bool),
+        /// To the region of the lock's first key: decide its transaction, if it has expired, and tell.
+        #[prost(message, tag = "12")]
+        Judge(super::OldLock),
+        /// To the region of the lock.
+        #[prost(message, tag = "13")]
+        Resolve(super::Verdict),
     }
 }
 /// One change of members.
@@ -385,6 +522,11 @@ pub struct PeerState {
     /// Nobody reads below this timestamp any more: what only such readers could see may be gone.
     #[prost(uint64, tag = "6")]
     pub readable_from: u64,
+    /// No lock anywhere started below this timestamp: outcomes of those transactions may be gone.
+    #[prost(uint64, tag = "7")]
+    pub outcomes_from: u64,
+    #[prost(message, optional, tag = "8")]
+    pub borders: ::core::option::Option<Borders>,
 }
 /// Row "a" + peer id, written with each batch that is applied.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -423,7 +565,10 @@ pub struct RaftVote {
 /// A step in the life of a region: an entry of its log. See `nokv_formats::cluster`.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RegionStep {
-    #[prost(oneof = "region_step::Step", tags = "1, 2")]
+    /// With `forget`.
+    #[prost(uint64, tag = "6")]
+    pub outcomes_from: u64,
+    #[prost(oneof = "region_step::Step", tags = "1, 2, 3, 4, 5")]
     pub step: ::core::option::Option<region_step::Step>,
 }
 /// Nested message and enum types in `RegionStep`.
@@ -435,6 +580,15 @@ pub mod region_step {
         /// `readable_from` rises to this timestamp.
         #[prost(uint64, tag = "2")]
         Forget(u64),
+        /// The region is frozen for this left neighbour.
+        #[prost(message, tag = "3")]
+        Freeze(super::Epoch),
+        /// It takes over its frozen right neighbour, whose state this is.
+        #[prost(message, tag = "4")]
+        Merge(super::PeerState),
+        /// It takes a new version, and is not frozen.
+        #[prost(bool, tag = "5")]
+        GiveUp(bool),
     }
 }
 /// The region ends where `right` starts. Both have the higher version from then on.
@@ -445,6 +599,9 @@ pub struct RegionSplit {
     /// The members of the new region, in the roles that their stores have in the old one.
     #[prost(message, optional, tag = "2")]
     pub members: ::core::option::Option<RaftMembers>,
+    /// See `Borders`.
+    #[prost(bool, tag = "3")]
+    pub automatic: bool,
 }
 /// A record of the log, kind "raft entries". An entry replaces all from its index on.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -676,6 +833,9 @@ pub struct Request {
     /// The answer to StaleTime: the timestamp in the command was asked for after that came.
     #[prost(uint64, tag = "6")]
     pub time_token: u64,
+    /// For Get and Scan: a replica that does not lead may answer. It asks its leader first, so the answer is as fresh.
+    #[prost(bool, tag = "7")]
+    pub any_replica: bool,
     #[prost(
         oneof = "request::Command",
         tags = "10, 11, 50, 12, 13, 14, 15, 16, 40, 20, 21, 41, 42, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31"
@@ -794,7 +954,7 @@ pub struct Done {}
 pub struct Refusal {
     #[prost(
         oneof = "refusal::Why",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 60"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 60, 18, 19"
     )]
     pub why: ::core::option::Option<refusal::Why>,
 }
@@ -855,6 +1015,12 @@ pub mod refusal {
         /// The caller's credentials do not allow it.
         #[prost(string, tag = "60")]
         Denied(::prost::alloc::string::String),
+        /// The transaction with this start ended so long ago that nobody knows how. It has no lock left.
+        #[prost(uint64, tag = "18")]
+        Forgotten(u64),
+        /// Too many stores of the region have full disks. Deletes are still taken.
+        #[prost(bool, tag = "19")]
+        DisksFull(bool),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -8,7 +8,7 @@ use nokv_db::core::formats::cluster::{Change, decode_change};
 use nokv_db::{Error, Result, WriteBatch};
 use nokv_proto::Message;
 use nokv_proto::v1::region_step::Step;
-use nokv_proto::v1::{AppliedState, RaftEntry, RaftEntryKind, RegionSplit, RegionStep};
+use nokv_proto::v1::{AppliedState, Epoch, PeerState, RaftEntry, RaftEntryKind, RegionStep};
 
 use super::raft::Place;
 use super::{Around, Group, Reply};
@@ -21,8 +21,17 @@ pub struct Applying {
     pub last: Place,
     /// The region or its members change with it.
     pub changes_region: bool,
-    /// A region that comes to be with it: its rows belong into the same batch.
-    pub split: Option<RegionSplit>,
+    /// A region that comes or goes with it: its rows belong into the same batch.
+    pub neighbour: Option<Neighbour>,
+}
+
+/// What an entry does to the region on the right.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Neighbour {
+    /// It comes to be, with this state.
+    Born(Box<PeerState>),
+    /// It goes. Until its replica is at this epoch, the batch must wait.
+    Merged(Epoch),
 }
 
 impl Group {
@@ -37,13 +46,13 @@ impl Group {
             return Ok(None);
         }
         let entries = self.raft.entries(self.applied.index + 1, committed, limits::APPLY_BYTES);
-        let (mut last, mut split) = (self.applied, None);
+        let (mut last, mut neighbour) = (self.applied, None);
         for entry in &entries {
             last = Place { term: entry.term, index: entry.index };
             if entry.kind != RaftEntryKind::Normal as i32 {
                 self.change_members(entry)?;
             } else if !entry.data.is_empty() {
-                split = self.entry(entry, batch)?;
+                neighbour = self.entry(entry, batch)?;
             }
             if self.next_state.is_some() {
                 break;
@@ -57,10 +66,10 @@ impl Group {
         }
         let row = AppliedState { index: last.index, term: last.term, vote: Some(self.vote) };
         rows::put_applied(batch, self.peer(), &row)?;
-        Ok(Some(Applying { last, changes_region: self.next_state.is_some(), split }))
+        Ok(Some(Applying { last, changes_region: self.next_state.is_some(), neighbour }))
     }
 
-    fn entry(&mut self, entry: &RaftEntry, batch: &mut WriteBatch) -> Result<Option<RegionSplit>> {
+    fn entry(&mut self, entry: &RaftEntry, batch: &mut WriteBatch) -> Result<Option<Neighbour>> {
         let damaged = |m| Error::malformed("Raft entry", 0, m);
         let (term, index, change) = decode_change(&entry.data).map_err(damaged)?;
         if (term, index) != (entry.term, entry.index) {
@@ -76,13 +85,17 @@ impl Group {
             Change::Region(step) => {
                 let unknown =
                     || Error::corrupt("Raft entry", 0, "a step of a region that this release knows");
-                match RegionStep::decode(step).ok().and_then(|step| step.step).ok_or_else(unknown)? {
-                    Step::Split(split) => Ok(self.split_off(split)),
-                    Step::Forget(from) => {
-                        self.history_is_forgotten(from);
-                        Ok(None)
+                let step = RegionStep::decode(step).map_err(|_| unknown())?;
+                match step.step.ok_or_else(unknown)? {
+                    Step::Split(split) => {
+                        return Ok(self.split_off(split).map(Box::new).map(Neighbour::Born));
                     }
+                    Step::Merge(right) => return Ok(self.take_over(right).map(Neighbour::Merged)),
+                    Step::Forget(from) => self.history_is_forgotten(from, step.outcomes_from),
+                    Step::Freeze(left) => self.set_frozen(Some(left)),
+                    Step::GiveUp(_) => self.set_frozen(None),
                 }
+                Ok(None)
             }
         }
     }
@@ -93,6 +106,10 @@ impl Group {
     /// What the store met.
     pub fn applied(&mut self, last: Place, around: &Around<'_>) -> Result<()> {
         if let Some(state) = self.next_state.take() {
+            if state.region.as_ref().is_some_and(|next| next.end != self.region().end) {
+                // What is known of its keys is known of other keys.
+                (self.history, self.load) = Default::default();
+            }
             self.state = state;
         }
         self.applied = last;

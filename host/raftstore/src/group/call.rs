@@ -15,11 +15,7 @@ use super::{Around, Group, Read, Reply, Rest, Ticket, control};
 use crate::limits;
 use crate::planted::{self, Bug};
 use crate::refusal::{refusal_of, refused};
-
-/// Does a region hold all of `keys`?
-fn covers<'a>(region: &v1::Region, mut keys: impl Iterator<Item = &'a [u8]>) -> bool {
-    keys.all(|key| key >= &region.start[..] && (region.end.is_empty() || key < &region.end[..]))
-}
+use crate::region::covers;
 
 pub(super) fn mutations(list: &[v1::Mutation]) -> std::result::Result<Vec<Mutation<'_>>, &'static str> {
     let one = |m: &'_ v1::Mutation| -> std::result::Result<_, &'static str> {
@@ -74,6 +70,8 @@ const fn is_for_control(command: &Command) -> bool {
             | Command::MoveReplica(_)
             | Command::MoveLeader(_)
             | Command::SetStore(_)
+            | Command::Merge(_)
+            | Command::Hold(_)
     )
 }
 
@@ -101,6 +99,12 @@ fn flaw(command: &Command, is_control: bool, time_limit: u64) -> Option<&'static
     } else {
         None
     }
+}
+
+/// Do these store more than it takes to delete something? Deletes may bring small rows of bookkeeping along.
+pub(super) fn adds_data(list: &[v1::Mutation]) -> bool {
+    let deletes = list.iter().any(|m| m.kind() == v1::MutationKind::Delete);
+    list.iter().any(|m| m.kind() == v1::MutationKind::Put && (!deletes || m.value.len() > limits::ROW_BYTES))
 }
 
 /// The highest timestamp that a command names as handed out.
@@ -136,6 +140,7 @@ impl Group {
         };
         let Some(command) = command else { return Ok(()) };
         self.handed = self.handed.max(timestamp_of(&command));
+        self.load.count(&keys_of(&command));
         match command {
             Command::Get(get) => self.read(ticket, get.at, Read::Get(get)),
             Command::Scan(scan) => self.read(ticket, scan.at, Read::Scan(scan)),
@@ -145,12 +150,12 @@ impl Group {
             }
             Command::Time(time) => self.rounds.push(ticket, 0, Rest::Time(time.count, time.above)),
             Command::Write(write)
-                if self.fresh_term != self.raft.term()
-                    && token != self.raft.term()
+                if self.fresh_token != self.time_token()
+                    && token != self.time_token()
                     && !planted::is(Bug::NewLeadersTrustThemselves) =>
             {
                 // Earlier leaders may have served readers above its timestamp.
-                let why = Why::StaleTime(self.raft.term());
+                let why = Why::StaleTime(self.time_token());
                 debug_assert!(write.start <= around.time_limit);
                 self.replies.push((ticket, Reply::Answer(refused(why))));
             }
@@ -171,14 +176,17 @@ impl Group {
     }
 
     fn check(&self, request: &Request, around: &Around<'_>) -> std::result::Result<(), Why> {
-        if self.raft.role() != Role::Leader {
+        let is_read = matches!(request.command, Some(Command::Get(_) | Command::Scan(_)));
+        let follows = request.any_replica && is_read && around.level >= 2 && self.raft.leader().is_some();
+        let leads = self.raft.role() == Role::Leader;
+        if !leads && !follows {
             return Err(self.not_leader());
         }
-        if !self.serves()
-            || self.lags()
-            || self.rounds.len() + self.proposed.len() + self.staged.len() >= limits::WAITING_MAX
-        {
+        if leads && !self.serves() || self.is_crowded() {
             return Err(Why::Busy(2));
+        }
+        if self.is_frozen() && !planted::is(Bug::FrozenRegionsAnswer) {
+            return Err(Why::Busy(20));
         }
         let Some(command) = &request.command else {
             return Err(Why::Invalid("a command that this release does not know".to_owned()));
@@ -187,7 +195,7 @@ impl Group {
             return Err(Why::Invalid(flaw.to_owned()));
         }
         if request.region_version != self.region().version
-            || !covers(self.region(), keys_of(command).into_iter())
+            || !keys_of(command).iter().all(|key| covers(self.region(), key))
         {
             return Err(self.changed());
         }
@@ -197,12 +205,28 @@ impl Group {
         if timestamp_of(command) > around.time_limit && !planted::is(Bug::AnyTimestampIsServed) {
             return Err(Why::TimeAhead(around.time_limit));
         }
+        if let Command::Write(v1::Write { mutations, .. }) | Command::Prewrite(v1::Prewrite { mutations, .. }) =
+            command
+            && self.is_full(around)
+            && adds_data(mutations)
+        {
+            return Err(Why::DisksFull(true));
+        }
         Ok(())
+    }
+
+    /// Is there no majority of replicas with room for more data?
+    pub(super) fn is_full(&self, around: &Around<'_>) -> bool {
+        let peers = &self.region().peers;
+        peers.iter().filter(|peer| around.full.contains(&peer.store)).count() * 2 > peers.len()
     }
 
     fn read(&mut self, ticket: Ticket, at: u64, read: Read) {
         if at != 0 && at < self.state.readable_from {
             return self.replies.push((ticket, Reply::Answer(refused(Why::RolledBack(true)))));
+        }
+        if self.raft.role() != Role::Leader {
+            return self.read_as_follower(ticket, at, read);
         }
         // From now on nothing is committed at or below `at`; what was proposed before may be, and is waited for.
         self.served = self.served.max(at);
@@ -217,7 +241,7 @@ impl Group {
         self.rounds.push(ticket, need, Rest::Read(read, version));
     }
 
-    fn evaluate(&mut self, ticket: Ticket, command: &Command, around: &Around<'_>) -> Result<()> {
+    pub(super) fn evaluate(&mut self, ticket: Ticket, command: &Command, around: &Around<'_>) -> Result<()> {
         self.begin();
         let before = self.change.len();
         let answer = match self.control_command(command, around)? {
@@ -258,10 +282,11 @@ impl Group {
         if let Command::Run(run) = command {
             return self.run(run, around);
         }
-        if self.is_too_old(command, around)? {
-            return Ok(refused(Why::RolledBack(true)));
+        if let Some(why) = self.too_old(command, around)? {
+            return Ok(refused(why));
         }
-        self.written = around.time_limit;
+        self.history.written = Some(around.time_limit);
+        let token = self.time_token();
         let index = self.next_index();
         let rows = &mut Evaluation {
             overlay: &mut self.overlay,
@@ -279,8 +304,8 @@ impl Group {
                 };
                 // The first write of a leader brings the timestamp that covers its predecessors.
                 self.served =
-                    if self.fresh_term == self.reign.1 { self.served } else { self.served.max(write.start) };
-                self.fresh_term = self.reign.1;
+                    if self.fresh_token == token { self.served } else { self.served.max(write.start) };
+                self.fresh_token = token;
                 let served = if planted::is(Bug::CommitsBelowReads) { 0 } else { self.served };
                 rules::write(rows, write.start, &list, write.blind, served).map(|written| {
                     let is_new = written.commit > self.handed && !planted::is(Bug::NobodyPasses);

@@ -19,11 +19,15 @@ use std::collections::VecDeque;
 
 use nokv_db::core::formats::cluster::{begin_change, place_change};
 use nokv_db::{Error, Result};
+use nokv_proto::v1::group_message::Note;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{self, NotLeader, PeerState, RaftMessage, RaftVote, RegionChanged};
 
 use self::control::Control;
+use self::follow::Readers;
+use self::history::History;
+use self::load::Load;
 use self::overlay::Overlay;
 use self::raft::{After, BadMessage, Place, Raft, Role, Work};
 use self::rounds::Rounds;
@@ -37,14 +41,19 @@ mod board;
 mod call;
 pub mod control;
 mod evaluate;
+mod follow;
 mod history;
+mod idle;
+mod load;
+mod merge;
+mod old_locks;
 mod orders;
 mod overlay;
 pub mod raft;
 mod rounds;
 pub mod run;
 
-pub use self::apply::Applying;
+pub use self::apply::{Applying, Neighbour};
 
 /// The driver's number of a request.
 pub type Ticket = u64;
@@ -72,6 +81,8 @@ pub struct Around<'a> {
     pub evaluator: Option<&'a dyn run::Evaluator>,
     /// Snapshots can be read for so many milliseconds.
     pub history_ms: u64,
+    /// Stores whose disks are full.
+    pub full: &'a [u64],
 }
 
 /// What a caller gets.
@@ -114,10 +125,12 @@ enum Rest {
     Read(Read, u64),
     Answer(Answer),
     Time(u32, u64),
+    /// A follower, and the number of its question.
+    Follower(u64, u64),
 }
 
-/// A timestamp that is not known yet.
-const UNKNOWN: u64 = u64::MAX;
+/// The ticket of what the group asks of itself.
+const NOBODY: Ticket = Ticket::MAX;
 
 /// A replica of a region.
 pub struct Group {
@@ -143,17 +156,21 @@ pub struct Group {
     served: u64,
     /// The highest timestamp that is known to have been handed out.
     handed: u64,
-    /// The term for which `served` covers what earlier leaders served.
-    fresh_term: u64,
+    /// The [`Group::time_token`] for which `served` covers what others served, and the merges that it counts.
+    fresh_token: u64,
+    merges: u64,
     control: Option<Control>,
     vote: RaftVote,
     applied: Place,
     /// Ticks since a leader was heard of.
     silence: u64,
-    /// Where the search for old versions goes on, up to which timestamp it goes or went, and when something was written last.
-    sweep: Option<Vec<u8>>,
-    swept: u64,
-    written: u64,
+    history: History,
+    load: Load,
+    readers: Readers,
+    /// For other members, beside the messages of Raft.
+    notes: Vec<(u64, Note)>,
+    /// The last entry that changes the map of the cluster.
+    map_index: u64,
 }
 
 impl Group {
@@ -175,14 +192,17 @@ impl Group {
             barrier: None,
             served: 0,
             handed: 0,
-            fresh_term: 0,
+            fresh_token: 0,
+            merges: 0,
             control: None,
             vote,
             applied,
             silence: 0,
-            sweep: None,
-            swept: 0,
-            written: UNKNOWN,
+            history: History::default(),
+            load: Load::default(),
+            readers: Readers::default(),
+            notes: Vec::new(),
+            map_index: 0,
         }
     }
 
@@ -260,6 +280,13 @@ impl Group {
         }
         let Some(control) = &mut self.control else { return Ok(()) };
         let mut ops = Vec::new();
+        // The map is compared with what is applied: while a change of it is under way, the next beat has to do.
+        if self.applied.index >= self.map_index {
+            control.learn(from, beat, around, &mut ops)?;
+            if !ops.is_empty() {
+                self.map_index = self.raft.last_index() + 1;
+            }
+        }
         control.hear(from, beat, around, is_own, &mut ops)?;
         if !ops.is_empty() {
             self.begin();
@@ -283,6 +310,11 @@ impl Group {
         self.applied
     }
 
+    /// Are committed entries not applied yet?
+    pub fn is_late(&self) -> bool {
+        self.raft.committed() > self.applied.index
+    }
+
     /// Leads, and serves commands?
     pub fn serves(&self) -> bool {
         self.raft.serves() && self.barrier.is_none()
@@ -297,6 +329,31 @@ impl Group {
     pub fn tick(&mut self) {
         self.silence = if self.raft.role() == Role::Leader { 0 } else { self.silence + 1 };
         self.raft.tick();
+        self.tick_readers();
+    }
+
+    /// How busy it is.
+    pub const fn load(&mut self) -> &mut Load {
+        &mut self.load
+    }
+
+    /// Keeps no more than so many bytes of its log in memory, unless they are needed.
+    pub fn trim_log(&mut self, bytes: usize) {
+        self.raft.trim(bytes);
+    }
+
+    /// Notes for other members.
+    pub fn notes(&mut self) -> Vec<(u64, Note)> {
+        std::mem::take(&mut self.notes)
+    }
+
+    /// Callers that wait for an answer.
+    fn waiting(&self) -> usize {
+        self.rounds.len() + self.readers.rounds.len() + self.proposed.len() + self.staged.len()
+    }
+
+    fn is_crowded(&self) -> bool {
+        self.lags() || self.waiting() >= limits::WAITING_MAX
     }
 
     /// Ticks since it heard of a leader of its region.
@@ -332,7 +389,7 @@ impl Group {
 
     /// Does too much wait to be applied? What is not known to be committed waits for others.
     fn lags(&self) -> bool {
-        self.raft.committed() > self.applied.index && self.raft.lags(limits::UNAPPLIED_BYTES_MAX)
+        self.is_late() && self.raft.lags(limits::UNAPPLIED_BYTES_MAX)
     }
 
     /// Ends what belongs to a reign that is over.
@@ -344,7 +401,7 @@ impl Group {
         self.reign = reign;
         self.barrier = None;
         // Nobody knows how far earlier leaders came.
-        (self.sweep, self.swept, self.written) = (None, 0, UNKNOWN);
+        (self.history, self.load, self.map_index) = Default::default();
         self.overlay.clear();
         self.change.clear();
         for (_, ticket, _) in std::mem::take(&mut self.proposed) {
@@ -491,8 +548,16 @@ impl Group {
 
     /// The replies that are due, each with its ticket.
     pub fn replies(&mut self, now: Now) -> Vec<(Ticket, Reply)> {
-        for waiter in self.rounds.ready(self.applied.index) {
+        let readers = self.readers.rounds.ready(self.applied.index);
+        if !readers.is_empty() {
+            self.readers.ticks = 0;
+        }
+        for waiter in self.rounds.ready(self.applied.index).into_iter().chain(readers) {
             match waiter.what {
+                Rest::Follower(peer, id) => {
+                    let permission = v1::ReadPermission { id, index: waiter.need, handed: self.handed };
+                    self.notes.push((peer, Note::ReadPermission(permission)));
+                }
                 Rest::Time(count, above) => self.hand_out(waiter.ticket, (count, above), now),
                 Rest::Answer(answer) => self.replies.push((waiter.ticket, Reply::Answer(answer))),
                 Rest::Read(read, version) => {
@@ -503,6 +568,7 @@ impl Group {
             }
         }
         self.board.answer(self.reign.1, now.mono_ms, &mut self.replies);
+        self.replies.retain(|(ticket, _)| *ticket != NOBODY);
         std::mem::take(&mut self.replies)
     }
 }

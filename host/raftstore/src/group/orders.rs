@@ -2,62 +2,95 @@
 //!
 //! Who may call it: the store, with orders of the control region. An order that does not fit the region as it is now does nothing.
 //!
-//! 1. Nothing is evaluated behind a split until it is applied: what is in the new region, its own leader decides.
-//! 2. A split waits for changes of members, and they for it. So all replicas agree on the members of the new region.
+//! 1. Nothing is evaluated behind a step until it is applied: what is in a new region, its own leader decides.
+//! 2. A step waits for changes of members, and they for it. So all replicas agree on the members of the new region.
 //! 3. Both halves have a version that no earlier region of these keys had.
 
 use nokv_db::core::formats::cluster::{begin_step, place_change};
 use nokv_db::{Error, Result};
+use nokv_proto::Message;
 use nokv_proto::v1::order::What;
 use nokv_proto::v1::region_step::Step;
 use nokv_proto::v1::{
-    NewMembers, Order, PeerState, RaftEntry, RaftMembers, Region, RegionReport, RegionSplit, RegionStep,
+    Borders, NewMembers, Order, PeerState, RaftEntry, RaftMembers, Region, RegionReport, RegionSplit,
+    RegionStep,
 };
-use nokv_proto::{Bytes, Message};
 
-use super::Group;
 use super::raft::Change;
+use super::{Around, Group};
 
 impl Group {
     /// Does what the control region asks for, if it still fits.
-    pub fn order(&mut self, order: &Order) {
-        self.watch_reign();
-        let region = self.region();
-        if !self.serves()
-            || (order.version, order.members_version) != (region.version, region.members_version)
-        {
-            return;
+    ///
+    /// # Errors
+    /// What the store met.
+    pub fn order(&mut self, order: &Order, around: &Around<'_>) -> Result<()> {
+        if !self.takes(order) {
+            return Ok(());
         }
         match &order.what {
-            Some(What::Split(right)) => self.split(right),
+            Some(What::Leader(peer)) => self.hand_over(*peer),
+            Some(What::GiveUp(_)) => self.propose_step(Step::GiveUp(true), 0),
+            _ if self.is_frozen() => {}
+            Some(What::Split(right)) => self.split(right, order.automatic),
             Some(What::Members(members)) => self.new_members(members),
-            Some(What::Leader(peer)) => self.raft.transfer(*peer),
-            Some(What::ReadableFrom(from)) => self.forget_history(*from),
-            // It is for the store.
-            Some(What::Forget(_)) | None => {}
+            Some(What::Freeze(left)) => self.propose_step(Step::Freeze(*left), 0),
+            Some(What::ReadableFrom(from)) => self.forget_history(*from, order.outcomes_from),
+            Some(What::Judge(lock)) => self.judge(lock, around)?,
+            Some(What::Resolve(verdict)) => self.resolve(verdict, around)?,
+            // These are for the store.
+            Some(What::Forget(_) | What::Merge(_)) | None => {}
+        }
+        Ok(())
+    }
+
+    /// Does it lead the region that the order was given for?
+    pub(super) fn takes(&mut self, order: &Order) -> bool {
+        self.watch_reign();
+        let region = self.region();
+        self.serves() && (order.version, order.members_version) == (region.version, region.members_version)
+    }
+
+    /// Lets another member lead.
+    pub fn hand_over(&mut self, to: u64) {
+        self.watch_reign();
+        self.propose_change();
+        self.raft.transfer(to);
+    }
+
+    /// What the control region is told of it, but for its size.
+    pub fn report(&self) -> RegionReport {
+        RegionReport {
+            members: self.state.members.clone(),
+            ready: self.raft.ready(),
+            borders: self.state.borders,
+            cut: self.load.cut(),
+            ..self.history.report()
         }
     }
 
-    /// What the control region is told of it.
-    pub fn report(&self, (bytes, cut): (u64, Bytes)) -> RegionReport {
-        RegionReport { members: self.state.members.clone(), ready: self.raft.ready(), bytes, cut }
-    }
-
-    fn split(&mut self, right: &Region) {
-        let Some(members) = self.members_of(right).filter(|_| !self.raft.changes_members()) else { return };
+    /// Proposes a step of the region. One that is dropped is ordered again.
+    pub(super) fn propose_step(&mut self, step: Step, outcomes_from: u64) {
         // What was evaluated before comes before.
         self.propose_change();
-        let Some(place) = self.raft.next_place().filter(|_| self.serves()) else { return };
-        let version = self.region().version + 1;
-        let right = Region { version, ..right.clone() };
-        let step = Step::Split(RegionSplit { right: Some(right), members: Some(members) });
+        let is_free = self.serves() && !self.raft.changes_members();
+        let Some(place) = self.raft.next_place().filter(|_| is_free) else { return };
         let mut change = Vec::new();
         begin_step(&mut change);
-        change.extend_from_slice(&RegionStep { step: Some(step) }.encode_to_vec());
+        change.extend_from_slice(&RegionStep { step: Some(step), outcomes_from }.encode_to_vec());
         place_change(&mut change, place.term, place.index);
         if self.raft.propose(change.into()).is_ok() {
             self.barrier = Some(self.raft.last_index());
         }
+    }
+
+    fn split(&mut self, right: &Region, automatic: bool) {
+        let Some(members) = self.members_of(right) else { return };
+        let right = Region { version: self.region().version + 1, ..right.clone() };
+        self.propose_step(
+            Step::Split(RegionSplit { right: Some(right), members: Some(members), automatic }),
+            0,
+        );
     }
 
     /// The members of a region that is split off, if it can be: each in the role that its store has in this one.
@@ -81,16 +114,26 @@ impl Group {
         })
     }
 
-    /// A split is applied: the left half stays.
-    pub(super) fn split_off(&mut self, split: RegionSplit) -> Option<RegionSplit> {
-        let right = split.right.as_ref()?;
-        let region = self.region().clone();
-        let region = Some(Region { end: right.start.clone(), version: right.version, ..region });
-        self.next_state = Some(PeerState { region, ..self.state.clone() });
-        Some(split)
+    /// A split is applied: the left half stays. Gives the state of the right one, without a peer.
+    pub(super) fn split_off(&mut self, split: RegionSplit) -> Option<PeerState> {
+        let right = split.right?;
+        let region =
+            Some(Region { end: right.start.clone(), version: right.version, ..self.region().clone() });
+        let borders = Some(Borders { right: right.id, ..self.borders() });
+        self.next_state = Some(PeerState { region, borders, ..self.state.clone() });
+        Some(PeerState {
+            region: Some(right),
+            members: split.members,
+            readable_from: self.state.readable_from,
+            outcomes_from: self.state.outcomes_from,
+            borders: Some(Borders { automatic: split.automatic, ..self.borders() }),
+            ..PeerState::default()
+        })
     }
 
     fn new_members(&mut self, members: &NewMembers) {
+        // What was evaluated in this turn counts on the next index.
+        self.propose_change();
         let learners = members.learners.iter().map(|peer| Change::Learner(peer.id));
         let voters = members.voters.iter().map(|id| Change::Voter(*id));
         let removed = members.removed.iter().map(|id| Change::Remove(*id));

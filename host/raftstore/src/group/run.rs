@@ -18,7 +18,7 @@ use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{Mutation, MutationKind, Ran, Run};
 
-use super::call::mutations;
+use super::call::{adds_data, mutations};
 use super::evaluate::Evaluation;
 use super::{Around, Group};
 use crate::refusal::{refusal_of, refused};
@@ -78,6 +78,9 @@ impl Group {
         if let Some(answer) = self.earlier_answer(run, around)? {
             return Ok(answer);
         }
+        if run.writes && run.start < self.state.outcomes_from {
+            return Ok(refused(Why::Forgotten(run.start)));
+        }
         if run.start < self.state.readable_from {
             return Ok(refused(Why::RolledBack(true)));
         }
@@ -99,6 +102,9 @@ impl Group {
         }
         if used.writes.is_empty() && !(run.writes && run.repeated) {
             return Ok(self.ran(reply, used.newest));
+        }
+        if self.is_full(around) && adds_data(&used.writes) {
+            return Ok(refused(Why::DisksFull(true)));
         }
         self.commit_program(run, used.writes, used.newest, reply, around)
     }
@@ -138,7 +144,7 @@ impl Group {
         if !has_waited && self.contended.holds_up(&writes, rows, around.now.mono_ms)? {
             return Ok(refused(Why::Busy(2)));
         }
-        self.written = around.time_limit;
+        self.history.written = Some(around.time_limit);
         // The first key of a write gets the outcome.
         writes.insert(
             0,

@@ -1,133 +1,106 @@
-//! What a store does at intervals: the Raft clocks, what it says of itself, and the log.
+//! What a store does at intervals: the Raft clocks, sweeps, and the log.
 
-use nokv_db::{CfId, MemIndex, Position, RecordKind, Result, Vfs};
-use nokv_proto::v1::order::What;
-use nokv_proto::v1::{Beat, LostPeer, Order, RaftVote, StoreInfo};
-use nokv_proto::{Bytes, Message};
+use nokv_db::{Error, MemIndex, Position, RecordKind, Result, Vfs};
+use nokv_proto::Message;
+use nokv_proto::v1::RaftVote;
 
+use super::beat::BEAT_TICKS;
 use super::{Outbox, Record, Store};
+use crate::group::Now;
 use crate::group::raft::Role;
-use crate::group::{Group, Now, control};
 
-/// Ticks from one beat to the next.
-const BEAT_TICKS: u64 = 16;
+/// Ticks from one look at the disk to the next.
+const HEALTH_TICKS: u64 = 4;
 /// Ticks from one look at the log to the next.
 const LOG_TICKS: u64 = 64;
-/// A replica that heard of no leader for so long may have been removed.
-pub(super) const LOST_TICKS: u64 = 100;
-/// Regions whose size is looked at for a beat.
-const SIZES: usize = 16;
+/// What was deleted is flushed after so many ticks, if no other write does it: only then does its space come back.
+const FLUSH_TICKS: u64 = 300;
+/// Rows that the sweeps of all regions look at in a tick.
+const SWEEP_ROWS: usize = 1000;
+/// All groups together keep as much of their logs in memory as so many may by themselves.
+const LOGS_KEPT: usize = 4;
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     pub(super) fn tick(&mut self, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
         self.ticks += 1;
-        for (region, group) in self.groups.iter_mut().filter(|(id, _)| !self.installing.contains_key(id)) {
-            group.tick();
-            group.collect(&around!(self, now))?;
-            self.awake.insert(*region);
+        if self.ticks.is_multiple_of(HEALTH_TICKS) {
+            self.examine(now);
         }
-        for region in std::mem::take(&mut self.campaigns) {
-            if let Some(group) = self.groups.get_mut(&region) {
-                group.campaign();
-            }
-        }
+        self.watch_idle();
+        self.tick_groups(now)?;
         // A leader that was deposed sends no snapshots: what they pin goes.
         let groups = &self.groups;
         self.exports
             .retain(|(region, _), _| groups.get(region).is_some_and(|g| g.raft().role() == Role::Leader));
-        if self.ticks.is_multiple_of(BEAT_TICKS) {
+        let is_due = self.ticks.is_multiple_of(BEAT_TICKS);
+        if is_due {
             self.give_up_empty();
-            self.measure()?;
-            let beat = self.beat();
-            self.hear(now, &self.info(), &beat)?;
-            out.beat = Some(beat);
-            self.give_orders(out)?;
+            self.age_sizes();
+            self.leave_leaders();
         }
+        if std::mem::take(&mut self.has_news) || is_due {
+            self.beat(now, out)?;
+        }
+        self.give_orders(now, out)?;
         if self.ticks.is_multiple_of(LOG_TICKS) {
+            self.trim_logs();
             self.clean_log()?;
         }
-        Ok(())
-    }
-
-    /// Looks how large the next regions are that are led here.
-    fn measure(&mut self) -> Result<()> {
-        let led = |group: &&Group| group.serves() && group.region().id != control::REGION;
-        let behind = self.groups.range(self.sized + 1..).chain(self.groups.range(..=self.sized));
-        let next: Vec<u64> =
-            behind.filter(|(_, group)| led(group)).map(|(region, _)| *region).take(SIZES).collect();
-        for region in next {
-            let Some(range) = self.groups.get(&region).map(Group::region) else { continue };
-            let upper = (!range.end.is_empty()).then_some(&range.end[..]);
-            let engine = self.db.engine();
-            let bytes = engine.approximate_size(CfId::DEFAULT, &range.start, upper);
-            let cut = if bytes > self.options.split_bytes {
-                engine.middle_key(CfId::DEFAULT, &range.start, upper)?
-            } else {
-                None
-            };
-            self.sizes.insert(region, (bytes, Bytes::from(cut.unwrap_or_default())));
-            self.sized = region;
-        }
-        Ok(())
-    }
-
-    fn beat(&self) -> Beat {
-        let led = || self.groups.values().filter(|group| group.serves());
-        let size = |group: &Group| self.sizes.get(&group.region().id).cloned().unwrap_or_default();
-        let is_lost = |group: &&Group| group.silence() > LOST_TICKS && group.region().version > 0;
-        let lost = |group: &Group| LostPeer { peer: group.peer(), region: Some(group.region().clone()) };
-        Beat {
-            led: led().map(|group| group.region().clone()).collect(),
-            reports: led().map(|group| group.report(size(group))).collect(),
-            lost: self.groups.values().filter(is_lost).map(lost).collect(),
-            replicas: self.groups.len() as u64,
-            disk_bytes: 0,
-            free_bytes: 0,
-            stores: self
-                .others()
-                .map(|(id, address)| StoreInfo { id, address: address.to_owned(), ..StoreInfo::default() })
-                .collect(),
-        }
-    }
-
-    /// Gives the leader of the control region, if it is here, what a store says of itself.
-    pub(super) fn hear(&mut self, now: Now, from: &StoreInfo, beat: &Beat) -> Result<()> {
-        if self.installing.contains_key(&control::REGION) {
-            return Ok(());
-        }
-        let Some(group) = self.groups.get_mut(&control::REGION) else { return Ok(()) };
-        let around = around!(self, now);
-        group.hear(from, beat, &around, from.id == self.options.id)?;
-        self.awake.insert(control::REGION);
-        Ok(())
-    }
-
-    /// Sends what the control region asks of stores.
-    fn give_orders(&mut self, out: &mut Outbox<V, I>) -> Result<()> {
-        let orders = self.groups.get_mut(&control::REGION).map(Group::orders).unwrap_or_default();
-        for (store, order) in orders {
-            if store == self.options.id {
-                self.order(&order)?;
-            } else {
-                out.orders.push((store, order));
+        if self.flush_at.take_if(|at| *at <= self.ticks).is_some() {
+            match self.db.engine().rotate_memtable() {
+                Err(error) if error.is_no_space() || matches!(error, Error::Busy(_)) => self.flush_soon(),
+                rotated => rotated?,
             }
         }
         Ok(())
     }
 
-    /// Does what the control region asks for.
-    pub(super) fn order(&mut self, order: &Order) -> Result<()> {
-        let is_here = !self.installing.contains_key(&order.region);
-        let Some(group) = self.groups.get_mut(&order.region).filter(|_| is_here) else { return Ok(()) };
-        match order.what {
-            Some(What::Forget(peer)) if peer == group.peer() && group.reign().is_none() => {
-                self.remove_group(order.region)
+    /// Data is being deleted.
+    pub(super) fn flush_soon(&mut self) {
+        self.flush_at.get_or_insert(self.ticks + FLUSH_TICKS);
+    }
+
+    fn tick_groups(&mut self, now: Now) -> Result<()> {
+        let (campaigns, mut sweeping) = (std::mem::take(&mut self.campaigns), Vec::new());
+        for region in self.running.keys().filter(|region| !self.installing.contains_key(region)) {
+            let Some(group) = self.groups.get_mut(region) else { continue };
+            group.tick();
+            if campaigns.contains(region) {
+                group.campaign();
             }
-            _ => {
-                group.order(order);
-                self.awake.insert(order.region);
-                Ok(())
+            if self.ticks.is_multiple_of(BEAT_TICKS) {
+                group.load().turn(now.mono_ms, self.options.split_load);
             }
+            if group.sweeps() {
+                sweeping.push(*region);
+            }
+            self.awake.insert(*region);
+        }
+        let (mut rows, first) = (0, self.ticks as usize % sweeping.len().max(1));
+        sweeping.rotate_left(first);
+        for region in sweeping {
+            while rows < SWEEP_ROWS
+                && let Some(group) = self.groups.get_mut(&region).filter(|group| group.sweeps())
+            {
+                rows += group.sweep(&around!(self, now))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Bounds the memory of all logs together: short ones leave their share to the others.
+    fn trim_logs(&mut self) {
+        let groups = self
+            .groups
+            .iter_mut()
+            .filter(|(id, group)| group.raft().log_bytes() > 0 && !self.installing.contains_key(id));
+        let mut groups: Vec<_> = groups.map(|(_, group)| group).collect();
+        groups.sort_by_key(|group| std::cmp::Reverse(group.raft().log_bytes()));
+        let mut left = self.options.raft.log_bytes_kept.saturating_mul(LOGS_KEPT);
+        while let Some(shortest) = groups.pop() {
+            let share = shortest.raft().log_bytes().min(left / (groups.len() + 1));
+            shortest.trim_log(share);
+            left -= share;
         }
     }
 

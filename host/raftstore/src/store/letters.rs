@@ -33,7 +33,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             let first = letters.len();
             letters.extend(cut(messages).into_iter().map(|messages| self.batch_to(store, messages, now)));
             if let Some(batch) = letters.get_mut(first) {
-                (batch.beat, batch.orders) = (beat.clone(), orders);
+                (batch.beat, batch.orders) = (beat.as_ref().map(|beat| self.beat_for(store, beat)), orders);
             }
         }
         letters

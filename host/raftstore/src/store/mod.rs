@@ -26,11 +26,14 @@ use nokv_proto::v1::{
     StoreIdentity, StoreInfo,
 };
 
+use self::health::Health;
+use self::idle::Sleeper;
 use self::open::Logged;
 use crate::group::raft::Work;
 use crate::group::{Group, Now, Reply, Ticket, control};
 use crate::log_use::LogUse;
 use crate::refusal::refused;
+use crate::region::covers;
 use crate::snapshot::{Export, Install};
 
 /// What a group is told of its store. A method would borrow the groups, too.
@@ -40,6 +43,7 @@ macro_rules! around {
             now: $now,
             time_limit: $store.time_limit,
             level: $store.level,
+            full: &$store.health.full,
             data: &$store.db,
             evaluator: $store.options.evaluator.as_deref(),
             history_ms: $store.options.history_ms,
@@ -47,11 +51,15 @@ macro_rules! around {
     };
 }
 
+mod beat;
 mod counts;
+mod health;
 mod housekeeping;
+mod idle;
 mod init;
 mod letters;
 mod level;
+mod merges;
 mod open;
 mod peers;
 mod removal;
@@ -178,6 +186,17 @@ pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     /// The disks of other stores, and their clocks: when they were heard of, and what they said.
     disks: BTreeMap<u64, u64>,
     clocks: BTreeMap<u64, Now>,
+    /// Groups whose clock runs, with the tick of their last work; the others; and those of them that are about to wake.
+    running: BTreeMap<u64, u64>,
+    idle: BTreeMap<u64, Sleeper>,
+    needed: Vec<u64>,
+    health: Health,
+    /// The next beat does not wait for its time.
+    has_news: bool,
+    /// The tick at which the memtable is sealed.
+    flush_at: Option<u64>,
+    /// The number of the last question of a follower here.
+    questions: u64,
     /// Groups that may have something to do.
     awake: BTreeSet<u64>,
     /// Groups whose work is being stored.
@@ -277,9 +296,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             Event::Call(ticket, request) => self.call(now, ticket, request, out),
             Event::Raft(batch) => self.receive(now, batch),
             Event::Unreachable(store) => {
-                for (region, group) in
-                    self.groups.iter_mut().filter(|(id, _)| !self.installing.contains_key(id))
-                {
+                for region in self.running.keys().filter(|id| !self.installing.contains_key(id)) {
+                    let Some(group) = self.groups.get_mut(region) else { continue };
                     group.unreachable(store);
                     self.awake.insert(*region);
                 }
@@ -326,16 +344,14 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         out: &mut Outbox<V, I>,
     ) -> Result<()> {
         let region = request.region;
-        let is_here = !self.installing.contains_key(&region);
+        let is_here = self.wake_all(region);
         let Some(group) = self.groups.get_mut(&region).filter(|group| is_here && group.region().version > 0)
         else {
             out.replies.push((ticket, Reply::Answer(refused(Why::UnknownRegion(region)))));
             return Ok(());
         };
         let around = around!(self, now);
-        group.call(ticket, request, &around)?;
-        self.awake.insert(region);
-        Ok(())
+        group.call(ticket, request, &around)
     }
 
     fn status(&self) -> v1::StatusAnswer {
@@ -358,11 +374,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
         let Some(region) = control::map::locate(&self.db, key)? else { return Ok(refused(Why::Busy(10))) };
         // What this store knows itself may be newer.
-        let covers = |own: &Region| own.start[..] <= *key && (own.end.is_empty() || *key < own.end[..]);
         let own = self
             .groups
             .values()
-            .find(|group| group.region().version >= region.version.max(1) && covers(group.region()));
+            .find(|group| group.region().version >= region.version.max(1) && covers(group.region(), key));
         let leader = own.and_then(|group| group.raft().leader()).unwrap_or_default();
         let region = own.map_or(region, |group| group.region().clone());
         let mut stores = control::map::stores(&self.db)?;

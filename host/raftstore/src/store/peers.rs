@@ -8,24 +8,20 @@
 //!    one, and tells it. Only where nobody has heard of the old one before, this goes unseen.
 
 use nokv_db::{Error, MemIndex, Result, Vfs, WriteBatch};
+use nokv_proto::v1::group_message::Note;
 use nokv_proto::v1::{
     GroupMessage, KnownDisk, Peer, PeerState, RaftBatch, RaftMembers, RaftVote, Region, StoreIdentity,
 };
 
 use super::Store;
 use crate::group::raft::{HardState, Place, Raft, Start};
-use crate::group::{Group, Now, control};
+use crate::group::{Group, Now};
 use crate::planted::{self, Bug};
+use crate::region::overlap;
 use crate::{rows, snapshot};
 
 /// A clock that was not heard of for so long says nothing.
 const CLOCK_MS: u64 = 10_000;
-
-/// Do two ranges share a key?
-fn overlap(a: &Region, b: &Region) -> bool {
-    let before = |end: &[u8], start: &[u8]| !end.is_empty() && end <= start;
-    !before(&a.end, &b.start) && !before(&b.end, &a.start)
-}
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     pub(super) fn receive(&mut self, now: Now, batch: RaftBatch) -> Result<()> {
@@ -74,25 +70,42 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 for other in beat.stores.iter().filter(|other| other.id != self.options.id && other.id != 0) {
                     self.addresses.entry(other.id).or_insert_with(|| other.address.clone());
                 }
-                if beat.led.iter().any(|region| region.id == control::REGION) {
-                    self.control_store = Some(from.id);
-                }
                 self.hear(now, &from, &beat)?;
             }
             self.addresses.insert(from.id, from.address);
         }
-        batch.orders.iter().try_for_each(|order| self.order(order))?;
-        batch.messages.into_iter().try_for_each(|message| self.receive_one(message))
+        batch.orders.iter().try_for_each(|order| self.order(now, order))?;
+        batch.messages.into_iter().try_for_each(|message| self.receive_one(now, message))
     }
 
-    fn receive_one(&mut self, message: GroupMessage) -> Result<()> {
-        let (Some(from), Some(to), Some(raft)) = (message.from, message.to, message.message) else {
+    fn receive_note(&mut self, now: Now, region: u64, from: Peer, note: Note) {
+        if let Note::Idle(idle) = note {
+            return self.follow_idle(region, from.store, idle);
+        }
+        self.wake(region);
+        match (note, self.groups.get_mut(&region)) {
+            (Note::ReadQuestion(question), Some(group)) => {
+                group.read_question(from.id, question, &around!(self, now))
+            }
+            (Note::ReadPermission(permission), Some(group)) => group.read_permission(permission),
+            _ => {}
+        }
+    }
+
+    fn receive_one(&mut self, now: Now, message: GroupMessage) -> Result<()> {
+        let (Some(from), Some(to)) = (message.from, message.to) else {
             return Ok(());
         };
         let region = message.region;
         if to.store != self.options.id || self.installing.contains_key(&region) {
             return Ok(());
         }
+        if let Some(note) = message.note
+            && self.groups.get(&region).is_some_and(|group| group.peer() == to.id)
+        {
+            self.receive_note(now, region, from, note);
+        }
+        let Some(raft) = message.message else { return Ok(()) };
         if !self.groups.contains_key(&region)
             && !self.make_peer(to, message.range.clone().unwrap_or_default())?
         {
@@ -102,19 +115,23 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if let Some(offer) = &raft.snapshot {
             let range = message.range.unwrap_or_default();
             // The leader notices that it was lost. One from before a split would replace what the new region has.
-            let is_late = |group: &Group| group.raft().committed() > group.applied_place().index;
             // ... and one that comes before all is applied again after a crash, the split that another replica here rests on.
             if !snapshot::is_here(&self.db, to.id, offer.file)
-                || !self.is_free(region, &range)
-                || self.groups.get(&region).is_some_and(is_late)
+                || !self.is_free(region, &range, |group| self.gives_way(group, &range))
+                || self.coming.contains_key(&region)
+                || self.groups.get(&region).is_some_and(|group| group.is_late() || group.peer() != to.id)
             {
                 return Ok(());
             }
             self.coming.insert(region, range);
         }
         if let Some(group) = self.groups.get_mut(&region).filter(|group| group.peer() == to.id) {
+            let is_echo = group.raft().is_echo(&raft);
             group.message(raft)?;
             self.awake.insert(region);
+            if !is_echo {
+                self.wake(region);
+            }
         }
         Ok(())
     }
@@ -169,16 +186,18 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(())
     }
 
-    /// Has no other region a key of this range?
-    fn is_free(&self, region: u64, range: &Region) -> bool {
-        let here = self.groups.iter().map(|(id, group)| (id, group.region()));
+    /// Has no other region a key of this range, but for those that give way?
+    fn is_free(&self, region: u64, range: &Region, gives_way: impl Fn(&Group) -> bool) -> bool {
+        let here =
+            self.groups.iter().filter(|(_, group)| !gives_way(group)).map(|(id, group)| (id, group.region()));
         here.chain(&self.coming).all(|(id, other)| *id == region || !overlap(other, range))
             || planted::is(Bug::SnapshotsOverlap)
     }
 
     /// Makes a replica that knows nothing yet; false if it would stand in the way of another one, or was removed.
     fn make_peer(&mut self, peer: Peer, range: Region) -> Result<bool> {
-        if range.id == 0 || self.was_removed(range.id, peer.id) || !self.is_free(range.id, &range) {
+        if range.id == 0 || self.was_removed(range.id, peer.id) || !self.is_free(range.id, &range, |_| false)
+        {
             tracing::debug!(region = range.id, "a message for a replica that cannot be here");
             return Ok(false);
         }
@@ -204,7 +223,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let raft =
             Raft::new(start).map_err(|bad| Error::corrupt(format!("replica {peer}"), 0, bad.to_string()))?;
         self.groups.insert(region, Group::new(state, raft, vote, applied));
-        self.awake.insert(region);
+        self.wake(region);
         Ok(())
     }
 }

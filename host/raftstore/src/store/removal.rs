@@ -12,9 +12,9 @@
 
 use nokv_db::{MemIndex, RecordKind, Result, Seq, Vfs, WriteBatch};
 use nokv_proto::Message;
-use nokv_proto::v1::{AppliedState, PeerState, RaftEntry, RaftVote, RegionSplit, RemovedPeer};
+use nokv_proto::v1::{AppliedState, PeerState, RaftEntry, RaftVote, RemovedPeer};
 
-use super::housekeeping::LOST_TICKS;
+use super::beat::LOST_TICKS;
 use super::init::BEFORE;
 use super::open::Logged;
 use super::{Record, Store};
@@ -24,13 +24,8 @@ use crate::{rows, snapshot};
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// The replica that a split makes here, unless it is here, or was removed before. Its rows come into the batch of the split.
-    pub(super) fn child(
-        &self,
-        split: &RegionSplit,
-        readable_from: u64,
-        batch: &mut WriteBatch,
-    ) -> Result<Option<PeerState>> {
-        let Some(region) = split.right.clone() else { return Ok(None) };
+    pub(super) fn child(&self, state: PeerState, batch: &mut WriteBatch) -> Result<Option<PeerState>> {
+        let Some(region) = &state.region else { return Ok(None) };
         let Some(peer) = region.peers.iter().find(|peer| peer.store == self.options.id).copied() else {
             return Ok(None);
         };
@@ -39,13 +34,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
         let vote = RaftVote { term: BEFORE.term, ..RaftVote::default() };
         let applied = AppliedState { index: BEFORE.index, term: BEFORE.term, vote: Some(vote) };
-        let state = PeerState {
-            region: Some(region),
-            peer: Some(peer),
-            members: split.members.clone(),
-            readable_from,
-            ..PeerState::default()
-        };
+        let state = PeerState { peer: Some(peer), ..state };
         rows::put_state(batch, &state)?;
         rows::put_applied(batch, peer.id, &applied)?;
         Ok(Some(state))
@@ -77,30 +66,42 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 
     /// Removes a replica with its data. On a full disk it stays until the control region says so again.
-    pub(super) fn remove_group(&mut self, region: u64) -> Result<()> {
-        let Some(group) = self.groups.get(&region) else { return Ok(()) };
-        let peer = group.peer();
+    pub(super) fn remove_group(&mut self, region: u64, peer: u64) -> Result<()> {
+        let Some(group) = self.groups.get(&region).filter(|group| group.peer() == peer) else {
+            return Ok(());
+        };
+        // Other replicas here may rest on what it has not applied again after a crash.
+        if group.reign().is_some() || group.is_late() || self.is_awaited(group) {
+            return Ok(());
+        }
         let mut batch = WriteBatch::new();
         snapshot::clear(&mut batch, group.region())?;
         rows::remove_peer(&mut batch, RemovedPeer { region, peer })?;
         let Some(seq) = self.try_write(&batch)? else { return Ok(()) };
         tracing::info!(region, peer, "a replica was removed");
+        self.bury(region, seq);
+        self.flush_soon();
+        Ok(())
+    }
+
+    /// The write `seq` removed the rows of a replica.
+    pub(super) fn bury(&mut self, region: u64, seq: Seq) {
+        let Some(peer) = self.forget_group(region).map(|group| group.peer()) else { return };
         self.removed.insert(region, peer);
         self.buried.push((seq, peer));
-        self.forget_group(region);
-        Ok(())
     }
 
     /// Takes a replica out of all lists.
     fn forget_group(&mut self, region: u64) -> Option<Group> {
         self.awake.remove(&region);
+        self.running.remove(&region);
+        self.idle.remove(&region);
+        self.coming.remove(&region);
         self.turn.remove(&region);
         self.storing.remove(&region);
         self.sizes.remove(&region);
         self.exports.retain(|(of, _), _| *of != region);
-        let group = self.groups.remove(&region)?;
-        self.records.retain(|record| record.peer != group.peer());
-        Some(group)
+        self.groups.remove(&region)
     }
 
     /// The rows of these are in tables: their log can go.

@@ -10,9 +10,11 @@ use nokv_proto::v1::{
 
 use super::{Outbox, Record, Store};
 use crate::group::raft::{Place, Work};
-use crate::group::{Applying, Group, Now, control};
+use crate::group::{Applying, Group, Neighbour, Now, control};
 use crate::limits::RECORD_BYTES;
 use crate::planted::{self, Bug};
+use crate::region::epoch;
+use crate::rows;
 use crate::snapshot::{self, Export, Install};
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
@@ -28,6 +30,11 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
             let Some(group) = self.groups.get_mut(&region) else { continue };
             group.propose(&around!(self, now))?;
+            group.ask_leader(|| {
+                self.questions = self.questions.wrapping_add(1);
+                self.questions
+            });
+            send_notes(group, out);
             self.turn.insert(region);
             let before = group.vote();
             let (peer, work) = (group.peer(), group.work());
@@ -46,6 +53,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 self.store(region, before, work);
             }
         }
+        self.health.syncing_ms = self.has_to_persist().then_some(now.mono_ms);
         Ok(())
     }
 
@@ -91,7 +99,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     fn install(&mut self, region: u64, work: Work, out: &mut Outbox<V, I>) {
         let (Some(group), Some(snapshot)) = (self.groups.get(&region), &work.snapshot) else { return };
         let install = Install::new(self.db.clone(), group.state().clone(), snapshot.file, group.vote());
-        out.installs.push((region, install));
+        out.installs.push((region, install.replacing(self.stop_replaced(region))));
         self.turn.remove(&region);
         self.installing.insert(region, work);
     }
@@ -102,7 +110,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         (state, applied): (PeerState, AppliedState),
     ) -> Result<()> {
         // The group stays as it is until its work is stored: see `finish`.
-        self.coming.remove(&region);
+        if let Some(range) = self.coming.remove(&region) {
+            self.bury_replaced(&range);
+        }
+        self.sizes.remove(&region);
         let Some(work) = self.installing.get_mut(&region).map(std::mem::take) else { return Ok(()) };
         let Some(group) = self.groups.get_mut(&region) else { return Ok(()) };
         group.installed(state, Place { term: applied.term, index: applied.index });
@@ -156,6 +167,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// # Errors
     /// The store cannot go on.
     pub fn finish(&mut self, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
+        self.health.synced(now.mono_ms);
         for region in std::mem::take(&mut self.storing) {
             let messages = self.groups.get_mut(&region).map(Group::stored).unwrap_or_default();
             self.installing.remove(&region);
@@ -166,6 +178,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.apply(region, now)?;
             if let Some(group) = self.groups.get_mut(&region) {
                 out.replies.extend(group.replies(now));
+                send_notes(group, out);
             }
             self.offer_snapshot(region)?;
         }
@@ -175,13 +188,24 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     fn apply(&mut self, region: u64, now: Now) -> Result<()> {
         let mut batch = WriteBatch::new();
         while let Some(group) = self.groups.get_mut(&region)
-            && let Some(Applying { last, changes_region, split }) = group.batch(&mut batch)?
+            && let Some(Applying { last, changes_region, neighbour }) = group.batch(&mut batch)?
         {
-            let (peer, readable_from) = (group.peer(), group.state().readable_from);
-            let child =
-                split.map(|split| self.child(&split, readable_from, &mut batch)).transpose()?.flatten();
+            let (peer, before, readable_from) =
+                (group.peer(), epoch(group.region()), group.state().readable_from);
+            let (mut child, mut merged) = (None, None);
+            match neighbour {
+                Some(Neighbour::Born(state)) => child = self.child(*state, &mut batch)?,
+                Some(Neighbour::Merged(right)) => {
+                    let Some(right) = self.merged(right) else { return Ok(()) };
+                    rows::remove_peer(&mut batch, right)?;
+                    merged = Some(right.region);
+                }
+                None => {}
+            }
+            let written = self.try_write(&batch)?;
+            self.health.applied(written.is_some(), now.mono_ms);
             // The entries stay in the log until there is room: the next tick tries again.
-            let Some(seq) = self.try_write(&batch)? else { return Ok(()) };
+            let Some(seq) = written else { return Ok(()) };
             batch.clear();
             self.log.applied(peer, seq, last.index, true);
             if region == control::REGION {
@@ -191,6 +215,11 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             let Some(group) = self.groups.get_mut(&region) else { return Ok(()) };
             group.applied(last, &around!(self, now))?;
             let leads = group.reign().is_some();
+            let sweep_follows = group.state().readable_from > readable_from;
+            if epoch(group.region()) != before {
+                self.sizes.remove(&region);
+                self.has_news = true;
+            }
             if changes_region {
                 // ORDER: before the next change, and before anything of a new region. After a crash this one must not be forgotten:
                 // a replica that counts on members of long ago could make a leader with them.
@@ -198,6 +227,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 self.records.push(Record { kind: RecordKind::RaftState, peer, bytes, last: None });
             }
             self.awake.insert(region);
+            if sweep_follows {
+                self.flush_soon();
+            }
+            if let Some(right) = merged {
+                tracing::info!(region, right, "two regions were merged");
+                self.bury(right, seq);
+            }
             if let Some(child) = child {
                 self.start_child(child, seq, leads)?;
             }
@@ -217,7 +253,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// A follower lags too far for the log: pins what it will get.
     fn offer_snapshot(&mut self, region: u64) -> Result<()> {
         let Some(group) = self.groups.get_mut(&region) else { return Ok(()) };
-        let Some(to) = group.raft().snapshot_wanted() else { return Ok(()) };
+        let range = group.region();
+        let is_spared =
+            |to: u64| range.peers.iter().any(|peer| peer.id == to && self.health.spares(peer.store, range));
+        let Some(to) = group.raft().snapshot_wanted(is_spared) else { return Ok(()) };
         let Some(export) = Export::new(&self.db, group.peer())? else { return Ok(()) };
         let (state, applied) = (export.head().state.clone(), export.head().applied.unwrap_or_default());
         let file = self.next_file;
@@ -238,6 +277,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         for message in messages {
             let known = own.peers.iter().find(|peer| peer.id == message.to).map(|peer| peer.store);
             let Some(store) = known.or_else(|| self.places.get(&message.to).copied()) else { continue };
+            if !message.entries.is_empty() && self.health.spares(store, own) {
+                continue;
+            }
             let to = Some(nokv_proto::v1::Peer { id: message.to, store });
             let is_snapshot = message.snapshot.is_some();
             let export: Option<Export<V, I>> =
@@ -245,7 +287,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             // Data replaces what is in its own range, which may have changed since.
             let exported = export.as_ref().and_then(|export| export.head().state.as_ref()?.region.as_ref());
             let range = Some(Region { peers: Vec::new(), ..exported.unwrap_or(own).clone() });
-            let message = GroupMessage { region, from, to, message: Some(message), range };
+            let message = GroupMessage { region, from, to, message: Some(message), range, note: None };
             match export {
                 Some(export) => out.snapshots.push((message, export)),
                 // Its data is gone: the group is to give it up, as one that was lost on its way.
@@ -256,5 +298,20 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if let Some(group) = self.groups.get_mut(&region) {
             lost.into_iter().for_each(|to| group.snapshot_left(to));
         }
+    }
+}
+
+/// Addresses the notes of a group.
+fn send_notes<V: Vfs, I: MemIndex>(group: &mut Group, out: &mut Outbox<V, I>) {
+    for (to, note) in group.notes() {
+        let (region, from) = (group.region(), group.state().peer);
+        let Some(to) = region.peers.iter().find(|peer| peer.id == to).copied() else { continue };
+        out.messages.push(GroupMessage {
+            region: region.id,
+            from,
+            to: Some(to),
+            note: Some(note),
+            ..GroupMessage::default()
+        });
     }
 }

@@ -256,7 +256,7 @@ impl World {
     pub fn offer_snapshot(&mut self, id: u64) {
         let member = self.member(id);
         let (Some(raft), None) = (&mut member.raft, &member.out) else { return };
-        let Some(to) = raft.snapshot_wanted() else { return };
+        let Some(to) = raft.snapshot_wanted(|_| false) else { return };
         let state = member.state.clone();
         let file = self.files.len() as u64;
         let (Place { term, index }, members) = (state.applied, Some(state.members.clone()));

@@ -7,9 +7,15 @@ use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{CheckTxn, Commit, Get, Mutation, Prewrite, Request, Rollback, Time, Write};
+use nokv_raftstore::group::Group;
 use nokv_raftstore::store::Store;
 use nokv_sim::{Clients, World, WorldOptions};
 use nokv_vfs_mem::MemFs;
+
+#[path = "regions.rs"]
+mod regions;
+
+pub use self::regions::*;
 
 pub type Outcome = Result<(), String>;
 
@@ -22,7 +28,11 @@ struct Lab(Clients);
 
 impl Lab {
     fn new() -> Self {
-        let options = WorldOptions { seed: 3, ..WorldOptions::default() };
+        Self::with(WorldOptions::default())
+    }
+
+    fn with(options: WorldOptions) -> Self {
+        let options = WorldOptions { seed: 3, ..options };
         let mut lab = Self(Clients::new(World::new(options)));
         lab.write("0");
         // The regions have found their leaders then.
@@ -69,9 +79,17 @@ impl Lab {
     }
 
     fn call(&mut self, store: u64, region: u64, command: Command) -> u64 {
-        let request =
-            Request { cluster: 77, region, region_version: 1, command: Some(command), ..Request::default() };
+        let request = self.request(store, region, command);
         self.0.world.call(store, request)
+    }
+
+    fn request(&self, store: u64, region: u64, command: Command) -> Request {
+        let region_version = self.group(store, region).map_or(1, |group| group.region().version);
+        Request { cluster: 77, region, region_version, command: Some(command), ..Request::default() }
+    }
+
+    fn group(&self, store: u64, region: u64) -> Option<&Group> {
+        self.0.world.store(store)?.groups().find(|group| group.region().id == region)
     }
 
     /// So many timestamps in a row.

@@ -30,6 +30,15 @@ scenarios! {
     a_split_is_not_forgotten
     a_lock_that_comes_after_its_rollback_is_refused
     a_reader_that_passed_a_lock_keeps_its_snapshot
+    a_frozen_region_answers_nobody
+    a_merged_region_respects_what_the_right_one_served
+    a_merge_outlives_a_loss_of_power_at_any_moment
+    a_merge_that_a_store_misses_is_given_up
+    a_store_that_skips_a_merge_catches_up
+    stores_finish_what_a_dead_client_left
+    a_removed_outcome_is_not_called_a_rollback
+    a_follower_that_lags_serves_nothing_old
+    a_leader_respects_what_its_followers_served
 }
 
 #[test]

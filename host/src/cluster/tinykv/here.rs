@@ -293,6 +293,14 @@ impl Visit<'_> {
                 Some(Why::TooLarge(_)) => return Err(errors::too_large(self.region.id).into()),
                 Some(Why::Invalid(why)) => return Err(Status::invalid_argument(why).into()),
                 Some(Why::Denied(why)) => return Err(Status::internal(why).into()),
+                Some(Why::Forgotten(_)) => {
+                    return Err(
+                        Status::out_of_range("the transaction is older than the cluster's history").into()
+                    );
+                }
+                Some(Why::DisksFull(_)) => {
+                    return Err(Status::resource_exhausted("the disks of the region are full").into());
+                }
                 Some(Why::Failed(why)) => return Err(Status::internal(why).into()),
                 Some(Why::Busy(ms)) => pause_ms = u64::from(ms),
                 // The store may not have heard of the newest timestamps yet.

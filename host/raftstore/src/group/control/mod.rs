@@ -14,6 +14,8 @@
 //!    goes on from there, at half the speed, until the two are one.
 //! 3. Callers move it by `AHEAD` at most.
 
+use std::collections::BTreeMap;
+
 use nokv_db::core::formats::{CfId, Kind, Version};
 use nokv_db::{Error, Result};
 use nokv_proto::v1::refusal::Why;
@@ -28,6 +30,7 @@ use crate::data::Data;
 use crate::planted::{self, Bug};
 use crate::refusal::refused;
 
+mod holds;
 pub mod map;
 mod plan;
 mod steer;
@@ -70,6 +73,8 @@ pub struct Control {
     waiting: Vec<(Ticket, u32, u64)>,
     /// What it knows of stores and regions, and asks of them.
     steer: Steer,
+    /// What each store said last, if the map agreed and has not changed since.
+    mapped: BTreeMap<u64, (StoreInfo, Vec<v1::Region>)>,
 }
 
 fn number(data: &dyn Data, key: &[u8]) -> Result<u64> {
@@ -108,6 +113,7 @@ impl Control {
             reached_ms,
             waiting: Vec::new(),
             steer: Steer::default(),
+            mapped: BTreeMap::new(),
         })
     }
 
@@ -188,7 +194,30 @@ impl Control {
         put(ops, IDS, &self.next_id.to_le_bytes());
         v1::IdRange { first, count }
     }
-    /// Takes what a store says of itself, and writes down what is new. When that store is the leader's own, it thinks of what is to
+    /// Writes down what is new in what a store says of itself. No other change of the map may be under way.
+    ///
+    /// # Errors
+    /// What the store met.
+    pub fn learn(
+        &mut self,
+        from: &StoreInfo,
+        beat: &v1::Beat,
+        around: &Around<'_>,
+        ops: &mut Vec<u8>,
+    ) -> Result<()> {
+        if self.mapped.get(&from.id).is_some_and(|(info, led)| info == from && *led == beat.led) {
+            return Ok(());
+        }
+        map::learn(from, &beat.led, around.data, ops)?;
+        if ops.is_empty() {
+            self.mapped.insert(from.id, (from.clone(), beat.led.clone()));
+        } else {
+            self.mapped.clear();
+        }
+        Ok(())
+    }
+
+    /// Takes what a store says of itself. When that store is the leader's own, it thinks of what is to
     /// be done: see [`Control::orders`].
     ///
     /// # Errors
@@ -201,17 +230,16 @@ impl Control {
         is_own: bool,
         ops: &mut Vec<u8>,
     ) -> Result<()> {
-        map::learn(from, &beat.led, around.data, ops)?;
         self.steer.hear(from, beat, around.now.mono_ms);
         if is_own {
             let stores = map::stores(around.data)?;
             let (states, replicas) = (map::states(around.data)?, map::replicas(around.data)?);
-            self.steer.think(&stores, &states, around.now.mono_ms, replicas);
+            self.steer.think(&stores, &states, around, replicas);
             if self.steer.level() > around.level {
                 map::set_level(self.steer.level(), ops);
             }
-            let readable_from = self.time(around.now).saturating_sub(around.history_ms << COUNTER_BITS);
-            self.steer.forget_history(readable_from, around.now.mono_ms, around.history_ms);
+            let readable_from = holds::safe_point(self.time(around.now), around, ops)?;
+            self.steer.forget_history(readable_from, around);
             if let Some(count) = self.steer.wants_ids() {
                 let ids = self.ids(count, ops);
                 self.steer.ids_are_asked(ids);
@@ -242,6 +270,10 @@ impl Control {
                 map::set_state(set, ops);
                 Asked::Done
             }
+            Command::Hold(hold) => {
+                return Ok(Some(Answer::Held(holds::hold(hold.at, self.time(around.now), around, ops))));
+            }
+            Command::Merge(merge) => self.steer.merge(merge.region, now_ms),
             Command::SplitAt(split) => self.steer.split_at(&split.key, now_ms),
             Command::MoveReplica(wanted) => self.steer.move_replica(*wanted, now_ms),
             Command::MoveLeader(wanted) => self.steer.move_leader(*wanted, now_ms),

@@ -7,15 +7,18 @@
 //! | a new replica has no vote and no data yet | nothing; if its store is gone, it leaves |
 //! | it has the data | it gets a vote; if there are enough, the worst one leaves in the same step |
 //! | the leader is on a store that is leaving, or is the worst one | another one leads |
-//! | the region is too large | it is split |
+//! | the region is too large or too busy | it is split |
 //! | a replica is on a store that is gone, or there are too few | a new one on the store with the least data |
-//! | a store has much more data than another one | the same |
+//! | a store has much more data than another one, or two replicas share a zone without need | the same |
+//! | it is to be merged with a region on other stores | a new one there |
 //! | a store leads more regions than another one | another one leads |
 
 use std::collections::BTreeMap;
 
 use nokv_proto::Bytes;
 use nokv_proto::v1::{Peer, RaftMembers, Region, StoreState};
+
+use crate::region::is_on;
 
 /// A store as it was heard of.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,6 +29,10 @@ pub struct StoreView {
     pub zone: String,
     /// It takes no replicas but one of the control region.
     pub no_data: bool,
+    /// It answers and is not sick: it may lead.
+    pub is_well: bool,
+    /// Its disk will be full soon.
+    pub is_crowded: bool,
     /// Bytes of all its replicas, with [`REGION_BYTES`] for each.
     pub bytes: u64,
     /// Regions that it leads.
@@ -33,6 +40,11 @@ pub struct StoreView {
 }
 
 impl StoreView {
+    /// May replicas come that have another place?
+    const fn is_inviting(&self) -> bool {
+        self.is_well && !self.is_crowded
+    }
+
     fn may_hold(&self, region: &Region) -> bool {
         self.state == StoreState::Good && (!self.no_data || region.id == super::REGION)
     }
@@ -53,6 +65,8 @@ pub struct RegionView<'a> {
     pub cut: &'a Bytes,
     /// The store that leads it.
     pub leader: u64,
+    /// It is to be merged: its replicas belong on the stores of this region.
+    pub partner: Option<&'a Region>,
 }
 
 /// What is wanted.
@@ -105,7 +119,7 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
         if voters.len() < wanted {
             return Some(Wish::Members(vec![new.id], Vec::new()));
         }
-        let worst = worst(&voters, new, stores)?;
+        let worst = worst(view, &voters, new, stores)?;
         if worst.id == leader.id {
             // A leader that is alone waits until the new one has a vote.
             let wish = heir(&voters, ready, leader, stores).map(Wish::Leader);
@@ -139,10 +153,18 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
     let bytes_on = |store: u64| stores.get(&store).map_or(0, |store| store.bytes);
     let lighter = |to: &u64| {
         let leaves =
-            worst(&voters, &Peer { id: 0, store: *to }, stores).map_or(0, |peer| bytes_on(peer.store));
+            worst(view, &voters, &Peer { id: 0, store: *to }, stores).map_or(0, |peer| bytes_on(peer.store));
         bytes_on(*to) + MOVE_FACTOR * (view.bytes + REGION_BYTES) < leaves
     };
-    if let Some(to) = to.filter(|to| moves && lighter(to)) {
+    let invites =
+        |to: &u64| stores.get(to).is_some_and(|store| store.may_hold(region) && store.is_inviting());
+    let to = match view.partner {
+        Some(partner) => {
+            partner.peers.iter().map(|peer| peer.store).find(|to| !is_on(region, *to) && invites(to))
+        }
+        None => to.filter(|to| invites(to) && (lighter(to) || adds_zone(&voters, *to, stores))),
+    };
+    if let Some(to) = to.filter(|_| moves) {
         return Some(Wish::Add(to));
     }
     let led = |store: u64| stores.get(&store).map_or(0, |store| store.led);
@@ -154,8 +176,9 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
         .map(Wish::Leader)
 }
 
-/// Who leaves when `new` has come: who is on a store that is gone or leaving, who shares a zone, who has the most data.
-fn worst(voters: &[Peer], new: &Peer, stores: &Stores) -> Option<Peer> {
+/// Who leaves when `new` has come: who is on a store that is gone or leaving, who is in the way of a merge, who shares a
+/// zone, who has the most data.
+fn worst(view: &RegionView<'_>, voters: &[Peer], new: &Peer, stores: &Stores) -> Option<Peer> {
     let zone = |store: u64| stores.get(&store).map(|store| &store.zone[..]).unwrap_or_default();
     let shared = |peer: &Peer| {
         let others = voters.iter().chain([new]).filter(|other| other.id != peer.id);
@@ -168,16 +191,29 @@ fn worst(voters: &[Peer], new: &Peer, stores: &Stores) -> Option<Peer> {
             StoreState::Leaving => 1,
             StoreState::Gone => 2,
         });
-        (state, shared(peer), store.map_or(0, |store| store.bytes), peer.store)
+        let is_astray = view.partner.is_some_and(|partner| !is_on(partner, peer.store));
+        (state, is_astray, shared(peer), store.map_or(0, |store| store.bytes), peer.store)
     };
     voters.iter().copied().max_by_key(badness)
+}
+
+/// Do two voters share a zone, while that of store `to` has none?
+fn adds_zone(voters: &[Peer], to: u64, stores: &Stores) -> bool {
+    let zone = |store: u64| stores.get(&store).map(|store| &store.zone).filter(|zone| !zone.is_empty());
+    let count = |of: &String| voters.iter().filter(|peer| zone(peer.store) == Some(of)).count();
+    zone(to).is_some_and(|new| count(new) == 0)
+        && voters.iter().filter_map(|peer| zone(peer.store)).any(|old| count(old) > 1)
 }
 
 /// Who takes over from the leader: the one whose store leads least.
 fn heir(voters: &[Peer], ready: &[u64], leader: &Peer, stores: &Stores) -> Option<u64> {
     let can = |peer: &&Peer| peer.id != leader.id && ready.contains(&peer.id);
-    let led =
-        |peer: &&Peer| stores.get(&peer.store).filter(|store| store.state == StoreState::Good).map(|s| s.led);
+    let led = |peer: &&Peer| {
+        stores
+            .get(&peer.store)
+            .filter(|store| store.state == StoreState::Good && store.is_well)
+            .map(|s| s.led)
+    };
     voters.iter().filter(can).filter_map(|peer| Some((led(&peer)?, peer.id))).min().map(|(_, id)| id)
 }
 
@@ -189,7 +225,8 @@ fn target(region: &Region, voters: &[Peer], stores: &Stores) -> Option<u64> {
         !zone.is_empty() && others.any(|other| other.zone == zone && other.state == StoreState::Good)
     };
     let free = stores.iter().filter(|(id, store)| store.may_hold(region) && !is_there(**id));
-    free.min_by_key(|(id, store)| (taken(&store.zone), store.bytes, **id)).map(|(id, _)| *id)
+    free.min_by_key(|(id, store)| (!store.is_inviting(), taken(&store.zone), store.bytes, **id))
+        .map(|(id, _)| *id)
 }
 
 #[cfg(test)]

@@ -12,11 +12,19 @@ use std::collections::BTreeMap;
 use nokv_proto::Bytes;
 use nokv_proto::v1::order::What;
 use nokv_proto::v1::{
-    Beat, IdRange, LostPeer, MoveLeader, MoveReplica, NewMembers, Order, OverviewAnswer, Peer, Region,
-    RegionOverview, RegionReport, StoreInfo, StoreOverview, StoreState,
+    Beat, Epoch, IdRange, LostPeer, NewMembers, Order, OverviewAnswer, Peer, Region, RegionOverview,
+    RegionReport, Sickness, StoreInfo, StoreOverview, StoreState,
 };
 
 use super::plan::{REGION_BYTES, RegionView, StoreView, Wish, odd, plan};
+use crate::group::Around;
+use crate::region::{covers, replaces};
+
+mod history;
+mod merges;
+mod operator;
+
+pub use self::operator::Asked;
 
 /// A store that was silent for so long is gone: its replicas are made anew elsewhere.
 const GONE_MS: u64 = 60_000;
@@ -24,12 +32,10 @@ const GONE_MS: u64 = 60_000;
 const REPORT_MS: u64 = 5_000;
 /// A region is left alone for so long after an order.
 const ORDER_MS: u64 = 2_000;
-/// ... and for so long after one that an operator wanted.
-const REST_MS: u64 = 10_000;
 /// Replicas that may be on their way to new stores at the same time.
 const MOVES_MAX: usize = 4;
 /// Ids that are kept for orders, and the number of them below which more are asked for.
-const IDS: u32 = 256;
+const IDS: u32 = 1024;
 const IDS_MIN: u64 = 64;
 /// The step of regions that all stores must know.
 const LEVEL: u32 = 1;
@@ -38,11 +44,13 @@ const LEVEL: u32 = 1;
 struct HeardStore {
     at_ms: u64,
     replicas: u64,
-    disk_bytes: u64,
     free_bytes: u64,
+    sick: Sickness,
+    crowded: bool,
+    frozen: Vec<Epoch>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct HeardRegion {
     at_ms: u64,
     leader: u64,
@@ -52,19 +60,23 @@ struct HeardRegion {
     rests_until: u64,
     /// Operators wait until then.
     asked_until: u64,
-    /// When it is told next from when on there are readers.
-    forgets_at: u64,
+    /// An operator wants it merged until then.
+    merge_until: u64,
+    /// Since when it has this version, and since when it is not busy.
+    version_ms: u64,
+    calm_ms: u64,
 }
 
-/// What becomes of something that an operator asked for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Asked {
-    /// It is as it should be.
-    Done,
-    /// It is under way, or cannot be begun yet: ask again.
-    Later,
-    /// It makes no sense.
-    Never(&'static str),
+impl HeardRegion {
+    /// An order for its leader.
+    fn order(&self, what: What) -> (u64, Order) {
+        (self.leader, order(&self.region, what))
+    }
+}
+
+fn order(region: &Region, what: What) -> Order {
+    let &Region { id, version, members_version, .. } = region;
+    Order { region: id, version, members_version, what: Some(what), ..Order::default() }
 }
 
 /// See the module.
@@ -80,49 +92,98 @@ pub struct Steer {
     orders: Vec<(u64, Order)>,
     /// The lowest level of a store that counts.
     level: u32,
+    /// When the safe point moves next.
+    forgets_at: u64,
 }
 
 impl Steer {
     /// Takes what a store says of itself.
     pub fn hear(&mut self, from: &StoreInfo, beat: &Beat, now_ms: u64) {
         self.since_ms.get_or_insert(now_ms);
-        let Beat { replicas, disk_bytes, free_bytes, .. } = *beat;
-        self.stores.insert(from.id, HeardStore { at_ms: now_ms, replicas, disk_bytes, free_bytes });
+        let Beat { replicas, free_bytes, crowded, .. } = *beat;
+        let (sick, frozen) = (beat.sick(), beat.frozen.clone());
+        self.stores
+            .insert(from.id, HeardStore { at_ms: now_ms, replicas, free_bytes, sick, crowded, frozen });
         for (region, report) in beat.led.iter().zip(&beat.reports) {
-            let known = self.regions.get(&region.id);
-            let age = |region: &Region| (region.version, region.members_version);
-            if known.is_some_and(|known| age(&known.region) > age(region)) {
-                continue;
-            }
-            let (rests_until, asked_until, forgets_at) =
-                known.map_or((0, 0, 0), |known| (known.rests_until, known.asked_until, known.forgets_at));
-            let heard = HeardRegion {
-                at_ms: now_ms,
-                leader: from.id,
-                region: region.clone(),
-                report: report.clone(),
-                rests_until,
-                asked_until,
-                forgets_at,
-            };
-            self.regions.insert(region.id, heard);
+            self.hear_of(from.id, region, report, now_ms);
         }
         for lost in &beat.lost {
             if let Some(order) = self.was_removed(lost) {
                 self.orders.push((from.id, order));
             }
         }
+        self.pass_on_locks(beat);
+        self.end_merges(now_ms);
+    }
+
+    fn hear_of(&mut self, leader: u64, region: &Region, report: &RegionReport, now_ms: u64) {
+        let known =
+            self.regions.get(&region.id).map(|known| (known.region.version, known.region.members_version));
+        if known > Some((region.version, region.members_version)) {
+            return;
+        }
+        let is_new = known.is_none_or(|(version, _)| version < region.version);
+        if is_new {
+            if self.was_merged(region) {
+                return;
+            }
+            self.regions.retain(|_, heard| !replaces(region, &heard.region));
+        }
+        let heard = self.regions.entry(region.id).or_default();
+        if is_new {
+            heard.version_ms = now_ms;
+        }
+        if known.is_none() || report.merge_bytes == 0 {
+            heard.calm_ms = now_ms;
+        }
+        (heard.at_ms, heard.leader) = (now_ms, leader);
+        if (&heard.region, &heard.report) != (region, report) {
+            (heard.region, heard.report) = (region.clone(), report.clone());
+        }
+    }
+
+    fn was_merged(&self, region: &Region) -> bool {
+        self.regions.values().any(|heard| replaces(&heard.region, region))
+    }
+
+    /// The newest region that was heard to have this key.
+    fn region_of(&self, key: &[u8]) -> Option<&HeardRegion> {
+        self.regions
+            .values()
+            .filter(|heard| covers(&heard.region, key))
+            .max_by_key(|heard| heard.region.version)
+    }
+
+    /// The regions of data, in the order of their keys.
+    fn in_order(&self) -> Vec<&HeardRegion> {
+        let mut all: Vec<_> =
+            self.regions.values().filter(|heard| heard.region.id != super::REGION).collect();
+        all.sort_by_key(|heard| &heard.region.start);
+        all
+    }
+
+    /// Do the regions that were heard of cover each key once?
+    fn knows_all(&self) -> bool {
+        let first = &[super::CONTROL_BYTE + 1][..];
+        let end = self
+            .in_order()
+            .into_iter()
+            .try_fold(first, |key, heard| (heard.region.start == key).then_some(&heard.region.end[..]));
+        end.is_some_and(<[u8]>::is_empty)
     }
 
     /// A replica hears of no leader. Was it removed?
     fn was_removed(&self, lost: &LostPeer) -> Option<Order> {
         let region = lost.region.as_ref()?;
-        let known = &self.regions.get(&region.id)?.region;
-        // It may have seen how it was removed.
-        let is_newer = (known.version, known.members_version) >= (region.version, region.members_version);
-        let is_member = known.peers.iter().any(|peer| peer.id == lost.peer);
-        let what = Some(What::Forget(lost.peer));
-        (is_newer && !is_member).then(|| Order { region: region.id, what, ..Order::default() })
+        let is_out = match self.regions.get(&region.id).map(|heard| &heard.region) {
+            // It may have seen how it was removed.
+            Some(known) => {
+                (known.version, known.members_version) >= (region.version, region.members_version)
+                    && known.peers.iter().all(|peer| peer.id != lost.peer)
+            }
+            None => self.was_merged(region),
+        };
+        is_out.then(|| order(region, What::Forget(lost.peer)))
     }
 
     /// The level that all stores know.
@@ -179,7 +240,7 @@ impl Steer {
                 replicas: heard.map_or(0, |heard| heard.replicas),
                 led: view.map_or(0, |view| view.led),
                 bytes: view.map_or(0, |view| view.bytes),
-                sick: 0,
+                sick: heard.map_or(Sickness::Well, |heard| heard.sick).into(),
                 free_bytes: heard.map_or(0, |heard| heard.free_bytes),
                 silent_ms: now_ms
                     .saturating_sub(heard.map_or(self.since_ms.unwrap_or(now_ms), |heard| heard.at_ms)),
@@ -195,93 +256,6 @@ impl Steer {
         OverviewAnswer { stores: stores.into_iter().map(store).collect(), regions, replicas: 0 }
     }
 
-    /// A region is to start at this key.
-    pub fn split_at(&mut self, key: &Bytes, now_ms: u64) -> Asked {
-        if key[..] <= [super::CONTROL_BYTE + 1][..] {
-            return Asked::Never("the control region is not split");
-        }
-        let covers = |region: &Region| region.start <= *key && (region.end.is_empty() || *key < region.end);
-        let Some(heard) = self.regions.values().find(|heard| covers(&heard.region)) else {
-            return Asked::Later;
-        };
-        if heard.region.start == *key {
-            return Asked::Done;
-        }
-        self.ask(heard.region.id, Wish::Split(key.clone()), now_ms)
-    }
-
-    /// One replica comes, one leaves.
-    pub fn move_replica(&mut self, wanted: MoveReplica, now_ms: u64) -> Asked {
-        let Some(heard) = self.regions.get(&wanted.region) else { return Asked::Later };
-        let on = |store: u64| heard.region.peers.iter().find(|peer| peer.store == store).map(|peer| peer.id);
-        let members = heard.report.members.clone().unwrap_or_default();
-        let is_voter = |id: &u64| members.voters.contains(id);
-        let others = |id: u64| {
-            let can =
-                |peer: &&Peer| peer.id != id && is_voter(&peer.id) && heard.report.ready.contains(&peer.id);
-            heard.region.peers.iter().find(can).map(|peer| peer.id)
-        };
-        let wish = match (on(wanted.from_store), on(wanted.to_store)) {
-            _ if wanted.from_store == wanted.to_store => return Asked::Never("the two stores are one"),
-            _ if !members.voters_outgoing.is_empty() => return Asked::Later,
-            (None, Some(to)) if is_voter(&to) => return Asked::Done,
-            (None, _) => return Asked::Never("the region has no replica on that store"),
-            (Some(_), None) if !members.learners.is_empty() => return Asked::Later,
-            (Some(_), None) if !self.stores.contains_key(&wanted.to_store) => {
-                return Asked::Never("no such store was heard of");
-            }
-            (Some(_), None) => Wish::Add(wanted.to_store),
-            (Some(_), Some(to)) if !heard.report.ready.contains(&to) => return Asked::Later,
-            (Some(from), Some(_)) if heard.leader == wanted.from_store => match others(from) {
-                Some(next) => Wish::Leader(next),
-                None => return Asked::Later,
-            },
-            // The plan gave the new one its vote already.
-            (Some(from), Some(to)) if is_voter(&to) && members.voters.len().is_multiple_of(2) => {
-                Wish::Members(Vec::new(), vec![from])
-            }
-            (Some(_), Some(to)) if is_voter(&to) => return Asked::Never("both stores have a replica"),
-            (Some(from), Some(to)) => Wish::Members(vec![to], vec![from]),
-        };
-        self.ask(wanted.region, wish, now_ms)
-    }
-
-    /// Another store is to lead.
-    pub fn move_leader(&mut self, wanted: MoveLeader, now_ms: u64) -> Asked {
-        let Some(heard) = self.regions.get(&wanted.region) else { return Asked::Later };
-        if heard.leader == wanted.to_store {
-            return Asked::Done;
-        }
-        let members = heard.report.members.clone().unwrap_or_default();
-        let peer = heard.region.peers.iter().find(|peer| peer.store == wanted.to_store);
-        match peer.filter(|peer| members.voters.contains(&peer.id)) {
-            Some(peer) => self.ask(wanted.region, Wish::Leader(peer.id), now_ms),
-            None => Asked::Never("the region has no replica with a vote on that store"),
-        }
-    }
-
-    /// Gives an order for what an operator wants. The plan leaves the region alone for a while, or it would undo it.
-    fn ask(&mut self, region: u64, wish: Wish, now_ms: u64) -> Asked {
-        if let Some(heard) =
-            self.regions.get(&region).filter(|heard| self.level >= LEVEL && heard.asked_until <= now_ms)
-        {
-            let (leader, known) = (heard.leader, heard.region.clone());
-            if let Some(what) = self.what(wish, &known) {
-                self.order(leader, &known, what);
-                if let Some(heard) = self.regions.get_mut(&region) {
-                    heard.asked_until = now_ms + ORDER_MS / 2;
-                    heard.rests_until = now_ms + REST_MS;
-                }
-            }
-        }
-        Asked::Later
-    }
-
-    fn order(&mut self, leader: u64, region: &Region, what: What) {
-        let &Region { id, version, members_version, .. } = region;
-        self.orders.push((leader, Order { region: id, version, members_version, what: Some(what) }));
-    }
-
     fn views(
         &self,
         stores: &[StoreInfo],
@@ -293,7 +267,9 @@ impl Steer {
         for info in stores {
             let heard = self.stores.get(&info.id);
             let silent_ms = now_ms.saturating_sub(heard.map_or(since, |heard| heard.at_ms));
-            let is_full = heard.is_some_and(|heard| heard.free_bytes < heard.disk_bytes / 20);
+            let is_full = heard.is_some_and(|heard| heard.sick >= Sickness::Full);
+            let is_well = silent_ms < REPORT_MS && heard.is_some_and(|heard| heard.sick == Sickness::Well);
+            let is_crowded = heard.is_some_and(|heard| heard.crowded);
             let state = match () {
                 () if silent_ms >= GONE_MS || states.get(&info.id) == Some(&StoreState::Gone) => {
                     StoreState::Gone
@@ -303,7 +279,15 @@ impl Steer {
             };
             views.insert(
                 info.id,
-                StoreView { state, zone: info.zone.clone(), no_data: info.no_data, bytes: 0, led: 0 },
+                StoreView {
+                    state,
+                    zone: info.zone.clone(),
+                    no_data: info.no_data,
+                    is_well,
+                    is_crowded,
+                    bytes: 0,
+                    led: 0,
+                },
             );
         }
         for heard in self.regions.values() {
@@ -322,18 +306,24 @@ impl Steer {
         &mut self,
         stores: &[StoreInfo],
         states: &BTreeMap<u64, StoreState>,
-        now_ms: u64,
+        around: &Around<'_>,
         replicas: u64,
     ) {
+        let now_ms = around.now.mono_ms;
         self.regions.retain(|_, heard| now_ms.saturating_sub(heard.at_ms) < REPORT_MS);
-        let is_given_up = |store: &StoreInfo| states.get(&store.id) == Some(&StoreState::Gone);
+        let mut views = self.views(stores, states, now_ms);
+        // An operator said so, or drained it before it was stopped.
+        let is_given_up = |store: &StoreInfo| {
+            states.contains_key(&store.id)
+                && views.get(&store.id).is_some_and(|view| view.state == StoreState::Gone)
+        };
         self.level =
             stores.iter().filter(|store| !is_given_up(store)).map(|store| store.level).min().unwrap_or(0);
         // A new leader hears all the others first.
         if self.level < LEVEL || self.since_ms.is_none_or(|since| now_ms < since + REPORT_MS) {
             return;
         }
-        let mut views = self.views(stores, states, now_ms);
+        let partners = if around.level >= 2 { self.begin_merges(&views, now_ms) } else { BTreeMap::new() };
         let is_moving = |heard: &&HeardRegion| {
             heard.report.members.as_ref().is_some_and(|members| !members.learners.is_empty())
         };
@@ -350,6 +340,7 @@ impl Steer {
                 bytes: heard.report.bytes,
                 cut: &heard.report.cut,
                 leader: heard.leader,
+                partner: partners.get(&id),
             };
             let replicas = if replicas == 0 { odd(members.voters.len()) } else { replicas as usize };
             let Some(wish) = plan(&view, &views, replicas, moving < MOVES_MAX) else { continue };
@@ -370,24 +361,10 @@ impl Steer {
                 Wish::Split(_) | Wish::Members(..) => {}
             }
             let Some(what) = self.what(wish, &region) else { continue };
-            self.order(leader, &region, what);
+            self.orders.push((leader, Order { automatic: true, ..order(&region, what) }));
             if let Some(heard) = self.regions.get_mut(&id) {
                 heard.rests_until = now_ms + ORDER_MS;
             }
-        }
-    }
-
-    /// Tells regions from when on there are readers, each of them a few times in the time that a snapshot lives.
-    pub fn forget_history(&mut self, readable_from: u64, now_ms: u64, history_ms: u64) {
-        if self.level < LEVEL {
-            return;
-        }
-        let due = self.regions.values_mut().filter(|heard| heard.forgets_at <= now_ms);
-        for heard in due.filter(|heard| heard.region.id != super::REGION) {
-            heard.forgets_at = now_ms + history_ms / 4;
-            let &Region { id, version, members_version, .. } = &heard.region;
-            let what = Some(What::ReadableFrom(readable_from));
-            self.orders.push((heard.leader, Order { region: id, version, members_version, what }));
         }
     }
 

@@ -29,6 +29,10 @@ impl Log {
         Self { state, before, entries: entries.into(), bytes, offers: BTreeMap::new() }
     }
 
+    pub const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     pub fn first(&self) -> u64 {
         self.before.index + 1
     }
@@ -62,6 +66,9 @@ impl Log {
         {
             self.bytes -= entry_approximate_size(&entry);
             self.before = Place { term: entry.term, index: entry.index };
+        }
+        if self.entries.is_empty() {
+            self.entries.shrink_to_fit();
         }
     }
 

@@ -206,6 +206,18 @@ impl Raft {
         }
     }
 
+    /// Keeps no more than so many bytes of applied entries, unless a member that answers needs them.
+    pub fn trim(&mut self, bytes: usize) {
+        let needed = self.first_needed().min(self.applied_index());
+        self.node().mut_store().keep(bytes, needed);
+    }
+
+    /// Bytes of the entries that it has in memory.
+    #[must_use]
+    pub fn log_bytes(&self) -> usize {
+        self.node.store().bytes()
+    }
+
     /// Members that answer have everything up to here, or will have it with the snapshot that they get. Without this, one that
     /// lags while much is written would need one snapshot after the other.
     fn first_needed(&self) -> u64 {
@@ -332,7 +344,8 @@ impl Raft {
     /// Members that answer and have nearly all that is committed, this one included.
     #[must_use]
     pub fn ready(&self) -> Vec<u64> {
-        let has = |progress: &Progress| progress.matched + READY_ENTRIES >= self.committed;
+        let has =
+            |progress: &Progress| progress.matched > 0 && progress.matched + READY_ENTRIES >= self.committed;
         let others = self.node.raft.prs().iter().filter(|(id, progress)| {
             **id == self.id() || has(progress) && (progress.recent_active || self.active.contains(id))
         });
@@ -340,6 +353,19 @@ impl Raft {
         // The crate has them in a hash map.
         ready.sort_unstable();
         ready
+    }
+
+    /// Has this member stored the whole log of this leader?
+    #[must_use]
+    pub fn has_all(&self, id: u64) -> bool {
+        self.node.raft.prs().get(id).is_some_and(|progress| progress.matched == self.last_index())
+    }
+
+    /// Is this only the answer to a heartbeat of this term?
+    #[must_use]
+    pub fn is_echo(&self, message: &RaftMessage) -> bool {
+        message.term == self.term()
+            && convert::kind_in(message.kind) == Some(MessageType::MsgHeartbeatResponse)
     }
 
     /// Does only a leader send such a message, and is it of this term or a later one?

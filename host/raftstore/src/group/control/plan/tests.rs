@@ -10,6 +10,8 @@ fn stores(bytes: &[u64]) -> Stores {
         bytes: bytes * REGION_BYTES,
         led: 0,
         no_data: false,
+        is_well: true,
+        is_crowded: false,
     };
     (1..).zip(bytes.iter().map(view)).collect()
 }
@@ -41,7 +43,7 @@ impl Case {
     fn plan(&self, stores: &Stores) -> Option<Wish> {
         let Self { region, members, ready, cut } = self;
         let leader = region.peers[0].store;
-        plan(&RegionView { region, members, ready, bytes: 0, cut, leader }, stores, 3, true)
+        plan(&RegionView { region, members, ready, bytes: 0, cut, leader, partner: None }, stores, 3, true)
     }
 }
 

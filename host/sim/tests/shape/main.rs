@@ -3,9 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use nokv_client::{Bytes, ClusterError, ClusterOptions, Span, StoreState, delete, put};
+use nokv_client::{
+    Bytes, Cluster, ClusterError, ClusterOptions, Net, ReadFrom, Span, StoreState, delete, put,
+};
 use nokv_db::CfId;
-use nokv_sim::{Clients, Dice, World, WorldOptions};
+use nokv_sim::{Clients, Dice, SimNet, World, WorldOptions};
+
+mod disks;
+mod idle;
 
 const ROWS: u64 = 3000;
 
@@ -28,6 +33,35 @@ fn until(clients: &mut Clients, seconds: u64, mut look: impl FnMut(&World) -> Re
             Err(what) => assert!(second < seconds, "after {seconds} s: {what}"),
         }
     }
+}
+
+/// Runs `work` with a new client.
+fn with<T: Send + 'static, F>(
+    clients: &mut Clients,
+    work: impl FnOnce(Cluster<SimNet>) -> F,
+) -> Result<T, ClusterError>
+where
+    F: Future<Output = Result<T, ClusterError>> + Send + 'static,
+{
+    let work = work(clients.client(ClusterOptions::default()));
+    clients.wait(600_000, work).expect("an end")
+}
+
+/// A cluster with a region for each of the first keys, which has come to rest.
+fn regions(count: u64, options: WorldOptions) -> Clients {
+    let cuts = (1..count).map(|number| key(number).to_vec()).collect();
+    let mut clients = Clients::new(World::new(WorldOptions { cuts, ..options }));
+    clients.run(15_000);
+    clients
+}
+
+/// Regions that a store leads.
+fn led(world: &World, store: u64) -> usize {
+    world.store(store).map_or(0, |store| store.groups().filter(|group| group.serves()).count())
+}
+
+fn that(is_so: bool, what: impl std::fmt::Debug) -> Result<(), String> {
+    if is_so { Ok(()) } else { Err(format!("{what:?}")) }
 }
 
 fn is_whole(world: &World) -> Result<(), String> {
@@ -150,4 +184,109 @@ fn versions_that_nobody_can_read_go() {
     let cluster = clients.client(ClusterOptions::default());
     let found = clients.wait(60_000, async move { cluster.get_many_at(1 << 18, &[key(1)]).await });
     assert_eq!(found.expect("an answer"), Err(ClusterError::RolledBack));
+}
+
+#[test]
+fn an_open_snapshot_keeps_what_it_sees_until_it_ends() {
+    let mut clients = regions(1, WorldOptions { history_ms: 4_000, ..WorldOptions::default() });
+    let found = with(&mut clients, async |cluster| {
+        cluster.write(vec![put(key(1), "old")]).await?;
+        let mut txn = cluster.begin().await?;
+        cluster.write(vec![put(key(1), "new")]).await?;
+        cluster.net().sleep(30_000).await;
+        let (at, held) = (txn.start(), txn.get(key(1)).await?);
+        drop(txn);
+        cluster.net().sleep(20_000).await;
+        Ok((held.map(|found| found.value), cluster.get_many_at(at, &[key(1)]).await))
+    });
+    assert_eq!(found, Ok((Some("old".into()), Err(ClusterError::RolledBack))));
+}
+
+#[test]
+fn regions_merge_when_their_data_is_deleted_but_for_the_borders_of_operators() {
+    let options = WorldOptions {
+        stores: 5,
+        founders: 3,
+        split_bytes: 512 << 10,
+        history_ms: 4_000,
+        ..WorldOptions::default()
+    };
+    let mut clients = regions(2, options);
+    write(&mut clients);
+    until(&mut clients, 60, |world| that(places(world).len() >= 8, places(world)));
+    clients.run(15_000);
+    let deletes = (0..ROWS).filter(|number| number % 50 != 0).map(|number| delete(key(number))).collect();
+    with(&mut clients, async |cluster| cluster.write(deletes).await).expect("deleted");
+    clients.run(1000);
+    until(&mut clients, 240, |world| {
+        that(places(world).len() == 3, places(world)).and_then(|()| is_whole(world))
+    });
+    let keys: Vec<Bytes> = (0..ROWS).map(key).collect();
+    let found = with(&mut clients, async move |cluster| cluster.get_many(&keys).await).expect("read");
+    assert!(found.into_iter().flatten().map(|found| found.value).eq((0..ROWS).step_by(50).map(value)));
+    clients.run(35_000);
+    assert_eq!(places(&clients.world).len(), 3);
+}
+
+#[test]
+fn a_busy_region_is_split_and_merged_again_when_it_is_calm() {
+    let mut clients = regions(1, WorldOptions { split_load: 40, ..WorldOptions::default() });
+    with(&mut clients, async |cluster| {
+        for number in 0..1500 {
+            cluster.get(key(number * 7 % 20)).await?;
+            cluster.net().sleep(10).await;
+        }
+        Ok(())
+    })
+    .expect("read");
+    assert!(places(&clients.world).len() > 2);
+    until(&mut clients, 90, |world| that(places(world).len() == 2, places(world)));
+}
+
+#[test]
+fn replicas_spread_over_zones_and_a_client_can_read_in_its_own() {
+    let zones = ["a", "a", "b", "c"].map(String::from).to_vec();
+    let mut clients = regions(1, WorldOptions { stores: 4, founders: 3, zones, ..WorldOptions::default() });
+    until(&mut clients, 60, |world| {
+        let places = places(world);
+        that(
+            places.iter().all(|stores| stores.len() == 3 && stores.contains(&3) && stores.contains(&4)),
+            &places,
+        )
+    });
+    with(&mut clients, async |cluster| {
+        cluster.move_leader(2, 3).await?;
+        cluster.write(vec![put(key(1), "1")]).await
+    })
+    .expect("written");
+    for (zone, at_followers) in [("b", 0..=0), ("nowhere", 0..=0), ("c", 9..=10)] {
+        let cluster = clients.client(ClusterOptions {
+            read_from: ReadFrom::Zone(zone.to_owned()),
+            ..ClusterOptions::default()
+        });
+        let before = clients.world.counts().follower_reads;
+        for cluster in vec![cluster; 10] {
+            let found = clients.wait(60_000, async move { cluster.get(key(1)).await });
+            assert_eq!(found.expect("an end").expect("read").expect("found").value, "1");
+        }
+        assert!(at_followers.contains(&(clients.world.counts().follower_reads - before)), "{zone}");
+    }
+}
+
+#[test]
+fn new_features_wait_for_the_last_old_store() {
+    let mut clients = regions(2, WorldOptions { old_builds: vec![1, 2, 3], ..WorldOptions::default() });
+    for store in 1..=3 {
+        with(&mut clients, async move |cluster| cluster.write(vec![put(key(store), "")]).await)
+            .expect("written");
+        let merged = with(&mut clients, async |cluster| cluster.merge(3).await);
+        assert!(matches!(merged, Err(ClusterError::Invalid(_))), "{merged:?}");
+        clients.world.kill(store);
+        clients.world.upgrade(store);
+        clients.world.start(store);
+        clients.run(8_000);
+    }
+    assert_eq!(with(&mut clients, async |cluster| cluster.merge(3).await), Ok(()));
+    until(&mut clients, 30, is_whole);
+    assert_eq!(clients.world.ended(), [""; 0]);
 }

@@ -1,0 +1,34 @@
+//! When a group may stop its clock. [`crate::store`] keeps the idle ones, and wakes them.
+
+use nokv_proto::v1::Idle;
+use nokv_proto::v1::group_message::Note;
+
+use super::{Group, control};
+
+impl Group {
+    /// Its term and last entry, if it has applied everything and nobody waits for it.
+    pub fn at_rest(&self) -> Option<Idle> {
+        let is_done = self.applied.index == self.last_proposed() && self.waiting() == 0;
+        let has_duties = self.region().id == control::REGION || self.is_frozen() || self.sweeps();
+        (is_done && !has_duties).then(|| Idle { term: self.raft.term(), index: self.applied.index })
+    }
+
+    /// Does it lead a group in which nothing is to be done? Members on silent stores may lag, as long as they are a minority.
+    pub fn may_idle(&self, is_silent: impl Fn(u64) -> bool) -> bool {
+        let peers = &self.region().peers;
+        let heard = || peers.iter().filter(|peer| !is_silent(peer.store));
+        self.serves()
+            && self.at_rest().is_some()
+            && self.raft.next_place().is_some()
+            && !self.raft.changes_members()
+            && heard().count() * 2 > peers.len()
+            && heard().all(|peer| self.raft.has_all(peer.id))
+    }
+
+    /// Sends a note to all other members.
+    pub fn tell_all(&mut self, note: Note) {
+        let own = self.peer();
+        let peers = self.state.region.iter().flat_map(|region| &region.peers);
+        self.notes.extend(peers.filter(|peer| peer.id != own).map(|peer| (peer.id, note)));
+    }
+}

@@ -1,0 +1,170 @@
+//! How this store and the others are doing. A sick one gives its leaders away by itself.
+//!
+//! | the disk | how it is seen | what follows |
+//! |---|---|---|
+//! | hangs in a sync | the store falls silent | the others elect new leaders |
+//! | is slow | for seconds, syncs take several times those of the others | its leaders leave |
+//! | takes no flushes | for seconds, nothing can be applied | its leaders leave |
+//! | is full | only the reserve is free | leaders and replicas leave; without a majority that has room, only deletes are taken |
+//! | is exhausted | half of the reserve is used | it gets no entries that others can commit without it |
+
+use std::collections::BTreeMap;
+
+use nokv_db::{MemIndex, Vfs};
+use nokv_proto::v1::{Beat, Region, Sickness};
+
+use super::Store;
+use super::beat::SILENT_TICKS;
+use crate::group::{Now, control};
+
+/// Syncs are averaged over so long.
+const WINDOW_MS: u64 = 1000;
+/// A disk is slow if they take this long, and so many times those of the middle one of the others, for so many windows.
+const SLOW_MS: u64 = 40;
+const SLOW_FACTOR: u64 = 5;
+const SLOW_WINDOWS: u32 = 3;
+/// A database is stalled if it takes no write for so long.
+const STALL_MS: u64 = 3000;
+/// A store that was slow or stalled counts as that for so long: without leaders it may look better than it is.
+const RECOVERY_MS: u64 = 30_000;
+/// A disk is crowded when less than so many reserves are free.
+const CROWDED: u64 = 4;
+
+struct Other {
+    tick: u64,
+    sick: Sickness,
+    sync_ms: u64,
+}
+
+#[derive(Default)]
+pub(super) struct Health {
+    sick: Sickness,
+    free_bytes: Option<u64>,
+    /// Slow or stalled, and until when.
+    recovering: Option<(Sickness, u64)>,
+    /// When the sync of this turn began.
+    pub syncing_ms: Option<u64>,
+    /// Since when the database refuses writes, and when it did last.
+    refusing: Option<(u64, u64)>,
+    /// The start of this window, its syncs and their time.
+    window: (u64, u64, u64),
+    sync_ms: u64,
+    slow_windows: u32,
+    others: BTreeMap<u64, Other>,
+    /// Stores whose disks are full, this one too.
+    pub full: Vec<u64>,
+}
+
+impl Health {
+    /// The sync of this turn is done, if there was one.
+    pub fn synced(&mut self, now_ms: u64) {
+        let Some(began_ms) = self.syncing_ms.take() else { return };
+        let (since_ms, count, sum_ms) = self.window;
+        let (count, sum_ms) = (count + 1, sum_ms + now_ms.saturating_sub(began_ms));
+        self.window = (since_ms, count, sum_ms);
+        if now_ms < since_ms + WINDOW_MS {
+            return;
+        }
+        (self.window, self.sync_ms) = ((now_ms, 0, 0), sum_ms / count);
+        let mut others: Vec<u64> = self.others.values().map(|other| other.sync_ms).collect();
+        others.sort_unstable();
+        let usual = others.get(others.len() / 2).copied().unwrap_or(u64::MAX);
+        let is_slow = self.sync_ms >= SLOW_MS.max(usual.saturating_mul(SLOW_FACTOR));
+        self.slow_windows = if is_slow { self.slow_windows.saturating_add(1) } else { 0 };
+        if self.slow_windows >= SLOW_WINDOWS {
+            self.recovering = Some((Sickness::Slow, now_ms + RECOVERY_MS));
+        }
+    }
+
+    /// The database took committed entries, or refused them.
+    pub fn applied(&mut self, is_taken: bool, now_ms: u64) {
+        let goes_on = self.refusing.filter(|(_, last_ms)| now_ms < last_ms + STALL_MS);
+        let since_ms = goes_on.map_or(now_ms, |(since_ms, _)| since_ms);
+        self.refusing = (!is_taken).then_some((since_ms, now_ms));
+        if !is_taken && now_ms >= since_ms + STALL_MS {
+            self.recovering = Some((Sickness::Stalled, now_ms + RECOVERY_MS));
+        }
+    }
+
+    pub fn hear(&mut self, store: u64, beat: &Beat, tick: u64) {
+        self.others.insert(store, Other { tick, sick: beat.sick(), sync_ms: beat.sync_ms });
+    }
+
+    /// Its part of a beat.
+    pub fn beat(&self, reserve_bytes: u64) -> Beat {
+        Beat {
+            sick: self.sick.into(),
+            sync_ms: self.sync_ms,
+            free_bytes: self.free_bytes.map_or(0, |free| free.max(1)),
+            crowded: self.free_bytes.is_some_and(|free| free / CROWDED < reserve_bytes),
+            ..Beat::default()
+        }
+    }
+
+    fn of(&self, store: u64) -> Option<Sickness> {
+        self.others.get(&store).map(|other| other.sick)
+    }
+
+    /// Is `store` to get no data of this region?
+    pub fn spares(&self, store: u64, region: &Region) -> bool {
+        let can_store = |store: u64| self.of(store).is_some_and(|sick| sick != Sickness::Exhausted);
+        let others = || region.peers.iter().filter(|peer| can_store(peer.store)).count();
+        self.of(store) == Some(Sickness::Exhausted)
+            && region.id != control::REGION
+            && (1 + others()) * 2 > region.peers.len()
+    }
+}
+
+impl<V: Vfs, I: MemIndex> Store<V, I> {
+    /// Why it should not lead, if there is a reason.
+    pub const fn sickness(&self) -> Sickness {
+        self.health.sick
+    }
+
+    /// Have several beats of another store failed to come?
+    pub(super) fn is_silent(&self, store: u64) -> bool {
+        store != self.options.id && self.health.of(store).is_none()
+    }
+
+    /// Looks at the disk, and at what is known of the others.
+    pub(super) fn examine(&mut self, now: Now) {
+        let (engine, health) = (self.db.engine(), &mut self.health);
+        health.others.retain(|_, other| self.ticks < other.tick + SILENT_TICKS);
+        health.free_bytes = engine.fs().free_space(engine.dir()).ok().filter(|free| *free != u64::MAX);
+        let sick = match (health.free_bytes, health.recovering) {
+            (Some(free), _) if free < self.options.reserve_bytes / 2 => Sickness::Exhausted,
+            (Some(free), _) if free < self.options.reserve_bytes => Sickness::Full,
+            (_, Some((sick, until_ms))) if now.mono_ms < until_ms => sick,
+            _ => Sickness::Well,
+        };
+        if sick != health.sick {
+            tracing::warn!(store = self.options.id, state = ?sick, free_bytes = health.free_bytes, "the health of the disk changed");
+            (health.sick, self.has_news) = (sick, true);
+        }
+        let all = health.others.iter().map(|(id, other)| (*id, other.sick)).chain([(self.options.id, sick)]);
+        health.full = all.filter(|(_, sick)| *sick >= Sickness::Full).map(|(id, _)| id).collect();
+    }
+
+    /// If it is sick: hands each region that it leads to a store that is well.
+    pub(super) fn leave_leaders(&mut self) {
+        if self.health.sick == Sickness::Well {
+            return;
+        }
+        let mut moves = Vec::new();
+        for (region, group) in self.groups.iter().filter(|(_, group)| group.reign().is_some()) {
+            let (ready, voters) = (group.raft().ready(), &group.raft().members().voters);
+            let well =
+                group.region().peers.iter().filter(|peer| self.health.of(peer.store) == Some(Sickness::Well));
+            let heirs: Vec<u64> =
+                well.map(|peer| peer.id).filter(|id| ready.contains(id) && voters.contains(id)).collect();
+            moves.extend(heirs.get(moves.len() % heirs.len().max(1)).map(|heir| (*region, *heir)));
+        }
+        for (region, heir) in moves {
+            if self.wake(region)
+                && let Some(group) = self.groups.get_mut(&region)
+            {
+                group.hand_over(heir);
+            }
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Idle groups have no clock and send nothing. The beat of their leader's store stands for all their heartbeats.
+//!
+//! | an idle | wakes when |
+//! |---|---|
+//! | replica | a command, an order or a message comes |
+//! | leader | a store that lags is back, or a majority is silent |
+//! | follower | the beats of its leader's store stop, or stop naming the region |
+//!
+//! A follower that wakes by itself wakes the other members: so a dead leader is replaced as fast as in a busy group. Sleep can
+//! only delay an election. No answer rests on it, for each is confirmed by a majority.
+
+use nokv_db::{MemIndex, Vfs};
+use nokv_proto::v1::Idle;
+use nokv_proto::v1::group_message::Note;
+
+use super::Store;
+use super::beat::{BEAT_TICKS, SILENT_TICKS};
+
+/// A group goes idle after so many ticks without work.
+const IDLE_TICKS: u64 = 40;
+/// Followers that wake in one tick because their leader is gone.
+const WAKES_MAX: usize = 64;
+
+/// A group without a clock.
+pub(super) struct Sleeper {
+    /// The store of its leader, and the tick at which that last named the region.
+    leader: u64,
+    named: u64,
+}
+
+impl<V: Vfs, I: MemIndex> Store<V, I> {
+    /// How many of its replicas are idle.
+    pub fn idle_groups(&self) -> usize {
+        self.idle.len()
+    }
+
+    /// There is work for a group. False if there is no such group, or it must be left alone.
+    pub(super) fn wake(&mut self, region: u64) -> bool {
+        let is_here = self.groups.contains_key(&region) && !self.installing.contains_key(&region);
+        if is_here {
+            self.idle.remove(&region);
+            self.running.insert(region, self.ticks);
+            self.awake.insert(region);
+        }
+        is_here
+    }
+
+    /// The same for work that the other members know nothing of.
+    pub(super) fn wake_all(&mut self, region: u64) -> bool {
+        if self.idle.get(&region).is_some_and(|sleeper| sleeper.leader != self.options.id)
+            && let Some(group) = self.groups.get_mut(&region)
+        {
+            group.tell_all(Note::Wake(true));
+        }
+        self.wake(region)
+    }
+
+    fn may_idle(&self, region: u64) -> bool {
+        self.level >= 2
+            && self.groups.get(&region).is_some_and(|group| group.may_idle(|store| self.is_silent(store)))
+    }
+
+    /// Stops the clocks of groups that are led here and have nothing to do, and starts those that are needed again.
+    pub(super) fn watch_idle(&mut self) {
+        let own = self.options.id;
+        let unused = self.running.iter().filter(|(_, used)| **used + IDLE_TICKS <= self.ticks);
+        let tired: Vec<u64> =
+            unused.map(|(region, _)| *region).filter(|region| self.may_idle(*region)).collect();
+        for region in tired {
+            if let Some(group) = self.groups.get_mut(&region)
+                && let Some(idle) = group.at_rest()
+            {
+                group.tell_all(Note::Idle(idle));
+                self.awake.insert(region);
+                self.sleep(region, own);
+            }
+        }
+        if self.needed.is_empty() && self.ticks.is_multiple_of(BEAT_TICKS) {
+            let is_needed = |region: u64, sleeper: &Sleeper| {
+                if sleeper.leader == own {
+                    !self.may_idle(region)
+                } else {
+                    sleeper.named + SILENT_TICKS <= self.ticks
+                }
+            };
+            self.needed = self
+                .idle
+                .iter()
+                .filter(|(region, sleeper)| is_needed(**region, sleeper))
+                .map(|(region, _)| *region)
+                .collect();
+        }
+        for region in self.needed.split_off(self.needed.len().saturating_sub(WAKES_MAX)) {
+            self.wake_all(region);
+        }
+    }
+
+    /// The leader of a group, on the store `leader`, goes idle. A follower that is not where it says stays awake, and soon calls.
+    pub(super) fn follow_idle(&mut self, region: u64, leader: u64, idle: Idle) {
+        if self
+            .groups
+            .get(&region)
+            .is_some_and(|group| group.at_rest() == Some(idle) && group.raft().leader().is_some())
+        {
+            self.sleep(region, leader);
+        }
+    }
+
+    fn sleep(&mut self, region: u64, leader: u64) {
+        if self.installing.contains_key(&region) {
+            return;
+        }
+        self.running.remove(&region);
+        self.idle.insert(region, Sleeper { leader, named: self.ticks });
+        let mut peers = self.groups.get(&region).into_iter().flat_map(|group| &group.region().peers);
+        if !peers.any(|peer| self.is_silent(peer.store))
+            && let Some(group) = self.groups.get_mut(&region)
+        {
+            group.trim_log(0);
+        }
+    }
+
+    /// The idle regions that are led here and have a replica on `store`.
+    pub(super) fn idle_with(&self, store: u64) -> Vec<u64> {
+        let led = self.idle.iter().filter(|(_, sleeper)| sleeper.leader == self.options.id);
+        let is_there = |region: &u64| {
+            self.groups.get(region).is_some_and(|group| crate::region::is_on(group.region(), store))
+        };
+        led.map(|(region, _)| *region).filter(is_there).collect()
+    }
+
+    /// Another store names the idle regions that it leads.
+    pub(super) fn hear_of_idle(&mut self, store: u64, regions: &[u64]) {
+        for region in regions {
+            if let Some(sleeper) = self.idle.get_mut(region).filter(|sleeper| sleeper.leader == store) {
+                sleeper.named = self.ticks;
+            }
+        }
+    }
+}

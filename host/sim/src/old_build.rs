@@ -1,0 +1,44 @@
+//! A store of the build before this one: the same code at level 1, which neither sends nor hears what that build does not know.
+
+use nokv_db::core::formats::cluster::{Change, decode_change};
+use nokv_proto::Message;
+use nokv_proto::v1::order::What;
+use nokv_proto::v1::region_step::Step;
+use nokv_proto::v1::{Beat, RaftBatch, RaftEntry, RegionReport, RegionStep};
+
+/// Drops the fields of a batch that the old build would drop.
+pub(crate) fn strip(batch: &mut RaftBatch) {
+    batch.level = 0;
+    batch.orders.retain(|order| !matches!(order.what, Some(What::Judge(_) | What::Resolve(_))));
+    batch.orders.iter_mut().for_each(|order| order.automatic = false);
+    batch.beat = batch.beat.take().map(|Beat { led, reports, lost, replicas, stores, .. }| {
+        let old = |RegionReport { members, ready, bytes, cut, .. }| RegionReport {
+            members,
+            ready,
+            bytes,
+            cut,
+            ..RegionReport::default()
+        };
+        Beat {
+            led,
+            reports: reports.into_iter().map(old).collect(),
+            lost,
+            replicas,
+            stores,
+            ..Beat::default()
+        }
+    });
+}
+
+/// Does a batch hold what the old build would stop at, or get wrong?
+pub(crate) fn is_too_new(batch: &RaftBatch) -> bool {
+    let is_new = |entry: &RaftEntry| match decode_change(&entry.data) {
+        Ok((.., Change::Region(step))) => RegionStep::decode(step).is_ok_and(|step| {
+            step.outcomes_from != 0 || !matches!(step.step, Some(Step::Split(_) | Step::Forget(_)))
+        }),
+        _ => false,
+    };
+    let mut entries =
+        batch.messages.iter().flat_map(|message| &message.message).flat_map(|raft| &raft.entries);
+    batch.level > 1 || batch.messages.iter().any(|message| message.note.is_some()) || entries.any(is_new)
+}

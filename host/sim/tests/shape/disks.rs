@@ -1,0 +1,61 @@
+//! Slow, hanging and full disks.
+
+use nokv_sim::Disk;
+
+use super::*;
+
+#[test]
+fn leaders_leave_a_sick_store_and_come_back_when_it_is_well() {
+    for (disk, bytes) in [
+        (Disk::Slow(100), 1),
+        (Disk::Slow(20_000), 1),
+        (Disk::Free(80), 1),
+        (Disk::Free(0), 1),
+        (Disk::Stalled, 6000),
+    ] {
+        let mut clients = regions(5, WorldOptions::default());
+        assert!(led(&clients.world, 2) > 0);
+        clients.world.set_disk(2, disk);
+        with(&mut clients, async move |cluster| {
+            for round in 0..50 {
+                let row = |number: u8| put([&key(round % 5)[..], &[number]].concat(), vec![number; bytes]);
+                cluster.write((0..30).map(row).collect()).await?;
+                cluster.net().sleep(200).await;
+            }
+            Ok(())
+        })
+        .unwrap_or_else(|error| panic!("{disk:?}: {error}"));
+        until(&mut clients, 5, |world| that(led(world, 1) + led(world, 3) == 6, disk));
+        clients.world.set_disk(2, Disk::Well);
+        until(&mut clients, 60, |world| {
+            that(led(world, 1) + led(world, 3) < 6, disk).and_then(|()| is_whole(world))
+        });
+        assert_eq!(clients.world.ended(), [""; 0]);
+    }
+}
+
+#[test]
+fn replicas_leave_a_full_store() {
+    let mut clients = regions(3, WorldOptions { stores: 4, founders: 3, ..WorldOptions::default() });
+    clients.world.set_disk(1, Disk::Free(30));
+    until(&mut clients, 90, |world| {
+        that(world.store(1).is_some_and(|store| store.groups().count() == 0), places(world))
+    });
+    until(&mut clients, 10, is_whole);
+}
+
+#[test]
+fn a_full_cluster_takes_deletes_and_then_writes_again() {
+    let mut clients = regions(1, WorldOptions { history_ms: 4_000, ..WorldOptions::default() });
+    write(&mut clients);
+    clients.run(25_000);
+    (1..=3).for_each(|store| clients.world.set_disk(store, Disk::Free(92)));
+    clients.run(1_000);
+    let one = async |cluster: Cluster<SimNet>| cluster.write(vec![put(key(1), "")]).await.map(drop);
+    assert_eq!(with(&mut clients, one), Err(ClusterError::DisksFull(2)));
+    check(&mut clients);
+    with(&mut clients, async |cluster| cluster.write((0..ROWS).map(key).map(delete).collect()).await)
+        .expect("deleted");
+    clients.run(40_000);
+    assert_eq!(with(&mut clients, one), Ok(()));
+}
