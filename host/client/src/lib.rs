@@ -29,8 +29,7 @@ pub use nokv_proto::v1::{
     Change, Mutation, MutationKind, OverviewAnswer, Pair, Sickness, StatusAnswer, StoreInfo, StoreState,
     Value,
 };
-pub use options::{ClusterOptions, PAIR_BYTES_MAX};
-pub use options::{ClusterOptions, ReadFrom};
+pub use options::{ClusterOptions, PAIR_BYTES_MAX, ReadFrom};
 #[cfg(feature = "wire")]
 pub use wire::Wire;
 

@@ -159,8 +159,8 @@ impl Group {
                 debug_assert!(write.start <= around.time_limit);
                 self.replies.push((ticket, Reply::Answer(refused(why))));
             }
-            Command::Run(run) if run.writes && self.fresh_term != self.raft.term() => {
-                self.replies.push((ticket, Reply::Answer(refused(Why::StaleTime(self.raft.term())))));
+            Command::Run(run) if run.writes && self.fresh_token != self.time_token() => {
+                self.replies.push((ticket, Reply::Answer(refused(Why::StaleTime(self.time_token())))));
             }
             Command::Post(post) => {
                 let answer = self.board.post(post, self.reign.1, around.now.mono_ms);

@@ -28,6 +28,7 @@ fn value(number: u64) -> Vec<u8> {
 fn until(clients: &mut Clients, seconds: u64, mut look: impl FnMut(&World) -> Result<(), String>) {
     for second in 1..=seconds {
         clients.run(1000);
+        assert_eq!(clients.world.ended(), [""; 0]);
         match look(&clients.world) {
             Ok(()) => return,
             Err(what) => assert!(second < seconds, "after {seconds} s: {what}"),

@@ -164,8 +164,12 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
         }
         None => to.filter(|to| invites(to) && (lighter(to) || adds_zone(&voters, *to, stores))),
     };
-    if let Some(to) = to.filter(|_| moves) {
+    if let Some(to) = to.filter(|_| moves && voters.iter().all(|peer| ready.contains(&peer.id))) {
         return Some(Wish::Add(to));
+    }
+    // A new leader there holds up every write of the cluster.
+    if region.id == super::REGION {
+        return None;
     }
     let led = |store: u64| stores.get(&store).map_or(0, |store| store.led);
     heir(&voters, ready, leader, stores)

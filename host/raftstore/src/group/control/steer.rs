@@ -320,7 +320,8 @@ impl Steer {
         self.level =
             stores.iter().filter(|store| !is_given_up(store)).map(|store| store.level).min().unwrap_or(0);
         // A new leader hears all the others first.
-        if self.level < LEVEL || self.since_ms.is_none_or(|since| now_ms < since + REPORT_MS) {
+        let is_new = self.since_ms.is_none_or(|since| now_ms < since + REPORT_MS);
+        if self.level < LEVEL || is_new && !(self.stores.len() >= stores.len() && self.knows_all()) {
             return;
         }
         let partners = if around.level >= 2 { self.begin_merges(&views, now_ms) } else { BTreeMap::new() };
