@@ -139,6 +139,9 @@ fn every_shell_example_of_the_pages_runs() {
             if is_for_tests || (needs_cluster && cfg!(not(feature = "cluster"))) {
                 continue;
             }
+            if cfg!(not(feature = "tls")) && lines.iter().any(|line| line.contains("--cluster-cert")) {
+                continue;
+            }
             if lines.iter().any(|line| line.contains("redis-cli")) && !has("redis-cli") {
                 eprintln!("{name}:{at} was not run: redis-cli is missing");
                 continue;

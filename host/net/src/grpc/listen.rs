@@ -26,7 +26,7 @@ use super::gate::Visitor;
 use super::{CONNECTION_WINDOW_BYTES, Gate, Io, STREAM_WINDOW_BYTES, Shown};
 
 const STRANGERS_MAX: usize = 256;
-const STRANGER_TIME: Duration = Duration::from_secs(10);
+const STRANGER_TIME: Duration = Duration::from_secs(5);
 /// After a failed `accept`, such as when the process has too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 /// The first byte of a TLS handshake.
