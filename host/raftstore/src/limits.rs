@@ -11,7 +11,7 @@ pub const ROW_BYTES: usize = 64;
 /// A Raft entry takes no further command from this size on.
 pub const ENTRY_BYTES: usize = 256 << 10;
 /// Committed entries that are applied in one batch, in bytes; one entry always goes.
-pub const APPLY_BYTES: usize = 2 << 20;
+pub const APPLY_BYTES: usize = 512 << 10;
 /// Entries of one record of the log.
 pub const RECORD_BYTES: usize = 4 << 20;
 /// What of a group's log may wait to be applied before it takes no more from the leader.

@@ -32,7 +32,7 @@ const FRAME_HEAD: usize = 8;
 /// Frames of data are a little above [`PIECE_BYTES`], by one entry at most.
 const FRAME_BYTES_MAX: usize = 2 << 30;
 /// Bytes of one batch of an installation.
-const BATCH_BYTES: usize = 1 << 20;
+const BATCH_BYTES: usize = crate::limits::APPLY_BYTES;
 /// Where received snapshots stand, below the database's directory.
 const FOLDER: &str = "snapshots";
 const ENDING: &str = ".snapshot";

@@ -34,9 +34,9 @@ impl Lab {
     fn with(options: WorldOptions) -> Self {
         let options = WorldOptions { seed: 3, ..options };
         let mut lab = Self(Clients::new(World::new(options)));
-        lab.write("0");
         // The regions have found their leaders then.
         lab.0.run(9000);
+        lab.write("0");
         lab
     }
 

@@ -215,7 +215,6 @@ pub fn stores_finish_what_a_dead_client_left() -> Outcome {
 /// A write is sent again after its outcome was removed. "Rolled back" would make its client write it a second time.
 pub fn a_removed_outcome_is_not_called_a_rollback() -> Outcome {
     let mut lab = Lab::with(WorldOptions { history_ms: 4000, ..WorldOptions::default() });
-    lab.write("0");
     let (start, leader) = (lab.times(2), lab.leader(DATA));
     lab.ask(leader, DATA, write_of(start, "1", true));
     lab.0.run(15_000);
@@ -229,7 +228,6 @@ pub fn a_removed_outcome_is_not_called_a_rollback() -> Outcome {
 pub fn a_follower_that_lags_serves_nothing_old() -> Outcome {
     let mut lab = Lab::new();
     let follower = lab.follower([CONTROL, DATA]);
-    lab.write("0");
     lab.cut_off(follower);
     lab.write("1");
     lab.0.world.heal();
@@ -239,7 +237,6 @@ pub fn a_follower_that_lags_serves_nothing_old() -> Outcome {
 /// A reader is served by a follower. Then comes a write that started before it.
 pub fn a_leader_respects_what_its_followers_served() -> Outcome {
     let mut lab = Lab::new();
-    lab.write("0");
     let (start, at) = (lab.times(2), lab.times(1));
     let (leader, follower) = (lab.leader(DATA), lab.follower([CONTROL, DATA]));
     expect(&lab.read_at_follower(follower, at)?, "0")?;
