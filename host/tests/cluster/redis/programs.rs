@@ -48,7 +48,7 @@ fn send(world: &World, run: &Run) -> String {
 }
 
 #[test]
-fn a_repeated_program_gets_its_first_reply_after_a_split_and_at_another_leader() {
+fn a_repeated_program_gets_its_first_reply_after_a_split_a_leader_change_and_a_merge() {
     let world = World::start(3);
     let once = |lines| send(&world, &new_run(&world, lines));
     let first = new_run(&world, "incr a\nincr z\nrpush l x y\nlpop l");
@@ -60,6 +60,9 @@ fn a_repeated_program_gets_its_first_reply_after_a_split_and_at_another_leader()
     // A command with a row in another region leaves nothing, and those behind it do not run.
     assert_eq!(once("incr a\nmset a 0 z 0\nincr a"), ":3 declined");
     assert_eq!(once("get a\nlpop l"), "$1 3 declined");
+    world.merge("m");
+    assert_eq!(send(&world, &first), ":1 :1 :2 $1 x ");
+    assert_eq!(once("incr z\nlpop l"), ":2 $1 y ");
 
     // The first copy arrives after the second one has found nothing to do.
     let late = new_run(&world, "setnx a 9");

@@ -35,8 +35,10 @@ fn blocked_clients_watches_and_counts_see_the_writes_of_another_server() {
     let world = World::start(3);
     let servers = [world.server(), world.server()];
     let (mut one, mut two, mut blocked) = (servers[0].connect(), servers[1].connect(), servers[1].connect());
-    let changes: [&dyn Fn(); 2] =
-        [&|| move_leader(&world.client, &world.addresses, &key("l")), &|| world.split("m")];
+    let changes: [&dyn Fn(); 3] =
+        [&|| move_leader(&world.client, &world.addresses, &key("l")), &|| world.split("m"), &|| {
+            world.merge("m")
+        }];
     for change in changes {
         blocked.send("BLPOP l 0");
         await_text(&mut two, "INFO clients", "blocked_clients:1");

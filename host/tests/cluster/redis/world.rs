@@ -89,6 +89,12 @@ impl World {
         Server::start("--pd-addr", &self.addresses.join(","))
     }
 
+    /// Joins the region of a key to its left neighbour.
+    pub fn merge(&self, at: &str) {
+        let (region, _) = leader(&self.client, &self.addresses, &key(at));
+        until("a merge", || self.client.wait(self.client.cluster().merge(region.id)).ok());
+    }
+
     pub fn split(&self, at: &str) {
         until("a split", || self.client.wait(self.client.cluster().split_at(key(at))).ok());
     }
