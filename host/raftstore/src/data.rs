@@ -37,11 +37,17 @@ pub trait Data {
     fn outcome(&self, first_key: &[u8], start: u64) -> Result<Option<Outcome>>;
 
     /// Of the first keys in `start..end`: the newest version that a newer one, or being deleted, hides from everyone who reads
-    /// at `from` or above. All versions below it are hidden, too.
+    /// at `from` or above. All versions below it are hidden, too. Lowers `expires_at` to the first expiry that is still to come.
     ///
     /// # Errors
     /// As [`Data::lock`].
-    fn hidden(&self, start: &[u8], end: Option<&[u8]>, from: u64) -> Result<Page<(Vec<u8>, u64)>>;
+    fn hidden(
+        &self,
+        start: &[u8],
+        end: Option<&[u8]>,
+        from: u64,
+        expires_at: &mut u64,
+    ) -> Result<Page<(Vec<u8>, u64)>>;
 
     /// Of the first keys in `start..end` that have outcomes: the highest start below `from`.
     ///
@@ -111,15 +117,26 @@ impl<V: Vfs, I: MemIndex> Data for Db<V, I> {
         Ok(self.outcome_with_reply(first_key, start)?.map(|(outcome, _)| outcome))
     }
 
-    fn hidden(&self, start: &[u8], end: Option<&[u8]>, from: u64) -> Result<Page<(Vec<u8>, u64)>> {
+    fn hidden(
+        &self,
+        start: &[u8],
+        end: Option<&[u8]>,
+        from: u64,
+        expires_at: &mut u64,
+    ) -> Result<Page<(Vec<u8>, u64)>> {
         page(self, CfId::DEFAULT, (start, end), from, |key, entry| {
             // Readers at `from` find this one. They find no more if it says "deleted", or is over.
             let found = cluster::Version::decode(&entry.value)
                 .map_err(|m| Error::malformed("family default", 0, m))?;
             let is_over = match found {
                 cluster::Version::Deleted => true,
-                cluster::Version::Value { expires_at, .. } => {
-                    expires_at != 0 && expires_at <= nokv_percolator::unix_ms(from)
+                cluster::Version::Value { expires_at: 0, .. } => false,
+                cluster::Version::Value { expires_at: at, .. } if at <= nokv_percolator::unix_ms(from) => {
+                    true
+                }
+                cluster::Version::Value { expires_at: at, .. } => {
+                    *expires_at = at.min(*expires_at);
+                    false
                 }
             };
             let below = Version(entry.version.0.saturating_sub(1));

@@ -67,3 +67,5 @@ pub const SPLIT_LOAD: u64 = 3000;
 pub const RESERVE_BYTES: u64 = 512 << 20;
 /// The longest key at which a region starts. Its row in the control region has a key that is a little longer.
 pub const BORDER_BYTES_MAX: usize = nokv_db::core::formats::key::KEY_BYTES_MAX - 16;
+/// Regions of a cluster. Beyond that they grow instead of splitting.
+pub const REGIONS_MAX: usize = 20_000;

@@ -64,13 +64,14 @@ impl<N: Net> Cluster<N> {
 
     async fn tell_of_holds(&self) {
         let net = &self.inner.net;
-        let (mut told, mut due_ms) = (u64::MAX, 0);
+        let (mut told, mut due_ms, mut lowest) = (u64::MAX, 0, 0);
         loop {
             net.sleep(LOOK_MS).await;
             let oldest = {
                 let mut state = self.inner.holds.0.lock();
-                state.is_told = !state.open.is_empty();
-                state.open.keys().next().copied()
+                let oldest = state.open.range(lowest..).next().map(|(at, _)| *at);
+                state.is_told = oldest.is_some();
+                oldest
             };
             let Some(at) = oldest else { return };
             if at >= told && net.now_ms() < due_ms {
@@ -78,7 +79,9 @@ impl<N: Net> Cluster<N> {
             }
             let answer = self.send(&CONTROL, &Command::Hold(v1::Hold { at }), &mut self.patience()).await;
             if let Ok(Ok(Answer::Held(held))) = answer {
-                (told, due_ms) = (at, net.now_ms().saturating_add(held.again_ms));
+                // One that is too old must not stand for the others.
+                let wait_ms = if at < held.lowest { 0 } else { held.again_ms };
+                (told, due_ms, lowest) = (at, net.now_ms().saturating_add(wait_ms), held.lowest);
             }
         }
     }

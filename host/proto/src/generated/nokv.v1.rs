@@ -257,10 +257,10 @@ pub struct Beat {
     pub stores: ::prost::alloc::vec::Vec<StoreInfo>,
     #[prost(enumeration = "Sickness", tag = "8")]
     pub sick: i32,
-    /// Its disk will be full soon: it takes only replicas that have no other place.
-    #[prost(bool, tag = "9")]
-    pub crowded: bool,
-    /// What a sync has taken lately.
+    /// Of the free bytes, those that it keeps for deletes and compactions.
+    #[prost(uint64, tag = "9")]
+    pub reserve_bytes: u64,
+    /// What a sync has taken lately; 0 = no measure for others.
     #[prost(uint64, tag = "10")]
     pub sync_ms: u64,
     /// Idle regions that it leads. This stands for their heartbeats.
@@ -318,6 +318,9 @@ pub struct RegionReport {
     pub clean: bool,
     #[prost(message, repeated, tag = "9")]
     pub locks: ::prost::alloc::vec::Vec<OldLock>,
+    /// When the next of its values expires, in Unix milliseconds; 0 = none does.
+    #[prost(uint64, tag = "10")]
+    pub expires_at: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LostPeer {
@@ -1281,6 +1284,9 @@ pub struct Held {
     /// Say so again after so many milliseconds.
     #[prost(uint64, tag = "1")]
     pub again_ms: u64,
+    /// Snapshots below this timestamp are too old to be held.
+    #[prost(uint64, tag = "2")]
+    pub lowest: u64,
 }
 /// Which region has this key?
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -218,7 +218,7 @@ impl Group {
     /// Is there no majority of replicas with room for more data?
     pub(super) fn is_full(&self, around: &Around<'_>) -> bool {
         let peers = &self.region().peers;
-        peers.iter().filter(|peer| around.full.contains(&peer.store)).count() * 2 > peers.len()
+        peers.iter().filter(|peer| around.full.contains(&peer.store)).count() * 2 >= peers.len()
     }
 
     fn read(&mut self, ticket: Ticket, at: u64, read: Read) {

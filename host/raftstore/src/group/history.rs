@@ -12,7 +12,7 @@
 
 use nokv_db::Result;
 use nokv_db::core::formats::{CfId, Kind, Version};
-use nokv_percolator::Rows;
+use nokv_percolator::{Rows, unix_ms};
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::region_step::Step;
 use nokv_proto::v1::request::Command;
@@ -38,6 +38,8 @@ pub(super) struct History {
     sweep: Option<Sweep>,
     /// Up to which timestamps the last sweep went.
     swept: Bounds,
+    /// The first expiry that it saw coming.
+    expires_at: Option<u64>,
     /// No lock started below this timestamp.
     settled: u64,
     /// Locks that hold that back, and what is known of those of other regions.
@@ -58,12 +60,14 @@ struct Sweep {
     family: CfId,
     key: Vec<u8>,
     oldest_lock: u64,
+    expires_at: u64,
 }
 
 impl History {
     pub fn report(&self) -> RegionReport {
         RegionReport {
             settled: self.settled,
+            expires_at: self.expires_at.unwrap_or(0),
             clean: !self.was_written_above(self.swept.outcomes),
             locks: self.locks.iter().take(LOCKS_TOLD).cloned().collect(),
             ..RegionReport::default()
@@ -77,7 +81,8 @@ impl History {
     /// The next family in which a sweep can find something.
     fn family_after(&self, sweep: &Sweep) -> Option<CfId> {
         let is_due = |swept: u64, to: u64| swept < to && self.was_written_above(swept);
-        if sweep.family == CfId::LOCK && is_due(self.swept.versions, sweep.to.versions) {
+        let has_expired = self.expires_at.is_some_and(|at| at <= unix_ms(sweep.to.versions));
+        if sweep.family == CfId::LOCK && (has_expired || is_due(self.swept.versions, sweep.to.versions)) {
             return Some(CfId::DEFAULT);
         }
         (sweep.family != CfId::WRITE && is_due(self.swept.outcomes, sweep.to.outcomes)).then_some(CfId::WRITE)
@@ -142,7 +147,7 @@ impl Group {
         let (next, work) = if sweep.family == CfId::LOCK {
             self.find_locks(&mut sweep, around)?
         } else {
-            self.delete_old(&sweep, around)?
+            self.delete_old(&mut sweep, around)?
         };
         let next_family = || Some((self.history.family_after(&sweep)?, self.region().start.to_vec()));
         match next.map(|key| (sweep.family, key)).or_else(next_family) {
@@ -158,7 +163,13 @@ impl Group {
         self.history.is_due = false;
         self.history.locks.clear();
         let to = Bounds { versions: self.state.readable_from, outcomes: self.state.outcomes_from };
-        Sweep { to, family: CfId::LOCK, key: self.region().start.to_vec(), oldest_lock: to.versions }
+        Sweep {
+            to,
+            family: CfId::LOCK,
+            key: self.region().start.to_vec(),
+            oldest_lock: to.versions,
+            expires_at: u64::MAX,
+        }
     }
 
     fn find_locks(&mut self, sweep: &mut Sweep, around: &Around<'_>) -> Result<(Option<Vec<u8>>, usize)> {
@@ -178,13 +189,16 @@ impl Group {
         Ok((page.next, page.work))
     }
 
-    fn delete_old(&mut self, sweep: &Sweep, around: &Around<'_>) -> Result<(Option<Vec<u8>>, usize)> {
+    fn delete_old(&mut self, sweep: &mut Sweep, around: &Around<'_>) -> Result<(Option<Vec<u8>>, usize)> {
         let end = upper(self.region());
         let page = if sweep.family == CfId::DEFAULT {
-            around.data.hidden(&sweep.key, end, sweep.to.versions)?
+            around.data.hidden(&sweep.key, end, sweep.to.versions, &mut sweep.expires_at)?
         } else {
             around.data.outcomes_below(&sweep.key, end, sweep.to.outcomes)?
         };
+        if sweep.family == CfId::DEFAULT && page.next.is_none() {
+            self.history.expires_at = (sweep.expires_at != u64::MAX).then_some(sweep.expires_at);
+        }
         for (key, version) in &page.found {
             self.begin();
             push_op(&mut self.change, Kind::Delete, (sweep.family, key), Version(*version), 0, &[]);

@@ -337,9 +337,9 @@ impl Group {
         &mut self.load
     }
 
-    /// Keeps no more than so many bytes of its log in memory, unless they are needed.
-    pub fn trim_log(&mut self, bytes: usize) {
-        self.raft.trim(bytes);
+    /// See [`Raft::trim`].
+    pub fn trim_log(&mut self, bytes: usize, waits: bool) {
+        self.raft.trim(bytes, waits);
     }
 
     /// Notes for other members.

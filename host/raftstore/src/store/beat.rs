@@ -3,7 +3,7 @@
 use nokv_db::{CfId, MemIndex, Result, Vfs};
 use nokv_proto::Bytes;
 use nokv_proto::v1::order::What;
-use nokv_proto::v1::{Beat, LostPeer, Order, RegionReport, StoreInfo};
+use nokv_proto::v1::{Beat, LostPeer, Order, Peer, RegionReport, StoreInfo};
 
 use super::{Outbox, Store};
 use crate::group::{Group, Now, control};
@@ -59,6 +59,11 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         report.cut.truncate(BORDER_BYTES_MAX);
         beat.verdicts.extend(group.verdicts());
         let range = group.region().clone();
+        // Who gets no entries does not catch up, however few it lacks.
+        let starves = |peer: &&Peer| self.health.spares(peer.store, group) && !group.raft().has_all(peer.id);
+        for peer in range.peers.iter().filter(starves) {
+            report.ready.retain(|id| *id != peer.id);
+        }
         // An idle leader does not notice who stops answering.
         report
             .ready
@@ -77,7 +82,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let mut beat = Beat {
             replicas: self.groups.len() as u64,
             stores: others.collect(),
-            ..self.health.beat(self.options.reserve_bytes)
+            ..self.health.beat(&self.options)
         };
         let mut led = Vec::new();
         for (region, group) in &self.groups {

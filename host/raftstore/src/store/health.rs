@@ -6,16 +6,16 @@
 //! | is slow | for seconds, syncs take several times those of the others | its leaders leave |
 //! | takes no flushes | for seconds, nothing can be applied | its leaders leave |
 //! | is full | only the reserve is free | leaders and replicas leave; without a majority that has room, only deletes are taken |
-//! | is exhausted | half of the reserve is used | it gets no entries that others can commit without it |
+//! | is exhausted | half of the reserve is used | it gets no entries that others can commit without it; replicas that fall behind are removed |
 
 use std::collections::BTreeMap;
 
 use nokv_db::{MemIndex, Vfs};
-use nokv_proto::v1::{Beat, Region, Sickness};
+use nokv_proto::v1::{Beat, Sickness};
 
-use super::Store;
 use super::beat::SILENT_TICKS;
-use crate::group::{Now, control};
+use super::{Store, StoreOptions};
+use crate::group::{Group, Now, control};
 
 /// Syncs are averaged over so long.
 const WINDOW_MS: u64 = 1000;
@@ -27,8 +27,6 @@ const SLOW_WINDOWS: u32 = 3;
 const STALL_MS: u64 = 3000;
 /// A store that was slow or stalled counts as that for so long: without leaders it may look better than it is.
 const RECOVERY_MS: u64 = 30_000;
-/// A disk is crowded when less than so many reserves are free.
-const CROWDED: u64 = 4;
 
 struct Other {
     tick: u64,
@@ -66,7 +64,8 @@ impl Health {
             return;
         }
         (self.window, self.sync_ms) = ((now_ms, 0, 0), sum_ms / count);
-        let mut others: Vec<u64> = self.others.values().map(|other| other.sync_ms).collect();
+        let mut others: Vec<u64> =
+            self.others.values().map(|other| other.sync_ms).filter(|ms| *ms > 0).collect();
         others.sort_unstable();
         let usual = others.get(others.len() / 2).copied().unwrap_or(u64::MAX);
         let is_slow = self.sync_ms >= SLOW_MS.max(usual.saturating_mul(SLOW_FACTOR));
@@ -91,12 +90,13 @@ impl Health {
     }
 
     /// Its part of a beat.
-    pub fn beat(&self, reserve_bytes: u64) -> Beat {
+    pub fn beat(&self, options: &StoreOptions) -> Beat {
         Beat {
             sick: self.sick.into(),
-            sync_ms: self.sync_ms,
+            // A store without data has so little to write that any other would look slow.
+            sync_ms: if options.no_data { 0 } else { self.sync_ms.max(1) },
             free_bytes: self.free_bytes.map_or(0, |free| free.max(1)),
-            crowded: self.free_bytes.is_some_and(|free| free / CROWDED < reserve_bytes),
+            reserve_bytes: options.reserve_bytes,
             ..Beat::default()
         }
     }
@@ -106,12 +106,17 @@ impl Health {
     }
 
     /// Is `store` to get no data of this region?
-    pub fn spares(&self, store: u64, region: &Region) -> bool {
-        let can_store = |store: u64| self.of(store).is_some_and(|sick| sick != Sickness::Exhausted);
-        let others = || region.peers.iter().filter(|peer| can_store(peer.store)).count();
+    pub fn spares(&self, store: u64, group: &Group) -> bool {
+        let (region, members) = (group.region(), group.raft().members());
+        let has_room = |store: u64| self.of(store).is_some_and(|sick| sick != Sickness::Exhausted);
+        let can_commit = |voters: &[u64]| {
+            let able = region.peers.iter().filter(|peer| peer.id == group.peer() || has_room(peer.store));
+            voters.is_empty() || able.filter(|peer| voters.contains(&peer.id)).count() * 2 > voters.len()
+        };
         self.of(store) == Some(Sickness::Exhausted)
             && region.id != control::REGION
-            && (1 + others()) * 2 > region.peers.len()
+            && can_commit(&members.voters)
+            && can_commit(&members.voters_outgoing)
     }
 }
 

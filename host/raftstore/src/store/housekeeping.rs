@@ -19,6 +19,8 @@ const FLUSH_TICKS: u64 = 300;
 const SWEEP_ROWS: usize = 1000;
 /// All groups together keep as much of their logs in memory as so many may by themselves.
 const LOGS_KEPT: usize = 4;
+/// ... and no more than so many, however far members lag.
+const LOGS_KEPT_MAX: usize = 16;
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     pub(super) fn tick(&mut self, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
@@ -43,7 +45,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
         self.give_orders(now, out)?;
         if self.ticks.is_multiple_of(LOG_TICKS) {
-            self.trim_logs();
+            self.trim_logs(LOGS_KEPT, true);
+            self.trim_logs(LOGS_KEPT_MAX, false);
             self.clean_log()?;
         }
         if self.flush_at.take_if(|at| *at <= self.ticks).is_some() {
@@ -89,17 +92,17 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 
     /// Bounds the memory of all logs together: short ones leave their share to the others.
-    fn trim_logs(&mut self) {
+    fn trim_logs(&mut self, logs: usize, waits: bool) {
         let groups = self
             .groups
             .iter_mut()
             .filter(|(id, group)| group.raft().log_bytes() > 0 && !self.installing.contains_key(id));
         let mut groups: Vec<_> = groups.map(|(_, group)| group).collect();
         groups.sort_by_key(|group| std::cmp::Reverse(group.raft().log_bytes()));
-        let mut left = self.options.raft.log_bytes_kept.saturating_mul(LOGS_KEPT);
+        let mut left = self.options.raft.log_bytes_kept.saturating_mul(logs);
         while let Some(shortest) = groups.pop() {
             let share = shortest.raft().log_bytes().min(left / (groups.len() + 1));
-            shortest.trim_log(share);
+            shortest.trim_log(share, waits);
             left -= share;
         }
     }

@@ -116,7 +116,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if !peers.any(|peer| self.is_silent(peer.store))
             && let Some(group) = self.groups.get_mut(&region)
         {
-            group.trim_log(0);
+            group.trim_log(0, true);
         }
     }
 

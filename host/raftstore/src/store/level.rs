@@ -31,6 +31,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
         tracing::info!(level, "all stores know a higher level");
         self.level = level;
+        self.flush_at = Some(self.ticks);
         Ok(true)
     }
 }

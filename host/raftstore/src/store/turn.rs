@@ -255,7 +255,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let Some(group) = self.groups.get_mut(&region) else { return Ok(()) };
         let range = group.region();
         let is_spared =
-            |to: u64| range.peers.iter().any(|peer| peer.id == to && self.health.spares(peer.store, range));
+            |to: u64| range.peers.iter().any(|peer| peer.id == to && self.health.spares(peer.store, group));
         let Some(to) = group.raft().snapshot_wanted(is_spared) else { return Ok(()) };
         let Some(export) = Export::new(&self.db, group.peer())? else { return Ok(()) };
         let (state, applied) = (export.head().state.clone(), export.head().applied.unwrap_or_default());
@@ -277,7 +277,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         for message in messages {
             let known = own.peers.iter().find(|peer| peer.id == message.to).map(|peer| peer.store);
             let Some(store) = known.or_else(|| self.places.get(&message.to).copied()) else { continue };
-            if !message.entries.is_empty() && self.health.spares(store, own) {
+            if !message.entries.is_empty() && self.health.spares(store, group) {
                 continue;
             }
             let to = Some(nokv_proto::v1::Peer { id: message.to, store });

@@ -59,3 +59,24 @@ fn a_full_cluster_takes_deletes_and_then_writes_again() {
     clients.run(40_000);
     assert_eq!(with(&mut clients, one), Ok(()));
 }
+
+#[test]
+fn an_exhausted_store_that_nobody_can_relieve_comes_back_after_deletes() {
+    let mut clients = regions(1, WorldOptions { history_ms: 4_000, ..WorldOptions::default() });
+    let large = async |cluster: Cluster<SimNet>| {
+        for number in 0..100 {
+            cluster.write(vec![put(key(number), (0..150).flat_map(value).collect::<Vec<u8>>())]).await?;
+        }
+        Ok(())
+    };
+    with(&mut clients, large).expect("written");
+    clients.run(25_000);
+    clients.world.set_disk(3, Disk::Free(45));
+    clients.run(3_000);
+    with(&mut clients, async |cluster| cluster.write((1..100).map(key).map(delete).collect()).await)
+        .expect("deleted");
+    until(&mut clients, 180, |world| {
+        that(places(world).iter().all(|stores| stores.len() == 3), places(world))
+            .and_then(|()| is_whole(world))
+    });
+}

@@ -34,3 +34,16 @@ fn idle_regions_find_leaders_and_catch_up_though_nobody_asks() {
     falls_silent(&mut clients);
     until(&mut clients, 10, is_whole);
 }
+
+#[test]
+fn an_idle_leader_that_was_replaced_while_it_stood_still_goes() {
+    let mut clients = regions(4, WorldOptions { stores: 4, founders: 3, ..WorldOptions::default() });
+    clients.run(20_000);
+    let away = (2..=4).find(|store| led(&clients.world, *store) > 0).expect("leaders are spread");
+    clients.world.pause(away);
+    (1..=4).for_each(|store| clients.world.cut(store, away));
+    clients.run(90_000);
+    clients.world.heal();
+    clients.world.go_on(away);
+    until(&mut clients, 60, is_whole);
+}

@@ -291,3 +291,16 @@ fn new_features_wait_for_the_last_old_store() {
     until(&mut clients, 30, is_whole);
     assert_eq!(clients.world.ended(), [""; 0]);
 }
+
+#[test]
+fn a_value_goes_that_expires_long_after_the_last_write() {
+    let mut clients = regions(1, WorldOptions { history_ms: 2_000, ..WorldOptions::default() });
+    let expiring = |now: u64| vec![nokv_client::Mutation { expires_at: now + 25_000, ..put(key(1), "") }];
+    with(&mut clients, async move |cluster| cluster.write_with(expiring).await).expect("written");
+    for rows in [1, 0] {
+        clients.run(20_000);
+        let db = clients.world.store(2).expect("it runs").db();
+        let all = db.versions(&db.snapshot().expect("a snapshot"), CfId::DEFAULT, b"\x01", None);
+        assert_eq!(all.expect("versions").count(), rows);
+    }
+}

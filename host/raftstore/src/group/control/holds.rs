@@ -28,7 +28,7 @@ pub fn hold(at: u64, now: u64, around: &Around<'_>, ops: &mut Vec<u8>) -> Held {
         let until = now_ms.saturating_add(around.history_ms.max(LEASE_MS_MIN));
         put(ops, &[HOLDS, &shared.to_be_bytes()].concat(), &until.to_le_bytes());
     }
-    Held { again_ms }
+    Held { again_ms, lowest: now_ms.saturating_sub(HOLD_MS_MAX) << COUNTER_BITS }
 }
 
 /// The lowest timestamp that has to stay readable. Removes holds that have lapsed.

@@ -16,7 +16,7 @@
 use std::collections::BTreeMap;
 
 use nokv_proto::Bytes;
-use nokv_proto::v1::{Peer, RaftMembers, Region, StoreState};
+use nokv_proto::v1::{Peer, RaftMembers, Region, Sickness, StoreState};
 
 use crate::region::is_on;
 
@@ -31,8 +31,10 @@ pub struct StoreView {
     pub no_data: bool,
     /// It answers and is not sick: it may lead.
     pub is_well: bool,
-    /// Its disk will be full soon.
-    pub is_crowded: bool,
+    /// What it says of its disk.
+    pub sick: Sickness,
+    /// Free bytes above its reserve.
+    pub room: u64,
     /// Bytes of all its replicas, with [`REGION_BYTES`] for each.
     pub bytes: u64,
     /// Regions that it leads.
@@ -40,14 +42,29 @@ pub struct StoreView {
 }
 
 impl StoreView {
-    /// May replicas come that have another place?
-    const fn is_inviting(&self) -> bool {
-        self.is_well && !self.is_crowded
+    /// A replica of so many bytes is on its way.
+    pub const fn expect(&mut self, bytes: u64) {
+        self.room = self.room.saturating_sub(room_for(bytes));
+    }
+
+    /// Can a replica come?
+    fn takes(&self, view: &RegionView<'_>) -> bool {
+        self.may_hold(view.region) && self.sick != Sickness::Stalled && self.room >= room_for(view.bytes)
+    }
+
+    /// May one come that has another place?
+    fn invites(&self, view: &RegionView<'_>) -> bool {
+        self.takes(view) && self.is_well && self.room / ROOM_FACTOR >= room_for(view.bytes)
     }
 
     fn may_hold(&self, region: &Region) -> bool {
         self.state == StoreState::Good && (!self.no_data || region.id == super::REGION)
     }
+}
+
+/// A new replica takes its bytes twice for a while: as a file, and as data.
+const fn room_for(bytes: u64) -> u64 {
+    bytes.saturating_mul(2).saturating_add(REGION_BYTES)
 }
 
 /// A region as its leader described it.
@@ -86,6 +103,8 @@ pub enum Wish {
 pub const REGION_BYTES: u64 = 1 << 20;
 /// Nothing moves for a smaller difference than this many times what would move.
 const MOVE_FACTOR: u64 = 2;
+/// ... or to a store with less than this many times the room that it needs.
+const ROOM_FACTOR: u64 = 4;
 
 type Stores = BTreeMap<u64, StoreView>;
 
@@ -101,6 +120,7 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
         return None;
     }
     let state = |store: u64| stores.get(&store).map_or(StoreState::Gone, |store| store.state);
+    let sick = |store: u64| stores.get(&store).map_or(Sickness::Well, |store| store.sick);
     let peers = |ids: &[u64]| -> Vec<Peer> {
         region.peers.iter().filter(|peer| ids.contains(&peer.id)).copied().collect()
     };
@@ -110,7 +130,7 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
     let wanted = replicas.min(odd(good)).max(1);
 
     if let Some(new) = peers(&members.learners).first() {
-        if state(new.store) != StoreState::Good {
+        if state(new.store) != StoreState::Good || sick(new.store) == Sickness::Stalled {
             return Some(Wish::Members(Vec::new(), vec![new.id]));
         }
         if !ready.contains(&new.id) {
@@ -135,8 +155,21 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
     if !view.cut.is_empty() {
         return Some(Wish::Split(view.cut.clone()));
     }
-    let to = target(region, &voters, stores);
-    let leaves = |peer: &&Peer| peer.id != leader.id && state(peer.store) != StoreState::Good;
+    let to = target(view, &voters, stores);
+    let is_sound = |peer: &&Peer| state(peer.store) == StoreState::Good && ready.contains(&peer.id);
+    let is_starved = |peer: &&Peer| sick(peer.store) == Sickness::Exhausted && !ready.contains(&peer.id);
+    if let Some(starved) = voters.iter().find(is_starved)
+        && to.is_none()
+        && voters.iter().filter(is_sound).count() * 2 > voters.len()
+    {
+        // It gets no deletes either. Only its removal makes room, and then it is made anew if it fits.
+        return Some(Wish::Members(Vec::new(), vec![starved.id]));
+    }
+    let leaves = |peer: &&Peer| {
+        peer.id != leader.id
+            && state(peer.store) != StoreState::Good
+            && (voters.len() > 2 || sick(peer.store) < Sickness::Full)
+    };
     if let Some(extra) = voters.iter().find(leaves).filter(|_| to.is_none() && voters.len().is_multiple_of(2))
     {
         // One of an even number is of no use.
@@ -156,8 +189,7 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
             worst(view, &voters, &Peer { id: 0, store: *to }, stores).map_or(0, |peer| bytes_on(peer.store));
         bytes_on(*to) + MOVE_FACTOR * (view.bytes + REGION_BYTES) < leaves
     };
-    let invites =
-        |to: &u64| stores.get(to).is_some_and(|store| store.may_hold(region) && store.is_inviting());
+    let invites = |to: &u64| stores.get(to).is_some_and(|store| store.invites(view));
     let to = match view.partner {
         Some(partner) => {
             partner.peers.iter().map(|peer| peer.store).find(|to| !is_on(region, *to) && invites(to))
@@ -222,14 +254,14 @@ fn heir(voters: &[Peer], ready: &[u64], leader: &Peer, stores: &Stores) -> Optio
 }
 
 /// Where a new replica goes: to a zone without one, and there to the store with the least data.
-fn target(region: &Region, voters: &[Peer], stores: &Stores) -> Option<u64> {
+fn target(view: &RegionView<'_>, voters: &[Peer], stores: &Stores) -> Option<u64> {
     let is_there = |store: u64| voters.iter().any(|peer| peer.store == store);
     let taken = |zone: &str| {
         let mut others = voters.iter().filter_map(|peer| stores.get(&peer.store));
         !zone.is_empty() && others.any(|other| other.zone == zone && other.state == StoreState::Good)
     };
-    let free = stores.iter().filter(|(id, store)| store.may_hold(region) && !is_there(**id));
-    free.min_by_key(|(id, store)| (!store.is_inviting(), taken(&store.zone), store.bytes, **id))
+    let free = stores.iter().filter(|(id, store)| store.takes(view) && !is_there(**id));
+    free.min_by_key(|(id, store)| (!store.invites(view), taken(&store.zone), store.bytes, **id))
         .map(|(id, _)| *id)
 }
 

@@ -18,6 +18,7 @@ use nokv_proto::v1::{
 
 use super::plan::{REGION_BYTES, RegionView, StoreView, Wish, odd, plan};
 use crate::group::Around;
+use crate::limits::REGIONS_MAX;
 use crate::region::{covers, replaces};
 
 mod history;
@@ -34,6 +35,8 @@ const REPORT_MS: u64 = 5_000;
 const ORDER_MS: u64 = 2_000;
 /// Replicas that may be on their way to new stores at the same time.
 const MOVES_MAX: usize = 4;
+/// One that takes longer does not hold up the next.
+const MOVE_MS: u64 = 300_000;
 /// Ids that are kept for orders, and the number of them below which more are asked for.
 const IDS: u32 = 1024;
 const IDS_MIN: u64 = 64;
@@ -46,7 +49,7 @@ struct HeardStore {
     replicas: u64,
     free_bytes: u64,
     sick: Sickness,
-    crowded: bool,
+    reserve_bytes: u64,
     frozen: Vec<Epoch>,
 }
 
@@ -62,7 +65,7 @@ struct HeardRegion {
     asked_until: u64,
     /// An operator wants it merged until then.
     merge_until: u64,
-    /// Since when it has this version, and since when it is not busy.
+    /// Since when it has these versions, and since when it is not busy.
     version_ms: u64,
     calm_ms: u64,
 }
@@ -100,10 +103,10 @@ impl Steer {
     /// Takes what a store says of itself.
     pub fn hear(&mut self, from: &StoreInfo, beat: &Beat, now_ms: u64) {
         self.since_ms.get_or_insert(now_ms);
-        let Beat { replicas, free_bytes, crowded, .. } = *beat;
+        let Beat { replicas, free_bytes, reserve_bytes, .. } = *beat;
         let (sick, frozen) = (beat.sick(), beat.frozen.clone());
         self.stores
-            .insert(from.id, HeardStore { at_ms: now_ms, replicas, free_bytes, sick, crowded, frozen });
+            .insert(from.id, HeardStore { at_ms: now_ms, replicas, free_bytes, sick, reserve_bytes, frozen });
         for (region, report) in beat.led.iter().zip(&beat.reports) {
             self.hear_of(from.id, region, report, now_ms);
         }
@@ -119,18 +122,17 @@ impl Steer {
     fn hear_of(&mut self, leader: u64, region: &Region, report: &RegionReport, now_ms: u64) {
         let known =
             self.regions.get(&region.id).map(|known| (known.region.version, known.region.members_version));
-        if known > Some((region.version, region.members_version)) {
-            return;
-        }
+
         let is_new = known.is_none_or(|(version, _)| version < region.version);
+        if known > Some((region.version, region.members_version)) || is_new && self.was_merged(region) {
+            // An idle leader may have missed its own removal. Any order wakes it, and then it finds that nobody follows.
+            return self.orders.push((leader, Order { region: region.id, ..Order::default() }));
+        }
         if is_new {
-            if self.was_merged(region) {
-                return;
-            }
             self.regions.retain(|_, heard| !replaces(region, &heard.region));
         }
         let heard = self.regions.entry(region.id).or_default();
-        if is_new {
+        if known != Some((region.version, region.members_version)) {
             heard.version_ms = now_ms;
         }
         if known.is_none() || report.merge_bytes == 0 {
@@ -269,7 +271,10 @@ impl Steer {
             let silent_ms = now_ms.saturating_sub(heard.map_or(since, |heard| heard.at_ms));
             let is_full = heard.is_some_and(|heard| heard.sick >= Sickness::Full);
             let is_well = silent_ms < REPORT_MS && heard.is_some_and(|heard| heard.sick == Sickness::Well);
-            let is_crowded = heard.is_some_and(|heard| heard.crowded);
+            let sick = heard.map_or(Sickness::Well, |heard| heard.sick);
+            let room = heard
+                .filter(|heard| heard.free_bytes > 0)
+                .map_or(u64::MAX, |heard| heard.free_bytes.saturating_sub(heard.reserve_bytes));
             let state = match () {
                 () if silent_ms >= GONE_MS || states.get(&info.id) == Some(&StoreState::Gone) => {
                     StoreState::Gone
@@ -284,7 +289,8 @@ impl Steer {
                     zone: info.zone.clone(),
                     no_data: info.no_data,
                     is_well,
-                    is_crowded,
+                    sick,
+                    room,
                     bytes: 0,
                     led: 0,
                 },
@@ -295,6 +301,14 @@ impl Steer {
                 if let Some(store) = views.get_mut(&peer.store) {
                     store.bytes += heard.report.bytes + REGION_BYTES;
                     store.led += u64::from(peer.store == heard.leader);
+                    if heard
+                        .report
+                        .members
+                        .as_ref()
+                        .is_some_and(|members| members.learners.contains(&peer.id))
+                    {
+                        store.expect(heard.report.bytes);
+                    }
                 }
             }
         }
@@ -327,6 +341,7 @@ impl Steer {
         let partners = if around.level >= 2 { self.begin_merges(&views, now_ms) } else { BTreeMap::new() };
         let is_moving = |heard: &&HeardRegion| {
             heard.report.members.as_ref().is_some_and(|members| !members.learners.is_empty())
+                && now_ms < heard.version_ms + MOVE_MS
         };
         let mut moving = self.regions.values().filter(is_moving).count();
         let due: Vec<u64> =
@@ -339,7 +354,7 @@ impl Steer {
                 members,
                 ready: &heard.report.ready,
                 bytes: heard.report.bytes,
-                cut: &heard.report.cut,
+                cut: if self.regions.len() < REGIONS_MAX { &heard.report.cut } else { &Bytes::new() },
                 leader: heard.leader,
                 partner: partners.get(&id),
             };
@@ -351,8 +366,10 @@ impl Steer {
                 Wish::Add(_) if moving >= MOVES_MAX => continue,
                 Wish::Add(store) => {
                     moving += 1;
-                    let bytes = heard.report.bytes + REGION_BYTES;
-                    views.entry(*store).and_modify(|store| store.bytes += bytes);
+                    views.entry(*store).and_modify(|store| {
+                        store.bytes += heard.report.bytes + REGION_BYTES;
+                        store.expect(heard.report.bytes);
+                    });
                 }
                 Wish::Leader(peer) => {
                     let to = region.peers.iter().find(|other| other.id == *peer).map_or(0, |peer| peer.store);

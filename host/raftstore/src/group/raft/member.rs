@@ -206,9 +206,9 @@ impl Raft {
         }
     }
 
-    /// Keeps no more than so many bytes of applied entries, unless a member that answers needs them.
-    pub fn trim(&mut self, bytes: usize) {
-        let needed = self.first_needed().min(self.applied_index());
+    /// Keeps no more than so many bytes of applied entries, but for those that members which answer need, if it `waits`.
+    pub fn trim(&mut self, bytes: usize, waits: bool) {
+        let needed = if waits { self.first_needed() } else { u64::MAX }.min(self.applied_index());
         self.node().mut_store().keep(bytes, needed);
     }
 

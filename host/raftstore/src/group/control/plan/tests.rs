@@ -11,7 +11,8 @@ fn stores(bytes: &[u64]) -> Stores {
         led: 0,
         no_data: false,
         is_well: true,
-        is_crowded: false,
+        sick: Sickness::Well,
+        room: u64::MAX,
     };
     (1..).zip(bytes.iter().map(view)).collect()
 }

@@ -1,9 +1,10 @@
 //! The safe point on its way to the regions, and old locks on theirs between them.
 
+use nokv_percolator::unix_ms;
 use nokv_proto::v1::order::What;
 use nokv_proto::v1::{Beat, Order};
 
-use super::{LEVEL, Steer};
+use super::{HeardRegion, LEVEL, Steer};
 use crate::group::Around;
 use crate::group::control::REGION;
 
@@ -12,7 +13,10 @@ impl Steer {
     pub fn forget_history(&mut self, readable_from: u64, around: &Around<'_>) {
         let now_ms = around.now.mono_ms;
         let regions = || self.regions.values().filter(|heard| heard.region.id != REGION);
-        if self.level < LEVEL || now_ms < self.forgets_at || regions().all(|heard| heard.report.clean) {
+        let is_clean = |heard: &HeardRegion| {
+            heard.report.clean && !(1..=unix_ms(readable_from)).contains(&heard.report.expires_at)
+        };
+        if self.level < LEVEL || now_ms < self.forgets_at || regions().all(is_clean) {
             return;
         }
         self.forgets_at = now_ms.saturating_add(around.history_ms / 4);

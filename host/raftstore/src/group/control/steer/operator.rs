@@ -6,6 +6,7 @@ use nokv_proto::v1::{MoveLeader, MoveReplica, Peer};
 use super::{LEVEL, ORDER_MS, Steer};
 use crate::group::control::CONTROL_BYTE;
 use crate::group::control::plan::Wish;
+use crate::limits::{BORDER_BYTES_MAX, REGIONS_MAX};
 
 /// The plan leaves a region alone for so long after an order that an operator wanted.
 const REST_MS: u64 = 10_000;
@@ -27,7 +28,7 @@ impl Steer {
         if key[..] <= [CONTROL_BYTE + 1][..] {
             return Asked::Never("the control region is not split");
         }
-        if key.len() > crate::limits::BORDER_BYTES_MAX {
+        if key.len() > BORDER_BYTES_MAX {
             return Asked::Never("the key is too long for a border");
         }
         let Some(heard) = self.region_of(key) else {
@@ -35,6 +36,9 @@ impl Steer {
         };
         if heard.region.start == *key {
             return Asked::Done;
+        }
+        if self.regions.len() >= REGIONS_MAX {
+            return Asked::Never("the cluster has as many regions as it can have");
         }
         self.ask(heard.region.id, Wish::Split(key.clone()), now_ms)
     }
