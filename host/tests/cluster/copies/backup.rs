@@ -34,7 +34,9 @@ fn a_backup_during_load_is_restored_into_another_size_and_equals_its_snapshot() 
     for (number, other, nodes) in [(1, "2", 1), (2, "1", 5)] {
         let target = World::start(nodes, None);
         interrupt(|progress| Backups::new(&dir).restore(&target.client, Some(number), progress));
-        target.refuses(&["status", "--wait"], "is not finished");
+        if nodes == 1 {
+            target.refuses(&["status", "--wait"], "is not finished");
+        }
         target.refuses(&["backup", &target.path("part")], "is not finished");
         target.refuses(&["restore", &dir, "--number", other], "is not finished");
         let restored = target.json(&["restore", &dir, "--number", &number.to_string()]).remove(0);

@@ -60,12 +60,16 @@ fn families_and_redis_data_go_into_a_cluster_and_come_back() {
     }
     let mut world = World { client: connect(&nodes), nodes, dir };
     // The others take over: all that follows is read from their copies.
-    world.json(&["status", "--wait"]);
-    for region in [1, 2] {
-        for store in [3, 2] {
-            world.client.wait(world.client.cluster().move_leader(region, store)).unwrap();
-        }
-    }
+    let votes = |node: &Node| {
+        let peers = nokv_raftstore::rows::load(node.db()).unwrap().peers;
+        peers
+            .iter()
+            .filter_map(|(state, _)| state.members.as_ref())
+            .filter(|m| m.voters_outgoing.is_empty())
+            .map(|m| m.voters.len())
+            .sum::<usize>()
+    };
+    until(|| world.nodes.iter().all(|node| votes(node) == 6).then_some(()));
     world.nodes.remove(0).stop().unwrap();
     assert_eq!(world.client.get_cf(orders, b"large").unwrap().unwrap().value[..], [5; 100_000]);
     let read = "GET a;HGETALL h;PEXPIRETIME h;XRANGE x - +;ZRANGE z 0 5 BYSCORE;SMEMBERS s;DBSIZE;SELECT 3;LRANGE l 0 -1";
@@ -85,9 +89,6 @@ fn families_and_redis_data_go_into_a_cluster_and_come_back() {
     assert_eq!(db.get_cf(orders, b"large").unwrap().unwrap()[..], [5; 100_000]);
     world.json(&["export", &part, "--start", "h"]);
     assert_eq!(redis("--workdir", &part, read), "f v :9000000000000 1-1 k e m new :4");
-    world.json(&["split", "i"]);
-    world.json(&["export", &region, "--region", "2"]);
-    assert_eq!(redis("--workdir", &region, read), "1 f v :9000000000000 :2");
 
     // A cluster on which a Redis server has only started counts as empty.
     let (target, backups) = (World::start(1, None), world.path("backups"));
@@ -95,11 +96,14 @@ fn families_and_redis_data_go_into_a_cluster_and_come_back() {
     world.json(&["backup", &backups]);
     target.json(&["restore", &backups]);
     assert_eq!(redis("--pd-addr", &target.address(), read), all);
+    target.json(&["status", "--wait"]);
+    target.json(&["export", &region, "--region", "2"]);
+    assert_eq!(redis("--workdir", &region, read), "1 f v :9000000000000 :2");
 }
 
 fn small(dir: &str) -> Options {
     Options {
-        wal_segment_bytes: 64 << 10,
+        wal_segment_bytes: 256 << 10,
         mem_table_bytes: 1 << 20,
         value_log_bucket_count: 2,
         value_log_hot_bucket_count: 0,

@@ -33,11 +33,10 @@ impl World {
 
     fn reshape(&self) {
         let (client, cluster) = (&self.client, self.client.cluster());
-        for (border, store) in [(110, 2), (10, 3)] {
-            client.wait(cluster.split_at(key(border))).unwrap();
-            client.wait(cluster.move_leader(2, store)).unwrap();
-            self.nodes.iter().for_each(|node| node.db().flush().unwrap());
-        }
+        client.wait(cluster.split_at(key(110))).unwrap();
+        self.nodes.iter().for_each(|node| node.db().flush().unwrap());
+        client.wait(cluster.move_leader(2, 3)).unwrap();
+        client.wait(cluster.merge(3)).unwrap();
     }
 }
 
@@ -62,10 +61,13 @@ fn every_commit_comes_once_and_in_order_while_regions_change() {
         let writers = [0, 1, 2].map(|first| {
             let operator = operator.clone();
             let seeds = (first..).step_by(3).take_while(move |seed| *seed < 60 || !operator.is_finished());
+            // Paced, because the operator takes some seconds.
+            let seeds = seeds.inspect(|seed| std::thread::sleep(Duration::from_millis(seed % 100)));
             threads.spawn(|| seeds.flat_map(|seed| world.change(mutations(seed))).collect::<Vec<_>>())
         });
         for turn in (1..).take_while(|_| writers.iter().any(|writer| !writer.is_finished())) {
             found.extend(world.client.wait(feed.next()).unwrap());
+            std::thread::sleep(Duration::from_millis(turn % 50));
             if turn % 16 == 2 {
                 feed = world.feed(&all, feed.position().to_string().parse().unwrap());
             }
@@ -130,11 +132,11 @@ fn an_open_feed_holds_its_position_and_a_lost_one_is_an_error() {
     let world = World::start(1, Some(Duration::from_secs(2)));
     let early = world.write(vec![put(key(1), "early")]);
     world.write(vec![delete(key(1))]);
+    world.wait_until_collected(&key(1));
     let mut feed = world.feed(&Span::default(), Position::after(world.now()));
     assert_eq!(world.drain(&mut feed), []);
     let model = [world.change(vec![put(key(2), "held")]), world.change(vec![delete(key(2))])].concat();
-    world.wait_until_collected(&key(1));
-    crate::page::until(|| (nokv_client::unix_ms(world.now() - model[1].commit) > 5000).then_some(()));
+    crate::page::until(|| (nokv_client::unix_ms(world.now() - model[1].commit) > 4000).then_some(()));
     assert_same(&world.drain(&mut feed), &model);
     let mut late = world.feed(&Span::default(), Position::after(early));
     assert_eq!(world.client.wait(late.next()), Err(ClusterError::HistoryGone(early)));
