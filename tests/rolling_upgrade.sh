@@ -54,15 +54,15 @@ node() {
 
 cluster() { "$new" cluster "$@" --pd-addr "$nodes"; }
 
-# ask ADDRESS TEXT: prints the answer, up to the end of the connection.
+# ask ADDRESS TEXT: prints the answer, up to a line END or the end of the connection.
 ask() (
   exec 3<>"/dev/tcp/${1/://}" || exit
   printf '%b' "$2" >&3
-  timeout 60 tr -d '\r' <&3
+  timeout 60 sed -n 's/\r//; /^END$/q; p' <&3
 )
 
 # Prints the values of a reply, one on each line.
-redis() { ask "${addr[redis]}" "$*\r\nQUIT\r\n" | sed -e '$d' -e '/^[$*]/d'; }
+redis() { ask "${addr[redis]}" "$*\r\nECHO END\r\n" | sed '/^[$*]/d'; }
 
 write_old() { "$old" set --pd-addr "$nodes" "c$1" "$1" && printf 'c%s\t%s\n' "$1" "$1" >&4; }
 write_new() { "$new" set --pd-addr "$nodes" "k$1" "$1" && printf 'k%s\t%s\n' "$1" "$1" >&4; }
@@ -119,7 +119,7 @@ new_to_old() {
 for n in 1 2 3; do node $n "$old"; done
 nodes=${addr[1]},${addr[2]},${addr[3]}
 "$old" cluster init --pd-addr "$nodes" >/dev/null
-awk 'BEGIN { for (n = 0; n < 5200; n++) printf "%c-%d\t%01000d\n", 97 + n % 26, n, n }' >data.tsv
+awk 'BEGIN { for (n = 0; n < 1040; n++) printf "%c-%d\t%05000d\n", 97 + n % 26, n, n }' >data.tsv
 "$old" import --pd-addr "$nodes" --format tsv data.tsv >/dev/null
 for key in h p; do region=$("$old" cluster split $key --json --pd-addr "$nodes" | tr -dc 0-9); done
 start redis "$old" redis --pd-addr "$nodes"
@@ -144,15 +144,17 @@ upgrade 2 "$new" "nodes 1 and 2 new"
 for leader in 3 1; do
   eventually cluster lead 1 $leader
   if cluster merge "$region" --timeout 10s >last.out 2>&1; then fail "a merge beside an old node"; fi
-  is_there "$region" || fail "region $region is gone"
-  say "no merge while node $leader leads the control region: $(grep -v waiting last.out | head -1)"
+  say "no merge while node $leader leads the control region:$(tail -1 last.out | cut -d: -f2)"
+  # A new leader lists a region only once it has heard of it.
+  eventually is_there "$region"
 done
 upgrade 3 "$new" "all nodes new"
 
 # The cluster may also merge small regions by itself from now on.
-merge() { cluster merge "$region"; ! is_there "$region"; }
+merge() { cluster merge "$region" || ! is_there "$region"; }
 eventually merge
 check "$(tail -1 last.out)"
+if is_there "$region"; then fail "region $region was not merged"; fi
 
 # Redis clients cannot write while their only server restarts.
 stop redis
