@@ -49,6 +49,12 @@ pub const MESSAGE_BYTES_MAX: usize = 32 << 20;
 pub const BATCH_BYTES: usize = 4 << 20;
 /// Commands of all callers that are under way.
 pub const CALL_BYTES_WAITING: usize = 256 << 20;
+/// Commands of one stream whose answers have not left.
+pub const STREAM_BYTES_WAITING: usize = 64 << 20;
+/// The same as a number.
+pub const STREAM_CALLS_WAITING: usize = 8192;
+/// The programs among them. Their answers can be large, and are made whether the caller reads or not.
+pub const STREAM_RUNS_WAITING: usize = 256;
 /// Messages of other stores that wait for a turn.
 pub const RAFT_BYTES_WAITING: usize = 256 << 20;
 /// Large reads of one caller that run at the same time.

@@ -77,9 +77,10 @@ pub fn run(
     draw: bool,
 ) -> Exit {
     let command = help::command();
-    let mut args = args.into_iter().collect();
-    let name = names::Name::take(&mut args);
-    let args = dashes::take(&command, args);
+    let mut typed = args.into_iter().collect();
+    let name = names::Name::take(&mut typed);
+    let args = dashes::take(&command, typed.iter().cloned());
+    let has_go_flags = args != typed;
     #[cfg(feature = "redis")]
     let args = redis::settings::take(&command, args);
     let parsed = command.try_get_matches_from(args);
@@ -88,11 +89,15 @@ pub fn run(
         Err(usage) => return name.usage(&help::suggest(usage), out, err),
     };
     let result = cluster::addresses(&cli).and_then(|addresses| {
-        cli.credentials.install()?;
+        if addresses.is_some()
+            || matches!(cli.command, Command::Serve(_) | Command::Pd(_) | Command::Cluster(_))
+        {
+            cli.credentials.install()?;
+        }
         name.complete(&mut cli, addresses.is_some());
         match addresses {
             Some(addresses) => cluster::run(&addresses, &cli, (out, err), draw),
-            None => Session::new(backend, (out, err), cli.json, draw).run(&cli),
+            None => Session { has_go_flags, ..Session::new(backend, (out, err), cli.json, draw) }.run(&cli),
         }
     });
     // What was printed before a failure is part of the answer: `wal dump` shows the records before the damage.
@@ -112,6 +117,8 @@ struct Session<'a, B> {
     err: &'a mut dyn Write,
     json: bool,
     draw: bool,
+    /// A flag was spelled as only Go programs take it.
+    has_go_flags: bool,
     /// What the file of `--config` says, and where it is.
     config: Option<Options>,
     #[cfg(feature = "cluster")]
@@ -134,6 +141,7 @@ impl<'a, B: Backend> Session<'a, B> {
             err,
             json,
             draw,
+            has_go_flags: false,
             config: None,
             #[cfg(feature = "cluster")]
             config_path: None,

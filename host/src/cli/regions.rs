@@ -1,5 +1,9 @@
-//! `nokv regions`: the regions of a directory, in the words and with the JSON names of NoKV 0.7.
+//! `nokv regions`: the regions of a directory.
+//!
+//! Scripts rely on two formats. A node's directory, and a call with flags spelled as in Go, get the text and JSON of NoKV 0.7.
+//! Everything else gets ours.
 
+use std::cell::Cell;
 use std::path::Path;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -48,12 +52,12 @@ pub(super) fn line(region: &RegionMeta) -> String {
     )
 }
 
-/// A region with two sets of names: ours in lower case, and those of NoKV 0.7.
+fn peers(region: &RegionMeta, store: &str, peer: &str) -> Vec<Json> {
+    region.peers.iter().map(|one| json!({store: one.store_id, peer: one.peer_id})).collect()
+}
+
+/// A region with our names.
 pub(super) fn to_json(region: &RegionMeta) -> Json {
-    let peers = |store: &str, peer: &str| -> Vec<Json> {
-        region.peers.iter().map(|one| json!({store: one.store_id, peer: one.peer_id})).collect()
-    };
-    let key = |key: &[u8]| (!key.is_empty()).then(|| BASE64_STANDARD.encode(key));
     let RegionEpoch { version, conf_version } = region.epoch;
     json!({
         "id": region.id,
@@ -61,17 +65,25 @@ pub(super) fn to_json(region: &RegionMeta) -> Json {
         "start_key": region.start_key.escape_ascii().to_string(),
         "end_key": region.end_key.escape_ascii().to_string(),
         "epoch": {"version": version, "conf_version": conf_version},
-        "peers": peers("store_id", "peer_id"),
+        "peers": peers(region, "store_id", "peer_id"),
+    })
+}
+
+/// A region with the names of NoKV 0.7.
+pub(super) fn to_original_json(region: &RegionMeta) -> Json {
+    let key = |key: &[u8]| (!key.is_empty()).then(|| BASE64_STANDARD.encode(key));
+    let RegionEpoch { version, conf_version } = region.epoch;
+    json!({
         "ID": region.id,
         "StartKey": key(&region.start_key),
         "EndKey": key(&region.end_key),
         "Epoch": {"Version": version, "ConfVersion": conf_version},
-        "Peers": peers("StoreID", "PeerID"),
+        "Peers": peers(region, "StoreID", "PeerID"),
         "State": region.state as u8,
     })
 }
 
-/// The region that [`to_json`] described: backends answer in JSON.
+/// The region that [`to_original_json`] described: backends answer in JSON.
 fn of_json(region: &Json) -> Option<RegionMeta> {
     use RegionState::{New, Removing, Running, Tombstone};
     let key = |name: &str| BASE64_STANDARD.decode(region[name].as_str().unwrap_or_default()).ok();
@@ -96,10 +108,16 @@ fn of_json(region: &Json) -> Option<RegionMeta> {
 
 impl<B: Backend> Session<'_, B> {
     pub(super) fn regions(&mut self, dir: &Path) -> Result<()> {
-        let found = self.backend.look(dir, &B::Store::regions)?;
+        let is_original = Cell::new(self.has_go_flags);
+        let found = self.backend.look(dir, &|store| {
+            is_original.set(is_original.get() || store.is_cluster_node());
+            if is_original.get() { store.original_regions() } else { store.regions() }
+        })?;
         let regions: Option<Vec<RegionMeta>> =
             found["regions"].as_array().and_then(|regions| regions.iter().map(of_json).collect());
-        let Some(regions) = regions.filter(|_| !self.json) else { return self.answer(&found) };
+        let Some(regions) = regions.filter(|_| is_original.get() && !self.json) else {
+            return self.answer(&found);
+        };
         let head = if regions.is_empty() { "Regions: (none)" } else { "Regions:" };
         self.print(&[head.to_owned()].into_iter().chain(regions.iter().map(line)).collect::<Vec<_>>())
     }

@@ -295,6 +295,14 @@ pub trait Store {
     /// Damage or I/O.
     fn regions(&self) -> Result<Json>;
 
+    /// The regions, or the replicas of a node, with the JSON names of NoKV 0.7 if the backend has those.
+    ///
+    /// # Errors
+    /// As [`Store::regions`].
+    fn original_regions(&self) -> Result<Json> {
+        self.regions()
+    }
+
     /// Is this one node's part of a cluster? Its records are those of the cluster, in the cluster's own form.
     fn is_cluster_node(&self) -> bool {
         false

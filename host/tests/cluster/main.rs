@@ -12,5 +12,6 @@ mod redis;
 mod security;
 mod snapshots;
 mod start;
+mod streams;
 mod tinykv;
 mod topology;

@@ -240,6 +240,14 @@ fn the_tools_answer_in_the_words_of_the_original() {
         json!([region["StartKey"], region["EndKey"], region["Epoch"], region["Peers"][1], region["State"]]),
         json!([null, "bQ==", {"Version": 1, "ConfVersion": 2}, {"StoreID": 2, "PeerID": 201}, 1])
     );
+    assert_eq!(region.as_object().expect("a region").len(), 6, "Go ignores the case of names");
+    let peers = json!([{"store_id": 1, "peer_id": 101}, {"store_id": 2, "peer_id": 201}]);
+    let ours = json!({
+        "id": 1, "state": "running", "start_key": "", "end_key": "m",
+        "epoch": {"version": 1, "conf_version": 2}, "peers": peers,
+    });
+    assert_eq!(site.ends(0, "nokv regions --workdir s --json"), format!("{}\n", json!({"regions": [ours]})));
+    assert!(!site.ends(0, "nokv regions --workdir=s").contains("id=1"));
     for (code, line, words) in [
         (1, "nokv-config stores -config nothing", "nokv-config stores: "),
         (2, "nokv-config stores --nothing", "--nothing"),

@@ -18,7 +18,10 @@ pub(super) type Room = OwnedSemaphorePermit;
 pub(super) struct ReplyTo {
     pub id: u64,
     pub stream: mpsc::UnboundedSender<(u64, Reply, Room)>,
+    /// Of the store: held until it has replied.
     pub room: Room,
+    /// Of the stream: held until the answer leaves.
+    pub share: Room,
 }
 
 /// See the module.
@@ -60,7 +63,7 @@ pub(super) fn channel(cluster: u64) -> (Inputs, mpsc::UnboundedReceiver<Input>) 
 /// A request takes at least this much, however short it is.
 const BYTES_MIN: usize = 256;
 
-async fn room(of: &Arc<Semaphore>, bytes: usize) -> Room {
+pub(super) async fn room(of: &Arc<Semaphore>, bytes: usize) -> Room {
     let bytes = u32::try_from(bytes.max(BYTES_MIN)).unwrap_or(u32::MAX);
     of.clone().acquire_many_owned(bytes).await.expect("nobody closes it")
 }

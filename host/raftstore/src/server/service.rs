@@ -9,6 +9,7 @@ use nokv_net::Caller;
 use nokv_proto::Message;
 use nokv_proto::tonic::{self, Status, Streaming};
 use nokv_proto::v1::refusal::Why;
+use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::store_server::Store;
 use nokv_proto::v1::{Lock, RaftBatch, Received, Request, Response, SnapshotPiece};
@@ -17,7 +18,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt};
 
 use super::guard::{self, Screen};
-use super::input::{Input, Inputs, ReplyTo, Room};
+use super::input::{Input, Inputs, ReplyTo, Room, room};
 use super::transfer::Parts;
 use crate::group::{Permit, Read, Reply};
 use crate::refusal::refused;
@@ -93,23 +94,36 @@ impl<V: Vfs, I: MemIndex> Store for Service<V, I> {
     }
 }
 
-/// Takes requests of one caller for as long as there is room for them.
+/// What a request of so many bytes takes of the room of its stream.
+fn share_of(request: &Request, bytes: usize) -> usize {
+    let most = match request.command {
+        Some(Command::Run(_)) => limits::STREAM_RUNS_WAITING,
+        _ => limits::STREAM_CALLS_WAITING,
+    };
+    bytes.clamp(limits::STREAM_BYTES_WAITING / most, limits::STREAM_BYTES_WAITING)
+}
+
+/// Takes requests of one caller for as long as there is room for them. A caller that does not read fills only its own room, which
+/// also bounds `stream`.
 async fn take_calls(
     caller: Caller,
     mut requests: Streaming<Request>,
     stream: mpsc::UnboundedSender<(u64, Reply, Room)>,
     inputs: Inputs,
 ) {
+    let own = Arc::new(Semaphore::new(limits::STREAM_BYTES_WAITING));
     while let Ok(Some(request)) = requests.message().await {
         let timeout = Duration::from_millis(u64::from(request.timeout_ms).clamp(1, limits::TIMEOUT_MS_MAX));
         let deadline = Instant::now() + timeout;
-        let room = inputs.room_for_call(request.encoded_len()).await;
+        let bytes = request.encoded_len();
+        let share = room(&own, share_of(&request, bytes)).await;
         if let Some(Err(lack)) = request.command.as_ref().map(|command| guard::check(&caller, command)) {
             // A caller that has left does not mind.
-            let _ = stream.send((request.id, Reply::Answer(refused(Why::Denied(lack))), room));
+            let _ = stream.send((request.id, Reply::Answer(refused(Why::Denied(lack))), share));
             continue;
         }
-        let to = ReplyTo { id: request.id, stream: stream.clone(), room };
+        let room = inputs.room_for_call(bytes).await;
+        let to = ReplyTo { id: request.id, stream: stream.clone(), room, share };
         if !inputs.send(Input::Call { request, to, deadline }) {
             return;
         }

@@ -178,6 +178,7 @@ impl<V: Vfs, I: MemIndex> Turns<V, I> {
 impl ReplyTo {
     /// A caller that has left does not mind.
     fn send(self, reply: Reply) {
-        let _ = self.stream.send((self.id, reply, self.room));
+        drop(self.room);
+        let _ = self.stream.send((self.id, reply, self.share));
     }
 }

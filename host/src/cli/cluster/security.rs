@@ -1,6 +1,6 @@
 //! The flags for TLS and tokens of a cluster, and `nokv token`.
 //!
-//! The flags become the credentials of the process before a command runs. So every client and node that a command makes has
+//! The flags become the credentials of the process before a command that uses a cluster runs. So all its clients and nodes have
 //! them. Flags and environment variables name files: no secret stands in a command line.
 
 use std::path::PathBuf;

@@ -183,10 +183,15 @@ impl Store for FileStore {
     }
 
     fn regions(&self) -> Result<Json> {
+        let regions: Vec<Json> = self.db.regions().iter().map(crate::cli::regions::to_json).collect();
+        Ok(json!({ "regions": regions }))
+    }
+
+    fn original_regions(&self) -> Result<Json> {
         let regions = self.db.regions();
         #[cfg(feature = "cluster")]
         let regions = super::replicas(&self.db).map_err(|error| self.fail(&error))?.unwrap_or(regions);
-        let regions: Vec<Json> = regions.iter().map(crate::cli::regions::to_json).collect();
+        let regions: Vec<Json> = regions.iter().map(crate::cli::regions::to_original_json).collect();
         Ok(json!({ "regions": regions }))
     }
 

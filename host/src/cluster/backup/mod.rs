@@ -56,6 +56,9 @@ pub enum BackupError {
     /// The cluster holds a part of this backup. Only its restore can go on.
     #[error("the restore of {0} into this cluster is not finished")]
     BeingRestored(String),
+    /// A later run of the restore has begun, so this one writes no more.
+    #[error("another run has taken over this restore")]
+    TakenOver,
     /// This path is needed, and something else is there.
     #[error("{0} is not empty")]
     Occupied(String),

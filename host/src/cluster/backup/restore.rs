@@ -6,10 +6,13 @@
 //! | b. a mark that names the backup, if the cluster has no data | a cluster that takes only this restore, and gives no backup |
 //! | c. the keys, in batches | the same; the next run writes all of them again |
 //! | d. the mark is deleted | the restored cluster |
+//!
+//! Each run writes the mark anew, and its version is the id of the run. Each write of c and d is a transaction that sees this
+//! version. If it arrives after a later run has finished, it conflicts with what that run wrote to the same keys.
 
 use futures_util::future::try_join_all;
 use nokv_client::space::{RESTORE_MARK, describe};
-use nokv_client::{Bytes, Client, Mutation, Span, delete, put};
+use nokv_client::{Bytes, Client, ClusterError, Mutation, NextStep, Span, delete, put};
 use nokv_core::vfs::Vfs;
 
 use super::families::is_server_note;
@@ -20,6 +23,8 @@ use super::{BATCH_BYTES, Backup, BackupError, Backups, Progress, Result, scan};
 const ROW_BYTES: usize = 64;
 /// Writes that are under way together.
 const BATCHES: usize = 4;
+/// How often a write begins again: it can meet the last writes of an earlier run.
+const RETRIES: usize = 16;
 
 /// Has a restore into this cluster begun and not finished?
 ///
@@ -39,23 +44,48 @@ pub(super) fn check_whole(client: &Client, at: u64) -> Result<()> {
     mark.map_or(Ok(()), |mark| Err(unfinished(&mark.value)))
 }
 
-/// Step b. It is a transaction, so that only one of two different restores begins.
-fn claim(client: &Client, backup: &Backup) -> Result<()> {
+/// Step b. It is a transaction, so that only one of two different restores begins. Gives the id of the run.
+fn claim(client: &Client, backup: &Backup) -> Result<u64> {
     let name = Bytes::from(format!("backup {} (timestamp {})", backup.number, backup.timestamp));
     let mut txn = client.wait(client.cluster().begin())?;
-    if let Some(mark) = client.wait(txn.get(RESTORE_MARK))? {
-        return if mark.value == name { Ok(()) } else { Err(unfinished(&mark.value)) };
+    match client.wait(txn.get(RESTORE_MARK))? {
+        Some(mark) if mark.value == name => {}
+        Some(mark) => return Err(unfinished(&mark.value)),
+        None => scan(client, txn.start(), Span { keys_only: true, ..Span::default() }, |pair| {
+            if !is_server_note(&pair.key) {
+                return Err(BackupError::HasData(describe(&pair.key)));
+            }
+            txn.delete(pair.key);
+            Ok(())
+        })?,
     }
-    scan(client, txn.start(), Span { keys_only: true, ..Span::default() }, |pair| {
-        if !is_server_note(&pair.key) {
-            return Err(BackupError::HasData(describe(&pair.key)));
-        }
-        txn.delete(pair.key);
-        Ok(())
-    })?;
     txn.put(RESTORE_MARK, name);
-    client.wait(txn.commit())?;
-    Ok(())
+    Ok(client.wait(txn.commit())?)
+}
+
+/// Writes a batch, unless another run has taken over: then it gives false.
+async fn write_batch(client: &Client, run: u64, batch: Vec<Mutation>) -> nokv_client::Result<bool> {
+    let is_rivalry = |error: &ClusterError| {
+        error.next_step() == NextStep::BeginAgain || matches!(error, ClusterError::Locked { .. })
+    };
+    let mut retries = 0;
+    loop {
+        let mut txn = client.cluster().begin().await?;
+        if txn.get(RESTORE_MARK).await?.is_none_or(|mark| mark.version != run) {
+            return Ok(false);
+        }
+        batch.iter().for_each(|mutation| txn.write(mutation.clone()));
+        match txn.commit().await {
+            Err(error) if retries < RETRIES && is_rivalry(&error) => retries += 1,
+            result => return result.map(|_| true),
+        }
+    }
+}
+
+fn write(client: &Client, run: u64, batches: Vec<Vec<Mutation>>) -> Result<()> {
+    let written =
+        client.wait(try_join_all(batches.into_iter().map(|batch| write_batch(client, run, batch))))?;
+    if written.contains(&false) { Err(BackupError::TakenOver) } else { Ok(()) }
 }
 
 fn next_batch<V: Vfs>(content: &mut Content<'_, V>) -> Result<Vec<Mutation>> {
@@ -76,16 +106,16 @@ impl<V: Vfs> Backups<V> {
     /// [`BackupError`]. If writing had begun, [`is_being_restored`] says so: repeat the call.
     pub fn restore(&self, client: &Client, number: Option<u64>, progress: Progress<'_>) -> Result<Backup> {
         let backup = self.verify(number, &mut |_| {})?;
-        claim(client, &backup)?;
+        let run = claim(client, &backup)?;
         let (mut content, mut keys) = (self.content(&backup)?, 0);
         while keys < backup.keys {
             let batches = (0..BATCHES).map(|_| next_batch(&mut content)).collect::<Result<Vec<_>>>()?;
             keys += batches.iter().map(|batch| batch.len() as u64).sum::<u64>();
-            client.wait(try_join_all(batches.into_iter().map(|batch| client.cluster().write(batch))))?;
+            write(client, run, batches)?;
             progress(keys);
         }
         // ORDER: after every batch was acknowledged.
-        client.wait(client.cluster().write(vec![delete(RESTORE_MARK)]))?;
+        write(client, run, vec![vec![delete(RESTORE_MARK)]])?;
         Ok(backup)
     }
 }

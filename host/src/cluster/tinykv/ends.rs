@@ -16,7 +16,7 @@ use nokv_proto::v1::{Commit, Get, Rollback};
 
 use super::errors::{Answered, Refused, abort, commit_expired};
 use super::here::Visit;
-use super::reads::nonsense;
+use super::reads::{nonsense, too_old};
 use super::{AT_ONCE, keys};
 
 /// Keys in one command.
@@ -58,6 +58,7 @@ impl Visit<'_> {
             Ok(Answer::Values(found)) if found.values.iter().any(|value| value.version == commit) => Ok(None),
             Ok(_) => Ok(Some(abort("the transaction holds no lock on the key: it was rolled back"))),
             Err(Refused::Locked(lock)) => Ok(Some(self.rows().locked(&lock)?)),
+            Err(Refused::RolledBack) => Err(too_old()),
             Err(_) => Err(nonsense()),
         }
     }

@@ -18,7 +18,7 @@ use nokv_proto::tonic::Status;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
-use nokv_proto::v1::{Get, Peer, Region, Request};
+use nokv_proto::v1::{Get, Lock, Peer, Region, Request};
 use parking_lot::Mutex;
 
 use super::errors::{self, Answered, Refused, Stop};
@@ -237,6 +237,22 @@ impl Visit<'_> {
     /// Makes sure that this store leads the region.
     pub async fn confirm(&self) -> Answered<()> {
         self.ask(&Command::Get(Get::default())).await.map(drop)
+    }
+
+    /// Waits until the transaction of a lock is over, and removes the lock. False: the time is up.
+    /// The transaction is not pushed: the commit of a Go client would fail.
+    pub async fn outwait(&self, lock: &Lock) -> bool {
+        let cluster = &self.here.cluster;
+        let mut pause_ms = PAUSE_MS;
+        // `ask` has waited for a lock whose first key it hides.
+        while !lock.primary.is_empty() && cluster.net().now_ms() + LOCK_LEFT_MS < self.until_ms {
+            if cluster.resolve_lock(lock.clone()).await.is_ok() {
+                return true;
+            }
+            cluster.net().sleep(pause_ms).await;
+            pause_ms += PAUSE_MS;
+        }
+        false
     }
 
     /// Sends a command, which may be carried out twice, until it is answered or refused by the rules of transactions.

@@ -3,6 +3,7 @@
 //! 1. A locked key is neither found nor missing: the answer has the lock.
 //! 2. A scan gives as many pairs as were asked for, or all to the end of the region or to a lock: the client goes on behind the
 //!    last pair in a way that passes over its neighbours.
+//! 3. The Go client ignores the error of a scan. So a scan ends only at a lock that may hide a value, and after waiting for it.
 
 use futures_util::future::join_all;
 use nokv_client::unix_ms;
@@ -32,6 +33,11 @@ fn too_much() -> Stop {
     Status::resource_exhausted("the answer is too large: ask for less").into()
 }
 
+/// How the store's `RolledBack` to a read is told.
+pub fn too_old() -> Stop {
+    Status::out_of_range("the version is older than the cluster's history").into()
+}
+
 /// The store answered another question.
 pub fn nonsense() -> Stop {
     Status::internal("the store gave an answer without sense").into()
@@ -56,13 +62,17 @@ impl Visit<'_> {
         let at = match request.version {
             NEWEST => self.now().await?,
             // Nothing is as old as that.
-            0 => 1,
+            0 => {
+                self.confirm().await?;
+                return Ok(GetResponse { not_found: true, ..GetResponse::default() });
+            }
             version => version,
         };
         let key = keys::inward(&request.key)?;
         let (value, error) = match self.value(key.clone(), at).await? {
             Ok(value) => (value, self.rows().met_at(self.caller(), key, at)?),
             Err(errors::Refused::Locked(lock)) => (None, Some(self.rows().locked(&lock)?)),
+            Err(errors::Refused::RolledBack) => return Err(too_old()),
             Err(_) => return Err(nonsense()),
         };
         Ok(match value {
@@ -114,14 +124,15 @@ impl Visit<'_> {
             let page = match self.ask(&Command::Scan(scan)).await? {
                 Ok(Answer::Pairs(page)) => page,
                 Err(errors::Refused::Locked(lock)) => {
+                    if self.outwait(&lock).await {
+                        continue;
+                    }
                     return Ok(ScanResponse { kvs, error: Some(self.rows().locked(&lock)?) });
                 }
+                Err(errors::Refused::RolledBack) => return Err(too_old()),
                 _ => return Err(nonsense()),
             };
-            let lock =
-                self.rows().met_in(self.caller(), &start, if page.more { &page.next } else { &end }, at)?;
-            let is_before = |key: &Bytes| lock.as_ref().is_none_or(|(locked, _)| key < locked);
-            for pair in page.pairs.into_iter().take_while(|pair| is_before(&pair.key)) {
+            for pair in page.pairs {
                 let Some(value) = pair.value.filter(|value| is_there(value, at)) else { continue };
                 bytes += pair.key.len() + value.value.len();
                 if bytes > ANSWER_BYTES_MAX {
@@ -129,9 +140,6 @@ impl Visit<'_> {
                 }
                 let (key, value) = (keys::outward(&pair.key), value.value);
                 kvs.push(Kv { key, value, version, ..Kv::default() });
-            }
-            if let Some((_, error)) = lock.filter(|_| kvs.len() < limit) {
-                return Ok(ScanResponse { kvs, error: Some(error) });
             }
             if !page.more {
                 break;

@@ -9,10 +9,10 @@ use nokv_percolator::{Lock, Outcome};
 use nokv_proto::Bytes;
 use nokv_proto::pb::KeyError;
 use nokv_proto::v1;
-use nokv_raftstore::data::{Data, decode_lock};
+use nokv_raftstore::data::Data;
 
 use super::errors::{self, Answered};
-use crate::{CfId, Db, IterOptions, Version};
+use crate::{CfId, Db, Version};
 
 /// Rollbacks that are passed over on the way to the last commit of a key.
 const ROLLBACKS_MAX: usize = 4096;
@@ -41,25 +41,6 @@ impl Rows {
     /// The lock that a reader of this key meets.
     pub fn met_at(&self, caller: &Caller, key: Bytes, at: u64) -> Answered<Option<KeyError>> {
         Ok(self.0.lock(&key)?.and_then(|lock| met(caller, key, &lock, at)))
-    }
-
-    /// The first lock that a reader of `start..end` meets, with its key.
-    pub fn met_in(
-        &self,
-        caller: &Caller,
-        start: &[u8],
-        end: &[u8],
-        at: u64,
-    ) -> Answered<Option<(Bytes, KeyError)>> {
-        let (lower, upper) = (Some(start.to_vec()), Some(end.to_vec()));
-        for row in self.0.iter(IterOptions { cf: CfId::LOCK, lower, upper, ..Default::default() })? {
-            let (key, row) = row?;
-            let key = Bytes::from(key);
-            if let Some(error) = met(caller, key.clone(), &decode_lock(&row)?, at) {
-                return Ok(Some((key, error)));
-            }
-        }
-        Ok(None)
     }
 
     /// Start and commit of the last transaction that committed at this key and left its outcome there. Other clients leave one only

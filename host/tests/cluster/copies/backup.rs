@@ -115,3 +115,20 @@ fn a_manifest_of_format_1_is_read_and_a_later_format_is_refused() {
     assert_eq!(read(1).map(|backup| (backup.cluster, backup.timestamp)).unwrap(), (7, 9));
     assert!(matches!(read(2), Err(BackupError::Files(nokv::Error::Unsupported { .. }))));
 }
+
+#[test]
+fn a_restore_that_was_overtaken_writes_no_more() {
+    let (source, target) = (World::start(1, None), World::start(1, None));
+    let backups = Backups::on(MemFs::new(), "backups");
+    source.write((0..5).map(|n| put(key(n), vec![7; 512 << 10])).collect());
+    backups.take(&source.client, &mut |_| {}).unwrap();
+    let mut live = None;
+    let first = backups.restore(&target.client, None, &mut |keys| {
+        assert_eq!(keys, 4, "the last key is still to come");
+        backups.restore(&target.client, None, &mut |_| {}).unwrap();
+        target.write(vec![put(key(4), "live")]);
+        live = Some(target.content(0));
+    });
+    assert!(matches!(first, Err(BackupError::TakenOver)), "{first:?}");
+    assert!(live == Some(target.content(0)));
+}

@@ -48,3 +48,10 @@ fn a_local_cluster_and_its_redis_server_use_tls() {
     assert_eq!(run(&place, &line).as_deref(), Ok("one\n"));
     denied(get(&cluster.client(), "a"), "accepts only TLS");
 }
+
+#[test]
+fn an_embedded_database_needs_no_credentials() {
+    let place = Place::new();
+    run(&place, "set --workdir db a 1 --token-file missing").expect("a write");
+    assert_eq!(run(&place, "get --workdir db a --token-file missing").as_deref(), Ok("1\n"));
+}

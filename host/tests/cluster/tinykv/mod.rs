@@ -10,8 +10,9 @@ use nokv_proto::pb::{
 };
 use nokv_proto::v1;
 
+mod history;
 mod regions;
-mod world;
+pub mod world;
 
 use world::{Old, World, ask};
 
@@ -171,7 +172,7 @@ fn a_scan_ends_at_its_limit_the_end_of_the_region_or_a_lock() {
         assert_eq!(keys_of(&old.scan(from("m", 9, true)).await), [b"m", b"n"]);
         // A key that was never written counts, too.
         let start = old.ts().await;
-        assert_eq!(old.prewrite(start, "bb", vec![put("bb", "v")]).await, []);
+        assert_eq!(old.prewrite_for(60_000, start, "bb", vec![put("bb", "v")]).await, []);
         let cut = old.scan(from("", 100, true)).await;
         assert_eq!(keys_of(&cut), [b"a"]);
         let locked = cut.error.and_then(|error| error.locked).expect("a lock");
@@ -179,6 +180,13 @@ fn a_scan_ends_at_its_limit_the_end_of_the_region_or_a_lock() {
         let before = old.scan(ScanRequest { version: start - 1, ..from("", 100, true) }).await;
         assert_eq!((before.kvs.len(), before.error), (3, None), "a reader from before the lock");
         assert!(before.kvs.iter().all(|kv| kv.version == start - 1));
+        // Its client dies after the commit of the first key, and another one before.
+        assert_eq!(old.prewrite_for(60_000, start, "bb", vec![put("cc", "v")]).await, []);
+        let (commit, dead) = (old.ts().await, old.ts().await);
+        assert_eq!(old.commit(start, commit, &["bb"]).await.error, None);
+        assert_eq!(old.prewrite_for(100, dead, "aa", vec![put("aa", "v")]).await, []);
+        let whole = old.scan(from("", 100, true)).await;
+        assert_eq!(keys_of(&whole), ["a", "bb", "c", "cc", "d"].map(str::as_bytes));
     });
 }
 
@@ -342,7 +350,8 @@ fn locks_of_all_kinds_are_told_with_their_lowest_commit() {
             assert_eq!(told(old.get_at(version, "b").await.error), Some((Op::Lock, least)));
             assert_eq!(told(old.get_at(version, "c").await.error), Some((Op::Delete, least)));
             let found = old.scan(ScanRequest { limit: 9, version, ..ScanRequest::default() }).await;
-            assert_eq!((found.kvs.len(), told(found.error)), (1, Some((Op::Lock, least))));
+            let in_the_way = (version == least).then_some((Op::Delete, least));
+            assert_eq!((found.kvs.len(), told(found.error)), (2, in_the_way));
         }
         assert_eq!(old.scan(ScanRequest::default()).await.error, None, "the limit comes before the lock");
         assert_eq!(old.check(start, reader, true, "b").await.action(), Action::CheckTxnStatusNoAction);

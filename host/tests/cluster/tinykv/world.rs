@@ -22,12 +22,16 @@ pub struct World {
 
 impl World {
     pub fn start(count: u64) -> Self {
+        Self::start_with(count, |node| node)
+    }
+
+    pub fn start_with(count: u64, change: impl Fn(NodeOptions) -> NodeOptions) -> Self {
         let dirs: Vec<TempDir> = (0..count).map(|_| tempfile::tempdir().expect("a directory")).collect();
         let mut others: Vec<StoreInfo> = Vec::new();
         let mut nodes = Vec::new();
         for (id, dir) in (1..).zip(&dirs) {
             let node = NodeOptions { others: others.clone(), ..NodeOptions::new(id, dir.path()) };
-            let node = Node::start(node).expect("a node");
+            let node = Node::start(change(node)).expect("a node");
             others.push(StoreInfo { id, address: node.address().to_string(), ..StoreInfo::default() });
             nodes.push(node);
         }

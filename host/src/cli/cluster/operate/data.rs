@@ -43,6 +43,7 @@ fn failure(error: &BackupError, dir: &Path) -> Failure {
         BackupError::OtherCluster | BackupError::Occupied(_) => "use another directory",
         BackupError::HasData(_) => "restore into a new cluster",
         BackupError::BeingRestored(_) => "run nokv cluster restore with that backup again",
+        BackupError::TakenOver => "nokv cluster status tells whether it has finished",
         BackupError::Unfit(_) => "nothing was changed",
     };
     Failure::new(error.to_string(), dir.display().to_string(), next)
