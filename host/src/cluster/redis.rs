@@ -14,8 +14,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use nokv_client::space::Space;
 use nokv_client::space::front::{self, NOTES};
+use nokv_client::space::{Space, user_key};
 use nokv_client::{Bytes, Client, ClusterError, Mutation, MutationKind, Span, Txn, Wire};
 use nokv_db::core::formats::redis::{SYSTEM_BUILDING, collection_prefix, split_building};
 use nokv_db::stats::RedisMetrics;
@@ -52,7 +52,7 @@ const PAGE_GROWTH: u32 = 8;
 /// The store of a Redis server on a cluster.
 pub struct Gateway {
     client: Client,
-    /// The transaction that the next commit ends.
+    /// The transaction that the next commit ends. It holds back the removal of old versions until [`Cluster::rest`].
     txn: Mutex<Option<Txn<Wire>>>,
     /// Why there is no snapshot: then nothing can be read.
     trouble: Mutex<Option<ClusterError>>,
@@ -412,7 +412,10 @@ impl Gateway {
     fn walk(&self, table: Table, span: Span) -> Result<Box<dyn Cursor>> {
         let (client, outage, at) = (self.client.clone(), self.outage.clone(), self.at()?);
         let (mut rest, mut limit) = (Some(span), FIRST_PAGE);
+        let hold = client.cluster().hold(at);
         Walk::over(table, move || {
+            // A cursor may outlive its transaction.
+            let _held = &hold;
             let Some(span) = &rest else { return Ok(None) };
             let page = outage.wait(&client, client.cluster().scan(at, span, limit))?;
             (rest, limit) = (page.rest, limit.saturating_mul(PAGE_GROWTH));
@@ -436,6 +439,28 @@ impl Cluster for Gateway {
             Ok(key) => self.lanes.send((region, writes), key, batch),
             Err(error) => Box::pin(std::future::ready(Err(error))),
         }
+    }
+
+    fn rest(&self) {
+        *self.txn.lock() = None;
+    }
+
+    fn used_spaces(&self) -> Result<Vec<u8>> {
+        let mut used = Vec::new();
+        if self.scan_keys(Table::Keys(0), &[], None)?.advance()? {
+            used.push(0);
+        }
+        // The others lie in a row, so one scan passes all that are empty.
+        let from =
+            |space: u8| Span { keys_only: true, with_expired: true, ..front::KEYS.span(b"", &[space], None) };
+        let mut rest = Some(from(1));
+        while let Some(span) = rest {
+            let page = self.wait(self.client.cluster().scan(self.at()?, &span, 1))?;
+            let found = page.pairs.first().and_then(|pair| user_key(&pair.key).first().copied());
+            used.extend(found);
+            rest = found.map_or(page.rest, |space| space.checked_add(1).map(from));
+        }
+        Ok(used)
     }
 
     fn introduce(&self, card: &Card) {

@@ -7,7 +7,7 @@ use nokv_proto::Bytes;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::txn_status::Status;
-use nokv_proto::v1::{Heard, Listen, Post, Region, Run};
+use nokv_proto::v1::{Heard, Listen, Lock, Post, Region, Run};
 
 use super::Cluster;
 use super::locate::CONTROL;
@@ -63,7 +63,6 @@ impl<N: Net> Cluster<N> {
                     run.repeated |= again.lost && run.writes;
                     self.go_on(again, patience).await?;
                 }
-                Err(Miss::Refused(Refused::Locked(lock))) => self.give_way(lock, patience).await?,
                 Err(Miss::Refused(_) | Miss::Never(_)) if !run.repeated => return Ok(None),
                 Err(Miss::Refused(refused)) => return Err(refused.into_error()),
                 Err(Miss::Never(error)) => {
@@ -77,6 +76,18 @@ impl<N: Net> Cluster<N> {
                 }
             }
         }
+    }
+
+    /// Waits until a lock that a program met is gone. It is removed if its transaction is over.
+    ///
+    /// # Errors
+    /// [`ClusterError::Locked`] at the deadline; any other [`ClusterError`].
+    pub async fn wait_for_lock(&self, lock: Lock) -> Result<()> {
+        let mut patience = self.patience();
+        while let Some(held) = self.remove_if_over(lock.clone(), &mut patience).await? {
+            patience.pause(&self.inner.net, 0, held).await?;
+        }
+        Ok(())
     }
 
     /// Leaves notices on the board. They may arrive twice.

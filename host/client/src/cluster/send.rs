@@ -29,7 +29,7 @@ pub(super) enum Miss {
     Again(Again),
     /// The rules of transactions refuse it. Nothing was written.
     Refused(Refused),
-    /// It will never succeed.
+    /// Repeating it now does not help.
     Never(ClusterError),
 }
 
@@ -230,7 +230,7 @@ impl<N: Net> Cluster<N> {
             Some(Why::Committed(at)) => return Miss::Refused(Refused::Committed(at)),
             Some(Why::CommitTooLow(least)) => return Miss::Refused(Refused::CommitTooLow(least)),
             Some(Why::Forgotten(start)) => return Miss::Refused(Refused::Forgotten(start)),
-            Some(Why::DisksFull(_)) => Again::soon(ClusterError::DisksFull(route.region.id)),
+            Some(Why::DisksFull(_)) => return Miss::Never(ClusterError::DisksFull(route.region.id)),
             Some(Why::TooLarge(bytes)) => return Miss::Never(ClusterError::TooLarge(bytes)),
             Some(Why::Invalid(why)) => return Miss::Never(ClusterError::Invalid(why)),
             None => {

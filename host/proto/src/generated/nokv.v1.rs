@@ -2059,6 +2059,9 @@ pub struct RedisReport {
     pub misses: u64,
     #[prost(uint64, tag = "7")]
     pub expired: u64,
+    /// The encoded Lock for which the next command was declined, if any.
+    #[prost(bytes = "bytes", tag = "8")]
+    pub lock: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RedisEvent {

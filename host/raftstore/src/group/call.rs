@@ -140,7 +140,10 @@ impl Group {
         };
         let Some(command) = command else { return Ok(()) };
         self.handed = self.handed.max(timestamp_of(&command));
-        self.load.count(&keys_of(&command));
+        // A program counts when its rows are known.
+        if !matches!(command, Command::Run(_)) {
+            self.load.count(&keys_of(&command));
+        }
         match command {
             Command::Get(get) => self.read(ticket, get.at, Read::Get(get)),
             Command::Scan(scan) => self.read(ticket, scan.at, Read::Scan(scan)),

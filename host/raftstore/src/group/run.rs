@@ -7,6 +7,7 @@
 //! 2. The reply is stored in the same entry. A repeated program gets that reply and does not run.
 //! 3. A program without writes is a read: its answer waits for a confirmed leader.
 //! 4. Programs never conflict, so they could starve transactions. After a conflict they leave the key alone for a moment.
+//! 5. A lock or full disks stop only the command that meets them: see [`Obstacle`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{Mutation, MutationKind, Ran, Run};
 
-use super::call::{adds_data, mutations};
+use super::call::mutations;
 use super::evaluate::Evaluation;
 use super::{Around, Group};
 use crate::refusal::{refusal_of, refused};
@@ -27,7 +28,7 @@ mod applied;
 mod rows;
 
 pub use self::applied::Applied;
-pub use self::rows::{NotAlone, Page, ProgramRows};
+pub use self::rows::{NotAlone, Obstacle, Page, ProgramRows};
 
 /// The level from which all stores read an outcome that has a reply.
 const LEVEL: u32 = 2;
@@ -72,6 +73,29 @@ impl Contended {
     }
 }
 
+/// Rows for the commit of a program. What it writes has no lock, and a lock on the key of its outcome does not matter.
+struct Admitted<'a, R>(&'a mut R);
+
+impl<R: Rows<Error = nokv_db::Error>> Rows for Admitted<'_, R> {
+    type Error = nokv_db::Error;
+
+    fn lock(&self, _: &[u8]) -> Result<Option<rules::Lock>> {
+        Ok(None)
+    }
+
+    fn newest(&self, key: &[u8]) -> Result<u64> {
+        self.0.newest(key)
+    }
+
+    fn outcome(&self, first_key: &[u8], start: u64) -> Result<Option<Outcome>> {
+        self.0.outcome(first_key, start)
+    }
+
+    fn change(&mut self, change: rules::Change<'_>) {
+        self.0.change(change);
+    }
+}
+
 impl Group {
     /// Evaluates a program into the entry of this turn.
     pub(super) fn run(&mut self, run: &Run, around: &Around<'_>) -> Result<Answer> {
@@ -86,25 +110,27 @@ impl Group {
         }
         let declined = || Ok(refused(Why::Invalid("this store does not run this program".to_owned())));
         let Some(evaluator) = around.evaluator.filter(|_| around.level >= LEVEL) else { return declined() };
+        let is_full = self.is_full(around);
         // The evaluator owns its rows while it runs, so the overlay is lent to them.
         let overlay = Arc::new(std::mem::take(&mut self.overlay));
-        let rows =
-            ProgramRows::new(around.data.applied(), overlay.clone(), self.region(), unix_ms(self.handed));
+        let rows = ProgramRows::new(
+            around.data.applied(),
+            overlay.clone(),
+            self.region(),
+            unix_ms(self.handed),
+            is_full,
+        );
         let ran = evaluator.run(&run.program, run.start, rows).map(|(rows, reply)| (rows.finish(), reply));
         self.overlay = Arc::unwrap_or_clone(overlay);
         let Some((used, reply)) = ran else { return declined() };
+        if let Some((lowest, highest)) = &used.touched {
+            self.load.count(&[lowest, highest]);
+        }
         if reply.len() > REPLY_BYTES_MAX || !(run.writes || used.writes.is_empty()) {
             return declined();
         }
-        // A reader need not wait for a lock: it gets past it in a transaction.
-        if let Some(lock) = used.lock.filter(|_| run.writes) {
-            return Ok(refused(Why::Locked(lock)));
-        }
         if used.writes.is_empty() && !(run.writes && run.repeated) {
             return Ok(self.ran(reply, used.newest));
-        }
-        if self.is_full(around) && adds_data(&used.writes) {
-            return Ok(refused(Why::DisksFull(true)));
         }
         self.commit_program(run, used.writes, used.newest, reply, around)
     }
@@ -150,9 +176,9 @@ impl Group {
             0,
             Mutation { kind: MutationKind::Check.into(), key: run.key.clone(), ..Mutation::default() },
         );
-        let written = mutations(&writes)
-            .map_err(rules::Refusal::Invalid)
-            .and_then(|list| rules::write(rows, run.start, &list, true, self.served.max(newest)));
+        let written = mutations(&writes).map_err(rules::Refusal::Invalid).and_then(|list| {
+            rules::write(&mut Admitted(rows), run.start, &list, true, self.served.max(newest))
+        });
         written.map(|written| self.ran(reply, written.commit)).or_else(refusal_of)
     }
 

@@ -27,6 +27,26 @@ type Last = Arc<Mutex<Option<(u64, Instant)>>>;
 #[derive(Default)]
 pub(crate) struct Census([Last; SPACES]);
 
+fn last_of(call: &Call<'_>, db: u8) -> Last {
+    let space = usize::from(call.keys.space(db)) % SPACES;
+    call.state.others.as_ref().map(|others| others.census.0[space].clone()).unwrap_or_default()
+}
+
+/// The databases that may have keys. The counts of the others are forgotten.
+pub(crate) fn used(call: &Call<'_>) -> Answer<Vec<u8>> {
+    let all = 0..SPACES as u8;
+    let Some(others) = &call.state.others else { return Ok(all.collect()) };
+    let spaces = others.cluster.used_spaces()?;
+    let (used, empty): (Vec<u8>, Vec<u8>) = all.partition(|db| {
+        let space = call.keys.space(*db);
+        spaces.contains(&space) || call.keys.txn_ref().changes().concern(Table::Keys(space))
+    });
+    for db in empty {
+        *last_of(call, db).lock() = None;
+    }
+    Ok(used)
+}
+
 /// A count under way.
 struct Count {
     cursor: Box<dyn Cursor>,
@@ -44,9 +64,7 @@ impl Count {
         } else {
             txn.backend().scan_keys(table, &[], None)?
         };
-        let last =
-            call.state.others.as_ref().map(|others| others.census.0[usize::from(space) % SPACES].clone());
-        Ok(Self { cursor, now, keys: 0, last: last.unwrap_or_default() })
+        Ok(Self { cursor, now, keys: 0, last: last_of(call, db) })
     }
 
     /// Looks at up to `most` keys; true if there are no more.
@@ -72,9 +90,10 @@ impl Count {
 pub(crate) fn exact(call: &mut Call<'_>) -> Answer<Reply> {
     let mut count = Count::begin(call, call.db)?;
     if count.advance(if call.in_exec { u64::MAX } else { AT_ONCE })? {
+        *count.last.lock() = None;
         return Ok(Reply::count(count.keys));
     }
-    call.work(move || {
+    call.work_in_turn(move || {
         let keys = count.finish();
         Box::new(move |_| Ok(Reply::count(keys?)))
     })
@@ -82,11 +101,17 @@ pub(crate) fn exact(call: &mut Call<'_>) -> Answer<Reply> {
 
 /// The keys of a database: exact if they are few, else as last counted; `None` before the first count has ended.
 pub(crate) fn recent(call: &mut Call<'_>, db: u8) -> Answer<Option<u64>> {
+    let last = *last_of(call, db).lock();
+    if let Some((keys @ AT_ONCE.., until)) = last
+        && Instant::now() < until
+    {
+        return Ok(Some(keys));
+    }
     let mut count = Count::begin(call, db)?;
     if count.advance(AT_ONCE)? {
         return Ok(Some(count.keys));
     }
-    let (last, least) = (*count.last.lock(), count.keys);
+    let least = count.keys;
     // The census has one clone, and this count another.
     let is_running = Arc::strong_count(&count.last) > 2;
     if !is_running && last.is_none_or(|(_, until)| until <= Instant::now()) {

@@ -10,7 +10,6 @@ use nokv_core::Result;
 use super::leader::Needs;
 use super::{Batch, Later, Report};
 use crate::commands::{Entry, Flags};
-use crate::fail::Fail;
 use crate::server::client::{ClientRef, Close};
 use crate::server::exec::Server;
 use crate::server::room;
@@ -39,9 +38,10 @@ impl Forwarded {
         others.first().is_none_or(|first| first.region == self.region)
     }
 
-    /// Does their batch have room for it?
+    /// Does their batch have room for it? One that begins with a read takes no write, so that its replies are not stored.
     pub(crate) fn fits(&self, others: &[Self]) -> bool {
         others.len() < COMMANDS_MAX
+            && (!self.writes() || others.first().is_none_or(Self::writes))
             && others.iter().map(|other| other.bytes).sum::<usize>() + self.bytes <= BYTES_MAX
     }
 
@@ -129,8 +129,9 @@ impl Server {
         spent: Duration,
     ) -> (usize, bool) {
         let report = report.unwrap_or_else(|error| {
-            let reply = format!("-{}\r\n", Fail::from(error).line()).into_bytes();
-            Report { replies: vec![reply; commands.len()], ..Report::default() }
+            let mut report = Report::default();
+            commands.iter().for_each(|_| report.fail_next(error.clone()));
+            report
         });
         self.look_at_clock();
         let (db, done) = (client.borrow().db, report.replies.len().min(commands.len()));

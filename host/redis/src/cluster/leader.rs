@@ -23,6 +23,9 @@ use crate::store::backend::Backend;
 use crate::store::effects::Notice;
 use crate::store::keyspace::Keyspace;
 
+/// The replies of a batch that writes are stored. A read with a longer reply ends it, and comes again in a batch of reads.
+const STORED_READ_BYTES_MAX: usize = 128;
+
 /// Commands that run at a leader and can do with the rows of their keys.
 const OF_KEYS: &str = "bitcount bitpos decr decrby del exists expiretime get getbit getdel getex getrange getset hlen incr \
     incrby incrbyfloat llen mget mset msetnx pexpiretime pfadd pttl rename renamenx scard set setnx strlen substr touch ttl type \
@@ -82,7 +85,7 @@ impl Runner {
         spaces.swap(usize::from(batch.db) % SPACES, usize::from(batch.space) % SPACES);
         let mut keys = Keyspace::transient(backend, spaces, numbers);
         keys.effects().listened = batch.events;
-        let mut report = Report::default();
+        let (mut report, mut is_stored) = (Report::default(), false);
         for args in batch.commands.iter().take_while(|_| has_room()) {
             let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
             (self.state.counters.hits, self.state.counters.misses) = (0, 0);
@@ -94,6 +97,11 @@ impl Runner {
             };
             let mut written = Vec::new();
             reply.write(batch.protocol, &mut written);
+            if entry.is_some_and(|entry| entry.command.flags.has(Flags::WRITE)) {
+                is_stored = true;
+            } else if is_stored && written.len() > STORED_READ_BYTES_MAX {
+                break;
+            }
             report.replies.push(written);
             report.hits += self.state.counters.hits;
             report.misses += self.state.counters.misses;

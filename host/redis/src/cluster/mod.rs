@@ -12,8 +12,9 @@
 
 use std::pin::Pin;
 
-use nokv_core::Result;
+use nokv_core::{Error, Result};
 
+use crate::fail::Fail;
 use crate::resp::reply::Protocol;
 use crate::store::effects::{Class, Listeners};
 
@@ -34,6 +35,15 @@ pub trait Cluster: Send + Sync {
 
     /// Has the leader of a region run a batch, once. `key` is one of its keys.
     fn forward(&self, region: u64, key: &[u8], writes: bool, batch: Batch) -> Later<Result<Report>>;
+
+    /// No command is under way: the snapshot of the last one need not be kept.
+    fn rest(&self);
+
+    /// The spaces that have keys, expired ones included.
+    ///
+    /// # Errors
+    /// What the store met.
+    fn used_spaces(&self) -> Result<Vec<u8>>;
 
     /// Makes this server known to the others, or changes what they know of it.
     fn introduce(&self, card: &Card);
@@ -102,6 +112,14 @@ pub struct Report {
     pub misses: u64,
     /// Keys that expired.
     pub expired: u64,
+}
+
+impl Report {
+    /// Answers the next command with an error of the store.
+    pub fn fail_next(&mut self, error: Error) {
+        self.replies.push(format!("-{}\r\n", Fail::from(error).line()).into_bytes());
+        self.is_declined = false;
+    }
 }
 
 /// What a server says about itself.

@@ -188,6 +188,7 @@ impl Server {
     pub(crate) fn look_at_others(&mut self) {
         let is_busy = self.is_busy();
         let Some(others) = self.state.others.as_mut().filter(|_| !is_busy) else { return };
+        others.cluster.rest();
         if is_due(&mut others.expiries_asked, EXPIRIES_EVERY) {
             (0..SPACES as u8).for_each(|space| self.keys.expect_expiry(space, 0));
         }

@@ -6,7 +6,6 @@ use std::time::Instant;
 
 use super::{Answer, Call, Command, Flags, Reply, databases, expiring, figures};
 use crate::replication::LinkState;
-use nokv_core::formats::redis::SPACES;
 
 /// The commands.
 pub const COMMANDS: &[Command] = &[Command {
@@ -251,7 +250,7 @@ fn latency_stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
 }
 
 fn keyspace(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
-    for db in 0..SPACES as u8 {
+    for db in crate::cluster::census::used(call)? {
         // While keys are counted after a crash, nothing is said.
         if let Some(keys @ 1..) = databases::size(call, db)? {
             let (expires, ttl) = expiring::of(call, db)?;

@@ -6,11 +6,11 @@ use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use nokv_client::Bytes;
+use nokv_client::{Bytes, ClusterError};
 use nokv_db::{Error, Result};
 use nokv_proto::Message;
-use nokv_proto::v1::{RedisProgram, RedisReports};
-use nokv_raftstore::group::run::{Evaluator, NotAlone, ProgramRows};
+use nokv_proto::v1::{RedisProgram, RedisReport, RedisReports};
+use nokv_raftstore::group::run::{Evaluator, NotAlone, Obstacle, ProgramRows};
 use nokv_redis::cluster::leader::Runner;
 use nokv_redis::store::backend::{Backend, CommitError, Conditions, Cursor, Stored, Table, Unchanged};
 use nokv_redis::store::changes::Changes;
@@ -63,8 +63,15 @@ fn run_batches(
         let batch = messages::read_batch(batch)?;
         let numbers = number..number.checked_add(batch.commands.len() as u64)?;
         number = numbers.end;
-        let report = runner.run(&batch, Arc::new(region.clone()), (now, numbers), has_room);
-        reports.push(messages::write_report(report));
+        let mut report = runner.run(&batch, Arc::new(region.clone()), (now, numbers), has_room);
+        let obstacle = region.0.lock().rows.as_mut()?.take_obstacle();
+        let mut lock = Bytes::new();
+        match obstacle.filter(|_| report.is_declined) {
+            Some(Obstacle::Locked(met)) => lock = met.encode_to_vec().into(),
+            Some(Obstacle::DisksFull(id)) => report.fail_next(ClusterError::DisksFull(id).into()),
+            None => {}
+        }
+        reports.push(RedisReport { lock, ..messages::write_report(report) });
     }
     let rows = region.0.lock().rows.take()?;
     Some((rows, RedisReports { reports }.encode_to_vec().into()))

@@ -2,6 +2,7 @@
 //!
 //! 1. Reads have a lane of their own: they wait for no lock, and their replies are not stored.
 //! 2. A client has one batch at most, so `maxclients` bounds the queues.
+//! 3. A writing batch that meets a lock waits outside its lane. Then the server sends it again.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use nokv_client::{Bytes, Client, Net};
 use nokv_db::{Error, Result};
 use nokv_proto::Message;
-use nokv_proto::v1::{RedisBatch, RedisProgram, RedisReports};
+use nokv_proto::v1::{Lock, RedisBatch, RedisProgram, RedisReport, RedisReports};
 use nokv_redis::cluster::{Batch, Later, Report};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -30,11 +31,12 @@ const PAUSE_MS: u64 = 1000;
 
 /// A region, and whether the batches may write.
 type Name = (u64, bool);
+type Give = oneshot::Sender<Result<Report>>;
 
 struct Waiter {
     key: Bytes,
     batch: RedisBatch,
-    give: oneshot::Sender<Result<Report>>,
+    give: Give,
 }
 
 #[derive(Default)]
@@ -81,11 +83,35 @@ impl Lanes {
             let (batches, gives): (Vec<_>, Vec<_>) = waiters.into_iter().map(|w| (w.batch, w.give)).unzip();
             // The server may have ended.
             match self.run(key, name.1, batches).await {
-                Ok(reports) => {
-                    gives.into_iter().zip(reports).for_each(|(give, report)| drop(give.send(Ok(report))))
-                }
+                Ok(reports) => self.deliver(name.1, gives, reports),
                 Err(error) => gives.into_iter().for_each(|give| drop(give.send(Err(error.clone())))),
             }
+        }
+    }
+
+    fn deliver(&self, writes: bool, gives: Vec<Give>, reports: Vec<RedisReport>) {
+        let mut locked = BTreeMap::<Bytes, Vec<Give>>::new();
+        for (give, mut report) in gives.into_iter().zip(reports) {
+            // A reader gets past a lock in a transaction. A writer would wait there, and the whole server with it.
+            let waits = writes && !report.lock.is_empty();
+            report.declined &= !waits;
+            if waits && report.replies.is_empty() {
+                locked.entry(report.lock).or_default().push(give);
+            } else {
+                drop(give.send(Ok(messages::read_report(report))));
+            }
+        }
+        for (lock, gives) in locked {
+            let cluster = self.client.cluster().clone();
+            self.client.cluster().net().spawn(Box::pin(async move {
+                let gone = match Lock::decode(lock) {
+                    Ok(lock) => cluster.wait_for_lock(lock).await.map_err(Error::from),
+                    Err(_) => Err(Error::Unavailable("the leader's reply is malformed".to_owned())),
+                };
+                for give in gives {
+                    drop(give.send(gone.clone().map(|()| Report::default())));
+                }
+            }));
         }
     }
 
@@ -110,7 +136,7 @@ impl Lanes {
         Some(lane.waiting.drain(..count).collect())
     }
 
-    async fn run(&self, key: Bytes, writes: bool, batches: Vec<RedisBatch>) -> Result<Vec<Report>> {
+    async fn run(&self, key: Bytes, writes: bool, batches: Vec<RedisBatch>) -> Result<Vec<RedisReport>> {
         self.outage.check()?;
         let (cluster, count) = (self.client.cluster(), batches.len());
         let commands = batches.iter().map(|batch| batch.commands.len() as u32).sum();
@@ -118,11 +144,11 @@ impl Lanes {
         let ran = cluster.run(key, program, writes, if writes { commands } else { 0 }).await;
         let Some(reply) = ran.inspect_err(|error| self.outage.note(error, &self.client))? else {
             self.paused_until_ms.store(cluster.net().now_ms() + PAUSE_MS, Ordering::Relaxed);
-            return Ok((0..count).map(|_| Report { is_declined: true, ..Report::default() }).collect());
+            return Ok(vec![RedisReport { declined: true, ..RedisReport::default() }; count]);
         };
         let decoded = RedisReports::decode(reply).ok().filter(|decoded| decoded.reports.len() == count);
         let decoded =
             decoded.ok_or_else(|| Error::OutcomeUnknown("the leader's reply is malformed".to_owned()))?;
-        Ok(decoded.reports.into_iter().map(messages::read_report).collect())
+        Ok(decoded.reports)
     }
 }

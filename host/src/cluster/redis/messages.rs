@@ -46,11 +46,20 @@ pub(super) fn read_batch(batch: RedisBatch) -> Option<Batch> {
 pub(super) fn write_report(report: Report) -> RedisReport {
     let Report { replies, is_declined, events, first_expiry, hits, misses, expired } = report;
     let events = events.into_iter().map(|(name, key)| RedisEvent { name, key: key.into() }).collect();
-    RedisReport { replies: each(replies), declined: is_declined, events, first_expiry, hits, misses, expired }
+    RedisReport {
+        replies: each(replies),
+        declined: is_declined,
+        events,
+        first_expiry,
+        hits,
+        misses,
+        expired,
+        lock: Bytes::new(),
+    }
 }
 
 pub(super) fn read_report(report: RedisReport) -> Report {
-    let RedisReport { replies, declined, events, first_expiry, hits, misses, expired } = report;
+    let RedisReport { replies, declined, events, first_expiry, hits, misses, expired, .. } = report;
     let events = events.into_iter().map(|event| (event.name, event.key.into())).collect();
     Report { replies: each(replies), is_declined: declined, events, first_expiry, hits, misses, expired }
 }

@@ -34,9 +34,9 @@ impl Outage {
     /// Looks at an error of an operation. If the cluster did not answer it, a thread asks until it does.
     pub(super) fn note(&self, error: &ClusterError, client: &Client) {
         let is_silent = match error {
-            ClusterError::OutcomeUnknown { .. } => true,
-            // Others hold a key, or a store has too much to do: it answers.
-            ClusterError::Locked { .. } | ClusterError::Busy(_) => false,
+            ClusterError::OutcomeUnknown { why, .. } => !matches!(**why, ClusterError::DisksFull(_)),
+            // Others hold a key, or a store has too much to do or no room: it answers.
+            ClusterError::Locked { .. } | ClusterError::Busy(_) | ClusterError::DisksFull(_) => false,
             other => other.next_step() == NextStep::TryAgain,
         };
         if !is_silent || self.0.lock().replace(error.clone()).is_some() {

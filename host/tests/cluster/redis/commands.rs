@@ -3,6 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
+use nokv::cluster::NodeOptions;
+use nokv_client::{ClusterError, delete, put};
+
 use super::world::{Redis, Server, World, await_programs, key, leader, move_leader, until};
 use crate::process::Cluster;
 
@@ -149,4 +152,41 @@ fn below_level_2_commands_are_transactions() {
     assert_eq!(server.connect().pipeline("INCR n\nINCR n\nGET n"), [":1", ":2", "2"]);
     let ran = world.client.wait(world.client.cluster().run(key("n"), Default::default(), true, 0));
     assert_eq!(ran.expect("an answer"), None);
+}
+
+#[test]
+fn full_disks_fail_only_commands_that_add_data() {
+    let world = World::with(1, |options| NodeOptions { reserve_bytes: Some(1 << 60), ..options });
+    await_programs(&world.client);
+    let write = |mutations| world.client.wait(world.client.cluster().write(mutations));
+    until("full disks", || {
+        matches!(write(vec![put(key("a"), "1")]), Err(ClusterError::DisksFull(_))).then_some(())
+    });
+    // Small rows may come with a delete.
+    write(vec![put(key("a"), "1"), put(key("b"), "2"), delete(key("c"))]).expect("a write");
+    let server = world.server();
+    let mut redis = server.connect();
+    assert!(redis.ask("APPEND a 1").contains("are full"));
+    let page = redis.ask("SCAN 0 COUNT 1");
+    let cursor = page[1..].strip_suffix(" [a]]").expect("the first key");
+    assert_eq!(redis.ask(&format!("SCAN {cursor}")), "[0 [b]]");
+    let replies = redis.pipeline("SET c 1\nDEL a\nGET b\nEXISTS a c");
+    assert!(replies[0].contains("are full"), "{replies:?}");
+    assert_eq!(replies[1..], [":1", "2", ":0"]);
+}
+
+#[test]
+fn an_idle_server_holds_no_snapshot() {
+    let history = Some(std::time::Duration::from_secs(2));
+    let world = World::with(1, |options| NodeOptions { history, ..options });
+    let (server, client) = (world.server(), &world.client);
+    assert_eq!(server.connect().ask("DBSIZE"), ":0");
+    let write = || client.wait(client.cluster().write(vec![put(key("a"), "1")]));
+    let at = write().expect("a write");
+    until("old versions go", || {
+        write().ok()?;
+        let read = client.wait(client.cluster().stored(at, &[key("a")]));
+        matches!(read, Err(ClusterError::HistoryGone(_))).then_some(())
+    });
+    assert_eq!(server.connect().ask("APPEND a 1"), ":2");
 }

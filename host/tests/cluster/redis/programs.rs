@@ -4,7 +4,9 @@ use nokv_client::{Bytes, Net};
 use nokv_proto::Message;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
-use nokv_proto::v1::{RedisBatch, RedisCommand, RedisProgram, RedisReports, Request, Run};
+use nokv_proto::v1::{
+    Prewrite, Ran, RedisBatch, RedisCommand, RedisProgram, RedisReports, Request, Rollback, Run,
+};
 
 use super::world::{World, key, leader, move_leader, until};
 
@@ -21,27 +23,32 @@ fn new_run(world: &World, lines: &str) -> Run {
     Run { start, key: key("a"), program: program(lines), writes: true, repeated: false }
 }
 
-/// The replies, and `declined` if a command was.
-fn send(world: &World, run: &Run) -> String {
+/// The first answer that is no refusal, from the leader of the key `a`.
+fn ask(world: &World, command: &Command) -> Answer {
     let (client, cluster) = (&world.client, world.client.cluster());
-    let reply = until("the program runs", || {
+    until("the command is taken", || {
         // A new leader wants to see a timestamp first.
         client.wait(cluster.write(vec![nokv_client::delete(key("b"))])).ok()?;
-        let (region, node) = leader(client, &world.addresses, &run.key);
+        let (region, node) = leader(client, &world.addresses, &key("a"));
         let address = &world.addresses[node];
         let request = Request {
             cluster: client.wait(cluster.status(address)).ok()?.cluster,
             region: region.id,
             region_version: region.version,
             timeout_ms: 10_000,
-            command: Some(Command::Run(run.clone())),
+            command: Some(command.clone()),
             ..Request::default()
         };
         match client.wait(async { Ok(cluster.net().call(address, request).await) }).ok()?.ok()?.answer? {
-            Answer::Ran(ran) => Some(ran.reply),
-            _ => None,
+            Answer::Refusal(_) => None,
+            answer => Some(answer),
         }
-    });
+    })
+}
+
+/// The replies, and `declined` if a command was.
+fn send(world: &World, run: &Run) -> String {
+    let Answer::Ran(Ran { reply, .. }) = ask(world, &Command::Run(run.clone())) else { panic!("no reply") };
     let report = RedisReports::decode(reply).expect("reports").reports.remove(0);
     let replies = String::from_utf8_lossy(&report.replies.concat()).replace("\r\n", " ");
     replies + if report.declined { "declined" } else { "" }
@@ -76,4 +83,32 @@ fn a_repeated_program_gets_its_first_reply_after_a_split_a_leader_change_and_a_m
         assert_eq!(ran.expect("an answer"), None);
     }
     assert_eq!(once("exists a"), ":0 ");
+}
+
+#[test]
+fn only_the_client_that_meets_a_lock_waits() {
+    let world = World::start(1);
+    let server = world.server();
+    let Run { start, key: primary, .. } = new_run(&world, "");
+    let mutations = vec![nokv_client::put(key("a"), "9")];
+    ask(&world, &Command::Prewrite(Prewrite { start, primary: primary.clone(), mutations, ttl_ms: 50_000 }));
+    assert_eq!(send(&world, &new_run(&world, "incr n\nincr a")), ":1 declined");
+    let mut waiting = [2, 3, 4].map(|nth| {
+        let mut redis = server.connect();
+        assert_eq!(redis.ask("INCR n\nINCR a"), format!(":{nth}"));
+        redis
+    });
+    assert_eq!(server.connect().pipeline("GET a\nINCR n"), ["nil", ":5"]);
+    ask(&world, &Command::Rollback(Rollback { start, primary, keys: vec![key("a")] }));
+    let mut replies = waiting.each_mut().map(super::world::Redis::reply);
+    replies.sort();
+    assert_eq!(replies, [":1", ":2", ":3"]);
+}
+
+#[test]
+fn the_long_reply_of_a_read_is_not_stored() {
+    let (world, page) = (World::start(1), "x".repeat(1000));
+    let run = new_run(&world, &format!("set page {page}\nstrlen page\nget page\nincr a"));
+    assert_eq!(send(&world, &run), "+OK :1000 ");
+    assert_eq!(world.server().connect().pipeline("INCR a\nGET page\nINCR a"), [":1", page.as_str(), ":2"]);
 }

@@ -55,6 +55,12 @@ fn blocked_clients_watches_and_counts_see_the_writes_of_another_server() {
     await_text(&mut two, "INFO keyspace", "db0:keys=2501,");
     assert_eq!(one.ask("SWAPDB 0 1"), "+OK");
     await_text(&mut two, "GET w", "nil");
+    assert_eq!(two.pipeline("SELECT 9\nSET a 1"), ["+OK"; 2]);
+    let info = two.ask("INFO keyspace");
+    assert!(
+        info.contains("db1:keys=2501,") && info.contains("db9:keys=1,") && !info.contains("db0"),
+        "{info}"
+    );
 }
 
 #[test]

@@ -70,11 +70,16 @@ impl World {
     }
 
     pub fn at_level(count: u64, level: Option<u32>) -> Self {
+        Self::with(count, |options| NodeOptions { level, ..options })
+    }
+
+    pub fn with(count: u64, change: impl Fn(NodeOptions) -> NodeOptions) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let (mut stores, mut nodes) = (Vec::<StoreInfo>::new(), Vec::new());
         for id in 1..=count {
             let options = NodeOptions::new(id, dir.path().join(id.to_string()));
-            let node = Node::start(NodeOptions { others: stores.clone(), level, ..options }).expect("a node");
+            let node =
+                Node::start(NodeOptions { others: stores.clone(), ..change(options) }).expect("a node");
             stores.push(StoreInfo { id, address: node.address().to_string(), ..StoreInfo::default() });
             nodes.push(node);
         }

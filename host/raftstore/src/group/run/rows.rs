@@ -12,6 +12,7 @@ use nokv_proto::Bytes;
 use nokv_proto::v1::{self, Mutation, MutationKind, Region, Value};
 
 use super::applied::Applied;
+use crate::group::call::adds_data;
 use crate::group::overlay::Overlay;
 use crate::refusal::lock_of;
 
@@ -31,6 +32,15 @@ impl From<nokv_db::Error> for NotAlone {
     }
 }
 
+/// A cause of [`NotAlone`] that would stop a writing transaction, too.
+#[derive(Debug)]
+pub enum Obstacle {
+    /// A row has this lock.
+    Locked(v1::Lock),
+    /// The region with this id takes only deletes.
+    DisksFull(u64),
+}
+
 /// A part of a range.
 #[derive(Debug, Default)]
 pub struct Page {
@@ -45,8 +55,8 @@ pub(super) struct Used {
     pub(super) writes: Vec<Mutation>,
     /// The newest version that it saw.
     pub(super) newest: u64,
-    /// A lock that it met.
-    pub(super) lock: Option<v1::Lock>,
+    /// The lowest and the highest key that it used.
+    pub(super) touched: Option<(Vec<u8>, Vec<u8>)>,
 }
 
 /// See the module.
@@ -59,7 +69,10 @@ pub struct ProgramRows {
     writes: BTreeMap<Bytes, Mutation>,
     spent: usize,
     newest: u64,
-    lock: Option<v1::Lock>,
+    touched: Option<(Vec<u8>, Vec<u8>)>,
+    /// The id of the region, if its disks are full.
+    full: Option<u64>,
+    obstacle: Option<Obstacle>,
 }
 
 fn value_of(write: &Mutation) -> Value {
@@ -73,6 +86,7 @@ impl ProgramRows {
         overlay: Arc<Overlay>,
         region: &Region,
         unix_ms: u64,
+        is_full: bool,
     ) -> Self {
         let (start, end) = (region.start.clone(), region.end.clone());
         Self {
@@ -84,12 +98,28 @@ impl ProgramRows {
             writes: BTreeMap::new(),
             spent: 0,
             newest: 0,
-            lock: None,
+            touched: None,
+            full: is_full.then_some(region.id),
+            obstacle: None,
         }
     }
 
     pub(super) fn finish(self) -> Used {
-        Used { writes: self.writes.into_values().collect(), newest: self.newest, lock: self.lock }
+        Used { writes: self.writes.into_values().collect(), newest: self.newest, touched: self.touched }
+    }
+
+    /// What stood in the way since the last call.
+    pub const fn take_obstacle(&mut self) -> Option<Obstacle> {
+        self.obstacle.take()
+    }
+
+    fn touch(&mut self, key: &[u8]) {
+        let (lowest, highest) = self.touched.get_or_insert_with(|| (key.to_vec(), key.to_vec()));
+        if key < lowest.as_slice() {
+            key.clone_into(lowest);
+        } else if key > highest.as_slice() {
+            key.clone_into(highest);
+        }
     }
 
     /// The cluster's time: that of the newest timestamp which the leader has seen.
@@ -112,12 +142,15 @@ impl ProgramRows {
         if *key < *self.start || (!self.end.is_empty() && *key >= *self.end) || key.len() > KEY_BYTES_MAX {
             return Err(NotAlone);
         }
+        self.touch(key);
         if self.writes.contains_key(key) {
             return Ok(());
         }
         let lock = self.overlay.lock(key).map_or_else(|| self.applied.lock(key), |lock| Ok(lock.clone()))?;
         let Some(lock) = lock else { return Ok(()) };
-        self.lock = Some(lock_of(key, &lock));
+        self.obstacle = Some(Obstacle::Locked(lock_of(key, &lock)));
+        // The reply may name the lock.
+        self.spend(key.len() + lock.primary.len())?;
         Err(NotAlone)
     }
 
@@ -153,6 +186,7 @@ impl ProgramRows {
             return Err(NotAlone);
         }
         self.spend(0)?;
+        self.touch(&start);
         let (mut found, mut bytes, mut last) = (BTreeMap::new(), self.spent, None);
         self.applied.values((&start, &end), reverse, &mut |key, value| {
             bytes += ROW_BYTES + key.len() + value.value.len();
@@ -183,6 +217,7 @@ impl ProgramRows {
         let own = self.writes.range::<[u8], _>((Included(&start[..]), Excluded(&end[..])));
         found.extend(own.map(|(key, write)| (key.clone(), value_of(write))));
         for (key, value) in &found {
+            self.touch(key);
             self.spend(key.len() + value.value.len())?;
             self.newest = self.newest.max(value.version);
         }
@@ -198,6 +233,12 @@ impl ProgramRows {
     /// # Errors
     /// [`NotAlone`].
     pub fn write(&mut self, writes: Vec<Mutation>) -> Result<(), NotAlone> {
+        if let Some(region) = self.full
+            && adds_data(&writes)
+        {
+            self.obstacle = Some(Obstacle::DisksFull(region));
+            return Err(NotAlone);
+        }
         for write in &writes {
             self.admit(&write.key)?;
             self.spend(write.key.len() + write.value.len())?;
