@@ -49,7 +49,7 @@ impl Forwarded {
         self.keys.iter().map(|at| &self.args[*at][..])
     }
 
-    const fn writes(&self) -> bool {
+    pub(crate) const fn writes(&self) -> bool {
         self.entry.command.flags.has(Flags::WRITE)
     }
 }

@@ -186,7 +186,7 @@ fn an_idle_server_holds_no_snapshot() {
     until("old versions go", || {
         write().ok()?;
         let read = client.wait(client.cluster().stored(at, &[key("a")]));
-        matches!(read, Err(ClusterError::HistoryGone(_))).then_some(())
+        matches!(read, Err(ClusterError::RolledBack)).then_some(())
     });
     assert_eq!(server.connect().ask("APPEND a 1"), ":2");
 }

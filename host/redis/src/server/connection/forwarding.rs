@@ -55,6 +55,11 @@ impl Forwarding {
         self.sent.as_ref().is_some_and(|resume| resume.get().is_none())
     }
 
+    /// Did a leader decline the request at this place?
+    pub(super) fn is_declined(&self, at: usize) -> bool {
+        self.declined == Some(at)
+    }
+
     /// Decides about the request at the place `at`. `may_share` says whether it could share a commit with those from a place on.
     pub(super) fn way(
         &mut self,
@@ -62,7 +67,7 @@ impl Forwarding {
         command: Option<Forwarded>,
         may_share: impl Fn(usize) -> bool,
     ) -> Way {
-        if std::mem::take(&mut self.shares_commit) || self.declined == Some(at) {
+        if std::mem::take(&mut self.shares_commit) || self.is_declined(at) {
             return if self.commands.is_empty() { Way::Here } else { Way::Behind };
         }
         match (command.filter(|command| command.goes_with(&self.commands)), self.places.first().copied()) {

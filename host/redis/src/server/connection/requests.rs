@@ -132,7 +132,13 @@ impl Link<'_> {
         if is_first && server.state.others.is_some() {
             let is_plain = || server.state.table.resolve(args).is_ok_and(|entry| entry.is_plain);
             let may_share = |from| from >= self.alone_to && is_plain();
-            match self.forwarding.way(self.taken, server.forwardable(self.client, args), may_share) {
+            let command = server.forwardable(self.client, args);
+            let reads = command.as_ref().is_some_and(|command| !command.writes());
+            match self.forwarding.way(self.taken, command, may_share) {
+                // It may have met a lock. Alone it gets past that; a commit shared with writes would wait.
+                Way::Here if reads && self.forwarding.is_declined(self.taken) => {
+                    self.alone_to = self.alone_to.max(self.taken + request.len);
+                }
                 Way::Here => {}
                 Way::Behind => return Step::End { is_more: false },
                 Way::Leader => return self.go_to(self.taken + request.len, Step::Ran),
