@@ -13,7 +13,7 @@ pub(crate) mod tinykv;
 pub mod tokens;
 
 pub use node::{Node, NodeError, NodeOptions};
-pub use nokv_client::{Change, Client, ClusterError, ClusterOptions, Feed, Position, Span, space};
+pub use nokv_client::{Change, Client, ClusterError, ClusterOptions, Feed, Position, ReadFrom, Span, space};
 pub use nokv_net::{CredentialFiles, Credentials};
 pub use nokv_proto::v1::StoreInfo;
 pub use nokv_raftstore::server::SnapshotCounters;
