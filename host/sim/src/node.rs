@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use nokv_db::{BuiltinIndex, Db, ManualClock, Options, Result};
+use nokv_db::{BuiltinIndex, Clock, Db, ManualClock, Options, Result};
 use nokv_proto::v1::StoreInfo;
 use nokv_raftstore::group::Now;
 use nokv_raftstore::group::raft::RaftOptions;
@@ -78,6 +78,7 @@ impl Node {
     /// What this store takes for the time.
     pub(crate) fn now(&self, time: u64) -> Now {
         let unix_ms = (super::world::EPOCH_MS + time).saturating_add_signed(self.skew_ms);
+        self.clock.advance_ms(time - self.clock.monotonic_ns() / 1_000_000);
         self.clock.set_unix_ms(unix_ms);
         Now { mono_ms: time, unix_ms }
     }

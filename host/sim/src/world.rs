@@ -10,7 +10,7 @@ use nokv_proto::{Bytes, Message};
 use nokv_raftstore::group::{Now, Permit, Reply, Ticket};
 use nokv_raftstore::read;
 use nokv_raftstore::snapshot::{Install, Receive};
-use nokv_raftstore::store::{Event, LEVEL, Outbox, Store};
+use nokv_raftstore::store::{Event, LEVEL, Outbox, Reclaim, Store};
 use nokv_vfs_mem::MemFs;
 
 use crate::dice::Dice;
@@ -560,6 +560,7 @@ impl World {
                 }
             }
         }
+        out.reclaims.into_iter().for_each(Reclaim::run);
         for (region, install) in out.installs {
             let after = 1 + self.dice.below(20);
             self.push(after, from, Due::Install(region, install));

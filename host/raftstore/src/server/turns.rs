@@ -1,12 +1,14 @@
 //! One turn of the store after the other.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use nokv_db::{Error, MemIndex, Result, Vfs};
 use nokv_proto::v1::refusal::Why;
+use tokio::sync::Mutex;
 use tokio::sync::mpsc::UnboundedReceiver;
-use tokio::task::yield_now;
+use tokio::task::{spawn_blocking, yield_now};
 use tokio::time::timeout_at;
 
 use super::census::Census;
@@ -24,6 +26,8 @@ struct Turns<V: Vfs, I: MemIndex> {
     store: Store<V, I>,
     inputs: Inputs,
     links: Links,
+    /// Held while the space of a removed replica is freed.
+    reclaiming: Arc<Mutex<()>>,
     since: Instant,
     /// Callers, and until when they wait.
     waiting: BTreeMap<Ticket, (Instant, ReplyTo)>,
@@ -43,7 +47,15 @@ pub(super) async fn run<V: Vfs, I: MemIndex>(
     links: Links,
     tick: Duration,
 ) -> Result<()> {
-    let mut turns = Turns { store, inputs, links, since: Instant::now(), waiting: BTreeMap::new(), last: 0 };
+    let mut turns = Turns {
+        store,
+        inputs,
+        links,
+        reclaiming: Arc::default(),
+        since: Instant::now(),
+        waiting: BTreeMap::new(),
+        last: 0,
+    };
     let result = turns.run(&mut receiver, tick).await;
     if let Err(error) = &result {
         tracing::error!(%error, "the store ends");
@@ -161,6 +173,13 @@ impl<V: Vfs, I: MemIndex> Turns<V, I> {
         self.inputs.set_cluster(self.store.cluster());
         for (region, install) in out.installs {
             snapshots::install(self.inputs.clone(), region, install);
+        }
+        for reclaim in out.reclaims {
+            let turn = self.reclaiming.clone().lock_owned();
+            tokio::spawn(async move {
+                let _turn = turn.await;
+                spawn_blocking(|| reclaim.run()).await
+            });
         }
         for (message, export) in out.snapshots {
             self.links.send_snapshot(&self.store, now, message, export);

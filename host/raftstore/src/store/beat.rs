@@ -144,7 +144,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let orders = self.groups.get_mut(&control::REGION).map(Group::orders).unwrap_or_default();
         for (store, order) in orders {
             if store == self.options.id {
-                self.order(now, &order)?;
+                self.order(now, &order, out)?;
             } else {
                 out.orders.push((store, order));
             }
@@ -153,12 +153,12 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 
     /// Does what the control region asks for.
-    pub(super) fn order(&mut self, now: Now, order: &Order) -> Result<()> {
+    pub(super) fn order(&mut self, now: Now, order: &Order, out: &mut Outbox<V, I>) -> Result<()> {
         if !self.wake_all(order.region) {
             return Ok(());
         }
         match (&order.what, self.groups.get_mut(&order.region)) {
-            (Some(What::Forget(peer)), _) => self.remove_group(order.region, *peer)?,
+            (Some(What::Forget(peer)), _) => self.remove_group(order.region, *peer, out)?,
             (Some(What::Merge(right)), _) => self.order_merge(order, *right),
             (_, Some(group)) => group.order(order, &around!(self, now))?,
             (_, None) => {}

@@ -66,6 +66,7 @@ mod removal;
 mod turn;
 
 pub use self::level::LEVEL;
+pub use self::removal::Reclaim;
 
 /// How a store is made.
 #[derive(Debug, Clone)]
@@ -135,6 +136,8 @@ pub struct Outbox<V: Vfs, I: MemIndex = BuiltinIndex> {
     pub snapshots: Vec<(GroupMessage, Export<V, I>)>,
     /// To run, on any thread; then tell by [`Event::Installed`].
     pub installs: Vec<(u64, Install<V, I>)>,
+    /// To run, on any thread, one at a time.
+    pub reclaims: Vec<Reclaim<V, I>>,
     /// To answer.
     pub replies: Vec<(Ticket, Reply)>,
     /// To tell all other stores.
@@ -149,6 +152,7 @@ impl<V: Vfs, I: MemIndex> Default for Outbox<V, I> {
             messages: Vec::new(),
             snapshots: Vec::new(),
             installs: Vec::new(),
+            reclaims: Vec::new(),
             replies: Vec::new(),
             beat: None,
             orders: Vec::new(),
@@ -294,7 +298,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         match event {
             Event::Tick => self.tick(now, out),
             Event::Call(ticket, request) => self.call(now, ticket, request, out),
-            Event::Raft(batch) => self.receive(now, batch),
+            Event::Raft(batch) => self.receive(now, batch, out),
             Event::Unreachable(store) => {
                 for region in self.running.keys().filter(|id| !self.installing.contains_key(id)) {
                     let Some(group) = self.groups.get_mut(region) else { continue };

@@ -13,7 +13,7 @@ use nokv_proto::v1::{
     GroupMessage, KnownDisk, Peer, PeerState, RaftBatch, RaftMembers, RaftVote, Region, StoreIdentity,
 };
 
-use super::Store;
+use super::{Outbox, Store};
 use crate::group::raft::{HardState, Place, Raft, Start};
 use crate::group::{Group, Now};
 use crate::planted::{self, Bug};
@@ -24,7 +24,7 @@ use crate::{rows, snapshot};
 const CLOCK_MS: u64 = 10_000;
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    pub(super) fn receive(&mut self, now: Now, batch: RaftBatch) -> Result<()> {
+    pub(super) fn receive(&mut self, now: Now, batch: RaftBatch, out: &mut Outbox<V, I>) -> Result<()> {
         if batch.cluster == 0 {
             // It is told of this cluster with the next beat.
             let is_meant = batch.to_store == self.options.id && self.cluster() != 0;
@@ -74,7 +74,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
             self.addresses.insert(from.id, from.address);
         }
-        batch.orders.iter().try_for_each(|order| self.order(now, order))?;
+        batch.orders.iter().try_for_each(|order| self.order(now, order, out))?;
         batch.messages.into_iter().try_for_each(|message| self.receive_one(now, message))
     }
 

@@ -10,17 +10,39 @@
 //! 2. A replica made by a split goes on with the log that it had before a crash: the split is applied again then. So before anyone
 //!    relies on that log, the old region's says that the split is committed.
 
-use nokv_db::{MemIndex, RecordKind, Result, Seq, Vfs, WriteBatch};
+use nokv_db::{CfId, Db, MemIndex, RecordKind, Result, Seq, Vfs, WriteBatch};
 use nokv_proto::Message;
-use nokv_proto::v1::{AppliedState, PeerState, RaftEntry, RaftVote, RemovedPeer};
+use nokv_proto::v1::{AppliedState, PeerState, RaftEntry, RaftVote, Region, RemovedPeer};
 
 use super::beat::LOST_TICKS;
 use super::init::BEFORE;
 use super::open::Logged;
-use super::{Record, Store};
+use super::{Outbox, Record, Store};
 use crate::group::Group;
 use crate::group::raft::Start;
+use crate::region::upper;
 use crate::{rows, snapshot};
+
+/// Less than this is left to the engine's own compactions.
+const RECLAIM_BYTES_MIN: u64 = 1 << 20;
+
+/// Frees the space of a removed replica. By itself the engine would get to it only when much else is written.
+pub struct Reclaim<V: Vfs, I: MemIndex> {
+    db: Db<V, I>,
+    range: Region,
+}
+
+impl<V: Vfs, I: MemIndex> Reclaim<V, I> {
+    /// Compacts the range. If that fails, the space only comes back later.
+    pub fn run(self) {
+        let (start, end) = (&self.range.start[..], upper(&self.range));
+        if self.db.engine().approximate_size(CfId::DEFAULT, start, end) >= RECLAIM_BYTES_MIN
+            && let Err(error) = self.db.compact_range(CfId::DEFAULT, Some(start), end)
+        {
+            tracing::warn!(region = self.range.id, %error, "the space of a removed replica was not freed");
+        }
+    }
+}
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// The replica that a split makes here, unless it is here, or was removed before. Its rows come into the batch of the split.
@@ -66,7 +88,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 
     /// Removes a replica with its data. On a full disk it stays until the control region says so again.
-    pub(super) fn remove_group(&mut self, region: u64, peer: u64) -> Result<()> {
+    pub(super) fn remove_group(&mut self, region: u64, peer: u64, out: &mut Outbox<V, I>) -> Result<()> {
         let Some(group) = self.groups.get(&region).filter(|group| group.peer() == peer) else {
             return Ok(());
         };
@@ -79,6 +101,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         rows::remove_peer(&mut batch, RemovedPeer { region, peer })?;
         let Some(seq) = self.try_write(&batch)? else { return Ok(()) };
         tracing::info!(region, peer, "a replica was removed");
+        out.reclaims.push(Reclaim { db: self.db.clone(), range: group.region().clone() });
         self.bury(region, seq);
         self.flush_soon();
         Ok(())
