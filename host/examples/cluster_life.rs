@@ -131,8 +131,19 @@ impl Life {
         self.nodes.lock().unwrap().push(command.spawn().expect("nokv starts"));
     }
 
+    /// An overview without gaps: a new leader of the control region has yet to hear of the others.
     fn shape(&self) -> OverviewAnswer {
-        self.client.wait(self.client.cluster().overview()).expect("an overview")
+        let begun = Instant::now();
+        loop {
+            let shape = self.client.wait(self.client.cluster().overview()).expect("an overview");
+            let starts: BTreeSet<&[u8]> = regions(&shape).map(|region| &region.start[..]).collect();
+            let goes_on = |region: &Region| region.end.is_empty() || starts.contains(&region.end[..]);
+            if starts.contains(&[0][..]) && regions(&shape).all(goes_on) {
+                return shape;
+            }
+            assert!(begun.elapsed() < STUCK, "regions are missing: {shape:?}");
+            sleep(Duration::from_millis(100));
+        }
     }
 
     /// Writes a batch for each group of keys, from several threads.

@@ -13,17 +13,29 @@ pub(crate) struct Patience {
     until: u64,
     pauses: u32,
     hops: u32,
+    /// A try may take so many times as long as usual.
+    stretch: u64,
     denials: u32,
 }
 
 impl Patience {
     /// For an operation that begins now and may take so long.
     pub(crate) fn new<N: Net>(net: &N, ms: u64) -> Self {
-        Self { until: net.now_ms().saturating_add(ms), pauses: 0, hops: 0, denials: 0 }
+        Self { until: net.now_ms().saturating_add(ms), pauses: 0, hops: 0, stretch: 1, denials: 0 }
     }
 
     pub(crate) fn left_ms<N: Net>(&self, net: &N) -> u64 {
         self.until.saturating_sub(net.now_ms())
+    }
+
+    /// How long the next try may take.
+    pub(crate) fn try_ms<N: Net>(&self, net: &N, usual_ms: u64) -> u64 {
+        self.left_ms(net).min(usual_ms.saturating_mul(self.stretch)).max(1)
+    }
+
+    /// Gives further tries twice the time.
+    pub(crate) const fn stretch(&mut self) {
+        self.stretch = self.stretch.saturating_mul(2);
     }
 
     /// How often it has waited.

@@ -26,6 +26,8 @@ use crate::space::FIRST_KEY;
 
 /// The first page of each part in a round.
 const FIRST_PAGE_BYTES: usize = 64 << 10;
+/// Each later page.
+const PAGE_BYTES_MAX: usize = 4 << 20;
 /// Later pages of all parts together.
 const PAGES_BYTES: usize = 64 << 20;
 
@@ -139,7 +141,7 @@ impl<N: Net> Cluster<N> {
         Ok(Feed { cluster: self.clone(), position: from, at, parts, waiting: BTreeMap::new(), hold })
     }
 
-    async fn changes_of(&self, part: &Part, at: u64, bytes: usize) -> Result<(ChangeList, Position)> {
+    async fn changes_of(&self, part: &Part, at: u64, mut bytes: usize) -> Result<(ChangeList, Position)> {
         let (mut patience, mut reader) = (self.patience(), Reader::at(at));
         loop {
             let route = self.locate(&part.start, &mut patience).await?;
@@ -159,7 +161,14 @@ impl<N: Net> Cluster<N> {
                 }
                 Ok(_) => return Err(unfit()),
                 Err(Miss::Never(error)) => return Err(error),
-                Err(Miss::Again(again)) => self.go_on(again, &mut patience).await?,
+                Err(Miss::Again(again)) => {
+                    if again.lost {
+                        // The page may be too much for a slow store. The same try would then fail for ever.
+                        bytes = FIRST_PAGE_BYTES.max(bytes / 2);
+                        patience.stretch();
+                    }
+                    self.go_on(again, &mut patience).await?;
+                }
                 Err(Miss::Refused(Refused::Locked(lock))) => {
                     self.read_past(lock, &mut reader, &mut patience).await?;
                 }
@@ -222,7 +231,7 @@ impl<N: Net> Feed<N> {
     /// Reads a page of each part that stands at the feed's position.
     async fn read_hindmost(&mut self) -> Result<()> {
         let (cluster, at) = (&self.cluster, self.at);
-        let share = FIRST_PAGE_BYTES.max(PAGES_BYTES / self.parts.len().max(1));
+        let share = (PAGES_BYTES / self.parts.len().max(1)).clamp(FIRST_PAGE_BYTES, PAGE_BYTES_MAX);
         let mut reads = Vec::new();
         for (index, part) in self.parts.iter().enumerate() {
             if part.next == self.position {

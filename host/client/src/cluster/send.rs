@@ -163,7 +163,7 @@ impl<N: Net> Cluster<N> {
         patience: &Patience,
     ) -> std::result::Result<Answer, (ClusterError, bool)> {
         let net = &self.inner.net;
-        let ms = patience.left_ms(net).min(self.inner.options.try_ms).max(1);
+        let ms = patience.try_ms(net, self.inner.options.try_ms);
         request.timeout_ms = u32::try_from(ms).unwrap_or(u32::MAX);
         let silent = || Err(Unreachable { sent: true, why: format!("no answer within {ms} ms") });
         match within(net, ms, net.call(address, request)).await.unwrap_or_else(silent) {

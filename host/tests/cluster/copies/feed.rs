@@ -128,6 +128,23 @@ fn a_poll_reads_no_table_that_the_feed_has_passed_and_goes_on_after_a_restart() 
 }
 
 #[test]
+fn a_page_that_takes_longer_than_a_try_comes_all_the_same() {
+    let world = World::start(1, None);
+    let begin = Position::after(world.now());
+    // Above 100,000 keys the store also cuts the range into parts.
+    let keys: u64 = std::env::var("NOKV_FEED_KEYS").map_or(8000, |keys| keys.parse().unwrap());
+    let batches = keys / 2000;
+    let batch =
+        |first: u64| world.change((0..2000).map(|n| put(key(1000 + first + n * batches), "v")).collect());
+    let mut model: Vec<Change> = (0..batches).flat_map(batch).collect();
+    model.sort_by_cached_key(Position::behind);
+    let options = nokv_client::ClusterOptions { try_ms: 20, deadline_ms: 120_000, ..Default::default() };
+    let hasty = nokv_client::Client::new(&[world.address()], options).unwrap();
+    let mut feed = hasty.wait(hasty.cluster().changes_since(&Span::default(), begin)).unwrap();
+    assert_same(&world.drain(&mut feed), &model);
+}
+
+#[test]
 fn an_open_feed_holds_its_position_and_a_lost_one_is_an_error() {
     let world = World::start(1, Some(Duration::from_secs(2)));
     let early = world.write(vec![put(key(1), "early")]);
