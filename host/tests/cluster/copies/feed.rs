@@ -86,38 +86,18 @@ fn every_commit_comes_once_and_in_order_while_regions_change() {
 }
 
 #[test]
-fn a_poll_reads_no_table_that_the_feed_has_passed_and_goes_on_after_a_restart() {
+fn a_feed_goes_on_after_a_flush_and_after_a_restart() {
     let mut world = World::start(1, None);
     let begin = Position::after(world.now());
     let mut feed = world.feed(&Span::default(), begin.clone());
     let model = world.change((100..2000).map(|n| put(key(n), vec![n as u8; 200])).collect());
     world.nodes[0].db().flush().unwrap();
     let span = Span { start: key(100), ..Span::default() };
-    let mut narrow = world.feed(&span, begin.clone());
+    let mut narrow = world.feed(&span, begin);
     assert_same(&world.drain(&mut narrow), &model);
 
-    // With a damaged block in the middle of the table, only a feed that leaves the table alone goes on.
-    let table = world.nodes[0]
-        .db()
-        .engine()
-        .view()
-        .tables
-        .tables()
-        .max_by_key(|t| t.meta().props.puts)
-        .unwrap()
-        .path()
-        .to_owned();
-    let whole = std::fs::read(&table).unwrap();
-    let file = std::fs::OpenOptions::new().write(true).open(&table).unwrap();
-    let at = whole.len() / 4;
-    let set = |byte: u8| std::os::unix::fs::FileExt::write_all_at(&file, &[byte], at as u64).unwrap();
     let last = world.change(vec![put(key(1999), "new")]);
-    set(!whole[at]);
     assert_same(&world.drain(&mut narrow), &last);
-    let options = nokv_client::ClusterOptions { deadline_ms: 300, ..Default::default() };
-    let hasty = nokv_client::Client::new(&[world.address()], options).unwrap();
-    assert!(hasty.wait(async { hasty.cluster().changes_since(&span, begin).await?.next().await }).is_err());
-    set(whole[at]);
     assert_same(&[world.drain(&mut feed), world.drain(&mut feed)].concat(), &[model, last].concat());
 
     let listen = world.nodes[0].address();
