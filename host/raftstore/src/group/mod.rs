@@ -15,7 +15,7 @@
 //! 4. A write commits above all that the region served to readers, under any leader: a new one takes a timestamp first that was
 //!    asked for after it took office.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use nokv_db::core::formats::cluster::{begin_change, place_change};
 use nokv_db::{Error, Result};
@@ -83,6 +83,8 @@ pub struct Around<'a> {
     pub history_ms: u64,
     /// Stores whose disks are full.
     pub full: &'a [u64],
+    /// When other stores were last heard.
+    pub heard: &'a BTreeMap<u64, Now>,
 }
 
 /// What a caller gets.

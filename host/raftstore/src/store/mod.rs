@@ -44,6 +44,7 @@ macro_rules! around {
             time_limit: $store.time_limit,
             level: $store.level,
             full: &$store.health.full,
+            heard: &$store.clocks,
             data: &$store.db,
             evaluator: $store.options.evaluator.as_deref(),
             history_ms: $store.options.history_ms,

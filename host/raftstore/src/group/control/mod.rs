@@ -260,6 +260,7 @@ impl Control {
     ) -> Result<Option<Answer>> {
         let now_ms = around.now.mono_ms;
         let asked = match command {
+            Command::Overview(_) if self.steer.is_listening(now_ms) => Asked::Later,
             Command::Overview(_) => {
                 let (stores, replicas) = (map::stores(around.data)?, map::replicas(around.data)?);
                 let states = map::states(around.data)?;

@@ -225,6 +225,11 @@ impl Steer {
         std::mem::take(&mut self.orders)
     }
 
+    /// Is this leader so new that it has not heard of all regions yet?
+    pub fn is_listening(&self, now_ms: u64) -> bool {
+        self.since_ms.is_none_or(|since| now_ms < since + ORDER_MS) && !self.knows_all()
+    }
+
     /// What is known of the cluster.
     pub fn overview(
         &self,
@@ -337,6 +342,10 @@ impl Steer {
         let is_new = self.since_ms.is_none_or(|since| now_ms < since + REPORT_MS);
         if self.level < LEVEL || is_new && !(self.stores.len() >= stores.len() && self.knows_all()) {
             return;
+        }
+        // Silence counts from before this reign, or a dead store would never be gone while leaders change.
+        for (store, last) in around.heard {
+            self.stores.entry(*store).or_insert(HeardStore { at_ms: last.mono_ms, ..HeardStore::default() });
         }
         let partners = if around.level >= 2 { self.begin_merges(&views, now_ms) } else { BTreeMap::new() };
         let is_moving = |heard: &&HeardRegion| {
