@@ -436,8 +436,15 @@ fn quiet(clients: &mut Clients, notes: &Notes, options: &ClusterOptions) -> Resu
         Some(Ok(_)) => notes.end(0, at, Did::Set(value)),
         other => return Err(format!("no progress after the storm: {other:?}")),
     }
-    // Those who still work end.
+    // Those who still work end: what they did after the reads below would look lost.
     clients.run(2 * options.deadline_ms);
+    let end = clients.world.time() + STANDSTILL_MS;
+    while clients.is_busy() {
+        if clients.world.time() > end {
+            return Err("clients do not finish after the storm".to_owned());
+        }
+        clients.run(500);
+    }
     let names: Vec<(u64, Bytes)> = (0..KEYS).map(|at| (at, key('k', at))).collect();
     for (at, name) in names {
         let (reader, began) = (cluster.clone(), notes.begin(at, Did::Found(0)));
