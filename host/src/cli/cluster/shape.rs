@@ -246,13 +246,17 @@ impl Shape {
 
     pub(super) fn status(&self, out: &mut dyn Write) -> io::Result<()> {
         let (stores, regions) = (self.0.stores.len() as u64, self.0.regions.len() as u64);
+        // With too few stores, no region has as many as it is to have.
+        let most =
+            self.0.regions.iter().filter_map(|region| Some(region.region.as_ref()?.peers.len() as u64)).max();
+        let replicas = self.0.replicas.min(most.unwrap_or(u64::MAX));
         let things = crate::cli::output::things;
         writeln!(
             out,
             "{}, {} with {} each, {}",
             things(stores, "store"),
             things(regions, "region"),
-            things(self.0.replicas, "replica"),
+            things(replicas, "replica"),
             size(self.bytes())
         )?;
         let troubles = self.troubles();

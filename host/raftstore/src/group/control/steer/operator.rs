@@ -52,7 +52,7 @@ impl Steer {
             return if self.knows_all() { Asked::Done } else { Asked::Later };
         };
         if heard.region.start[..] <= [CONTROL_BYTE + 1][..] {
-            return Asked::Never("this region has no data on its left");
+            return Asked::Never("this region has no left neighbour to join: name the right one of two");
         }
         heard.merge_until = now_ms + ORDER_MS;
         Asked::Later
