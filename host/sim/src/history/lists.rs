@@ -1,0 +1,252 @@
+//! Is a history of transactions over lists one of strict snapshot isolation?
+//!
+//! Who may call it: tests whose lists start empty and that append a value to a key only once.
+//!
+//! 1. A transaction reads one snapshot and its own appends, also if it aborts later.
+//! 2. A snapshot has all that was acknowledged before the transaction began.
+//! 3. Of two committed writers of a key, one has the other in its snapshot. Write skew is allowed.
+//!
+//! The longest read of a key shows the order of its writers. A refusal is always right. Every anomaly is found if
+//! the history ends with a read of all keys; otherwise the order of the appends that nobody read is not judged.
+
+mod graph;
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use graph::{Edge, Graph};
+
+/// One thing that a transaction did.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Step {
+    /// It added an element at the end of a list.
+    Append {
+        /// Names the list.
+        key: u64,
+        /// The element.
+        value: u64,
+    },
+    /// It read a whole list.
+    Read {
+        /// Names the list.
+        key: u64,
+        /// What it found.
+        list: Vec<u64>,
+    },
+}
+
+/// What the client was told.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum End {
+    /// It committed, and the answer came at this time.
+    Committed(u64),
+    /// It has no effect, and never will.
+    Aborted,
+    /// It may have committed or not, or may still.
+    Unknown,
+}
+
+/// A transaction as its client saw it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Txn {
+    /// What it did, in order.
+    pub steps: Vec<Step>,
+    /// A time before it took its snapshot.
+    pub begun: u64,
+    /// How it ended.
+    pub end: End,
+}
+
+/// Why a history is refused. Shown as its name, a reason, and the transactions by their index in the history.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Anomaly(String);
+
+impl Anomaly {
+    fn new(history: &[Txn], name: &str, why: &str, txns: &[usize]) -> Self {
+        let txns: String = txns.iter().map(|at| format!("\n  T{at}: {:?}", history[*at])).collect();
+        Self(format!("{name}: {why}{txns}"))
+    }
+}
+
+impl fmt::Display for Anomaly {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for Anomaly {}
+
+/// Judges a history, which may be in any order.
+///
+/// # Errors
+/// The first anomaly found.
+pub fn check(history: &[Txn]) -> Result<(), Anomaly> {
+    let mut lists = BTreeMap::new();
+    for (at, txn) in history.iter().enumerate() {
+        for step in &txn.steps {
+            let (Step::Append { key, .. } | Step::Read { key, .. }) = *step;
+            lists.entry(key).or_insert_with(|| List { history, key, ..List::default() }).note(at, step)?;
+        }
+    }
+    let mut committed: Vec<bool> = history.iter().map(|txn| matches!(txn.end, End::Committed(_))).collect();
+    for list in lists.values_mut() {
+        list.find_order()?;
+        list.check_reads()?;
+        list.order.iter().for_each(|writer| committed[*writer] = true);
+    }
+    let mut graph = Graph::new(history);
+    for list in lists.values() {
+        list.check_losses(&committed)?;
+        list.add_edges(&committed, &mut graph);
+    }
+    graph.check()
+}
+
+/// All that the history says about one key. Transactions are indexes into the history.
+#[derive(Default)]
+struct List<'a> {
+    history: &'a [Txn],
+    key: u64,
+    /// The writer of each value.
+    writers: BTreeMap<u64, usize>,
+    /// The values of each writer.
+    appends: BTreeMap<usize, Vec<u64>>,
+    /// Each read, without the reader's own appends.
+    reads: Vec<(usize, &'a [u64])>,
+    longest: (usize, &'a [u64]),
+    /// The place of each value in the longest read.
+    places: BTreeMap<u64, usize>,
+    /// The writer of each place.
+    order: Vec<usize>,
+}
+
+impl<'a> List<'a> {
+    fn refuse(&self, name: &str, why: &str, txns: &[usize]) -> Result<(), Anomaly> {
+        Err(Anomaly::new(self.history, name, &format!("key {}: {why}", self.key), txns))
+    }
+
+    fn note(&mut self, txn: usize, step: &'a Step) -> Result<(), Anomaly> {
+        match step {
+            Step::Append { value, .. } => {
+                if let Some(other) = self.writers.insert(*value, txn) {
+                    return self.refuse("bad history", &format!("{value} is not unique"), &[other, txn]);
+                }
+                self.appends.entry(txn).or_default().push(*value);
+            }
+            Step::Read { list, .. } => {
+                let own = self.appends.get(&txn).map_or(&[][..], Vec::as_slice);
+                let Some(snapshot) = list.strip_suffix(own) else {
+                    return self.refuse("own writes", &format!("a read does not end in {own:?}"), &[txn]);
+                };
+                self.reads.push((txn, snapshot));
+                if snapshot.len() > self.longest.1.len() {
+                    self.longest = (txn, snapshot);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn find_order(&mut self) -> Result<(), Anomaly> {
+        let (reader, list) = self.longest;
+        for (place, value) in list.iter().enumerate() {
+            let writer = self.writer_of(*value, reader)?;
+            if self.places.insert(*value, place).is_some() {
+                return self.refuse("doubled element", &format!("{value} is there twice"), &[writer, reader]);
+            }
+            self.order.push(writer);
+        }
+        for (writer, values) in &self.appends {
+            for pair in values.windows(2) {
+                let name = match (self.places.get(&pair[0]), self.places.get(&pair[1])) {
+                    (None, Some(_)) => "lost element",
+                    (Some(first), Some(second)) if first > second => "incompatible order",
+                    _ => continue,
+                };
+                let why = format!("{} is not before {}", pair[0], pair[1]);
+                return self.refuse(name, &why, &[*writer, reader]);
+            }
+        }
+        Ok(())
+    }
+
+    /// The writer of a value that `reader` found in its snapshot.
+    fn writer_of(&self, value: u64, reader: usize) -> Result<usize, Anomaly> {
+        match self.writers.get(&value) {
+            None => self.refuse("invented element", &format!("nobody appended {value}"), &[reader])?,
+            Some(writer) if self.history[*writer].end == End::Aborted => {
+                self.refuse("G1a", &format!("{value} was read, but its writer aborted"), &[*writer, reader])?;
+            }
+            Some(_) => {}
+        }
+        Ok(self.writers[&value])
+    }
+
+    fn check_reads(&self) -> Result<(), Anomaly> {
+        for &(reader, list) in &self.reads {
+            if !self.longest.1.starts_with(list) {
+                list.iter().try_for_each(|value| self.writer_of(*value, reader).map(drop))?;
+                let why = "neither read is a prefix of the other";
+                return self.refuse("incompatible order", why, &[self.longest.0, reader]);
+            }
+            let Some(&writer) = self.order[..list.len()].last() else { continue };
+            if writer == reader {
+                return self.refuse("own writes", "its own append is in its snapshot", &[reader]);
+            }
+            if self.appends[&writer].last() != list.last() {
+                return self.refuse("G1b", "a read ends amid the appends of another", &[writer, reader]);
+            }
+        }
+        Ok(())
+    }
+
+    /// The appends that are in no snapshot, as (value, writer).
+    fn unread(&self) -> impl Iterator<Item = (&u64, &usize)> {
+        self.writers.iter().filter(|(value, _)| !self.places.contains_key(value))
+    }
+
+    fn check_losses(&self, committed: &[bool]) -> Result<(), Anomaly> {
+        let mut updaters = BTreeMap::new();
+        for &(txn, list) in &self.reads {
+            if committed[txn] && self.appends.contains_key(&txn) {
+                let first = *updaters.entry(list.len()).or_insert(txn);
+                if first != txn {
+                    return self.refuse("lost update", "both read one version and changed it", &[first, txn]);
+                }
+            }
+        }
+        let readers = self.reads.iter().map(|(txn, _)| (self.history[*txn].begun, *txn));
+        let Some((begun, reader)) = readers.max() else { return Ok(()) };
+        for (value, writer) in self.unread() {
+            if matches!(self.history[*writer].end, End::Committed(ended) if ended < begun) {
+                let why = format!("{value} was acknowledged and is in no later read");
+                return self.refuse("lost element", &why, &[*writer, reader]);
+            }
+        }
+        Ok(())
+    }
+
+    fn add_edges(&self, committed: &[bool], graph: &mut Graph<'_>) {
+        for pair in self.order.windows(2).filter(|pair| pair[0] != pair[1]) {
+            graph.add(Graph::commit(pair[0]), Edge::WriteWrite, Graph::snapshot(pair[1]));
+        }
+        // A moment after all snapshots that read this key, and before the commit of every unread append.
+        let beyond = graph.moment();
+        for (_, &writer) in self.unread().filter(|(_, writer)| committed[**writer]) {
+            graph.add(beyond, Edge::Then, Graph::commit(writer));
+            if let Some(last) = self.order.last() {
+                graph.add(Graph::commit(*last), Edge::WriteWrite, Graph::snapshot(writer));
+            }
+        }
+        for &(reader, list) in &self.reads {
+            if let Some(writer) = self.order[..list.len()].last() {
+                graph.add(Graph::commit(*writer), Edge::WriteRead, Graph::snapshot(reader));
+            }
+            let next = self.order.get(list.len()).map_or(beyond, |writer| Graph::commit(*writer));
+            graph.add(Graph::snapshot(reader), Edge::ReadWrite, next);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

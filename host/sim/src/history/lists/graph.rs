@@ -1,0 +1,155 @@
+//! What must have happened before what. A cycle is an anomaly.
+//!
+//! A transaction is two nodes: its snapshot and its commit. An anti-dependency runs from a snapshot to a commit, and
+//! every other dependency from a commit to a snapshot. So two anti-dependencies in a row form no path, and the cycles
+//! that are left are those that snapshot isolation forbids.
+
+use std::collections::VecDeque;
+
+use super::{Anomaly, End, Txn};
+
+/// From how many nodes of a cycle a simpler one is sought.
+const STARTS_MAX: usize = 32;
+
+/// Why one node comes before another. The search for cycles admits the kinds in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Edge {
+    /// From a snapshot to its own commit, or onward from a moment.
+    Then,
+    WriteWrite,
+    WriteRead,
+    RealTime,
+    /// An anti-dependency: the reader did not see the write.
+    ReadWrite,
+}
+
+/// Nodes, each with the edge that leaves it.
+type Cycle = Vec<(usize, Edge)>;
+
+pub struct Graph<'a> {
+    history: &'a [Txn],
+    edges: Vec<Vec<(usize, Edge)>>,
+}
+
+impl<'a> Graph<'a> {
+    /// The order of real time. A chain of moments, one for each answer, keeps its edges linear in number.
+    pub fn new(history: &'a [Txn]) -> Self {
+        let mut graph = Self { history, edges: vec![Vec::new(); 2 * history.len()] };
+        let mut events = Vec::new();
+        for (at, txn) in history.iter().enumerate() {
+            graph.add(Self::snapshot(at), Edge::Then, Self::commit(at));
+            events.push((txn.begun, false, at));
+            if let End::Committed(ended) = txn.end {
+                events.push((ended, true, at));
+            }
+        }
+        events.sort_unstable();
+        let mut now = graph.moment();
+        for (_, is_end, txn) in events {
+            if is_end {
+                let next = graph.moment();
+                graph.add(now, Edge::Then, next);
+                graph.add(Self::commit(txn), Edge::RealTime, next);
+                now = next;
+            } else {
+                graph.add(now, Edge::Then, Self::snapshot(txn));
+            }
+        }
+        graph
+    }
+
+    pub const fn snapshot(txn: usize) -> usize {
+        2 * txn
+    }
+
+    pub const fn commit(txn: usize) -> usize {
+        2 * txn + 1
+    }
+
+    /// A new node that belongs to no transaction.
+    pub fn moment(&mut self) -> usize {
+        self.edges.push(Vec::new());
+        self.edges.len() - 1
+    }
+
+    pub fn add(&mut self, from: usize, edge: Edge, to: usize) {
+        self.edges[from].push((to, edge));
+    }
+
+    pub fn check(&self) -> Result<(), Anomaly> {
+        let find = |up_to| Some((up_to, self.any_cycle(up_to)?));
+        let Some(any) = find(Edge::ReadWrite) else { return Ok(()) };
+        let simpler = [Edge::WriteWrite, Edge::WriteRead, Edge::RealTime];
+        let (up_to, nodes) = simpler.into_iter().find_map(find).unwrap_or(any);
+        let count = |cycle: &Cycle, kind| cycle.iter().filter(|(_, edge)| *edge == kind).count();
+        let starts = nodes.iter().step_by(nodes.len().div_ceil(STARTS_MAX));
+        let cycle = starts
+            .filter_map(|start| self.cycle_through(*start, up_to))
+            .min_by_key(|cycle| (count(cycle, Edge::ReadWrite), cycle.len()))
+            .expect("the nodes lie on a cycle");
+        let name = match (count(&cycle, Edge::ReadWrite), count(&cycle, Edge::WriteRead)) {
+            (0, 0) => "G0",
+            (0, _) => "G1c",
+            (1, _) => "G-single",
+            _ => "G-nonadjacent",
+        };
+        let txns: Vec<usize> = cycle.iter().map(|(node, _)| node / 2).collect();
+        let path: String = cycle.iter().map(|(node, edge)| format!("T{} -{edge:?}-> ", node / 2)).collect();
+        Err(Anomaly::new(self.history, name, &format!("{path}T{}", txns[0]), &txns))
+    }
+
+    /// The nodes of some cycle, by a depth-first search.
+    fn any_cycle(&self, up_to: Edge) -> Option<Vec<usize>> {
+        let mut untried: Vec<_> = self.edges.iter().map(|edges| edges.iter()).collect();
+        let mut depths = vec![None; self.edges.len()];
+        let mut path = Vec::new();
+        for root in 0..self.edges.len() {
+            path.push(root);
+            while let Some(&node) = path.last() {
+                depths[node] = Some(path.len() - 1);
+                match untried[node].find(|(_, edge)| *edge <= up_to) {
+                    Some(&(next, _)) => match depths[next] {
+                        Some(depth) => return Some(path.split_off(depth)),
+                        None => path.push(next),
+                    },
+                    None => {
+                        depths[node] = None;
+                        path.pop();
+                    }
+                }
+            }
+        }
+        None
+    }
+
+    /// The dependencies of the cycle through `start` that has the fewest anti-dependencies.
+    fn cycle_through(&self, start: usize, up_to: Edge) -> Option<Cycle> {
+        let mut reached_by = vec![None; self.edges.len()];
+        let (mut near, mut far) = (VecDeque::new(), VecDeque::new());
+        let mut node = start;
+        while reached_by[start].is_none() {
+            for &(to, edge) in self.edges[node].iter().filter(|(_, edge)| *edge <= up_to) {
+                match edge {
+                    Edge::Then => near.push_front((node, edge, to)),
+                    Edge::ReadWrite => far.push_back((node, edge, to)),
+                    _ => near.push_back((node, edge, to)),
+                }
+            }
+            node = loop {
+                if near.is_empty() {
+                    std::mem::swap(&mut near, &mut far);
+                }
+                let (from, edge, to) = near.pop_front()?;
+                if reached_by[to].is_none() {
+                    reached_by[to] = Some((from, edge));
+                    break to;
+                }
+            };
+        }
+        let back = |(node, _): &(usize, Edge)| reached_by[*node].filter(|_| *node != start);
+        let steps = std::iter::successors(reached_by[start], back);
+        let mut cycle: Cycle = steps.filter(|(_, edge)| *edge != Edge::Then).collect();
+        cycle.reverse();
+        Some(cycle)
+    }
+}

@@ -1,0 +1,243 @@
+//! `x+1` appends 1 to x, `x=12` reads [1, 2], `!` aborts, `?` gets no answer.
+//! Transactions with `|` between them overlap. Those after a `;` begin when those before it have ended.
+
+use super::*;
+use crate::Dice;
+
+const WRONG: &[(&str, &str)] = &[
+    ("G0", "x+1 y+1 | x+2 y+2 ; x=12 y=21"),
+    ("G0", "x+1 y+2 | y+1 z+2 | z+1 x+2 ; x=12 y=12 z=12"),
+    ("G0", "x+1 x+3 | x+2 ; x=123"),
+    ("G0", "x+1 ; x+2 ; x=21"),
+    ("G0", "x+1 y+1 ? | x+2 y+2 ? ; x=12 y=21"),
+    ("G1a", "x+1 ! | x=1"),
+    ("G1a", "x+1 ! ; x+2 ; x=12"),
+    ("G1a", "x+1 ! | x+2 x+3 | x=1 ; x=23"),
+    ("G1b", "x+1 x+2 | x=1"),
+    ("G1b", "x+1 x+2 ? | x=1 ; x=12"),
+    ("G1c", "x+1 y=1 | y+1 x=1"),
+    ("G1c", "x+1 y=1 | x+2 y+1 ; x=12"),
+    ("G1c", "x+1 z=1 | y+1 x=1 | z+1 y=1"),
+    ("G1c", "x=1 ; x+1"),
+    ("G-single", "x+1 y+1 | x= y=1"),
+    ("G-single", "x+1 | x= x=1"),
+    ("G-single", "x+1 ; x= ; x=1"),
+    ("G-single", "x+1 ? ; x=1 ; x="),
+    ("G-single", "x+1 y+1 ? ; x=1 ; y="),
+    ("G-single", "x+1 | x= x+2 ; x=12"),
+    ("G-single", "x+1 | x=1 y+1 | y=1 x="),
+    ("G-single", "x+1 y+1 | x=1 y= !"),
+    ("G-single", "x= y=1 ? | x+1 ; y+1"),
+    ("G-nonadjacent", "x+1 | y+1 | x=1 y= | x= y=1"),
+    ("G-nonadjacent", "x+1 | y+1 | z+1 | x=1 y= | y=1 z= | z=1 x="),
+    ("G-nonadjacent", "x+1 a+1 | y+1 b+1 | a+2 y= | b+2 x= ; a=12 b=12"),
+    ("lost update", "x= x+1 | x= x+2"),
+    ("lost update", "x+1 ; x=1 x+2 | x=1 x+3 ; x=13"),
+    ("lost update", "x+1 x=1 ? | x+2 x=2 ; x=12"),
+    ("lost element", "x+1 ; x="),
+    ("lost element", "x+1 ; x+2 ; x=2"),
+    ("lost element", "x+1 y+1 ; x=1 y="),
+    ("lost element", "x+1 x+2 ? ; x=2"),
+    ("doubled element", "x+1 ; x=11"),
+    ("doubled element", "x+1 ? ; x+2 ; x=121"),
+    ("invented element", "x=1"),
+    ("invented element", "x+1 ; y=1"),
+    ("incompatible order", "x+1 | x+2 | x=12 | x=21"),
+    ("incompatible order", "x+1 ? | x+2 ? ; x=1 ; x=2"),
+    ("incompatible order", "x+1 x+2 ; x=21"),
+    ("own writes", "x+1 x="),
+    ("own writes", "x+1 x+2 x=1"),
+    ("own writes", "x=1 x+1"),
+    ("own writes", "x+1 x=12 | x+2"),
+    ("bad history", "x+1 | x+1"),
+];
+
+const RIGHT: &[&str] = &[
+    // One after the other.
+    "",
+    "x=",
+    "x+1 ; x=1",
+    "x+1 ; x+2 ; x=12",
+    "x= x+1 x=1 x+2 x=12 ; x=12",
+    "x+1 y+1 ; x=1 y=1",
+    "x= x+1 ; x=1 x+2 ; x=12 x+3",
+    "x+1 ; x=1 ; x+2 ; x+3",
+    // Side by side.
+    "x+1 | x=",
+    "x+1 | x=1",
+    "x+1 | x= x= ; x=1",
+    "x+1 | x+2 ; x=21",
+    "x+1 y+1 | x+2 y+2 ; x=21 y=21",
+    "x+1 x+2 | x+3 ; x=312",
+    "x+1 y+1 | x= y= | x=1 y=1",
+    "x+1 | y+1 | x=1 y= | x=1 y=1",
+    "x=1 x+2 | x= x+1",
+    "x= x+1 | x+2 ; x=12",
+    // Write skew, and a reader that sees it.
+    "x= y+1 | y= x+1 ; x=1 y=1",
+    "x= y= x+1 | x= y= y+1",
+    "x= y+1 | y= z+1 | z= x+1",
+    "x= y= x+1 | y= y+1 | x= y=1 ; x=1",
+    // Aborts.
+    "x+1 ! ; x=",
+    "x+1 x=1 ! ; x+2 ; x=2",
+    "x= x+1 | x= x+2 ! ; x=1",
+    "x+1 ; x=1 y+1 ! ; y=",
+    // No answer.
+    "x+1 ? ; x=",
+    "x+1 ? ; x=1",
+    "x+1 ? ; x= ; x=1",
+    "x+1 ? ; x+2 ; x=21",
+    "x= x+1 x=1 ? | x= x+2 ; x=2",
+    "x+1 y+1 ? ; y= ; x=1 ; y=1",
+    "x=1 ? ; x+1",
+];
+
+fn parse(text: &str) -> Vec<Txn> {
+    let mut history = Vec::new();
+    for (phase, begun) in text.split(';').zip((0..).step_by(2)) {
+        for words in phase.split('|') {
+            let mut txn = Txn { steps: Vec::new(), begun, end: End::Committed(begun + 1) };
+            for word in words.split_whitespace().map(str::as_bytes) {
+                let key = word[0].into();
+                let list: Vec<u64> = word.iter().skip(2).map(|digit| (digit - b'0').into()).collect();
+                match word {
+                    b"!" => txn.end = End::Aborted,
+                    b"?" => txn.end = End::Unknown,
+                    [_, b'+', _] => txn.steps.push(Step::Append { key, value: list[0] }),
+                    [_, b'=', ..] => txn.steps.push(Step::Read { key, list }),
+                    _ => panic!("{words}"),
+                }
+            }
+            history.push(txn);
+        }
+    }
+    history
+}
+
+#[test]
+fn wrong_histories_are_refused_by_name() {
+    for (name, text) in WRONG {
+        let said = check(&parse(text)).expect_err(text).to_string();
+        assert!(said.starts_with(&format!("{name}: ")) && said.contains("\n  T"), "{text}: {said}");
+    }
+}
+
+#[test]
+fn right_histories_are_accepted() {
+    for text in RIGHT {
+        assert_eq!(check(&parse(text)), Ok(()), "{text}");
+    }
+}
+
+type Lists = BTreeMap<u64, Vec<u64>>;
+
+/// Runs the steps on `lists`, and returns them with what the reads found.
+fn run(steps: &[Step], lists: &mut Lists) -> Vec<Step> {
+    let step = |step: &Step| match *step {
+        Step::Read { key, .. } => Step::Read { key, list: lists.get(&key).cloned().unwrap_or_default() },
+        Step::Append { key, value } => {
+            lists.entry(key).or_default().push(value);
+            step.clone()
+        }
+    };
+    steps.iter().map(step).collect()
+}
+
+/// Tries every order of ends and every snapshot. `done` has the time of each answer and the lists after it.
+fn brute_force(left: &[&Txn], done: &mut Vec<(End, Lists)>) -> bool {
+    let fits = |at: usize| {
+        let (txn, rest) = (left[at], [&left[..at], &left[at + 1..]].concat());
+        let is_before = |end| matches!(end, End::Committed(ended) if ended < txn.begun);
+        if rest.iter().any(|other| is_before(other.end)) {
+            return false;
+        }
+        let oldest = done.iter().rposition(|(end, _)| is_before(*end)).unwrap_or(0);
+        let choices: &[bool] = match txn.end {
+            End::Committed(_) => &[true],
+            End::Aborted => &[false],
+            End::Unknown => &[true, false],
+        };
+        choices.iter().any(|&commits| {
+            let mut now = done[done.len() - 1].1.clone();
+            let has_snapshot = done[oldest..].iter().any(|(_, then)| {
+                let conflicts =
+                    |step: &Step| matches!(step, Step::Append { key, .. } if then.get(key) != now.get(key));
+                !(commits && txn.steps.iter().any(conflicts))
+                    && run(&txn.steps, &mut then.clone()) == txn.steps
+            });
+            if commits {
+                run(&txn.steps, &mut now);
+            }
+            done.push((txn.end, now));
+            let fits = has_snapshot && brute_force(&rest, done);
+            done.pop();
+            fits
+        })
+    };
+    left.is_empty() || (0..left.len()).any(fits)
+}
+
+fn draw_steps(dice: &mut Dice, txn: u64, keys: u64) -> Vec<Step> {
+    let values = 4 * txn..=4 * txn + dice.below(3);
+    let step = |value| match (dice.below(keys), dice.chance(500)) {
+        (key, true) => Step::Append { key, value },
+        (key, false) => Step::Read { key, list: Vec::new() },
+    };
+    values.map(step).collect()
+}
+
+/// A history of a database that takes old snapshots, mixes them, ignores conflicts and sometimes lies.
+fn draw_sloppy(dice: &mut Dice) -> Vec<Txn> {
+    let mut versions = vec![Lists::new()];
+    let mut history = Vec::new();
+    for at in 0..4 {
+        let mut old = |key| Some((key, versions[(at - dice.below(at + 1) / 2) as usize].get(&key)?.clone()));
+        let mut snapshot = (0..2).filter_map(&mut old).collect();
+        let steps = run(&draw_steps(dice, at, 2), &mut snapshot);
+        let begun = at + dice.below(4);
+        let (end, takes_effect) = match dice.below(8) {
+            0 => (End::Aborted, 100),
+            1 => (End::Unknown, 500),
+            _ => (End::Committed(begun + dice.below(4)), 970),
+        };
+        let mut now = versions[at as usize].clone();
+        if dice.chance(takes_effect) {
+            run(&steps, &mut now);
+        }
+        versions.push(now);
+        history.push(Txn { steps, begun, end });
+    }
+    let steps = run(&[0, 1].map(|key| Step::Read { key, list: Vec::new() }), &mut versions[4]);
+    history.push(Txn { steps, begun: 20, end: End::Committed(21) });
+    history
+}
+
+#[test]
+fn brute_force_agrees() {
+    let agreed = |history: &[Txn]| {
+        let txns: Vec<&Txn> = history.iter().collect();
+        let expected = brute_force(&txns, &mut vec![(End::Aborted, Lists::new())]);
+        assert_eq!(check(history).is_ok(), expected, "{history:?}");
+        expected
+    };
+    let right = (0..3000).filter(|seed| agreed(&draw_sloppy(&mut Dice::new(*seed)))).count();
+    assert!((600..2400).contains(&right), "{right}");
+    assert!(RIGHT.iter().all(|text| agreed(&parse(text))));
+    assert!(WRONG.iter().all(|(name, text)| *name == "bad history" || !agreed(&parse(text))));
+}
+
+#[test]
+fn one_stale_read_among_thousands_is_found_and_shown_briefly() {
+    let (mut dice, mut lists) = (Dice::new(1), Lists::new());
+    let txn = |at| {
+        let steps = run(&draw_steps(&mut dice, at, 50), &mut lists);
+        Txn { steps, begun: at, end: End::Committed(at + 5) }
+    };
+    let mut history: Vec<Txn> = (0..5000).map(txn).collect();
+    assert_eq!(check(&history), Ok(()));
+    let steps = vec![Step::Read { key: 0, list: lists[&0][..1].to_vec() }];
+    history.push(Txn { steps, begun: 2500, end: End::Committed(2501) });
+    let said = check(&history).unwrap_err().to_string();
+    assert!(said.starts_with("G-single") && said.contains("T5000") && said.lines().count() < 6, "{said}");
+}

@@ -1,0 +1,8 @@
+//! Checkers of what clients saw: [`is_linearizable`] for one key, [`lists`] for transactions.
+//!
+//! Who may call it: tests. Times are any numbers from one clock. Operations that share a moment overlap.
+
+pub mod lists;
+mod register;
+
+pub use register::{Did, Op, is_linearizable};

@@ -1,0 +1,99 @@
+//! `w1 0-3` writes 1 from time 0 to 3, `r1 4-5` reads it, `w2 6-` gets no answer.
+
+use super::*;
+use crate::Dice;
+
+fn parse(text: &str) -> Vec<Op> {
+    let op = |text: &str| {
+        let words: Vec<_> = text[1..].split([' ', '-']).map(|word| word.parse().ok()).collect();
+        let did = if text.starts_with('w') { Did::Set } else { Did::Found };
+        Op { did: did(words[0].unwrap()), begun: words[1].unwrap(), ended: words[2] }
+    };
+    text.split(", ").map(op).collect()
+}
+
+#[test]
+fn one_copy_could_have_answered_so() {
+    for text in [
+        "w1 0-9, r1 2-3, r1 4-5",
+        "w1 0-1, w2 2-, r1 3-4",
+        "w1 0-1, w2 2-, r2 3-4",
+        "w1 0-, w2 1-2, r2 3-4, r1 5-6",
+        "w1 0-1, r0 1-2",
+        "r7 0-",
+        "w1 0-5, w2 1-6, r2 2-3, r1 7-8",
+        "w0 0-, w0 0-, w1 1-2, r0 3-4, w2 5-6, r0 7-8",
+    ] {
+        assert!(is_linearizable(&parse(text)), "{text}");
+    }
+}
+
+#[test]
+fn no_single_copy_answers_so() {
+    for text in [
+        "w1 0-1, w2 2-3, r1 4-5",
+        "w1 0-9, r1 2-3, r0 4-5",
+        "r7 0-1",
+        "r1 0-1, w1 2-",
+        "w1 0-1, w0 2-3, r1 4-5",
+        "w1 0-, r1 1-2, w2 3-4, r1 5-6",
+        "w1 0-3, w2 0-3, r1 4-5, r2 4-5",
+        "w0 0-, w1 1-2, r0 3-4, w2 5-6, r0 7-8",
+    ] {
+        assert!(!is_linearizable(&parse(text)), "{text}");
+    }
+}
+
+/// Tries every order.
+fn brute_force(left: &[Op], value: u64) -> bool {
+    let Some(end) = left.iter().filter_map(|op| op.ended).min() else { return true };
+    (0..left.len()).filter(|at| left[*at].begun <= end).any(|at| {
+        let rest = [&left[..at], &left[at + 1..]].concat();
+        match left[at].did {
+            Did::Set(value) => brute_force(&rest, value),
+            Did::Found(found) => found == value && brute_force(&rest, value),
+        }
+    })
+}
+
+/// A right history. About `overlap` operations run at a time, and a fifth get no answer.
+fn draw(dice: &mut Dice, ops: u64, values: u64, overlap: u64) -> Vec<Op> {
+    let mut value = 0;
+    let op = |now| {
+        let ended = dice.chance(800).then(|| now + dice.below(overlap));
+        let mut did = Did::Found(value);
+        if dice.chance(500) {
+            let new = if dice.chance(100) { 0 } else { dice.below(values) };
+            did = Did::Set(new);
+            if ended.is_some() || dice.chance(500) {
+                value = new;
+            }
+        }
+        Op { did, begun: now - dice.below(overlap), ended }
+    };
+    (overlap..overlap + ops).map(op).collect()
+}
+
+#[test]
+fn brute_force_agrees() {
+    let mut right = 0;
+    for seed in 0..5000 {
+        let (mut dice, values) = (Dice::new(seed), 2 + seed % 3);
+        let mut history = draw(&mut dice, 10, values, 1 + seed % 4);
+        for _ in 0..2 {
+            history[dice.below(10) as usize].did = Did::Found(dice.below(values));
+        }
+        let expected = brute_force(&history, 0);
+        assert_eq!(is_linearizable(&history), expected, "{history:?}");
+        right += u32::from(expected);
+    }
+    assert!((1000..4000).contains(&right), "{right}");
+}
+
+#[test]
+fn a_long_history_with_open_writes_is_judged() {
+    let mut history = draw(&mut Dice::new(1), 10_000, u64::MAX, 8);
+    assert!(is_linearizable(&history));
+    history.extend(parse("w1 0-1, r1 20000-20001"));
+    assert!(!is_linearizable(&history));
+}
