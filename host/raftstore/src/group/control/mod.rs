@@ -12,7 +12,7 @@
 //! 2. Time follows the monotonic clock of the leader from the moment that it took office, and starts from what most stores
 //!    take for the time ([`crate::store`]): no wall clock moves it alone. Where that is behind the time of an earlier leader, it
 //!    goes on from there, at half the speed, until the two are one.
-//! 3. Callers move it by `AHEAD` at most.
+//! 3. The limit follows that time alone. Whatever callers ask for, timestamps are at most `WINDOW_MS` and two `AHEAD` beyond it.
 
 use std::collections::BTreeMap;
 
@@ -154,7 +154,7 @@ impl Control {
     pub fn renew(&mut self, now: Now, ops: &mut Vec<u8>) {
         let at = self.last.max(self.time(now));
         let is_short = at + (RENEW_MS << COUNTER_BITS) > self.limit || !self.waiting.is_empty();
-        let next = (self.time(now) + (WINDOW_MS << COUNTER_BITS)).max(self.last) + 2 * AHEAD;
+        let next = self.time(now) + (WINDOW_MS << COUNTER_BITS) + 2 * AHEAD;
         if is_short && self.proposed <= self.limit && next > self.limit {
             self.proposed = next;
             put(ops, TIME, &self.proposed.to_le_bytes());
