@@ -12,6 +12,8 @@ pub use bytes::{Buf, BufMut, Bytes};
 pub use prost::Message;
 pub use tonic;
 
+pub mod weight;
+
 /// Version 1 of the wire.
 #[allow(missing_docs, clippy::all, reason = "generated; the .proto files have the comments")]
 pub mod v1 {

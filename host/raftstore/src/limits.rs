@@ -47,14 +47,28 @@ const _: () = assert!(
 pub const MESSAGE_BYTES_MAX: usize = 32 << 20;
 /// Messages of groups that travel together; one always goes.
 pub const BATCH_BYTES: usize = 4 << 20;
-/// Commands of all callers that are under way.
-pub const CALL_BYTES_WAITING: usize = 256 << 20;
+/// Memory of the lists in a decoded request. [`ROWS_BYTES_MAX`] allows 262,144 mutations, which count 160 bytes each.
+pub const REQUEST_LISTS_BYTES_MAX: usize = 40 << 20;
+/// The same for a batch of another store: [`BATCH_BYTES`] of heartbeats, and a beat with [`REGIONS_MAX`] regions.
+pub const BATCH_LISTS_BYTES_MAX: usize = 224 << 20;
+/// Connections of clients, by default.
+pub const CLIENTS: usize = 4096;
+/// Memory for their requests and answers, by default. Commands in the store take a quarter at most.
+pub const CLIENT_BYTES: usize = 1 << 30;
+/// The least such memory: the largest request and the largest answer fit.
+pub const CLIENT_BYTES_MIN: usize = 128 << 20;
+/// One program may be in the store for so much of that memory: twice its largest reply.
+pub const CLIENT_BYTES_PER_PROGRAM: usize = 8 << 20;
+/// One large read may run for so much of it.
+pub const CLIENT_BYTES_PER_READ: usize = 32 << 20;
+/// File descriptors that a store keeps beside those of its tables: logs, compactions, snapshots, metrics, its own connections.
+pub const OWN_FILES: usize = 512;
 /// Commands of one stream whose answers have not left.
 pub const STREAM_BYTES_WAITING: usize = 64 << 20;
 /// The same as a number.
 pub const STREAM_CALLS_WAITING: usize = 8192;
-/// The programs among them. Their answers can be large, and are made whether the caller reads or not.
-pub const STREAM_RUNS_WAITING: usize = 256;
+/// A stream is not read from while more bytes of programs' answers wait for its caller.
+pub const STREAM_BACKLOG_BYTES: usize = 4 << 20;
 /// Messages of other stores that wait for a turn.
 pub const RAFT_BYTES_WAITING: usize = 256 << 20;
 /// Large reads of one caller that run at the same time.

@@ -96,7 +96,7 @@ impl<V: Vfs, I: MemIndex> Look<'_, V, I> {
             if value.version > self.handed && !planted::is(Bug::NobodyPasses) {
                 values.pass = values.pass.max(value.version);
             }
-            bytes += value.value.len();
+            bytes += limits::ROW_BYTES + value.value.len();
             values.values.push(value);
         }
         Ok(Answer::Values(values))

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use clap::builder::RangedU64ValueParser;
 
 use super::args::{Cli, Command};
 use super::service::ServiceArgs;
@@ -157,6 +158,14 @@ pub struct NodeArgs {
     /// Bytes of snapshots that the node sends and receives in a second, all together [default: 100 MiB]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1 << 20..))]
     pub snapshot_rate: Option<u64>,
+
+    /// Connections of clients; one more closes the one that was quiet for longest [default: 4096]
+    #[arg(long, value_name = "N", value_parser = RangedU64ValueParser::<usize>::new().range(16..))]
+    pub max_clients: Option<usize>,
+
+    /// Bytes of memory for the requests and answers of all clients [default: 1 GiB]
+    #[arg(long, value_name = "N", value_parser = RangedU64ValueParser::<usize>::new().range(128 << 20..))]
+    pub client_bytes: Option<usize>,
 
     /// Which clients it lets in.
     #[command(flatten)]

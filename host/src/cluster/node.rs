@@ -58,6 +58,10 @@ pub struct NodeOptions {
     pub require_client_cert: bool,
     /// Bytes of snapshots in a second, sent and received together, at least 1 MiB; `None`: 100 MiB.
     pub snapshot_rate: Option<u64>,
+    /// Connections of clients; `None`: 4,096.
+    pub max_clients: Option<usize>,
+    /// Memory for their requests and answers, at least 128 MiB; `None`: 1 GiB.
+    pub client_bytes: Option<usize>,
 }
 
 impl NodeOptions {
@@ -84,6 +88,8 @@ impl NodeOptions {
             tokens: None,
             require_client_cert: false,
             snapshot_rate: None,
+            max_clients: None,
+            client_bytes: None,
         }
     }
 
@@ -188,17 +194,19 @@ impl Node {
             history: options.history.unwrap_or(server.history),
             reserve_bytes: options.reserve_bytes.unwrap_or(server.reserve_bytes),
             level: options.level.unwrap_or(server.level),
+            clients: options.max_clients.unwrap_or(server.clients),
+            client_bytes: options.client_bytes.unwrap_or(server.client_bytes),
             raft: options.raft.unwrap_or(server.raft),
             ..server
         };
         let others = server.others.clone();
-        let server = Server::start_with(db.clone(), server, |routes, runtime, address| {
+        let server = Server::start_with(db.clone(), server, |runtime, address| {
             let wire = || Wire::with_credentials(runtime.clone(), credentials.clone());
             let own = from_inside(address);
             let all: Vec<String> =
                 [own.clone()].into_iter().chain(others.into_iter().map(|store| store.address)).collect();
             runtime.spawn(resolver::run(Cluster::new(wire(), &all, ClusterOptions::default()), locks));
-            super::tinykv::serve(routes, wire(), own, all, (db.clone(), options.first_id))
+            super::tinykv::serve(wire(), own, all, (db.clone(), options.first_id))
         })?;
         let node = Self { server, db };
         if let Some(found) = found

@@ -1,9 +1,10 @@
 //! The HTTP server: one named thread with a runtime of its own.
 //!
 //! 1. A connection carries one request, ends after [`CONNECTION_MAX`], and at most [`CONNECTIONS_MAX`] are open;
-//!    the others wait in the system's queue.
+//!    the oldest makes room for a new one, so silent ones keep nobody out.
 //! 2. A request's line and headers take at most [`REQUEST_BYTES_MAX`]; its body is not read.
 
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -27,8 +28,9 @@ use super::page::{self, PAGE, PARTS};
 use super::source::{HEALTH_KEY, Need, PROCESS_KEY, STATS_KEY, Source};
 use super::{MetricsOptions, ServeError, address, prometheus};
 
-/// Connections that are answered at once.
-const CONNECTIONS_MAX: usize = 16;
+/// Open connections, and those among them whose answers are being made.
+const CONNECTIONS_MAX: usize = 128;
+const ANSWERS_MAX: usize = 16;
 /// Request line and headers, in bytes.
 const REQUEST_BYTES_MAX: usize = 16 << 10;
 /// Header lines of a request.
@@ -82,7 +84,11 @@ impl MetricsServer {
             .build()
             .map_err(listen)?;
         let (stop, stopped) = oneshot::channel();
-        let state = Arc::new(State { source, allow_remote: options.allow_remote });
+        let state = Arc::new(State {
+            source,
+            allow_remote: options.allow_remote,
+            places: Semaphore::new(ANSWERS_MAX),
+        });
         let run = move || runtime.block_on(accept_until(stopped, listener, state));
         let thread =
             std::thread::Builder::new().name("nokv-metrics".to_owned()).spawn(run).map_err(listen)?;
@@ -111,6 +117,7 @@ impl Drop for MetricsServer {
 struct State {
     source: Box<dyn Source>,
     allow_remote: bool,
+    places: Semaphore,
 }
 
 async fn accept_until(stopped: oneshot::Receiver<()>, listener: TcpListener, state: Arc<State>) {
@@ -129,12 +136,8 @@ async fn accept(listener: TcpListener, state: Arc<State>) -> io::Error {
         Ok(listener) => listener,
         Err(error) => return error,
     };
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let mut open = VecDeque::<tokio::task::JoinHandle<()>>::new();
     loop {
-        let place = match places.clone().acquire_owned().await {
-            Ok(place) => place,
-            Err(closed) => return io::Error::other(closed),
-        };
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
@@ -143,11 +146,19 @@ async fn accept(listener: TcpListener, state: Arc<State>) -> io::Error {
                 continue;
             }
         };
+        open.retain(|connection| !connection.is_finished());
+        if open.len() >= CONNECTIONS_MAX
+            && let Some(oldest) = open.pop_front()
+        {
+            oldest.abort();
+            let _ = oldest.await;
+        }
         let state = state.clone();
-        tokio::spawn(async move {
+        open.push_back(tokio::spawn(async move {
             let service = service_fn(move |request| {
                 let state = state.clone();
                 async move {
+                    let _place = state.places.acquire().await;
                     let asked = state.route(&request);
                     Ok::<_, Infallible>(state.answer(asked).await)
                 }
@@ -164,8 +175,7 @@ async fn accept(listener: TcpListener, state: Arc<State>) -> io::Error {
                 Ok(Err(error)) => tracing::debug!(%error, "a metrics connection failed"),
                 Err(_) => tracing::debug!("a metrics connection took too long"),
             }
-            drop(place);
-        });
+        }));
     }
 }
 

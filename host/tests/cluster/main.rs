@@ -2,6 +2,8 @@
 #![allow(missing_docs)]
 
 mod copies;
+#[cfg(target_os = "linux")]
+mod edges;
 mod kills;
 mod operate;
 mod page;

@@ -15,7 +15,7 @@ use std::{fmt, io};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use tokio::sync::{Notify, watch};
-use tonic::metadata::MetadataMap;
+use tonic::codegen::http::HeaderMap;
 
 use super::reloaded::Reloaded;
 use super::{Caller, CredentialFiles, Credentials, Grant, Shown, invalid};
@@ -65,7 +65,7 @@ pub(super) struct Visitor {
     shown: Shown,
     /// The tokens that it has used, with the rights they had then.
     used: Mutex<Tokens>,
-    /// Told when a request is let in.
+    /// Told when the connection may stay.
     pub admitted: Notify,
 }
 
@@ -107,7 +107,7 @@ impl Gate {
     }
 
     /// Who sends a request with these headers, or why it is refused.
-    pub(super) fn admit(&self, visitor: &Visitor, headers: &MetadataMap) -> Result<Caller, &'static str> {
+    pub(super) fn admit(&self, visitor: &Visitor, headers: &HeaderMap) -> Result<Caller, &'static str> {
         match &visitor.shown {
             Shown::Plain if self.is_open() => return Ok(Caller::Store),
             Shown::Plain => return Err("the node accepts only TLS"),

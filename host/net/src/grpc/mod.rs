@@ -4,6 +4,9 @@
 //! credentials   what a process shows and trusts, and how it connects
 //! gate          whom a store lets in, and as what
 //! listen        a store's connections, from the handshake until their credentials are withdrawn
+//! seats         how many there may be, and how much memory they may hold
+//! connection    HTTP/2 on one of them
+//! call, inbound one gRPC call, and the messages that come with it
 //! rights        what a caller may do with which keys
 //! reloaded      files that may change while the process runs
 //! tls           handshakes
@@ -13,18 +16,24 @@ use std::io;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
+mod call;
+mod connection;
 mod credentials;
 mod gate;
+mod inbound;
 mod listen;
 mod reloaded;
 mod rights;
+mod seats;
 #[cfg_attr(not(feature = "tls"), path = "no_tls.rs")]
 mod tls;
 
+pub use call::{Call, Parcel, Service, Serving};
 pub use credentials::{ConnectError, Connection, CredentialFiles, Credentials};
 pub use gate::{Gate, TokenFile, TokenHash, Tokens, hash_token};
 pub use listen::serve;
 pub use rights::{Caller, Grant, Level, Right};
+pub use seats::{Account, Bounds, Held};
 
 /// The DNS name that makes a certificate that of a store. It has one label, so no wildcard matches it.
 pub const STORE_NAME: &str = "nokv-store";

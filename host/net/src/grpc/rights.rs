@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use tonic::{Request, Status};
+use tonic::Status;
 
 /// What may be done with a key. Each level includes those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,19 +58,11 @@ pub enum Caller {
 }
 
 impl Caller {
-    /// The caller of a request that came through [`crate::serve`].
-    ///
-    /// # Errors
-    /// It came another way.
-    pub fn of<T>(request: &Request<T>) -> Result<Self, Status> {
-        request.extensions().get().cloned().ok_or_else(|| Status::unauthenticated("the caller is unknown"))
-    }
-
     /// Refuses all but stores.
     ///
     /// # Errors
     /// It is a client.
-    pub fn require_store(&self) -> Result<(), Status> {
+    pub(super) fn require_store(&self) -> Result<(), Status> {
         match self {
             Self::Store => Ok(()),
             Self::Client | Self::Token(_) => Err(Status::permission_denied(format!(

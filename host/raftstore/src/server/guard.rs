@@ -53,7 +53,6 @@ pub(super) fn check(caller: &Caller, command: &Command) -> Result<(), String> {
 }
 
 /// Stands between the answers of a store and one caller.
-#[derive(Clone)]
 pub(super) struct Screen {
     pub caller: Caller,
     pub resolver: Option<mpsc::Sender<Lock>>,

@@ -4,30 +4,44 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
+use nokv_net::Held;
 use nokv_proto::v1::Request;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-use crate::group::Reply;
+use super::calls::ReplyTo;
 use crate::limits;
 use crate::store::Event;
 
 /// The bytes that something holds until it is done.
 pub(super) type Room = OwnedSemaphorePermit;
 
-/// Where a reply goes: the stream of the caller, and its number there.
-pub(super) struct ReplyTo {
-    pub id: u64,
-    pub stream: mpsc::UnboundedSender<(u64, Reply, Room)>,
-    /// Of the store: held until it has replied.
-    pub room: Room,
-    /// Of the stream: held until the answer leaves.
-    pub share: Room,
+/// What a command holds of the store: its bytes, and a place if its answer can be large.
+pub(super) type Rooms = (Room, Option<Room>);
+
+/// Bytes or places that are handed out in the order of the requests.
+#[derive(Clone)]
+pub(super) struct Pool {
+    free: Arc<Semaphore>,
+    size: usize,
+}
+
+impl Pool {
+    pub fn new(size: usize) -> Self {
+        let size = size.min(Semaphore::MAX_PERMITS);
+        Self { free: Arc::new(Semaphore::new(size)), size }
+    }
+
+    /// Waits for so much, or for the whole pool if that is less.
+    pub async fn take(&self, count: usize) -> Room {
+        let count = u32::try_from(count.min(self.size)).unwrap_or(u32::MAX);
+        self.free.clone().acquire_many_owned(count).await.expect("nobody closes it")
+    }
 }
 
 /// See the module.
 pub(super) enum Input {
-    Call { request: Request, to: ReplyTo, deadline: Instant },
-    Event(Event, Option<Room>),
+    Call { request: Request, to: ReplyTo, rooms: Rooms, deadline: Instant },
+    Event(Event, Option<(Room, Held)>),
     Stop,
 }
 
@@ -35,10 +49,8 @@ pub(super) enum Input {
 #[derive(Clone)]
 pub(super) struct Inputs {
     sender: mpsc::UnboundedSender<Input>,
-    /// Bytes of commands that are under way.
-    calls: Arc<Semaphore>,
     /// Bytes of messages of other stores that wait for a turn.
-    messages: Arc<Semaphore>,
+    pub messages: Pool,
     /// The store is to end.
     stopping: Arc<AtomicBool>,
     /// The cluster of the store, for those who meet it before its turns do.
@@ -51,8 +63,7 @@ pub(super) fn channel(cluster: u64) -> (Inputs, mpsc::UnboundedReceiver<Input>) 
     let (sender, receiver) = mpsc::unbounded_channel();
     let inputs = Inputs {
         sender,
-        calls: Arc::new(Semaphore::new(limits::CALL_BYTES_WAITING)),
-        messages: Arc::new(Semaphore::new(limits::RAFT_BYTES_WAITING)),
+        messages: Pool::new(limits::RAFT_BYTES_WAITING),
         traffic: super::Traffic::default(),
         stopping: Arc::default(),
         cluster: Arc::new(AtomicU64::new(cluster)),
@@ -60,25 +71,7 @@ pub(super) fn channel(cluster: u64) -> (Inputs, mpsc::UnboundedReceiver<Input>) 
     (inputs, receiver)
 }
 
-/// A request takes at least this much, however short it is.
-const BYTES_MIN: usize = 256;
-
-pub(super) async fn room(of: &Arc<Semaphore>, bytes: usize) -> Room {
-    let bytes = u32::try_from(bytes.max(BYTES_MIN)).unwrap_or(u32::MAX);
-    of.clone().acquire_many_owned(bytes).await.expect("nobody closes it")
-}
-
 impl Inputs {
-    /// Room for a command; waits until there is.
-    pub async fn room_for_call(&self, bytes: usize) -> Room {
-        room(&self.calls, bytes).await
-    }
-
-    /// Room for messages of another store; waits until there is.
-    pub async fn room_for_messages(&self, bytes: usize) -> Room {
-        room(&self.messages, bytes).await
-    }
-
     /// Gives it to the store; false if that has ended.
     pub fn send(&self, input: Input) -> bool {
         self.sender.send(input).is_ok()

@@ -4,6 +4,9 @@
 //!
 //! ```text
 //! service     streams of clients and of other stores     -> inputs
+//! calls       one stream of a client, with its bounds
+//! messages    weighed before they are decoded
+//! sense       what no store sends
 //! turns       inputs, one log record and one sync for all of them, outputs
 //! links       one stream to each other store             <- outputs
 //! guard       the rights that each command needs
@@ -26,9 +29,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nokv_db::{Db, Error, MemIndex, Result, Vfs};
-use nokv_net::Gate;
-use nokv_proto::tonic::service::Routes;
-use nokv_proto::v1::store_server::StoreServer;
+use nokv_net::{Bounds, Gate};
 use nokv_proto::v1::{Lock, StoreInfo};
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Handle};
@@ -38,16 +39,20 @@ use crate::group::raft::RaftOptions;
 use crate::limits;
 use crate::store::{LEVEL, Store, StoreOptions};
 
+mod calls;
 mod census;
 mod guard;
 mod input;
 mod links;
+pub mod messages;
+mod sense;
 mod service;
 mod snapshots;
 mod traffic;
 mod transfer;
 mod turns;
 
+use calls::Calls;
 use input::Inputs;
 use links::Links;
 use service::Service;
@@ -96,6 +101,10 @@ pub struct ServerOptions {
     pub reserve_bytes: u64,
     /// See [`StoreOptions::split_load`].
     pub split_load: u64,
+    /// Connections of clients.
+    pub clients: usize,
+    /// Memory for their requests and answers; at least [`limits::CLIENT_BYTES_MIN`].
+    pub client_bytes: usize,
 }
 
 impl ServerOptions {
@@ -121,6 +130,8 @@ impl ServerOptions {
             level: LEVEL,
             reserve_bytes: limits::RESERVE_BYTES,
             split_load: limits::SPLIT_LOAD,
+            clients: limits::CLIENTS,
+            client_bytes: limits::CLIENT_BYTES,
         }
     }
 
@@ -180,19 +191,18 @@ impl Server {
         db: Db<V, I>,
         options: ServerOptions,
     ) -> std::result::Result<Self, StartError> {
-        Self::start_with(db, options, |routes, _, _| routes)
+        Self::start_with(db, options, |_, _| Vec::new())
     }
 
-    /// [`Server::start`], with more services on its port: `more` adds them to those of the store. They run in the store's thread,
-    /// whose runtime it is given, so none may block. The address is where the store listens. Each request carries its
-    /// [`nokv_net::Caller`], whose rights the service has to check.
+    /// [`Server::start`], with more services on its port: `more` makes them. They run in the store's thread, whose runtime it is
+    /// given. The address is where the store listens.
     ///
     /// # Errors
     /// As [`Server::start`].
     pub fn start_with<V: Vfs, I: MemIndex>(
         db: Db<V, I>,
         options: ServerOptions,
-        more: impl FnOnce(Routes, Handle, SocketAddr) -> Routes,
+        more: impl FnOnce(Handle, SocketAddr) -> Vec<Box<dyn nokv_net::Service>>,
     ) -> std::result::Result<Self, StartError> {
         let listen = |source| StartError::Listen { address: options.listen, source };
         let runtime = Builder::new_current_thread().enable_all().build().map_err(StartError::Threads)?;
@@ -206,15 +216,17 @@ impl Server {
         let (parts, snapshots) = (Parts::new(db.clone(), budget.clone()), budget.counters.clone());
         runtime.spawn(parts.clone().sweep());
         let links = Links::new(inputs.clone(), options.gate.credentials().clone(), budget);
-        let service =
-            Service { db, id: options.id, inputs: inputs.clone(), parts, resolver: options.resolver };
-        let service = StoreServer::new(service)
-            .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(limits::MESSAGE_BYTES_MAX);
-        let services = more(Routes::new(service), runtime.handle().clone(), address);
+        let bounds = Bounds {
+            clients: options.clients,
+            client_bytes: options.client_bytes.max(limits::CLIENT_BYTES_MIN),
+            files: db.options().open_files_max.saturating_add(limits::OWN_FILES),
+        };
+        let calls = Calls::new(db, inputs.clone(), options.resolver, bounds.client_bytes);
+        let mut services = more(runtime.handle().clone(), address);
+        services.push(Box::new(Service { id: options.id, inputs: inputs.clone(), parts, calls }));
         let own = inputs.clone();
         let run = move || {
-            runtime.spawn(nokv_net::serve(listener, options.gate, services));
+            runtime.spawn(nokv_net::serve(listener, options.gate, services, bounds));
             let result = runtime.block_on(turns::run(store, receiver, own, links, options.tick));
             runtime.shutdown_timeout(Duration::from_secs(1));
             result

@@ -11,8 +11,9 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::{spawn_blocking, yield_now};
 use tokio::time::timeout_at;
 
+use super::calls::ReplyTo;
 use super::census::Census;
-use super::input::{Input, Inputs, ReplyTo};
+use super::input::{Input, Inputs, Rooms};
 use super::links::Links;
 use super::snapshots;
 use crate::group::{Now, Reply, Ticket};
@@ -30,12 +31,16 @@ struct Turns<V: Vfs, I: MemIndex> {
     reclaiming: Arc<Mutex<()>>,
     since: Instant,
     /// Callers, and until when they wait.
-    waiting: BTreeMap<Ticket, (Instant, ReplyTo)>,
+    waiting: BTreeMap<Ticket, (Instant, ReplyTo, Rooms)>,
+    /// Commands whose callers have given up, and until when they keep their room.
+    late: BTreeMap<Ticket, (Instant, Rooms)>,
     last: Ticket,
 }
 
 /// Between two looks at a full disk.
 const FULL_DISK_PAUSE: Duration = Duration::from_millis(200);
+/// A late command is still in its group, so a short timeout frees no room. A leader without a majority drops it about so soon.
+const LATE_ROOM: Duration = Duration::from_secs(2);
 /// How long the last answers have to leave.
 const LAST_WORDS: Duration = Duration::from_millis(100);
 
@@ -54,6 +59,7 @@ pub(super) async fn run<V: Vfs, I: MemIndex>(
         reclaiming: Arc::default(),
         since: Instant::now(),
         waiting: BTreeMap::new(),
+        late: BTreeMap::new(),
         last: 0,
     };
     let result = turns.run(&mut receiver, tick).await;
@@ -144,21 +150,23 @@ impl<V: Vfs, I: MemIndex> Turns<V, I> {
             Input::Call { to, deadline, .. } if deadline <= Instant::now() => {
                 to.send(Reply::Answer(refused(Why::Deadline(true))));
             }
-            Input::Call { request, to, deadline } => {
+            Input::Call { request, to, rooms, deadline } => {
                 self.last += 1;
-                self.waiting.insert(self.last, (deadline, to));
+                self.waiting.insert(self.last, (deadline, to, rooms));
                 self.store.step(now, Event::Call(self.last, request), out)?;
             }
         }
         Ok(true)
     }
 
-    /// Whoever waits longer than it wanted is told, and makes room for others. What it asked for may still happen.
+    /// Whoever waits longer than it wanted is told. What it asked for may still happen.
     fn refuse_late(&mut self) {
         let now = Instant::now();
-        let is_late = |(_, (deadline, _)): &(&Ticket, &(Instant, ReplyTo))| *deadline <= now;
-        let late: Vec<Ticket> = self.waiting.iter().filter(is_late).map(|(ticket, _)| *ticket).collect();
-        for (_, to) in late.into_iter().filter_map(|ticket| self.waiting.remove(&ticket)) {
+        self.late.retain(|_, (until, _)| *until > now);
+        let late = self.waiting.iter().filter(|(_, (deadline, ..))| *deadline <= now);
+        for ticket in late.map(|(ticket, _)| *ticket).collect::<Vec<_>>() {
+            let Some((_, to, rooms)) = self.waiting.remove(&ticket) else { continue };
+            self.late.insert(ticket, (now + LATE_ROOM, rooms));
             to.send(Reply::Answer(refused(Why::UnknownOutcome(true))));
         }
     }
@@ -166,8 +174,9 @@ impl<V: Vfs, I: MemIndex> Turns<V, I> {
     fn give_out(&mut self, now: Now, mut out: Outbox<V, I>) {
         let letters = self.store.letters(now, &mut out);
         for (ticket, reply) in out.replies {
-            if let Some((_, to)) = self.waiting.remove(&ticket) {
-                to.send(reply);
+            match self.waiting.remove(&ticket) {
+                Some((_, to, _)) => to.send(reply),
+                None => drop(self.late.remove(&ticket)),
             }
         }
         self.inputs.set_cluster(self.store.cluster());
@@ -188,16 +197,8 @@ impl<V: Vfs, I: MemIndex> Turns<V, I> {
     }
 
     fn refuse_all(&mut self, error: &Error) {
-        for (_, (_, to)) in std::mem::take(&mut self.waiting) {
+        for (_, (_, to, _)) in std::mem::take(&mut self.waiting) {
             to.send(Reply::Answer(refused(Why::Failed(error.to_string()))));
         }
-    }
-}
-
-impl ReplyTo {
-    /// A caller that has left does not mind.
-    fn send(self, reply: Reply) {
-        drop(self.room);
-        let _ = self.stream.send((self.id, reply, self.share));
     }
 }

@@ -131,6 +131,8 @@ impl<B: Backend> Session<'_, B> {
             tokens: args.access.tokens(),
             require_client_cert: args.access.require_client_cert,
             snapshot_rate: args.snapshot_rate,
+            max_clients: args.max_clients,
+            client_bytes: args.client_bytes,
             join: args.join.clone(),
             zone: args.zone.clone(),
             history: args.history,

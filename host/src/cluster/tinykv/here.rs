@@ -12,13 +12,13 @@ use std::sync::Arc;
 use nokv_client::space::default_key;
 use nokv_client::{Cluster, Net, Wire};
 use nokv_net::{Caller, Level};
-use nokv_proto::Bytes;
 use nokv_proto::pb::{Context, RegionEpoch, RegionMeta};
 use nokv_proto::tonic::Status;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{Get, Lock, Peer, Region, Request};
+use nokv_proto::{Bytes, Message};
 use parking_lot::Mutex;
 
 use super::errors::{self, Answered, Refused, Stop};
@@ -275,6 +275,7 @@ impl Visit<'_> {
                 ..Request::default()
             };
             let response = net.call(&self.here.address, request).await;
+            super::unary::count(response.as_ref().map_or(0, Message::encoded_len));
             let why = match response.map(|response| response.answer) {
                 Ok(Some(Answer::Refusal(refusal))) => refusal.why,
                 Ok(Some(answer)) => return Ok(Ok(answer)),

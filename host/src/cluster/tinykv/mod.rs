@@ -13,6 +13,7 @@
 //! ends        KvCommit, KvBatchRollback, KvResolveLock
 //! status      KvCheckTxnStatus
 //! service     the service of them
+//! unary       one call of either service, and its memory
 //! control, pd the control region, and the service `pb.PD`
 //! ```
 //! 1. What passes by itself is waited for, or is a region error: these clients give up after an error of gRPC.
@@ -21,12 +22,8 @@
 //!    the first key, and each key must be able to say what became of it.
 //! 4. The store sees these commands as the node's own. So the rights of the caller are checked here, when a request enters.
 
-use std::sync::Arc;
-
 use nokv_client::{Cluster, ClusterOptions, Wire};
-use nokv_proto::pb::pd_server::PdServer;
-use nokv_proto::pb::tiny_kv_server::TinyKvServer;
-use nokv_proto::tonic::service::Routes;
+use nokv_net::Service;
 
 mod control;
 mod ends;
@@ -39,6 +36,7 @@ mod reads;
 mod rows;
 mod service;
 mod status;
+mod unary;
 
 use control::Control;
 use here::{Here, PATIENCE_MS};
@@ -48,20 +46,17 @@ const AT_ONCE: usize = 64;
 /// The largest answer: these clients take 4 MiB unless they are told otherwise.
 const ANSWER_BYTES_MAX: usize = 32 << 20;
 
-/// Adds the services to those of the store at `own`. `addresses` are those of all known stores, this one first.
+/// The services for the store at `own`. `addresses` are those of all known stores, this one first.
 /// `db` is the store's database. No id below `first_id` is handed out.
 pub(super) fn serve(
-    routes: Routes,
     wire: Wire,
     own: String,
     addresses: Vec<String>,
     (db, first_id): (crate::Db, u64),
-) -> Routes {
+) -> Vec<Box<dyn Service>> {
     let options = ClusterOptions { deadline_ms: PATIENCE_MS, try_ms: PATIENCE_MS / 3, ..Default::default() };
     let cluster = Cluster::new(wire, &addresses, options);
     let control = Control::new(cluster.clone(), addresses, first_id);
     let here = Here::new(cluster, own, rows::Rows(db));
-    routes
-        .add_service(TinyKvServer::new(service::Service(Arc::new(here))))
-        .add_service(PdServer::new(pd::Service(Arc::new(control))))
+    vec![Box::new(service::Service(here)), Box::new(pd::Service(control))]
 }

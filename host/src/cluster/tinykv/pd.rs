@@ -3,24 +3,23 @@
 //! Stores of this release tell the cluster about themselves in their own way. So reports to this service are checked as NoKV 0.7
 //! checks them, and change nothing.
 
-use std::sync::Arc;
-
-use nokv_net::{Caller, Level};
-use nokv_proto::pb::pd_server::Pd;
+use nokv_net::{Call, Level, Serving};
+use nokv_proto::pb::pd_server::SERVICE_NAME;
 use nokv_proto::pb::{
     AllocIdRequest, AllocIdResponse, GetRegionByKeyRequest, GetRegionByKeyResponse, RegionHeartbeatRequest,
     RegionHeartbeatResponse, RemoveRegionRequest, RemoveRegionResponse, StoreHeartbeatRequest,
     StoreHeartbeatResponse, TsoRequest, TsoResponse,
 };
-use nokv_proto::tonic::{self, Request, Response, Status};
+use nokv_proto::tonic::Status;
 
 use super::control::Control;
+use super::unary;
 
 /// Timestamps or ids in one request.
 pub const COUNT_MAX: u64 = 1 << 16;
 
 /// See the module.
-pub struct Service(pub Arc<Control>);
+pub struct Service(pub Control);
 
 /// How many are asked for: none stands for one.
 fn count_of(count: u64) -> Result<u32, Status> {
@@ -33,27 +32,50 @@ fn check(id: u64, what: &str) -> Result<(), Status> {
 }
 
 /// Reports are for those who run the cluster. Time, ids and the map are for every client that was let in.
-fn require_admin<T>(request: &Request<T>) -> Result<(), Status> {
-    Caller::of(request)?.require_all(Level::Admin).map_err(Status::permission_denied)
+fn require_admin(call: &Call) -> Result<(), Status> {
+    call.caller().require_all(Level::Admin).map_err(Status::permission_denied)
 }
 
-#[tonic::async_trait]
-impl Pd for Service {
+impl nokv_net::Service for Service {
+    fn name(&self) -> &'static str {
+        SERVICE_NAME
+    }
+
+    fn message_bytes_max(&self) -> usize {
+        unary::REQUEST_BYTES_MAX
+    }
+
+    fn serve<'a>(&'a self, method: &str, call: &'a Call) -> Option<Serving<'a>> {
+        Some(match method {
+            "StoreHeartbeat" => Box::pin(unary::serve(call, |request| self.store_heartbeat(call, request))),
+            "RegionHeartbeat" => Box::pin(unary::serve(call, |request| self.region_heartbeat(call, request))),
+            "RemoveRegion" => Box::pin(unary::serve(call, |request| self.remove_region(call, request))),
+            "GetRegionByKey" => Box::pin(unary::serve(call, |request| self.get_region_by_key(request))),
+            "AllocID" => Box::pin(unary::serve(call, |request| self.alloc_id(request))),
+            "Tso" => Box::pin(unary::serve(call, |request| self.tso(request))),
+            _ => return None,
+        })
+    }
+}
+
+impl Service {
     async fn store_heartbeat(
         &self,
-        request: Request<StoreHeartbeatRequest>,
-    ) -> Result<Response<StoreHeartbeatResponse>, Status> {
-        require_admin(&request)?;
-        check(request.into_inner().store_id, "store")?;
-        Ok(Response::new(StoreHeartbeatResponse { accepted: true, operations: Vec::new() }))
+        call: &Call,
+        request: StoreHeartbeatRequest,
+    ) -> Result<StoreHeartbeatResponse, Status> {
+        require_admin(call)?;
+        check(request.store_id, "store")?;
+        Ok(StoreHeartbeatResponse { accepted: true, operations: Vec::new() })
     }
 
     async fn region_heartbeat(
         &self,
-        request: Request<RegionHeartbeatRequest>,
-    ) -> Result<Response<RegionHeartbeatResponse>, Status> {
-        require_admin(&request)?;
-        let told = request.into_inner().region.unwrap_or_default();
+        call: &Call,
+        request: RegionHeartbeatRequest,
+    ) -> Result<RegionHeartbeatResponse, Status> {
+        require_admin(call)?;
+        let told = request.region.unwrap_or_default();
         check(told.id, "region")?;
         if let Some(known) = self.0.region(&told.start_key).await? {
             let is_longer =
@@ -66,36 +88,37 @@ impl Pd for Service {
                 return Err(Status::failed_precondition("the region has a newer epoch"));
             }
         }
-        Ok(Response::new(RegionHeartbeatResponse { accepted: true }))
+        Ok(RegionHeartbeatResponse { accepted: true })
     }
 
     async fn remove_region(
         &self,
-        request: Request<RemoveRegionRequest>,
-    ) -> Result<Response<RemoveRegionResponse>, Status> {
-        require_admin(&request)?;
-        check(request.into_inner().region_id, "region")?;
-        Ok(Response::new(RemoveRegionResponse { removed: false }))
+        call: &Call,
+        request: RemoveRegionRequest,
+    ) -> Result<RemoveRegionResponse, Status> {
+        require_admin(call)?;
+        check(request.region_id, "region")?;
+        Ok(RemoveRegionResponse { removed: false })
     }
 
     async fn get_region_by_key(
         &self,
-        request: Request<GetRegionByKeyRequest>,
-    ) -> Result<Response<GetRegionByKeyResponse>, Status> {
-        let region = self.0.region(&request.into_inner().key).await?;
+        request: GetRegionByKeyRequest,
+    ) -> Result<GetRegionByKeyResponse, Status> {
+        let region = self.0.region(&request.key).await?;
         let not_found = region.is_none();
-        Ok(Response::new(GetRegionByKeyResponse { region, not_found }))
+        Ok(GetRegionByKeyResponse { region, not_found })
     }
 
-    async fn alloc_id(&self, request: Request<AllocIdRequest>) -> Result<Response<AllocIdResponse>, Status> {
-        let range = self.0.ids(count_of(request.into_inner().count)?).await?;
-        Ok(Response::new(AllocIdResponse { first_id: range.first, count: range.count.into() }))
+    async fn alloc_id(&self, request: AllocIdRequest) -> Result<AllocIdResponse, Status> {
+        let range = self.0.ids(count_of(request.count)?).await?;
+        Ok(AllocIdResponse { first_id: range.first, count: range.count.into() })
     }
 
-    async fn tso(&self, request: Request<TsoRequest>) -> Result<Response<TsoResponse>, Status> {
-        let count = count_of(request.into_inner().count)?;
+    async fn tso(&self, request: TsoRequest) -> Result<TsoResponse, Status> {
+        let count = count_of(request.count)?;
         let timestamp = self.0.timestamps(count).await?;
-        Ok(Response::new(TsoResponse { timestamp, count: count.into() }))
+        Ok(TsoResponse { timestamp, count: count.into() })
     }
 }
 

@@ -18,7 +18,7 @@ use nokv_proto::v1::{Get, Scan, Value};
 
 use super::errors::{self, Answered, Stop};
 use super::here::Visit;
-use super::{ANSWER_BYTES_MAX, AT_ONCE, keys};
+use super::{ANSWER_BYTES_MAX, AT_ONCE, keys, unary};
 
 /// As a version: the newest value.
 const NEWEST: u64 = u64::MAX;
@@ -27,10 +27,6 @@ const NEWEST: u64 = u64::MAX;
 const fn is_there(value: &Value, at: u64) -> bool {
     let is_expired = value.expires_at != 0 && value.expires_at <= unix_ms(at);
     value.version != 0 && !value.deleted && !is_expired
-}
-
-fn too_much() -> Stop {
-    Status::resource_exhausted("the answer is too large: ask for less").into()
 }
 
 /// How the store's `RolledBack` to a read is told.
@@ -91,7 +87,7 @@ impl Visit<'_> {
                 let response = response?;
                 bytes += response.value.len();
                 if bytes > ANSWER_BYTES_MAX {
-                    return Err(too_much());
+                    return Err(unary::too_much().into());
                 }
                 responses.push(response);
             }
@@ -134,9 +130,10 @@ impl Visit<'_> {
             };
             for pair in page.pairs {
                 let Some(value) = pair.value.filter(|value| is_there(value, at)) else { continue };
+                unary::count(2 * size_of::<Kv>());
                 bytes += pair.key.len() + value.value.len();
                 if bytes > ANSWER_BYTES_MAX {
-                    return Err(too_much());
+                    return Err(unary::too_much().into());
                 }
                 let (key, value) = (keys::outward(&pair.key), value.value);
                 kvs.push(Kv { key, value, version, ..Kv::default() });

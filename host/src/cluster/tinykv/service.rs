@@ -1,24 +1,23 @@
 //! The service `pb.TinyKv`: what every request has in common.
 
-use std::sync::Arc;
-
-use nokv_net::Caller;
 use nokv_net::Level::{Read, Write};
-use nokv_proto::pb::tiny_kv_server::TinyKv;
+use nokv_net::{Call, Caller, Serving};
+use nokv_proto::pb::tiny_kv_server::SERVICE_NAME;
 use nokv_proto::pb::{
     BatchGetResponse, Context, KvBatchGetRequest, KvBatchGetResponse, KvBatchRollbackRequest,
     KvBatchRollbackResponse, KvCheckTxnStatusRequest, KvCheckTxnStatusResponse, KvCommitRequest,
     KvCommitResponse, KvGetRequest, KvGetResponse, KvPrewriteRequest, KvPrewriteResponse,
     KvResolveLockRequest, KvResolveLockResponse, KvScanRequest, KvScanResponse, RegionError,
 };
-use nokv_proto::tonic::{self, Request, Response, Status};
+use nokv_proto::tonic::Status;
 use nokv_proto::{Bytes, pb};
 
 use super::errors::{Answered, Stop};
 use super::here::Here;
+use super::unary;
 
 /// See the module.
-pub struct Service(pub Arc<Here>);
+pub struct Service(pub Here);
 
 /// Both parts of a request have to be there.
 fn parts<T>(context: Option<Context>, request: Option<T>) -> Result<(Context, T), Status> {
@@ -130,27 +129,37 @@ impl Service {
 
 /// The methods of the service: their messages, and what answers them.
 macro_rules! methods {
-    ($($name:ident, $request:ident, $response:ident, $answer:ident;)*) => {
-        #[tonic::async_trait]
-        impl TinyKv for Service {
-            $(async fn $name(&self, request: Request<$request>) -> Result<Response<$response>, Status> {
-                let caller = Caller::of(&request)?;
-                let $request { context, request } = request.into_inner();
-                let (context, request) = parts(context, request)?;
-                let (response, region_error) = split(self.$answer(caller, &context, &request).await)?;
-                Ok(Response::new($response { response, region_error }))
-            })*
+    ($($name:literal, $request:ident, $response:ident, $answer:ident;)*) => {
+        impl nokv_net::Service for Service {
+            fn name(&self) -> &'static str {
+                SERVICE_NAME
+            }
+
+            fn message_bytes_max(&self) -> usize {
+                unary::REQUEST_BYTES_MAX
+            }
+
+            fn serve<'a>(&'a self, method: &str, call: &'a Call) -> Option<Serving<'a>> {
+                Some(match method {
+                    $($name => Box::pin(unary::serve(call, move |$request { context, request }| async move {
+                        let (context, request) = parts(context, request)?;
+                        let answered = self.$answer(call.caller().clone(), &context, &request).await;
+                        split(answered).map(|(response, region_error)| $response { response, region_error })
+                    })),)*
+                    _ => return None,
+                })
+            }
         }
     };
 }
 
 methods! {
-    kv_get, KvGetRequest, KvGetResponse, get;
-    kv_batch_get, KvBatchGetRequest, KvBatchGetResponse, batch_get;
-    kv_scan, KvScanRequest, KvScanResponse, scan;
-    kv_prewrite, KvPrewriteRequest, KvPrewriteResponse, prewrite;
-    kv_commit, KvCommitRequest, KvCommitResponse, commit;
-    kv_batch_rollback, KvBatchRollbackRequest, KvBatchRollbackResponse, rollback;
-    kv_resolve_lock, KvResolveLockRequest, KvResolveLockResponse, resolve;
-    kv_check_txn_status, KvCheckTxnStatusRequest, KvCheckTxnStatusResponse, check_txn;
+    "KvGet", KvGetRequest, KvGetResponse, get;
+    "KvBatchGet", KvBatchGetRequest, KvBatchGetResponse, batch_get;
+    "KvScan", KvScanRequest, KvScanResponse, scan;
+    "KvPrewrite", KvPrewriteRequest, KvPrewriteResponse, prewrite;
+    "KvCommit", KvCommitRequest, KvCommitResponse, commit;
+    "KvBatchRollback", KvBatchRollbackRequest, KvBatchRollbackResponse, rollback;
+    "KvResolveLock", KvResolveLockRequest, KvResolveLockResponse, resolve;
+    "KvCheckTxnStatus", KvCheckTxnStatusRequest, KvCheckTxnStatusResponse, check_txn;
 }

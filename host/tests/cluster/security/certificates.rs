@@ -1,9 +1,11 @@
 //! Who gets a connection, and how certificates change.
 
-use std::io::Read;
+use std::io::{BufRead, BufReader, Read};
 use std::net::TcpStream;
+use std::process::Stdio;
 
 use futures_util::stream::empty;
+use nokv_net::ConnectError;
 use nokv_proto::tonic::Code;
 use nokv_proto::v1::store_client::StoreClient;
 
@@ -135,10 +137,63 @@ fn silent_connections_are_closed_and_keep_nobody_out() {
     let silent: Vec<_> =
         (0..270).map(|_| TcpStream::connect(nodes[0].address()).expect("a connection")).collect();
     set(&client(&nodes[0], place.files("ca", "client", "")), &["a"], "1").expect("a write");
-    // The first ones have made room, and the others run out of time.
+    // They run out of time.
     for mut socket in silent {
         socket.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
         assert_eq!(socket.read(&mut [0]).expect("it is closed"), 0);
     }
     assert_eq!(get(&root, "a").expect("a read"), "1");
+}
+
+#[test]
+fn bad_certificates_of_stores_are_refused_in_both_directions() {
+    let place = Place::new();
+    place.certificate_of_year("past", 2001);
+    place.certificate_of_year("future", 2201);
+    place.authority("other");
+    place.certificate("foreign", "other", "nokv-store", 2);
+    let (nodes, root) = place.cluster(1);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    // What a store does to reach another one.
+    let link = |cert, address: &str| {
+        let credentials = Credentials::load(place.files("ca", cert, "")).expect("credentials");
+        runtime.block_on(async {
+            let connection = credentials.connect(address, Duration::from_secs(30)).await?;
+            StoreClient::new(connection).raft(empty()).await.map_err(ConnectError::from)
+        })
+    };
+    let address = nodes[0].address().to_string();
+    link("node", &address).expect("a good one");
+    for (cert, words) in [
+        ("past", "has expired"),
+        ("future", "not valid yet"),
+        ("foreign", "another authority"),
+        ("client", "name nokv-store"),
+    ] {
+        let own = Node::start(NodeOptions { credentials: place.files("ca", cert, ""), ..place.options(2) });
+        assert!(own.err().expect(cert).to_string().contains(words), "{cert}");
+        // No node starts with it, so another server shows it.
+        let line =
+            format!("s_server -accept 127.0.0.1:0 -naccept 1 -alpn h2 -cert {cert}.pem -key {cert}.key");
+        let mut server = Command::new("openssl")
+            .args(line.split(' '))
+            .current_dir(&place.0)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn()
+            .expect("openssl");
+        let mut lines = BufReader::new(server.stdout.take().expect("its output")).lines();
+        let at = lines.find_map(|line| Some(line.ok()?.strip_prefix("ACCEPT ")?.to_owned()));
+        let outward = link("node", &at.expect("it listens"));
+        let _ = server.kill();
+        server.wait().expect("it ends");
+        for result in [outward, link(cert, &address)] {
+            assert!(
+                matches!(&result, Err(ConnectError::Denied(why)) if why.contains(words)),
+                "{cert}: {result:?}"
+            );
+        }
+    }
+    set(&root, &["a"], "1").expect("a write");
 }

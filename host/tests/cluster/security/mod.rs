@@ -61,6 +61,17 @@ impl Place {
         self.openssl(&format!("x509 -req -in csr -extfile ext -CA {ca}.pem -CAkey {ca}.key -CAcreateserial -days {days} -out {name}.pem"));
     }
 
+    /// A store's certificate of the authority `ca` that is valid in one year only.
+    fn certificate_of_year(&self, name: &str, year: u32) {
+        self.request(name, "-out csr");
+        self.write("ext", "subjectAltName=DNS:nokv-store");
+        self.write("index", "");
+        self.write("cnf", "[own]\ndatabase=index\nserial=ca.srl\npolicy=any\n[any]\ncommonName=supplied\n");
+        let signer = "-config cnf -name own -cert ca.pem -keyfile ca.key -md sha256 -outdir .";
+        let dates = format!("-startdate {year}0101000000Z -enddate {year}1231000000Z");
+        self.openssl(&format!("ca -batch -notext {signer} {dates} -in csr -extfile ext -out {name}.pem"));
+    }
+
     /// The files of these names; an empty name is none.
     fn files(&self, ca: &str, cert: &str, token: &str) -> CredentialFiles {
         let file = |name: &str, ending| (!name.is_empty()).then(|| self.path(&format!("{name}.{ending}")));

@@ -9,15 +9,17 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use nokv_db::{Db, Error, MemIndex, Vfs};
-use nokv_proto::tonic::{Status, Streaming};
-use nokv_proto::v1::{Received, SnapshotPiece};
-use tokio::sync::{Mutex, mpsc};
+use nokv_net::Call;
+use nokv_proto::tonic::Status;
+use nokv_proto::v1::SnapshotPiece;
+use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
-use tokio_stream::wrappers::ReceiverStream;
 
-use super::{Budget, WINDOW};
+use super::Budget;
 use crate::limits;
+use crate::server::input::Inputs;
+use crate::server::messages::Arrived;
 use crate::snapshot::{self, Receive};
 
 struct Part<V: Vfs> {
@@ -30,53 +32,35 @@ struct Part<V: Vfs> {
 pub struct Parts<V: Vfs, I: MemIndex> {
     db: Db<V, I>,
     budget: Arc<Budget>,
-    by_peer: Mutex<BTreeMap<u64, Part<V>>>,
+    by_peer: Arc<Mutex<BTreeMap<u64, Part<V>>>>,
 }
 
 impl<V: Vfs, I: MemIndex> Parts<V, I> {
     pub fn new(db: Db<V, I>, budget: Arc<Budget>) -> Arc<Self> {
-        Arc::new(Self { db, budget, by_peer: Mutex::default() })
+        Arc::new(Self { db, budget, by_peer: Arc::default() })
     }
 
-    /// Takes the pieces of a stream. Each is acknowledged once it is written, the last one once the file is durable. A stream
-    /// that ends before that gives an error.
-    pub fn receive(
+    /// Takes the next piece of a call; true if it is the last one.
+    pub(in crate::server) async fn take(
         self: Arc<Self>,
-        cluster: u64,
-        mut pieces: Streaming<SnapshotPiece>,
-    ) -> ReceiverStream<Result<Received, Status>> {
-        let (acks, receiver) = mpsc::channel(WINDOW);
-        tokio::spawn(async move {
-            loop {
-                let is_whole = self.clone().take(cluster, &mut pieces).await;
-                let goes_on = matches!(is_whole, Ok(false));
-                if acks.send(is_whole.map(|_| Received {})).await.is_err() || !goes_on {
-                    return;
-                }
-            }
-        });
-        ReceiverStream::new(receiver)
-    }
-
-    /// Takes one piece; true if it is the last one.
-    async fn take(
-        self: Arc<Self>,
-        cluster: u64,
-        pieces: &mut Streaming<SnapshotPiece>,
+        inputs: &Inputs,
+        call: &Call,
     ) -> Result<bool, Status> {
-        let piece = timeout(2 * self.budget.patience, pieces.message()).await.unwrap_or(Ok(None))?;
-        let piece = piece.ok_or_else(|| Status::data_loss("the snapshot ended too early"))?;
+        let arrived = timeout(2 * self.budget.patience, Arrived::next(call, 0)).await.unwrap_or(Ok(None))?;
+        let arrived = arrived.ok_or_else(|| Status::data_loss("the snapshot ended too early"))?;
+        let ((piece, _held), cluster) = (arrived.decode::<SnapshotPiece>()?, inputs.cluster());
         if piece.cluster != cluster || cluster == 0 {
             return Err(Status::failed_precondition("this store belongs to another cluster"));
         }
         self.budget.spend(piece.bytes.len(), &self.budget.counters.received).await;
-        let written = spawn_blocking(move || self.write(&piece).map(|()| piece.last)).await;
+        // Waiting here takes no thread, and ends when the sender leaves.
+        let mut parts = self.by_peer.clone().lock_owned().await;
+        let written = spawn_blocking(move || self.write(&mut parts, &piece).map(|()| piece.last)).await;
         written.unwrap_or(Err(Error::Closed)).map_err(|error| Status::failed_precondition(error.to_string()))
     }
 
-    fn write(&self, piece: &SnapshotPiece) -> nokv_db::Result<()> {
+    fn write(&self, parts: &mut BTreeMap<u64, Part<V>>, piece: &SnapshotPiece) -> nokv_db::Result<()> {
         let (peer, file) = (piece.to_peer, piece.file);
-        let mut parts = self.by_peer.blocking_lock();
         if parts.get(&peer).is_none_or(|part| part.file != file) {
             // Only the last acknowledgements were lost.
             if snapshot::is_here(&self.db, peer, file) {

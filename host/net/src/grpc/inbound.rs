@@ -1,0 +1,120 @@
+//! The messages that a caller sends on one stream.
+//!
+//! ```text
+//! message := compressed u8 = 0, length u32 BE, bytes
+//! ```
+//! 1. Bytes leave HTTP/2 as they arrive, so all are counted. A message has its own buffer, which grows with what has arrived.
+//! 2. Whole messages use up the caller's window until they are taken: that is the back pressure. A part of one never does, so
+//!    streams that share a window cannot block each other for ever.
+
+use std::collections::VecDeque;
+use std::task::{Context, Poll};
+
+use h2::RecvStream;
+use tonic::Status;
+use tonic::codegen::Bytes;
+
+use super::{Account, Held};
+
+pub(super) const HEAD_BYTES: usize = 5;
+/// What a message takes beside its bytes.
+pub(super) const OVERHEAD_BYTES: usize = 128;
+/// While messages wait, the window opens in steps of this size.
+const RELEASE_BYTES: usize = 16 << 10;
+/// Places that an empty queue keeps.
+const QUEUE_KEPT: usize = 128;
+
+pub(super) struct Inbound {
+    stream: RecvStream,
+    bytes_max: usize,
+    /// The message that is arriving.
+    head: Vec<u8>,
+    part: Vec<u8>,
+    whole: VecDeque<Vec<u8>>,
+    /// Bytes of `whole` on the wire, and bytes of the window that are not given back.
+    waiting: usize,
+    used: usize,
+    held: Held,
+    end: Option<Result<(), Status>>,
+}
+
+impl Inbound {
+    pub fn new(stream: RecvStream, bytes_max: usize, account: &Account) -> Self {
+        let (head, part, whole) = Default::default();
+        Self { stream, bytes_max, head, part, whole, waiting: 0, used: 0, held: account.hold(0), end: None }
+    }
+
+    /// Takes all that has arrived. An error ends the call.
+    pub fn fill(&mut self, cx: &mut Context<'_>, account: &Account) -> Result<(), Status> {
+        let before = self.used;
+        while self.end.is_none()
+            && let Poll::Ready(data) = self.stream.poll_data(cx)
+        {
+            self.end = match data {
+                Some(Ok(data)) => self.cut(&data).err().map(Err),
+                Some(Err(error)) => Some(Err(Status::cancelled(error.to_string()))),
+                None if self.head.is_empty() => Some(Ok(())),
+                None => Some(Err(Status::invalid_argument("the stream ends inside a message"))),
+            };
+        }
+        if self.used > before {
+            account.touch();
+            self.settle();
+        }
+        self.end.clone().unwrap_or(Ok(()))
+    }
+
+    fn cut(&mut self, mut data: &[u8]) -> Result<(), Status> {
+        self.used += data.len();
+        loop {
+            let (head, rest) = data.split_at(data.len().min(HEAD_BYTES - self.head.len()));
+            self.head.extend_from_slice(head);
+            let len = match self.head[..] {
+                [0, a, b, c, d] => u32::from_be_bytes([a, b, c, d]) as usize,
+                [] | [0, ..] => return Ok(()),
+                _ => return Err(Status::unimplemented("messages must not be compressed")),
+            };
+            if len > self.bytes_max {
+                let what = format!("a message of {len} bytes: the limit is {}", self.bytes_max);
+                return Err(Status::out_of_range(what));
+            }
+            let (more, rest) = rest.split_at(rest.len().min(len - self.part.len()));
+            let arrived = self.part.len() + more.len();
+            if arrived > self.part.capacity() {
+                self.part.reserve_exact(len.min(4 * arrived) - self.part.len());
+            }
+            self.part.extend_from_slice(more);
+            if arrived < len {
+                return Ok(());
+            }
+            self.head.clear();
+            self.whole.push_back(std::mem::take(&mut self.part));
+            self.waiting += HEAD_BYTES + len;
+            data = rest;
+        }
+    }
+
+    /// Brings the account and the window up to date.
+    fn settle(&mut self) {
+        self.held.set(self.part.capacity() + self.waiting + self.whole.len() * OVERHEAD_BYTES);
+        let free = self.used.saturating_sub(self.waiting);
+        if free >= RELEASE_BYTES || (free > 0 && self.whole.is_empty()) {
+            self.used -= free;
+            // A stream that has ended needs no window.
+            let _ = self.stream.flow_control().release_capacity(free);
+        }
+    }
+
+    /// The next message, or the end. Only [`Inbound::fill`] changes a `Pending`, and it has the waker.
+    pub fn next(&mut self) -> Poll<Option<Bytes>> {
+        let Some(message) = self.whole.pop_front() else {
+            return if self.end.is_some() { Poll::Ready(None) } else { Poll::Pending };
+        };
+        if self.whole.capacity() > QUEUE_KEPT.max(4 * self.whole.len()) {
+            self.whole.shrink_to(QUEUE_KEPT);
+        }
+        self.waiting -= HEAD_BYTES + message.len();
+        self.settle();
+        Poll::Ready(Some(message.into()))
+    }
+}

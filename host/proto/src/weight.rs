@@ -1,0 +1,44 @@
+//! The memory that a request will take once it is decoded, found without allocating.
+//!
+//! An empty element of a list has two bytes on the wire and up to hundreds in memory. The table of all lists is generated from
+//! the `.proto` files.
+
+use prost::encoding::{WireType, decode_key, decode_varint};
+
+/// A field that is a list, or leads to one.
+enum Field {
+    /// Numbers, packed or not.
+    Numbers,
+    /// Bytes of each element (0 if it is no list), and the fields inside it by their numbers.
+    Items(usize, &'static [(u32, Field)]),
+}
+
+include!("generated/lists.rs");
+
+/// Bytes of the lists in a request to the method `path`; `None` if the request is malformed or the method unknown.
+/// Counting stops once they are above `most`.
+pub fn of_lists(path: &str, request: &[u8], most: usize) -> Option<usize> {
+    // A list grows by doubling.
+    walk(fields_of(path)?, request, most / 2).map(|bytes| bytes.saturating_mul(2))
+}
+
+fn walk(fields: &[(u32, Field)], mut bytes: &[u8], most: usize) -> Option<usize> {
+    let mut sum = 0_usize;
+    while !fields.is_empty() && !bytes.is_empty() && sum <= most {
+        let (number, kind) = decode_key(&mut bytes).ok()?;
+        let len = match kind {
+            WireType::Varint => decode_varint(&mut bytes).ok().map(|_| 0)?,
+            WireType::ThirtyTwoBit => 4,
+            WireType::SixtyFourBit => 8,
+            WireType::LengthDelimited => usize::try_from(decode_varint(&mut bytes).ok()?).ok()?,
+            WireType::StartGroup | WireType::EndGroup => return None,
+        };
+        let inside = bytes.split_off(..len)?;
+        sum = sum.saturating_add(match fields.iter().find(|(known, _)| *known == number) {
+            None => 0,
+            Some((_, Field::Numbers)) => len.max(1).saturating_mul(size_of::<u64>()),
+            Some((_, Field::Items(each, fields))) => walk(fields, inside, most - sum)?.saturating_add(*each),
+        });
+    }
+    Some(sum)
+}

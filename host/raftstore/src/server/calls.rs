@@ -1,0 +1,196 @@
+//! One stream of commands: requests to the store, reads, and answers to the caller.
+//!
+//! 1. A request waits for room of its stream and of the store. Meanwhile the caller is not read from.
+//! 2. Room of the store never waits for a caller: one that does not read holds up only itself.
+//! 3. Reads are done when the caller has taken the answers before them. Other answers are made whether it reads or not, so
+//!    commands with large ones need a place, and wait while the stream has a backlog.
+
+use std::time::{Duration, Instant};
+
+use nokv_db::{Db, MemIndex, Vfs};
+use nokv_net::{Call, Held, Parcel};
+use nokv_proto::tonic::Status;
+use nokv_proto::v1::refusal::Why;
+use nokv_proto::v1::request::Command;
+use nokv_proto::v1::response::Answer;
+use nokv_proto::v1::{Lock, Request, Response};
+use tokio::sync::{mpsc, watch};
+use tokio::task::{JoinSet, spawn_blocking};
+
+use super::guard::{self, Screen};
+use super::input::{Input, Inputs, Pool, Room};
+use super::messages::{Arrived, OVERHEAD_BYTES, pack};
+use crate::group::{Permit, Read, Reply};
+use crate::refusal::refused;
+use crate::{limits, read};
+
+/// Small answers leave together, up to this size.
+const PARCEL_BYTES: usize = 32 << 10;
+
+/// What the streams of a store share.
+pub(super) struct Calls<V: Vfs, I: MemIndex> {
+    db: Db<V, I>,
+    inputs: Inputs,
+    resolver: Option<mpsc::Sender<Lock>>,
+    /// Bytes of commands in the store, places for those with large answers, and threads for large reads.
+    commands: Pool,
+    places: Pool,
+    readers: Pool,
+}
+
+/// What a command holds of its stream until its answer leaves.
+struct Share {
+    id: u64,
+    held: Held,
+    /// Bytes of the stream's large answers that have not left; `None` if this answer is not among them.
+    backlog: Option<watch::Sender<usize>>,
+    _room: Room,
+}
+
+/// Where a reply goes.
+pub(super) struct ReplyTo {
+    stream: mpsc::UnboundedSender<(Reply, Share)>,
+    share: Share,
+}
+
+impl ReplyTo {
+    /// A caller that has left does not mind.
+    pub fn send(mut self, reply: Reply) {
+        if let Reply::Answer(answer) = &reply {
+            self.share.held.set(OVERHEAD_BYTES + weight(answer));
+        }
+        if let Some(backlog) = &self.share.backlog {
+            backlog.send_modify(|bytes| *bytes += self.share.held.bytes());
+        }
+        let _ = self.stream.send((reply, self.share));
+    }
+}
+
+impl<V: Vfs, I: MemIndex> Calls<V, I> {
+    /// For a store whose clients may take so many bytes.
+    pub fn new(db: Db<V, I>, inputs: Inputs, resolver: Option<mpsc::Sender<Lock>>, bytes: usize) -> Self {
+        let (commands, places) = (Pool::new(bytes / 4), Pool::new(bytes / limits::CLIENT_BYTES_PER_PROGRAM));
+        let readers = Pool::new(bytes / limits::CLIENT_BYTES_PER_READ);
+        Self { db, inputs, resolver, commands, places, readers }
+    }
+
+    pub async fn serve(&self, call: &Call) -> Result<(), Status> {
+        call.accept()?;
+        // The room of the stream bounds it.
+        let (stream, replies) = mpsc::unbounded_channel();
+        tokio::try_join!(self.take(call, stream), self.answer(call, replies)).map(drop)
+    }
+
+    async fn take(&self, call: &Call, stream: mpsc::UnboundedSender<(Reply, Share)>) -> Result<(), Status> {
+        let own = Pool::new(limits::STREAM_BYTES_WAITING);
+        let (backlog, mut unsent) = watch::channel(0);
+        while let Some(arrived) = Arrived::next(call, limits::REQUEST_LISTS_BYTES_MAX).await? {
+            let (came, weight) = (Instant::now(), arrived.weight());
+            let _room =
+                own.take(weight.max(limits::STREAM_BYTES_WAITING / limits::STREAM_CALLS_WAITING)).await;
+            if *unsent.borrow() > limits::STREAM_BACKLOG_BYTES {
+                let _ = unsent.wait_for(|bytes| *bytes <= limits::STREAM_BACKLOG_BYTES).await;
+            }
+            let room = self.commands.take(weight).await;
+            let (request, held) = arrived.decode::<Request>()?;
+            let is_large =
+                matches!(request.command, Some(Command::Run(_) | Command::Status(_) | Command::Overview(_)));
+            let share = Share { id: request.id, held, backlog: is_large.then(|| backlog.clone()), _room };
+            let to = ReplyTo { stream: stream.clone(), share };
+            if let Some(Err(lack)) =
+                request.command.as_ref().map(|command| guard::check(call.caller(), command))
+            {
+                to.send(Reply::Answer(refused(Why::Denied(lack))));
+                continue;
+            }
+            let place = if is_large { Some(self.places.take(1).await) } else { None };
+            let timeout =
+                Duration::from_millis(u64::from(request.timeout_ms).clamp(1, limits::TIMEOUT_MS_MAX));
+            if !self.inputs.send(Input::Call { request, to, rooms: (room, place), deadline: came + timeout })
+            {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    async fn answer(
+        &self,
+        call: &Call,
+        mut replies: mpsc::UnboundedReceiver<(Reply, Share)>,
+    ) -> Result<(), Status> {
+        let screen = Screen { caller: call.caller().clone(), resolver: self.resolver.clone() };
+        let mut reads = JoinSet::new();
+        let may_read = |running: usize| {
+            running == 0 || (running < limits::READS_AT_ONCE && !call.account().is_crowded())
+        };
+        loop {
+            let mut next = tokio::select! {
+                Some(reply) = replies.recv(), if may_read(reads.len()) => Some(reply),
+                Some(read) = reads.join_next() => {
+                    Some(read.ok().flatten().ok_or_else(|| Status::internal("a read failed"))?)
+                }
+                else => return Ok(()),
+            };
+            let mut parcel = Parcel::new(call.account());
+            while let Some((reply, share)) = next {
+                if let Some(backlog) = &share.backlog {
+                    backlog.send_modify(|bytes| *bytes -= share.held.bytes());
+                }
+                let mut give =
+                    |id, answer| pack(&mut parcel, &Response { id, answer: Some(screen.pass(answer)) });
+                match reply {
+                    Reply::Answer(answer) => give(share.id, answer),
+                    // A key or two are in memory most of the time.
+                    Reply::Read(permit) if matches!(&permit.read, Read::Get(get) if get.keys.len() <= 8) => {
+                        give(share.id, find(&self.db, &permit));
+                    }
+                    Reply::Read(permit) => {
+                        drop(reads.spawn(self.read(permit, Share { backlog: None, ..share })))
+                    }
+                }
+                let has_room = parcel.as_ref().len() < PARCEL_BYTES && may_read(reads.len());
+                next = if has_room { replies.try_recv().ok() } else { None };
+            }
+            if !parcel.as_ref().is_empty() {
+                call.send(parcel)?;
+                call.drained().await?;
+            }
+        }
+    }
+
+    /// A large read, on another thread.
+    fn read(
+        &self,
+        permit: Permit,
+        mut share: Share,
+    ) -> impl Future<Output = Option<(Reply, Share)>> + use<V, I> {
+        let (db, readers) = (self.db.clone(), self.readers.clone());
+        // Counted ahead, so that the streams of a crowded store stop reading ahead in time.
+        share.held.set(share.held.bytes() + limits::ANSWER_BYTES);
+        async move {
+            let reader = readers.take(1).await;
+            let (answer, _reader) = spawn_blocking(move || (find(&db, &permit), reader)).await.ok()?;
+            share.held.set(OVERHEAD_BYTES + weight(&answer));
+            Some((Reply::Answer(answer), share))
+        }
+    }
+}
+
+/// About the memory that an answer takes.
+fn weight(answer: &Answer) -> usize {
+    let lists = match answer {
+        Answer::Values(values) => size_of_val(&values.values[..]),
+        Answer::Pairs(pairs) => size_of_val(&pairs.pairs[..]),
+        Answer::ChangeList(list) => size_of_val(&list.changes[..]),
+        Answer::Heard(heard) => size_of_val(&heard.notices[..]),
+        Answer::StatusAnswer(status) => size_of_val(&status.regions[..]),
+        Answer::OverviewAnswer(overview) => size_of_val(&overview.regions[..]),
+        _ => 0,
+    };
+    answer.encoded_len() + 2 * lists
+}
+
+fn find<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Answer {
+    read::run(db, permit).unwrap_or_else(|error| refused(Why::Failed(error.to_string())))
+}
