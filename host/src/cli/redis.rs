@@ -215,6 +215,12 @@ impl RedisArgs {
         Ok(Some(all.join(",")))
     }
 
+    /// That of the topology file; 0 without one.
+    #[cfg(feature = "cluster")]
+    pub(super) fn max_retries(&self) -> Result<i64> {
+        self.raft_config.as_deref().map_or(Ok(0), |path| Ok(Topology::load(path)?.max_retries))
+    }
+
     fn apply(&self, config: &mut Config) -> Result<()> {
         config.port = self.port.unwrap_or(config.port);
         if let Some(addr) = &self.addr {

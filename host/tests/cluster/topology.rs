@@ -262,3 +262,26 @@ fn the_tools_answer_in_the_words_of_the_original() {
     }
     assert!(!site.dir.path().join("nothing").exists());
 }
+
+#[test]
+fn the_file_names_first_leaders() {
+    let site = Site::new("127.0.0.74");
+    let path = site.dir.path().join("raft_config.example.json");
+    let mut file: Json = serde_json::from_slice(&fs::read(&path).expect("the file")).expect("JSON");
+    // Balance alone would never give both to this store.
+    (0..2).for_each(|region| file["regions"][region]["leader_store_id"] = json!(3));
+    fs::write(path, file.to_string()).expect("a file");
+    let pd = site.start("pd", "nokv pd -config raft_config.example.json");
+    pd.says("listening on ");
+    let serve = "nokv serve --raft-config raft_config.example.json --raft-debug-log --log-format json";
+    let stores = [1, 2, 3].map(|id| site.start(&format!("s{id}"), &format!("{serve} --store-id {id}")));
+    for region in [2, 3] {
+        until(|| {
+            let said = stores[2].said();
+            let mut lines = said.lines().filter_map(|line| serde_json::from_str::<Json>(line).ok());
+            lines.find(|line| {
+                line["message"] == "a store leads a region" && line["region"] == region && line["store"] == 3
+            })
+        });
+    }
+}

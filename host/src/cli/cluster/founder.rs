@@ -5,11 +5,12 @@
 //! 1. One store is the founder: the lowest one of the region with the first key.
 //! 2. It forms the cluster only when PD and every listed store answer, under their numbers, that they are empty.
 //! 3. If one of them belongs to a cluster, the founder forms none. It joins that one, or is refused for having lost its disk.
+//! 4. Then it hands regions to the leaders that the topology names. That is a wish: a failure or a crash leaves other leaders.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use nokv_client::space;
+use nokv_client::{Cluster, Net, Wire, space};
 use nokv_proto::Bytes;
 
 use crate::cluster::{Client, ClusterError, StoreInfo};
@@ -19,6 +20,8 @@ use crate::{CfId, RegionMeta};
 const ASK_EVERY: Duration = Duration::from_millis(100);
 /// Between two lines of the log that say who is missing.
 const TELL_EVERY: Duration = Duration::from_secs(10);
+/// How long the founder tries to hand regions to their leaders.
+const LEADERS_WITHIN_MS: u64 = 60_000;
 
 /// The store that forms the cluster of these regions.
 pub(super) fn of(regions: &[RegionMeta]) -> Option<u64> {
@@ -32,30 +35,41 @@ pub(super) struct Founder {
     /// The founder first.
     stores: Vec<StoreInfo>,
     regions: Vec<RegionMeta>,
+    /// First keys of regions, with their leaders.
+    leaders: Vec<(Vec<u8>, u64)>,
+    is_done: bool,
     asked: Instant,
     told: Instant,
 }
 
 impl Founder {
-    pub(super) fn new(client: Client, stores: Vec<StoreInfo>, regions: Vec<RegionMeta>) -> Self {
-        Self { client, stores, regions, asked: Instant::now(), told: Instant::now() }
+    pub(super) fn new(
+        client: Client,
+        stores: Vec<StoreInfo>,
+        regions: Vec<RegionMeta>,
+        leaders: Vec<(Vec<u8>, u64)>,
+    ) -> Self {
+        Self { client, stores, regions, leaders, is_done: false, asked: Instant::now(), told: Instant::now() }
     }
 
-    /// Forms the cluster if all are there. True: nothing is left to do.
-    pub(super) fn step(&mut self) -> Result<bool, ClusterError> {
-        if self.asked.elapsed() < ASK_EVERY {
-            return Ok(false);
+    /// Forms the cluster if all are there. Leaders are handed over in the background, for as long as the founder lives.
+    pub(super) fn step(&mut self) -> Result<(), ClusterError> {
+        if self.is_done || self.asked.elapsed() < ASK_EVERY {
+            return Ok(());
         }
         self.asked = Instant::now();
         match self.form() {
-            Ok(()) => Ok(true),
+            Ok(()) => {
+                self.is_done = true;
+                Ok(())
+            }
             Err(error @ (ClusterError::Invalid(_) | ClusterError::TooLarge(_))) => Err(error),
             Err(error) => {
                 if self.told.elapsed() >= TELL_EVERY {
                     self.told = Instant::now();
                     tracing::warn!(%error, "the cluster is formed when all its nodes answer");
                 }
-                Ok(false)
+                Ok(())
             }
         }
     }
@@ -84,6 +98,30 @@ impl Founder {
         // An even number is rounded up: no region has fewer copies than it asked for.
         let replicas = self.regions.iter().map(|region| region.peers.len()).max().unwrap_or(1) | 1;
         let replicas = u32::try_from(replicas).unwrap_or(u32::MAX);
-        self.client.wait(cluster.init_with(stores, cuts.into_iter().collect(), replicas))
+        self.client.wait(cluster.init_with(stores, cuts.into_iter().collect(), replicas))?;
+        for (key, store) in &self.leaders {
+            cluster.net().spawn(Box::pin(hand_over(
+                cluster.clone(),
+                space::cluster_key(CfId::DEFAULT, key)?,
+                *store,
+            )));
+        }
+        Ok(())
+    }
+}
+
+/// Makes `store` the leader of the region that starts at `key`.
+async fn hand_over(cluster: Cluster<Wire>, key: Bytes, store: u64) {
+    let until_ms = cluster.net().now_ms() + LEADERS_WITHIN_MS;
+    let attempt = || async {
+        let mut regions = cluster.overview().await?.regions.into_iter().filter_map(|found| found.region);
+        let region = regions.find(|region| region.start == key).ok_or(ClusterError::NoLeader(0))?;
+        cluster.move_leader(region.id, store).await
+    };
+    while let Err(error) = attempt().await {
+        if matches!(error, ClusterError::Invalid(_)) || cluster.net().now_ms() > until_ms {
+            return tracing::warn!(store, %error, "a region does not get the leader that the topology names");
+        }
+        cluster.net().sleep(ASK_EVERY.as_millis() as u64).await;
     }
 }

@@ -35,6 +35,8 @@ pub(super) struct Launch {
     pub is_new: bool,
     /// The regions that the cluster is to begin with.
     pub seeds: Vec<RegionMeta>,
+    /// First keys of those regions, with the stores that are to lead them first.
+    pub leaders: Vec<(Vec<u8>, u64)>,
     /// What it prints once it listens at an address.
     pub greeting: Box<dyn FnOnce(SocketAddr) -> Vec<String>>,
 }
@@ -158,6 +160,7 @@ impl Launch {
             timeout: args.topology.pd_timeout,
             is_new: false,
             seeds: Vec::new(),
+            leaders: Vec::new(),
             greeting,
         };
         if is_original { launch.in_topology(&file, args) } else { Ok(launch) }
@@ -168,6 +171,7 @@ impl Launch {
         let id = self.options.id;
         let known = Known::read(&self.options.database.work_dir)?;
         self.seeds = if file.regions.is_empty() { known.seeds } else { file.seeds() };
+        self.leaders = file.leaders();
         self.is_new = known.replicas.is_none();
         let mut addresses: BTreeMap<u64, String> =
             known.stores.into_iter().map(|store| (store.id, store.address)).collect();
@@ -239,6 +243,14 @@ impl Launch {
                 format!("PD-lite service listening on {at}"),
             ]
         });
-        Ok(Self { options, pd: None, timeout: Duration::ZERO, is_new, seeds: Vec::new(), greeting })
+        Ok(Self {
+            options,
+            pd: None,
+            timeout: Duration::ZERO,
+            is_new,
+            seeds: Vec::new(),
+            leaders: Vec::new(),
+            greeting,
+        })
     }
 }

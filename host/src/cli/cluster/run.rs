@@ -50,11 +50,11 @@ pub(in crate::cli) fn run(
     if let Command::Top(args) = &cli.command {
         return Session::new(&Files, (out, err), cli.json, draw).top_of_cluster(&split_list(addresses), args);
     }
-    #[cfg(feature = "redis")]
-    let is_server = matches!(cli.command, Command::Redis(_));
-    #[cfg(not(feature = "redis"))]
-    let is_server = false;
-    let clusters = Clusters::new(is_server);
+    let clusters = match &cli.command {
+        #[cfg(feature = "redis")]
+        Command::Redis(args) => Clusters::new(true).with_tries(args.max_retries()?),
+        _ => Clusters::new(false),
+    };
     let mut session = Session::new(&clusters, (out, err), cli.json, draw);
     session.load_config(cli)?;
     session.run_in(Path::new(addresses), &cli.command)

@@ -175,14 +175,12 @@ impl<B: Backend> Session<'_, B> {
                 Some(&launch.options.address).filter(|at| !at.is_empty()).unwrap_or(&own.address).clone();
             let client = client(&address, &launch).map_err(not_formed)?;
             let stores = [StoreInfo { address, ..own }].into_iter().chain(others.clone());
-            founder = Some(Founder::new(client, stores.collect(), launch.seeds));
+            founder = Some(Founder::new(client, stores.collect(), launch.seeds, launch.leaders));
         }
         self.print(&(launch.greeting)(at))?;
         self.out.flush().map_err(|error| Failure::output(&error))?;
         while signals.pending().next().is_none() && !input.load(Ordering::Acquire) && !node.has_ended() {
-            if founder.as_mut().map(Founder::step).transpose().map_err(not_formed)? == Some(true) {
-                founder = None;
-            }
+            founder.as_mut().map(Founder::step).transpose().map_err(not_formed)?;
             std::thread::sleep(LOOK_EVERY);
         }
         node.stop().map_err(|error| node_failure(&dir, &error))

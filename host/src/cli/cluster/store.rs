@@ -34,6 +34,8 @@ const TRY_EVERY: Duration = Duration::from_millis(100);
 pub struct Clusters {
     /// How long [`Backend::open`] waits while nobody listens at any address.
     refused_for: Duration,
+    /// How long an operation is repeated.
+    deadline_ms: u64,
 }
 
 /// One of them.
@@ -88,7 +90,18 @@ pub(super) const fn next_step(error: &ClusterError) -> &'static str {
 impl Clusters {
     /// For a command, which ends soon if there is no cluster, or for a server, which may start before the cluster.
     pub(super) const fn new(is_server: bool) -> Self {
-        Self { refused_for: if is_server { Duration::from_millis(DEADLINE_MS) } else { REFUSED_FOR } }
+        Self {
+            refused_for: if is_server { Duration::from_millis(DEADLINE_MS) } else { REFUSED_FOR },
+            deadline_ms: DEADLINE_MS,
+        }
+    }
+
+    /// With `max_retries` of a topology file. An election takes any number of quick tries, so a try stands for a share of time.
+    #[cfg(feature = "redis")]
+    pub(super) fn with_tries(self, tries: i64) -> Self {
+        const USUAL: u64 = 5;
+        let tries = u64::try_from(tries).ok().filter(|tries| *tries > 0).unwrap_or(USUAL);
+        Self { deadline_ms: tries.saturating_mul(DEADLINE_MS / USUAL), ..self }
     }
 
     fn unsupported<T>(dir: &Path) -> Result<T> {
@@ -103,7 +116,7 @@ impl Backend for Clusters {
     fn open(&self, addresses: &Path, _: Access) -> Result<ClusterStore> {
         let addresses = addresses.display().to_string();
         let list: Vec<&str> = addresses.split(',').map(str::trim).filter(|addr| !addr.is_empty()).collect();
-        let options = ClusterOptions { deadline_ms: DEADLINE_MS, ..ClusterOptions::default() };
+        let options = ClusterOptions { deadline_ms: self.deadline_ms, ..ClusterOptions::default() };
         let client = Client::new(&list, options)
             .map_err(|error| Failure::new(error.to_string(), "--pd-addr", "use HOST:PORT of a node"))?;
         let waiting = Waiting::new(addresses.clone());

@@ -171,6 +171,13 @@ impl Topology {
         self.regions.iter().map(seed).collect()
     }
 
+    /// The first key and the leader of each region that names one.
+    #[cfg(feature = "cluster")]
+    pub fn leaders(&self) -> Vec<(Vec<u8>, u64)> {
+        let led = self.regions.iter().filter(|region| region.leader_store_id != 0);
+        led.filter_map(|region| Some((key(&region.start_key)?, region.leader_store_id))).collect()
+    }
+
     /// Reads the text of a file.
     ///
     /// # Errors
