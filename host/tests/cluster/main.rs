@@ -8,6 +8,8 @@ mod kills;
 mod operate;
 mod page;
 mod process;
+#[cfg(target_os = "linux")]
+mod real;
 mod records;
 mod redis;
 #[cfg(feature = "tls")]

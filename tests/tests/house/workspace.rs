@@ -24,9 +24,9 @@ pub(crate) const PACKAGES: &[(&str, &str, u8)] = &[
     ("host/client", "nokv-client", 5),
     ("host/redis", "nokv-redis", 5),
     ("host/sim", "nokv-sim", 6),
-    ("host", "nokv", 6),
-    ("tests", "nokv-tests", 7),
-    ("tests/pages", "nokv-pages", 7),
+    ("host", "nokv", 7),
+    ("tests", "nokv-tests", 8),
+    ("tests/pages", "nokv-pages", 8),
 ];
 
 /// Packages of the workspace that stand in for those of others below the Raft crate: see `[patch.crates-io]`.

@@ -1,0 +1,101 @@
+//! A Redis client of one gateway. After any error the outcome counts as unknown, and it connects anew.
+//!
+//! Beside the strings that all clients share, it has two Redis lists.
+
+use std::io::{self, BufRead, BufReader, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
+
+use nokv_sim::history::lists::Step;
+
+use super::{Answer, DEADLINE_MS, Failure, SLOTS, Session, key_of, list_name, read};
+use crate::real::hosts;
+
+pub struct Redis {
+    gateway: SocketAddr,
+    stream: Option<BufReader<TcpStream>>,
+}
+
+impl Redis {
+    pub fn new(gateway: u64) -> Self {
+        Self { gateway: hosts::address(gateway).parse().expect("an address"), stream: None }
+    }
+
+    /// Sends commands, one a line. Returns the last reply.
+    fn ask(&mut self, lines: &str) -> io::Result<Vec<String>> {
+        let deadline = Duration::from_millis(DEADLINE_MS);
+        let mut stream = match self.stream.take() {
+            Some(stream) => stream,
+            None => BufReader::new(TcpStream::connect_timeout(&self.gateway, deadline)?),
+        };
+        stream.get_ref().set_read_timeout(Some(deadline))?;
+        stream.get_mut().write_all(format!("{lines}\n").as_bytes())?;
+        let last = lines.lines().try_fold(Vec::new(), |_, _| reply(&mut stream))?;
+        self.stream = Some(stream);
+        Ok(last)
+    }
+}
+
+fn line(stream: &mut impl BufRead) -> io::Result<String> {
+    let mut line = String::new();
+    stream.read_line(&mut line)?;
+    Ok(line.strip_suffix("\r\n").ok_or(io::ErrorKind::UnexpectedEof)?.to_owned())
+}
+
+/// The parts of a reply. An inner array is joined into one part. No value here has a line break.
+fn reply(stream: &mut impl BufRead) -> io::Result<Vec<String>> {
+    let head = line(stream)?;
+    match head.split_at(1) {
+        ("$", "-1") => Ok(Vec::new()),
+        ("$", _) => Ok(vec![line(stream)?]),
+        ("+" | ":", word) => Ok(vec![word.to_owned()]),
+        ("*", len) => (0..len.parse::<u32>().expect(&head)).map(|_| Ok(reply(stream)?.concat())).collect(),
+        _ => Err(io::Error::other(head)),
+    }
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        Self::Unknown(error.to_string())
+    }
+}
+
+impl Session for Redis {
+    fn kind(&self) -> &'static str {
+        "Redis"
+    }
+
+    fn lists(&self) -> u64 {
+        SLOTS + 2
+    }
+
+    fn get(&mut self, key: &str) -> Answer<String> {
+        Ok(self.ask(&format!("GET {key}"))?.concat())
+    }
+
+    fn set(&mut self, key: &str, value: Option<String>) -> Answer<()> {
+        self.ask(&value.map_or(format!("DEL {key}"), |value| format!("SET {key} {value}")))?;
+        Ok(())
+    }
+
+    fn transact(&mut self, round: u64, plan: &[Step], done: &mut Vec<Step>) -> Answer<()> {
+        let command = |step: &Step| match (step, list_name(round, key_of(step))) {
+            (Step::Append { key: ..SLOTS, value }, name) => format!("APPEND {name} {value},"),
+            (Step::Append { value, .. }, name) => format!("RPUSH {name} {value},"),
+            (Step::Read { key: ..SLOTS, .. }, name) => format!("GET {name}"),
+            (Step::Read { .. }, name) => format!("LRANGE {name} 0 -1"),
+        };
+        done.extend(plan.iter().filter(|step| matches!(step, Step::Append { .. })).cloned());
+        let replies = match &plan.iter().map(command).collect::<Vec<_>>()[..] {
+            [command] => vec![self.ask(command)?.concat()],
+            commands => self.ask(&format!("MULTI\n{}\nEXEC", commands.join("\n")))?,
+        };
+        assert_eq!(replies.len(), plan.len(), "{replies:?}");
+        let answered = |(step, reply): (&Step, String)| match step {
+            Step::Read { key, .. } => read(*key, &reply),
+            Step::Append { .. } => step.clone(),
+        };
+        *done = plan.iter().zip(replies).map(answered).collect();
+        Ok(())
+    }
+}
