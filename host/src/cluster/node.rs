@@ -249,7 +249,11 @@ impl Node {
     /// Why it had ended before, if it had; what closing the database met.
     pub fn stop(self) -> Result<(), NodeError> {
         self.server.stop()?;
-        Ok(self.db.close()?)
+        match self.db.close() {
+            // What could not be flushed is in the Raft log, and the next start applies it again.
+            Err(error) if error.is_no_space() => Ok(()),
+            closed => Ok(closed?),
+        }
     }
 }
 

@@ -18,6 +18,8 @@ use crate::{Error, Options};
 
 /// How long a node waits for its directory.
 const HANDOVER: Duration = Duration::from_secs(25);
+/// Between two tries to start on a full disk.
+const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
 /// How long a new node waits for its PD.
 const PD_PATIENCE: Duration = Duration::from_secs(5);
 
@@ -61,14 +63,30 @@ fn end_of_input() -> Arc<AtomicBool> {
 
 /// Starts a node. One that was started by another process may find its directory in the hands of the node before it, which is
 /// about to end because that process has ended.
-fn start(options: NodeOptions, may_follow_another: bool) -> std::result::Result<Node, NodeError> {
+///
+/// On a full disk it waits for room, as a running node does. Returns `None` if it is told to stop meanwhile.
+fn start(
+    options: NodeOptions,
+    may_follow_another: bool,
+    mut must_stop: impl FnMut() -> bool,
+) -> std::result::Result<Option<Node>, NodeError> {
+    let mut is_told = false;
     let end = Instant::now() + HANDOVER;
     loop {
         match Node::start(options.clone()) {
             Err(NodeError::Database(Error::Locked { .. })) if may_follow_another && Instant::now() < end => {
                 std::thread::sleep(LOOK_EVERY);
             }
-            started => return started,
+            Err(NodeError::Database(error)) if error.is_no_space() => {
+                if !std::mem::replace(&mut is_told, true) {
+                    tracing::error!(%error, "the disk is full: the node starts when there is room");
+                }
+                std::thread::sleep(FULL_DISK_PAUSE);
+                if must_stop() {
+                    return Ok(None);
+                }
+            }
+            started => return started.map(Some),
         }
     }
 }
@@ -147,8 +165,9 @@ impl<B: Backend> Session<'_, B> {
         let mut signals = signals()?;
         let page = page::listener(&args.service)?;
         let input = if args.end_with_stdin { end_of_input() } else { Arc::default() };
-        let node =
-            start(launch.options.clone(), args.end_with_stdin).map_err(|error| node_failure(&dir, &error))?;
+        let mut must_stop = || signals.pending().next().is_some() || input.load(Ordering::Acquire);
+        let started = start(launch.options.clone(), args.end_with_stdin, &mut must_stop);
+        let Some(node) = started.map_err(|error| node_failure(&dir, &error))? else { return Ok(()) };
         let (at, others) = (node.address(), &launch.options.others);
         // Commands that meet the lock say how to ask the cluster instead.
         crate::cli::db::announce(&dir.to_string_lossy(), &format!("nokv://{at}"));
@@ -179,7 +198,7 @@ impl<B: Backend> Session<'_, B> {
         }
         self.print(&(launch.greeting)(at))?;
         self.out.flush().map_err(|error| Failure::output(&error))?;
-        while signals.pending().next().is_none() && !input.load(Ordering::Acquire) && !node.has_ended() {
+        while !must_stop() && !node.has_ended() {
             founder.as_mut().map(Founder::step).transpose().map_err(not_formed)?;
             std::thread::sleep(LOOK_EVERY);
         }
