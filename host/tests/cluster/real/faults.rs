@@ -142,7 +142,7 @@ fn move_clocks(victims: &[u64], seconds: i64) -> Heal<'_> {
     })
 }
 
-fn fill_disks<'a>(hosts: &Hosts, stores: &'a [u64], left_bytes: u64) -> Heal<'a> {
+pub fn fill_disks<'a>(hosts: &Hosts, stores: &'a [u64], left_bytes: u64) -> Heal<'a> {
     let complaints = |hosts: &Hosts| -> usize {
         let words = ["state=Full", "state=Exhausted", "the disk is full"];
         stores.iter().flat_map(|store| words.map(|words| hosts.said(*store, words))).sum()
@@ -150,7 +150,7 @@ fn fill_disks<'a>(hosts: &Hosts, stores: &'a [u64], left_bytes: u64) -> Heal<'a>
     let before = complaints(hosts);
     let filler = |store: &u64| format!("{}/filler", disk(*store));
     for path in stores.iter().map(filler) {
-        let file = File::create(&path).expect("a file");
+        let file = File::options().create(true).append(true).open(&path).expect("a file");
         let room = statvfs(&path).expect("a disk");
         // To take the last block, ask for too much: ext4 keeps what it could allocate.
         let bytes = if left_bytes == 0 { room.f_blocks } else { room.f_bavail } * room.f_frsize;

@@ -149,6 +149,10 @@ impl Hosts {
         let mut process = self.processes.remove(&host).expect("a process");
         let ended = || process.try_wait().expect("a child").ok_or(format!("host {host} ignores {signal:?}"));
         let status = until(in_seconds(60), "a process ends", ended);
+        for kind in ["faketime_shm", "sem.faketime_sem"] {
+            // libfaketime leaves these after a kill, and a long run uses process ids again.
+            let _ = fs::remove_file(format!("/dev/shm/{kind}_{}", process.id()));
+        }
         let obeyed = status.signal() == Some(signal.as_raw()) || (signal == Signal::TERM && status.success());
         assert!(obeyed, "host {host} was sent {signal:?} and ended with {status}");
     }

@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use growth::Growth;
 use run::Run;
+use rustix::process::Signal;
 use sandbox::Sandbox;
 
 /// The hosts whose processes live through the whole soak: two stores and a gateway.
@@ -70,4 +71,31 @@ fn soak() {
     let grown = growth.report();
     run.finish();
     assert!(grown.is_empty(), "these grew: {grown:?}");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn restart_on_a_full_disk() {
+    let Some(sandbox) = Sandbox::enter("real::restart_on_a_full_disk") else { return };
+    let mut run = Run::start(sandbox, &[]);
+    run.round();
+    let hosts = &mut run.hosts;
+    let make_room = faults::fill_disks(hosts, &[1], 0);
+    // The first signal meets a store that runs, the second one that waits.
+    for _ in 0..2 {
+        let waits = |hosts: &hosts::Hosts| hosts.said(1, "starts when there is room");
+        let before = waits(hosts);
+        hosts.signal(1, Signal::TERM);
+        hosts.reap(1, Signal::TERM);
+        // Takes what the stop has freed.
+        drop(faults::fill_disks(hosts, &[1], 0));
+        hosts.start(1);
+        until(in_seconds(60), "the store waits for room", || {
+            hosts.assert_alive();
+            (waits(hosts) > before).then_some(()).ok_or("it has not said so".to_owned())
+        });
+    }
+    assert!(make_room(hosts));
+    run.round();
+    run.finish();
 }

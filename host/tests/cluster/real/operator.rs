@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use nokv::cluster::{Client, ClusterOptions};
 use nokv_client::NextStep;
 use nokv_proto::v1::Region;
+use nokv_raftstore::group::control;
 use nokv_sim::Dice;
 
 use super::clients::{SLOTS, cluster_key};
@@ -37,7 +38,13 @@ impl Operator {
 
     fn look(&mut self) -> Option<()> {
         let regions = self.client.wait(self.client.cluster().overview()).ok()?.regions.into_iter();
-        let by_id = regions.filter_map(|one| one.region.map(|region| (region.id, (region, one.leader))));
+        let mut regions: Vec<_> = regions.filter_map(|one| Some((one.region?, one.leader))).collect();
+        regions.sort_by_key(|(region, _)| region.start.clone());
+        // A new control leader knows only some regions. Those that it lacks were not merged.
+        let is_whole = regions.first()?.0.id == control::REGION
+            && regions.windows(2).all(|pair| pair[0].0.end == pair[1].0.start)
+            && regions.last()?.0.end.is_empty();
+        let by_id = is_whole.then_some(regions)?.into_iter().map(|one| (one.0.id, one));
         let before = std::mem::replace(&mut self.regions, by_id.collect());
         let mut count = |what, count| *self.seen.entry(what).or_default() += count;
         count("merges", before.keys().filter(|id| !self.regions.contains_key(id)).count());
@@ -72,7 +79,7 @@ impl Operator {
 
     /// Asks for a new change, or again for the last one.
     pub fn act(&mut self, dice: &mut Dice) -> Option<()> {
-        self.look()?;
+        self.look();
         let (change, tries) = self.unfinished.take().or_else(|| Some((self.draw(dice)?, 1)))?;
         let (client, cluster) = (&self.client, self.client.cluster());
         let answer = match change {

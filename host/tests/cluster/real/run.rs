@@ -82,7 +82,7 @@ impl Run {
         let record = Record::new(round, self.hosts.sandbox.clone(), self.tally.clone());
         let faults = faults::draw(&mut self.dice, round, self.hosts.spared);
         // Some faults outlast the history, the gateways' deadline and the connections' keep-alive.
-        let length_ms = if self.dice.chance(50) { 13_000 } else { 3000 + self.dice.below(2000) };
+        let length_ms = if self.dice.chance(50) { 13_000 } else { 2500 + self.dice.below(2000) };
         println!("round {round}, {length_ms} ms: {faults:?}");
         // No client meets this lock: the stores have to find it.
         let key = format!("{}/abandoned/{round}", round % SLOTS);
@@ -161,11 +161,8 @@ impl Run {
     fn retire_oldest(&mut self) {
         let record = self.records.pop_front().expect("a round");
         self.audit(&record);
-        for name in record.names(&self.auditor) {
-            until(in_seconds(60), "a delete", || {
-                self.auditor.set(&name, None).map_err(|why| format!("{why:?}"))
-            });
-        }
+        let delete = format!("DEL {}", record.names(&self.auditor).join(" "));
+        until(in_seconds(60), "a delete", || self.auditor.ask(&delete).map_err(|error| error.to_string()));
     }
 
     pub fn finish(mut self) {

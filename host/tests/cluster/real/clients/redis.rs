@@ -22,7 +22,7 @@ impl Redis {
     }
 
     /// Sends commands, one a line. Returns the last reply.
-    fn ask(&mut self, lines: &str) -> io::Result<Vec<String>> {
+    pub fn ask(&mut self, lines: &str) -> io::Result<Vec<String>> {
         let deadline = Duration::from_millis(DEADLINE_MS);
         let mut stream = match self.stream.take() {
             Some(stream) => stream,
