@@ -1,4 +1,4 @@
-//! Where a key of a column family lies in the cluster's one key space. This file alone knows.
+//! Where a key of a column family lies in the cluster's one key space. [`attached`] adds rows behind the keys of the Redis front.
 //!
 //! ```text
 //! cluster key = space u8, user's key
@@ -14,7 +14,7 @@
 use nokv_formats::CfId;
 use nokv_formats::key::KEY_BYTES_MAX;
 use nokv_formats::shown::Shown;
-use nokv_proto::Bytes;
+use nokv_proto::{Bytes, attached};
 
 use crate::cluster::Span;
 use crate::error::{ClusterError, Result};
@@ -58,7 +58,7 @@ impl Space {
     /// The cluster's key for `key`.
     ///
     /// # Errors
-    /// [`ClusterError::Invalid`]: a key above [`USER_KEY_BYTES_MAX`].
+    /// [`ClusterError::Invalid`]: a key above [`USER_KEY_BYTES_MAX`], or one that would pass for an attached row.
     pub fn key(self, key: &[u8]) -> Result<Bytes> {
         if key.len() > USER_KEY_BYTES_MAX {
             let what = format!(
@@ -67,7 +67,12 @@ impl Space {
             );
             return Err(ClusterError::Invalid(what));
         }
-        Ok([&[self.0], key].concat().into())
+        let key = [&[self.0], key].concat();
+        if attached::split(&key).is_some() {
+            let what = format!("a key of a cluster cannot contain the bytes {}", Shown(attached::MARK));
+            return Err(ClusterError::Invalid(what));
+        }
+        Ok(key.into())
     }
 
     /// The user's key in a cluster key of this space; `None` for any other key.
@@ -119,7 +124,7 @@ pub fn user_key(key: &Bytes) -> Bytes {
 
 /// The user's key in a cluster key of the family `default`; `None` for any other key.
 pub fn default_key(key: &[u8]) -> Option<&[u8]> {
-    key.split_first().filter(|(space, _)| **space == 1).map(|(_, key)| key)
+    key.split_first().filter(|(space, _)| **space == 1 && attached::split(key).is_none()).map(|(_, key)| key)
 }
 
 /// A border of a region, for people: `user:1`, `family 3: a`. Bytes that are no text read `\xff`.

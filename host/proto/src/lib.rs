@@ -12,6 +12,7 @@ pub use bytes::{Buf, BufMut, Bytes};
 pub use prost::Message;
 pub use tonic;
 
+pub mod attached;
 pub mod weight;
 
 /// Version 1 of the wire.

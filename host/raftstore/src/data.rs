@@ -8,8 +8,8 @@ use std::sync::Arc;
 use nokv_db::core::formats::cluster;
 use nokv_db::{CfId, Db, Entry, Error, IterOptions, MemIndex, Result, Version, Vfs};
 use nokv_percolator::{Lock, MutationKind, Outcome};
-use nokv_proto::Message;
 use nokv_proto::v1::{OldLock, StoredLock};
+use nokv_proto::{Message, attached};
 
 use crate::group::run::Applied;
 
@@ -130,7 +130,19 @@ impl<V: Vfs, I: MemIndex> Data for Db<V, I> {
                 .map_err(|m| Error::malformed("family default", 0, m))?;
             let is_over = match found {
                 cluster::Version::Deleted => true,
-                cluster::Version::Value { expires_at: 0, .. } => false,
+                cluster::Version::Value { expires_at: 0, .. } => {
+                    // Only a Redis server removes an attached expiry: elements go with it, and there is an event.
+                    if let Some(at) = attached::expiry(&key) {
+                        let is_overdue =
+                            at <= nokv_percolator::unix_ms(from) && self.newest(&key)? == entry.version.0;
+                        *expires_at = if is_overdue {
+                            attached::OVERDUE
+                        } else {
+                            at.clamp(attached::OVERDUE, *expires_at)
+                        };
+                    }
+                    false
+                }
                 cluster::Version::Value { expires_at: at, .. } if at <= nokv_percolator::unix_ms(from) => {
                     true
                 }

@@ -3,10 +3,12 @@
 //! 1. Everything is read in one snapshot of the engine, the region's own row included: a region that has changed meanwhile
 //!    is told to the caller, never half read.
 //! 2. A lock that may hide a value ends the read before its key.
+//! 3. Ranges show [`attached`] rows only on request.
 
 use nokv_db::core::formats::cluster;
 use nokv_db::{CfId, Db, Error, IterOptions, MemIndex, Result, Snapshot, Version, Vfs};
 use nokv_percolator::{Reader, is_in_the_way};
+use nokv_proto::attached;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{self, Pair, Pairs, Region, RegionChanged, Values};
@@ -19,6 +21,9 @@ use crate::refusal::{lock_of, refused};
 use crate::rows;
 
 mod changes;
+
+/// After so many attached rows in a row, a seek past the others is cheaper than more steps.
+const ATTACHED_STEPS: usize = 4;
 
 /// Reads, and gives what the caller is answered.
 ///
@@ -67,6 +72,11 @@ pub(crate) fn value_of(stored: &[u8], version: u64, meta: u8) -> Result<v1::Valu
     })
 }
 
+/// Does a range leave this key out?
+fn is_hidden(key: &[u8], with_attached: bool) -> bool {
+    key == attached::FENCE || (!with_attached && attached::split(key).is_some())
+}
+
 /// The version to read at.
 const fn bound(at: u64) -> Version {
     if at == 0 { Version::MAX } else { Version(at) }
@@ -102,13 +112,29 @@ impl<V: Vfs, I: MemIndex> Look<'_, V, I> {
         Ok(Answer::Values(values))
     }
 
+    /// The refusal for a caller that copies the Redis server's rows and does not know that some are attached.
+    fn fence(&self, with_attached: Option<bool>, range: &IterOptions) -> Result<Option<Answer>> {
+        let is_fenced = with_attached.is_none()
+            && range.lower.as_deref() <= Some(attached::FENCE)
+            && range.upper.as_deref().is_none_or(|upper| attached::FENCE < upper)
+            && self.db.get_at(self.snapshot, CfId::DEFAULT, attached::FENCE, Version::MAX)?.is_some();
+        let why =
+            "this program would miss elements of Redis collections: use the release that the cluster runs";
+        Ok(is_fenced.then(|| refused(Why::Invalid(why.to_owned()))))
+    }
+
     /// The first lock in the way, in the direction of the scan.
-    fn first_lock(&self, reader: &Reader<'_>, options: &IterOptions) -> Result<Option<v1::Lock>> {
+    fn first_lock(
+        &self,
+        reader: &Reader<'_>,
+        options: &IterOptions,
+        with_attached: bool,
+    ) -> Result<Option<v1::Lock>> {
         let options = IterOptions { cf: CfId::LOCK, ..options.clone() };
         for row in self.db.iter_at(self.snapshot, options)? {
             let (key, row) = row?;
             let lock = decode_lock(&row)?;
-            if is_in_the_way(&lock, reader) {
+            if is_in_the_way(&lock, reader) && !is_hidden(&key, with_attached) {
                 return Ok(Some(lock_of(&key, &lock)));
             }
         }
@@ -125,7 +151,10 @@ impl<V: Vfs, I: MemIndex> Look<'_, V, I> {
             ..Default::default()
         };
         let reader = Reader { at: (scan.at != 0).then_some(scan.at), pushed: &scan.pushed };
-        let lock = self.first_lock(&reader, &options)?;
+        if let Some(refusal) = self.fence(scan.with_attached, &options)? {
+            return Ok(refusal);
+        }
+        let lock = self.first_lock(&reader, &options, scan.with_attached())?;
         match &lock {
             Some(lock) if scan.reverse => options.lower = Some([&lock.key[..], &[0]].concat()),
             Some(lock) => options.upper = Some(lock.key.to_vec()),
@@ -134,14 +163,27 @@ impl<V: Vfs, I: MemIndex> Look<'_, V, I> {
         let most = if scan.limit == 0 { limits::ANSWER_PAIRS_MAX } else { scan.limit as usize };
         let most = most.min(limits::ANSWER_PAIRS_MAX);
         let mut iter = self.db.iter_at_version(Some(self.snapshot), options, bound(scan.at))?;
-        let (mut pairs, mut bytes, mut steps) = (Vec::new(), 0, 0);
+        let (mut pairs, mut bytes, mut steps, mut hidden) = (Vec::new(), 0, 0, 0);
         iter.rewind()?;
         while iter.valid()
             && pairs.len() < most
             && bytes < limits::ANSWER_BYTES
             && steps < limits::SCAN_STEPS_MAX
         {
-            if let (Some(key), Some(entry)) = (iter.key().map(<[u8]>::to_vec), iter.entry()?) {
+            let key = iter.key().unwrap_or_default();
+            hidden = if is_hidden(key, scan.with_attached()) { hidden + 1 } else { 0 };
+            if hidden > ATTACHED_STEPS
+                && let Some((owner, [_, ..])) = attached::split(key)
+            {
+                let past =
+                    if scan.reverse { [owner, attached::MARK].concat() } else { attached::behind(owner) };
+                iter.seek(&past, CfId::DEFAULT)?;
+                steps += 1;
+                continue;
+            }
+            if hidden == 0
+                && let Some(entry) = iter.entry()?
+            {
                 let mut value = value_of(&entry.value, entry.version.0, entry.meta)?;
                 // Also those that are left out: they were read.
                 bytes += if scan.keys_only { 0 } else { value.value.len() };
@@ -150,7 +192,7 @@ impl<V: Vfs, I: MemIndex> Look<'_, V, I> {
                 }
                 if !value.deleted {
                     bytes += key.len();
-                    pairs.push(Pair { key: key.into(), value: Some(value) });
+                    pairs.push(Pair { key: key.to_vec().into(), value: Some(value) });
                 }
             }
             steps += 1;

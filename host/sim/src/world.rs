@@ -285,7 +285,7 @@ impl World {
         node.keep_power();
         if node.store.is_none() {
             node.now(self.time);
-            node.level = LEVEL - u32::from(self.options.old_builds.contains(&id));
+            node.level = if self.options.old_builds.contains(&id) { 1 } else { LEVEL };
             node.start(others, seed, &self.options)
                 .unwrap_or_else(|error| panic!("store {id} does not start: {error}"));
             self.note(format!("store {id} starts"));

@@ -8,6 +8,7 @@ pub mod local;
 mod node;
 #[cfg(feature = "redis")]
 pub mod redis;
+mod redis_rows;
 mod resolver;
 pub(crate) mod tinykv;
 pub mod tokens;

@@ -1,5 +1,5 @@
 //! A cluster as the store of a Redis server. A command runs at the leader of its keys (`lanes`, `evaluator`), or as a
-//! transaction of the client (this file). `news` connects the servers.
+//! transaction of the client (this file). `layout` says where rows lie, and `news` connects the servers.
 //!
 //! Keys of space 0 are the plain keys of the family `default`: strings of the server are plain values to other programs, and the
 //! other way round.
@@ -15,11 +15,12 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use nokv_client::space::front::{self, NOTES};
-use nokv_client::space::{Space, user_key};
-use nokv_client::{Bytes, Client, ClusterError, Mutation, MutationKind, Span, Txn, Wire};
+use nokv_client::space::user_key;
+use nokv_client::{Bytes, Client, ClusterError, Mutation, Net, Span, Txn, Value, Wire};
 use nokv_db::core::formats::redis::{SYSTEM_BUILDING, collection_prefix, split_building};
 use nokv_db::stats::RedisMetrics;
-use nokv_db::{Error, Result, Value};
+use nokv_db::{Error, Result};
+use nokv_proto::attached;
 use nokv_redis::cluster::{Batch, Card, Cluster, Heard, Later, News, Place, Report};
 use nokv_redis::store::backend::{
     Backend, BatchLimit, CommitError, Conditions, Cursor, Stored, Table, Unchanged,
@@ -28,13 +29,17 @@ use nokv_redis::store::changes::{Changes, DeletedRange};
 use parking_lot::Mutex;
 
 pub(super) use self::evaluator::Commands;
+use self::hints::Hints;
 use self::lanes::Lanes;
+use self::layout::{Layout, key_of};
 use self::news::Exchange;
 use self::outage::Outage;
 use self::walk::Walk;
 
 mod evaluator;
+mod hints;
 mod lanes;
+mod layout;
 mod messages;
 mod news;
 mod outage;
@@ -48,6 +53,8 @@ const PIECE_BYTES: usize = 4 << 20;
 const FIRST_PAGE: u32 = 32;
 /// Each next page is so many times larger.
 const PAGE_GROWTH: u32 = 8;
+/// After full disks refused a commit, no collection is moved to its key for so long.
+const FULL_MS: u64 = 60_000;
 
 /// The store of a Redis server on a cluster.
 pub struct Gateway {
@@ -63,71 +70,30 @@ pub struct Gateway {
     /// The cluster's time less that of this machine.
     ahead_ms: AtomicI64,
     outage: Outage,
+    layout: Arc<Layout>,
+    /// No collection is moved before this time.
+    full_until_ms: AtomicU64,
+    hints: Hints,
     lanes: Arc<Lanes>,
     exchange: Exchange,
     /// The counters of the server.
     metrics: Mutex<Option<Arc<dyn RedisMetrics>>>,
 }
 
-/// Where a table is, and the byte before its keys if it shares its space.
-fn place_of(table: Table) -> Result<(Space, Option<u8>)> {
-    Ok(match table {
-        Table::Keys(0) => (Space::of_family(nokv_db::CfId::DEFAULT)?, None),
-        Table::Keys(space) => (front::KEYS, Some(space)),
-        Table::Elements => (front::ELEMENTS, None),
-        Table::Scores => (front::SCORES, None),
-        Table::Expiries => (front::EXPIRIES, None),
-        Table::System => (front::SYSTEM, None),
-    })
-}
-
-fn key_of(table: Table, key: &[u8]) -> Result<Bytes> {
-    let (space, shared) = place_of(table)?;
-    Ok(match shared {
-        Some(byte) => space.key(&[&[byte], key].concat())?,
-        None => space.key(key)?,
-    })
-}
-
-fn span_of(table: Table, lower: &[u8], upper: Option<&[u8]>) -> Result<Span> {
-    let (space, shared) = place_of(table)?;
-    let span = match shared {
-        None => space.span(b"", lower, upper),
-        Some(byte) => {
-            let within = |key: &[u8]| [&[byte], key].concat();
-            space.span(&[byte], &within(lower), upper.map(within).as_deref())
-        }
-    };
-    Ok(Span { with_expired: true, ..span })
-}
-
-const fn is_there(value: &nokv_client::Value) -> bool {
-    value.version != 0 && !value.deleted
-}
-
-/// What the front sees of a value.
-fn stored(value: nokv_client::Value) -> Stored {
-    Stored { value: Value::owned(value.value.into()), kind: value.meta as u8, expires_at: value.expires_at }
-}
-
-/// Adds the puts and deletes of single keys.
-fn point_writes(changes: &Changes, mutations: &mut Vec<Mutation>) -> Result<()> {
-    for (table, writes) in changes.tables() {
-        for (key, put) in writes.iter() {
-            let key = key_of(table, key)?;
-            mutations.push(match put {
-                Some(put) => Mutation {
-                    kind: MutationKind::Put.into(),
-                    key,
-                    value: put.value.clone().into(),
-                    meta: put.kind.into(),
-                    expires_at: put.expires_at,
-                },
-                None => nokv_client::delete(key),
-            });
-        }
+/// The values of keys at a timestamp, expired ones included.
+fn read(client: &Client, outage: &Outage, at: u64, keys: &[Bytes]) -> Result<Vec<Option<Value>>> {
+    if keys.is_empty() {
+        return Ok(Vec::new());
     }
-    Ok(())
+    let values = outage.wait(client, client.cluster().stored(at, keys))?;
+    Ok(values.into_iter().map(|value| (value.version != 0 && !value.deleted).then_some(value)).collect())
+}
+
+/// A range that a flush deletes after its commit.
+struct Left {
+    span: Span,
+    /// Its keys are gone by then, and others may have made them anew.
+    attached_only: bool,
 }
 
 /// Does nobody find what is in a table without its key in another one?
@@ -144,9 +110,13 @@ impl Gateway {
     /// On the cluster of `client`.
     pub fn new(client: Client) -> Self {
         let outage = Outage::default();
+        let (layout, hints) = (Arc::<Layout>::default(), Hints::new(client.cluster().clone()));
         Self {
-            lanes: Lanes::new(client.clone(), outage.clone()),
-            exchange: Exchange::new(client.cluster().clone()),
+            lanes: Lanes::new(client.clone(), outage.clone(), layout.clone(), hints.clone()),
+            exchange: Exchange::new(client.cluster().clone(), layout.clone()),
+            layout,
+            full_until_ms: AtomicU64::new(0),
+            hints,
             client,
             txn: Mutex::default(),
             trouble: Mutex::default(),
@@ -186,13 +156,34 @@ impl Gateway {
         Ok(txn)
     }
 
-    /// The versions of the keys of `conditions`, as of `at`, must not be above those that were seen.
-    fn hold(&self, at: u64, conditions: &[(Bytes, u64)]) -> std::result::Result<(), CommitError> {
+    fn read(&self, keys: &[Bytes]) -> Result<Vec<Option<Value>>> {
+        read(&self.client, &self.outage, self.at()?, keys)
+    }
+
+    /// Is each key, as of `at`, certain to be unwritten since its timestamp?
+    fn hold(&self, at: u64, conditions: &[(Bytes, u64)]) -> std::result::Result<bool, ClusterError> {
         let keys: Vec<Bytes> = conditions.iter().map(|(key, _)| key.clone()).collect();
         let cluster = self.client.cluster();
-        let now = self.wait(cluster.stored(at, &keys)).map_err(failed)?;
-        let holds = now.iter().zip(conditions).all(|(value, (_, since))| value.version <= *since);
-        if holds { Ok(()) } else { Err(CommitError::Conflict) }
+        let now = self.wait(cluster.stored(at, &keys))?;
+        if now.iter().zip(conditions).any(|(value, (_, since))| value.version > *since) {
+            return Ok(false);
+        }
+        // A key without a version may have lost a delete to garbage collection, unless the history still reaches back.
+        let absent = now.iter().zip(conditions).filter(|(value, _)| value.version == 0);
+        let (keys, times): (Vec<Bytes>, Vec<u64>) = absent.map(|(_, condition)| condition.clone()).unzip();
+        let Some(since) = times.into_iter().min() else { return Ok(true) };
+        match self.wait(cluster.stored(since, &keys)) {
+            Err(ClusterError::RolledBack) => Ok(false),
+            read => read.map(|_| true),
+        }
+    }
+
+    /// Why a commit failed. Full disks may have refused only the move of a collection, so the command gets a try without that.
+    fn refused(&self, error: ClusterError) -> CommitError {
+        let now_ms = self.client.cluster().net().now_ms();
+        let is_news = matches!(error, ClusterError::DisksFull(_))
+            && self.full_until_ms.swap(now_ms + FULL_MS, Ordering::Relaxed) <= now_ms;
+        if is_news { CommitError::Conflict } else { failed(error) }
     }
 
     /// Adds what deletes a range, as it is read now. Gives what a flush leaves for after the commit.
@@ -202,7 +193,7 @@ impl Gateway {
         at: u64,
         mutations: &mut Vec<Mutation>,
     ) -> Result<Option<Span>> {
-        let span = span_of(range.table, &range.lower, range.upper.as_deref())?;
+        let (span, _) = self.layout.span(range.table, &range.lower, range.upper.as_deref())?;
         let (mut rest, mut bytes) = (Some(Span { keys_only: true, ..span }), 0);
         while let Some(span) = rest {
             if is_flush(range) && (bytes >= PIECE_BYTES || is_hidden(range.table)) {
@@ -219,7 +210,7 @@ impl Gateway {
     }
 
     /// Deletes what a flush found at `at` and left, but for what its own command wrote, and what others are writing ahead.
-    fn finish_flush(&self, at: u64, left: Vec<Span>, own: &HashSet<Bytes>) -> Result<()> {
+    fn finish_flush(&self, at: u64, left: Vec<Left>, own: &HashSet<Bytes>) -> Result<()> {
         let mut ahead = Vec::new();
         let mut records = self.scan(Table::System, SYSTEM_BUILDING, None, false)?;
         while records.advance()? && records.key().starts_with(SYSTEM_BUILDING) {
@@ -227,14 +218,15 @@ impl Gateway {
             let (space, number) =
                 split_building(records.key(), &records.entry()?.value).map_err(malformed)?;
             for table in [Table::Elements, Table::Scores] {
-                ahead.push(key_of(table, &collection_prefix(space, number))?);
+                ahead.push(self.layout.key(table, &collection_prefix(space, number))?);
             }
         }
-        for span in left {
+        for Left { span, attached_only } in left {
             let mut rest = Some(span);
             while let Some(span) = rest {
                 let page = self.wait(self.client.cluster().scan(at, &span, 0))?;
                 let keys = page.pairs.into_iter().map(|pair| pair.key);
+                let keys = keys.filter(|key| !attached_only || attached::split(key).is_some());
                 let keys = keys.filter(|key| !own.contains(key) && !ahead.iter().any(|a| key.starts_with(a)));
                 let deletes: Vec<Mutation> = keys.map(nokv_client::delete).collect();
                 if !deletes.is_empty() {
@@ -247,14 +239,22 @@ impl Gateway {
     }
 
     /// What a commit writes, and what a flush leaves for after it: keys first.
-    fn mutations(&self, changes: &Changes, at: u64) -> Result<(Vec<Mutation>, Vec<Span>)> {
+    fn mutations(&self, changes: &Changes, at: u64) -> Result<(Vec<Mutation>, Vec<Left>)> {
         let (mut mutations, mut keys, mut hidden) = (Vec::new(), Vec::new(), Vec::new());
         for range in changes.ranges() {
-            let left = self.delete_range(range, at, &mut mutations)?;
+            let left =
+                self.delete_range(range, at, &mut mutations)?.map(|span| Left { span, attached_only: false });
             if is_hidden(range.table) { &mut hidden } else { &mut keys }.extend(left);
+            if matches!(range.table, Table::Keys(_)) {
+                let (span, _) = self.layout.span(range.table, &range.lower, range.upper.as_deref())?;
+                hidden.push(Left {
+                    span: Span { keys_only: true, with_attached: true, ..span },
+                    attached_only: true,
+                });
+            }
         }
         keys.append(&mut hidden);
-        point_writes(changes, &mut mutations)?;
+        mutations.extend(self.layout.writes(changes, &mut |keys| self.read(keys))?);
         Ok((mutations, keys))
     }
 
@@ -274,11 +274,11 @@ impl Gateway {
             }
             txn.check(key);
         }
-        if !earlier.is_empty() {
-            self.hold(txn.start(), &earlier)?;
+        if !earlier.is_empty() && !self.hold(txn.start(), &earlier).map_err(failed)? {
+            return Err(CommitError::Conflict);
         }
         mutations.into_iter().for_each(|mutation| txn.write(mutation));
-        self.wait(txn.commit()).map_err(failed)
+        self.wait(txn.commit()).map_err(|error| self.refused(error))
     }
 }
 
@@ -298,6 +298,12 @@ impl Backend for Gateway {
     }
 
     fn begin(&self) -> u64 {
+        self.layout.begin();
+        self.catch_up();
+        self.seq()
+    }
+
+    fn catch_up(&self) {
         let (txn, trouble) = match self.begin_txn() {
             Ok(txn) => (Some(txn), None),
             Err(error) => (None, Some(error)),
@@ -306,7 +312,19 @@ impl Backend for Gateway {
             self.at.store(txn.start(), Ordering::Relaxed);
         }
         (*self.txn.lock(), *self.trouble.lock()) = (txn, trouble);
-        self.seq()
+    }
+
+    fn place_collection(&self, number: u64, key: &[u8]) -> u64 {
+        self.layout.place(number, key)
+    }
+
+    fn is_away(&self, number: u64, key: &[u8]) -> bool {
+        self.layout.is_away(number, key)
+            && self.full_until_ms.load(Ordering::Relaxed) <= self.client.cluster().net().now_ms()
+    }
+
+    fn fits(&self, row: &[u8]) -> bool {
+        layout::fits(row)
     }
 
     fn is_shared(&self) -> bool {
@@ -330,9 +348,7 @@ impl Backend for Gateway {
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
-        let key = key_of(table, key)?;
-        let found = self.wait(self.client.cluster().stored(self.at()?, &[key]))?;
-        Ok(found.into_iter().find(is_there).map(stored))
+        self.layout.get(table, key, &mut |keys| self.read(keys))
     }
 
     fn expiry_of(&self, table: Table, key: &[u8]) -> Result<Option<u64>> {
@@ -344,8 +360,7 @@ impl Backend for Gateway {
 
     fn read_expiries_ahead(&self, table: Table, keys: &mut dyn Iterator<Item = &[u8]>) -> Result<()> {
         let (at, keys) = (self.at()?, keys.map(|key| key_of(table, key)).collect::<Result<Vec<_>>>()?);
-        let values = self.wait(self.client.cluster().stored(at, &keys))?;
-        let expiries = values.iter().map(|value| is_there(value).then_some(value.expires_at));
+        let expiries = self.read(&keys)?.into_iter().map(|value| value.map(|value| value.expires_at));
         *self.expiries.lock() = keys.into_iter().map(|key| (at, key)).zip(expiries).collect();
         Ok(())
     }
@@ -357,11 +372,13 @@ impl Backend for Gateway {
         upper: Option<&[u8]>,
         reverse: bool,
     ) -> Result<Box<dyn Cursor>> {
-        self.walk(table, Span { reverse, ..span_of(table, lower, upper)? })
+        let (span, skip) = self.layout.span(table, lower, upper)?;
+        self.walk(table, Span { reverse, ..span }, skip)
     }
 
     fn scan_keys(&self, table: Table, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor>> {
-        self.walk(table, Span { keys_only: true, ..span_of(table, lower, upper)? })
+        let (span, skip) = self.layout.span(table, lower, upper)?;
+        self.walk(table, Span { keys_only: true, ..span }, skip)
     }
 
     fn commit(&self, changes: &Changes, unchanged: &Conditions) -> std::result::Result<u64, CommitError> {
@@ -372,10 +389,12 @@ impl Backend for Gateway {
         } else {
             mutations.iter().map(|mutation| mutation.key.clone()).collect()
         };
+        let hints = self.hints.waiting(&mutations);
         let commit = match unchanged.iter().next() {
             Some(_) => self.commit_after(mutations, unchanged)?,
             None => self.wait(self.client.cluster().write(mutations)).map_err(failed)?,
         };
+        hints.iter().for_each(|(key, exists)| self.hints.want(key, *exists));
         if !left.is_empty() {
             // The command is committed: nobody may believe that nothing was done, and run it again.
             let unfinished =
@@ -388,8 +407,7 @@ impl Backend for Gateway {
 
     fn is_unchanged(&self, condition: &Unchanged) -> Result<bool> {
         let key = key_of(condition.table, &condition.key)?;
-        let now = self.wait(self.client.cluster().stored(0, &[key]))?;
-        Ok(now.iter().all(|value| value.version <= condition.since))
+        Ok(self.hold(0, &[(key, condition.since)])?)
     }
 
     fn sync(&self) -> Result<u64> {
@@ -409,18 +427,22 @@ impl Backend for Gateway {
 }
 
 impl Gateway {
-    fn walk(&self, table: Table, span: Span) -> Result<Box<dyn Cursor>> {
+    fn walk(&self, table: Table, span: Span, skip: usize) -> Result<Box<dyn Cursor>> {
         let (client, outage, at) = (self.client.clone(), self.outage.clone(), self.at()?);
         let (mut rest, mut limit) = (Some(span), FIRST_PAGE);
         let hold = client.cluster().hold(at);
-        Walk::over(table, move || {
+        let hints = self.hints.clone();
+        Ok(Walk::over(self.layout.clone(), table, skip, move || {
             // A cursor may outlive its transaction.
             let _held = &hold;
             let Some(span) = &rest else { return Ok(None) };
-            let page = outage.wait(&client, client.cluster().scan(at, span, limit))?;
+            let mut page = outage.wait(&client, client.cluster().scan(at, span, limit))?;
+            if table == Table::Expiries && !span.keys_only {
+                hints.resolve(&mut page.pairs, &mut |keys| read(&client, &outage, at, keys))?;
+            }
             (rest, limit) = (page.rest, limit.saturating_mul(PAGE_GROWTH));
             Ok(Some(page.pairs.into_iter().map(|pair| (pair.key, pair.value.unwrap_or_default())).collect()))
-        })
+        }))
     }
 }
 
@@ -428,9 +450,10 @@ impl Cluster for Gateway {
     fn place(&self, space: u8, key: &[u8]) -> Option<Place> {
         let key = key_of(Table::Keys(space), key).ok().filter(|_| self.lanes.are_open())?;
         let region = self.client.cluster().known_region(&key)?;
-        // Elements lie behind all keys, and those of new collections last.
-        let has_elements =
-            region.end.is_empty() || region.end >= key_of(Table::Elements, &[space + 1]).ok()?;
+        // Elements that are not attached lie behind all keys, and those of new collections last.
+        let has_elements = self.layout.attaches()
+            || region.end.is_empty()
+            || region.end >= key_of(Table::Elements, &[space + 1]).ok()?;
         Some(Place { region: region.id, has_elements })
     }
 
@@ -443,6 +466,14 @@ impl Cluster for Gateway {
 
     fn rest(&self) {
         *self.txn.lock() = None;
+    }
+
+    fn new_expiries(&self) -> Vec<(u8, u64)> {
+        self.hints.take_written()
+    }
+
+    fn find_lost_expiries(&self) {
+        self.hints.find_lost();
     }
 
     fn used_spaces(&self) -> Result<Vec<u8>> {

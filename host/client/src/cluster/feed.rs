@@ -92,6 +92,9 @@ struct Part {
     hint: FeedHint,
     /// It has answered in this round.
     has_answered: bool,
+    with_attached: bool,
+    /// How often the time for a try was doubled in this round.
+    stretches: u32,
 }
 
 impl Part {
@@ -135,14 +138,26 @@ impl<N: Net> Cluster<N> {
         }
         let (start, end) = (span.start.clone().max(FIRST_KEY), span.end.clone());
         check_key(&start)?;
-        let all = Part { start, end, next: from.clone(), hint: FeedHint::default(), has_answered: false };
+        let all = Part {
+            start,
+            end,
+            next: from.clone(),
+            hint: FeedHint::default(),
+            has_answered: false,
+            with_attached: span.shows_attached(),
+            stretches: 0,
+        };
         let parts = if all.end.is_empty() || all.start < all.end { vec![all] } else { Vec::new() };
         let hold = self.hold(from.after);
         Ok(Feed { cluster: self.clone(), position: from, at, parts, waiting: BTreeMap::new(), hold })
     }
 
-    async fn changes_of(&self, part: &Part, at: u64, mut bytes: usize) -> Result<(ChangeList, Position)> {
+    /// A page, and the part that it covers as that is afterwards.
+    async fn changes_of(&self, part: &Part, at: u64, mut bytes: usize) -> Result<(Vec<Change>, Part)> {
         let (mut patience, mut reader) = (self.patience(), Reader::at(at));
+        // Each page walks all keys of its part. If each had to lose tries again, all would be small, and a backlog quadratic.
+        let mut stretches = part.stretches;
+        (0..stretches).for_each(|_| patience.stretch());
         loop {
             let route = self.locate(&part.start, &mut patience).await?;
             let changes = Command::Changes(Changes {
@@ -153,11 +168,16 @@ impl<N: Net> Cluster<N> {
                 pushed: reader.passed(),
                 bytes: bytes as u32,
                 hint: Some(part.hint),
+                with_attached: Some(part.with_attached),
             });
             let unfit = || protocol(&route.address, "other changes than were asked for");
             match self.try_at(&route, changes, 0, &patience).await {
                 Ok(Answer::ChangeList(list)) => {
-                    return part.next_after(&list, at).map(|next| (list, next)).ok_or_else(unfit);
+                    let (next, hint) =
+                        (part.next_after(&list, at).ok_or_else(unfit)?, list.hint.unwrap_or_default());
+                    let read =
+                        Part { end: list.end, next, hint, has_answered: true, stretches, ..part.clone() };
+                    return Ok((list.changes, read));
                 }
                 Ok(_) => return Err(unfit()),
                 Err(Miss::Never(error)) => return Err(error),
@@ -165,6 +185,7 @@ impl<N: Net> Cluster<N> {
                     if again.lost {
                         // The page may be too much for a slow store. The same try would then fail for ever.
                         bytes = FIRST_PAGE_BYTES.max(bytes / 2);
+                        stretches += 1;
                         patience.stretch();
                     }
                     self.go_on(again, &mut patience).await?;
@@ -225,7 +246,7 @@ impl<N: Net> Feed<N> {
             }
             is_one
         });
-        self.parts.iter_mut().for_each(|part| part.has_answered = false);
+        self.parts.iter_mut().for_each(|part| (part.has_answered, part.stretches) = (false, 0));
     }
 
     /// Reads a page of each part that stands at the feed's position.
@@ -239,15 +260,16 @@ impl<N: Net> Feed<N> {
                 reads.push(async move { Ok((index, cluster.changes_of(part, at, bytes).await?)) });
             }
         }
-        let pages = run_all(reads).await.into_iter().collect::<Result<Vec<_>>>()?;
-        for (index, (list, next)) in pages {
-            let part = self.parts[index].clone();
-            if list.end != part.end {
-                self.parts.push(Part { start: list.end.clone(), ..part.clone() });
+        let pages = run_all(reads).await.into_iter().collect::<Result<Vec<_>>>();
+        // A try as long as the deadline would never get past a store that hangs.
+        let pages = pages.inspect_err(|_| self.parts.iter_mut().for_each(|part| part.stretches = 0))?;
+        for (index, (changes, read)) in pages {
+            let (start, stretches) = (read.end.clone(), read.stretches);
+            let part = std::mem::replace(&mut self.parts[index], read);
+            if start != part.end {
+                self.parts.push(Part { start, stretches, ..part });
             }
-            let hint = list.hint.unwrap_or_default();
-            self.parts[index] = Part { start: part.start, end: list.end, next, hint, has_answered: true };
-            self.waiting.extend(list.changes.into_iter().map(|change| (Position::before(&change), change)));
+            self.waiting.extend(changes.into_iter().map(|change| (Position::before(&change), change)));
         }
         self.parts.sort_by(|a, b| a.start.cmp(&b.start));
         Ok(())

@@ -3,11 +3,11 @@
 //! 1. A program keeps its start and its key through all tries, so it takes effect once.
 //! 2. A program is reported as declined only when no earlier try can take effect any more.
 
-use nokv_proto::Bytes;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::txn_status::Status;
 use nokv_proto::v1::{Heard, Listen, Lock, Post, Region, Run};
+use nokv_proto::{Bytes, attached};
 
 use super::Cluster;
 use super::locate::CONTROL;
@@ -86,6 +86,23 @@ impl<N: Net> Cluster<N> {
         let mut patience = self.patience();
         while let Some(held) = self.remove_if_over(lock.clone(), &mut patience).await? {
             patience.pause(&self.inner.net, 0, held).await?;
+        }
+        Ok(())
+    }
+
+    /// Prepares the cluster for [`attached`] rows. It waits for their level, which a new cluster reaches in a moment.
+    ///
+    /// # Errors
+    /// [`ClusterError`]; `Invalid` if the cluster stays below that level.
+    pub async fn allow_attached(&self) -> Result<()> {
+        let mut patience = self.patience();
+        while self.post(Post::default()).await?.level < attached::LEVEL {
+            let why =
+                format!("this Redis data needs a cluster of level {}: upgrade all nodes", attached::LEVEL);
+            patience.pause(&self.inner.net, 0, ClusterError::Invalid(why)).await?;
+        }
+        if self.get(attached::FENCE.into()).await?.is_none() {
+            self.write(vec![crate::put(attached::FENCE, "")]).await?;
         }
         Ok(())
     }

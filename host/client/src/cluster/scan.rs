@@ -32,6 +32,8 @@ pub struct Span {
     pub keys_only: bool,
     /// With pairs that expired.
     pub with_expired: bool,
+    /// With the elements and expiries that are attached to Redis keys. A range to the end of the key space always has them.
+    pub with_attached: bool,
     /// Values that were committed up to this timestamp may come empty: the caller has them.
     pub values_above: u64,
 }
@@ -48,6 +50,10 @@ pub struct Page {
 }
 
 impl Span {
+    pub(super) const fn shows_attached(&self) -> bool {
+        self.with_attached || self.end.is_empty()
+    }
+
     fn is_empty(&self) -> bool {
         !self.end.is_empty() && self.end <= self.start
     }
@@ -57,7 +63,7 @@ impl Span {
         // Only the end of the key space is empty as a border.
         let at_the_end = border.is_empty();
         let rest = if self.reverse {
-            Self { end: border, ..self.clone() }
+            Self { end: border, with_attached: self.shows_attached(), ..self.clone() }
         } else {
             Self { start: border, ..self.clone() }
         };
@@ -107,6 +113,7 @@ impl<N: Net> Cluster<N> {
                 reverse: span.reverse,
                 keys_only: span.keys_only,
                 values_above: span.values_above,
+                with_attached: Some(span.shows_attached()),
                 pushed: reader.passed(),
             });
             match self.try_at(&route, scan, 0, &patience).await {

@@ -61,6 +61,7 @@ pub struct StoreInfo {
     pub zone: ::prost::alloc::string::String,
     /// The newest features that it knows. None is used before all stores know it.
     /// 1: regions split and move. 2: they merge, rest and forget outcomes; followers serve reads; commands run at leaders.
+    /// 3: elements and expiries of Redis keys are attached to these keys.
     #[prost(uint32, tag = "4")]
     pub level: u32,
     /// It takes no replicas but one of the control region.
@@ -318,7 +319,7 @@ pub struct RegionReport {
     pub clean: bool,
     #[prost(message, repeated, tag = "9")]
     pub locks: ::prost::alloc::vec::Vec<OldLock>,
-    /// When the next of its values expires, in Unix milliseconds; 0 = none does.
+    /// When the next of its values expires, in Unix milliseconds; 0 = none does, 1 = an attached expiry is overdue.
     #[prost(uint64, tag = "10")]
     pub expires_at: u64,
 }
@@ -742,6 +743,9 @@ pub struct Heard {
     /// Without the listener.
     #[prost(message, repeated, tag = "6")]
     pub members: ::prost::alloc::vec::Vec<Member>,
+    /// The level that all stores know.
+    #[prost(uint32, tag = "80")]
+    pub level: u32,
 }
 /// Asks the leader of a region for the first changes of a key range, ordered by commit timestamp and then by key.
 /// It is refused as `rolled_back` if the region's history does not reach back to `from`.
@@ -766,6 +770,9 @@ pub struct Changes {
     /// From the answer that gave `from` for these keys. Optional: it only saves work.
     #[prost(message, optional, tag = "7")]
     pub hint: ::core::option::Option<FeedHint>,
+    /// As in Scan.
+    #[prost(bool, optional, tag = "80")]
+    pub with_attached: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ChangeList {
@@ -1117,6 +1124,10 @@ pub struct Scan {
     pub values_above: u64,
     #[prost(uint64, repeated, tag = "7")]
     pub pushed: ::prost::alloc::vec::Vec<u64>,
+    /// Whether to show the rows that are attached to Redis keys. Without this field they are left out, and a cluster that may have
+    /// some refuses a range across the key 0xcd: a copy of it would lack them.
+    #[prost(bool, optional, tag = "80")]
+    pub with_attached: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Pair {
@@ -2008,6 +2019,9 @@ pub mod store_server {
 pub struct RedisProgram {
     #[prost(message, repeated, tag = "1")]
     pub batches: ::prost::alloc::vec::Vec<RedisBatch>,
+    /// New collections and expiries get attached rows.
+    #[prost(bool, tag = "80")]
+    pub attaches: bool,
 }
 /// Commands of one client, in order, and the settings that they depend on.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2039,6 +2053,16 @@ pub struct RedisCommand {
 pub struct RedisReports {
     #[prost(message, repeated, tag = "1")]
     pub reports: ::prost::alloc::vec::Vec<RedisReport>,
+    /// Changes in the order of expiry that lie outside the region. The server writes them.
+    #[prost(message, repeated, tag = "80")]
+    pub hints: ::prost::alloc::vec::Vec<RedisHint>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RedisHint {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "2")]
+    pub exists: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RedisReport {
@@ -2087,6 +2111,9 @@ pub struct RedisCard {
     /// Its clients use blocking commands.
     #[prost(bool, tag = "6")]
     pub blocks: bool,
+    /// It can read attached rows.
+    #[prost(bool, tag = "80")]
+    pub knows_attached: bool,
 }
 /// Notice.body.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -49,9 +49,15 @@ pub(super) struct Board {
     members: BTreeMap<u64, (Bytes, u64)>,
     members_version: u64,
     listeners: Vec<Listener>,
+    level: u32,
 }
 
 impl Board {
+    /// The cluster's level is part of every answer.
+    pub(super) const fn note_level(&mut self, level: u32) {
+        self.level = level;
+    }
+
     pub(super) fn post(&mut self, post: Post, board: u64, now_ms: u64) -> Answer {
         for notice in post.notices.into_iter().filter(|_| post.board == board) {
             self.bytes += NOTICE_BYTES + notice.body.len();
@@ -59,7 +65,7 @@ impl Board {
             self.notices.push_back((now_ms, Notice { body: Bytes::copy_from_slice(&notice.body), ..notice }));
             self.drop_old(now_ms);
         }
-        Answer::Heard(Heard { board, ..Heard::default() })
+        Answer::Heard(Heard { board, level: self.level, ..Heard::default() })
     }
 
     /// Lets a listener wait for [`Board::answer`], or refuses it.
@@ -120,7 +126,15 @@ impl Board {
             let others = self.members.iter().filter(|(id, _)| **id != listener.member);
             let members = others.map(|(id, (card, _))| Member { id: *id, card: card.clone() }).collect();
             let more = listener.next < self.first + self.notices.len() as u64;
-            let heard = Heard { board, next: listener.next, more, notices, members_version, members };
+            let heard = Heard {
+                board,
+                next: listener.next,
+                more,
+                notices,
+                members_version,
+                members,
+                level: self.level,
+            };
             replies.push((listener.ticket, Reply::Answer(Answer::Heard(heard))));
         }
     }

@@ -104,7 +104,8 @@ fn flaw(command: &Command, is_control: bool, time_limit: u64) -> Option<&'static
 /// Do these store more than it takes to delete something? Deletes may bring small rows of bookkeeping along.
 pub(super) fn adds_data(list: &[v1::Mutation]) -> bool {
     let deletes = list.iter().any(|m| m.kind() == v1::MutationKind::Delete);
-    list.iter().any(|m| m.kind() == v1::MutationKind::Put && (!deletes || m.value.len() > limits::ROW_BYTES))
+    let len = |value: &[u8]| nokv_proto::attached::split_home(value).map_or(value, |(_, plain)| plain).len();
+    list.iter().any(|m| m.kind() == v1::MutationKind::Put && (!deletes || len(&m.value) > limits::ROW_BYTES))
 }
 
 /// The highest timestamp that a command names as handed out.
@@ -166,10 +167,12 @@ impl Group {
                 self.replies.push((ticket, Reply::Answer(refused(Why::StaleTime(self.time_token())))));
             }
             Command::Post(post) => {
+                self.board.note_level(around.level);
                 let answer = self.board.post(post, self.reign.1, around.now.mono_ms);
                 self.replies.push((ticket, Reply::Answer(answer)));
             }
             Command::Listen(listen) => {
+                self.board.note_level(around.level);
                 let refusal = self.board.listen(ticket, listen, self.reign.1, around.now.mono_ms);
                 self.replies.extend(refusal.map(|answer| (ticket, Reply::Answer(answer))));
             }

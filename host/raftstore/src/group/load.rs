@@ -3,7 +3,7 @@
 //! A key of a recent command is tried as the cut. It has to divide the commands of several windows in a row, so one hot key, a
 //! load that moves along the keys, and commands that span the cut cause no split.
 
-use nokv_proto::Bytes;
+use nokv_proto::{Bytes, attached};
 
 /// Windows that a cut has to be good for.
 const WINDOWS: u32 = 10;
@@ -27,7 +27,7 @@ impl Load {
     /// Counts a command on these keys.
     pub fn count(&mut self, keys: &[&[u8]]) {
         let Some(first) = keys.first() else { return };
-        let cut = &self.cut.get_or_insert_with(|| Bytes::copy_from_slice(first))[..];
+        let cut = &self.cut.get_or_insert_with(|| Bytes::copy_from_slice(attached::owner(first)))[..];
         self.all += 1;
         self.left += u64::from(keys.iter().all(|key| *key < cut));
         self.right += u64::from(keys.iter().all(|key| *key >= cut));

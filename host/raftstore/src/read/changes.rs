@@ -22,7 +22,7 @@ use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{self, Change, ChangeList, Changes, FeedHint, FeedPosition, Region};
 
-use super::{Look, value_of};
+use super::{Look, is_hidden, value_of};
 use crate::refusal::refused;
 use crate::{limits, rows};
 
@@ -52,6 +52,7 @@ struct Page {
     versions: BTreeMap<Place, Stored>,
     bytes: usize,
     room: usize,
+    with_attached: bool,
 }
 
 impl Page {
@@ -109,7 +110,11 @@ impl<V: Vfs, I: MemIndex> Look<'_, V, I> {
         let end = [&asked.end, &region.end].into_iter().filter(|end| !end.is_empty()).min();
         let (lower, upper) = (Some(asked.start.to_vec()), end.map(|end| end.to_vec()));
         let reader = Reader { at: Some(asked.at), pushed: &asked.pushed };
-        if let Some(lock) = self.first_lock(&reader, &IterOptions { lower, upper, ..Default::default() })? {
+        let range = IterOptions { lower, upper, ..Default::default() };
+        if let Some(refusal) = self.fence(asked.with_attached, &range)? {
+            return Ok(refusal);
+        }
+        if let Some(lock) = self.first_lock(&reader, &range, asked.with_attached())? {
             return Ok(refused(Why::Locked(lock)));
         }
         let term = rows::applied_at(self.db, self.snapshot, peer)?.map_or(0, |applied| applied.term);
@@ -122,6 +127,7 @@ impl<V: Vfs, I: MemIndex> Look<'_, V, I> {
             versions: BTreeMap::new(),
             bytes: 0,
             room: limits::CHANGES_BYTES_MAX.min(asked.bytes as usize),
+            with_attached: asked.with_attached(),
         };
         // It keeps the value log's segments, until the values are read.
         let view = self.db.engine().view();
@@ -164,7 +170,9 @@ impl<V: Vfs, I: MemIndex> Look<'_, V, I> {
                 old = 0;
             }
             let cleared_at = || cleared.as_ref().and_then(|ranges| ranges.newest_covering(key, now));
-            if (entry.version.0, key.user_key) < (page.from.0, &page.from.1[..]) {
+            if (entry.version.0, key.user_key) < (page.from.0, &page.from.1[..])
+                || is_hidden(key.user_key, page.with_attached)
+            {
                 old += 1;
             } else if entry.kind.has_value() && entry.seq <= now && cleared_at() < Some(entry.seq) {
                 page.offer(key.user_key, &entry);

@@ -39,7 +39,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let engine = self.db.engine();
         let bytes = engine.approximate_size(CfId::DEFAULT, &range.start, upper(range));
         let cut = if bytes > self.options.split_bytes {
-            engine.middle_key(CfId::DEFAULT, &range.start, upper(range))?
+            super::cut::by_size(&self.db, range, self.options.split_bytes)?
         } else {
             None
         };

@@ -54,6 +54,7 @@ macro_rules! around {
 
 mod beat;
 mod counts;
+mod cut;
 mod health;
 mod housekeeping;
 mod idle;

@@ -128,6 +128,7 @@ impl Server {
         report: Result<Report>,
         spent: Duration,
     ) -> (usize, bool) {
+        self.state.counters.at_leaders += report.as_ref().map_or(0, |report| report.replies.len() as u64);
         let report = report.unwrap_or_else(|error| {
             let mut report = Report::default();
             commands.iter().for_each(|_| report.fail_next(error.clone()));

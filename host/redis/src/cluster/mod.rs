@@ -39,6 +39,13 @@ pub trait Cluster: Send + Sync {
     /// No command is under way: the snapshot of the last one need not be kept.
     fn rest(&self);
 
+    /// An expiry that a leader sets enters the order of expiry a little later. Gives the spaces where some have since the last
+    /// call, each with the earliest time.
+    fn new_expiries(&self) -> Vec<(u8, u64)>;
+
+    /// Starts a search for expiries that never entered that order, because their server died.
+    fn find_lost_expiries(&self);
+
     /// The spaces that have keys, expired ones included.
     ///
     /// # Errors
@@ -72,7 +79,7 @@ pub trait Cluster: Send + Sync {
 pub struct Place {
     /// Its region.
     pub region: u64,
-    /// The region holds elements of collections, too.
+    /// The region holds the elements of a new collection of that key, too.
     pub has_elements: bool,
 }
 

@@ -189,7 +189,15 @@ impl Server {
         let is_busy = self.is_busy();
         let Some(others) = self.state.others.as_mut().filter(|_| !is_busy) else { return };
         others.cluster.rest();
+        others
+            .cluster
+            .new_expiries()
+            .into_iter()
+            .for_each(|(space, time)| self.keys.expect_expiry(space, time));
         if is_due(&mut others.expiries_asked, EXPIRIES_EVERY) {
+            if self.state.config.active_expire {
+                others.cluster.find_lost_expiries();
+            }
             (0..SPACES as u8).for_each(|space| self.keys.expect_expiry(space, 0));
         }
         let (waiting, period) = (&self.state.common.waiting, others.period());
@@ -199,6 +207,10 @@ impl Server {
         }
         if asks || self.keys.next_due() <= self.clock.unix_ms() {
             self.follow_swaps();
+        }
+        // While all commands run at leaders, no other transaction begins.
+        if self.keys.has_leftovers() {
+            self.begin();
         }
     }
 }

@@ -127,6 +127,9 @@ fn stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     let (state, counters) = (&call.state, &call.state.counters);
     line(out, format_args!("total_connections_received:{}", counters.connections));
     line(out, format_args!("total_commands_processed:{}", counters.commands));
+    if state.others.is_some() {
+        line(out, format_args!("commands_at_leaders:{}", counters.at_leaders));
+    }
     line(out, format_args!("instantaneous_ops_per_sec:{}", counters.rate.per_second()));
     figures::traffic(call, out);
     line(out, format_args!("total_net_input_bytes:{}", counters.bytes_in));

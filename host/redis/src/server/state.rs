@@ -167,6 +167,8 @@ pub struct Counters {
     pub evicted_clients: u64,
     /// Keys that expired.
     pub expired: u64,
+    /// Commands that ran at the leader of a region.
+    pub at_leaders: u64,
     /// Keys that went to make room.
     pub evicted: u64,
     /// Collections that went at once and whose elements the store clears away later.

@@ -121,6 +121,27 @@ pub trait Backend: Send + Sync {
         self.seq()
     }
 
+    /// As [`Backend::begin`], in the middle of a transaction: the collections that it has found stay in use.
+    fn catch_up(&self) {
+        self.begin();
+    }
+
+    /// The number under which a new collection of `key` is stored, given an unused one. A cluster keeps its rows near that key.
+    fn place_collection(&self, number: u64, _key: &[u8]) -> u64 {
+        number
+    }
+
+    /// Would a new collection of `key` be in a better place than this one?
+    fn is_away(&self, _number: u64, _key: &[u8]) -> bool {
+        false
+    }
+
+    /// Can it store this key of an element or a score? If not, a commit fails with [`Error::KeyTooLarge`]. All fit under a number
+    /// that did not come from [`Backend::place_collection`].
+    fn fits(&self, _row: &[u8]) -> bool {
+        true
+    }
+
     /// Are there other servers that write to it?
     fn is_shared(&self) -> bool {
         false

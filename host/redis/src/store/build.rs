@@ -235,6 +235,11 @@ impl Build<'_> {
         key: &[u8],
         value: Vec<u8>,
     ) -> Result<()> {
+        if !keys.txn().backend().fits(key) {
+            // The commit moves the collection to where it fits.
+            keys.txn().set(table, key, value);
+            return Ok(());
+        }
         self.pending_bytes += (key.len() + value.len()) as u64 + WRITE_BYTES;
         self.pending.put(table, key, Put { value, kind: 0, expires_at: 0 });
         if self.pending_bytes > keys.builds().piece_bytes {
@@ -315,6 +320,11 @@ impl<'k> Build<'k> {
 }
 
 impl Keyspace {
+    /// Do elements without a head wait for [`Keyspace::begin`] to remove them?
+    pub(crate) const fn has_leftovers(&mut self) -> bool {
+        !self.builds().left.is_empty()
+    }
+
     /// Begins a new collection for `key`; see [`Build::finish`].
     pub fn build<'k>(&mut self, db: u8, key: &'k [u8], kind: Kind) -> Build<'k> {
         Build::of(self.new_collection(db, key, kind))

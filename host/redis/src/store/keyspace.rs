@@ -280,8 +280,8 @@ impl Keyspace {
         if let Some(place) = self.followed.as_ref().filter(|_| !self.txn.changes().is_empty()) {
             self.txn.set(Table::System, redis::SYSTEM_MASTER, place.clone());
         }
+        let checked = self.numbers.check().and_then(|()| self.bring_home()).map_err(CommitError::Store);
         let ranked = self.ranks.prepare(&mut self.txn);
-        let checked = self.numbers.check().map_err(CommitError::Store);
         match checked.and_then(|()| commit(self)) {
             Ok(seq) => {
                 self.ranks.committed(&ranked, self.txn.changes(), seq);
@@ -462,6 +462,7 @@ impl Keyspace {
     /// removed it; see [`Keyspace::remove`].
     pub fn new_collection<'k>(&mut self, db: u8, key: &'k [u8], kind: Kind) -> Collection<'k> {
         let number = self.take_number();
+        let number = self.txn.backend().place_collection(number, key);
         let head = Head { collection: number, count: 0, longest: 0, flags: 0, ends: None, bytes: Some(0) };
         let (stream, elements, space) = (State::default(), Elements::default(), self.space(db));
         Collection { db, key, kind, expires_at: 0, head, stream, exists: false, space, elements }

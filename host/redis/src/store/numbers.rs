@@ -75,7 +75,7 @@ impl Numbers {
                     (self.next, self.end) = (first, end);
                     return Ok(());
                 }
-                Err(CommitError::Conflict) => drop(backend.begin()),
+                Err(CommitError::Conflict) => backend.catch_up(),
                 Err(CommitError::Store(error)) => return Err(error),
             }
         }

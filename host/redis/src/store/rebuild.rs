@@ -3,10 +3,14 @@
 //! The collection with the most changes is built anew under another number, ahead of its head ([`super::build`]): the
 //! transaction is left with the new head and one range delete of what was there. So it fits, and is atomic as before.
 //!
-//! 1. Only what the store refused as too large is rebuilt: all else is written as it is.
+//! 1. An embedded database rebuilds only what it refused as too large: all else is written as it is.
 //! 2. Whoever changes a collection saved its head, so the heads in a transaction name the collections that it changes.
 //! 3. What is left when no collection has many changes does not fit: the transaction fails as a whole. So does one that
 //!    empties the database before: nothing can be written ahead under the range that it deletes.
+//!
+//! A cluster moves collections in the same way: a small one to its key, and one with a name too long for that place away from it.
+
+use std::cmp::Reverse;
 
 use nokv_core::formats::redis::stream::State;
 use nokv_core::formats::redis::{self, Head, Kind};
@@ -15,10 +19,14 @@ use nokv_core::{Error, Result};
 use super::backend::{CommitError, Table};
 use super::build::Build;
 use super::changes::{Changes, Put};
-use super::keyspace::{Collection, Elements, Keyspace, part_of, state_of};
+use super::keyspace::{Collection, Elements, Keyspace, part_of, state_of, weight_of_head};
 
 /// What a write counts beside its bytes.
 const WRITE_BYTES: usize = 16;
+/// Collections that one commit moves to their keys, and the elements and bytes of each.
+const MOVED_MAX: usize = 4;
+const MOVED_ELEMENTS_MAX: u64 = 1000;
+const MOVED_BYTES_MAX: u64 = 256 << 10;
 
 /// A collection that the transaction changes.
 struct Changed {
@@ -28,8 +36,6 @@ struct Changed {
     expires_at: u64,
     head: Head,
     stream: State,
-    /// Roughly the bytes of its changes.
-    bytes: usize,
 }
 
 impl Changed {
@@ -38,29 +44,90 @@ impl Changed {
         let at = |number| redis::collection_prefix(self.space, number).to_vec();
         (at(self.head.collection), at(self.head.collection + 1))
     }
+
+    /// Adds up a measure of the keys and values of its changed rows.
+    fn sum(&self, changes: &Changes, measure: impl Fn(&[u8], Option<&Put>) -> usize) -> usize {
+        let (lower, upper) = self.bounds();
+        let rows = [Table::Elements, Table::Scores]
+            .into_iter()
+            .flat_map(|table| changes.range(table, &lower, Some(&upper)));
+        rows.map(|(key, put)| measure(key, put.as_ref())).sum()
+    }
+
+    /// Is it cheap to move? The head of a Bloom filter does not tell.
+    fn is_small(&self) -> bool {
+        self.kind != Kind::Bloom
+            && self.head.count <= MOVED_ELEMENTS_MAX
+            && weight_of_head(&self.head) <= MOVED_BYTES_MAX
+            && (self.head.longest as usize) < redis::NAME_BYTES_MAX / 2
+    }
 }
 
 impl Keyspace {
     /// Commits the transaction, with collections rebuilt as far as it does not fit.
     pub(super) fn commit_rebuilt(&mut self) -> std::result::Result<u64, CommitError> {
+        let mut has_misfit = false;
         loop {
             let result = self.txn().commit();
-            if !matches!(result, Err(CommitError::Store(Error::BatchTooLarge { .. }))) {
-                return result;
-            }
-            let next = self.next_number();
-            let Some(changed) = most_changed(self.txn().changes(), next) else { return result };
-            if changed.bytes as u64 <= self.builds().piece_bytes() {
-                return result;
-            }
-            self.rebuild(&changed).map_err(CommitError::Store)?;
+            let (changed, near_key) = match result {
+                Err(CommitError::Store(Error::BatchTooLarge { .. })) => (self.most_changed(), true),
+                Err(CommitError::Store(Error::KeyTooLarge(_))) => (self.misfit(), false),
+                _ => return result,
+            };
+            let Some(changed) = changed else { return result };
+            let number = self.new_number().map_err(CommitError::Store)?;
+            self.rebuild(&changed, number, near_key && !has_misfit).map_err(CommitError::Store)?;
+            has_misfit |= !near_key;
         }
     }
 
+    /// The collection with the most changes, if they are many and can be written ahead.
+    fn most_changed(&mut self) -> Option<Changed> {
+        let (next, piece_bytes, changes) =
+            (self.next_number(), self.builds().piece_bytes(), self.txn().changes());
+        let bytes =
+            |key: &[u8], put: Option<&Put>| key.len() + put.map_or(0, |put| put.value.len()) + WRITE_BYTES;
+        let free = changed(changes)
+            .filter(|of| !changes.hides(Table::Elements, &redis::collection_prefix(of.space, next)));
+        let (bytes, most) =
+            free.map(|of| (of.sum(changes, bytes), of)).min_by_key(|(bytes, _)| Reverse(*bytes))?;
+        (bytes as u64 > piece_bytes).then_some(most)
+    }
+
+    /// A collection that gets a row which the store cannot keep in its place.
+    fn misfit(&self) -> Option<Changed> {
+        let (changes, backend) = (self.txn_ref().changes(), self.txn_ref().backend());
+        changed(changes)
+            .find(|of| of.sum(changes, |key, put| usize::from(put.is_some() && !backend.fits(key))) > 0)
+    }
+
+    /// Moves small collections that the transaction changes to their keys.
+    pub(super) fn bring_home(&mut self) -> Result<()> {
+        let (changes, backend) = (self.txn_ref().changes(), self.txn_ref().backend());
+        if !backend.is_shared() {
+            return Ok(());
+        }
+        let away =
+            changed(changes).filter(|of| of.is_small() && backend.is_away(of.head.collection, &of.key));
+        for of in away.take(MOVED_MAX).collect::<Vec<_>>() {
+            // Full disks give no number, and the command needs no move.
+            let Ok(number) = self.new_number() else { break };
+            self.rebuild(&of, number, true)?;
+        }
+        Ok(())
+    }
+
+    fn new_number(&mut self) -> Result<u64> {
+        let number = self.take_number();
+        self.check_numbers().map(|()| number)
+    }
+
     /// Gives a key what its collection holds now, under another number.
-    fn rebuild(&mut self, old: &Changed) -> Result<()> {
-        let head = Head { collection: self.take_number(), ..old.head };
-        self.check_numbers()?;
+    fn rebuild(&mut self, old: &Changed, number: u64, near_key: bool) -> Result<()> {
+        let mut head = Head { collection: number, ..old.head };
+        if near_key {
+            head.collection = self.txn().backend().place_collection(head.collection, &old.key);
+        }
         let collection = Collection {
             db: self.db_of(old.space),
             key: &old.key,
@@ -98,34 +165,20 @@ impl Keyspace {
     }
 }
 
-/// The collection with the most changes among those that can be written ahead under the number `next`.
-fn most_changed(changes: &Changes, next: u64) -> Option<Changed> {
-    let mut most: Option<Changed> = None;
-    for (table, writes) in changes.tables() {
-        let Table::Keys(space) = table else { continue };
-        if changes.hides(Table::Elements, &redis::collection_prefix(space, next)) {
-            continue;
-        }
-        for (key, put) in writes.iter() {
-            let Some(put) = put else { continue };
-            let Some(kind) = Kind::from_byte(put.kind).filter(|kind| !kind.is_single()) else { continue };
-            let stored = (Head::decode(&put.value), state_of(kind, &put.value));
-            let (Ok(head), Ok(stream)) = stored else { continue };
-            let mut changed =
-                Changed { space, key: key.clone(), kind, expires_at: put.expires_at, head, stream, bytes: 0 };
-            let (lower, upper) = changed.bounds();
-            for table in [Table::Elements, Table::Scores] {
-                changed.bytes += changes
-                    .range(table, &lower, Some(&upper))
-                    .map(|(key, put)| key.len() + put.as_ref().map_or(0, |put| put.value.len()) + WRITE_BYTES)
-                    .sum::<usize>();
-            }
-            if most.as_ref().is_none_or(|most| changed.bytes > most.bytes) {
-                most = Some(changed);
-            }
-        }
-    }
-    most
+/// The collections whose heads the transaction writes.
+fn changed(changes: &Changes) -> impl Iterator<Item = Changed> {
+    let keys = changes.tables().filter_map(|(table, writes)| match table {
+        Table::Keys(space) => Some((space, writes)),
+        _ => None,
+    });
+    keys.flat_map(|(space, writes)| {
+        writes.iter().filter_map(move |(key, put)| {
+            let put = put.as_ref()?;
+            let kind = Kind::from_byte(put.kind).filter(|kind| !kind.is_single())?;
+            let (head, stream) = (Head::decode(&put.value).ok()?, state_of(kind, &put.value).ok()?);
+            Some(Changed { space, key: key.clone(), kind, expires_at: put.expires_at, head, stream })
+        })
+    })
 }
 
 #[cfg(test)]

@@ -8,13 +8,15 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use nokv_client::space::Space;
 use nokv_client::space::front::{ELEMENTS, EXPIRIES, KEYS, SCORES, SYSTEM};
-use nokv_client::space::{Space, default_key};
 use nokv_client::{Client, Pair, Span};
+use nokv_core::formats::KeyRef;
 use nokv_core::formats::batch::Op;
-use nokv_core::formats::{KeyRef, redis};
 use nokv_core::vfs::{IoError, IoErrorKind};
+use nokv_proto::attached;
 
+use super::detach::{detached, rows_of};
 use super::families::{REDIS, is_server_note, numbered};
 use super::restore::check_whole;
 use super::{BATCH_BYTES, BackupError, Progress, Result, create_dir, lock, scan, sync_dir};
@@ -83,7 +85,9 @@ impl Export<'_, '_> {
     fn range(&mut self, span: &Span) -> Result<()> {
         self.create_families(span)?;
         let spaces: Vec<Space> = self.families.iter().map(|(space, _)| *space).chain([KEYS]).collect();
-        let mut has_redis = false;
+        let fence =
+            self.client.wait(self.client.cluster().get_many_at(self.at, &[attached::FENCE.into()]))?;
+        let mut has_redis = fence.iter().any(Option::is_some);
         for (_, space) in REDIS {
             has_redis = has_redis || self.has_keys(all_of(space))?;
         }
@@ -100,12 +104,17 @@ impl Export<'_, '_> {
             [ELEMENTS, SCORES, EXPIRIES].into_iter().try_for_each(|space| self.copy(all_of(space)))?;
         }
         for space in spaces {
-            scan(self.client, self.at, within(span, space), |pair| {
-                if has_redis && !has_all_keys {
-                    rows_of(&pair).into_iter().try_for_each(|rows| self.copy(rows))?;
-                }
-                self.put(pair)
-            })?;
+            scan(
+                self.client,
+                self.at,
+                Span { with_attached: has_all_keys, ..within(span, space) },
+                |pair| {
+                    if has_redis && !has_all_keys {
+                        rows_of(&pair)?.into_iter().try_for_each(|rows| self.copy(rows))?;
+                    }
+                    self.put(pair)
+                },
+            )?;
         }
         self.apply()
     }
@@ -145,7 +154,8 @@ impl Export<'_, '_> {
         scan(self.client, self.at, span, |pair| self.put(pair))
     }
 
-    fn put(&mut self, Pair { key, value }: Pair) -> Result<()> {
+    fn put(&mut self, pair: Pair) -> Result<()> {
+        let Some(Pair { key, value }) = detached(pair) else { return Ok(()) };
         let place = self.families.iter().find_map(|(space, cf)| Some(KeyRef::new(*cf, space.strip(&key)?)));
         let (Some(key), Some(value)) = (place.filter(|_| !is_server_note(&key)), value) else {
             return Ok(());
@@ -163,21 +173,4 @@ impl Export<'_, '_> {
         }
         Ok(())
     }
-}
-
-/// The other rows of a Redis key: its elements, their scores, and its place in the order of expiry.
-fn rows_of(pair: &Pair) -> Vec<Span> {
-    let named = default_key(&pair.key).map(|key| (&0, key)).or_else(|| KEYS.strip(&pair.key)?.split_first());
-    let (Some((&space, key)), Some(value)) = (named, &pair.value) else { return Vec::new() };
-    let mut rows = Vec::new();
-    if value.expires_at != 0 && key.len() <= redis::NAME_BYTES_MAX {
-        let row = redis::expiry_key(space, value.expires_at, key);
-        rows.push(EXPIRIES.span(b"", &row, Some(&[&row[..], &[0]].concat())));
-    }
-    let is_collection = redis::Kind::from_byte(value.meta as u8).is_some_and(|kind| !kind.is_single());
-    if is_collection && let Ok(head) = redis::Head::decode(&value.value) {
-        let prefix = redis::collection_prefix(space, head.collection);
-        rows.extend([ELEMENTS, SCORES].map(|table| table.span(&prefix, b"", None)));
-    }
-    rows
 }

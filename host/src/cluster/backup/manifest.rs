@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! backup-NNNNNN.manifest := json LF crc LF           crc: CRC-32C of json, 8 hexadecimal digits
-//! json                   := {"format": 1, the fields of `Backup`}
+//! json                   := {"format": 1 or 2, the fields of `Backup`}
 //! ```
 
 use nokv_core::formats::crc::crc32c;
@@ -13,13 +13,15 @@ use super::{BackupError, Backups, Result, read_file, write_file};
 use crate::Error;
 
 const FORMAT: u64 = 1;
+/// That of a backup with attached rows, which earlier releases must not restore.
+pub(super) const FORMAT_ATTACHED: u64 = 2;
 /// Enough for the tables of 100 TiB.
 const BYTES_MAX: u64 = 64 << 20;
 
 /// A finished backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backup {
-    format: u64,
+    pub(super) format: u64,
     /// Its number in the directory.
     pub number: u64,
     /// The id of its cluster.
@@ -51,7 +53,7 @@ impl Backup {
             return Err(damaged("the checksum of a backup's manifest"));
         }
         let json: serde_json::Value = serde_json::from_slice(json).map_err(|_| damaged("JSON"))?;
-        if json["format"] != FORMAT {
+        if json["format"] != FORMAT && json["format"] != FORMAT_ATTACHED {
             let what = format!("backup format {}", json["format"]);
             return Err(Error::Unsupported { what, file: path.to_owned() });
         }

@@ -5,6 +5,7 @@
 //! take, restore      from a cluster to a directory, and back
 //! export, promote    from a cluster to an embedded database, and back
 //! families           where the column families of an embedded database lie in a cluster
+//! detach             the rows of Redis keys in an export
 //! ```
 
 use nokv_client::{Client, ClusterError, Pair, Span};
@@ -12,6 +13,7 @@ use nokv_core::vfs::{Vfs, VfsFile, join};
 
 use crate::{Error, StdFs};
 
+mod detach;
 mod export;
 mod families;
 mod manifest;

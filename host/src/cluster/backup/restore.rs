@@ -16,6 +16,7 @@ use nokv_client::{Bytes, Client, ClusterError, Mutation, NextStep, Span, delete,
 use nokv_core::vfs::Vfs;
 
 use super::families::is_server_note;
+use super::manifest::FORMAT_ATTACHED;
 use super::tables::Content;
 use super::{BATCH_BYTES, Backup, BackupError, Backups, Progress, Result, scan};
 
@@ -106,6 +107,9 @@ impl<V: Vfs> Backups<V> {
     /// [`BackupError`]. If writing had begun, [`is_being_restored`] says so: repeat the call.
     pub fn restore(&self, client: &Client, number: Option<u64>, progress: Progress<'_>) -> Result<Backup> {
         let backup = self.verify(number, &mut |_| {})?;
+        if backup.format == FORMAT_ATTACHED {
+            client.wait(client.cluster().allow_attached())?;
+        }
         let run = claim(client, &backup)?;
         let (mut content, mut keys) = (self.content(&backup)?, 0);
         while keys < backup.keys {

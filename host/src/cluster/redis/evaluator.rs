@@ -6,10 +6,10 @@ use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use nokv_client::{Bytes, ClusterError};
+use nokv_client::{Bytes, ClusterError, MutationKind, Value};
 use nokv_db::{Error, Result};
-use nokv_proto::Message;
-use nokv_proto::v1::{RedisProgram, RedisReport, RedisReports};
+use nokv_proto::v1::{RedisHint, RedisProgram, RedisReport, RedisReports};
+use nokv_proto::{Message, attached};
 use nokv_raftstore::group::run::{Evaluator, NotAlone, Obstacle, ProgramRows};
 use nokv_redis::cluster::leader::Runner;
 use nokv_redis::store::backend::{Backend, CommitError, Conditions, Cursor, Stored, Table, Unchanged};
@@ -17,8 +17,9 @@ use nokv_redis::store::changes::Changes;
 use parking_lot::Mutex;
 
 use super::lanes::{COMMANDS_MAX, PROGRAM_BYTES_MAX};
+use super::layout::Layout;
+use super::messages;
 use super::walk::Walk;
-use super::{key_of, messages, point_writes, span_of, stored};
 
 /// Rows of the first page of a scan. Each next page has twice as many.
 const FIRST_PAGE: usize = 4;
@@ -56,15 +57,17 @@ fn run_batches(
     rows: ProgramRows,
 ) -> Option<(ProgramRows, Bytes)> {
     let now = rows.unix_ms();
-    let region = Region(Arc::new(Mutex::new(Lent { rows: Some(rows), has_missed: false })));
-    let has_room = || region.0.lock().rows.as_ref().is_some_and(ProgramRows::has_room);
+    let lent = Lent { rows: Some(rows), has_missed: false, hints: Vec::new() };
+    let region = Region { lent: Arc::new(Mutex::new(lent)), layout: Arc::default() };
+    region.layout.set_attaches(program.attaches);
+    let has_room = || region.lent.lock().rows.as_ref().is_some_and(ProgramRows::has_room);
     let (mut reports, mut number) = (Vec::new(), start.checked_add(2)?);
     for batch in program.batches {
         let batch = messages::read_batch(batch)?;
         let numbers = number..number.checked_add(batch.commands.len() as u64)?;
         number = numbers.end;
         let mut report = runner.run(&batch, Arc::new(region.clone()), (now, numbers), has_room);
-        let obstacle = region.0.lock().rows.as_mut()?.take_obstacle();
+        let obstacle = region.lent.lock().rows.as_mut()?.take_obstacle();
         let mut lock = Bytes::new();
         match obstacle.filter(|_| report.is_declined) {
             Some(Obstacle::Locked(met)) => lock = met.encode_to_vec().into(),
@@ -73,31 +76,46 @@ fn run_batches(
         }
         reports.push(RedisReport { lock, ..messages::write_report(report) });
     }
-    let rows = region.0.lock().rows.take()?;
-    Some((rows, RedisReports { reports }.encode_to_vec().into()))
+    let rows = region.lent.lock().rows.take()?;
+    let hints = std::mem::take(&mut region.lent.lock().hints);
+    Some((rows, RedisReports { reports, hints }.encode_to_vec().into()))
 }
 
 struct Lent {
     rows: Option<ProgramRows>,
     /// The command under way asked for something that it did not get.
     has_missed: bool,
+    /// Hints that lie in other regions.
+    hints: Vec<RedisHint>,
 }
 
 /// The rows of a region as a backend. Nobody else writes while a program runs, so every condition holds.
 #[derive(Clone)]
-struct Region(Arc<Mutex<Lent>>);
+struct Region {
+    lent: Arc<Mutex<Lent>>,
+    layout: Arc<Layout>,
+}
 
 impl Region {
     fn with<T>(&self, work: impl FnOnce(&mut ProgramRows) -> std::result::Result<T, NotAlone>) -> Result<T> {
-        let mut lent = self.0.lock();
+        let mut lent = self.lent.lock();
         let result = lent.rows.as_mut().ok_or(NotAlone).and_then(work);
         lent.has_missed |= result.is_err();
         result.map_err(|NotAlone| Error::Conflict)
     }
 }
 
+fn read(rows: &mut ProgramRows, keys: &[Bytes]) -> Result<Vec<Option<Value>>> {
+    keys.iter().map(|key| rows.get(key).map_err(|NotAlone| Error::Conflict)).collect()
+}
+
 const fn reach(table: Table) -> std::result::Result<Table, NotAlone> {
     if matches!(table, Table::System) { Err(NotAlone) } else { Ok(table) }
+}
+
+/// The ranges of other tables have attached rows or hints among their own.
+const fn reach_range(table: Table) -> std::result::Result<Table, NotAlone> {
+    if matches!(table, Table::Elements | Table::Scores) { Ok(table) } else { Err(NotAlone) }
 }
 
 impl Backend for Region {
@@ -106,8 +124,12 @@ impl Backend for Region {
     }
 
     fn begin(&self) -> u64 {
-        self.0.lock().has_missed = false;
+        self.lent.lock().has_missed = false;
         self.seq()
+    }
+
+    fn place_collection(&self, number: u64, key: &[u8]) -> u64 {
+        self.layout.place(number, key)
     }
 
     fn is_shared(&self) -> bool {
@@ -119,7 +141,7 @@ impl Backend for Region {
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
-        Ok(self.with(|rows| rows.get(&key_of(reach(table)?, key)?))?.map(stored))
+        self.with(|rows| Ok(self.layout.get(reach(table)?, key, &mut |keys| read(rows, keys))?))
     }
 
     fn expiry_of(&self, table: Table, key: &[u8]) -> Result<Option<u64>> {
@@ -133,21 +155,22 @@ impl Backend for Region {
         upper: Option<&[u8]>,
         reverse: bool,
     ) -> Result<Box<dyn Cursor>> {
-        let span = self.with(|_| Ok(span_of(reach(table)?, lower, upper)?))?;
+        let (span, skip) = self.with(|_| Ok(self.layout.span(reach_range(table)?, lower, upper)?))?;
         let (region, mut rest, mut limit) = (self.clone(), Some((span.start, span.end)), FIRST_PAGE);
-        Walk::over(table, move || {
+        Ok(Walk::over(self.layout.clone(), table, skip, move || {
             let Some(range) = rest.clone() else { return Ok(None) };
             let page = region.with(|rows| rows.scan(range, reverse, limit))?;
             (rest, limit) = (page.rest, limit.saturating_mul(2));
             Ok(Some(page.rows))
-        })
+        }))
     }
 
     fn commit(&self, changes: &Changes, _: &Conditions) -> std::result::Result<u64, CommitError> {
         let written = self.with(|rows| {
             let mut mutations = Vec::new();
             for range in changes.ranges() {
-                let span = span_of(reach(range.table)?, &range.lower, range.upper.as_deref())?;
+                let (span, _) =
+                    self.layout.span(reach_range(range.table)?, &range.lower, range.upper.as_deref())?;
                 // Without a limit a page is the whole range, or passes the budget.
                 let page = rows.scan((span.start, span.end), false, usize::MAX)?;
                 if page.rest.is_some() {
@@ -158,10 +181,17 @@ impl Backend for Region {
             if changes.concern(Table::System) {
                 return Err(NotAlone);
             }
-            point_writes(changes, &mut mutations)?;
-            rows.write(mutations)
+            mutations.extend(self.layout.writes(changes, &mut |keys| read(rows, keys))?);
+            let (hints, here): (Vec<_>, _) =
+                mutations.into_iter().partition(|m| attached::is_hint(&m.key) && !rows.covers(&m.key));
+            rows.write(here).map(|()| hints)
         });
-        written.map(|()| self.seq()).map_err(CommitError::Store)
+        let hints = written.map_err(CommitError::Store)?.into_iter();
+        self.lent
+            .lock()
+            .hints
+            .extend(hints.map(|m| RedisHint { exists: m.kind() == MutationKind::Put, key: m.key }));
+        Ok(self.seq())
     }
 
     fn is_unchanged(&self, _: &Unchanged) -> Result<bool> {
@@ -175,6 +205,6 @@ impl Backend for Region {
     fn keep_expired_from(&self, _: u64) {}
 
     fn failure(&self) -> Option<String> {
-        self.0.lock().has_missed.then(|| "the command needs a transaction".to_owned())
+        self.lent.lock().has_missed.then(|| "the command needs a transaction".to_owned())
     }
 }

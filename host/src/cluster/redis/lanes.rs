@@ -16,6 +16,8 @@ use nokv_redis::cluster::{Batch, Later, Report};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use super::hints::Hints;
+use super::layout::Layout;
 use super::messages;
 use super::outage::Outage;
 
@@ -49,13 +51,22 @@ struct Lane {
 pub(super) struct Lanes {
     client: Client,
     outage: Outage,
+    layout: Arc<Layout>,
+    hints: Hints,
     lanes: Mutex<BTreeMap<Name, Lane>>,
     paused_until_ms: AtomicU64,
 }
 
 impl Lanes {
-    pub(super) fn new(client: Client, outage: Outage) -> Arc<Self> {
-        Arc::new(Self { client, outage, lanes: Mutex::default(), paused_until_ms: AtomicU64::new(0) })
+    pub(super) fn new(client: Client, outage: Outage, layout: Arc<Layout>, hints: Hints) -> Arc<Self> {
+        Arc::new(Self {
+            client,
+            outage,
+            layout,
+            hints,
+            lanes: Mutex::default(),
+            paused_until_ms: AtomicU64::new(0),
+        })
     }
 
     /// Do the stores run programs, for all that is known?
@@ -140,7 +151,7 @@ impl Lanes {
         self.outage.check()?;
         let (cluster, count) = (self.client.cluster(), batches.len());
         let commands = batches.iter().map(|batch| batch.commands.len() as u32).sum();
-        let program = RedisProgram { batches }.encode_to_vec().into();
+        let program = RedisProgram { batches, attaches: self.layout.attaches() }.encode_to_vec().into();
         let ran = cluster.run(key, program, writes, if writes { commands } else { 0 }).await;
         let Some(reply) = ran.inspect_err(|error| self.outage.note(error, &self.client))? else {
             self.paused_until_ms.store(cluster.net().now_ms() + PAUSE_MS, Ordering::Relaxed);
@@ -149,6 +160,7 @@ impl Lanes {
         let decoded = RedisReports::decode(reply).ok().filter(|decoded| decoded.reports.len() == count);
         let decoded =
             decoded.ok_or_else(|| Error::OutcomeUnknown("the leader's reply is malformed".to_owned()))?;
+        decoded.hints.iter().for_each(|hint| self.hints.want(&hint.key, hint.exists));
         Ok(decoded.reports)
     }
 }

@@ -66,15 +66,25 @@ pub(super) fn read_report(report: RedisReport) -> Report {
 
 pub(super) fn write_card(card: &Card) -> Bytes {
     let Card { run_id, host, port, tls_port, events, blocks } = card.clone();
-    RedisCard { run_id, host, port: port.into(), tls_port: tls_port.into(), events: events.0, blocks }
-        .encode_to_vec()
-        .into()
+    RedisCard {
+        run_id,
+        host,
+        port: port.into(),
+        tls_port: tls_port.into(),
+        events: events.0,
+        blocks,
+        knows_attached: true,
+    }
+    .encode_to_vec()
+    .into()
 }
 
-pub(super) fn read_card(bytes: Bytes) -> Option<Card> {
-    let RedisCard { run_id, host, port, tls_port, events, blocks } = RedisCard::decode(bytes).ok()?;
+/// A card, and whether its server can read attached rows.
+pub(super) fn read_card(bytes: Bytes) -> Option<(Card, bool)> {
+    let RedisCard { run_id, host, port, tls_port, events, blocks, knows_attached } =
+        RedisCard::decode(bytes).ok()?;
     let (port, tls_port) = (port.try_into().ok()?, tls_port.try_into().ok()?);
-    Some(Card { run_id, host, port, tls_port, events: Class(events), blocks })
+    Some((Card { run_id, host, port, tls_port, events: Class(events), blocks }, knows_attached))
 }
 
 pub(super) fn write_news(news: News) -> Bytes {

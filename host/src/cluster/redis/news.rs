@@ -3,6 +3,7 @@
 //! 1. A server numbers its notices, and a listener takes each number once and in order.
 //! 2. A board ends with its leader. So a server keeps what it posted for [`REPOST_MS`], and posts it again on the next board.
 //! 3. Nothing is stored on disk. News is lost for a server that falls far behind, and when more waits than [`OUTBOX_BYTES_MAX`].
+//! 4. The board also tells when rows may be attached: while all stores and all running servers know them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
@@ -10,11 +11,13 @@ use std::sync::Arc;
 
 use futures_util::future::{Either, select};
 use nokv_client::{Bytes, Cluster, ClusterError, Net, Wire};
+use nokv_proto::attached;
 use nokv_proto::v1::{self, Listen, Member, Notice, Post};
 use nokv_redis::cluster::{Card, Heard, Later, News};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 
+use super::layout::Layout;
 use super::messages;
 
 /// A notice that a live board has had for so long has reached all listeners.
@@ -34,6 +37,8 @@ const GATHER_MS: u64 = 3000;
 const SENDER_MS: u64 = 600_000;
 /// The pause after a failure, and between two warnings.
 const PAUSE_MS: u64 = 1000;
+/// How long one try to prepare the cluster for attached rows may take.
+const ALLOW_MS: u64 = 2000;
 
 #[derive(Default)]
 struct Outbox {
@@ -80,6 +85,7 @@ impl Outbox {
 struct Shared {
     cluster: Cluster<Wire>,
     id: u64,
+    layout: Arc<Layout>,
     outbox: Mutex<Outbox>,
     card: Mutex<Bytes>,
     card_changed: Notify,
@@ -94,10 +100,10 @@ pub(super) struct Exchange {
 }
 
 impl Exchange {
-    pub(super) fn new(cluster: Cluster<Wire>) -> Self {
+    pub(super) fn new(cluster: Cluster<Wire>, layout: Arc<Layout>) -> Self {
         let (id, (answers, receiver)) = (cluster.net().random(), mpsc::channel(ANSWERS_MAX));
         let (outbox, card, card_changed) = Default::default();
-        let shared = Arc::new(Shared { cluster, id, outbox, card, card_changed, answers });
+        let shared = Arc::new(Shared { cluster, id, layout, outbox, card, card_changed, answers });
         Self { shared, answers: Arc::new(receiver.into()) }
     }
 
@@ -181,7 +187,7 @@ impl Shared {
     }
 
     async fn listen(self: Arc<Self>) {
-        let mut inbox = Inbox::default();
+        let (mut inbox, mut is_allowed, mut asks_at_ms) = (Inbox::default(), false, 0);
         while !self.answers.is_closed() {
             let member = Some(Member { id: self.id, card: self.card.lock().clone() });
             let listening = pin!(self.cluster.listen(Listen { member, ..inbox.place.clone() }));
@@ -200,7 +206,17 @@ impl Shared {
                 outbox.follow(heard.board, now_ms);
                 self.start_posting(outbox);
             }
-            if let Some(heard) = inbox.take(heard, now_ms) {
+            let (level, heard) = (heard.level, inbox.take(heard, now_ms));
+            let is_known = level >= attached::LEVEL && inbox.members.values().all(|(_, knows)| *knows);
+            if is_known && !is_allowed && asks_at_ms <= now_ms {
+                // News must not wait long for a region that is down.
+                let (allow, pause) =
+                    (pin!(self.cluster.allow_attached()), pin!(self.cluster.net().sleep(ALLOW_MS)));
+                is_allowed = matches!(select(allow, pause).await, Either::Left((Ok(()), _)));
+                asks_at_ms = now_ms + 2 * ALLOW_MS;
+            }
+            self.layout.set_attaches(is_known && is_allowed);
+            if let Some(heard) = heard {
                 let _ = self.answers.send(heard).await;
             }
         }
@@ -215,14 +231,15 @@ struct Inbox {
     has_caught_up: bool,
     /// The last number of each sender, and when that came.
     senders: BTreeMap<u64, (u64, u64)>,
-    members: BTreeMap<u64, Card>,
+    /// Each with whether it can read attached rows.
+    members: BTreeMap<u64, (Card, bool)>,
     gathers_until_ms: u64,
 }
 
 impl Inbox {
     /// What is new in an answer; `None` while it catches up.
     fn take(&mut self, heard: v1::Heard, now_ms: u64) -> Option<Heard> {
-        let v1::Heard { board, next, more, notices, members_version, members } = heard;
+        let v1::Heard { board, next, more, notices, members_version, members, .. } = heard;
         if board != self.place.board {
             self.gathers_until_ms = now_ms + GATHER_MS;
         }
@@ -241,6 +258,9 @@ impl Inbox {
             }
         }
         self.has_caught_up |= !more;
-        self.has_caught_up.then(|| Heard { cards: Some(self.members.values().cloned().collect()), news })
+        self.has_caught_up.then(|| Heard {
+            cards: Some(self.members.values().map(|(card, _)| card.clone()).collect()),
+            news,
+        })
     }
 }

@@ -1,11 +1,13 @@
 //! A cursor of the Redis server over pages of the cluster's rows.
 
-use nokv_client::space::user_key;
+use std::sync::Arc;
+
 use nokv_client::{Bytes, Value};
 use nokv_db::{Error, Result};
+use nokv_proto::attached;
 use nokv_redis::store::backend::{Cursor, Stored, Table};
 
-use super::{place_of, stored};
+use super::layout::Layout;
 
 /// Keys of the cluster with their values; none is deleted.
 type Page = Vec<(Bytes, Value)>;
@@ -13,6 +15,8 @@ type Page = Vec<(Bytes, Value)>;
 /// See the module.
 pub(super) struct Walk<F> {
     next_page: F,
+    layout: Arc<Layout>,
+    table: Table,
     /// Bytes before each key of the front.
     skip: usize,
     page: std::vec::IntoIter<(Bytes, Value)>,
@@ -21,16 +25,15 @@ pub(super) struct Walk<F> {
 
 impl<F: FnMut() -> Result<Option<Page>> + Send + 'static> Walk<F> {
     /// Over pages of a table, until `next_page` gives none.
-    pub(super) fn over(table: Table, next_page: F) -> Result<Box<dyn Cursor>> {
-        let skip = usize::from(place_of(table)?.1.is_some());
-        Ok(Box::new(Self { next_page, skip, page: Vec::new().into_iter(), current: None }))
+    pub(super) fn over(layout: Arc<Layout>, table: Table, skip: usize, next_page: F) -> Box<dyn Cursor> {
+        Box::new(Self { next_page, layout, table, skip, page: Vec::new().into_iter(), current: None })
     }
 }
 
 impl<F: FnMut() -> Result<Option<Page>> + Send> Cursor for Walk<F> {
     fn advance(&mut self) -> Result<bool> {
         loop {
-            self.current = self.page.next().map(|(key, value)| (user_key(&key), value));
+            self.current = self.page.next();
             if self.current.is_some() {
                 return Ok(true);
             }
@@ -40,12 +43,17 @@ impl<F: FnMut() -> Result<Option<Page>> + Send> Cursor for Walk<F> {
     }
 
     fn key(&self) -> &[u8] {
-        self.current.as_ref().and_then(|(key, _)| key.get(self.skip..)).unwrap_or_default()
+        let Some((key, _)) = &self.current else { return &[] };
+        // A hint stands for its row.
+        let key = if self.table == Table::Expiries { attached::owner(key) } else { key };
+        key.get(self.skip..).unwrap_or_default()
     }
 
     fn entry(&self) -> Result<Stored> {
         let on_nothing = || Error::InvalidArgument("a cursor that stands on nothing".to_owned());
-        self.current.as_ref().map(|(_, value)| stored(value.clone())).ok_or_else(on_nothing)
+        let (_, value) = self.current.as_ref().ok_or_else(on_nothing)?;
+        // A walk over keys meets any number of collections, and uses none.
+        Ok(self.layout.open(self.table, self.key(), value.clone(), !matches!(self.table, Table::Keys(_))))
     }
 
     fn expires_at(&self) -> Result<u64> {

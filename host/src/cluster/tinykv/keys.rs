@@ -6,10 +6,10 @@
 use nokv_client::ClusterError;
 use nokv_client::space::{cluster_key, default_key};
 use nokv_net::{Caller, Level};
-use nokv_proto::Bytes;
 use nokv_proto::pb::{RegionEpoch, RegionMeta, RegionPeer};
 use nokv_proto::tonic::Status;
 use nokv_proto::v1::{Peer, Region};
+use nokv_proto::{Bytes, attached};
 
 use crate::CfId;
 
@@ -60,6 +60,11 @@ pub const fn epoch(region: &Region) -> RegionEpoch {
 /// The region for a client, which takes the first peer for the leader. `None`: it is not shown.
 pub fn meta(region: &Region, leader: u64) -> Option<RegionMeta> {
     let (start, end) = span(region)?;
+    // A border inside a Redis collection is shown behind it.
+    let shown = |border: Bytes| {
+        attached::split(&border).map(|(owner, _)| attached::behind(owner)).map_or(border, Bytes::from)
+    };
+    let (start, end) = Some((shown(start), shown(end))).filter(|(start, end)| start < end)?;
     let mut peers: Vec<RegionPeer> = region.peers.iter().map(peer).collect();
     peers.sort_by_key(|peer| peer.peer_id != leader);
     Some(RegionMeta {

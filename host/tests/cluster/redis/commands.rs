@@ -68,9 +68,10 @@ const COMMANDS: &str = "SET @s #|SET @s # NX|SET @s # PXAT 9999999999999|INCR @s
     RPOP @l 2|LRANGE @l 0 -1|LTRIM @l 1 -2|LREM @l -1 #|LINSERT @l BEFORE # x|LMOVE @l @l LEFT RIGHT|HSET @h # # # #|HDEL @h #|\
     HGETALL @h|HINCRBY @h # 2|PEXPIREAT @h 9999999999999|SADD @e # # #|SREM @e #|SMEMBERS @e|ZADD @z # # # # # #|ZPOPMAX @z|\
     ZREVRANGE @z 0 -1 WITHSCORES|ZRANK @z #|ZREMRANGEBYSCORE @z # #|XADD @x 1-* f #|XREVRANGE @x + -|XTRIM @x MAXLEN #|\
-    PFADD @p #|DBSIZE|PING|GET";
+    RENAME @h @h|COPY @z @z REPLACE|SUNIONSTORE @e @e @e|ZUNIONSTORE @z 1 @z|MOVE @h 3|PERSIST @h|PEXPIREAT @l 999999999999#|\
+    PEXPIRETIME @l|SORT @e STORE @l|PFADD @p #|DBSIZE|PING|GET";
 
-fn draw(seed: &mut u64, below: usize) -> usize {
+pub fn draw(seed: &mut u64, below: usize) -> usize {
     *seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
     (*seed >> 33) as usize % below
 }
@@ -88,13 +89,18 @@ fn random_command(seed: &mut u64) -> String {
 #[test]
 fn replies_are_those_of_a_server_on_a_directory() {
     let (world, dir) = (World::start(1), tempfile::tempdir().expect("a directory"));
-    let servers = [world.server(), Server::start("--workdir", dir.path().to_str().expect("UTF-8"))];
+    let servers = [world.attaching_server(), Server::start("--workdir", dir.path().to_str().expect("UTF-8"))];
     let [mut ours, mut model] = servers.each_ref().map(Server::connect);
     let rounds = std::env::var("NOKV_PIPELINES").map_or(12, |rounds| rounds.parse().expect("a number"));
     let mut seed = 1;
-    for step in ["SELECT 0", "SWAPDB 0 3", "HELLO 3", "SWAPDB 0 3", "split"] {
+    for step in ["SELECT 0", "SWAPDB 0 3", "HELLO 3", "SWAPDB 0 3", "split", "cut"] {
         match step {
-            "split" => world.split("m"),
+            "split" => ["am", "m", "zzz"].into_iter().for_each(|at| world.split(at)),
+            "cut" => {
+                let fill = "DEL zl az\nRPUSH zl 1 2 3 4\nZADD az 1 1 2 2 3 3";
+                assert_eq!(ours.pipeline(fill), model.pipeline(fill));
+                ["zl", "az"].into_iter().for_each(|name| world.split_inside(name));
+            }
             _ => drop((ours.ask(step), model.ask(step))),
         }
         for _ in 0..rounds {

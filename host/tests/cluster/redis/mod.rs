@@ -1,5 +1,6 @@
 //! Redis servers on a cluster.
 
+mod attached;
 mod commands;
 mod programs;
 mod servers;

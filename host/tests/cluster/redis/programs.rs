@@ -10,17 +10,17 @@ use nokv_proto::v1::{
 
 use super::world::{World, key, leader, move_leader, until};
 
-fn program(lines: &str) -> Bytes {
+pub fn program(lines: &str, attaches: bool) -> Bytes {
     let command =
         |line: &str| RedisCommand { args: line.split(' ').map(|arg| arg.to_owned().into()).collect() };
     let batch = RedisBatch { commands: lines.lines().map(command).collect(), ..RedisBatch::default() };
-    RedisProgram { batches: vec![batch] }.encode_to_vec().into()
+    RedisProgram { batches: vec![batch], attaches }.encode_to_vec().into()
 }
 
 /// A program under the key `a`.
 fn new_run(world: &World, lines: &str) -> Run {
     let start = world.client.wait(world.client.cluster().timestamps(10)).expect("a timestamp");
-    Run { start, key: key("a"), program: program(lines), writes: true, repeated: false }
+    Run { start, key: key("a"), program: program(lines, false), writes: true, repeated: false }
 }
 
 /// The first answer that is no refusal, from the leader of the key `a`.
@@ -29,21 +29,24 @@ fn ask(world: &World, command: &Command) -> Answer {
     until("the command is taken", || {
         // A new leader wants to see a timestamp first.
         client.wait(cluster.write(vec![nokv_client::delete(key("b"))])).ok()?;
-        let (region, node) = leader(client, &world.addresses, &key("a"));
-        let address = &world.addresses[node];
-        let request = Request {
-            cluster: client.wait(cluster.status(address)).ok()?.cluster,
-            region: region.id,
-            region_version: region.version,
-            timeout_ms: 10_000,
-            command: Some(command.clone()),
-            ..Request::default()
-        };
-        match client.wait(async { Ok(cluster.net().call(address, request).await) }).ok()?.ok()?.answer? {
-            Answer::Refusal(_) => None,
-            answer => Some(answer),
-        }
+        call(world, &key("a"), command).filter(|answer| !matches!(answer, Answer::Refusal(_)))
     })
+}
+
+/// One try at the leader of a key.
+pub fn call(world: &World, key: &[u8], command: &Command) -> Option<Answer> {
+    let (client, cluster) = (&world.client, world.client.cluster());
+    let (region, node) = leader(client, &world.addresses, key);
+    let address = &world.addresses[node];
+    let request = Request {
+        cluster: client.wait(cluster.status(address)).ok()?.cluster,
+        region: region.id,
+        region_version: region.version,
+        timeout_ms: 10_000,
+        command: Some(command.clone()),
+        ..Request::default()
+    };
+    client.wait(async { Ok(cluster.net().call(address, request).await) }).ok()?.ok()?.answer
 }
 
 /// The replies, and `declined` if a command was.
@@ -78,7 +81,7 @@ fn a_repeated_program_gets_its_first_reply_after_a_split_a_leader_change_and_a_m
     assert_eq!(send(&world, &late), ":0 ");
 
     assert_eq!([once("flushall"), once("get"), once("nonsense")], ["declined"; 3]);
-    for (program, writes) in [(Bytes::from_static(b"\xff\xff"), true), (program("set a 1"), false)] {
+    for (program, writes) in [(Bytes::from_static(b"\xff\xff"), true), (program("set a 1", false), false)] {
         let ran = world.client.wait(world.client.cluster().run(key("a"), program, writes, 1));
         assert_eq!(ran.expect("an answer"), None);
     }

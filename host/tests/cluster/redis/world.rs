@@ -59,14 +59,19 @@ pub struct World {
     pub client: Client,
     pub addresses: Vec<String>,
     pub nodes: Vec<Node>,
-    _dir: TempDir,
+    pub dir: TempDir,
 }
 
 impl World {
     pub fn start(count: u64) -> Self {
         let world = Self::at_level(count, None);
         await_programs(&world.client);
+        world.await_attached();
         world
+    }
+
+    pub fn await_attached(&self) {
+        until("level 3", || self.client.wait(self.client.cluster().allow_attached()).ok());
     }
 
     pub fn at_level(count: u64, level: Option<u32>) -> Self {
@@ -87,7 +92,7 @@ impl World {
         let options = ClusterOptions { deadline_ms: 30_000, ..ClusterOptions::default() };
         let client = Client::new(&addresses, options).expect("a client");
         client.wait(client.cluster().init(stores, Vec::new())).expect("a cluster");
-        Self { client, addresses, nodes, _dir: dir }
+        Self { client, addresses, nodes, dir }
     }
 
     pub fn server(&self) -> Server {

@@ -8,8 +8,8 @@ use std::ops::Bound::{Excluded, Included};
 use std::sync::Arc;
 
 use nokv_db::core::formats::key::KEY_BYTES_MAX;
-use nokv_proto::Bytes;
 use nokv_proto::v1::{self, Mutation, MutationKind, Region, Value};
+use nokv_proto::{Bytes, attached};
 
 use super::applied::Applied;
 use crate::group::call::adds_data;
@@ -114,6 +114,10 @@ impl ProgramRows {
     }
 
     fn touch(&mut self, key: &[u8]) {
+        // A cut before a hint costs the program nothing.
+        if attached::is_hint(key) {
+            return;
+        }
         let (lowest, highest) = self.touched.get_or_insert_with(|| (key.to_vec(), key.to_vec()));
         if key < lowest.as_slice() {
             key.clone_into(lowest);
@@ -137,9 +141,14 @@ impl ProgramRows {
         if self.spent <= BUDGET_BYTES { Ok(()) } else { Err(NotAlone) }
     }
 
+    /// Is this key in the region?
+    pub fn covers(&self, key: &[u8]) -> bool {
+        *key >= *self.start && (self.end.is_empty() || *key < *self.end)
+    }
+
     /// May the program use this key?
     fn admit(&mut self, key: &[u8]) -> Result<(), NotAlone> {
-        if *key < *self.start || (!self.end.is_empty() && *key >= *self.end) || key.len() > KEY_BYTES_MAX {
+        if !self.covers(key) || key.len() > KEY_BYTES_MAX {
             return Err(NotAlone);
         }
         self.touch(key);

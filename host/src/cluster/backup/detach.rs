@@ -1,0 +1,69 @@
+//! Redis keys on their way into an embedded database, where no row is attached.
+
+use nokv_client::space::front::{ELEMENTS, EXPIRIES, SCORES, SYSTEM};
+use nokv_client::{Bytes, Pair, Span};
+use nokv_core::formats::redis::{self, Head, Kind, SYSTEM_BUILDING};
+use nokv_proto::attached;
+
+use crate::Result;
+use crate::cluster::redis_rows::{ATTACHED, Expiry, Naming, name_of, number_of_row, owner_of};
+
+/// Where the number of the collection stands in a head, and in the value of an expiry.
+const NUMBER_IN_HEAD: usize = 8;
+const NUMBER_IN_EXPIRY: usize = 1;
+
+/// The other rows of a Redis key: its elements, their scores, and its expiry.
+pub(super) fn rows_of(pair: &Pair) -> Result<Vec<Span>> {
+    let (Some((space, key)), Some(value)) = (name_of(&pair.key), &pair.value) else { return Ok(Vec::new()) };
+    let span = |start, end| Span { start, end, with_attached: true, ..Span::default() };
+    let mut rows = Vec::new();
+    if value.expires_at != 0 && key.len() <= redis::NAME_BYTES_MAX {
+        let Expiry { attached, apart } = Expiry::of(&redis::expiry_key(space, value.expires_at, key))?;
+        rows.extend([attached, apart].map(|row| span(row.clone(), [&row[..], &[0]].concat().into())));
+    }
+    let is_collection = Kind::from_byte(value.meta as u8).is_some_and(|kind| !kind.is_single());
+    if let Some((number, home, _)) = Naming::Head(key).homed(value) {
+        let home = owner_of(space, home)?;
+        let at = |tag, number| attached::key(&home, tag, &redis::collection_prefix(space, number)).into();
+        rows.extend(
+            [attached::ELEMENT, attached::SCORE]
+                .map(|tag| span(at(tag, number), at(tag, number.saturating_add(1)))),
+        );
+    } else if is_collection && let Ok(head) = Head::decode(&value.value) {
+        let prefix = redis::collection_prefix(space, head.collection);
+        rows.extend([ELEMENTS, SCORES].map(|table| table.span(&prefix, b"", None)));
+    }
+    Ok(rows)
+}
+
+/// A row as it would be if nothing were attached. `None` for a hint.
+pub(super) fn detached(Pair { mut key, value }: Pair) -> Option<Pair> {
+    let mut value = value?;
+    if let Some((_, rest)) = attached::split(&key) {
+        key = match rest.split_first()? {
+            (&attached::EXPIRY, _) => Expiry::of_attached(&key)?.apart,
+            (&tag, row) => {
+                let table = if tag == attached::SCORE { SCORES } else { ELEMENTS };
+                table.key(&replaced(row, 1, (number_of_row(row)? ^ ATTACHED).to_be_bytes())).ok()?
+            }
+        };
+    }
+    let head = name_of(&key).map(|(_, name)| (Naming::Head(name), NUMBER_IN_HEAD));
+    let expiry = EXPIRIES.strip(&key).map(|row| (Naming::Expiry(row), NUMBER_IN_EXPIRY));
+    if let Some((naming, at)) = head.or(expiry)
+        && let Some((number, _, plain)) = naming.homed(&value)
+    {
+        value.value = replaced(&plain, at, (number ^ ATTACHED).to_le_bytes());
+    } else if let Some((number, _, plain)) =
+        SYSTEM.strip(&key).and_then(|name| Naming::Build(name).homed(&value))
+    {
+        (key, value.value) =
+            (replaced(&key, 1 + SYSTEM_BUILDING.len(), (number ^ ATTACHED).to_be_bytes()), plain);
+    }
+    Some(Pair { key, value: Some(value) })
+}
+
+/// `bytes` with another number in place of the one that was read `at`.
+fn replaced(bytes: &[u8], at: usize, number: [u8; 8]) -> Bytes {
+    [&bytes[..at], &number, &bytes[at + number.len()..]].concat().into()
+}

@@ -1,0 +1,249 @@
+//! Where the tables of the Redis server lie in a cluster. The command code does not see which rows are attached.
+//!
+//! 1. A transaction reads a value that names a collection before its rows, and so learns their home.
+//! 2. An expiry has exactly one row, written with its key. If that row is attached, the order of expiry has only a hint: see
+//!    [`super::hints`].
+//! 3. A collection that lies apart has its expiry apart. Servers of earlier releases can change it, and must find that row.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use nokv_client::space::{Space, front};
+use nokv_client::{Bytes, Mutation, Span, Value, delete};
+use nokv_db::core::formats::key::KEY_BYTES_MAX;
+use nokv_db::core::formats::redis;
+use nokv_db::{Error, Result};
+use nokv_proto::attached::{self, HOME_BYTES_MAX, MARK};
+use nokv_redis::store::backend::{Stored, Table};
+use nokv_redis::store::changes::{Changes, Put};
+use parking_lot::Mutex;
+
+use crate::cluster::redis_rows::{ATTACHED, Expiry, Naming, number_of_row};
+
+/// The longest key of an element or a score that fits behind any home.
+const ROW_BYTES_MAX: usize = 65_000;
+// Two bytes of spaces, the tag, and one more byte for a bound.
+const _: () = assert!(HOME_BYTES_MAX + MARK.len() + ROW_BYTES_MAX + 4 <= KEY_BYTES_MAX);
+
+/// Reads keys of the cluster, expired ones included.
+pub(super) type Read<'a> = &'a mut dyn FnMut(&[Bytes]) -> Result<Vec<Option<Value>>>;
+
+/// The space of a table, and the byte before its keys if it shares that space.
+fn place_of(table: Table) -> Result<(Space, Option<u8>)> {
+    Ok(match table {
+        Table::Keys(0) => (Space::of_family(nokv_db::CfId::DEFAULT)?, None),
+        Table::Keys(space) => (front::KEYS, Some(space)),
+        Table::Elements => (front::ELEMENTS, None),
+        Table::Scores => (front::SCORES, None),
+        Table::Expiries => (front::EXPIRIES, None),
+        Table::System => (front::SYSTEM, None),
+    })
+}
+
+/// The cluster's key for a row that is not attached.
+pub(super) fn key_of(table: Table, key: &[u8]) -> Result<Bytes> {
+    let (space, shared) = place_of(table)?;
+    Ok(match shared {
+        Some(byte) => space.key(&[&[byte], key].concat())?,
+        None => space.key(key)?,
+    })
+}
+
+/// Can this key of an element or a score be stored?
+pub(super) fn fits(row: &[u8]) -> bool {
+    row.len() <= ROW_BYTES_MAX || number_of_row(row).is_none()
+}
+
+const fn naming(table: Table, key: &[u8]) -> Option<Naming<'_>> {
+    match table {
+        Table::Keys(_) => Some(Naming::Head(key)),
+        Table::Expiries => Some(Naming::Expiry(key)),
+        Table::System => Some(Naming::Build(key)),
+        Table::Elements | Table::Scores => None,
+    }
+}
+
+/// What a backend knows of the places of rows.
+#[derive(Default)]
+pub(super) struct Layout {
+    /// New collections and expiries get attached rows.
+    attaches: AtomicBool,
+    /// The homes of the collections that this transaction has met.
+    homes: Mutex<HashMap<u64, Vec<u8>>>,
+}
+
+impl Layout {
+    pub(super) fn attaches(&self) -> bool {
+        self.attaches.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_attaches(&self, attaches: bool) {
+        self.attaches.store(attaches, Ordering::Relaxed);
+    }
+
+    /// A transaction begins.
+    pub(super) fn begin(&self) {
+        *self.homes.lock() = HashMap::new();
+    }
+
+    fn attaches_to(&self, key: &[u8]) -> bool {
+        self.attaches() && key.len() <= HOME_BYTES_MAX
+    }
+
+    /// The number of a new collection of `key`.
+    pub(super) fn place(&self, number: u64, key: &[u8]) -> u64 {
+        if !self.attaches_to(key) {
+            return number;
+        }
+        self.homes.lock().insert(number | ATTACHED, key.to_vec());
+        number | ATTACHED
+    }
+
+    /// Could the rows of a collection lie behind `key`, though they do not?
+    pub(super) fn is_away(&self, number: u64, key: &[u8]) -> bool {
+        self.attaches_to(key) && self.homes.lock().get(&number).is_none_or(|home| home != key)
+    }
+
+    fn home(&self, number: u64) -> Result<Vec<u8>> {
+        let unknown = || Error::corrupt("a Redis collection", 0, "the key behind which its elements lie");
+        self.homes.lock().get(&number).cloned().ok_or_else(unknown)
+    }
+
+    /// What stands before the key of an element or a score that is attached.
+    fn prefix(&self, table: Table, row: &[u8]) -> Result<Option<Vec<u8>>> {
+        let (tag, number) = match (table, number_of_row(row)) {
+            (Table::Elements, Some(number)) => (attached::ELEMENT, number),
+            (Table::Scores, Some(number)) => (attached::SCORE, number),
+            _ => return Ok(None),
+        };
+        Ok(Some(attached::key(&key_of(Table::Keys(row[0]), &self.home(number)?)?, tag, &[])))
+    }
+
+    /// The cluster's key for any row but an expiry.
+    pub(super) fn key(&self, table: Table, key: &[u8]) -> Result<Bytes> {
+        self.prefix(table, key)?.map_or_else(|| key_of(table, key), |prefix| Ok(join(&prefix, key)))
+    }
+
+    /// A range of a table, and how many bytes stand before the table's keys there. One that begins in a collection with attached
+    /// rows ends with that collection.
+    pub(super) fn span(&self, table: Table, lower: &[u8], upper: Option<&[u8]>) -> Result<(Span, usize)> {
+        let span =
+            Span { with_expired: true, with_attached: !matches!(table, Table::Keys(_)), ..Span::default() };
+        if let Some(upper) = upper.filter(|upper| lower < *upper)
+            && let Some(prefix) = self.prefix(table, lower)?
+        {
+            return Ok((
+                Span { start: join(&prefix, lower), end: join(&prefix, upper), ..span },
+                prefix.len(),
+            ));
+        }
+        let (space, shared) = place_of(table)?;
+        let shared = shared.as_slice();
+        let within = |key: &[u8]| [shared, key].concat();
+        let Span { start, end, .. } = space.span(shared, &within(lower), upper.map(within).as_deref());
+        Ok((Span { start, end, ..span }, 1 + shared.len()))
+    }
+
+    /// An entry as the command code sees it. With `learns`, the rows of its collection can be used afterwards.
+    pub(super) fn open(&self, table: Table, key: &[u8], value: Value, learns: bool) -> Stored {
+        let plain =
+            naming(table, key).and_then(|naming| naming.homed(&value)).map(|(number, home, plain)| {
+                if learns {
+                    self.homes.lock().insert(number, home.to_vec());
+                }
+                plain
+            });
+        let Value { value, meta, expires_at, .. } = value;
+        Stored { value: nokv_db::Value::owned(plain.unwrap_or(value).into()), kind: meta as u8, expires_at }
+    }
+
+    pub(super) fn get(&self, table: Table, key: &[u8], read: Read<'_>) -> Result<Option<Stored>> {
+        let mut one = |key| read(&[key]).map(|mut found| found.pop().flatten());
+        let mut found = if table == Table::Expiries { one(Expiry::of(key)?.attached)? } else { None };
+        if found.is_none() {
+            found = one(self.key(table, key)?)?;
+        }
+        Ok(found.map(|value| self.open(table, key, value, true)))
+    }
+
+    /// Sets `key` of a table, which is `at` in the cluster.
+    fn put(&self, table: Table, key: &[u8], put: &Put, at: Bytes) -> Result<Mutation> {
+        if matches!(table, Table::Elements | Table::Scores) && !fits(key) {
+            return Err(Error::KeyTooLarge(key.len()));
+        }
+        let value = if let Some(naming) = naming(table, key)
+            && let Some(number) = naming.number(put.kind, &put.value)
+        {
+            let home = Some(self.home(number)?).filter(|home| naming.own_key() != Some(home));
+            attached::with_home(home.as_deref(), &put.value)
+        } else {
+            put.value.clone()
+        };
+        Ok(Mutation { meta: put.kind.into(), expires_at: put.expires_at, ..nokv_client::put(at, value) })
+    }
+
+    /// The puts and deletes of single rows, with those of hints.
+    pub(super) fn writes(&self, changes: &Changes, read: Read<'_>) -> Result<Vec<Mutation>> {
+        let mut mutations = self.expiry_writes(changes, read)?;
+        for (table, writes) in changes.tables().filter(|(table, _)| *table != Table::Expiries) {
+            for (key, put) in writes.iter() {
+                let at = self.key(table, key)?;
+                mutations.push(match put {
+                    Some(put) => self.put(table, key, put, at)?,
+                    None => delete(at),
+                });
+            }
+        }
+        Ok(mutations)
+    }
+
+    fn expiry_writes(&self, changes: &Changes, read: Read<'_>) -> Result<Vec<Mutation>> {
+        let rows: Vec<_> = changes.range(Table::Expiries, &[], None).collect();
+        let places = rows.iter().map(|(row, _)| Expiry::of(row)).collect::<Result<Vec<_>>>()?;
+        let stored = read(&places.iter().map(|at| at.attached.clone()).collect::<Vec<_>>())?;
+        let (mut mutations, mut added) = (Vec::new(), Vec::new());
+        for (((row, put), at), old) in rows.into_iter().zip(places).zip(stored) {
+            if let Some(put) = put.as_ref().filter(|put| self.attaches_expiry(&put.value)) {
+                let new = self.put(Table::Expiries, row, put, at.attached.clone())?;
+                if old.as_ref().is_none_or(|old| old.value != new.value)
+                    || changes.hides(Table::Expiries, row)
+                {
+                    mutations.extend([new, nokv_client::put(attached::hint(&at.apart), "")]);
+                }
+                added.extend(old.is_none().then_some(at));
+                continue;
+            }
+            if old.is_some() {
+                mutations.extend([delete(attached::hint(&at.apart)), delete(at.attached)]);
+            }
+            match put {
+                Some(put) => mutations.push(self.put(Table::Expiries, row, put, at.apart)?),
+                None if old.is_none() => mutations.push(delete(at.apart)),
+                None => {}
+            }
+        }
+        // A key that already had this expiry had its row apart.
+        let owners = read(
+            &added.iter().map(|at| at.attached.slice_ref(attached::owner(&at.attached))).collect::<Vec<_>>(),
+        )?;
+        for (at, owner) in added.into_iter().zip(owners) {
+            mutations.extend(
+                owner
+                    .filter(|owner| Some(owner.expires_at) == attached::expiry(&at.attached))
+                    .map(|_| delete(at.apart)),
+            );
+        }
+        Ok(mutations)
+    }
+
+    fn attaches_expiry(&self, value: &[u8]) -> bool {
+        redis::split_expiry_value(value).is_ok_and(|(kind, number)| {
+            if kind.is_single() { self.attaches() } else { number & ATTACHED != 0 }
+        })
+    }
+}
+
+/// A row that is too long is cut to one byte more than fits. No such row is stored, and as a bound it means the same.
+fn join(prefix: &[u8], row: &[u8]) -> Bytes {
+    [prefix, &row[..row.len().min(ROW_BYTES_MAX + 1)]].concat().into()
+}

@@ -1,0 +1,93 @@
+//! The rows of Redis keys in a cluster, as far as both the Redis server and an export need them. [`attached`] has the bytes.
+//!
+//! Elements, scores and expiries are *attached* to a key, or lie *apart* in the spaces of their tables. The rows of a collection
+//! whose number has [`ATTACHED`] lie behind its *home*: the key for which it was made. Each value that names such a collection names
+//! the home, too.
+
+use nokv_client::space::{cluster_key, default_key, front};
+use nokv_client::{Bytes, Value};
+use nokv_core::formats::redis::{self, Head, Kind};
+use nokv_proto::attached::{self, HOME_BYTES_MAX};
+
+use crate::{CfId, Error, Result};
+
+/// The bit in the number of a collection whose rows are attached. Timestamps, which serve as numbers, reach it in 500 years.
+pub(super) const ATTACHED: u64 = 1 << 62;
+
+/// The cluster's key for a Redis key of a space.
+pub(super) fn owner_of(space: u8, key: &[u8]) -> Result<Bytes> {
+    Ok(if space == 0 {
+        cluster_key(CfId::DEFAULT, key)?
+    } else {
+        front::KEYS.key(&[&[space], key].concat())?
+    })
+}
+
+/// The space and the Redis key in a key of the cluster.
+pub(super) fn name_of(key: &[u8]) -> Option<(u8, &[u8])> {
+    let named = default_key(key).map(|key| (&0, key)).or_else(|| front::KEYS.strip(key)?.split_first());
+    named.map(|(space, key)| (*space, key))
+}
+
+/// The number in the key of an element or a score, if that row is attached.
+pub(super) fn number_of_row(row: &[u8]) -> Option<u64> {
+    Some(u64::from_be_bytes(*row.get(1..)?.first_chunk()?)).filter(|number| number & ATTACHED != 0)
+}
+
+/// An entry that may name a collection, with its key in its table.
+#[derive(Clone, Copy)]
+pub(super) enum Naming<'a> {
+    Head(&'a [u8]),
+    Expiry(&'a [u8]),
+    Build(&'a [u8]),
+}
+
+impl<'a> Naming<'a> {
+    /// The collection in a plain value, if its rows are attached.
+    pub(super) fn number(self, kind: u8, value: &[u8]) -> Option<u64> {
+        let number = match self {
+            Self::Head(_) if Kind::from_byte(kind)?.is_single() => return None,
+            Self::Head(_) => Head::decode(value).ok()?.collection,
+            Self::Expiry(_) => redis::split_expiry_value(value).ok()?.1,
+            Self::Build(name) => redis::split_building(name, value).ok()?.1,
+        };
+        (number & ATTACHED != 0).then_some(number)
+    }
+
+    /// The Redis key that the entry is about.
+    pub(super) fn own_key(self) -> Option<&'a [u8]> {
+        match self {
+            Self::Head(key) => Some(key),
+            Self::Expiry(row) => redis::split_expiry_key(row).ok().map(|(_, key)| key),
+            Self::Build(_) => None,
+        }
+    }
+
+    /// The number, the home and the plain value in a stored value that names a collection with attached rows.
+    pub(super) fn homed(self, value: &'a Value) -> Option<(u64, &'a [u8], Bytes)> {
+        let (home, plain) = attached::split_home(&value.value)?;
+        let number = self.number(value.meta as u8, plain)?;
+        let home = home.or_else(|| self.own_key()).filter(|home| home.len() <= HOME_BYTES_MAX)?;
+        Some((number, home, value.value.slice_ref(plain)))
+    }
+}
+
+/// The two places in the cluster for a row in the order of expiry.
+pub(super) struct Expiry {
+    pub attached: Bytes,
+    pub apart: Bytes,
+}
+
+impl Expiry {
+    pub(super) fn of(row: &[u8]) -> Result<Self> {
+        let (time, key) = redis::split_expiry_key(row).map_err(|m| Error::malformed("an expiry", 0, m))?;
+        let attached = attached::key(&owner_of(row[0], key)?, attached::EXPIRY, &time.to_be_bytes()).into();
+        Ok(Self { attached, apart: front::EXPIRIES.key(row)? })
+    }
+
+    /// From the key of an attached expiry.
+    pub(super) fn of_attached(key: &[u8]) -> Option<Self> {
+        let (time, (space, name)) = (attached::expiry(key)?, name_of(attached::owner(key))?);
+        Self::of(&redis::expiry_key(space, time, name)).ok().filter(|_| name.len() <= redis::NAME_BYTES_MAX)
+    }
+}

@@ -1,0 +1,269 @@
+//! Elements and expiries lie with their keys.
+
+use std::time::Duration;
+
+use nokv::cluster::backup::{Backups, export};
+use nokv::cluster::{Node, NodeOptions, Position, Span, space};
+use nokv_client::{Bytes, put};
+use nokv_proto::attached;
+use nokv_proto::v1::Scan;
+use nokv_proto::v1::request::Command;
+
+use super::programs::{call, program};
+use super::world::{Redis, Server, World, key, until};
+
+fn numbers(count: usize) -> String {
+    (0..count).map(|nth| format!(" {nth}")).collect()
+}
+
+fn family() -> Span {
+    space::family_span(nokv::CfId::DEFAULT, b"", b"", None).expect("a family")
+}
+
+impl Redis {
+    /// Runs commands, which `;` separates, one by one. Gives their replies and how many ran at a leader.
+    fn run(&mut self, commands: &str) -> (String, usize) {
+        let count = |redis: &mut Self| -> usize {
+            let info = redis.ask("INFO stats");
+            info.lines()
+                .find_map(|line| line.strip_prefix("commands_at_leaders:")?.parse().ok())
+                .expect("a counter")
+        };
+        let before = count(self);
+        (self.all(commands), count(self) - before)
+    }
+
+    fn all(&mut self, commands: &str) -> String {
+        let replies: Vec<String> = commands.split(';').map(|command| self.ask(command)).collect();
+        assert!(!replies.iter().any(|reply| reply.starts_with('-')), "{replies:?}");
+        replies.join(" ")
+    }
+
+    #[track_caller]
+    fn assert_at_leaders(&mut self, commands: &str, replies: &str) {
+        // The server learns the regions.
+        self.ask("DBSIZE");
+        assert_eq!(self.run(commands), (replies.to_owned(), commands.split(';').count()));
+    }
+}
+
+impl World {
+    /// A server that has heard of the cluster's level.
+    pub(super) fn attaching_server(&self) -> Server {
+        let server = self.server();
+        let mut redis = server.connect();
+        until("rows are attached", || {
+            redis.all("SADD probe 1");
+            let row = self.rows().into_iter().find(|row| attached::split(row).is_some());
+            redis.all("DEL probe");
+            row
+        });
+        server
+    }
+
+    fn keys(&self, span: Span) -> Vec<Bytes> {
+        let (mut rest, mut keys) = (Some(Span { with_expired: true, ..span }), Vec::new());
+        while let Some(span) = rest {
+            let page = until("a page", || self.client.wait(self.client.cluster().scan(0, &span, 500)).ok());
+            keys.extend(page.pairs.into_iter().map(|pair| pair.key));
+            rest = page.rest;
+        }
+        keys
+    }
+
+    /// All rows but the counter of collections.
+    fn rows(&self) -> Vec<Bytes> {
+        let all = self.keys(Span { start: key(""), ..Span::default() });
+        all.into_iter().filter(|key| key[..] != *b"\xcdnext").collect()
+    }
+
+    /// Cuts a region in the middle of the rows of a key.
+    pub(super) fn split_inside(&self, name: &str) {
+        let end = attached::behind(&key(name)).into();
+        let rows = self.keys(Span { start: key(name), end, with_attached: true, ..Span::default() });
+        assert!(rows.len() > 3, "{rows:?}");
+        until("a split", || {
+            self.client.wait(self.client.cluster().split_at(rows[rows.len() / 2].clone())).ok()
+        });
+    }
+}
+
+#[test]
+fn after_splits_commands_run_at_leaders_and_leave_no_rows() {
+    let world = World::start(1);
+    ["m", "zz"].into_iter().for_each(|at| world.split(at));
+    let server = world.attaching_server();
+    let mut redis = server.connect();
+    let commands = "HSET @h f v;HGETALL @h;RPUSH @l a b c;LPOP @l;LRANGE @l 0 -1;SADD @e m;SMEMBERS @e;ZADD @z 2 b 1 a;\
+        ZRANGE @z 0 -1;XADD @x 1-1 f v;XRANGE @x - +;SET @s 1 EX 999;SETEX @s 998 2;INCR @s;EXPIRE @h 999;PERSIST @s;\
+        RENAME @l @k;RPOP @k;SET @z over;DEL @h @k @e @z @x @s";
+    let replies = ":1 [f v] :3 a [b c] :1 [m] :2 [a b] 1-1 [[1-1 [f v]]] +OK +OK :3 :1 :1 +OK c +OK :6";
+    for prefix in ["a", "n"] {
+        redis.assert_at_leaders(&commands.replace('@', prefix), replies);
+    }
+    // A small collection follows its key.
+    redis.all("ZADD a 1 x;EXPIRE a 999;RENAME a n");
+    redis.assert_at_leaders("ZADD n 2 y;ZRANGE n 0 -1;DEL n", ":1 [x y] :1");
+    until("no row is left", || world.rows().is_empty().then_some(()));
+    for end in [
+        "DEL a b c",
+        "MSET a 1 b 1;DEL a b c",
+        "PEXPIRE a 1;PEXPIRE b 1;PEXPIRE c 1",
+        "FLUSHDB",
+        "MOVE a 2;FLUSHALL",
+    ] {
+        redis.all(&format!("ZADD a{};SADD b 1;EXPIRE a 999;SET c 1 EX 999", numbers(80)));
+        until("hints", || {
+            (world.rows().iter().filter(|row| attached::is_hint(row)).count() == 2).then_some(())
+        });
+        redis.all(end);
+        until(end, || world.rows().is_empty().then_some(()));
+    }
+    // A large one keeps its home, which it shares with the next collection of that key.
+    redis.all(&format!("RPUSH a{};RENAME a n;RPUSH a new", numbers(1001)));
+    assert_eq!(redis.run("LINDEX n -1;LPOP a;LINDEX n 0;PEXPIRE n 1"), ("1000 new 0 :1".to_owned(), 2));
+    until("no row is left", || world.rows().is_empty().then_some(()));
+}
+
+#[test]
+fn long_keys_long_members_and_builds_in_steps_work() {
+    let world = World::start(1);
+    let server = world.attaching_server();
+    let mut redis = server.connect();
+    let (long, home) = ("x".repeat(65_500), "k".repeat(attached::HOME_BYTES_MAX));
+    assert_eq!(
+        redis.all(&format!("SADD {long} 1;EXPIRE {long} 999;SETEX {long} 999 v;DEL {long}")),
+        ":1 :1 +OK :1"
+    );
+    let commands = format!(
+        "ZADD z 0 a 0 y;ZSCORE z {long};ZLEXCOUNT z - [{long};ZADD z 0 {long};COPY z {home};ZRANK {home} y"
+    );
+    assert_eq!(redis.all(&commands), ":2 nil :1 :1 :1 :2");
+    redis.all("EVAL \"for n = 1, 40 do redis.call('rpush', 'l', string.rep('v', 60000)) end\" 0;RPUSH l last;COPY l c");
+    assert_eq!(redis.all(&format!("LINDEX c 40;DEL l c z {home}")), "last :4");
+    let mark: String = attached::MARK.iter().map(|byte| format!("\\x{byte:02x}")).collect();
+    assert!(redis.ask(&format!("SET \"a{mark}e\" 1")).contains("cannot contain the bytes"));
+    assert_eq!(redis.all(&format!("HSET h \"{mark}\" v;HVALS h;DEL h")), ":1 [v] :1");
+    until("no row is left", || world.rows().is_empty().then_some(()));
+}
+
+#[test]
+fn scans_hide_attached_rows_and_copies_keep_them() {
+    let (world, dir) = (World::start(1), tempfile::tempdir().expect("a directory"));
+    let (server, client) = (world.attaching_server(), &world.client);
+    let begin = Position::after(client.wait(client.cluster().timestamps(1)).expect("a timestamp"));
+    let fill = format!(
+        "SET a 1 PXAT 9000000000000;HSET b f v;PEXPIREAT b 9000000000000;RENAME b h;ZADD z{}",
+        numbers(40)
+    );
+    server.connect().all(&format!("{fill};SET z0 1;SELECT 3;RPUSH l p q"));
+    world.split_inside("z");
+    assert_eq!(world.keys(family()), ["a", "h", "z", "z0"].map(key));
+    assert_eq!(world.keys(Span { reverse: true, ..family() }), ["z0", "z", "h", "a"].map(key));
+    for (span, shows) in [(family(), false), (Span::default(), true)] {
+        let mut feed = client.wait(client.cluster().changes_since(&span, begin.clone())).expect("a feed");
+        let changes = client.wait(feed.next()).expect("changes");
+        assert_eq!(changes.iter().any(|change| attached::split(&change.key).is_some()), shows);
+    }
+    // As earlier releases scan: the keys of a family, and all rows for a backup.
+    let old_scan = |end: &'static [u8]| {
+        let scan = Command::Scan(Scan { start: key("z0"), end: end.into(), ..Scan::default() });
+        format!("{:?}", call(&world, &key("z0"), &scan))
+    };
+    until("pairs", || old_scan(b"\x02").contains("Pairs").then_some(()));
+    until("a refusal", || old_scan(b"").contains("would miss elements").then_some(()));
+
+    let read =
+        "HGETALL h;PEXPIRETIME h;ZRANGE z 36 99 BYSCORE;ZSCORE z 1;GET a;DBSIZE;SELECT 3;LRANGE l 0 -1";
+    let (whole, part) =
+        ("[f v] :9000000000000 [37 39] 0 1 :4 +OK [p q]", "[f v] :9000000000000 [37 39] 0 nil :3 +OK []");
+    let path = |name: &str| dir.path().join(name).display().to_string();
+    let (backups, target) = (Backups::new(&path("backups")), World::at_level(1, None));
+    backups.take(client, &mut |_| {}).expect("a backup");
+    backups.restore(&target.client, None, &mut |_| {}).expect("a restore");
+    assert_eq!(target.server().connect().all(read), whole);
+    for (name, span, replies) in
+        [("whole", Span::default(), whole), ("part", Span { start: key("h"), ..family() }, part)]
+    {
+        export(client, &span, path(name).as_ref(), &mut |_| {}).expect("an export");
+        assert_eq!(Server::start("--workdir", &path(name)).connect().all(read), replies);
+    }
+}
+
+#[test]
+fn an_expiry_without_a_hint_happens_and_a_hint_without_an_expiry_does_nothing() {
+    let world = World::with(1, |options| NodeOptions { history: Some(Duration::from_secs(3)), ..options });
+    let (client, cluster) = (&world.client, world.client.cluster());
+    world.split("m");
+    let (survivor, doomed) = (world.server(), world.server());
+    let (mut redis, mut watcher, mut events) = (survivor.connect(), survivor.connect(), survivor.connect());
+    watcher.all("WATCH aw");
+    redis.all("CONFIG SET notify-keyspace-events Ex;SET aw 1;DEL aw");
+    events.ask("SUBSCRIBE __keyevent@0__:expired");
+    // The test is a server that dies before it writes or deletes a hint.
+    let program = program("set a 1 px 1\nsadd b x\npexpire b 1\nsadd c x", true);
+    until("the program runs", || {
+        client.wait(cluster.run(key("a"), program.clone(), true, 4)).expect("an answer")
+    });
+    client.wait(cluster.write(vec![put(attached::hint(b"\xcc\0\0\0\0\0\0\0\0\x09c"), "")])).expect("a hint");
+    until("the sweep reports it, and drops the keys", || {
+        let regions = client.wait(cluster.overview()).ok()?.regions;
+        regions
+            .iter()
+            .filter_map(|region| region.report.as_ref())
+            .find(|report| report.expires_at == attached::OVERDUE)?;
+        (world.keys(family()) == [key("c")]).then_some(())
+    });
+    drop(doomed);
+    assert_eq!(
+        [events.reply(), events.reply()],
+        ["a", "b"].map(|key| format!("[message __keyevent@0__:expired {key}]"))
+    );
+    assert_eq!(redis.all("SMEMBERS c;DEL c"), "[x] :1");
+    until("no row is left", || world.rows().is_empty().then_some(()));
+    // The delete of the watched key is collected, too.
+    until("a sweep", || world.nodes[0].db().get(&key("aw")).expect("a read").is_none().then_some(()));
+    assert_eq!(watcher.all("MULTI;SET d 1;EXEC"), "+OK +QUEUED nil");
+}
+
+#[test]
+fn data_of_level_2_stays_usable_and_moves_to_its_keys() {
+    let mut world = World::at_level(1, Some(2));
+    world.split("m");
+    world.server().connect().all("RPUSH l a b;EXPIRE l 999;SET c 1 EX 999;SADD e x;SETEX d 999 v");
+    assert!(world.rows().iter().all(|row| attached::split(row).is_none()));
+    let listen = world.nodes[0].address();
+    world.nodes.remove(0).stop().expect("a stop");
+    world.nodes.push(
+        Node::start(NodeOptions { listen, ..NodeOptions::new(1, world.dir.path().join("1")) })
+            .expect("a node"),
+    );
+    world.await_attached();
+    let server = world.attaching_server();
+    let mut redis = server.connect();
+    assert_eq!(redis.run("LRANGE l 0 -1;RPUSH l c;INCR c;DEL d e"), ("[a b] :3 :2 :2".to_owned(), 0));
+    redis.assert_at_leaders("LRANGE l 0 -1;INCR c;DEL l c", "[a b c] :3 :2");
+    until("no row is left", || world.rows().is_empty().then_some(()));
+}
+
+#[test]
+fn a_split_by_size_cuts_only_a_collection_that_is_too_large() {
+    let world = World::with(1, |options| NodeOptions { split_bytes: Some(300_000), ..options });
+    let (client, cluster, mut seed) = (&world.client, world.client.cluster(), 1);
+    for (name, count) in [("a", 480_u16), ("b", 240), ("c", 800)] {
+        let rows = (0..count).map(|nth| {
+            let value: Vec<u8> = (0..500).map(|_| super::commands::draw(&mut seed, 256) as u8).collect();
+            put(attached::key(&key(name), attached::ELEMENT, &nth.to_be_bytes()), value)
+        });
+        client.wait(cluster.write(rows.chain([put(key(name), "")]).collect())).expect("a write");
+    }
+    world.nodes[0].db().flush().expect("a flush");
+    let cut = until("all regions are small", || {
+        let regions = client.wait(cluster.status(&world.addresses[0])).ok()?.regions;
+        let cut: Vec<_> =
+            regions.iter().filter_map(|region| Some(attached::split(&region.start)?.0.to_vec())).collect();
+        (!cut.is_empty() && regions.iter().any(|region| region.start > key("a") && region.start <= key("b")))
+            .then_some(cut)
+    });
+    assert!(cut.iter().all(|owner| *owner == key("c")), "{cut:?}");
+}
