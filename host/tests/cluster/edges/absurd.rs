@@ -47,7 +47,7 @@ impl Dice {
         };
         let batches = self
             .list(|d| make!(d, RedisBatch: db small, space small, events small; commands = d.list(command)));
-        RedisProgram { batches }.encode_to_vec().into()
+        RedisProgram { attaches: true, batches }.encode_to_vec().into()
     }
 
     /// No replica has this id, and no region this version. A store that names true ones is believed.
