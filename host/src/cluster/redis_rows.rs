@@ -2,7 +2,7 @@
 //!
 //! Elements, scores and expiries are *attached* to a key, or lie *apart* in the spaces of their tables. The rows of a collection
 //! whose number has [`ATTACHED`] lie behind its *home*: the key for which it was made. Each value that names such a collection names
-//! the home, too.
+//! the home, too. Such a head also has [`HOMED_KIND`] in its kind byte.
 
 use nokv_client::space::{cluster_key, default_key, front};
 use nokv_client::{Bytes, Value};
@@ -13,6 +13,13 @@ use crate::{CfId, Error, Result};
 
 /// The bit in the number of a collection whose rows are attached. Timestamps, which serve as numbers, reach it in 500 years.
 pub(super) const ATTACHED: u64 = 1 << 62;
+/// Bits in the kind byte of a homed head. Earlier releases do not know that kind, so they refuse a command before it changes anything.
+pub(super) const HOMED_KIND: u8 = 0xd0;
+
+/// The plain kind byte, if this is that of a homed head.
+pub(super) fn homed_kind(value: &Value) -> Option<u8> {
+    Kind::from_byte(value.meta as u8 ^ HOMED_KIND).filter(|kind| !kind.is_single()).map(|kind| kind as u8)
+}
 
 /// The cluster's key for a Redis key of a space.
 pub(super) fn owner_of(space: u8, key: &[u8]) -> Result<Bytes> {
@@ -66,7 +73,8 @@ impl<'a> Naming<'a> {
     /// The number, the home and the plain value in a stored value that names a collection with attached rows.
     pub(super) fn homed(self, value: &'a Value) -> Option<(u64, &'a [u8], Bytes)> {
         let (home, plain) = attached::split_home(&value.value)?;
-        let number = self.number(value.meta as u8, plain)?;
+        let kind = if matches!(self, Self::Head(_)) { homed_kind(value)? } else { value.meta as u8 };
+        let number = self.number(kind, plain)?;
         let home = home.or_else(|| self.own_key()).filter(|home| home.len() <= HOME_BYTES_MAX)?;
         Some((number, home, value.value.slice_ref(plain)))
     }

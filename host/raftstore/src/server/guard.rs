@@ -4,12 +4,13 @@
 //! change what others read, so they need the right to write both keys. For a caller without it, the node takes these steps. The
 //! caller is told to come again, and never learns the first key.
 
-use nokv_net::Caller;
 use nokv_net::Level::{Admin, Read, Write};
+use nokv_net::{Caller, Level};
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{Lock, Refusal};
+use nokv_proto::{Bytes, attached};
 use tokio::sync::mpsc;
 
 use crate::refusal::refused;
@@ -29,27 +30,44 @@ pub(super) fn check(caller: &Caller, command: &Command) -> Result<(), String> {
         | Command::Ids(_) => Ok(()),
         // Whoever may read anything may keep a snapshot open.
         Command::Hold(_) => Ok(()),
-        Command::Get(get) => caller.require_keys(Read, &get.keys),
+        Command::Get(get) => require_keys(caller, Read, &get.keys),
+        Command::Scan(scan) if scan.with_attached() => caller.require_all(Read),
+        Command::Changes(changes) if changes.with_attached() => caller.require_all(Read),
         Command::Scan(scan) => caller.require_range(Read, &scan.start, &scan.end),
         Command::Changes(changes) => caller.require_range(Read, &changes.start, &changes.end),
         // A mutation that only checks its key counts, too: it can lock the key, and leave an outcome there.
-        Command::Write(write) => caller.require_keys(Write, write.mutations.iter().map(|m| &m.key)),
+        Command::Write(write) => require_keys(caller, Write, write.mutations.iter().map(|m| &m.key)),
         Command::Prewrite(prewrite) => {
-            caller.require_keys(Write, prewrite.mutations.iter().map(|m| &m.key).chain([&prewrite.primary]))
+            require_keys(caller, Write, prewrite.mutations.iter().map(|m| &m.key).chain([&prewrite.primary]))
         }
-        Command::Commit(commit) => caller.require_keys(Write, commit.keys.iter().chain([&commit.primary])),
-        Command::Rollback(back) => caller.require_keys(Write, back.keys.iter().chain([&back.primary])),
-        Command::CheckTxn(check) => caller.require_keys(Write, [&check.primary]),
+        Command::Commit(commit) => require_keys(caller, Write, commit.keys.iter().chain([&commit.primary])),
+        Command::Rollback(back) => require_keys(caller, Write, back.keys.iter().chain([&back.primary])),
+        Command::CheckTxn(check) => require_keys(caller, Write, [&check.primary]),
         // A program can reach any key of its region, and notices name any key.
         Command::Run(run) => caller.require_all(if run.writes { Write } else { Read }),
         Command::Post(_) | Command::Listen(_) => caller.require_all(Write),
-        Command::SplitAt(split) => caller.require_keys(Admin, [&split.key]),
+        Command::SplitAt(split) => require_keys(caller, Admin, [&split.key]),
         Command::Merge(_)
         | Command::MoveReplica(_)
         | Command::MoveLeader(_)
         | Command::SetStore(_)
         | Command::Init(_) => caller.require_all(Admin),
     }
+}
+
+/// An attached row needs the right for all keys: its collection may have been renamed to any of them.
+fn require_keys<'a>(
+    caller: &Caller,
+    level: Level,
+    keys: impl IntoIterator<Item = &'a Bytes>,
+) -> Result<(), String> {
+    if caller.reach(level, &[]).is_some_and(<[u8]>::is_empty) {
+        return Ok(());
+    }
+    keys.into_iter().try_for_each(|key| match attached::split(key) {
+        Some(_) => caller.require_all(level),
+        None => caller.require_keys(level, [key]),
+    })
 }
 
 /// Stands between the answers of a store and one caller.
@@ -63,7 +81,7 @@ impl Screen {
     pub fn pass(&self, answer: Answer) -> Answer {
         match answer {
             Answer::Refusal(Refusal { why: Some(Why::Locked(lock)) })
-                if !self.caller.may_resolve(&lock.key, &lock.primary) =>
+                if require_keys(&self.caller, Write, [&lock.key, &lock.primary]).is_err() =>
             {
                 if let Some(resolver) = &self.resolver {
                     // If there is no room, the caller's next try brings the lock again.

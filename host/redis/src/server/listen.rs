@@ -276,11 +276,12 @@ async fn expire(shared: &Shared) {
     let (started, mut spent) = (Instant::now(), Duration::ZERO);
     while spent < EXPIRE_TIME && started.elapsed() < TICK {
         let turn = Instant::now();
-        if shared.server.borrow_mut().expire_some() {
-            // On a slow cluster one turn can outlast a tick. Clients then get as much time before the next one.
-            if turn.elapsed() > TICK && shared.server.borrow().state.others.is_some() {
-                tokio::time::sleep(turn.elapsed().min(10 * TICK)).await;
-            }
+        let is_done = shared.server.borrow_mut().expire_some();
+        // On a slow cluster one turn can outlast a tick. Clients then get as much time before the next one.
+        if turn.elapsed() > TICK && shared.server.borrow().state.others.is_some() {
+            tokio::time::sleep(turn.elapsed().min(10 * TICK)).await;
+        }
+        if is_done {
             return;
         }
         spent += turn.elapsed();

@@ -54,7 +54,7 @@ impl Changed {
         rows.map(|(key, put)| measure(key, put.as_ref())).sum()
     }
 
-    /// Is it cheap to move? The head of a Bloom filter does not tell.
+    /// Is it cheap to move, by its head? That of a Bloom filter does not tell.
     fn is_small(&self) -> bool {
         self.kind != Kind::Bloom
             && self.head.count <= MOVED_ELEMENTS_MAX
@@ -110,11 +110,31 @@ impl Keyspace {
         let away =
             changed(changes).filter(|of| of.is_small() && backend.is_away(of.head.collection, &of.key));
         for of in away.take(MOVED_MAX).collect::<Vec<_>>() {
+            if of.kind == Kind::Stream && !self.has_few_rows(&of)? {
+                continue;
+            }
             // Full disks give no number, and the command needs no move.
             let Ok(number) = self.new_number() else { break };
             self.rebuild(&of, number, true)?;
         }
         Ok(())
+    }
+
+    /// Is it cheap to move, by its rows? The head of a stream does not count consumers and pending entries.
+    fn has_few_rows(&self, of: &Changed) -> Result<bool> {
+        let (lower, upper) = of.bounds();
+        let mut cursor = self.txn_ref().scan(Table::Elements, &lower, Some(&upper), false)?;
+        let (mut rows, mut bytes) = (0, 0);
+        while cursor.advance()? {
+            let key_bytes = cursor.key().len();
+            rows += 1;
+            bytes += (key_bytes + cursor.entry()?.value.len()) as u64;
+            if rows > MOVED_ELEMENTS_MAX || bytes > MOVED_BYTES_MAX || key_bytes >= redis::NAME_BYTES_MAX / 2
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     fn new_number(&mut self) -> Result<u64> {

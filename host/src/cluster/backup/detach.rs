@@ -1,16 +1,22 @@
 //! Redis keys on their way into an embedded database, where no row is attached.
 
 use nokv_client::space::front::{ELEMENTS, EXPIRIES, SCORES, SYSTEM};
-use nokv_client::{Bytes, Pair, Span};
+use nokv_client::{Bytes, Client, Pair, Span};
 use nokv_core::formats::redis::{self, Head, Kind, SYSTEM_BUILDING};
 use nokv_proto::attached;
 
 use crate::Result;
-use crate::cluster::redis_rows::{ATTACHED, Expiry, Naming, name_of, number_of_row, owner_of};
+use crate::cluster::redis_rows::{ATTACHED, Expiry, Naming, homed_kind, name_of, number_of_row, owner_of};
 
 /// Where the number of the collection stands in a head, and in the value of an expiry.
 const NUMBER_IN_HEAD: usize = 8;
 const NUMBER_IN_EXPIRY: usize = 1;
+
+/// Could rows be attached, or values be homed, at this timestamp?
+pub(super) fn has_fence(client: &Client, at: u64) -> super::Result<bool> {
+    let fence = client.wait(client.cluster().get_many_at(at, &[attached::FENCE.into()]))?;
+    Ok(fence.iter().any(Option::is_some))
+}
 
 /// The other rows of a Redis key: its elements, their scores, and its expiry.
 pub(super) fn rows_of(pair: &Pair) -> Result<Vec<Span>> {
@@ -54,6 +60,7 @@ pub(super) fn detached(Pair { mut key, value }: Pair) -> Option<Pair> {
         && let Some((number, _, plain)) = naming.homed(&value)
     {
         value.value = replaced(&plain, at, (number ^ ATTACHED).to_le_bytes());
+        value.meta = homed_kind(&value).map_or(value.meta, u32::from);
     } else if let Some((number, _, plain)) =
         SYSTEM.strip(&key).and_then(|name| Naming::Build(name).homed(&value))
     {

@@ -14,9 +14,8 @@ use nokv_client::{Client, Pair, Span};
 use nokv_core::formats::KeyRef;
 use nokv_core::formats::batch::Op;
 use nokv_core::vfs::{IoError, IoErrorKind};
-use nokv_proto::attached;
 
-use super::detach::{detached, rows_of};
+use super::detach::{detached, has_fence, rows_of};
 use super::families::{REDIS, is_server_note, numbered};
 use super::restore::check_whole;
 use super::{BATCH_BYTES, BackupError, Progress, Result, create_dir, lock, scan, sync_dir};
@@ -85,9 +84,7 @@ impl Export<'_, '_> {
     fn range(&mut self, span: &Span) -> Result<()> {
         self.create_families(span)?;
         let spaces: Vec<Space> = self.families.iter().map(|(space, _)| *space).chain([KEYS]).collect();
-        let fence =
-            self.client.wait(self.client.cluster().get_many_at(self.at, &[attached::FENCE.into()]))?;
-        let mut has_redis = fence.iter().any(Option::is_some);
+        let mut has_redis = has_fence(self.client, self.at)?;
         for (_, space) in REDIS {
             has_redis = has_redis || self.has_keys(all_of(space))?;
         }

@@ -13,7 +13,7 @@ use super::{BackupError, Backups, Result, read_file, write_file};
 use crate::Error;
 
 const FORMAT: u64 = 1;
-/// That of a backup with attached rows, which earlier releases must not restore.
+/// That of a backup that may have attached rows or homed values, which earlier releases must not restore.
 pub(super) const FORMAT_ATTACHED: u64 = 2;
 /// Enough for the tables of 100 TiB.
 const BYTES_MAX: u64 = 64 << 20;

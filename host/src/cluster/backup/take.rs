@@ -11,6 +11,7 @@
 use nokv_client::{Client, Pair, Span};
 use nokv_core::vfs::{Vfs, join};
 
+use super::detach::has_fence;
 use super::manifest::{FORMAT_ATTACHED, file_name};
 use super::restore::check_whole;
 use super::tables::{Content, Writer};
@@ -76,7 +77,7 @@ impl<V: Vfs> Backups<V> {
         progress: Progress<'_>,
     ) -> Result<Backup> {
         let (at, since) = (backup.timestamp, backup.since.unwrap_or_default());
-        let (mut tables, mut keys, mut has_attached) = (Writer::new(self, backup), 0, false);
+        let (mut tables, mut keys) = (Writer::new(self, backup), 0);
         let mut old = before.next()?;
         scan(client, at, Span { values_above: since, ..Span::default() }, |Pair { key, value }| {
             let value = value.unwrap_or_default();
@@ -102,7 +103,6 @@ impl<V: Vfs> Backups<V> {
                 // The cluster's past is not the one that was backed up: its disks were set back.
                 return Err(BackupError::OtherCluster);
             }
-            has_attached = has_attached || nokv_proto::attached::split(&key).is_some();
             keys += 1;
             progress(keys);
             Ok(())
@@ -113,7 +113,7 @@ impl<V: Vfs> Backups<V> {
         }
         let mut backup = tables.finish()?;
         backup.keys = keys;
-        if has_attached {
+        if has_fence(client, at)? {
             backup.format = FORMAT_ATTACHED;
         }
         Ok(backup)

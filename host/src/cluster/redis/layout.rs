@@ -18,7 +18,7 @@ use nokv_redis::store::backend::{Stored, Table};
 use nokv_redis::store::changes::{Changes, Put};
 use parking_lot::Mutex;
 
-use crate::cluster::redis_rows::{ATTACHED, Expiry, Naming, number_of_row};
+use crate::cluster::redis_rows::{ATTACHED, Expiry, HOMED_KIND, Naming, homed_kind, number_of_row};
 
 /// The longest key of an element or a score that fits behind any home.
 const ROW_BYTES_MAX: usize = 65_000;
@@ -153,8 +153,12 @@ impl Layout {
                 }
                 plain
             });
-        let Value { value, meta, expires_at, .. } = value;
-        Stored { value: nokv_db::Value::owned(plain.unwrap_or(value).into()), kind: meta as u8, expires_at }
+        // A scan of keys brings no values.
+        let kind = homed_kind(&value)
+            .filter(|_| plain.is_some() || value.value.is_empty())
+            .unwrap_or(value.meta as u8);
+        let Value { value, expires_at, .. } = value;
+        Stored { value: nokv_db::Value::owned(plain.unwrap_or(value).into()), kind, expires_at }
     }
 
     pub(super) fn get(&self, table: Table, key: &[u8], read: Read<'_>) -> Result<Option<Stored>> {
@@ -171,15 +175,16 @@ impl Layout {
         if matches!(table, Table::Elements | Table::Scores) && !fits(key) {
             return Err(Error::KeyTooLarge(key.len()));
         }
-        let value = if let Some(naming) = naming(table, key)
+        let (kind, value) = if let Some(naming) = naming(table, key)
             && let Some(number) = naming.number(put.kind, &put.value)
         {
             let home = Some(self.home(number)?).filter(|home| naming.own_key() != Some(home));
-            attached::with_home(home.as_deref(), &put.value)
+            let kind = if matches!(naming, Naming::Head(_)) { put.kind | HOMED_KIND } else { put.kind };
+            (kind, attached::with_home(home.as_deref(), &put.value))
         } else {
-            put.value.clone()
+            (put.kind, put.value.clone())
         };
-        Ok(Mutation { meta: put.kind.into(), expires_at: put.expires_at, ..nokv_client::put(at, value) })
+        Ok(Mutation { meta: kind.into(), expires_at: put.expires_at, ..nokv_client::put(at, value) })
     }
 
     /// The puts and deletes of single rows, with those of hints.

@@ -3,7 +3,8 @@
 //! 1. A server numbers its notices, and a listener takes each number once and in order.
 //! 2. A board ends with its leader. So a server keeps what it posted for [`REPOST_MS`], and posts it again on the next board.
 //! 3. Nothing is stored on disk. News is lost for a server that falls far behind, and when more waits than [`OUTBOX_BYTES_MAX`].
-//! 4. The board also tells when rows may be attached: while all stores and all running servers know them.
+//! 4. The board also tells when rows may be attached: while all stores and all running servers know them. A new board may
+//!    lack servers of the last one, so the first such row waits until they have gathered.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
@@ -33,6 +34,8 @@ const BODY_BYTES_MAX: usize = 8 << 20;
 const ANSWERS_MAX: usize = 16;
 /// Members of the old board have so long to come to a new one.
 const GATHER_MS: u64 = 3000;
+/// A region begins in term 1 without a leader, so no board came before this one.
+const FIRST_BOARD: u64 = 2;
 /// How long the last number of a sender that is gone is remembered.
 const SENDER_MS: u64 = 600_000;
 /// The pause after a failure, and between two warnings.
@@ -186,6 +189,15 @@ impl Shared {
         }
     }
 
+    /// Does the fence exist? It is written only when all members are known.
+    async fn allow(&self, has_gathered: bool) -> Result<bool, ClusterError> {
+        if has_gathered {
+            self.cluster.allow_attached().await.map(|()| true)
+        } else {
+            Ok(self.cluster.get(attached::FENCE.into()).await?.is_some())
+        }
+    }
+
     async fn listen(self: Arc<Self>) {
         let (mut inbox, mut is_allowed, mut asks_at_ms) = (Inbox::default(), false, 0);
         while !self.answers.is_closed() {
@@ -211,9 +223,11 @@ impl Shared {
             if is_known && !is_allowed && asks_at_ms <= now_ms {
                 // News must not wait long for a region that is down.
                 let (allow, pause) =
-                    (pin!(self.cluster.allow_attached()), pin!(self.cluster.net().sleep(ALLOW_MS)));
-                is_allowed = matches!(select(allow, pause).await, Either::Left((Ok(()), _)));
-                asks_at_ms = now_ms + 2 * ALLOW_MS;
+                    (pin!(self.allow(inbox.has_gathered(now_ms))), pin!(self.cluster.net().sleep(ALLOW_MS)));
+                (is_allowed, asks_at_ms) = match select(allow, pause).await {
+                    Either::Left((Ok(has_fence), _)) => (has_fence, inbox.gathers_until_ms),
+                    _ => (false, now_ms + 2 * ALLOW_MS),
+                };
             }
             self.layout.set_attaches(is_known && is_allowed);
             if let Some(heard) = heard {
@@ -237,6 +251,11 @@ struct Inbox {
 }
 
 impl Inbox {
+    /// Have the members of earlier boards had time to come?
+    const fn has_gathered(&self, now_ms: u64) -> bool {
+        self.place.board == FIRST_BOARD || self.gathers_until_ms <= now_ms
+    }
+
     /// What is new in an answer; `None` while it catches up.
     fn take(&mut self, heard: v1::Heard, now_ms: u64) -> Option<Heard> {
         let v1::Heard { board, next, more, notices, members_version, members, .. } = heard;

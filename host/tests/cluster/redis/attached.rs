@@ -158,6 +158,10 @@ fn scans_hide_attached_rows_and_copies_keep_them() {
     );
     server.connect().all(&format!("{fill};SET z0 1;SELECT 3;RPUSH l p q"));
     world.split_inside("z");
+    // Earlier releases must not take a homed head for one of theirs.
+    let head = client.wait(client.cluster().get(key("h"))).expect("a read").expect("a head");
+    assert_eq!(head.meta, 0xd4);
+    assert_eq!(server.connect().all("SCAN 0 TYPE hash"), "[0 [h]]");
     assert_eq!(world.keys(family()), ["a", "h", "z", "z0"].map(key));
     assert_eq!(world.keys(Span { reverse: true, ..family() }), ["z0", "z", "h", "a"].map(key));
     for (span, shows) in [(family(), false), (Span::default(), true)] {
@@ -188,6 +192,30 @@ fn scans_hide_attached_rows_and_copies_keep_them() {
         export(client, &span, path(name).as_ref(), &mut |_| {}).expect("an export");
         assert_eq!(Server::start("--workdir", &path(name)).connect().all(read), replies);
     }
+}
+
+#[test]
+fn a_stream_counts_by_its_rows_and_an_empty_one_needs_backup_format_2() {
+    let (world, dir) = (World::start(1), tempfile::tempdir().expect("a directory"));
+    let server = world.attaching_server();
+    let mut redis = server.connect();
+    redis.all("XADD a 1-1 f v;XDEL a 1-1");
+    assert_eq!(world.rows(), [key("a")]);
+    Backups::new(&dir.path().display().to_string()).take(&world.client, &mut |_| {}).expect("a backup");
+    let manifest = std::fs::read_to_string(dir.path().join("backup-000001.manifest")).expect("a manifest");
+    assert!(manifest.contains("\"format\":2"), "{manifest}");
+
+    let has_rows = |name| {
+        world.rows().iter().any(|row| attached::split(row).is_some_and(|(owner, _)| owner == key(name)))
+    };
+    redis.all("XGROUP CREATE a g 0");
+    for nth in 0..15 {
+        redis.all(&format!("XGROUP CREATECONSUMER a g {nth}{}", "c".repeat(20_000)));
+    }
+    redis.all("MULTI;RENAME a b;EXEC");
+    assert!(has_rows("a") && !has_rows("b"));
+    redis.all("XGROUP DESTROY b g;XADD b 2-1 f v;MULTI;RENAME b c;EXEC");
+    assert!(has_rows("c"));
 }
 
 #[test]

@@ -3,12 +3,12 @@
 use nokv::cluster::tokens;
 use nokv_client::{Net, Span};
 use nokv_net::{Caller, Level};
-use nokv_proto::pb;
 use nokv_proto::tonic::Code;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{self, Request};
+use nokv_proto::{attached, pb};
 
 use super::*;
 use crate::snapshots::until;
@@ -112,6 +112,11 @@ fn a_token_works_within_its_rights_until_it_is_revoked() {
     assert_eq!(scan(key("p"), key("q")).expect("a page").pairs.len(), 1);
     denied(scan(key("p"), key("t")), "\"read\"");
     denied(scan(key("s"), Bytes::new()), "\"read\"");
+    let row = Bytes::from(attached::key(&key("b1"), attached::EXPIRY, &[1; 8]));
+    denied(shop.wait(shop.cluster().get(row.clone())), "whole cluster");
+    denied(shop.wait(shop.cluster().write(vec![put(row, "")])), "whole cluster");
+    let rows = Span { start: key("p"), end: key("q"), with_attached: true, ..Span::default() };
+    denied(shop.wait(shop.cluster().scan(at, &rows, 9)), "whole cluster");
     denied(shop.wait(shop.cluster().split_at(key("b5"))), "\"admin\"");
     denied(shop.wait(shop.cluster().move_leader(2, 1)), "whole cluster");
     shop.wait(shop.cluster().split_at(key("s5"))).expect("a split");
