@@ -5,13 +5,14 @@
 
 use std::sync::Arc;
 
-use nokv_db::core::formats::cluster;
+use nokv_db::core::formats::{KeyRef, cluster};
 use nokv_db::{CfId, Db, Entry, Error, IterOptions, MemIndex, Result, Version, Vfs};
 use nokv_percolator::{Lock, MutationKind, Outcome};
 use nokv_proto::v1::{OldLock, StoredLock};
 use nokv_proto::{Message, attached};
 
 use crate::group::run::Applied;
+use crate::planted::{self, Bug};
 
 /// What evaluation looks up.
 pub trait Data {
@@ -38,6 +39,7 @@ pub trait Data {
 
     /// Of the first keys in `start..end`: the newest version that a newer one, or being deleted, hides from everyone who reads
     /// at `from` or above. All versions below it are hidden, too. Lowers `expires_at` to the first expiry that is still to come.
+    /// Keys without a version from `since` on are passed over.
     ///
     /// # Errors
     /// As [`Data::lock`].
@@ -45,7 +47,7 @@ pub trait Data {
         &self,
         start: &[u8],
         end: Option<&[u8]>,
-        from: u64,
+        since_and_from: (u64, u64),
         expires_at: &mut u64,
     ) -> Result<Page<(Vec<u8>, u64)>>;
 
@@ -110,7 +112,10 @@ impl<V: Vfs, I: MemIndex> Data for Db<V, I> {
     }
 
     fn newest(&self, key: &[u8]) -> Result<u64> {
-        Ok(self.get_versioned_entry(CfId::DEFAULT, key, Version::MAX)?.map_or(0, |entry| entry.version.0))
+        Ok(self
+            .engine()
+            .get_unread(KeyRef::new(CfId::DEFAULT, key), Version::MAX)?
+            .map_or(0, |hit| hit.version.0))
     }
 
     fn outcome(&self, first_key: &[u8], start: u64) -> Result<Option<Outcome>> {
@@ -121,10 +126,10 @@ impl<V: Vfs, I: MemIndex> Data for Db<V, I> {
         &self,
         start: &[u8],
         end: Option<&[u8]>,
-        from: u64,
+        (since, from): (u64, u64),
         expires_at: &mut u64,
     ) -> Result<Page<(Vec<u8>, u64)>> {
-        page(self, CfId::DEFAULT, (start, end), from, |key, entry| {
+        page(self, CfId::DEFAULT, (start, end), (since, from), |key, entry| {
             // Readers at `from` find this one. They find no more if it says "deleted", or is over.
             let found = cluster::Version::decode(&entry.value)
                 .map_err(|m| Error::malformed("family default", 0, m))?;
@@ -152,20 +157,22 @@ impl<V: Vfs, I: MemIndex> Data for Db<V, I> {
                 }
             };
             let below = Version(entry.version.0.saturating_sub(1));
-            let hidden =
-                if is_over { Some(entry) } else { self.get_versioned_entry(CfId::DEFAULT, &key, below)? };
+            if is_over || planted::is(Bug::SweepsTakeTheNewest) {
+                return Ok(Some((key, entry.version.0)));
+            }
+            let hidden = self.engine().get_unread(KeyRef::new(CfId::DEFAULT, &key), below)?;
             Ok(hidden.map(|hidden| (key, hidden.version.0)))
         })
     }
 
     fn outcomes_below(&self, start: &[u8], end: Option<&[u8]>, from: u64) -> Result<Page<(Vec<u8>, u64)>> {
-        page(self, CfId::WRITE, (start, end), from.saturating_sub(1), |key, entry| {
+        page(self, CfId::WRITE, (start, end), (0, from.saturating_sub(1)), |key, entry| {
             Ok(Some((key, entry.version.0)))
         })
     }
 
     fn locks(&self, start: &[u8], end: Option<&[u8]>) -> Result<Page<OldLock>> {
-        page(self, CfId::LOCK, (start, end), u64::MAX, |key, entry| {
+        page(self, CfId::LOCK, (start, end), (0, u64::MAX), |key, entry| {
             let lock = decode_lock(&entry.value)?;
             Ok(Some(OldLock { key: key.into(), primary: lock.primary.into(), start: lock.start }))
         })
@@ -198,29 +205,27 @@ const PAGE_ROWS: usize = 500;
 const SEEK_ROWS: usize = 5;
 const ROW_BYTES: usize = 4 << 10;
 
-/// Shows `look` the newest version at or below `at` of the first keys of a range.
+/// Shows `look` the newest version at or below `at` of the first keys of a range, unless the key has none from `since` on.
 fn page<V: Vfs, I: MemIndex, T>(
     db: &Db<V, I>,
     cf: CfId,
     (start, end): (&[u8], Option<&[u8]>),
-    at: u64,
+    (since, at): (u64, u64),
     mut look: impl FnMut(Vec<u8>, Entry) -> Result<Option<T>>,
 ) -> Result<Page<T>> {
     // An iterator at that version would pass any number of newer keys in one step.
     let (lower, upper) = (Some(start.to_vec()), end.map(<[u8]>::to_vec));
-    let mut iter = db.iter(IterOptions { cf, lower, upper, ..Default::default() })?;
+    let mut iter = db.iter(IterOptions { cf, lower, upper, key_only: true, ..Default::default() })?;
     let (mut found, mut work) = (Vec::new(), SEEK_ROWS);
     iter.rewind()?;
     while work < PAGE_ROWS
         && let (Some(key), Some(newest)) = (iter.key().map(<[u8]>::to_vec), iter.entry()?)
     {
-        work += 1 + (key.len() + newest.value.len()) / ROW_BYTES;
-        let entry = if newest.version.0 <= at {
-            Some(newest)
-        } else {
-            db.get_versioned_entry(cf, &key, Version(at))?
-        };
-        if let Some(entry) = entry {
+        work += 1 + key.len() / ROW_BYTES;
+        if newest.version.0 >= since
+            && let Some(entry) = db.get_versioned_entry(cf, &key, Version(at))?
+        {
+            work += entry.value.len() / ROW_BYTES;
             found.extend(look(key, entry)?);
         }
         iter.next_entry()?;

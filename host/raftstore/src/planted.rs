@@ -3,12 +3,22 @@
 //!
 //! Who may call it: the code at the place of each bug, and the tests. A plant is for the whole process.
 
-/// A way in which clusters lose or falsify data.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[repr(u8)]
-pub enum Bug {
+macro_rules! bugs {
+    ($($(#[$doc:meta])* $name:ident,)*) => {
+        /// A way in which clusters lose or falsify data.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub enum Bug {
+            $($(#[$doc])* $name,)*
+        }
+
+        /// All of them.
+        pub const ALL: &[Bug] = &[$(Bug::$name,)*];
+    };
+}
+
+bugs! {
     /// A read at a timestamp does not wait for what was proposed before it: it misses a write, and finds it later.
-    ReadsPassProposals = 1,
+    ReadsPassProposals,
     /// A delete removes the versions below it: an older snapshot loses its value.
     DeletesRemoveHistory,
     /// Timestamps are handed out without asking whether another leader came: readers miss what was acknowledged.
@@ -61,46 +71,53 @@ pub enum Bug {
     FollowersReadAtOnce,
     /// A follower does not tell the leader at which timestamp it reads: that snapshot changes.
     FollowersKeepTheirTimestamps,
+    /// A store comes back with an older copy of its disk and votes, without what it had acknowledged.
+    OlderDisksMayVote,
+    /// After a restart a store no longer knows how far the disks of the others had come.
+    MarksAreForgotten,
+    /// A store whose manifest lost its end votes as if its replicas were new.
+    LostTablesGoUnseen,
+    /// A transaction in one region commits over what was written since it began: an update is lost.
+    ConflictsAreIgnored,
+    /// A leader looks for conflicts only in what is applied.
+    ProposedVersionsAreUnseen,
+    /// A leader looks for locks only in what is applied: two transactions hold one key.
+    ProposedLocksAreUnseen,
+    /// Scans do not look at locks, though reads of single keys do.
+    ScansPassLocks,
+    /// A region takes commands for keys that a split has given away.
+    RangesAreNotChecked,
+    /// A snapshot leaves out the locks.
+    SnapshotsLackLocks,
+    /// The rows of a replica that is replaced or removed are not deleted.
+    OldRowsStay,
+    /// A snapshot is acknowledged before its data is durable.
+    InstallsAreNotFlushed,
+    /// A received snapshot that is never installed stays on the disk.
+    SnapshotFilesStay,
+    /// The log is cut below what is applied, though that is only in memory.
+    LogGoesBeforeFlush,
+    /// A new leader evaluates before it has applied what its predecessor committed.
+    NewLeadersServeAtOnce,
+    /// A new leader of the control region goes by its clock alone: timestamps fall back.
+    TimeLimitIsForgotten,
+    /// The removal of old versions also takes the one that readers still see.
+    SweepsTakeTheNewest,
+    /// A read below the safe point is served from what is left.
+    OldReadsAreServed,
+    /// Stores roll back the locks of a dead client although its transaction has committed.
+    OldLocksAreRolledBack,
+    /// A write commits behind the position of a change feed, which never shows it.
+    FeedsAreNoReaders,
 }
 
-/// All of them.
-pub const ALL: &[Bug] = &[
-    Bug::ReadsPassProposals,
-    Bug::DeletesRemoveHistory,
-    Bug::TimeWithoutRound,
-    Bug::CommitsBelowReads,
-    Bug::NobodyPasses,
-    Bug::AnyTimestampIsServed,
-    Bug::AnswersAtOnce,
-    Bug::ReadsWithoutRound,
-    Bug::OldLogJoinsSnapshot,
-    Bug::VotesAreNotStored,
-    Bug::OutcomesAreForgotten,
-    Bug::RollbacksAreForgotten,
-    Bug::LocksAreIgnored,
-    Bug::PushesAreForgotten,
-    Bug::TimeFollowsTheClock,
-    Bug::AcknowledgedBeforeSync,
-    Bug::NewLeadersTrustThemselves,
-    Bug::EmptyDisksMayVote,
-    Bug::StepsAreForgotten,
-    Bug::SnapshotsOverlap,
-    Bug::FrozenRegionsAnswer,
-    Bug::MergesForgetReaders,
-    Bug::MergesDoNotWait,
-    Bug::OutcomesGoBeforeLocks,
-    Bug::ForgottenMeansRolledBack,
-    Bug::FollowersReadAtOnce,
-    Bug::FollowersKeepTheirTimestamps,
-];
-
 #[cfg(feature = "planted")]
-static PLANTED: std::sync::atomic::AtomicU8 = std::sync::atomic::AtomicU8::new(0);
+static PLANTED: std::sync::atomic::AtomicU8 = std::sync::atomic::AtomicU8::new(u8::MAX);
 
 /// Plants a bug in place of the one before, or none.
 #[cfg(feature = "planted")]
 pub fn plant(bug: Option<Bug>) {
-    PLANTED.store(bug.map_or(0, |bug| bug as u8), std::sync::atomic::Ordering::Relaxed);
+    PLANTED.store(bug.map_or(u8::MAX, |bug| bug as u8), std::sync::atomic::Ordering::Relaxed);
 }
 
 /// Is this one planted?

@@ -38,7 +38,10 @@ pub fn run<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Result<Answer
         // 0 would mean "the newest values".
         Read::Changes(changes) => changes.from.as_ref().map_or(0, |from| from.after).max(1),
     };
-    if at != 0 && state.as_ref().is_some_and(|state| at < state.readable_from) {
+    if at != 0
+        && state.as_ref().is_some_and(|state| at < state.readable_from)
+        && !planted::is(Bug::OldReadsAreServed)
+    {
         return Ok(refused(Why::RolledBack(true)));
     }
     // While its data is being replaced, it is anything but the region's.
@@ -134,7 +137,10 @@ impl<V: Vfs, I: MemIndex> Look<'_, V, I> {
         for row in self.db.iter_at(self.snapshot, options)? {
             let (key, row) = row?;
             let lock = decode_lock(&row)?;
-            if is_in_the_way(&lock, reader) && !is_hidden(&key, with_attached) {
+            if is_in_the_way(&lock, reader)
+                && !is_hidden(&key, with_attached)
+                && !planted::is(Bug::ScansPassLocks)
+            {
                 return Ok(Some(lock_of(&key, &lock)));
             }
         }

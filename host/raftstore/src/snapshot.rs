@@ -25,6 +25,7 @@ use nokv_proto::v1::{AppliedState, PeerState, Region, SnapshotEntry, SnapshotHea
 use nokv_proto::{Bytes, Message};
 
 use crate::limits::PIECE_BYTES;
+use crate::planted::{self, Bug};
 use crate::rows;
 
 /// Bytes before each frame.
@@ -77,6 +78,9 @@ impl<V: Vfs, I: MemIndex> Export<V, I> {
         let upper = (!region.end.is_empty()).then_some(&region.end[..]);
         let mut list = Vec::new();
         for (number, family) in FAMILIES.into_iter().enumerate() {
+            if family == CfId::LOCK && planted::is(Bug::SnapshotsLackLocks) {
+                continue;
+            }
             for entry in self.db.versions(&self.snapshot, family, &region.start, upper)? {
                 let entry = entry?;
                 SnapshotEntry {
@@ -310,7 +314,9 @@ impl<V: Vfs, I: MemIndex> Install<V, I> {
             rows::put_applied(batch, peer, &applied)
         })?;
         // ORDER: the leader may count on it once this returns.
-        self.db.flush()?;
+        if !planted::is(Bug::InstallsAreNotFlushed) {
+            self.db.flush()?;
+        }
         sweep_peer(&self.db, peer);
         Ok((state, applied))
     }
@@ -327,6 +333,9 @@ impl<V: Vfs, I: MemIndex> Install<V, I> {
 /// # Errors
 /// None that its keys can meet.
 pub fn clear(batch: &mut WriteBatch, region: &Region) -> Result<()> {
+    if planted::is(Bug::OldRowsStay) {
+        return Ok(());
+    }
     // No key of a cluster is as long as this one.
     let last = vec![0xff; nokv_db::core::formats::key::KEY_BYTES_MAX];
     let end = if region.end.is_empty() { &last[..] } else { &region.end[..] };
@@ -340,15 +349,26 @@ fn push(batch: &mut WriteBatch, entry: &SnapshotEntry) -> Option<Result<()>> {
     Some(batch.push(&Op { kind: Kind::Put, key, version, meta, expires_at: NEVER, value: &entry.value }))
 }
 
-/// Removes the snapshots of a replica that does not install any. One that stays goes at the next start.
+/// The snapshots that are here whole: the replica that each is for, and its path.
+fn received<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> impl Iterator<Item = (u64, String)> {
+    let folder = folder(db);
+    db.engine().fs().list(&folder).unwrap_or_default().into_iter().filter_map(move |entry| {
+        let (peer, _) = entry.name.strip_suffix(ENDING)?.split_once('-')?;
+        Some((peer.parse().ok()?, join(&folder, &entry.name)))
+    })
+}
+
+/// Removes the snapshots of a replica that does not install any. One that stays is left to [`sweep_unused`].
 pub fn sweep_peer<V: Vfs, I: MemIndex>(db: &Db<V, I>, peer: u64) {
-    let (fs, folder) = (db.engine().fs(), folder(db));
-    let of_peer = format!("{peer}-");
-    for entry in fs.list(&folder).unwrap_or_default() {
-        if entry.name.starts_with(&of_peer) && entry.name.ends_with(ENDING) {
-            let _ = fs.unlink(&join(&folder, &entry.name));
-        }
+    for (_, path) in received(db).filter(|(of, _)| *of == peer) {
+        let _ = db.engine().fs().unlink(&path);
     }
+}
+
+/// Of the snapshots for replicas that are not `busy`: removes those that the call `before` gave, and gives the others.
+pub fn sweep_unused<V: Vfs, I: MemIndex>(db: &Db<V, I>, busy: &[u64], before: &[String]) -> Vec<String> {
+    let unused = received(db).filter(|(peer, _)| !busy.contains(peer)).map(|(_, path)| path);
+    unused.filter(|path| !before.contains(path) || db.engine().fs().unlink(path).is_err()).collect()
 }
 
 /// Removes received files, at the start of a store that has installed what it needs.

@@ -278,6 +278,8 @@ pub(super) fn database(options: Options) -> Options {
         max_batch_count: 0,
         max_batch_bytes: 0,
         write_hot_key_limit: 0,
+        // Others count on what is flushed.
+        manifest_sync: true,
         write_batch_wait: Duration::ZERO,
         ..options
     }

@@ -234,6 +234,26 @@ pub struct RaftBatch {
     /// The level that all stores know, as far as the sender has heard.
     #[prost(uint32, tag = "11")]
     pub level: u32,
+    /// How far the sender's disk has come, and the receiver's as the sender knows it.
+    #[prost(message, optional, tag = "12")]
+    pub from_mark: ::core::option::Option<Mark>,
+    #[prost(message, optional, tag = "13")]
+    pub to_mark: ::core::option::Option<Mark>,
+}
+/// How far the disk of a store has come.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Mark {
+    #[prost(uint64, tag = "1")]
+    pub store: u64,
+    /// Drawn at each start of the store.
+    #[prost(fixed64, tag = "2")]
+    pub life: u64,
+    /// The count of syncs that this start found.
+    #[prost(uint64, tag = "3")]
+    pub opened: u64,
+    /// Counts the syncs of its log, through all lives.
+    #[prost(uint64, tag = "4")]
+    pub syncs: u64,
 }
 /// What a store says of itself.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -272,6 +292,12 @@ pub struct Beat {
     pub frozen: ::prost::alloc::vec::Vec<Epoch>,
     #[prost(message, repeated, tag = "13")]
     pub verdicts: ::prost::alloc::vec::Vec<Verdict>,
+    /// `led` and `reports` leave out the idle regions: what was last said of them still counts.
+    #[prost(bool, tag = "14")]
+    pub brief: bool,
+    /// From the leader of the control region: it has heard of all regions, so brief beats will do.
+    #[prost(bool, tag = "15")]
+    pub knows_all: bool,
 }
 /// A lock that is older than every reader: the first one of its transaction in a region.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -565,6 +591,18 @@ pub struct RaftVote {
     /// before anything else, as the new region's log and the next leader rest on it.
     #[prost(uint64, tag = "4")]
     pub commit: u64,
+}
+/// A record of the log, kind "raft state", of peer 0: the newest one counts. Builds without marks read it as a `RaftVote`, and so
+/// keep `syncs`.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StoredMarks {
+    #[prost(uint64, tag = "4")]
+    pub syncs: u64,
+    #[prost(message, repeated, tag = "5")]
+    pub others: ::prost::alloc::vec::Vec<Mark>,
+    /// All writes up to this sequence number were in tables.
+    #[prost(uint64, tag = "6")]
+    pub flushed: u64,
 }
 /// A step in the life of a region: an entry of its log. See `nokv_formats::cluster`.
 #[derive(Clone, PartialEq, ::prost::Message)]

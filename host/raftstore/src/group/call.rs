@@ -200,9 +200,9 @@ impl Group {
         if let Some(flaw) = flaw(command, self.region().id == control::REGION, around.time_limit) {
             return Err(Why::Invalid(flaw.to_owned()));
         }
-        if request.region_version != self.region().version
-            || !keys_of(command).iter().all(|key| covers(self.region(), key))
-        {
+        let fits = request.region_version == self.region().version
+            && keys_of(command).iter().all(|key| covers(self.region(), key));
+        if !fits && !planted::is(Bug::RangesAreNotChecked) {
             return Err(self.changed());
         }
         if command_len(command) > limits::COMMAND_BYTES_MAX || rows_len(command) > limits::ROWS_BYTES_MAX {
@@ -228,14 +228,16 @@ impl Group {
     }
 
     fn read(&mut self, ticket: Ticket, at: u64, read: Read) {
-        if at != 0 && at < self.state.readable_from {
+        if at != 0 && at < self.state.readable_from && !planted::is(Bug::OldReadsAreServed) {
             return self.replies.push((ticket, Reply::Answer(refused(Why::RolledBack(true)))));
         }
         if self.raft.role() != Role::Leader {
             return self.read_as_follower(ticket, at, read);
         }
         // From now on nothing is committed at or below `at`; what was proposed before may be, and is waited for.
-        self.served = self.served.max(at);
+        if !(matches!(read, Read::Changes(_)) && planted::is(Bug::FeedsAreNoReaders)) {
+            self.served = self.served.max(at);
+        }
         if planted::is(Bug::ReadsWithoutRound) {
             let region = (self.region().id, self.region().version);
             let permit = super::Permit { region, peer: self.peer(), read, handed: self.handed };
@@ -313,7 +315,8 @@ impl Group {
                     if self.fresh_token == token { self.served } else { self.served.max(write.start) };
                 self.fresh_token = token;
                 let served = if planted::is(Bug::CommitsBelowReads) { 0 } else { self.served };
-                rules::write(rows, write.start, &list, write.blind, served).map(|written| {
+                let blind = write.blind || planted::is(Bug::ConflictsAreIgnored);
+                rules::write(rows, write.start, &list, blind, served).map(|written| {
                     let is_new = written.commit > self.handed && !planted::is(Bug::NobodyPasses);
                     let pass = if is_new { written.commit } else { 0 };
                     Answer::Written(v1::Written { commit: written.commit, pass })

@@ -43,11 +43,13 @@ impl Rows for Evaluation<'_> {
     type Error = Error;
 
     fn lock(&self, key: &[u8]) -> Result<Option<Lock>> {
-        self.overlay.lock(key).map_or_else(|| self.data.lock(key), |lock| Ok(lock.clone()))
+        let proposed = self.overlay.lock(key).filter(|_| !planted::is(Bug::ProposedLocksAreUnseen));
+        proposed.map_or_else(|| self.data.lock(key), |lock| Ok(lock.clone()))
     }
 
     fn newest(&self, key: &[u8]) -> Result<u64> {
-        self.overlay.newest(key).map_or_else(|| self.data.newest(key), |value| Ok(value.version))
+        let proposed = self.overlay.newest(key).filter(|_| !planted::is(Bug::ProposedVersionsAreUnseen));
+        proposed.map_or_else(|| self.data.newest(key), |value| Ok(value.version))
     }
 
     fn outcome(&self, first_key: &[u8], start: u64) -> Result<Option<Outcome>> {

@@ -38,6 +38,8 @@ pub(super) struct History {
     sweep: Option<Sweep>,
     /// Up to which timestamps the last sweep went.
     swept: Bounds,
+    /// It saw all versions below this timestamp: a lock that it met may commit later, but above its start.
+    seen: u64,
     /// The first expiry that it saw coming.
     expires_at: Option<u64>,
     /// No lock started below this timestamp.
@@ -59,6 +61,8 @@ struct Sweep {
     /// Where it goes on.
     family: CfId,
     key: Vec<u8>,
+    /// Keys without a version from here on need no look.
+    since: u64,
     oldest_lock: u64,
     expires_at: u64,
 }
@@ -78,10 +82,14 @@ impl History {
         self.written.is_none_or(|written| written > timestamp)
     }
 
+    fn has_expired(&self, timestamp: u64) -> bool {
+        self.expires_at.is_some_and(|at| at <= unix_ms(timestamp))
+    }
+
     /// The next family in which a sweep can find something.
     fn family_after(&self, sweep: &Sweep) -> Option<CfId> {
         let is_due = |swept: u64, to: u64| swept < to && self.was_written_above(swept);
-        let has_expired = self.expires_at.is_some_and(|at| at <= unix_ms(sweep.to.versions));
+        let has_expired = self.has_expired(sweep.to.versions);
         if sweep.family == CfId::LOCK && (has_expired || is_due(self.swept.versions, sweep.to.versions)) {
             return Some(CfId::DEFAULT);
         }
@@ -163,12 +171,17 @@ impl Group {
         self.history.is_due = false;
         self.history.locks.clear();
         let to = Bounds { versions: self.state.readable_from, outcomes: self.state.outcomes_from };
+        let (since, expires_at) = match &self.history {
+            history if history.has_expired(to.versions) => (0, u64::MAX),
+            history => (history.seen, history.expires_at.unwrap_or(u64::MAX)),
+        };
         Sweep {
             to,
             family: CfId::LOCK,
+            since,
             key: self.region().start.to_vec(),
             oldest_lock: to.versions,
-            expires_at: u64::MAX,
+            expires_at,
         }
     }
 
@@ -192,12 +205,13 @@ impl Group {
     fn delete_old(&mut self, sweep: &mut Sweep, around: &Around<'_>) -> Result<(Option<Vec<u8>>, usize)> {
         let end = upper(self.region());
         let page = if sweep.family == CfId::DEFAULT {
-            around.data.hidden(&sweep.key, end, sweep.to.versions, &mut sweep.expires_at)?
+            around.data.hidden(&sweep.key, end, (sweep.since, sweep.to.versions), &mut sweep.expires_at)?
         } else {
             around.data.outcomes_below(&sweep.key, end, sweep.to.outcomes)?
         };
         if sweep.family == CfId::DEFAULT && page.next.is_none() {
             self.history.expires_at = (sweep.expires_at != u64::MAX).then_some(sweep.expires_at);
+            self.history.seen = sweep.oldest_lock;
         }
         for (key, version) in &page.found {
             self.begin();

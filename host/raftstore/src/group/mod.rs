@@ -297,6 +297,11 @@ impl Group {
         Ok(())
     }
 
+    /// Does it lead the control region, and has it heard of all others?
+    pub fn knows_all(&self) -> bool {
+        self.control.as_ref().is_some_and(Control::knows_all)
+    }
+
     /// What the control region asks of stores now.
     pub fn orders(&mut self) -> Vec<(u64, v1::Order)> {
         self.control.as_mut().map(Control::orders).unwrap_or_default()

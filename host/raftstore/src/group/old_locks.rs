@@ -12,6 +12,7 @@ use nokv_proto::v1::request::Command;
 use nokv_proto::v1::{CheckTxn, Commit, OldLock, Rollback, Verdict};
 
 use super::{Around, Group, NOBODY};
+use crate::planted::{self, Bug};
 use crate::region::{covers, upper};
 
 impl Group {
@@ -25,6 +26,7 @@ impl Group {
             return Ok(());
         }
         let commit = match around.data.outcome(&lock.primary, lock.start)? {
+            Some(Outcome::Committed(_)) if planted::is(Bug::OldLocksAreRolledBack) => 0,
             Some(Outcome::Committed(commit)) => commit,
             Some(Outcome::RolledBack) => 0,
             None => {

@@ -12,6 +12,8 @@ use crate::region::{epoch, upper};
 
 /// Ticks from one beat to the next.
 pub(super) const BEAT_TICKS: u64 = 16;
+/// Idle regions are left out of beats, but for one in so many ticks.
+pub(super) const FULL_BEAT_TICKS: u64 = 4 * BEAT_TICKS;
 /// A store is silent after so many ticks without a beat.
 pub(super) const SILENT_TICKS: u64 = 3 * BEAT_TICKS;
 /// A replica that heard of no leader for so long may have been removed.
@@ -74,18 +76,24 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 
     pub(super) fn beat(&mut self, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
+        let is_full = std::mem::take(&mut self.has_news) || self.ticks.is_multiple_of(FULL_BEAT_TICKS);
         let others = self.others().map(|(id, address)| StoreInfo {
             id,
             address: address.to_owned(),
             ..StoreInfo::default()
         });
+
         let mut beat = Beat {
             replicas: self.groups.len() as u64,
             stores: others.collect(),
+            brief: !is_full && self.control_knows_all && !self.idle.is_empty(),
+            knows_all: self.groups.get(&control::REGION).is_some_and(Group::knows_all),
             ..self.health.beat(&self.options)
         };
         let mut led = Vec::new();
-        for (region, group) in &self.groups {
+        let idle = self.idle.keys().take_while(|_| !beat.brief);
+        for (region, group) in self.running.keys().chain(idle).filter_map(|id| self.groups.get_key_value(id))
+        {
             if group.serves() {
                 led.push(*region);
             }
@@ -96,6 +104,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 beat.frozen.push(epoch(group.region()));
             }
         }
+        led.sort_unstable();
         led.into_iter().try_for_each(|region| self.report(region, &mut beat))?;
         self.hear(now, &self.info(), &beat)?;
         out.beat = Some(beat);
@@ -130,6 +139,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if beat.led.iter().any(|region| region.id == control::REGION) {
             // A new leader knows nothing yet.
             self.has_news |= self.control_store.replace(from.id) != Some(from.id);
+            self.has_news |=
+                std::mem::replace(&mut self.control_knows_all, beat.knows_all) && !beat.knows_all;
         }
         if self.wake(control::REGION)
             && let Some(group) = self.groups.get_mut(&control::REGION)

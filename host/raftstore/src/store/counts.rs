@@ -8,7 +8,7 @@ use super::Store;
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Its replicas: new ones wait for their data, and a removed one is a tombstone once its removal is flushed.
     pub fn region_counts(&self) -> RegionStatsSnapshot {
-        let regions = self.groups().map(|group| group.region());
+        let regions = self.running.keys().filter_map(|id| self.groups.get(id)).map(|group| group.region());
         let new =
             regions.filter(|region| region.version == 0 || self.installing.contains_key(&region.id)).count();
         let gone = self.removed.keys().filter(|region| !self.groups.contains_key(region)).count();

@@ -49,6 +49,8 @@ pub(super) struct Health {
     sync_ms: u64,
     slow_windows: u32,
     others: BTreeMap<u64, Other>,
+    /// One of them has fallen silent, or is back.
+    pub has_changed: bool,
     /// Stores whose disks are full, this one too.
     pub full: Vec<u64>,
 }
@@ -86,7 +88,8 @@ impl Health {
     }
 
     pub fn hear(&mut self, store: u64, beat: &Beat, tick: u64) {
-        self.others.insert(store, Other { tick, sick: beat.sick(), sync_ms: beat.sync_ms });
+        self.has_changed |=
+            self.others.insert(store, Other { tick, sick: beat.sick(), sync_ms: beat.sync_ms }).is_none();
     }
 
     /// Its part of a beat.
@@ -134,7 +137,11 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Looks at the disk, and at what is known of the others.
     pub(super) fn examine(&mut self, now: Now) {
         let (engine, health) = (self.db.engine(), &mut self.health);
+        let heard = health.others.len();
         health.others.retain(|_, other| self.ticks < other.tick + SILENT_TICKS);
+        if health.others.len() < heard {
+            (health.has_changed, self.has_news) = (true, true);
+        }
         health.free_bytes = engine.fs().free_space(engine.dir()).ok().filter(|free| *free != u64::MAX);
         let sick = match (health.free_bytes, health.recovering) {
             (Some(free), _) if free < self.options.reserve_bytes / 2 => Sickness::Exhausted,

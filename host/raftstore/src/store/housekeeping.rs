@@ -5,9 +5,11 @@ use nokv_proto::Message;
 use nokv_proto::v1::RaftVote;
 
 use super::beat::BEAT_TICKS;
-use super::{Outbox, Record, Store};
+use super::{Outbox, Record, Store, marks};
 use crate::group::Now;
 use crate::group::raft::Role;
+use crate::planted::{self, Bug};
+use crate::snapshot;
 
 /// Ticks from one look at the disk to the next.
 const HEALTH_TICKS: u64 = 4;
@@ -15,6 +17,8 @@ const HEALTH_TICKS: u64 = 4;
 const LOG_TICKS: u64 = 64;
 /// What was deleted is flushed after so many ticks, if no other write does it: only then does its space come back.
 const FLUSH_TICKS: u64 = 300;
+/// A received snapshot waits for its message for at least so many ticks.
+const FILE_TICKS: u64 = 400;
 /// Rows that the sweeps of all regions look at in a tick.
 const SWEEP_ROWS: usize = 1000;
 /// All groups together keep as much of their logs in memory as so many may by themselves.
@@ -40,7 +44,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.age_sizes();
             self.leave_leaders();
         }
-        if std::mem::take(&mut self.has_news) || is_due {
+        if self.has_news || is_due {
             self.beat(now, out)?;
         }
         self.give_orders(now, out)?;
@@ -48,6 +52,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.trim_logs(LOGS_KEPT, true);
             self.trim_logs(LOGS_KEPT_MAX, false);
             self.clean_log()?;
+            self.marks.is_due = self.identity.is_some();
+        }
+        if self.ticks.is_multiple_of(FILE_TICKS) && !planted::is(Bug::SnapshotFilesStay) {
+            self.remove_unused_files();
         }
         if self.flush_at.take_if(|at| *at <= self.ticks).is_some() {
             match self.db.engine().rotate_memtable() {
@@ -56,6 +64,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
         }
         Ok(())
+    }
+
+    /// Removes received snapshots whose message was lost or refused.
+    fn remove_unused_files(&mut self) {
+        let regions = self.installing.keys().chain(self.coming.keys());
+        let busy: Vec<u64> = regions.filter_map(|region| Some(self.groups.get(region)?.peer())).collect();
+        self.unused_files = snapshot::sweep_unused(&self.db, &busy, &self.unused_files);
     }
 
     /// Data is being deleted.
@@ -110,7 +125,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Lets go of the log what all replicas have flushed.
     fn clean_log(&mut self) -> Result<()> {
         self.drop_logs_of_removed();
-        self.log.flushed(self.db.engine().flushed_seq());
+        let is_early = planted::is(Bug::LogGoesBeforeFlush);
+        self.log.flushed(if is_early { self.db.published_seq() } else { self.db.engine().flushed_seq() });
         let Some(end) = self.db.wal().end() else { return Ok(()) };
         match self.db.wal().release_typed_before(self.log.first().unwrap_or(end)) {
             // It goes later: what is released makes room, but saying so takes some.
@@ -120,7 +136,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         // What a quiet replica still needs must not keep old segments: it is written again at the end, all of them together.
         for peer in self.log.behind(Position { segment: end.segment, offset: 0 }) {
             let group = self.groups.values().find(|group| group.peer() == peer);
-            if group.is_some_and(|group| self.installing.contains_key(&group.region().id)) {
+            if peer == marks::PEER
+                || group.is_some_and(|group| self.installing.contains_key(&group.region().id))
+            {
                 continue;
             }
             let unborn = || {

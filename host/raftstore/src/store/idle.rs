@@ -14,7 +14,7 @@ use nokv_proto::v1::Idle;
 use nokv_proto::v1::group_message::Note;
 
 use super::Store;
-use super::beat::{BEAT_TICKS, SILENT_TICKS};
+use super::beat::{BEAT_TICKS, FULL_BEAT_TICKS, SILENT_TICKS};
 
 /// A group goes idle after so many ticks without work.
 const IDLE_TICKS: u64 = 40;
@@ -26,6 +26,13 @@ pub(super) struct Sleeper {
     /// The store of its leader, and the tick at which that last named the region.
     leader: u64,
     named: u64,
+    /// The [`bit`] of each store with a replica.
+    stores: u64,
+}
+
+/// Stores that share one are only told of some regions too many.
+const fn bit(store: u64) -> u64 {
+    1 << (store % 64)
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
@@ -76,9 +83,11 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
         }
         if self.needed.is_empty() && self.ticks.is_multiple_of(BEAT_TICKS) {
+            let looks =
+                std::mem::take(&mut self.health.has_changed) || self.ticks.is_multiple_of(FULL_BEAT_TICKS);
             let is_needed = |region: u64, sleeper: &Sleeper| {
                 if sleeper.leader == own {
-                    !self.may_idle(region)
+                    looks && !self.may_idle(region)
                 } else {
                     sleeper.named + SILENT_TICKS <= self.ticks
                 }
@@ -111,8 +120,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             return;
         }
         self.running.remove(&region);
-        self.idle.insert(region, Sleeper { leader, named: self.ticks });
+
         let mut peers = self.groups.get(&region).into_iter().flat_map(|group| &group.region().peers);
+        let stores = peers.clone().fold(0, |stores, peer| stores | bit(peer.store));
+        self.idle.insert(region, Sleeper { leader, named: self.ticks, stores });
         if !peers.any(|peer| self.is_silent(peer.store))
             && let Some(group) = self.groups.get_mut(&region)
         {
@@ -123,10 +134,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// The idle regions that are led here and have a replica on `store`.
     pub(super) fn idle_with(&self, store: u64) -> Vec<u64> {
         let led = self.idle.iter().filter(|(_, sleeper)| sleeper.leader == self.options.id);
-        let is_there = |region: &u64| {
-            self.groups.get(region).is_some_and(|group| crate::region::is_on(group.region(), store))
-        };
-        led.map(|(region, _)| *region).filter(is_there).collect()
+        led.filter(|(_, sleeper)| sleeper.stores & bit(store) != 0).map(|(region, _)| *region).collect()
     }
 
     /// Another store names the idle regions that it leads.

@@ -28,6 +28,7 @@ use nokv_proto::v1::{
 
 use self::health::Health;
 use self::idle::Sleeper;
+use self::marks::Marks;
 use self::open::Logged;
 use crate::group::raft::Work;
 use crate::group::{Group, Now, Reply, Ticket, control};
@@ -61,6 +62,7 @@ mod idle;
 mod init;
 mod letters;
 mod level;
+mod marks;
 mod merges;
 mod open;
 mod peers;
@@ -186,12 +188,15 @@ pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     buried: Vec<(Seq, u64)>,
     /// The store that was seen leading the control region last.
     control_store: Option<u64>,
+    /// It said that it has heard of all regions.
+    control_knows_all: bool,
     /// On which store a peer is, and where stores are.
     places: BTreeMap<u64, u64>,
     addresses: BTreeMap<u64, String>,
     /// The disks of other stores, and their clocks: when they were heard of, and what they said.
     disks: BTreeMap<u64, u64>,
     clocks: BTreeMap<u64, Now>,
+    marks: Marks,
     /// Groups whose clock runs, with the tick of their last work; the others; and those of them that are about to wake.
     running: BTreeMap<u64, u64>,
     idle: BTreeMap<u64, Sleeper>,
@@ -222,6 +227,8 @@ pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     /// Snapshots that wait for their message, by region and receiver.
     exports: BTreeMap<(u64, u64), Export<V, I>>,
     next_file: u64,
+    /// Received snapshots that nobody was installing at the last look.
+    unused_files: Vec<String>,
     time_limit: u64,
     /// The level that all stores know.
     level: u32,
@@ -281,6 +288,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             cluster: self.cluster(),
             from: Some(self.info()),
             from_disk: self.disk(),
+            from_mark: Some(self.marks.own()),
+            to_mark: self.marks.of(store),
             to_store: store,
             to_disk: self.disks.get(&store).copied().unwrap_or_default(),
             messages,

@@ -12,8 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use nokv_db::{Db, Error, MemIndex, RecordKind, Result, Seq, Vfs};
 use nokv_proto::Message;
-use nokv_proto::v1::{AppliedState, PeerState, RaftEntry, RaftRecord, RaftVote};
+use nokv_proto::v1::{AppliedState, PeerState, RaftEntry, RaftRecord, RaftVote, StoredMarks};
 
+use super::marks::{self, Marks};
 use super::removal::last_known;
 use super::{LEVEL, Store, StoreOptions};
 use crate::group::control;
@@ -81,10 +82,16 @@ fn replay<V: Vfs, I: MemIndex>(
     db: &Db<V, I>,
     generations: &BTreeMap<u64, u64>,
     log: &mut LogUse,
-) -> Result<BTreeMap<u64, Logged>> {
+) -> Result<(BTreeMap<u64, Logged>, StoredMarks)> {
+    let mut marks = StoredMarks::default();
     let mut logged: BTreeMap<u64, Logged> = BTreeMap::new();
     db.wal().replay_all(|peer, kind, at, bytes| {
         let damaged = |_| Error::corrupt(format!("log segment {}", at.segment), at.offset, "a Raft record");
+        if peer == marks::PEER {
+            marks = StoredMarks::decode(bytes).map_err(damaged)?;
+            log.stored(peer, at, None, true);
+            return Ok(());
+        }
         let generation = generations.get(&peer).copied().unwrap_or_default();
         let of_peer = logged.entry(peer).or_insert_with(|| Logged { generation, ..Logged::default() });
         match kind {
@@ -111,7 +118,7 @@ fn replay<V: Vfs, I: MemIndex>(
         }
         Ok(())
     })?;
-    Ok(logged)
+    Ok((logged, marks))
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
@@ -135,7 +142,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
         let mut log = LogUse::default();
         let generations = peers.iter().map(|(state, _)| (peer_of(state), state.generation)).collect();
-        let mut logged = replay(&db, &generations, &mut log)?;
+        let (mut logged, marks) = replay(&db, &generations, &mut log)?;
+        if db.engine().flushed_seq().0 < marks.flushed && !planted::is(Bug::LostTablesGoUnseen) {
+            return Err(Error::corrupt("the manifest", 0, "it lacks tables that the log has seen"));
+        }
         for (state, applied) in peers.iter_mut().filter(|(state, _)| state.installing != 0) {
             let of_peer = logged.entry(peer_of(state)).or_default();
             let vote = newer(applied.vote.unwrap_or_default(), of_peer.vote);
@@ -147,10 +157,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             identity,
             disks: disks.iter().map(|known| (known.store, known.disk)).collect(),
             clocks: BTreeMap::new(),
+            marks: Marks::new(options.id, options.seed, marks),
+            unused_files: Vec::new(),
             groups: BTreeMap::new(),
             unborn: BTreeMap::new(),
             buried: Vec::new(),
             control_store: None,
+            control_knows_all: false,
             removed: removed.iter().map(|removed| (removed.region, removed.peer)).collect(),
             places: BTreeMap::new(),
             awake: BTreeSet::new(),

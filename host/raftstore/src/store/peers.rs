@@ -6,6 +6,8 @@
 //!    before.
 //! 3. A store whose disk was emptied has forgotten its votes and entries. Whoever heard of the old disk takes nothing from the new
 //!    one, and tells it. Only where nobody has heard of the old one before, this goes unseen.
+//! 4. After a start, a store votes only once a majority of the group has had the chance to say that its disk is too old: see
+//!    [`super::marks`].
 
 use nokv_db::{Error, MemIndex, Result, Vfs, WriteBatch};
 use nokv_proto::v1::group_message::Note;
@@ -42,6 +44,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 self.options.id, batch.cluster
             )));
         }
+        if is_ours && let lost @ 1.. = self.marks.lost(&batch) {
+            return Err(Error::InvalidArgument(format!(
+                "the disk of store {} lacks its last {lost} syncs: it is an older copy, or its log is damaged. Give the store its newest \
+                 directory back, or start a new store under a new number",
+                self.options.id
+            )));
+        }
         if !is_ours || !self.joins(batch.cluster)? {
             tracing::warn!(
                 cluster = batch.cluster,
@@ -63,6 +72,12 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
             if !self.knows(from.id, batch.from_disk)? {
                 tracing::warn!(store = from.id, "a store with another disk than before is not heard");
+                return Ok(());
+            }
+            if !self.marks.hear(from.id, batch.from_mark) {
+                if batch.beat.is_some() {
+                    tracing::warn!(store = from.id, "a store with an older disk than before is not heard");
+                }
                 return Ok(());
             }
             self.clocks.insert(from.id, Now { mono_ms: now.mono_ms, unix_ms: batch.unix_ms });
@@ -126,6 +141,12 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.coming.insert(region, range);
         }
         if let Some(group) = self.groups.get_mut(&region).filter(|group| group.peer() == to.id) {
+            let is_heard = |peer: &&Peer| peer.store != from.store && self.clocks.contains_key(&peer.store);
+            // With this store and the candidate.
+            let witnesses = || 2 + group.region().peers.iter().filter(is_heard).count();
+            if Raft::asks_for_vote(&raft) && witnesses() * 2 <= group.raft().members().voters.len() {
+                return Ok(());
+            }
             let is_echo = group.raft().is_echo(&raft);
             group.message(raft)?;
             self.awake.insert(region);

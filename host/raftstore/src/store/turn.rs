@@ -8,7 +8,7 @@ use nokv_proto::v1::{
     Region,
 };
 
-use super::{Outbox, Record, Store};
+use super::{Outbox, Record, Store, marks};
 use crate::group::raft::{Place, Work};
 use crate::group::{Applying, Group, Neighbour, Now, control};
 use crate::limits::RECORD_BYTES;
@@ -52,6 +52,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             } else {
                 self.store(region, before, work);
             }
+        }
+        if self.has_to_persist() || self.marks.is_due {
+            let bytes = self.marks.next(self.db.engine().flushed_seq()).encode_to_vec();
+            self.records.push(Record { kind: RecordKind::RaftState, peer: marks::PEER, bytes, last: None });
         }
         self.health.syncing_ms = self.has_to_persist().then_some(now.mono_ms);
         Ok(())
@@ -124,6 +128,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.log.forget(group.peer());
         let vote = group.vote();
         self.store(region, vote, work);
+        self.marks.is_due = true;
         self.turn.insert(region);
         Ok(())
     }
@@ -157,6 +162,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             };
             for record in self.records.drain(..count) {
                 self.log.stored(record.peer, at, record.last, record.kind == RecordKind::RaftState);
+                if record.peer == marks::PEER {
+                    self.marks.synced();
+                }
             }
         }
         Ok(true)

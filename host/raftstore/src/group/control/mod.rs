@@ -73,8 +73,8 @@ pub struct Control {
     waiting: Vec<(Ticket, u32, u64)>,
     /// What it knows of stores and regions, and asks of them.
     steer: Steer,
-    /// What each store said last, if the map agreed and has not changed since.
-    mapped: BTreeMap<u64, (StoreInfo, Vec<v1::Region>)>,
+    /// What each store said last, in a brief beat and in a full one, if the map agreed and has not changed since.
+    mapped: BTreeMap<(u64, bool), (StoreInfo, Vec<v1::Region>)>,
 }
 
 fn number(data: &dyn Data, key: &[u8]) -> Result<u64> {
@@ -105,7 +105,7 @@ impl Control {
         let next_id = number(data, IDS)?.max(FIRST_ID);
         let reached_ms = (limit >> COUNTER_BITS).saturating_sub(WINDOW_MS);
         Ok(Self {
-            last: limit,
+            last: if planted::is(Bug::TimeLimitIsForgotten) { 0 } else { limit },
             limit,
             proposed: limit,
             next_id,
@@ -205,14 +205,16 @@ impl Control {
         around: &Around<'_>,
         ops: &mut Vec<u8>,
     ) -> Result<()> {
-        if self.mapped.get(&from.id).is_some_and(|(info, led)| info == from && *led == beat.led) {
+        if self.mapped.get(&(from.id, beat.brief)).is_some_and(|(info, led)| info == from && *led == beat.led)
+        {
             return Ok(());
         }
         map::learn(from, &beat.led, around.data, ops)?;
         if ops.is_empty() {
-            self.mapped.insert(from.id, (from.clone(), beat.led.clone()));
+            self.mapped.insert((from.id, beat.brief), (from.clone(), beat.led.clone()));
         } else {
             self.mapped.clear();
+            self.steer.stir(around.now.mono_ms);
         }
         Ok(())
     }
@@ -231,7 +233,7 @@ impl Control {
         ops: &mut Vec<u8>,
     ) -> Result<()> {
         self.steer.hear(from, beat, around.now.mono_ms);
-        if is_own {
+        if is_own && (!beat.brief || self.steer.is_stirred(around.now.mono_ms)) {
             let stores = map::stores(around.data)?;
             let (states, replicas) = (map::states(around.data)?, map::replicas(around.data)?);
             self.steer.think(&stores, &states, around, replicas);
@@ -280,11 +282,17 @@ impl Control {
             Command::MoveLeader(wanted) => self.steer.move_leader(*wanted, now_ms),
             _ => return Ok(None),
         };
+        self.steer.stir(now_ms);
         Ok(Some(match asked {
             Asked::Done => Answer::Done(v1::Done {}),
             Asked::Later => refused(Why::Busy(200)),
             Asked::Never(why) => refused(Why::Invalid(why.to_owned())),
         }))
+    }
+
+    /// Had it heard of all regions when it last thought?
+    pub const fn knows_all(&self) -> bool {
+        self.steer.knew_all
     }
 
     /// What is to be asked of stores now.

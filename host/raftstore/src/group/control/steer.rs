@@ -46,6 +46,8 @@ const LEVEL: u32 = 1;
 #[derive(Debug, Default)]
 struct HeardStore {
     at_ms: u64,
+    /// When it last named all that it leads.
+    full_ms: u64,
     replicas: u64,
     free_bytes: u64,
     sick: Sickness,
@@ -71,6 +73,12 @@ struct HeardRegion {
 }
 
 impl HeardRegion {
+    /// Does what its leader said still count? Brief beats stand for the last full one.
+    fn is_fresh(&self, stores: &BTreeMap<u64, HeardStore>, now_ms: u64) -> bool {
+        let leader = stores.get(&self.leader).filter(|leader| leader.full_ms <= self.at_ms);
+        now_ms.saturating_sub(leader.map_or(self.at_ms, |leader| leader.at_ms)) < REPORT_MS
+    }
+
     /// An order for its leader.
     fn order(&self, what: What) -> (u64, Order) {
         (self.leader, order(&self.region, what))
@@ -97,6 +105,10 @@ pub struct Steer {
     level: u32,
     /// When the safe point moves next.
     forgets_at: u64,
+    /// Something has changed: until then it thinks at brief beats, too.
+    stirred_until: u64,
+    /// The regions covered each key once when it last thought.
+    pub knew_all: bool,
 }
 
 impl Steer {
@@ -105,8 +117,16 @@ impl Steer {
         self.since_ms.get_or_insert(now_ms);
         let Beat { replicas, free_bytes, reserve_bytes, .. } = *beat;
         let (sick, frozen) = (beat.sick(), beat.frozen.clone());
-        self.stores
-            .insert(from.id, HeardStore { at_ms: now_ms, replicas, free_bytes, sick, reserve_bytes, frozen });
+        let heard =
+            HeardStore { at_ms: now_ms, replicas, free_bytes, sick, reserve_bytes, frozen, full_ms: now_ms };
+        let before = self.stores.remove(&from.id).unwrap_or_default();
+        self.stores.insert(
+            from.id,
+            if beat.brief { HeardStore { full_ms: before.full_ms, ..heard } } else { heard },
+        );
+        if sick != before.sick {
+            self.stir(now_ms);
+        }
         for (region, report) in beat.led.iter().zip(&beat.reports) {
             self.hear_of(from.id, region, report, now_ms);
         }
@@ -116,7 +136,20 @@ impl Steer {
             }
         }
         self.pass_on_locks(beat);
-        self.end_merges(now_ms);
+        // Frozen replicas are among these.
+        if !beat.lost.is_empty() {
+            self.end_merges(now_ms);
+        }
+    }
+
+    /// There may be something to do in the next seconds.
+    pub const fn stir(&mut self, now_ms: u64) {
+        self.stirred_until = now_ms + REPORT_MS;
+    }
+
+    /// See [`Steer::stir`].
+    pub const fn is_stirred(&self, now_ms: u64) -> bool {
+        now_ms < self.stirred_until
     }
 
     fn hear_of(&mut self, leader: u64, region: &Region, report: &RegionReport, now_ms: u64) {
@@ -141,6 +174,7 @@ impl Steer {
         (heard.at_ms, heard.leader) = (now_ms, leader);
         if (&heard.region, &heard.report) != (region, report) {
             (heard.region, heard.report) = (region.clone(), report.clone());
+            self.stir(now_ms);
         }
     }
 
@@ -256,7 +290,7 @@ impl Steer {
         let region = |heard: &HeardRegion| RegionOverview {
             region: Some(heard.region.clone()),
             report: Some(heard.report.clone()),
-            leader: if now_ms.saturating_sub(heard.at_ms) < REPORT_MS { heard.leader } else { 0 },
+            leader: if heard.is_fresh(&self.stores, now_ms) { heard.leader } else { 0 },
         };
         let mut regions: Vec<RegionOverview> = self.regions.values().map(region).collect();
         regions.sort_by(|a, b| a.region.as_ref().map(|r| &r.start).cmp(&b.region.as_ref().map(|r| &r.start)));
@@ -329,7 +363,8 @@ impl Steer {
         replicas: u64,
     ) {
         let now_ms = around.now.mono_ms;
-        self.regions.retain(|_, heard| now_ms.saturating_sub(heard.at_ms) < REPORT_MS);
+        self.regions.retain(|_, heard| heard.is_fresh(&self.stores, now_ms));
+        self.knew_all = self.knows_all();
         let mut views = self.views(stores, states, now_ms);
         // An operator said so, or drained it before it was stopped.
         let is_given_up = |store: &StoreInfo| {
@@ -340,7 +375,7 @@ impl Steer {
             stores.iter().filter(|store| !is_given_up(store)).map(|store| store.level).min().unwrap_or(0);
         // A new leader hears all the others first.
         let is_new = self.since_ms.is_none_or(|since| now_ms < since + REPORT_MS);
-        if self.level < LEVEL || is_new && !(self.stores.len() >= stores.len() && self.knows_all()) {
+        if self.level < LEVEL || is_new && !(self.stores.len() >= stores.len() && self.knew_all) {
             return;
         }
         // Silence counts from before this reign, or a dead store would never be gone while leaders change.
@@ -353,6 +388,8 @@ impl Steer {
                 && now_ms < heard.version_ms + MOVE_MS
         };
         let mut moving = self.regions.values().filter(is_moving).count();
+        // Replacing a store upsets any balance, so that comes first.
+        let is_healing = views.values().any(|store| store.state == StoreState::Gone && store.bytes > 0);
         let due: Vec<u64> =
             self.regions.iter().filter(|(_, heard)| heard.rests_until <= now_ms).map(|(id, _)| *id).collect();
         for id in due {
@@ -368,7 +405,9 @@ impl Steer {
                 partner: partners.get(&id),
             };
             let replicas = if replicas == 0 { odd(members.voters.len()) } else { replicas as usize };
-            let Some(wish) = plan(&view, &views, replicas, moving < MOVES_MAX) else { continue };
+            let Some(wish) = plan(&view, &views, replicas, moving < MOVES_MAX && !is_healing) else {
+                continue;
+            };
             let (leader, region) = (heard.leader, heard.region.clone());
             // Whoever comes next in this round sees what was decided.
             match &wish {
@@ -388,6 +427,7 @@ impl Steer {
                 Wish::Split(_) | Wish::Members(..) => {}
             }
             let Some(what) = self.what(wish, &region) else { continue };
+            self.stir(now_ms);
             self.orders.push((leader, Order { automatic: true, ..order(&region, what) }));
             if let Some(heard) = self.regions.get_mut(&id) {
                 heard.rests_until = now_ms + ORDER_MS;

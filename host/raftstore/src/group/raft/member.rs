@@ -11,6 +11,7 @@ use super::reads::Reads;
 use super::snapshots::Sent;
 use super::work::HandedOut;
 use super::{BadLog, BadMessage, Place, Start, convert};
+use crate::planted::{self, Bug};
 
 /// One member of a group.
 pub struct Raft {
@@ -296,7 +297,7 @@ impl Raft {
     /// acknowledged by those before it.
     #[must_use]
     pub fn serves(&self) -> bool {
-        self.leads() && self.node.raft.apply_to_current_term()
+        self.leads() && (self.node.raft.apply_to_current_term() || planted::is(Bug::NewLeadersServeAtOnce))
     }
 
     /// The highest term that it has seen.
@@ -366,6 +367,15 @@ impl Raft {
     pub fn is_echo(&self, message: &RaftMessage) -> bool {
         message.term == self.term()
             && convert::kind_in(message.kind) == Some(MessageType::MsgHeartbeatResponse)
+    }
+
+    /// Does a candidate send such a message?
+    #[must_use]
+    pub fn asks_for_vote(message: &RaftMessage) -> bool {
+        matches!(
+            convert::kind_in(message.kind),
+            Some(MessageType::MsgRequestVote | MessageType::MsgRequestPreVote)
+        )
     }
 
     /// Does only a leader send such a message, and is it of this term or a later one?

@@ -1,0 +1,97 @@
+//! How a store finds out that its disk has gone back in time: an older copy, or a log that lost its end.
+//!
+//! A store counts the syncs of its log, and each message tells that count: its *mark*. The others write down the highest mark that
+//! they heard, with each sync of their own, and send it back.
+//!
+//! | crash | leaves |
+//! |---|---|
+//! | before a mark is synced | the one before it, or this one; nobody has heard of this one |
+//! | before a mark of another store is synced | an earlier one: a loss can go unseen, but no sound disk is refused |
+//!
+//! 1. A store that opened below its known mark is not heard, and ends when it is told so.
+//! 2. A mark does not grow before another store has confirmed it, so no number of restarts catches up.
+//! 3. A loss goes unseen only if no store that is asked has heard of anything that was lost.
+//! 4. The record also says how far the tables go, so a whole log does not vouch for a manifest that lost its end.
+
+use std::collections::BTreeMap;
+
+use nokv_db::Seq;
+use nokv_proto::v1::{Mark, RaftBatch, StoredMarks};
+
+use crate::planted::{self, Bug};
+
+/// In the log, marks stand under this peer id, which no replica has.
+pub(super) const PEER: u64 = 0;
+
+pub(super) struct Marks {
+    /// `syncs` is 0 until this life has synced: what an open reads need not be durable.
+    own: Mark,
+    /// That of the last record, durable or not.
+    written: u64,
+    others: BTreeMap<u64, Mark>,
+    is_confirmed: bool,
+    /// The next turn writes them, even if it has nothing else to write.
+    pub is_due: bool,
+}
+
+impl Marks {
+    pub fn new(store: u64, life: u64, stored: StoredMarks) -> Self {
+        let others = stored.others.into_iter().filter(|_| !planted::is(Bug::MarksAreForgotten));
+        Self {
+            own: Mark { store, life, opened: stored.syncs, syncs: 0 },
+            written: stored.syncs,
+            others: others.map(|mark| (mark.store, mark)).collect(),
+            is_confirmed: false,
+            is_due: false,
+        }
+    }
+
+    pub const fn own(&self) -> Mark {
+        self.own
+    }
+
+    pub fn of(&self, store: u64) -> Option<Mark> {
+        self.others.get(&store).copied()
+    }
+
+    /// How many syncs this disk has lost, by the word of another store.
+    pub fn lost(&self, batch: &RaftBatch) -> u64 {
+        batch.to_mark.map_or(0, |known| lost(&self.own, &known))
+    }
+
+    /// Takes the mark of a store that found no fault with this one. False if that store has gone back.
+    pub fn hear(&mut self, store: u64, mark: Option<Mark>) -> bool {
+        // Older builds send none.
+        let Some(mark) = mark else { return true };
+        let known = self.others.entry(store).or_default();
+        if lost(&mark, known) > 0 {
+            return false;
+        }
+        *known = Mark { store, life: mark.life, opened: 0, syncs: known.syncs.max(mark.syncs) };
+        self.is_confirmed = true;
+        true
+    }
+
+    /// The record for the next sync.
+    pub fn next(&mut self, flushed: Seq) -> StoredMarks {
+        self.is_due = false;
+        self.written += u64::from(self.is_confirmed);
+        StoredMarks {
+            flushed: flushed.0,
+            syncs: self.written,
+            others: self.others.values().copied().collect(),
+        }
+    }
+
+    /// That record is durable.
+    pub const fn synced(&mut self) {
+        self.own.syncs = self.written;
+    }
+}
+
+fn lost(told: &Mark, known: &Mark) -> u64 {
+    if told.life == known.life || planted::is(Bug::OlderDisksMayVote) || planted::is(Bug::EmptyDisksMayVote) {
+        return 0;
+    }
+    known.syncs.saturating_sub(told.opened)
+}
