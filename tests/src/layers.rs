@@ -104,10 +104,10 @@ pub const LAYERS: &[Layer] = &[
         run: crate::hostile::suite::run_all,
     },
     Layer {
-        name: "storms",
+        name: "cluster",
         fault: "stores, network and clocks of a cluster fail",
         unit: "storms",
-        floor: (20, 1_000),
+        floor: (20, 20_000),
         run: crate::storms::run_all,
     },
 ];

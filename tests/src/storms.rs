@@ -1,19 +1,29 @@
 //! Whole clusters in one thread each, with simulated disks, network and clocks, while everything goes wrong: [`nokv_sim`].
 
-use crate::net::{Scale, run_cases};
+use std::sync::{Mutex, PoisonError};
+
+use nokv_sim::storm::{Plan, Tally};
+
+use crate::net::{Scale, run_cases, say};
 
 /// Operations of each storm.
-const OPERATIONS: u64 = 1_000;
+const OPERATIONS: u64 = 2_000;
 
-/// Runs the storms of the first seeds; gives their number.
+/// Runs the storms of the first seeds, and prints what happened in them; gives their number.
 ///
 /// # Panics
-/// When something does not hold in one.
+/// When something does not hold in one. It is shrunk first, and left as a test.
 pub fn run_all(scale: Scale) -> u64 {
-    let seeds: Vec<u64> = (1..=scale.pick(20, 1_000)).collect();
-    run_cases("storms", &seeds, u64::to_string, |seed| {
-        if let Err(what) = nokv_sim::storm::storm(*seed, OPERATIONS) {
-            panic!("{what}");
-        }
-    })
+    let seeds: Vec<u64> = (1..=scale.pick(20, 20_000)).collect();
+    let tally = Mutex::new(Tally::default());
+    let count =
+        run_cases("cluster", &seeds, u64::to_string, |seed| match Plan::drawn(*seed, OPERATIONS).run() {
+            Ok(report) => tally.lock().unwrap_or_else(PoisonError::into_inner).merge(&report.tally),
+            Err(failure) => {
+                let failure = failure.shrunk();
+                panic!("{failure}\nits test: {:?}", failure.leave_test());
+            }
+        });
+    say(&tally.into_inner().unwrap_or_else(PoisonError::into_inner).to_string());
+    count
 }

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
@@ -16,6 +16,7 @@ use futures_channel::oneshot;
 use futures_util::Stream;
 use futures_util::stream::FuturesUnordered;
 use nokv_client::{Cluster, ClusterOptions, Job, Net, Unreachable};
+use nokv_proto::v1::request::Command;
 use nokv_proto::v1::{Request, Response};
 
 use crate::dice::Dice;
@@ -26,8 +27,10 @@ type Answer = Result<Response, Unreachable>;
 #[derive(Default)]
 struct Shared {
     now: u64,
+    /// Of the stores, in the order of their numbers.
+    addresses: Vec<String>,
     dice: Option<Dice>,
-    calls: Vec<(String, Request, oneshot::Sender<Answer>)>,
+    calls: Vec<(u64, Request, oneshot::Sender<Answer>)>,
     timers: BTreeMap<(u64, u64), oneshot::Sender<()>>,
     jobs: Vec<Job>,
     count: u64,
@@ -35,18 +38,46 @@ struct Shared {
 
 /// The world of one client.
 #[derive(Clone)]
-pub struct SimNet(Arc<Mutex<Shared>>);
+pub struct SimNet {
+    shared: Arc<Mutex<Shared>>,
+    /// Prewrites and commits that still get out. After them nothing does.
+    steps_left: Option<Arc<AtomicU64>>,
+}
 
 impl SimNet {
     fn shared(&self) -> MutexGuard<'_, Shared> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn client(&self, options: ClusterOptions) -> Cluster<Self> {
+        let addresses = self.shared().addresses.clone();
+        Cluster::new(self.clone(), &addresses, options)
+    }
+
+    /// The same world for a client that falls silent after so many prewrites and commits.
+    pub(crate) fn dying_after(&self, steps: u64) -> Self {
+        Self { shared: self.shared.clone(), steps_left: Some(Arc::new(AtomicU64::new(steps))) }
+    }
+
+    pub(crate) fn is_dead(&self) -> bool {
+        self.steps_left.as_ref().is_some_and(|left| left.load(Ordering::Relaxed) == 0)
     }
 }
 
 impl Net for SimNet {
     async fn call(&self, address: &str, request: Request) -> Answer {
+        if self.is_dead() {
+            return Err(Unreachable { sent: false, why: "the client is cut off".to_owned() });
+        }
+        if let (Some(left), Some(Command::Prewrite(_) | Command::Commit(_))) =
+            (&self.steps_left, &request.command)
+        {
+            left.fetch_sub(1, Ordering::Relaxed);
+        }
         let (give, given) = oneshot::channel();
-        self.shared().calls.push((address.to_owned(), request, give));
+        let store =
+            self.shared().addresses.iter().position(|known| known == address).map_or(0, |at| at as u64 + 1);
+        self.shared().calls.push((store, request, give));
         given.await.unwrap_or_else(|_| Err(Unreachable { sent: true, why: "the world has ended".to_owned() }))
     }
 
@@ -97,26 +128,31 @@ pub struct Clients {
     net: SimNet,
     jobs: FuturesUnordered<Job>,
     asked: BTreeMap<Call, Asked>,
+    /// Stores that had died when `asked` was last looked through.
+    deaths: u64,
+    woken: Arc<Woken>,
 }
 
 impl Clients {
     /// Clients of this world.
     pub fn new(mut world: World) -> Self {
         let dice = Some(Dice::new(world.dice().next()));
-        let shared = Shared { now: world.time(), dice, ..Shared::default() };
-        let net = SimNet(Arc::new(Mutex::new(shared)));
-        Self { world, net, jobs: FuturesUnordered::new(), asked: BTreeMap::new() }
+        let addresses = world.stores().into_iter().map(|store| store.address).collect();
+        let shared = Shared { now: world.time(), addresses, dice, ..Shared::default() };
+        let net = SimNet { shared: Arc::new(Mutex::new(shared)), steps_left: None };
+        let woken = Arc::new(Woken(AtomicBool::new(true)));
+        Self { world, net, jobs: FuturesUnordered::new(), asked: BTreeMap::new(), deaths: 0, woken }
     }
 
     /// A client that knows nothing but the stores' addresses.
     pub fn client(&self, options: ClusterOptions) -> Cluster<SimNet> {
-        let addresses: Vec<String> = self.world.stores().into_iter().map(|store| store.address).collect();
-        Cluster::new(self.net.clone(), &addresses, options)
+        self.net.client(options)
     }
 
     /// Runs `work` beside everything else.
     pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
         self.jobs.push(Box::pin(work));
+        self.woken.0.store(true, Ordering::Relaxed);
     }
 
     /// Runs `work` to its end, at most so many simulated milliseconds.
@@ -155,7 +191,11 @@ impl Clients {
 
     /// Polls all that can go on.
     fn poll(&mut self) {
-        let woken = Arc::new(Woken(AtomicBool::new(true)));
+        let woken = &self.woken;
+        if !woken.0.load(Ordering::Relaxed) && self.net.shared().jobs.is_empty() {
+            return;
+        }
+        woken.0.store(true, Ordering::Relaxed);
         let waker = Waker::from(woken.clone());
         let mut context = Context::from_waker(&waker);
         while woken.0.swap(false, Ordering::Relaxed) {
@@ -172,9 +212,7 @@ impl Clients {
     pub fn step(&mut self, end: u64) {
         self.poll();
         let calls = std::mem::take(&mut self.net.shared().calls);
-        for (address, request, give) in calls {
-            let id =
-                self.world.stores().iter().find(|store| store.address == address).map_or(0, |store| store.id);
+        for (id, request, give) in calls {
             match self.world.life(id) {
                 Some(life) => {
                     let call = self.world.call(id, request);
@@ -195,20 +233,25 @@ impl Clients {
                 let _ = asked.give.send(Ok(Response { id: call, answer: Some(answer) }));
             }
         }
+        if std::mem::replace(&mut self.deaths, self.world.counts().deaths) != self.deaths {
+            self.reset_connections();
+        }
+        let mut shared = self.net.shared();
+        shared.now = now;
+        while let Some(timer) = shared.timers.first_entry().filter(|timer| timer.key().0 <= now) {
+            // As above.
+            let _ = timer.remove().send(());
+        }
+    }
+
+    fn reset_connections(&mut self) {
         let (reset, open): (BTreeMap<_, _>, _) = std::mem::take(&mut self.asked)
             .into_iter()
             .partition(|(_, asked)| self.world.life(asked.store) != Some(asked.life));
         self.asked = open;
         for asked in reset.into_values() {
-            // As above.
+            // It may have stopped waiting.
             let _ = asked.give.send(Err(Unreachable { sent: true, why: "connection reset".to_owned() }));
-        }
-        let mut shared = self.net.shared();
-        shared.now = now;
-        let later = shared.timers.split_off(&(now + 1, 0));
-        for (_, give) in std::mem::replace(&mut shared.timers, later) {
-            // As above.
-            let _ = give.send(());
         }
     }
 }

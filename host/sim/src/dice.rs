@@ -24,6 +24,11 @@ impl Dice {
         if n == 0 { 0 } else { self.next() % n }
     }
 
+    /// Any one of these.
+    pub fn pick<'a, T>(&mut self, all: &'a [T]) -> Option<&'a T> {
+        all.get(self.below(all.len() as u64) as usize)
+    }
+
     /// True in `thousandths` of all cases.
     pub const fn chance(&mut self, thousandths: u64) -> bool {
         self.below(1000) < thousandths

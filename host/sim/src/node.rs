@@ -41,9 +41,9 @@ pub(crate) struct Node {
 }
 
 /// Small, so that everything happens with little data.
-fn options(clock: Arc<ManualClock>, seed: u64) -> Options {
+fn options(clock: Arc<ManualClock>, seed: u64, mem_table_bytes: usize) -> Options {
     Options {
-        mem_table_bytes: 1 << 20,
+        mem_table_bytes,
         wal_segment_bytes: 256 << 10,
         value_threshold_bytes: 8 << 10,
         value_log_segment_bytes: 256 << 10,
@@ -89,7 +89,8 @@ impl Node {
         // A start needs room: the operator has made some.
         self.set_disk(Disk::Well);
         self.life += 1;
-        let db: Db<MemFs, BuiltinIndex> = Db::open_on(self.fs.clone(), options(self.clock.clone(), seed))?;
+        let db: Db<MemFs, BuiltinIndex> =
+            Db::open_on(self.fs.clone(), options(self.clock.clone(), seed, world.mem_table_bytes))?;
         // So little that those who were away need snapshots.
         let raft = RaftOptions { log_bytes_kept: 16 << 10, ..RaftOptions::default() };
         let (address, zone) =
@@ -103,7 +104,7 @@ impl Node {
             split_bytes,
             history_ms,
             zone,
-            evaluator: None,
+            evaluator: world.evaluator.clone(),
             no_data: false,
             level: self.level,
             reserve_bytes: RESERVE_BYTES,
@@ -122,7 +123,8 @@ impl Node {
         self.fs.set_capacity(self.fs.used().saturating_add(free));
     }
 
-    fn stop(&mut self, fs: MemFs) {
+    /// The process ends, and this is what its disk holds.
+    pub(crate) fn stop(&mut self, fs: MemFs) {
         self.fs.clear_call_hook();
         self.crash = Arc::default();
         self.store = None;
@@ -162,11 +164,6 @@ impl Node {
     pub(crate) fn end_if_crashed(&mut self) -> bool {
         let image = self.crash.lock().unwrap_or_else(PoisonError::into_inner).take();
         image.map(|image| self.stop(image)).is_some()
-    }
-
-    /// Somebody takes the disk away and puts an empty one in.
-    pub(crate) fn wipe(&mut self) {
-        self.stop(MemFs::new());
     }
 
     /// The power fails: what was not synced may be there or not.

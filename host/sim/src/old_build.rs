@@ -1,4 +1,4 @@
-//! A store of the build before this one: the same code at level 1, which neither sends nor hears what that build does not know.
+//! A store of an older build: the same code at level 1, which neither sends nor hears what that build does not know.
 
 use nokv_db::core::formats::cluster::{Change, decode_change};
 use nokv_proto::Message;
@@ -9,6 +9,7 @@ use nokv_proto::v1::{Beat, RaftBatch, RaftEntry, RegionReport, RegionStep};
 /// Drops the fields of a batch that the old build would drop.
 pub(crate) fn strip(batch: &mut RaftBatch) {
     batch.level = 0;
+    (batch.from_mark, batch.to_mark) = (None, None);
     batch.orders.retain(|order| !matches!(order.what, Some(What::Judge(_) | What::Resolve(_))));
     batch.orders.iter_mut().for_each(|order| order.automatic = false);
     batch.beat = batch.beat.take().map(|Beat { led, reports, lost, replicas, stores, .. }| {

@@ -1,37 +1,51 @@
-//! All replicas of all stores, looked at when nothing goes wrong any more.
+//! All replicas of all stores: are they equal, and is anything missing or too much?
 
 use std::collections::BTreeMap;
 
-use nokv_db::CfId;
+use nokv_db::{CfId, Db, Vfs};
 use nokv_proto::v1::Region;
+use nokv_raftstore::snapshot::Export;
+use nokv_raftstore::store::Store;
+use nokv_vfs_mem::MemFs;
 
 use crate::world::World;
 
-/// What a replica holds: the store, how far it has applied, and its rows.
-type Held = (u64, u64, Vec<String>);
+const FAMILIES: [CfId; 3] = [CfId::DEFAULT, CfId::LOCK, CfId::WRITE];
 
-fn rows(world: &World, store: u64, region: &Region) -> Result<Vec<String>, String> {
-    let db = world.store(store).ok_or_else(|| format!("store {store} has ended"))?.db();
-    let end = (!region.end.is_empty()).then_some(&region.end[..]);
-    let mut rows = Vec::new();
-    for family in [CfId::DEFAULT, CfId::LOCK, CfId::WRITE] {
-        let snapshot = db.snapshot().map_err(|error| error.to_string())?;
-        let all = db.versions(&snapshot, family, &region.start, end).map_err(|error| error.to_string())?;
-        for row in all {
-            rows.push(format!("{} {:?}", family.0, row.map_err(|error| error.to_string())?));
-        }
-        if family == CfId::LOCK && rows.iter().any(|row| row.starts_with("1 ")) {
-            return Err(format!("region {} of store {store} has locks left: {rows:?}", region.id));
-        }
-    }
-    Ok(rows)
+/// Family, key, version, the caller's byte, value.
+type Row = (u32, Vec<u8>, u64, u8, Vec<u8>);
+
+fn shown(row: Option<&Row>) -> String {
+    row.map_or_else(String::new, |(family, key, version, ..)| {
+        format!("{} at {version} in family {family}", key.escape_ascii())
+    })
 }
 
-/// The regions as their newest replicas know them, by first key.
+/// The first rows of `start..end`, at most `count` of each family.
+fn rows(
+    db: &Db<MemFs>,
+    families: &[CfId],
+    (start, end): (&[u8], &[u8]),
+    count: usize,
+) -> Result<Vec<Row>, String> {
+    let read = || {
+        let (snapshot, mut rows) = (db.snapshot()?, Vec::new());
+        for family in families {
+            for row in db.versions(&snapshot, *family, start, (!end.is_empty()).then_some(end))?.take(count) {
+                let row = row?;
+                rows.push((family.0, row.key, row.version.0, row.meta, row.value.into_vec()));
+            }
+        }
+        Ok(rows)
+    };
+    read().map_err(|error: nokv_db::Error| error.to_string())
+}
+
+/// The regions as their newest replicas know them.
 fn newest(world: &World) -> BTreeMap<u64, Region> {
     let mut newest: BTreeMap<u64, Region> = BTreeMap::new();
     let age = |region: &Region| (region.version, region.members_version);
-    for store in world.stores().iter().filter_map(|store| world.store(store.id)) {
+    for store in world.running() {
         for region in store.groups().map(nokv_raftstore::group::Group::region) {
             let known = newest.entry(region.id).or_insert_with(|| region.clone());
             if age(known) < age(region) {
@@ -45,7 +59,7 @@ fn newest(world: &World) -> BTreeMap<u64, Region> {
 /// A line for each replica, for who looks for the cause of a failure.
 pub(crate) fn describe(world: &World) -> String {
     let mut lines = String::new();
-    for store in world.stores().iter().filter_map(|store| world.store(store.id)) {
+    for store in world.running() {
         for group in store.groups() {
             let (raft, region, id) = (group.raft(), group.region(), store.info().id);
             let Region { id: number, start, end, version, members_version, .. } = region;
@@ -68,45 +82,92 @@ pub(crate) fn describe(world: &World) -> String {
     lines
 }
 
-/// See [`World::unfinished`].
-pub(crate) fn unfinished(world: &World) -> Result<Option<String>, String> {
+/// Replicas that stand at the same index must have the same rows, at any time.
+pub(crate) fn compare(world: &World) -> Result<(), String> {
+    let mut first = BTreeMap::new();
+    for store in world.running() {
+        for group in store.groups() {
+            // As the database has it: the group hears of a snapshot later.
+            let Some(export) = Export::new(store.db(), group.peer()).map_err(|error| error.to_string())?
+            else {
+                continue;
+            };
+            let state = export.head().state.as_ref().filter(|state| state.installing == 0);
+            let Some(region) = state.and_then(|state| state.region.as_ref()) else { continue };
+            let (id, index) = (store.info().id, export.head().applied.unwrap_or_default().index);
+            let rows = rows(store.db(), &FAMILIES, (&region.start, &region.end), usize::MAX)?;
+            let Some((other, theirs)) = first.get(&(region.id, index)) else {
+                first.insert((region.id, index), (id, rows));
+                continue;
+            };
+            if let Some(at) = (0..=rows.len()).find(|at| rows.get(*at) != theirs.get(*at)) {
+                let (region, row, their) = (region.id, shown(rows.get(at)), shown(theirs.get(at)));
+                return Err(format!(
+                    "region {region} at {index}: store {id} has ({row}), store {other} ({their})"
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// What is amiss with regions and replicas.
+fn out_of_shape(world: &World) -> Option<String> {
     let regions = newest(world);
     let mut by_start: Vec<&Region> = regions.values().collect();
     by_start.sort_by(|a, b| a.start.cmp(&b.start));
     let is_whole = by_start.windows(2).all(|pair| pair[0].end == pair[1].start);
     if !is_whole || by_start.last().is_none_or(|last| !last.end.is_empty()) {
-        return Ok(Some(format!("the regions do not cover each key once: {by_start:?}")));
+        return Some(format!("the regions do not cover each key once: {by_start:?}"));
     }
-    let mut first: BTreeMap<u64, Held> = BTreeMap::new();
-    let mut replicas: BTreeMap<u64, usize> = BTreeMap::new();
-    for store in world.stores() {
-        let id = store.id;
-        let Some(store) = world.store(id) else { continue };
+    let mut applied: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
+    for store in world.running() {
         for group in store.groups() {
-            let (region, applied) = (group.region(), group.applied_place().index);
+            let region = group.region();
             if regions.get(&region.id) != Some(region) || group.is_removed() || group.is_frozen() {
-                return Ok(Some(format!("store {id} has an old replica: {region:?}")));
+                return Some(format!("store {} has an old replica: {region:?}", store.info().id));
             }
-            *replicas.entry(region.id).or_default() += 1;
-            let rows = rows(world, id, region)?;
-            match first.get(&region.id) {
-                Some((_, at, _)) if *at != applied => {
-                    let region = region.id;
-                    return Ok(Some(format!(
-                        "region {region} stands at {applied} in store {id}, elsewhere at {at}"
-                    )));
-                }
-                Some((other, _, of_other)) if *of_other != rows => {
-                    let row = rows.iter().zip(of_other).find(|(a, b)| a != b);
-                    return Err(format!("region {} differs in stores {id} and {other}: {row:?}", region.id));
-                }
-                Some(_) => {}
-                None => {
-                    first.insert(region.id, (id, applied, rows));
-                }
-            }
+            applied.entry(region.id).or_default().push(group.applied_place().index);
         }
     }
-    let missing = by_start.iter().find(|region| replicas.get(&region.id) != Some(&region.peers.len()));
-    Ok(missing.map(|region| format!("a replica is missing: {region:?}")))
+    let lags = |(region, all): &(&Region, &Vec<u64>)| {
+        all.len() != region.peers.len() || all.iter().any(|at| *at != all[0])
+    };
+    let lagging = regions.values().zip(applied.values()).find(lags);
+    lagging.map(|(region, all)| format!("the replicas stand at {all:?}: {region:?}"))
+}
+
+/// A row that belongs to no replica of its store.
+fn stray_row(store: &Store<MemFs>) -> Result<Option<Row>, String> {
+    let mut ranges: Vec<_> =
+        store.groups().map(|group| (&group.region().start[..], &group.region().end[..])).collect();
+    ranges.sort_unstable();
+    let mut from = &[0][..];
+    for (start, end) in ranges.into_iter().chain([(&[][..], &[][..])]) {
+        if from != start
+            && let Some(row) = rows(store.db(), &FAMILIES, (from, start), 1)?.pop()
+        {
+            return Ok(Some(row));
+        }
+        from = end;
+    }
+    Ok(None)
+}
+
+/// See [`World::unfinished`]. Do `outcomes` have to go, too?
+pub(crate) fn left_behind(world: &World, outcomes: bool) -> Result<Option<String>, String> {
+    if let Some(what) = out_of_shape(world) {
+        return Ok(Some(what));
+    }
+    let families: &[CfId] = if outcomes { &[CfId::WRITE, CfId::LOCK] } else { &[CfId::LOCK] };
+    for store in world.running() {
+        let (id, db) = (store.info().id, store.db());
+        if let Some(row) = rows(db, families, (&[0], &[]), 1)?.pop().or(stray_row(store)?) {
+            return Ok(Some(format!("store {id} still has {}", shown(Some(&row)))));
+        }
+        if let Some(file) = db.engine().fs().list("db/snapshots").unwrap_or_default().pop() {
+            return Ok(Some(format!("store {id} still has the file {}", file.name)));
+        }
+    }
+    Ok(None)
 }

@@ -1,19 +1,21 @@
 //! A net is measured by what it catches: every planted bug is found, and the same runs find nothing where nothing is planted.
 //!
-//! One test, for a plant is for the whole process. `NOKV_PLANTED=NAME` plants that one alone.
+//! One test, for a plant is for the whole process. `NOKV_PLANTED=NAME` plants that one alone. To save time, the storms for a bug
+//! have just the parts that it needs. With `NOKV_SWARM=COUNT` they are the first ones of `net cluster`.
 #![allow(missing_docs)]
 
 use std::panic::{catch_unwind, set_hook, take_hook};
 
 use nokv_raftstore::planted::{ALL, Bug, plant};
-use nokv_sim::storm::storm;
+use nokv_sim::storm::Part::{self, *};
+use nokv_sim::storm::{Failure, Plan};
 
 #[path = "scenarios/cases.rs"]
 #[allow(dead_code, reason = "some are for no single bug")]
 mod cases;
 
 /// Storms that a bug may live through.
-const STORMS: u64 = 12;
+const STORMS: u64 = 40;
 
 /// The scenario that is there for a bug; the others are for storms.
 const fn scenario_of(bug: Bug) -> Option<fn() -> cases::Outcome> {
@@ -38,19 +40,63 @@ const fn scenario_of(bug: Bug) -> Option<fn() -> cases::Outcome> {
         Bug::ForgottenMeansRolledBack => cases::a_removed_outcome_is_not_called_a_rollback,
         Bug::FollowersReadAtOnce => cases::a_follower_that_lags_serves_nothing_old,
         Bug::FollowersKeepTheirTimestamps => cases::a_leader_respects_what_its_followers_served,
+        Bug::OlderDisksMayVote | Bug::MarksAreForgotten => cases::an_older_disk_makes_no_majority,
+        Bug::OldLocksAreRolledBack => cases::stores_finish_what_a_dead_client_left,
+        Bug::LostTablesGoUnseen => cases::a_manifest_that_lost_its_end_makes_no_majority,
+        Bug::ReadsPassProposals => cases::a_read_waits_for_a_write_below_its_timestamp,
+        Bug::NewLeadersServeAtOnce => cases::a_new_leader_applies_before_it_evaluates,
+        Bug::TimeLimitIsForgotten => cases::a_new_leader_hands_out_higher_timestamps,
+        Bug::SnapshotsLackLocks | Bug::OldRowsStay => cases::a_snapshot_brings_all_rows_and_leaves_no_others,
+        Bug::SnapshotFilesStay => cases::a_snapshot_that_nobody_installs_goes,
+        Bug::LogGoesBeforeFlush => cases::what_was_applied_outlives_its_log,
         _ => return None,
     })
 }
 
-/// What finds the planted bug, and what it says.
-fn found(bug: Bug) -> Option<String> {
-    let run = |what: &dyn Fn() -> Result<(), String>| {
-        catch_unwind(std::panic::AssertUnwindSafe(what)).unwrap_or_else(|_| Err("a panic".to_owned())).err()
-    };
-    if let Some(scenario) = scenario_of(bug) {
-        return run(&scenario);
+/// What a storm needs to show a bug.
+const fn parts_for(bug: Bug) -> &'static [Part] {
+    match bug {
+        Bug::CommitsBelowReads | Bug::DeletesRemoveHistory => &[Keys, Delay, SlowSyncs],
+        Bug::ReadsWithoutRound => &[Keys, Partition, Pause, LeaderMoves, Delay],
+        Bug::AcknowledgedBeforeSync => &[Keys, Blackout],
+        Bug::ConflictsAreIgnored | Bug::ProposedVersionsAreUnseen => &[Lists],
+        Bug::LocksAreIgnored
+        | Bug::ProposedLocksAreUnseen
+        | Bug::ScansPassLocks
+        | Bug::RangesAreNotChecked => &[Transfers, Splits, Delay],
+        Bug::SnapshotsOverlap => &[Keys, LargeValues, Splits, ReplicaMoves, Partition, Delay, LostCalls],
+        Bug::InstallsAreNotFlushed => &[Keys, PowerCut],
+        Bug::SweepsTakeTheNewest | Bug::OldReadsAreServed => &[Transfers, ShortHistory, Backups],
+        _ => &[Keys, Feed, Delay],
     }
-    (1..=STORMS).find_map(|seed| Some(format!("storm {seed}: {}", run(&|| storm(seed, 1000).map(drop))?)))
+}
+
+/// Which layer finds the bug, and what it says. The same run has to hold without the bug.
+fn found(bug: Bug) -> Option<String> {
+    plant(Some(bug));
+    if let Some(scenario) = scenario_of(bug) {
+        let what = catch_unwind(scenario).unwrap_or_else(|_| Err("a panic".to_owned())).err()?;
+        plant(None);
+        return scenario().is_ok().then(|| format!("scenario   {what}"));
+    }
+    let swarm = std::env::var("NOKV_SWARM").ok().map(|count| count.parse().expect("a number"));
+    let plan = |seed| match swarm {
+        Some(_) => Plan::drawn(seed, 2_000),
+        None => Plan { seed, operations: 300, parts: parts_for(bug).to_vec() },
+    };
+    let Failure { plan, symptom, details } =
+        (1..=swarm.unwrap_or(STORMS)).find_map(|seed| plan(seed).run().err())?;
+    plant(None);
+    plan.run().is_ok().then(|| format!("storm {:<4} {symptom}: {details}", plan.seed))
+}
+
+fn a_failure_is_shrunk_to_what_it_needs() {
+    plant(Some(Bug::InstallsAreNotFlushed));
+    let plan = |seed| Plan { seed, operations: 100, parts: vec![Lists, Doubling, PowerCut, Feed] };
+    let shrunk = (1..=STORMS).find_map(|seed| plan(seed).run().err()).expect("a failure").shrunk();
+    assert_eq!(shrunk.plan.parts, [PowerCut]);
+    assert_eq!(shrunk.plan.run().as_ref(), Err(&shrunk));
+    assert!(shrunk.test().contains("fn a_panic_"), "{}", shrunk.test());
 }
 
 #[test]
@@ -58,27 +104,20 @@ fn every_planted_bug_is_found() {
     let only = std::env::var("NOKV_PLANTED").ok();
     let is_meant = |bug: &&Bug| only.as_ref().is_none_or(|only| *only == format!("{bug:?}"));
     assert!(ALL.iter().any(|bug| is_meant(&bug)), "no bug is called {only:?}");
-    // What is found without any bug tells nothing of one.
-    for scenario in ALL.iter().filter_map(|bug| scenario_of(*bug)) {
-        assert_eq!(scenario(), Ok(()));
-    }
-    for seed in 1..=STORMS {
-        storm(seed, 1000).unwrap_or_else(|what| panic!("{what}"));
-    }
     let hook = take_hook();
     set_hook(Box::new(|_| {}));
     let mut escaped = Vec::new();
     for bug in ALL.iter().filter(is_meant) {
-        plant(Some(*bug));
         match found(*bug) {
             Some(what) => {
-                let what: String = what.lines().next().unwrap_or_default().chars().take(150).collect();
-                println!("{bug:?}: {what}");
+                println!("{:<29} {:.120}", format!("{bug:?}"), what.lines().next().unwrap_or_default())
             }
             None => escaped.push(bug),
         }
     }
-    plant(None);
     set_hook(hook);
-    assert!(escaped.is_empty(), "not found: {escaped:?}");
+    assert!(escaped.is_empty(), "not found, or found without the bug: {escaped:?}");
+    if only.is_none() {
+        a_failure_is_shrunk_to_what_it_needs();
+    }
 }

@@ -12,10 +12,19 @@ use nokv_raftstore::store::Store;
 use nokv_sim::{Clients, World, WorldOptions};
 use nokv_vfs_mem::MemFs;
 
+#[path = "leaders.rs"]
+mod leaders;
+#[path = "old_disks.rs"]
+mod old_disks;
 #[path = "regions.rs"]
 mod regions;
+#[path = "snapshots.rs"]
+mod snapshots;
 
+pub use self::leaders::*;
+pub use self::old_disks::*;
 pub use self::regions::*;
+pub use self::snapshots::*;
 
 pub type Outcome = Result<(), String>;
 
@@ -309,7 +318,7 @@ pub fn an_emptied_disk_makes_no_majority() -> Outcome {
     let [away, emptied] = [1, 2].map(|step| (leader - 1 + step) % 3 + 1);
     lab.0.world.kill(away);
     lab.write("kept");
-    lab.0.world.wipe(emptied);
+    lab.0.world.replace_disk(emptied, MemFs::new());
     lab.0.world.kill(leader);
     lab.0.world.start(emptied);
     lab.0.world.start(away);
@@ -363,16 +372,19 @@ pub fn timestamps_do_not_jump_with_a_clock() -> Outcome {
 pub fn what_was_applied_outlives_its_log() -> Outcome {
     let mut lab = Lab::new();
     let keys: Vec<Bytes> = (0..400).map(|at| format!("\x01v{at:03}").into()).collect();
-    for some in keys.chunks(20) {
+    for (round, some) in (1..).zip(keys.chunks(20)) {
         let writes = some.iter().map(|key| put(key.clone(), vec![b'v'; 4000])).collect();
         let cluster = lab.0.client(ClusterOptions::default());
         let written = lab.0.wait(20_000, async move { cluster.write(writes).await });
         written.ok_or("no answer")?.map_err(|error| error.to_string())?;
         lab.0.run(200);
+        // With several segments of the log that no table holds yet, and after flushes.
+        if [8, 20].contains(&round) {
+            lab.0.run(5_000);
+            (1..=3).for_each(|id| lab.0.world.power_cut(id));
+            (1..=3).for_each(|id| lab.0.world.start(id));
+        }
     }
-    lab.0.run(5_000);
-    (1..=3).for_each(|id| lab.0.world.power_cut(id));
-    (1..=3).for_each(|id| lab.0.world.start(id));
     let cluster = lab.0.client(ClusterOptions::default());
     let found = lab.0.wait(20_000, async move { cluster.get_many(&keys).await });
     let found = found.ok_or("no answer after the power came back")?.map_err(|error| error.to_string())?;

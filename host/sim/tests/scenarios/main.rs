@@ -2,6 +2,7 @@
 #![allow(missing_docs)]
 
 mod cases;
+mod found;
 
 macro_rules! scenarios {
     ($($name:ident)*) => {
@@ -22,6 +23,10 @@ scenarios! {
     a_write_of_a_deposed_leader_is_sent_again
     a_vote_outlives_a_loss_of_power
     an_emptied_disk_makes_no_majority
+    an_older_disk_makes_no_majority
+    an_older_disk_votes_only_before_witnesses
+    a_manifest_that_lost_its_end_makes_no_majority
+    a_damaged_disk_gives_no_wrong_answer
     timestamps_do_not_jump_with_a_clock
     timestamps_do_not_jump_with_a_new_leader
     what_was_applied_outlives_its_log
@@ -39,15 +44,17 @@ scenarios! {
     a_removed_outcome_is_not_called_a_rollback
     a_follower_that_lags_serves_nothing_old
     a_leader_respects_what_its_followers_served
+    a_read_waits_for_a_write_below_its_timestamp
+    a_new_leader_applies_before_it_evaluates
+    a_new_leader_hands_out_higher_timestamps
+    a_snapshot_brings_all_rows_and_leaves_no_others
+    a_snapshot_that_nobody_installs_goes
 }
 
 #[test]
 fn storms_end_well_and_repeat_exactly() {
-    for seed in 1..=6 {
-        let report = nokv_sim::storm::storm(seed, 400).unwrap_or_else(|what| panic!("{what}"));
-        assert!(report.operations >= 400);
-        if seed == 1 {
-            assert_eq!(nokv_sim::storm::storm(seed, 400), Ok(report));
-        }
-    }
+    let storm = |seed| nokv_sim::storm::Plan::drawn(seed, 400).run().unwrap_or_else(|what| panic!("{what}"));
+    let reports: Vec<_> = (1..=6).map(storm).collect();
+    assert!(reports.iter().all(|report| report.tally.get("all: operations") >= 400));
+    assert_eq!(storm(1), reports[0]);
 }

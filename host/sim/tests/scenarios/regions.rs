@@ -18,14 +18,14 @@ fn get(at: u64) -> Command {
     Command::Get(Get { keys: vec![KEY], at, pushed: Vec::new() })
 }
 
-fn value(answer: Option<Answer>) -> Result<Bytes, String> {
+pub(super) fn value(answer: Option<Answer>) -> Result<Bytes, String> {
     match answer {
         Some(Answer::Values(values)) => Ok(values.values[0].value.clone()),
         other => Err(format!("a read was answered {other:?}")),
     }
 }
 
-fn expect(found: &[u8], wanted: &str) -> Outcome {
+pub(super) fn expect(found: &[u8], wanted: &str) -> Outcome {
     if found == wanted.as_bytes() {
         Ok(())
     } else {
@@ -34,7 +34,7 @@ fn expect(found: &[u8], wanted: &str) -> Outcome {
 }
 
 impl Lab {
-    fn client<T: Send + 'static, F>(
+    pub(super) fn client<T: Send + 'static, F>(
         &mut self,
         work: impl FnOnce(nokv_client::Cluster<nokv_sim::SimNet>) -> F,
     ) -> Result<T, String>
@@ -45,7 +45,7 @@ impl Lab {
         self.0.wait(120_000, work).ok_or("no answer")?.map_err(|error| error.to_string())
     }
 
-    fn until(&mut self, what: &str, is_so: impl Fn(&Self) -> bool) -> Outcome {
+    pub(super) fn until(&mut self, what: &str, is_so: impl Fn(&Self) -> bool) -> Outcome {
         let end = self.0.world.time() + 20_000;
         while !is_so(self) {
             if self.0.world.time() >= end {
@@ -64,7 +64,7 @@ impl Lab {
     }
 
     /// All replicas come to be equal, and the key has this value.
-    fn ends_with(&mut self, wanted: &str) -> Outcome {
+    pub(super) fn ends_with(&mut self, wanted: &str) -> Outcome {
         let found = self.client(async |cluster| cluster.get(KEY).await)?;
         expect(&found.unwrap_or_default().value, wanted)?;
         let mut left = None;
@@ -85,7 +85,7 @@ impl Lab {
     }
 
     /// A store that leads neither of these.
-    fn follower(&mut self, regions: [u64; 2]) -> u64 {
+    pub(super) fn follower(&mut self, regions: [u64; 2]) -> u64 {
         let leaders = regions.map(|region| self.leader(region));
         (1..=3).find(|store| !leaders.contains(store)).expect("three stores")
     }

@@ -1,0 +1,125 @@
+//! A client of a storm. Its operations are in the modules below.
+
+use std::sync::Arc;
+
+use nokv_client::{Bytes, Cluster, ClusterError, Net, NextStep, Result, Value};
+
+use super::notes::Notes;
+use super::plan::{OPERATIONS, Part, Plan};
+use crate::clients::SimNet;
+use crate::dice::Dice;
+
+mod accounts;
+mod keys;
+mod lists;
+mod operator;
+
+pub(super) use self::lists::Appender;
+
+/// With lulls, clients work for the first part of each period.
+const PERIOD_MS: u64 = 7_000;
+const WORK_MS: u64 = 4_000;
+
+#[derive(Clone)]
+pub(super) struct Client {
+    pub who: u64,
+    pub cluster: Cluster<SimNet>,
+    pub plan: Arc<Plan>,
+    pub notes: Notes,
+    pub dice: Dice,
+}
+
+pub(super) fn key(kind: char, number: u64) -> Bytes {
+    format!("\x01{kind}{number:02}").into()
+}
+
+/// The number that a value starts with; 0 if there is none.
+fn number_in(value: &[u8]) -> u64 {
+    value.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes))
+}
+
+fn number(value: Option<Value>) -> u64 {
+    value.map_or(0, |value| number_in(&value.value))
+}
+
+fn bytes_of(number: u64) -> Bytes {
+    Bytes::copy_from_slice(&number.to_le_bytes())
+}
+
+/// Did an error leave open whether the write happened?
+const fn is_open(error: &ClusterError) -> bool {
+    matches!(error.next_step(), NextStep::Look)
+}
+
+impl Client {
+    /// Works until the storm is over, with pauses below `pause_ms`.
+    pub async fn work(mut self, pause_ms: u64) {
+        while self.rest(pause_ms).await {
+            let part = self.plan.pick(OPERATIONS, &mut self.dice).unwrap_or(Part::Keys);
+            let commits = matches!(part, Part::Transfers | Part::Lists);
+            if commits && self.plan.has(Part::DyingClients) && self.dice.chance(15) {
+                self.spawn_dying(part);
+            } else if self.operation(part).await.is_ok() {
+                self.notes.seen().answered += 1;
+            }
+        }
+    }
+
+    fn spawn_dying(&mut self, part: Part) {
+        let cluster = self.cluster.net().dying_after(1 + self.dice.below(3)).client(super::options());
+        let mut dying = Self { cluster, dice: Dice::new(self.dice.next()), ..self.clone() };
+        self.cluster.net().spawn(Box::pin(async move {
+            // What came of it is in the notes.
+            let _ = dying.operation(part).await;
+            if dying.cluster.net().is_dead() {
+                dying.notes.count("fault: clients that died in a commit");
+            }
+        }));
+    }
+
+    async fn operation(&mut self, part: Part) -> Result<()> {
+        let writes = self.dice.chance(550);
+        match part {
+            Part::Transfers if writes => self.transfer().await,
+            Part::Transfers => self.add_up().await,
+            Part::Lists => self.use_lists().await,
+            Part::Programs => self.append_at_leader().await,
+            Part::Timestamps => self.take_timestamps().await,
+            _ if writes => self.write_key().await,
+            _ => self.read_any_key().await,
+        }
+    }
+
+    async fn take_timestamps(&mut self) -> Result<()> {
+        let (before, count) = (self.notes.seen().timestamp, 1 + self.dice.below(100));
+        let first = self.cluster.timestamps(count as u32).await?;
+        if first <= before {
+            self.notes.wrong("timestamps fall back", format!("{first} came after {before}"));
+        }
+        let mut seen = self.notes.seen();
+        seen.timestamp = seen.timestamp.max(first + count - 1);
+        Ok(())
+    }
+
+    /// Pauses for less than `ms`, and through a lull. False when the storm is over.
+    async fn rest(&mut self, ms: u64) -> bool {
+        self.pause(ms).await;
+        let into_ms = self.cluster.net().now_ms() % PERIOD_MS;
+        if into_ms > WORK_MS && self.plan.has(Part::Lulls) && !self.notes.is_over() {
+            self.cluster.net().sleep(PERIOD_MS - into_ms).await;
+        }
+        !self.notes.is_over()
+    }
+
+    async fn pause(&mut self, below_ms: u64) {
+        self.cluster.net().sleep(self.dice.below(below_ms)).await;
+    }
+
+    /// Reads everything once more, when nobody writes.
+    pub async fn read_all(mut self) -> Result<()> {
+        self.read_keys().await?;
+        self.read_lists().await?;
+        self.add_up().await?;
+        self.count_transfers().await
+    }
+}

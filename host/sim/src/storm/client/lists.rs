@@ -1,0 +1,103 @@
+//! Lists that only grow, so that each read tells the order of all appends before it.
+
+use std::collections::BTreeSet;
+
+use nokv_client::{Bytes, ClusterError, Result, Value, put};
+use nokv_raftstore::group::run::{Evaluator, ProgramRows};
+
+use super::{Client, is_open, key, number_in};
+use crate::history::lists::{End, Step, Txn};
+
+/// Lists that are in use at a time, and the transactions after which one gives way to a new one.
+pub(super) const LISTS: u64 = 10;
+const TURN: u64 = 25;
+
+/// A new list lies beside the one that it replaces.
+fn key_of(list: u64) -> Bytes {
+    [&key('l', list % LISTS)[..], &list.to_be_bytes()].concat().into()
+}
+
+fn read(key: u64, bytes: &[u8]) -> Step {
+    Step::Read { key, list: bytes.chunks(8).map(number_in).collect() }
+}
+
+fn content(value: Option<Value>) -> Bytes {
+    value.unwrap_or_default().value
+}
+
+/// Runs the program "element, key": appends, and replies with the list as it was.
+#[derive(Debug)]
+pub struct Appender;
+
+impl Evaluator for Appender {
+    fn run(&self, program: &Bytes, _: u64, mut rows: ProgramRows) -> Option<(ProgramRows, Bytes)> {
+        let (element, key) = program.split_at_checked(8)?;
+        let old = content(rows.get(key).ok()?);
+        rows.write(vec![put(key.to_vec(), [&old, element].concat())]).ok()?;
+        Some((rows, old))
+    }
+}
+
+impl Client {
+    fn any_list(&mut self) -> u64 {
+        self.notes.seen().lists.len() as u64 / TURN + self.dice.below(LISTS)
+    }
+
+    fn note_txn(&self, steps: Vec<Step>, begun: u64, result: Result<()>) -> Result<()> {
+        let mut seen = self.notes.seen();
+        let end = match &result {
+            Ok(()) => End::Committed(seen.tick()),
+            Err(error) if is_open(error) => End::Unknown,
+            Err(_) => End::Aborted,
+        };
+        seen.lists.push(Txn { steps, begun, end });
+        result
+    }
+
+    pub(super) async fn use_lists(&mut self) -> Result<()> {
+        let (begun, mut steps) = (self.notes.seen().tick(), Vec::new());
+        let mut txn = self.cluster.begin().await?;
+        for _ in 0..=self.dice.below(3) {
+            let key = self.any_list();
+            let old = content(txn.get(key_of(key)).await?);
+            steps.push(read(key, &old));
+            if self.dice.chance(500) {
+                let value = self.notes.seen().tick();
+                txn.put(key_of(key), [&old[..], &value.to_le_bytes()].concat().into());
+                steps.push(Step::Append { key, value });
+            }
+        }
+        let result = txn.commit().await;
+        self.note_txn(steps, begun, result.map(drop))
+    }
+
+    /// As a gateway does it: where the leader declines, a transaction follows.
+    pub(super) async fn append_at_leader(&mut self) -> Result<()> {
+        let key = self.any_list();
+        let value = self.notes.seen().tick();
+        let (append, program) =
+            (Step::Append { key, value }, [&value.to_le_bytes()[..], &key_of(key)].concat());
+        match self.cluster.run(key_of(key), program.into(), true, 0).await {
+            Ok(Some(old)) => {
+                self.notes.count("clients: programs that ran at a leader");
+                self.note_txn(vec![read(key, &old), append], value, Ok(()))
+            }
+            Ok(None) => {
+                let _ = self.note_txn(vec![append], value, Err(ClusterError::RolledBack));
+                self.use_lists().await
+            }
+            Err(error) => self.note_txn(vec![append], value, Err(error)),
+        }
+    }
+
+    pub(super) async fn read_lists(&self) -> Result<()> {
+        let list_of = |(Step::Append { key, .. } | Step::Read { key, .. }): &Step| *key;
+        let lists: BTreeSet<u64> =
+            self.notes.seen().lists.iter().flat_map(|txn| &txn.steps).map(list_of).collect();
+        let begun = self.notes.seen().tick();
+        let keys: Vec<Bytes> = lists.iter().copied().map(key_of).collect();
+        let found = self.cluster.get_many(&keys).await?;
+        let steps = lists.into_iter().zip(found).map(|(key, value)| read(key, &content(value)));
+        self.note_txn(steps.collect(), begun, Ok(()))
+    }
+}

@@ -1,0 +1,43 @@
+//! An operator who cannot make up their mind.
+
+use nokv_client::StoreState;
+
+use super::accounts::ACCOUNTS;
+use super::keys::KEYS;
+use super::lists::LISTS;
+use super::{Client, Part, key};
+use crate::storm::plan::ORDERS;
+
+/// No more are cut.
+const REGIONS_MAX: usize = 7;
+
+impl Client {
+    pub async fn operate(mut self, stores: u64) {
+        let mut away = None;
+        while let Some(order) = self.plan.pick(ORDERS, &mut self.dice)
+            && self.rest(1_200).await
+        {
+            let (cluster, dice) = (&self.cluster, &mut self.dice);
+            let Ok(overview) = cluster.overview().await else { continue };
+            let Some(region) = dice.pick(&overview.regions).and_then(|region| region.region.as_ref()) else {
+                continue;
+            };
+            let (from, to) = (dice.pick(&region.peers).map_or(0, |peer| peer.store), 1 + dice.below(stores));
+            // What becomes of it shows at the end: regions and replicas must be whole whatever was begun.
+            let _ = match order {
+                Part::Splits if overview.regions.len() >= REGIONS_MAX => continue,
+                Part::Splits => {
+                    let (kind, count) = [('a', ACCOUNTS), ('k', KEYS), ('l', LISTS)][dice.below(3) as usize];
+                    cluster.split_at(key(kind, dice.below(count))).await
+                }
+                Part::Merges => cluster.merge(region.id).await,
+                Part::LeaderMoves => cluster.move_leader(region.id, to).await,
+                Part::ReplicaMoves => cluster.move_replica(region.id, from, to).await,
+                _ => match away.take() {
+                    Some(store) => cluster.set_store(store, StoreState::Good).await,
+                    None => cluster.set_store(*away.insert(to), StoreState::Leaving).await,
+                },
+            };
+        }
+    }
+}

@@ -1,0 +1,225 @@
+//! Clients at work while everything goes wrong, and what must hold all the same.
+//!
+//! | what must hold | how it is seen |
+//! |---|---|
+//! | each key is linearizable | histories of reads and writes of unique values |
+//! | strict snapshot isolation | the dependencies between appends to lists; the sum of all accounts |
+//! | nothing acknowledged is lost, nothing is done twice | everything is read at the end; each transfer is counted |
+//! | a feed gives every change, in order | against the writes that were acknowledged |
+//! | replicas are equal at an equal index | their rows, during the storm and after it |
+//! | no lock, outcome, row, replica or snapshot file stays behind | the disks, once all is quiet |
+//! | the cluster goes on | within a bound after the last fault |
+//! | no store meets what cannot be | none ends by itself |
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use nokv_client::{ClusterOptions, ReadFrom};
+
+use self::client::{Appender, Client, key};
+use self::notes::Notes;
+use self::troubles::Troubles;
+use crate::clients::Clients;
+use crate::dice::Dice;
+use crate::faults::Faults;
+use crate::replicas;
+use crate::world::{World, WorldOptions};
+
+mod client;
+mod failure;
+mod judge;
+mod notes;
+mod plan;
+mod tally;
+mod troubles;
+
+pub use self::failure::Failure;
+pub use self::plan::{Part, Plan};
+pub use self::tally::Tally;
+
+/// A cluster that is whole again answers within this time.
+const PROGRESS_MS: u64 = 15_000;
+/// All troubles end when nothing was answered for so long. Messages are still lost and late then, so the cluster gets more time.
+const PATIENCE_MS: u64 = 3_500;
+const STANDSTILL_MS: u64 = 60_000;
+
+/// A symptom, and what was seen.
+type Wrong = (&'static str, String);
+
+/// What came of a storm.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Report {
+    /// What happened in it.
+    pub tally: Tally,
+    /// See [`World::print`].
+    pub print: u64,
+}
+
+fn options() -> ClusterOptions {
+    ClusterOptions { deadline_ms: 5_000, try_ms: 1_000, ..ClusterOptions::default() }
+}
+
+impl Plan {
+    /// Runs the storm.
+    ///
+    /// # Errors
+    /// What did not hold.
+    pub fn run(&self) -> Result<Report, Failure> {
+        let mut dice = Dice::new(self.seed);
+        let world = self.world(&mut dice);
+        let (plan, stores) = (Arc::new(self.clone()), world.stores);
+        let mut storm =
+            Storm { plan, stores, clients: Clients::new(World::new(world)), notes: Notes::default(), dice };
+        let result = catch_unwind(AssertUnwindSafe(|| storm.run()));
+        let text =
+            |panic: Box<dyn std::any::Any + Send>| panic.downcast().map(|text| *text).unwrap_or_default();
+        result.unwrap_or_else(|panic| Err(("a panic", text(panic)))).map_err(|(symptom, seen)| {
+            let last: Vec<&str> = storm.clients.world.history().collect();
+            let last = last[last.len().saturating_sub(40)..].join("\n  ");
+            let details = format!("{seen}\n  {last}{}", replicas::describe(&storm.clients.world));
+            Failure { plan: self.clone(), symptom, details }
+        })
+    }
+
+    fn world(&self, dice: &mut Dice) -> WorldOptions {
+        let (stores, replicas) = [(3, 0), (3, 0), (5, 0), (4, 3), (5, 3)][dice.below(5) as usize];
+        let cuts = [key('a', 4), key('k', 5), key('l', 5)].into_iter().filter(|_| dice.chance(500));
+        WorldOptions {
+            cuts: cuts.map(Vec::from).collect(),
+            seed: dice.next(),
+            stores,
+            replicas,
+            history_ms: if self.has(Part::ShortHistory) { 3_000 } else { 900_000 },
+            old_builds: (1..=stores).filter(|_| dice.chance(250) && self.has(Part::OldBuilds)).collect(),
+            mem_table_bytes: 256 << 10,
+            evaluator: Some(Arc::new(Appender)),
+            ..WorldOptions::default()
+        }
+    }
+
+    fn faults(&self, dice: &mut Dice) -> Faults {
+        let mut rate = |part, most| (1 + dice.below(most)) * u64::from(self.has(part));
+        Faults {
+            lost: rate(Part::Loss, 40),
+            doubled: rate(Part::Doubling, 40),
+            late: rate(Part::Delay, 60),
+            calls_lost: rate(Part::LostCalls, 10),
+            slow_sync: rate(Part::SlowSyncs, 10),
+            ..Faults::SOME
+        }
+    }
+}
+
+struct Storm {
+    plan: Arc<Plan>,
+    stores: u64,
+    clients: Clients,
+    notes: Notes,
+    dice: Dice,
+}
+
+impl Storm {
+    fn run(&mut self) -> Result<Report, Wrong> {
+        let opened = self.in_time(Client::open_accounts)?;
+        self.start_clients(opened);
+        self.clients.world.set_faults(self.plan.faults(&mut self.dice));
+        self.rage()?;
+        self.notes.seen().is_over = true;
+        self.clients.world.set_faults(Faults::NONE);
+        self.judge()?;
+        let (seen, world) = (self.notes.seen(), &self.clients.world);
+        let mut tally = seen.tally.clone();
+        tally.add("all: storms", 1);
+        tally.add("all: operations", seen.answered);
+        tally.add("all: simulated seconds", world.time() / 1000);
+        tally.add("clients: changes from feeds", seen.fed.len() as u64);
+        tally.add_world(world.counts());
+        Ok(Report { tally, print: world.print() })
+    }
+
+    fn client(&mut self, who: u64, options: ClusterOptions) -> Client {
+        let (cluster, dice) = (self.clients.client(options), Dice::new(self.dice.next()));
+        Client { who, cluster, plan: self.plan.clone(), notes: self.notes.clone(), dice }
+    }
+
+    /// Work of a new client that has to succeed within the bound.
+    fn in_time<T: Send + 'static, F>(&mut self, work: impl FnOnce(Client) -> F) -> Result<T, Wrong>
+    where
+        F: Future<Output = nokv_client::Result<T>> + Send + 'static,
+    {
+        let work = work(self.client(0, ClusterOptions { deadline_ms: PROGRESS_MS, ..options() }));
+        let result = self.clients.wait(PROGRESS_MS, work);
+        self.check()?;
+        let result =
+            result.ok_or_else(|| "no answer".to_owned()).and_then(|done| done.map_err(|e| e.to_string()));
+        result.map_err(|why| ("no progress without faults", why))
+    }
+
+    fn start_clients(&mut self, opened: u64) {
+        let pause_ms = [2, 20, 100, 200][self.dice.below(4) as usize];
+        for who in 0..8 + self.dice.below(9) {
+            let follows = self.dice.chance(600) && self.plan.has(Part::FollowerReads);
+            let read_from = if follows { ReadFrom::Any } else { ReadFrom::Leader };
+            let client = self.client(who, ClusterOptions { read_from, ..options() });
+            self.clients.spawn(client.work(pause_ms));
+        }
+        for _ in 0..=self.dice.below(3) {
+            let operator = self.client(0, options());
+            self.clients.spawn(operator.operate(self.stores));
+        }
+        let (follower, reader) = (self.client(0, options()), self.client(0, options()));
+        if self.plan.has(Part::Feed) {
+            self.clients.spawn(follower.follow(opened));
+        }
+        if self.plan.has(Part::Backups) {
+            self.clients.spawn(reader.back_up());
+        }
+    }
+
+    fn answered(&self) -> u64 {
+        self.notes.seen().answered
+    }
+
+    /// Troubles come and go until enough operations are answered.
+    fn rage(&mut self) -> Result<(), Wrong> {
+        let plan = self.plan.clone();
+        let mut troubles = Troubles::new(&plan, self.notes.clone(), Dice::new(self.dice.next()), self.stores);
+        let mut progress_ms = self.clients.world.time();
+        while let before = self.answered()
+            && before < plan.operations
+        {
+            let stage = self.wait_for_trouble();
+            self.check()?;
+            if self.dice.chance(200) {
+                self.compare()?;
+            }
+            let (has_progress, world) = (self.answered() > before, &mut self.clients.world);
+            progress_ms = if has_progress { world.time() } else { progress_ms };
+            match world.time() - progress_ms {
+                ..PATIENCE_MS => troubles.step(world, stage),
+                PATIENCE_MS..STANDSTILL_MS => troubles.mend_all(world),
+                ms => return Err(("the cluster stands still", format!("for {ms} ms"))),
+            }
+        }
+        troubles.mend_all(&mut self.clients.world);
+        Ok(())
+    }
+
+    /// Lets some time or some operations pass; less if a store begins something that is worth aiming at.
+    fn wait_for_trouble(&mut self) -> Option<(&'static str, u64)> {
+        let end = self.clients.world.time() + 50 + self.dice.below(2_000);
+        let enough = self.answered() + 10 + self.dice.below(250);
+        self.clients.world.take_stage();
+        while self.clients.world.time() < end && self.answered() < enough {
+            self.clients.step(end);
+            if let Some(stage) = self.clients.world.take_stage()
+                && self.plan.has(Part::Aim)
+                && self.dice.chance(500)
+            {
+                self.clients.run(self.dice.below(4));
+                return Some(stage);
+            }
+        }
+        None
+    }
+}

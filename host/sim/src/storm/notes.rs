@@ -1,0 +1,60 @@
+//! What the clients of a storm did and saw.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use nokv_client::Bytes;
+
+use super::{Tally, Wrong};
+use crate::history::{Op, lists};
+
+#[derive(Default)]
+pub(super) struct Seen {
+    clock: u64,
+    pub answered: u64,
+    pub keys: BTreeMap<u64, Vec<Op>>,
+    pub lists: Vec<lists::Txn>,
+    /// Transfers of each client: acknowledged, and with unknown outcome.
+    pub transfers: BTreeMap<u64, (u64, u64)>,
+    /// The highest timestamp that was handed out.
+    pub timestamp: u64,
+    /// Values by commit timestamp and key: those that were acknowledged, and those that the feed gave.
+    pub written: BTreeMap<(u64, Bytes), u64>,
+    pub fed: BTreeMap<(u64, Bytes), u64>,
+    /// The feed has given all commits up to here.
+    pub fed_to: u64,
+    pub is_backing_up: bool,
+    pub wrong: Option<Wrong>,
+    /// The storm has passed.
+    pub is_over: bool,
+    pub tally: Tally,
+}
+
+impl Seen {
+    /// A moment after all earlier ones. It also serves as a value that nobody else writes.
+    pub const fn tick(&mut self) -> u64 {
+        self.clock += 1;
+        self.clock
+    }
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Notes(Arc<Mutex<Seen>>);
+
+impl Notes {
+    pub fn seen(&self) -> MutexGuard<'_, Seen> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn is_over(&self) -> bool {
+        self.seen().is_over
+    }
+
+    pub fn count(&self, what: &str) {
+        self.seen().tally.add(what, 1);
+    }
+
+    pub fn wrong(&self, symptom: &'static str, details: String) {
+        self.seen().wrong.get_or_insert((symptom, details));
+    }
+}

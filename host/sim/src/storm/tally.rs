@@ -1,0 +1,50 @@
+//! How often each thing happened, in one storm or many.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use crate::world::Counts;
+
+/// Counts by name. It prints as a table.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Tally(BTreeMap<String, u64>);
+
+impl Tally {
+    /// Adds those of another storm.
+    pub fn merge(&mut self, other: &Self) {
+        other.0.iter().for_each(|(what, count)| self.add(what, *count));
+    }
+
+    /// The count of a line of the table.
+    pub fn get(&self, what: &str) -> u64 {
+        self.0.get(what).copied().unwrap_or(0)
+    }
+
+    pub(super) fn add(&mut self, what: &str, count: u64) {
+        *self.0.entry(what.to_owned()).or_default() += count;
+    }
+
+    pub(super) fn add_world(&mut self, counts: Counts) {
+        for (what, count) in [
+            ("cluster: splits", counts.splits),
+            ("cluster: merges begun", counts.freezes),
+            ("cluster: merges done", counts.merges),
+            ("cluster: changes of members", counts.changes),
+            ("cluster: snapshots", counts.snapshots),
+            ("cluster: reads at followers", counts.follower_reads),
+            ("fault: messages lost", counts.lost),
+            ("fault: messages doubled", counts.doubled),
+            ("fault: messages late", counts.late),
+            ("fault: slow syncs", counts.slow_syncs),
+            ("fault: power cuts that fell inside a step", counts.torn_steps),
+        ] {
+            self.add(what, count);
+        }
+    }
+}
+
+impl fmt::Display for Tally {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.iter().try_for_each(|(what, count)| writeln!(f, "{count:>12}  {what}"))
+    }
+}

@@ -1,0 +1,106 @@
+//! Faults that come and go, up to three at a time. They do not spare a majority.
+
+use super::notes::Notes;
+use super::plan::{Part, Plan, TROUBLES};
+use crate::dice::Dice;
+use crate::faults::Disk;
+use crate::world::World;
+
+const YEAR_MS: i64 = 365 * 24 * 3600 * 1000;
+
+pub(super) struct Troubles<'a> {
+    plan: &'a Plan,
+    notes: Notes,
+    dice: Dice,
+    stores: u64,
+    at_once: usize,
+    /// Those that last, with their stores.
+    active: Vec<(Part, u64)>,
+}
+
+impl<'a> Troubles<'a> {
+    pub fn new(plan: &'a Plan, notes: Notes, mut dice: Dice, stores: u64) -> Self {
+        Self { plan, notes, at_once: 1 + dice.below(3) as usize, dice, stores, active: Vec::new() }
+    }
+
+    /// One trouble begins or ends. `stage`: what a store has just begun.
+    pub fn step(&mut self, world: &mut World, stage: Option<(&str, u64)>) {
+        let is_full = self.active.len() >= self.at_once;
+        if is_full || stage.is_none() && !self.active.is_empty() && self.dice.chance(550) {
+            let at = self.dice.below(self.active.len() as u64);
+            return self.mend(world, at as usize);
+        }
+        let Some(part) = self.plan.pick(TROUBLES, &mut self.dice) else { return };
+        let any = 1 + self.dice.below(self.stores);
+        let store = stage.filter(|_| self.dice.chance(700)).map_or(any, |(_, store)| store);
+        if self.active.iter().any(|(_, troubled)| *troubled == store) {
+            return;
+        }
+        self.cause(world, part, store);
+        self.active.push((part, store));
+        self.notes.count(&format!("fault: {part:?}"));
+        self.notes.count(&format!("faults at a time: {}", self.active.len()));
+        let backup = self.notes.seen().is_backing_up.then_some("a slow snapshot");
+        for stage in stage.map(|(stage, _)| stage).into_iter().chain(backup) {
+            self.notes.count(&format!("faults during: {stage}"));
+        }
+    }
+
+    fn cause(&mut self, world: &mut World, part: Part, store: u64) {
+        let dice = &mut self.dice;
+        let next = |steps: u64| (store - 1 + steps) % self.stores + 1;
+        match part {
+            Part::Kill => world.kill(store),
+            Part::PowerCut => world.power_cut(store),
+            Part::PowerCutInWrite => world.power_cut_soon(store),
+            Part::PowerCutInRecovery => world.power_cut_twice(store),
+            Part::Blackout => {
+                let running: Vec<u64> = (1..=self.stores).filter(|id| world.life(*id).is_some()).collect();
+                running.iter().for_each(|id| world.power_cut(*id));
+                running.iter().for_each(|id| world.start(*id));
+            }
+            Part::Pause => world.pause(store),
+            Part::OneWayCut => world.cut(store, next(1 + dice.below(self.stores - 1))),
+            Part::Partition | Part::Bridge => {
+                let side = 1 + dice.below(self.stores / 2);
+                for near in (0..side).map(next) {
+                    for far in (side + u64::from(part == Part::Bridge)..self.stores).map(next) {
+                        world.cut(near, far);
+                        world.cut(far, near);
+                    }
+                }
+            }
+            // The cluster believes most clocks, so only one is ever far off.
+            Part::ClockJump if store == 1 => {
+                world.skew(store, if dice.chance(500) { YEAR_MS } else { -YEAR_MS })
+            }
+            Part::ClockJump => world.skew(store, dice.below(8_000) as i64 - 4_000),
+            Part::SlowDisk => world.set_disk(store, Disk::Slow(20 + dice.below(300))),
+            Part::StalledDisk => world.set_disk(store, Disk::Stalled),
+            _ => world.set_disk(store, Disk::Free(dice.below(150).saturating_sub(50))),
+        }
+    }
+
+    fn mend(&mut self, world: &mut World, at: usize) {
+        let is_cut = |part: Part| matches!(part, Part::OneWayCut | Part::Partition | Part::Bridge);
+        match self.active.remove(at) {
+            (part, _) if is_cut(part) => {
+                world.heal();
+                self.active.retain(|(part, _)| !is_cut(*part));
+            }
+            (Part::Pause, store) => world.go_on(store),
+            (Part::ClockJump, store) => world.skew(store, 0),
+            (Part::SlowDisk | Part::StalledDisk | Part::FullDisk, store) => world.set_disk(store, Disk::Well),
+            (_, store) => {
+                world.upgrade(store);
+                world.start(store);
+            }
+        }
+    }
+
+    pub fn mend_all(&mut self, world: &mut World) {
+        while !self.active.is_empty() {
+            self.mend(world, 0);
+        }
+    }
+}

@@ -1,0 +1,366 @@
+//! The events of all stores and their network, in the order of time.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use nokv_proto::v1::request::Command;
+use nokv_proto::v1::response::Answer;
+use nokv_proto::v1::{Init, RaftBatch, Region, Request, StoreInfo};
+use nokv_proto::{Bytes, Message};
+use nokv_raftstore::group::run::Evaluator;
+use nokv_raftstore::group::{Permit, Ticket};
+use nokv_raftstore::snapshot::Install;
+use nokv_raftstore::store::{Event, Store};
+use nokv_vfs_mem::MemFs;
+
+use crate::dice::Dice;
+use crate::faults::Faults;
+use crate::node::{Node, address};
+
+mod accidents;
+mod network;
+mod turns;
+
+/// When a simulation begins, in Unix milliseconds.
+pub(crate) const EPOCH_MS: u64 = 1_700_000_000_000;
+/// Between two ticks of a store.
+const TICK_MS: u64 = 50;
+/// The cluster's number.
+const CLUSTER: u64 = 77;
+
+/// How a world is made.
+#[derive(Debug, Clone)]
+pub struct WorldOptions {
+    /// Everything follows from it.
+    pub seed: u64,
+    /// Number of stores.
+    pub stores: u64,
+    /// So many of them make the cluster, the others join it; 0 = all.
+    pub founders: u64,
+    /// Where the data is cut into regions.
+    pub cuts: Vec<Vec<u8>>,
+    /// Replicas of each region; 0 = as many as there are stores.
+    pub replicas: u32,
+    /// Regions are split when they take more.
+    pub split_bytes: u64,
+    /// ... or get more commands in a second; 0 = never.
+    pub split_load: u64,
+    /// The zone of each store, if it has one.
+    pub zones: Vec<String>,
+    /// Stores that run an older build, until [`World::upgrade`].
+    pub old_builds: Vec<u64>,
+    /// Snapshots can be read for so long.
+    pub history_ms: u64,
+    /// Of each store. The largest command has to fit several times.
+    pub mem_table_bytes: usize,
+    /// What runs programs at leaders.
+    pub evaluator: Option<Arc<dyn Evaluator>>,
+    /// What goes wrong by itself.
+    pub faults: Faults,
+}
+
+impl Default for WorldOptions {
+    fn default() -> Self {
+        Self {
+            seed: 1,
+            stores: 3,
+            founders: 0,
+            cuts: Vec::new(),
+            replicas: 0,
+            split_bytes: u64::MAX,
+            split_load: 0,
+            zones: Vec::new(),
+            old_builds: Vec::new(),
+            history_ms: 900_000,
+            mem_table_bytes: 1 << 20,
+            evaluator: None,
+            faults: Faults::NONE,
+        }
+    }
+}
+
+/// How often things happened in a world.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Counts {
+    /// Messages between replicas of data regions.
+    pub messages: u64,
+    /// Snapshots that were installed.
+    pub snapshots: u64,
+    /// Regions that were split.
+    pub splits: u64,
+    /// Regions that were frozen for a merge.
+    pub freezes: u64,
+    /// Those of them that were merged.
+    pub merges: u64,
+    /// Changes of members.
+    pub changes: u64,
+    /// Reads that a replica served which did not lead.
+    pub follower_reads: u64,
+    /// Messages, requests and answers that chance lost.
+    pub lost: u64,
+    /// Those that it doubled.
+    pub doubled: u64,
+    /// Those that it delayed.
+    pub late: u64,
+    /// Single syncs that took long.
+    pub slow_syncs: u64,
+    /// Ends of a store's process.
+    pub deaths: u64,
+    /// Those of them by a loss of power in the middle of a step.
+    pub torn_steps: u64,
+}
+
+/// A request that was sent.
+pub type Call = u64;
+
+/// What happens at some time.
+enum Due {
+    Tick,
+    /// The records of a turn are on the disk.
+    Synced,
+    Event(Event),
+    Read(Ticket, Permit),
+    /// The data of a snapshot, and the message behind it.
+    Snapshot(RaftBatch, Vec<Bytes>),
+    Install(u64, Install<MemFs, nokv_db::BuiltinIndex>),
+}
+
+impl Due {
+    /// A number that follows from what is seen of it outside of its store.
+    fn print(&self) -> u64 {
+        match self {
+            Self::Tick => 1,
+            Self::Synced => 2,
+            Self::Event(Event::Raft(batch)) => 3 ^ (batch.encoded_len() as u64) << 8 ^ batch.time_limit << 32,
+            Self::Event(Event::Call(ticket, request)) => {
+                4 ^ (request.encoded_len() as u64) << 8 ^ ticket << 32
+            }
+            Self::Event(_) => 5,
+            Self::Read(ticket, permit) => 6 ^ ticket << 8 ^ permit.handed << 32,
+            Self::Snapshot(_, frames) => 7 ^ (frames.iter().map(Bytes::len).sum::<usize>() as u64) << 8,
+            Self::Install(region, _) => 8 ^ region << 8,
+        }
+    }
+}
+
+/// See the crate.
+pub struct World {
+    options: WorldOptions,
+    dice: Dice,
+    time: u64,
+    /// Events by time and order: the store, its life, and what.
+    due: BTreeMap<(u64, u64), (u64, u64, Box<Due>)>,
+    count: u64,
+    nodes: BTreeMap<u64, Node>,
+    /// Nothing gets from the first to the second.
+    cuts: BTreeSet<(u64, u64)>,
+    answers: BTreeMap<Call, Answer>,
+    calls: Call,
+    /// The last things that happened, for who looks for the cause of a failure.
+    history: VecDeque<String>,
+    /// Stores that ended by themselves, and why; and what no group may do.
+    ended: Vec<String>,
+    /// Who led, by region and term: never two.
+    leaders: BTreeMap<(u64, u64), u64>,
+    /// Follows from all that happened.
+    print: u64,
+    counts: Counts,
+    /// Each region as its leaders last had it.
+    regions: BTreeMap<u64, Region>,
+    /// The last delicate thing that a store has begun, and the store.
+    stage: Option<(&'static str, u64)>,
+}
+
+impl World {
+    /// Starts the stores, and makes a cluster of them.
+    ///
+    /// # Panics
+    /// A store cannot start.
+    pub fn new(options: WorldOptions) -> Self {
+        let mut world = Self::empty(options);
+        let mut stores = world.stores();
+        if world.options.founders > 0 {
+            stores.truncate(world.options.founders as usize);
+        }
+        let cuts = world.options.cuts.iter().map(|cut| Bytes::copy_from_slice(cut)).collect();
+        let init = Command::Init(Init { cluster: CLUSTER, stores, cuts, replicas: world.options.replicas });
+        let call = world.call(1, Request { command: Some(init), ..Request::default() });
+        world.wait(call, 60_000).expect("the first store answers");
+        world
+    }
+
+    /// Starts stores that belong to no cluster.
+    ///
+    /// # Panics
+    /// A store cannot start.
+    pub fn empty(options: WorldOptions) -> Self {
+        let mut world = Self {
+            dice: Dice::new(options.seed),
+            time: 0,
+            due: BTreeMap::new(),
+            count: 0,
+            nodes: (1..=options.stores).map(|id| (id, Node::new(id))).collect(),
+            cuts: BTreeSet::new(),
+            answers: BTreeMap::new(),
+            calls: 0,
+            history: VecDeque::new(),
+            ended: Vec::new(),
+            leaders: BTreeMap::new(),
+            print: 0,
+            counts: Counts::default(),
+            regions: BTreeMap::new(),
+            stage: None,
+            options,
+        };
+        for id in 1..=world.options.stores {
+            world.start(id);
+        }
+        world
+    }
+
+    /// All stores.
+    pub fn stores(&self) -> Vec<StoreInfo> {
+        self.nodes
+            .keys()
+            .map(|id| StoreInfo { id: *id, address: address(*id), ..StoreInfo::default() })
+            .collect()
+    }
+
+    /// Milliseconds since the start.
+    pub const fn time(&self) -> u64 {
+        self.time
+    }
+
+    /// The chance of this world.
+    pub const fn dice(&mut self) -> &mut Dice {
+        &mut self.dice
+    }
+
+    /// What goes wrong by itself from now on.
+    pub const fn set_faults(&mut self, faults: Faults) {
+        self.options.faults = faults;
+    }
+
+    /// A store that runs.
+    pub fn store(&self, id: u64) -> Option<&Store<MemFs>> {
+        self.nodes.get(&id)?.store.as_ref()
+    }
+
+    /// All stores that run.
+    pub fn running(&self) -> impl Iterator<Item = &Store<MemFs>> {
+        self.nodes.values().filter_map(|node| node.store.as_ref())
+    }
+
+    pub(crate) const fn take_stage(&mut self) -> Option<(&'static str, u64)> {
+        self.stage.take()
+    }
+
+    /// Which life a store is in; `None` while it is down.
+    pub fn life(&self, id: u64) -> Option<u64> {
+        self.nodes.get(&id).filter(|node| node.store.is_some()).map(|node| node.life)
+    }
+
+    /// All answers that nobody took yet.
+    pub(crate) fn answers(&mut self) -> BTreeMap<Call, Answer> {
+        std::mem::take(&mut self.answers)
+    }
+
+    /// Stores that ended by themselves, and why: none does as long as its disk and the messages are sound.
+    pub fn ended(&self) -> &[String] {
+        &self.ended
+    }
+
+    /// A number that follows from all that happened: two equal ones are two equal runs.
+    pub const fn print(&self) -> u64 {
+        self.print
+    }
+
+    /// What has happened so far, by kind.
+    pub const fn counts(&self) -> Counts {
+        self.counts
+    }
+
+    /// The last things that happened.
+    pub fn history(&self) -> impl Iterator<Item = &str> {
+        self.history.iter().map(String::as_str)
+    }
+
+    /// What is not as it should be yet, in the stores that run, but can come right by itself: a replica lags or is missing, the
+    /// regions do not cover each key once, or a lock, a row of no replica or a snapshot file is still there.
+    ///
+    /// # Errors
+    /// What can never come right: replicas that differ.
+    pub fn unfinished(&self) -> Result<Option<String>, String> {
+        crate::replicas::compare(self)?;
+        crate::replicas::left_behind(self, false)
+    }
+
+    fn note(&mut self, what: String) {
+        if self.history.len() == 1000 {
+            self.history.pop_front();
+        }
+        self.history.push_back(format!("{:>7} {what}", self.time));
+    }
+
+    fn push(&mut self, after: u64, to: u64, due: Due) {
+        let life = self.nodes.get(&to).map_or(0, |node| node.life);
+        self.count += 1;
+        self.due.insert((self.time + after, self.count), (to, life, Box::new(due)));
+    }
+
+    /// Sends a request to a store.
+    pub fn call(&mut self, to: u64, mut request: Request) -> Call {
+        self.calls += 1;
+        request.id = self.calls;
+        for late in self.arrivals(self.options.faults.calls_lost).into_iter().flatten() {
+            let after = 1 + self.dice.below(2) + late;
+            self.push(after, to, Due::Event(Event::Call(self.calls, request.clone())));
+        }
+        self.calls
+    }
+
+    /// The answer to a request, once it is there.
+    pub fn answer(&mut self, call: Call) -> Option<Answer> {
+        self.answers.remove(&call)
+    }
+
+    /// Goes on until the answer is there, or so much time has passed.
+    pub fn wait(&mut self, call: Call, ms: u64) -> Option<Answer> {
+        let end = self.time + ms;
+        while self.time < end {
+            if let Some(answer) = self.answers.remove(&call) {
+                return Some(answer);
+            }
+            self.step(end);
+        }
+        None
+    }
+
+    /// Lets time pass.
+    pub fn run(&mut self, ms: u64) {
+        let end = self.time + ms;
+        while self.time < end {
+            self.step(end);
+        }
+    }
+
+    /// The next event, unless it is later than `end`. Gives false if it was.
+    pub fn step(&mut self, end: u64) -> bool {
+        let Some(entry) = self.due.first_entry().filter(|entry| entry.key().0 <= end) else {
+            self.time = end;
+            return false;
+        };
+        let ((time, _), (to, life, due)) = entry.remove_entry();
+        self.time = time;
+        self.print = Dice::new(self.print ^ time << 8 ^ to ^ due.print().rotate_left(17)).next();
+        let lives = self.nodes.get(&to).is_some_and(|node| node.life == life && node.store.is_some());
+        if lives && let Err(error) = self.happen(to, *due) {
+            // A store that cannot go on ends, as its process would.
+            self.note(format!("store {to} ends: {error}"));
+            self.ended.push(format!("store {to}: {error}"));
+            self.kill(to);
+        }
+        self.end_if_crashed(to);
+        true
+    }
+}

@@ -1,0 +1,127 @@
+//! Carries what stores give out, and loses, doubles and delays some of it.
+
+use nokv_db::Result;
+use nokv_proto::v1::RaftBatch;
+use nokv_proto::v1::response::Answer;
+use nokv_raftstore::group::{Now, Reply, Ticket};
+use nokv_raftstore::store::{Event, LEVEL, Outbox, Reclaim};
+use nokv_vfs_mem::MemFs;
+
+use super::{Due, World};
+use crate::node::Node;
+use crate::old_build;
+
+impl World {
+    pub(super) fn reply(&mut self, ticket: Ticket, answer: Answer) {
+        if !self.loses(self.options.faults.calls_lost) {
+            self.answers.insert(ticket, answer);
+        }
+    }
+
+    /// Sends what a store gave out.
+    pub(super) fn send(&mut self, from: u64, mut out: Outbox<MemFs>) -> Result<()> {
+        if self.nodes.get(&from).is_some_and(Node::has_crashed) {
+            return Ok(());
+        }
+        let now = self.now(from);
+        let letters = self.store(from).map(|store| store.letters(now, &mut out)).unwrap_or_default();
+        for (ticket, reply) in out.replies {
+            match reply {
+                Reply::Answer(answer) => self.reply(ticket, answer),
+                Reply::Read(permit) => {
+                    let after = self.dice.below(3);
+                    self.push(after, from, Due::Read(ticket, permit));
+                }
+            }
+        }
+        out.reclaims.into_iter().for_each(Reclaim::run);
+        for (region, install) in out.installs {
+            self.stage = Some(("a snapshot", from));
+            let after = 1 + self.dice.below(20);
+            self.push(after, from, Due::Install(region, install));
+        }
+        for (message, export) in out.snapshots {
+            let mut frames = Vec::new();
+            export.frames(|frame| {
+                frames.push(frame);
+                Ok(())
+            })?;
+            let to = message.to.unwrap_or_default().store;
+            let (region, peer) = (message.region, message.to.unwrap_or_default().id);
+            // Large ones take their time.
+            let late = if self.dice.chance(self.options.faults.late) {
+                10 * self.options.faults.late_ms
+            } else {
+                20
+            };
+            let after = 2 + self.dice.below(late);
+            let event = if self.arrives(from, to) {
+                let now = self.now(from);
+                let Some(store) = self.store(from) else { return Ok(()) };
+                let batch = store.batch_to(to, vec![message], now);
+                self.push(after, to, Due::Snapshot(batch, frames));
+                Event::SnapshotLeft { region, to: peer }
+            } else {
+                Event::SnapshotLost { region, to: peer }
+            };
+            self.push(after, from, Due::Event(event));
+        }
+        for batch in letters {
+            self.send_batch(from, batch.to_store, batch);
+        }
+        Ok(())
+    }
+
+    fn now(&self, id: u64) -> Now {
+        self.nodes.get(&id).map_or_else(Now::default, |node| node.now(self.time))
+    }
+
+    fn arrives(&mut self, from: u64, to: u64) -> bool {
+        !self.cuts.contains(&(from, to)) && !self.loses(self.options.faults.lost)
+    }
+
+    fn loses(&mut self, thousandths: u64) -> bool {
+        let is_lost = self.dice.chance(thousandths);
+        self.counts.lost += u64::from(is_lost);
+        is_lost
+    }
+
+    /// How late a message arrives, and its double; `None`: never.
+    pub(super) fn arrivals(&mut self, lost: u64) -> [Option<u64>; 2] {
+        let faults = self.options.faults;
+        let is_doubled = self.dice.chance(faults.doubled);
+        self.counts.doubled += u64::from(is_doubled);
+        [true, is_doubled].map(|is_sent| {
+            if !is_sent || self.loses(lost) {
+                return None;
+            }
+            let late = if self.dice.chance(faults.late) { self.dice.below(faults.late_ms) } else { 0 };
+            self.counts.late += u64::from(late > 0);
+            Some(late)
+        })
+    }
+
+    fn send_batch(&mut self, from: u64, to: u64, mut batch: RaftBatch) {
+        self.counts.messages += batch.messages.iter().filter(|message| message.region != 1).count() as u64;
+        if [from, to].iter().any(|id| self.nodes.get(id).is_some_and(|node| node.level < LEVEL)) {
+            if old_build::is_too_new(&batch) {
+                self.ended.push(format!("store {from} sent {to} what an old build does not know"));
+            }
+            old_build::strip(&mut batch);
+        }
+        if self.life(to).is_none() {
+            // Its machine says that nobody listens.
+            return self.push(1, from, Due::Event(Event::Unreachable(to)));
+        }
+        if self.cuts.contains(&(from, to)) {
+            return;
+        }
+        let [first, double] = self.arrivals(self.options.faults.lost);
+        if let Some(late) = double {
+            self.push(1 + late, to, Due::Event(Event::Raft(batch.clone())));
+        }
+        if let Some(late) = first {
+            self.push(1 + late, to, Due::Event(Event::Raft(batch)));
+        }
+    }
+}

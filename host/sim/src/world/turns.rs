@@ -1,0 +1,143 @@
+//! Drives a store, as its server would.
+
+use nokv_db::Result;
+use nokv_proto::Bytes;
+use nokv_proto::v1::RaftBatch;
+use nokv_raftstore::read;
+use nokv_raftstore::snapshot::Receive;
+use nokv_raftstore::store::{Event, Outbox, Store};
+use nokv_vfs_mem::MemFs;
+
+use super::{Due, TICK_MS, World};
+use crate::faults::Disk;
+
+impl World {
+    pub(super) fn happen(&mut self, id: u64, due: Due) -> Result<()> {
+        let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };
+        let Some(store) = &mut node.store else { return Ok(()) };
+        if node.paused {
+            self.push(TICK_MS, id, due);
+            return Ok(());
+        }
+        match due {
+            Due::Tick => {
+                if node.disk != Disk::Stalled
+                    && let Err(error) = store.db().run_background_work()
+                    && !error.is_no_space()
+                {
+                    return Err(error);
+                }
+                // As in a process, the time that a turn takes too long is not made up for.
+                if !node.inbox.iter().any(|event| matches!(event, Event::Tick)) {
+                    node.inbox.push_back(Event::Tick);
+                }
+                self.push(TICK_MS, id, Due::Tick);
+            }
+            Due::Event(event) => node.inbox.push_back(event),
+            Due::Read(ticket, permit) => {
+                let answer = read::run(store.db(), &permit)?;
+                self.counts.follower_reads += u64::from(
+                    store.groups().any(|group| group.peer() == permit.peer && group.reign().is_none()),
+                );
+                self.reply(ticket, answer);
+            }
+            Due::Snapshot(batch, frames) => match receive(store, &batch, &frames) {
+                Ok(()) => node.inbox.push_back(Event::Raft(batch)),
+                Err(error) if error.is_no_space() => {}
+                Err(error) => return Err(error),
+            },
+            Due::Install(region, install) => match install.run() {
+                Err(error) if error.is_no_space() => self.push(1000, id, Due::Install(region, install)),
+                result => {
+                    self.counts.snapshots += 1;
+                    node.inbox.push_back(Event::Installed(region, result));
+                }
+            },
+            Due::Synced if !store.persist()? => self.push(200, id, Due::Synced),
+            Due::Synced => {
+                node.syncing = false;
+                let now = node.now(self.time);
+                let store = node.store.as_mut().expect("it lives");
+                let mut out = Outbox::default();
+
+                store.finish(now, &mut out)?;
+                self.send(id, out)?;
+            }
+        }
+        self.turn(id)
+    }
+
+    /// Starts a turn of a store that has something to do, unless one is under way.
+    fn turn(&mut self, id: u64) -> Result<()> {
+        let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };
+        let now = node.now(self.time);
+        let Some(store) = node.store.as_mut().filter(|_| !node.syncing) else { return Ok(()) };
+        if node.inbox.is_empty() && !store.is_busy() {
+            return Ok(());
+        }
+        let mut out = Outbox::default();
+        let level = store.level();
+        for event in node.inbox.drain(..) {
+            store.step(now, event, &mut out)?;
+        }
+        if store.level() > level {
+            self.stage = Some(("an upgrade", id));
+        }
+        for group in store.groups() {
+            let Some(term) = group.reign() else { continue };
+            let new = group.region();
+            let old = self.regions.entry(new.id).or_insert_with(|| new.clone());
+            if (old.version, old.members_version) < (new.version, new.members_version) {
+                let growth = (new.end.is_empty(), &new.end).cmp(&(old.end.is_empty(), &old.end));
+                self.counts.splits += u64::from(growth.is_lt());
+                self.counts.merges += u64::from(growth.is_gt());
+                self.counts.freezes += u64::from(group.is_frozen());
+                self.counts.changes += new.members_version - old.members_version;
+                let is_merge = new.version > old.version;
+                let stage = if growth.is_lt() {
+                    "a split"
+                } else if is_merge {
+                    "a merge"
+                } else {
+                    "a change of members"
+                };
+                self.stage = Some((stage, id));
+                old.clone_from(new);
+            }
+            let leader = *self.leaders.entry((group.region().id, term)).or_insert(id);
+            if leader != id {
+                let region = group.region().id;
+                self.ended.push(format!("region {region} has two leaders in term {term}: {leader} and {id}"));
+            }
+        }
+        store.work(now, &mut out)?;
+        node.syncing = true;
+        let (faults, syncs) = (self.options.faults, store.has_to_persist());
+        let sync_ms = match node.disk {
+            _ if !syncs => 1,
+            Disk::Slow(ms) => ms,
+            _ if self.dice.chance(faults.slow_sync) => {
+                self.counts.slow_syncs += 1;
+                self.dice.below(faults.slow_sync_ms)
+            }
+            _ => 1,
+        };
+        self.send(id, out)?;
+        self.push(sync_ms, id, Due::Synced);
+        Ok(())
+    }
+}
+
+/// Takes the data of a snapshot, as it comes before its message.
+fn receive(store: &Store<MemFs>, batch: &RaftBatch, frames: &[Bytes]) -> Result<()> {
+    let Some(message) = batch.messages.first() else { return Ok(()) };
+    let snapshot = message.message.as_ref().and_then(|message| message.snapshot.as_ref());
+    let file = snapshot.map_or(0, |snapshot| snapshot.file);
+    let mut receive = Receive::new(store.db(), message.to.unwrap_or_default().id, file)?;
+    let mut offset = 0;
+    for frame in frames {
+        receive.piece(offset, frame)?;
+        offset += frame.len() as u64;
+    }
+    receive.finish()
+}

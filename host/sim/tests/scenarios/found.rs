@@ -1,0 +1,12 @@
+//! Storms that once failed, named by their symptoms. `net cluster` appends them.
+//!
+//! A change of the cluster's timing makes another run of the same plan. So a fault that is understood also gets a scenario.
+
+use nokv_sim::storm::Part::{self, *};
+use nokv_sim::storm::Plan;
+
+fn holds(seed: u64, operations: u64, parts: &[Part]) {
+    if let Err(failure) = (Plan { seed, operations, parts: parts.to_vec() }).run() {
+        panic!("{failure}");
+    }
+}

@@ -1,0 +1,50 @@
+//! Scenarios of what a leader has to wait for.
+
+use super::*;
+
+/// The entry of a write is lost on its way, so the round of a later read is confirmed before the write commits.
+pub fn a_read_waits_for_a_write_below_its_timestamp() -> Outcome {
+    let mut lab = Lab::new();
+    let (start, at, leader) = (lab.times(2), lab.times(1), lab.leader(DATA));
+    lab.cut_off(leader);
+    lab.call(leader, DATA, write_of(start, "1", true));
+    lab.0.run(5);
+    lab.0.world.heal();
+    expect(&value(lab.read(leader, at))?, "1")
+}
+
+/// A leader dies before its followers know that a write is committed. The next one must not judge conflicts without it.
+pub fn a_new_leader_applies_before_it_evaluates() -> Outcome {
+    let mut lab = Lab::new();
+    let (first, second, old) = (lab.times(2), lab.times(2), lab.leader(DATA));
+    let last = |lab: &Lab, store| lab.group(store, DATA).map(|group| group.raft().last_index());
+    let before = last(&lab, old);
+    lab.call(old, DATA, write_of(second, "1", false));
+    lab.until("all have the entry", |lab| (1..=3).all(|store| last(lab, store) > before))?;
+    lab.0.world.kill(old);
+    let reign = |lab: &Lab| (1..=3).find_map(|store| Some((store, lab.group(store, DATA)?.reign()?)));
+    lab.until("another one leads", |lab| reign(lab).is_some())?;
+    let (new, time_token) = reign(&lab).expect("it was just there");
+    lab.cut_off(new);
+    let request = Request { time_token, ..lab.request(new, DATA, write_of(first, "2", false)) };
+    let call = lab.0.world.call(new, request);
+    let early = lab.0.world.wait(call, 10);
+    lab.0.world.heal();
+    match early.or_else(|| lab.0.world.wait(call, 1_000)) {
+        Some(Answer::Refusal(_)) => Ok(()),
+        other => Err(format!("a write in conflict was answered {other:?}")),
+    }
+}
+
+/// Timestamps were handed out ahead of the clock. The next leader goes on above them.
+pub fn a_new_leader_hands_out_higher_timestamps() -> Outcome {
+    let mut lab = Lab::new();
+    let (above, old) = (lab.times(1) + (2_500 << 18), lab.leader(CONTROL));
+    let Some(Answer::TimeRange(ahead)) = lab.ask(old, CONTROL, Command::Time(Time { count: 1, above }))
+    else {
+        return Err("no timestamp".to_owned());
+    };
+    lab.0.world.kill(old);
+    let next = lab.times(1);
+    if next > ahead.first { Ok(()) } else { Err(format!("{next} came after {}", ahead.first)) }
+}

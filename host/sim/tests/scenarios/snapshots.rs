@@ -1,0 +1,46 @@
+//! Scenarios of what a snapshot brings, and what it leaves.
+
+use nokv_raftstore::snapshot::Receive;
+
+use super::*;
+
+/// While a store is away, one lock goes and another one comes.
+pub fn a_snapshot_brings_all_rows_and_leaves_no_others() -> Outcome {
+    let mut lab = Lab::new();
+    let (leader, away, start) = (lab.leader(DATA), lab.follower([DATA, CONTROL]), lab.times(1));
+    let lock = |key: &'static str| {
+        Command::Prewrite(Prewrite {
+            start,
+            primary: key.into(),
+            mutations: vec![put(key, "")],
+            ttl_ms: 60_000,
+        })
+    };
+    lab.ask(leader, DATA, lock("\x01a"));
+    lab.0.run(100);
+    lab.cut_off(away);
+    lab.ask(
+        leader,
+        DATA,
+        Command::Rollback(Rollback { start, primary: "\x01a".into(), keys: vec!["\x01a".into()] }),
+    );
+    lab.ask(leader, DATA, lock("\x01b"));
+    lab.0.run(1_500);
+    for _ in 0..8 {
+        lab.client(async |cluster| cluster.write(vec![put(KEY, vec![b'x'; 8000])]).await)?;
+    }
+    let before = lab.0.world.counts().snapshots;
+    lab.0.world.heal();
+    lab.until("a snapshot is installed", |lab| lab.0.world.counts().snapshots > before)?;
+    lab.0.run(500);
+    lab.0.world.unfinished().map(drop)
+}
+
+/// The data of a snapshot arrives, and its message never does.
+pub fn a_snapshot_that_nobody_installs_goes() -> Outcome {
+    let mut lab = Lab::new();
+    let db = lab.0.world.store(2).ok_or("no store")?.db();
+    Receive::new(db, 999, 1).and_then(Receive::finish).map_err(|error| error.to_string())?;
+    lab.0.run(10_000);
+    lab.ends_with("0")
+}
