@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use nokv_db::core::formats::cluster::Version;
 use nokv_db::{CfId, Db, Vfs};
 use nokv_proto::v1::Region;
 use nokv_raftstore::snapshot::Export;
@@ -154,16 +155,26 @@ fn stray_row(store: &Store<MemFs>) -> Result<Option<Row>, String> {
     Ok(None)
 }
 
-/// See [`World::unfinished`]. Do `outcomes` have to go, too?
-pub(crate) fn left_behind(world: &World, outcomes: bool) -> Result<Option<String>, String> {
+/// A version that says "deleted", or is not the only one of its key.
+fn old_version(db: &Db<MemFs>) -> Result<Option<Row>, String> {
+    let all = rows(db, &[CfId::DEFAULT], (&[1], &[]), usize::MAX)?;
+    let deleted = all.iter().find(|(.., value)| matches!(Version::decode(value), Ok(Version::Deleted)));
+    Ok(deleted.or_else(|| all.windows(2).find(|two| two[0].1 == two[1].1)?.last()).cloned())
+}
+
+/// See [`World::unfinished`]. `is_swept`: outcomes and old versions have to go, too.
+pub(crate) fn left_behind(world: &World, is_swept: bool) -> Result<Option<String>, String> {
     if let Some(what) = out_of_shape(world) {
         return Ok(Some(what));
     }
-    let families: &[CfId] = if outcomes { &[CfId::WRITE, CfId::LOCK] } else { &[CfId::LOCK] };
+    let families: &[CfId] = if is_swept { &[CfId::WRITE, CfId::LOCK] } else { &[CfId::LOCK] };
     for store in world.running() {
         let (id, db) = (store.info().id, store.db());
         if let Some(row) = rows(db, families, (&[0], &[]), 1)?.pop().or(stray_row(store)?) {
             return Ok(Some(format!("store {id} still has {}", shown(Some(&row)))));
+        }
+        if is_swept && let Some(row) = old_version(db)? {
+            return Ok(Some(format!("store {id} still has the old version {}", shown(Some(&row)))));
         }
         if let Some(file) = db.engine().fs().list("db/snapshots").unwrap_or_default().pop() {
             return Ok(Some(format!("store {id} still has the file {}", file.name)));

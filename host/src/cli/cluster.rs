@@ -167,6 +167,10 @@ pub struct NodeArgs {
     #[arg(long, value_name = "N", value_parser = RangedU64ValueParser::<usize>::new().range(128 << 20..))]
     pub client_bytes: Option<usize>,
 
+    /// Accept older copies of directories, and the loss of what they lack. Give it to all nodes, for one start
+    #[arg(long)]
+    pub trust_disks: bool,
+
     /// Which clients it lets in.
     #[command(flatten)]
     pub access: AccessArgs,

@@ -62,6 +62,8 @@ pub struct NodeOptions {
     pub max_clients: Option<usize>,
     /// Memory for their requests and answers, at least 128 MiB; `None`: 1 GiB.
     pub client_bytes: Option<usize>,
+    /// Forget how far the disks of the cluster had come. Only for one start of all nodes from copies of different ages.
+    pub trust_disks: bool,
 }
 
 impl NodeOptions {
@@ -90,6 +92,7 @@ impl NodeOptions {
             snapshot_rate: None,
             max_clients: None,
             client_bytes: None,
+            trust_disks: false,
         }
     }
 
@@ -174,6 +177,9 @@ impl Node {
         };
         let known = found.iter().flat_map(|found| found.others.clone());
         let db = Db::open(database(options.database))?;
+        if options.trust_disks {
+            nokv_raftstore::store::trust_disks(&db)?;
+        }
         let seed = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), std::process::id());
         let server = ServerOptions {
             address: options.address,

@@ -500,6 +500,8 @@ impl Group {
                 self.replies
                     .extend(open.into_iter().map(|ticket| (ticket, Reply::Answer(refused(Why::Busy(10))))));
                 self.barrier = Some(self.raft.last_index());
+                // It may have held the deletes of a sweep.
+                self.history = History::default();
                 if let Some(control) = &mut self.control {
                     control.dropped();
                 }

@@ -8,14 +8,15 @@
 //! | before a mark is synced | the one before it, or this one; nobody has heard of this one |
 //! | before a mark of another store is synced | an earlier one: a loss can go unseen, but no sound disk is refused |
 //!
-//! 1. A store that opened below its known mark is not heard, and ends when it is told so.
-//! 2. A mark does not grow before another store has confirmed it, so no number of restarts catches up.
-//! 3. A loss goes unseen only if no store that is asked has heard of anything that was lost.
+//! 1. A store that opened below its known mark is not heard, and ends for good when it is told so.
+//! 2. A mark does not grow before another store has confirmed it, so a store that is alone does not catch up.
+//! 3. A loss goes unseen while the store meets nobody who has heard of anything that was lost.
 //! 4. The record also says how far the tables go, so a whole log does not vouch for a manifest that lost its end.
 
 use std::collections::BTreeMap;
 
-use nokv_db::Seq;
+use nokv_db::{Db, Error, MemIndex, RecordKind, Result, Seq, TypedSection, Vfs};
+use nokv_proto::Message;
 use nokv_proto::v1::{Mark, RaftBatch, StoredMarks};
 
 use crate::planted::{self, Bug};
@@ -78,6 +79,7 @@ impl Marks {
         self.written += u64::from(self.is_confirmed);
         StoredMarks {
             flushed: flushed.0,
+            lost: 0,
             syncs: self.written,
             others: self.others.values().copied().collect(),
         }
@@ -94,4 +96,34 @@ fn lost(told: &Mark, known: &Mark) -> u64 {
         return 0;
     }
     known.syncs.saturating_sub(told.opened)
+}
+
+/// Why a store that has lost so many syncs does not go on.
+pub(super) fn refusal(store: u64, lost: u64) -> Error {
+    Error::InvalidArgument(format!(
+        "the disk of store {store} lacks its last {lost} syncs: it is an older copy, or its log is damaged. Give the store its \
+         newest directory back, or start a new store under a new number"
+    ))
+}
+
+/// Writes a record outside of a turn.
+pub(super) fn write<V: Vfs, I: MemIndex>(db: &Db<V, I>, marks: &StoredMarks) -> Result<()> {
+    let section = TypedSection { kind: RecordKind::RaftState, group: PEER, bytes: &marks.encode_to_vec() };
+    db.wal().append_sections(&[section], true).map(drop)
+}
+
+/// Before a store is opened: makes it forget how far the other disks had come, and that its own was refused. If all stores do
+/// this, a cluster starts from copies of different ages. Acknowledged writes may be missing then.
+///
+/// # Errors
+/// What the database met.
+pub fn trust_disks<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<()> {
+    let mut newest = None;
+    db.wal().replay_all(|peer, _, _, bytes| {
+        if peer == PEER {
+            newest = StoredMarks::decode(bytes).ok();
+        }
+        Ok(())
+    })?;
+    newest.map_or(Ok(()), |marks| write(db, &StoredMarks { others: Vec::new(), lost: 0, ..marks }))
 }

@@ -70,6 +70,7 @@ mod removal;
 mod turn;
 
 pub use self::level::LEVEL;
+pub use self::marks::trust_disks;
 pub use self::removal::Reclaim;
 
 /// How a store is made.

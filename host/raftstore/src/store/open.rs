@@ -143,6 +143,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let mut log = LogUse::default();
         let generations = peers.iter().map(|(state, _)| (peer_of(state), state.generation)).collect();
         let (mut logged, marks) = replay(&db, &generations, &mut log)?;
+        if marks.lost > 0 {
+            return Err(marks::refusal(options.id, marks.lost));
+        }
         if db.engine().flushed_seq().0 < marks.flushed && !planted::is(Bug::LostTablesGoUnseen) {
             return Err(Error::corrupt("the manifest", 0, "it lacks tables that the log has seen"));
         }

@@ -13,9 +13,10 @@ use nokv_db::{Error, MemIndex, Result, Vfs, WriteBatch};
 use nokv_proto::v1::group_message::Note;
 use nokv_proto::v1::{
     GroupMessage, KnownDisk, Peer, PeerState, RaftBatch, RaftMembers, RaftVote, Region, StoreIdentity,
+    StoredMarks,
 };
 
-use super::{Outbox, Store};
+use super::{Outbox, Store, marks};
 use crate::group::raft::{HardState, Place, Raft, Start};
 use crate::group::{Group, Now};
 use crate::planted::{self, Bug};
@@ -45,11 +46,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             )));
         }
         if is_ours && let lost @ 1.. = self.marks.lost(&batch) {
-            return Err(Error::InvalidArgument(format!(
-                "the disk of store {} lacks its last {lost} syncs: it is an older copy, or its log is damaged. Give the store its newest \
-                 directory back, or start a new store under a new number",
-                self.options.id
-            )));
+            // ORDER: at its next start it may meet only stores that know nothing of it.
+            marks::write(&self.db, &StoredMarks { lost, ..self.marks.next(self.db.engine().flushed_seq()) })?;
+            return Err(marks::refusal(self.options.id, lost));
         }
         if !is_ours || !self.joins(batch.cluster)? {
             tracing::warn!(
@@ -140,13 +139,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
             self.coming.insert(region, range);
         }
+        if Raft::asks_for_vote(&raft) && !self.has_witnesses(region, from.store) {
+            return Ok(());
+        }
         if let Some(group) = self.groups.get_mut(&region).filter(|group| group.peer() == to.id) {
-            let is_heard = |peer: &&Peer| peer.store != from.store && self.clocks.contains_key(&peer.store);
-            // With this store and the candidate.
-            let witnesses = || 2 + group.region().peers.iter().filter(is_heard).count();
-            if Raft::asks_for_vote(&raft) && witnesses() * 2 <= group.raft().members().voters.len() {
-                return Ok(());
-            }
             let is_echo = group.raft().is_echo(&raft);
             group.message(raft)?;
             self.awake.insert(region);
@@ -155,6 +151,21 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
         }
         Ok(())
+    }
+
+    /// Was a majority of the voters heard since the start? This store and the candidate count in any case: they may have got their
+    /// votes by entries that are not applied here yet.
+    fn has_witnesses(&self, region: u64, candidate: u64) -> bool {
+        let Some(group) = self.groups.get(&region) else { return false };
+        let members = group.raft().members();
+        [&members.voters, &members.voters_outgoing].into_iter().all(|voters| {
+            let others = group
+                .region()
+                .peers
+                .iter()
+                .filter(|peer| peer.store != candidate && voters.contains(&peer.id));
+            (2 + others.filter(|peer| self.clocks.contains_key(&peer.store)).count()) * 2 > voters.len()
+        })
     }
 
     /// Does this store belong to `cluster`? One that belongs to none does from now on.

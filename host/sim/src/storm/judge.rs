@@ -2,7 +2,7 @@
 
 use super::client::Client;
 use super::{Part, STANDSTILL_MS, Storm, Wrong};
-use crate::history::{is_linearizable, lists};
+use crate::history::{Did, is_linearizable, lists};
 use crate::replicas;
 
 /// After so long, all is tidy. An operator may have left a store that gives everything away.
@@ -83,6 +83,12 @@ impl Storm {
         }
         lists::check(&seen.lists)
             .map_err(|anomaly| ("transactions are not isolated", anomaly.to_string()))?;
+        let is_written = |value: u64| seen.keys.values().flatten().any(|op| op.did == Did::Set(value));
+        if let Some(invented) =
+            seen.fed.iter().find(|(change, value)| !seen.written.contains_key(change) && !is_written(**value))
+        {
+            return Err(("a feed invents a change", format!("{invented:?}")));
+        }
         let mut due = seen.written.iter().take_while(|((commit, _), _)| *commit <= seen.fed_to);
         let missed = due.find(|(change, value)| seen.fed.get(change) != Some(value));
         missed.map_or(Ok(()), |missed| Err(("a feed misses a change", format!("{missed:?}"))))

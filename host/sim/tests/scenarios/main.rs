@@ -24,6 +24,7 @@ scenarios! {
     a_vote_outlives_a_loss_of_power
     an_emptied_disk_makes_no_majority
     an_older_disk_makes_no_majority
+    a_refused_disk_stays_refused_until_all_are_trusted
     an_older_disk_votes_only_before_witnesses
     a_manifest_that_lost_its_end_makes_no_majority
     a_damaged_disk_gives_no_wrong_answer

@@ -2,6 +2,8 @@
 
 use nokv_client::ClusterOptions;
 use nokv_db::core::vfs::{OpenMode, Vfs, VfsFile};
+use nokv_db::{Db, Options};
+use nokv_raftstore::store::trust_disks;
 use nokv_sim::{Dice, WorldOptions};
 use nokv_vfs_mem::MemFs;
 
@@ -69,6 +71,27 @@ pub fn an_older_disk_makes_no_majority() -> Outcome {
     } else {
         Err(format!("answers: {answers:?}, told: {is_told}"))
     }
+}
+
+/// A refusal outlives the process. An operator who has nothing but copies of different ages can lift it.
+pub fn a_refused_disk_stays_refused_until_all_are_trusted() -> Outcome {
+    let mut outage = Outage::new();
+    outage.answers_with(outage.older.kill_clone())?;
+    let (world, refused) = (&mut outage.lab.0.world, outage.disks[1].0);
+    if world.try_start(refused).is_ok() {
+        return Err("it starts again".to_owned());
+    }
+    for store in 1..=3 {
+        let disk = world.copy_disk(store);
+        let options =
+            Options { background_threads: false, wal_segment_bytes: 256 << 10, ..Options::new("db") };
+        let db: Db<MemFs> = Db::open_on(disk.clone(), options).map_err(|error| error.to_string())?;
+        trust_disks(&db).map_err(|error| error.to_string())?;
+        world.replace_disk(store, disk.kill_clone());
+    }
+    // These two are a majority only together.
+    [outage.disks[0].0, refused].into_iter().for_each(|store| world.start(store));
+    if outage.lab.finds_kept()? { Ok(()) } else { Err("the cluster does not answer".to_owned()) }
 }
 
 /// Of five, the candidate knows nothing of what an older disk has lost, and the one who knows cannot reach that store.

@@ -151,6 +151,7 @@ impl<B: Backend> Session<'_, B> {
             snapshot_rate: args.snapshot_rate,
             max_clients: args.max_clients,
             client_bytes: args.client_bytes,
+            trust_disks: args.trust_disks,
             join: args.join.clone(),
             zone: args.zone.clone(),
             history: args.history,
@@ -200,7 +201,8 @@ impl<B: Backend> Session<'_, B> {
         self.out.flush().map_err(|error| Failure::output(&error))?;
         while !must_stop() && !node.has_ended() {
             founder.as_mut().map(Founder::step).transpose().map_err(not_formed)?;
-            std::thread::sleep(LOOK_EVERY);
+            // Each look costs a node that is otherwise idle.
+            std::thread::sleep(5 * LOOK_EVERY);
         }
         node.stop().map_err(|error| node_failure(&dir, &error))
     }

@@ -69,17 +69,23 @@ impl Client {
     /// Follows the changes after `timestamp`, and now and then starts a new feed where the last one stopped.
     pub async fn follow(mut self, timestamp: u64) {
         let mut position = Position::after(timestamp);
-        while self.rest(100).await {
+        while !self.has_followed() {
+            self.rest(100).await;
             if let Err(ClusterError::HistoryGone(_)) = self.follow_from(&mut position).await {
                 return self.notes.count("clients: feeds that fell behind the history");
             }
         }
     }
 
+    fn has_followed(&self) -> bool {
+        let seen = self.notes.seen();
+        seen.is_over && seen.written.last_key_value().is_none_or(|((commit, _), _)| *commit <= seen.fed_to)
+    }
+
     async fn follow_from(&mut self, position: &mut Position) -> Result<()> {
         let span = Span { start: key('k', 0), end: key('k', KEYS), ..Span::default() };
         let mut feed = self.cluster.changes_since(&span, position.clone()).await?;
-        while self.dice.chance(950) && !self.notes.is_over() {
+        while self.dice.chance(950) && !self.has_followed() {
             for change in feed.next().await? {
                 if Position::behind(&change) <= *position {
                     self.notes.wrong("a feed goes back", format!("{} came after {position}", change.commit));
