@@ -11,7 +11,10 @@ pub const ROW_BYTES: usize = 64;
 /// A Raft entry takes no further command from this size on.
 pub const ENTRY_BYTES: usize = 256 << 10;
 /// Committed entries that are applied in one batch, in bytes; one entry always goes.
-pub const APPLY_BYTES: usize = 512 << 10;
+pub const fn apply_bytes(mem_table_bytes: usize) -> usize {
+    // Small rows take several times their bytes in a memtable.
+    if mem_table_bytes < 4 << 20 { mem_table_bytes / 8 } else { 512 << 10 }
+}
 /// Entries of one record of the log.
 pub const RECORD_BYTES: usize = 4 << 20;
 /// What of a group's log may wait to be applied before it takes no more from the leader.

@@ -24,7 +24,7 @@ use nokv_db::{CfId, Db, Error, MemIndex, Result, Snapshot, Version, Vfs, WriteBa
 use nokv_proto::v1::{AppliedState, PeerState, Region, SnapshotEntry, SnapshotHead};
 use nokv_proto::{Bytes, Message};
 
-use crate::limits::PIECE_BYTES;
+use crate::limits::{PIECE_BYTES, apply_bytes};
 use crate::planted::{self, Bug};
 use crate::rows;
 
@@ -32,8 +32,6 @@ use crate::rows;
 const FRAME_HEAD: usize = 8;
 /// Frames of data are a little above [`PIECE_BYTES`], by one entry at most.
 const FRAME_BYTES_MAX: usize = 2 << 30;
-/// Bytes of one batch of an installation.
-const BATCH_BYTES: usize = crate::limits::APPLY_BYTES;
 /// Where received snapshots stand, below the database's directory.
 const FOLDER: &str = "snapshots";
 const ENDING: &str = ".snapshot";
@@ -300,7 +298,7 @@ impl<V: Vfs, I: MemIndex> Install<V, I> {
                 let entry =
                     SnapshotEntry::decode_length_delimited(&mut list).map_err(|_| damaged("an entry"))?;
                 push(&mut batch, &entry).ok_or_else(|| damaged("an entry"))??;
-                if batch.bytes() >= BATCH_BYTES {
+                if batch.bytes() >= apply_bytes(self.db.options().mem_table_bytes) {
                     self.db.apply(std::mem::take(&mut batch))?;
                 }
             }

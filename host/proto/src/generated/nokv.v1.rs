@@ -603,6 +603,9 @@ pub struct StoredMarks {
     /// All writes up to this sequence number were in tables.
     #[prost(uint64, tag = "6")]
     pub flushed: u64,
+    /// Not 0: another store has said that this disk lacks so many syncs. It does not start again.
+    #[prost(uint64, tag = "7")]
+    pub lost: u64,
 }
 /// A step in the life of a region: an entry of its log. See `nokv_formats::cluster`.
 #[derive(Clone, PartialEq, ::prost::Message)]

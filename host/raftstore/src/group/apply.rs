@@ -12,7 +12,7 @@ use nokv_proto::v1::{AppliedState, Epoch, PeerState, RaftEntry, RaftEntryKind, R
 
 use super::raft::Place;
 use super::{Around, Group, Reply};
-use crate::{limits, rows};
+use crate::rows;
 
 /// What a batch of entries holds.
 #[derive(Debug, Clone, PartialEq)]
@@ -39,13 +39,13 @@ impl Group {
     ///
     /// # Errors
     /// [`Error::Corrupt`] for an entry that this release cannot read: the store must not go on.
-    pub fn batch(&mut self, batch: &mut WriteBatch) -> Result<Option<Applying>> {
+    pub fn batch(&mut self, batch: &mut WriteBatch, bytes_max: usize) -> Result<Option<Applying>> {
         self.next_state = None;
         let committed = self.raft.committed();
         if committed <= self.applied.index {
             return Ok(None);
         }
-        let entries = self.raft.entries(self.applied.index + 1, committed, limits::APPLY_BYTES);
+        let entries = self.raft.entries(self.applied.index + 1, committed, bytes_max);
         let (mut last, mut neighbour) = (self.applied, None);
         for entry in &entries {
             last = Place { term: entry.term, index: entry.index };

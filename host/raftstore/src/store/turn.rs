@@ -11,7 +11,7 @@ use nokv_proto::v1::{
 use super::{Outbox, Record, Store, marks};
 use crate::group::raft::{Place, Work};
 use crate::group::{Applying, Group, Neighbour, Now, control};
-use crate::limits::RECORD_BYTES;
+use crate::limits::{RECORD_BYTES, apply_bytes};
 use crate::planted::{self, Bug};
 use crate::region::epoch;
 use crate::rows;
@@ -194,9 +194,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 
     fn apply(&mut self, region: u64, now: Now) -> Result<()> {
-        let mut batch = WriteBatch::new();
+        let (mut batch, bytes_max) = (WriteBatch::new(), apply_bytes(self.db.options().mem_table_bytes));
         while let Some(group) = self.groups.get_mut(&region)
-            && let Some(Applying { last, changes_region, neighbour }) = group.batch(&mut batch)?
+            && let Some(Applying { last, changes_region, neighbour }) = group.batch(&mut batch, bytes_max)?
         {
             let (peer, before, readable_from) =
                 (group.peer(), epoch(group.region()), group.state().readable_from);

@@ -10,3 +10,31 @@ fn holds(seed: u64, operations: u64, parts: &[Part]) {
         panic!("{failure}");
     }
 }
+
+#[test]
+fn a_store_ends_51() {
+    holds(
+        51,
+        2000,
+        &[
+            Lists,
+            Programs,
+            Splits,
+            Merges,
+            LeaderMoves,
+            ReplicaMoves,
+            Drains,
+            Kill,
+            PowerCut,
+            Partition,
+            Bridge,
+            ClockJump,
+            SlowDisk,
+            StalledDisk,
+            FullDisk,
+            Loss,
+            OldBuilds,
+            Backups,
+        ],
+    );
+}
