@@ -95,8 +95,6 @@ bugs! {
     InstallsAreNotFlushed,
     /// A received snapshot that is never installed stays on the disk.
     SnapshotFilesStay,
-    /// The log is cut below what is applied, though that is only in memory.
-    LogGoesBeforeFlush,
     /// A new leader evaluates before it has applied what its predecessor committed.
     NewLeadersServeAtOnce,
     /// A new leader of the control region goes by its clock alone: timestamps fall back.
