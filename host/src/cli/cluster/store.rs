@@ -285,7 +285,7 @@ mod tests {
         let (one, two) = (free().local_addr().expect("its address"), free());
         let (one, at_two) = (one.to_string(), two.local_addr().expect("its address").to_string());
         let open = |addresses: &str| {
-            let clusters = Clusters { refused_for: Duration::from_millis(1) };
+            let clusters = Clusters { refused_for: Duration::from_millis(1), ..Clusters::new(false) };
             clusters.open(Path::new(addresses), Access::Read).map(|store| store.addresses.clone())
         };
         let refused = open(&one).expect_err("nobody is there");
