@@ -5,7 +5,7 @@ use std::fmt;
 use super::Plan;
 
 /// Seeds that a smaller plan is tried with. Any change makes another run of it, so the first one alone would seldom fail again.
-const TRIES: u64 = 3;
+const TRIES: u64 = 10;
 
 /// What did not hold.
 #[derive(Debug, Clone, PartialEq, Eq)]
