@@ -154,8 +154,9 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
 
     fn raft_stats(&self) -> RaftStatsSnapshot {
         let status = self.engine().raft_status();
+        let own = self.inner.stats.regions.read().as_ref().map_or(0, |regions| regions.own_log_groups());
         RaftStatsSnapshot {
-            group_count: signed(status.group_count),
+            group_count: signed(status.group_count.saturating_sub(own)),
             lagging_groups: signed(status.lagging_groups),
             min_log_segment: status.min_log_segment,
             max_log_segment: status.max_log_segment,

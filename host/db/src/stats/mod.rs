@@ -41,6 +41,11 @@ pub use snapshot::{
 pub trait RegionMetrics: Send + Sync {
     /// Regions by state, now. Called for each snapshot of the statistics.
     fn counts(&self) -> RegionStatsSnapshot;
+
+    /// Group ids under which it logs records of its own beside those of any replica. `raft.group_count` leaves them out.
+    fn own_log_groups(&self) -> u64 {
+        0
+    }
 }
 
 /// Where `redis.*` comes from: the front attaches it to [`StatsCollector::set_redis_metrics`].

@@ -15,6 +15,11 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 struct Counts(Mutex<RegionStatsSnapshot>);
 
 impl RegionMetrics for Counts {
+    /// That of the marks.
+    fn own_log_groups(&self) -> u64 {
+        1
+    }
+
     fn counts(&self) -> RegionStatsSnapshot {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
