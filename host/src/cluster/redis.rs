@@ -6,7 +6,7 @@
 //!
 //! 1. What is read between two calls of `begin` is of one snapshot, until something is written: then it is as of that write.
 //! 2. What is acknowledged is on the disks of a majority. So there is nothing to sync.
-//! 3. A flush commits the first [`PIECE_BYTES`] of keys with everything else of its command. Other keys follow, and then what nobody
+//! 3. A flush commits the first `PIECE_BYTES` of keys with everything else of its command. Other keys follow, and then what nobody
 //!    finds without them: a server that dies meanwhile leaves that to the next flush.
 
 use std::collections::{HashMap, HashSet};
