@@ -2,6 +2,7 @@
 // The two ports are servers of one cluster. The script shuts the second one down.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
+import { promisify } from 'node:util';
 import Redis from 'ioredis';
 
 const [host, port, doomedPort] = [process.argv[2], Number(process.argv[3]), Number(process.argv[4])];
@@ -30,6 +31,8 @@ other.disconnect();
 const doomed = new Redis({ host, port: doomedPort, retryStrategy: null });
 await assert.rejects(doomed.shutdown(), /Connection is closed/);
 same(await r.incr('io:0'), 2);
+// It asks for the slots again only if that command met the closing connection.
+await promisify(r.refreshSlotsCache).call(r);
 same(r.nodes('master').map((node) => node.options.port), [port]);
 r.disconnect();
 console.log(`ioredis, cluster mode: ${checks} checks`);
