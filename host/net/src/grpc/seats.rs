@@ -84,27 +84,11 @@ pub(super) struct Seats {
     closing: AtomicUsize,
 }
 
-/// Raises the process's limit of open files towards `wanted`, and gives it.
-#[cfg(unix)]
-fn descriptors(wanted: u64) -> u64 {
-    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-    let limit = getrlimit(Resource::Nofile);
-    let (current, better) =
-        (limit.current.unwrap_or(u64::MAX), wanted.min(limit.maximum.unwrap_or(u64::MAX)));
-    let raise = || setrlimit(Resource::Nofile, Rlimit { current: Some(better), ..limit }).is_ok();
-    if better > current && raise() { better } else { current }
-}
-
-#[cfg(not(unix))]
-const fn descriptors(wanted: u64) -> u64 {
-    wanted
-}
-
 /// Places by class. If descriptors are short, all classes shrink alike, down to a quarter of the descriptors.
 fn places(bounds: Bounds) -> [usize; 3] {
     let counts = [STRANGERS_MIN, bounds.clients.min(1 << 20), STORES_MAX].map(|count| count as u64);
     let (wanted, files) = (counts.iter().sum::<u64>(), bounds.files as u64);
-    let limit = descriptors(wanted.saturating_add(files));
+    let limit = crate::raise_descriptor_limit(wanted.saturating_add(files));
     let room = limit.saturating_sub(files).max(limit / 4).min(wanted);
     let places = counts.map(|count| (count * room / wanted).max(1) as usize);
     if room < wanted {
