@@ -15,6 +15,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::cluster::Cluster;
 use crate::error::{ClusterError, Result};
+use crate::net::Net;
 use crate::options::ClusterOptions;
 use crate::wire::Wire;
 
@@ -23,18 +24,29 @@ mod api;
 /// More of them would wake each other for nothing: they only pass messages on.
 const THREADS: usize = 1;
 
+/// A [`Net`] whose callers can block.
+pub trait BlockingNet: Net {
+    /// Holds up the caller until `work` is done. The jobs of [`Net::spawn`] go on meanwhile.
+    fn block_on<T>(&self, work: impl Future<Output = T>) -> T;
+}
+
 /// A client of a cluster. Clones are the same client; its connections end with the last one.
 ///
 /// It implements [`nokv_db::CoreApi`], so one program runs on a directory or on a cluster. For all that a cluster can do, such as
 /// transactions, see [`Client::cluster`].
-#[derive(Clone)]
-pub struct Client {
-    cluster: Cluster<Wire>,
+pub struct Client<N: Net = Wire> {
+    cluster: Cluster<N>,
     closed: Arc<AtomicBool>,
-    _threads: Arc<Threads>,
+    threads: Arc<Threads>,
 }
 
-impl std::fmt::Debug for Client {
+impl<N: Net> Clone for Client<N> {
+    fn clone(&self) -> Self {
+        Self { cluster: self.cluster.clone(), closed: self.closed.clone(), threads: self.threads.clone() }
+    }
+}
+
+impl<N: Net> std::fmt::Debug for Client<N> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.cluster.fmt(f)
     }
@@ -89,11 +101,18 @@ impl Client {
             .map_err(|error| ClusterError::Invalid(format!("the system gives no threads: {error}")))?;
         let cluster =
             Cluster::new(Wire::with_credentials(runtime.handle().clone(), credentials), addresses, options);
-        Ok(Self { cluster, closed: Arc::default(), _threads: Arc::new(Threads(Some(runtime))) })
+        Ok(Self { cluster, closed: Arc::default(), threads: Arc::new(Threads(Some(runtime))) })
+    }
+}
+
+impl<N: BlockingNet> Client<N> {
+    /// A client on the caller's own network, such as a simulated one. It starts no thread.
+    pub fn on(cluster: Cluster<N>) -> Self {
+        Self { cluster, closed: Arc::default(), threads: Arc::new(Threads(None)) }
     }
 
     /// All that the cluster can do; [`Client::wait`] waits for it.
-    pub const fn cluster(&self) -> &Cluster<Wire> {
+    pub const fn cluster(&self) -> &Cluster<N> {
         &self.cluster
     }
 
@@ -105,26 +124,28 @@ impl Client {
         if self.closed.load(Ordering::Acquire) {
             return Err(ClusterError::Closed);
         }
-        wait(operation)
+        self.cluster.net().block_on(operation)
     }
 
     /// Waits for the last steps of earlier writes, and takes no more operations.
     pub fn close(&self) {
         if !self.closed.swap(true, Ordering::AcqRel) {
-            wait(self.cluster.settle());
+            self.cluster.net().block_on(self.cluster.settle());
         }
     }
 }
 
-fn wait<T>(work: impl Future<Output = T>) -> T {
-    let waker = Waker::from(Arc::new(Awake(std::thread::current())));
-    // In a task of another runtime, its budget would run out: that runtime wakes nobody before this thread goes back to it.
-    let work = tokio::task::unconstrained(work);
-    let (mut work, mut context) = (pin!(work), Context::from_waker(&waker));
-    loop {
-        if let Poll::Ready(result) = work.as_mut().poll(&mut context) {
-            return result;
+impl BlockingNet for Wire {
+    fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
+        let waker = Waker::from(Arc::new(Awake(std::thread::current())));
+        // In a task of another runtime, its budget would run out: that runtime wakes nobody before this thread goes back to it.
+        let work = tokio::task::unconstrained(work);
+        let (mut work, mut context) = (pin!(work), Context::from_waker(&waker));
+        loop {
+            if let Poll::Ready(result) = work.as_mut().poll(&mut context) {
+                return result;
+            }
+            std::thread::park();
         }
-        std::thread::park();
     }
 }

@@ -17,7 +17,7 @@ pub mod space;
 mod wire;
 
 #[cfg(feature = "wire")]
-pub use blocking::Client;
+pub use blocking::{BlockingNet, Client};
 pub use cluster::{Cluster, Feed, Hold, Page, Position, Span, Txn};
 pub use error::{ClusterError, NextStep, Result};
 pub use net::{Job, Net, Unreachable};

@@ -12,11 +12,10 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use nokv_client::space::front::{self, NOTES};
 use nokv_client::space::user_key;
-use nokv_client::{Bytes, Client, ClusterError, Mutation, Net, Span, Txn, Value, Wire};
+use nokv_client::{BlockingNet, Bytes, Client, ClusterError, Mutation, Net, Span, Txn, Value, Wire};
 use nokv_db::core::formats::redis::{SYSTEM_BUILDING, collection_prefix, split_building};
 use nokv_db::stats::RedisMetrics;
 use nokv_db::{Error, Result};
@@ -28,7 +27,7 @@ use nokv_redis::store::backend::{
 use nokv_redis::store::changes::{Changes, DeletedRange};
 use parking_lot::Mutex;
 
-pub(super) use self::evaluator::Commands;
+pub use self::evaluator::Commands;
 use self::hints::Hints;
 use self::lanes::Lanes;
 use self::layout::{Layout, key_of};
@@ -57,31 +56,36 @@ const PAGE_GROWTH: u32 = 8;
 const FULL_MS: u64 = 60_000;
 
 /// The store of a Redis server on a cluster.
-pub struct Gateway {
-    client: Client,
+pub struct Gateway<N: Net = Wire> {
+    client: Client<N>,
     /// The transaction that the next commit ends. It holds back the removal of old versions until [`Cluster::rest`].
-    txn: Mutex<Option<Txn<Wire>>>,
+    txn: Mutex<Option<Txn<N>>>,
     /// Why there is no snapshot: then nothing can be read.
     trouble: Mutex<Option<ClusterError>>,
     /// What is read now: its snapshot, or the last write after that.
     at: AtomicU64,
     /// Expiries that were read ahead, by timestamp and key.
     expiries: Mutex<HashMap<(u64, Bytes), Option<u64>>>,
-    /// The cluster's time less that of this machine.
+    /// The cluster's time less [`Net::now_ms`]. This machine's wall clock plays no part: it may jump.
     ahead_ms: AtomicI64,
     outage: Outage,
     layout: Arc<Layout>,
     /// No collection is moved before this time.
     full_until_ms: AtomicU64,
-    hints: Hints,
-    lanes: Arc<Lanes>,
-    exchange: Exchange,
+    hints: Hints<N>,
+    lanes: Arc<Lanes<N>>,
+    exchange: Exchange<N>,
     /// The counters of the server.
     metrics: Mutex<Option<Arc<dyn RedisMetrics>>>,
 }
 
 /// The values of keys at a timestamp, expired ones included.
-fn read(client: &Client, outage: &Outage, at: u64, keys: &[Bytes]) -> Result<Vec<Option<Value>>> {
+fn read(
+    client: &Client<impl BlockingNet>,
+    outage: &Outage,
+    at: u64,
+    keys: &[Bytes],
+) -> Result<Vec<Option<Value>>> {
     if keys.is_empty() {
         return Ok(Vec::new());
     }
@@ -106,9 +110,9 @@ fn is_flush(range: &DeletedRange) -> bool {
     range.lower.len() <= 1 && range.upper.as_ref().is_none_or(|upper| upper.len() <= 1)
 }
 
-impl Gateway {
+impl<N: BlockingNet> Gateway<N> {
     /// On the cluster of `client`.
-    pub fn new(client: Client) -> Self {
+    pub fn new(client: Client<N>) -> Self {
         let outage = Outage::default();
         let (layout, hints) = (Arc::<Layout>::default(), Hints::new(client.cluster().clone()));
         Self {
@@ -149,10 +153,10 @@ impl Gateway {
         }
     }
 
-    fn begin_txn(&self) -> std::result::Result<Txn<Wire>, ClusterError> {
+    fn begin_txn(&self) -> std::result::Result<Txn<N>, ClusterError> {
         let txn = self.wait(self.client.cluster().begin())?;
-        let own_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
-        self.ahead_ms.store(nokv_client::unix_ms(txn.start()) as i64 - own_ms, Ordering::Relaxed);
+        self.ahead_ms
+            .store(nokv_client::unix_ms(txn.start()) as i64 - self.steady_ms() as i64, Ordering::Relaxed);
         Ok(txn)
     }
 
@@ -180,7 +184,7 @@ impl Gateway {
 
     /// Why a commit failed. Full disks may have refused only the move of a collection, so the command gets a try without that.
     fn refused(&self, error: ClusterError) -> CommitError {
-        let now_ms = self.client.cluster().net().now_ms();
+        let now_ms = self.steady_ms();
         let is_news = matches!(error, ClusterError::DisksFull(_))
             && self.full_until_ms.swap(now_ms + FULL_MS, Ordering::Relaxed) <= now_ms;
         if is_news { CommitError::Conflict } else { failed(error) }
@@ -292,7 +296,7 @@ fn failed(error: ClusterError) -> CommitError {
     }
 }
 
-impl Backend for Gateway {
+impl<N: BlockingNet> Backend for Gateway<N> {
     fn seq(&self) -> u64 {
         self.at.load(Ordering::Relaxed)
     }
@@ -319,8 +323,7 @@ impl Backend for Gateway {
     }
 
     fn is_away(&self, number: u64, key: &[u8]) -> bool {
-        self.layout.is_away(number, key)
-            && self.full_until_ms.load(Ordering::Relaxed) <= self.client.cluster().net().now_ms()
+        self.layout.is_away(number, key) && self.full_until_ms.load(Ordering::Relaxed) <= self.steady_ms()
     }
 
     fn fits(&self, row: &[u8]) -> bool {
@@ -343,8 +346,8 @@ impl Backend for Gateway {
         false
     }
 
-    fn clock_ahead_ms(&self) -> i64 {
-        self.ahead_ms.load(Ordering::Relaxed)
+    fn unix_ms(&self) -> Option<u64> {
+        Some(self.steady_ms().saturating_add_signed(self.ahead_ms.load(Ordering::Relaxed)))
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
@@ -426,7 +429,7 @@ impl Backend for Gateway {
     }
 }
 
-impl Gateway {
+impl<N: BlockingNet> Gateway<N> {
     fn walk(&self, table: Table, span: Span, skip: usize) -> Result<Box<dyn Cursor>> {
         let (client, outage, at) = (self.client.clone(), self.outage.clone(), self.at()?);
         let (mut rest, mut limit) = (Some(span), FIRST_PAGE);
@@ -446,7 +449,11 @@ impl Gateway {
     }
 }
 
-impl Cluster for Gateway {
+impl<N: BlockingNet> Cluster for Gateway<N> {
+    fn steady_ms(&self) -> u64 {
+        self.client.cluster().net().now_ms()
+    }
+
     fn place(&self, space: u8, key: &[u8]) -> Option<Place> {
         let key = key_of(Table::Keys(space), key).ok().filter(|_| self.lanes.are_open())?;
         let region = self.client.cluster().known_region(&key)?;
@@ -466,6 +473,12 @@ impl Cluster for Gateway {
 
     fn rest(&self) {
         *self.txn.lock() = None;
+    }
+
+    fn leave(&self) {
+        if self.outage.check().is_ok() {
+            self.client.cluster().net().block_on(self.hints.drain());
+        }
     }
 
     fn new_expiries(&self) -> Vec<(u8, u64)> {

@@ -30,6 +30,9 @@ pub type Later<T> = Pin<Box<dyn Future<Output = T>>>;
 
 /// What a cluster offers beside its tables.
 pub trait Cluster: Send + Sync {
+    /// Milliseconds since some moment. They never jump.
+    fn steady_ms(&self) -> u64;
+
     /// Where a key of a space is, as far as that is known without asking; `None`: commands on it are not forwarded now.
     fn place(&self, space: u8, key: &[u8]) -> Option<Place>;
 
@@ -38,6 +41,9 @@ pub trait Cluster: Send + Sync {
 
     /// No command is under way: the snapshot of the last one need not be kept.
     fn rest(&self);
+
+    /// The server stops. Waits briefly for what it still has to write.
+    fn leave(&self);
 
     /// An expiry that a leader sets enters the order of expiry a little later. Gives the spaces where some have since the last
     /// call, each with the earliest time.

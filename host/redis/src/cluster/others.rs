@@ -8,7 +8,7 @@
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nokv_core::formats::redis::SPACES;
 
@@ -26,8 +26,6 @@ const ASK_WITHOUT_NEWS: Duration = Duration::from_millis(90);
 const WAITING_AT_ONCE: usize = 32;
 /// How often the expiries of all servers are looked at.
 const EXPIRIES_EVERY: Duration = Duration::from_secs(60);
-/// How long a start waits to hear who is there.
-const BEFORE_SERVING: Duration = Duration::from_secs(2);
 
 /// What a server on a cluster knows beside its own state.
 pub(crate) struct Others {
@@ -39,16 +37,16 @@ pub(crate) struct Others {
     /// `None` while no news arrives.
     cards: Option<Vec<Card>>,
     /// When the store was last asked for each of these; `None`: it is due.
-    spaces_asked: Option<Instant>,
-    waiting_asked: Option<Instant>,
-    expiries_asked: Option<Instant>,
+    spaces_asked: Option<u64>,
+    waiting_asked: Option<u64>,
+    expiries_asked: Option<u64>,
 }
 
 /// Is it time? Then the next period begins.
-fn is_due(last: &mut Option<Instant>, every: Duration) -> bool {
-    let is_due = last.is_none_or(|last| last.elapsed() >= every);
+fn is_due(last: &mut Option<u64>, now_ms: u64, every: Duration) -> bool {
+    let is_due = last.is_none_or(|last| Duration::from_millis(now_ms - last) >= every);
     if is_due {
-        *last = Some(Instant::now());
+        *last = Some(now_ms);
     }
     is_due
 }
@@ -68,9 +66,14 @@ impl Others {
     }
 }
 
-/// Joins the other servers, and takes their news from then on.
-pub(crate) async fn join(shared: Rc<Shared>, cluster: Arc<dyn Cluster>, bound: Option<IpAddr>) {
-    let now = Some(Instant::now());
+/// Joins the other servers, and takes their news from then on. It waits to hear who is there, until `timeout` ends.
+pub(crate) async fn join(
+    shared: Rc<Shared>,
+    cluster: Arc<dyn Cluster>,
+    bound: Option<IpAddr>,
+    timeout: impl Future<Output = ()>,
+) {
+    let now = Some(cluster.steady_ms());
     shared.server.borrow_mut().state.others = Some(Others {
         cluster: cluster.clone(),
         census: Census::default(),
@@ -82,10 +85,12 @@ pub(crate) async fn join(shared: Rc<Shared>, cluster: Arc<dyn Cluster>, bound: O
         expiries_asked: now,
     });
     shared.server.borrow_mut().state.introduce();
-    if let Ok(heard) = tokio::time::timeout(BEFORE_SERVING, cluster.hear()).await {
-        shared.server.borrow_mut().hear(heard);
+    tokio::select! {
+        biased;
+        heard = cluster.hear() => shared.server.borrow_mut().hear(heard),
+        () = timeout => {}
     }
-    tokio::task::spawn_local(async move {
+    shared.clone().spawn(async move {
         loop {
             let heard = cluster.hear().await;
             shared.server.borrow_mut().hear(heard);
@@ -177,7 +182,7 @@ impl Server {
         let is_busy = self.is_busy();
         let Some(others) = self.state.others.as_mut().filter(|_| !is_busy) else { return };
         let period = others.period();
-        if is_due(&mut others.spaces_asked, period)
+        if is_due(&mut others.spaces_asked, others.cluster.steady_ms(), period)
             && let Err(fail) = self.keys.refresh()
         {
             tracing::debug!(error = %fail.line(), "nothing is heard of other servers");
@@ -194,14 +199,15 @@ impl Server {
             .new_expiries()
             .into_iter()
             .for_each(|(space, time)| self.keys.expect_expiry(space, time));
-        if is_due(&mut others.expiries_asked, EXPIRIES_EVERY) {
+        if is_due(&mut others.expiries_asked, others.cluster.steady_ms(), EXPIRIES_EVERY) {
             if self.state.config.active_expire {
                 others.cluster.find_lost_expiries();
             }
             (0..SPACES as u8).for_each(|space| self.keys.expect_expiry(space, 0));
         }
         let (waiting, period) = (&self.state.common.waiting, others.period());
-        let asks = !waiting.is_empty() && is_due(&mut others.waiting_asked, period);
+        let asks =
+            !waiting.is_empty() && is_due(&mut others.waiting_asked, others.cluster.steady_ms(), period);
         if asks {
             waiting.note_some_ready(WAITING_AT_ONCE);
         }

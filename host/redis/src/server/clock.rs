@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use crate::store::backend::Backend;
+
 /// The time, looked at once before what runs together, and once after each command.
 #[derive(Debug)]
 pub struct Clock {
@@ -10,17 +12,29 @@ pub struct Clock {
     unix_ms: u64,
     /// From then to the last look.
     passed: Duration,
+    /// The time of a store that has a clock. It counts instead, and only the store moves it.
+    of_store: Option<u64>,
 }
 
 impl Clock {
     /// Now.
     pub fn now() -> Self {
-        Self { since: Instant::now(), unix_ms: now_ms(), passed: Duration::ZERO }
+        Self { since: Instant::now(), unix_ms: now_ms(), passed: Duration::ZERO, of_store: None }
+    }
+
+    /// Now, by the store's clock if it has one.
+    pub(super) fn of(backend: &dyn Backend) -> Self {
+        Self { of_store: backend.unix_ms(), ..Self::now() }
+    }
+
+    /// A transaction has begun at this time.
+    pub(super) fn follow(&mut self, unix_ms: u64) {
+        self.of_store = self.of_store.and(Some(unix_ms));
     }
 
     /// Before the expiry of any key.
     pub fn before_all() -> Self {
-        Self { since: Instant::now(), unix_ms: 0, passed: Duration::ZERO }
+        Self { since: Instant::now(), unix_ms: 0, passed: Duration::ZERO, of_store: None }
     }
 
     /// The same by a clock that is so much ahead.
@@ -42,7 +56,10 @@ impl Clock {
 
     /// The last look, in Unix milliseconds.
     pub const fn unix_ms(&self) -> u64 {
-        self.unix_ms + self.passed.as_secs() * 1000 + self.passed.subsec_millis() as u64
+        match self.of_store {
+            Some(unix_ms) => unix_ms,
+            None => self.unix_ms + self.passed.as_secs() * 1000 + self.passed.subsec_millis() as u64,
+        }
     }
 }
 

@@ -19,6 +19,7 @@ use super::client::{ClientRef, Close};
 use super::exec::Server;
 use super::pipeline::Pipeline;
 use super::syncer::{Durable, SyncHandle};
+use crate::cluster::Later;
 use crate::resp::request::Parser;
 
 mod forwarding;
@@ -53,17 +54,37 @@ pub(super) async fn told_to_end(client: &ClientRef) {
 /// What connections share.
 pub(crate) struct Shared {
     pub(crate) server: RefCell<Server>,
-    pub(super) sync: SyncHandle,
+    sync: SyncHandle,
+    spawner: Box<dyn Fn(Later<()>)>,
+}
+
+impl Shared {
+    pub(super) fn new(server: Server, sync: SyncHandle, spawner: impl Fn(Later<()>) + 'static) -> Rc<Self> {
+        Rc::new(Self { server: RefCell::new(server), sync, spawner: Box::new(spawner) })
+    }
+
+    /// Runs a task on the server's thread.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + 'static) {
+        (self.spawner)(Box::pin(task));
+    }
 }
 
 /// Serves a client until either side ends it.
 pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     shared: Rc<Shared>,
     client: ClientRef,
-    stream: S,
+    mut stream: S,
 ) {
+    talk(&shared, &client, &mut stream).await;
+    // Whoever goes in peace takes its last replies along.
+    let _ = tokio::time::timeout(GOODBYE, stream.shutdown()).await;
+    shared.server.borrow_mut().forget(&client);
+}
+
+/// Answers requests until the connection is to end.
+pub(super) async fn talk(shared: &Rc<Shared>, client: &ClientRef, stream: impl AsyncRead + AsyncWrite) {
     let (mut reader, mut writer) = tokio::io::split(stream);
-    let mut link = Link::new(&shared, &client);
+    let mut link = Link::new(shared, client);
     let mut durable = shared.sync.watch();
     let wake = client.borrow().wake.clone();
     loop {
@@ -94,22 +115,20 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
         let until = client.borrow().blocked.as_ref().and_then(|blocked| blocked.until);
         link.make_room();
         tokio::select! {
+            biased;
+            () = sleep_until(until) => {
+                shared.server.borrow_mut().state.stop_waiting(client, None);
+            }
             read = read_next(&mut reader, &mut link.input) => {
                 if !link.has_read(read) {
                     break;
                 }
             }
             () = wake.notified() => {}
-            () = sleep_until(until) => {
-                shared.server.borrow_mut().state.stop_waiting(&client, None);
-            }
         }
     }
     // It waits for nothing any more, while its goodbye may take a while.
     client.borrow_mut().end(Close::Now);
-    // Whoever goes in peace takes its last replies along.
-    let _ = tokio::time::timeout(GOODBYE, writer.shutdown()).await;
-    shared.server.borrow_mut().forget(&client);
 }
 
 /// Reads into the room that `input` has; without any, a few bytes.

@@ -253,6 +253,7 @@ impl Server {
     pub(crate) fn begin(&mut self) {
         debug_assert!(!self.is_busy(), "a script's transaction is open");
         self.keys.begin(self.clock.unix_ms());
+        self.clock.follow(self.keys.now());
         let listened = self.state.listened();
         self.keys.note_own(self.state.is_replica());
         let feeds_replicas = self.state.feeds_replicas();

@@ -42,6 +42,8 @@ const EXPIRE_AT_ONCE: usize = 128;
 pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How long a client may take until its connection is encrypted.
 const HANDSHAKE: Duration = Duration::from_secs(10);
+/// How long a start waits to hear which other servers there are.
+const BEFORE_SERVING: Duration = Duration::from_secs(2);
 /// How long clients may take to read their last replies when the server ends.
 const GOODBYE: Duration = Duration::from_secs(1);
 
@@ -197,13 +199,19 @@ impl Bound {
         backend.attach(state.shared.clone());
         state.recall_master(&mut keys)?;
         state.scripts.libraries.restore(backend.as_ref())?;
-        let clock = Clock::now().ahead_by(backend.clock_ahead_ms());
+        let clock = Clock::of(&*backend);
         let server = Server { keys, state, clock };
-        let shared = Rc::new(Shared { server: RefCell::new(server), sync: syncer.handle() });
+        let shared = Shared::new(server, syncer.handle(), |task| drop(tokio::task::spawn_local(task)));
         // Before anybody is served.
         if let Some(cluster) = backend.clone().cluster() {
             let bound = self.listeners.iter().chain(&self.encrypted).find_map(|l| l.local_addr().ok());
-            others::join(shared.clone(), cluster, bound.map(|at| at.ip())).await;
+            others::join(
+                shared.clone(),
+                cluster,
+                bound.map(|at| at.ip()),
+                tokio::time::sleep(BEFORE_SERVING),
+            )
+            .await;
         }
         if let Some(name) = to_load {
             tokio::task::spawn_local(follow::load_at_start(shared.clone(), name));
@@ -384,11 +392,11 @@ impl Server {
 
     /// The clock of the store counts: all who use it agree on what has expired.
     pub(crate) fn look_at_clock(&mut self) {
-        self.clock = Clock::now().ahead_by(self.keys.txn().backend().clock_ahead_ms());
+        self.clock = Clock::of(self.keys.txn().backend().as_ref());
     }
 
     /// Takes some keys out whose time has come; true if there are no more, or if it cannot be done now.
-    fn expire_some(&mut self) -> bool {
+    pub(super) fn expire_some(&mut self) -> bool {
         self.state.look_for_watches();
         self.look_at_clock();
         let is_done = self.expire_due(EXPIRE_AT_ONCE).unwrap_or_else(|fail| {
@@ -419,8 +427,11 @@ impl Server {
         }
     }
 
-    /// Notes the counts of keys, for the next start.
+    /// Makes the last writes, such as the counts of keys for the next start.
     pub(crate) fn finish(&mut self) {
+        if let Some(others) = &self.state.others {
+            others.cluster.leave();
+        }
         // ORDER: the counts are the last write, and the one before it is this.
         self.note_size();
         if self.keys.close(now_ms()).is_err() {

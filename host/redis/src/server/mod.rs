@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! listen      accepts connections, the clock's ticks, the end
+//! driven      the same for a simulator, which brings streams, tasks and ticks
 //!   connection  one client: bytes in, requests to `exec`, bytes out
 //!     exec        one request: run it, commit, answer
 //!       access      may it run
@@ -19,6 +20,8 @@ pub(crate) mod connection;
 pub mod cursors;
 pub mod descriptors;
 pub mod diagnosis;
+#[doc(hidden)]
+pub mod driven;
 pub mod exec;
 mod expiring;
 pub mod held;

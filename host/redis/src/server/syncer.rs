@@ -44,6 +44,11 @@ pub struct SyncHandle {
 }
 
 impl SyncHandle {
+    /// For a store whose commits are all durable. It has no thread.
+    pub(super) fn needless() -> Self {
+        Self { ask: channel().0, durable: watch::channel(Durable { seq: u64::MAX, ..Durable::default() }).1 }
+    }
+
     /// Asks for a sync.
     pub fn now(&self) {
         // The thread is gone only when the server ends, which syncs.

@@ -157,9 +157,9 @@ pub trait Backend: Send + Sync {
         true
     }
 
-    /// How far its time is ahead of this machine's clock, in milliseconds.
-    fn clock_ahead_ms(&self) -> i64 {
-        0
+    /// The time in Unix milliseconds, if it has a clock of its own. Right after [`Backend::begin`] it is that of the snapshot.
+    fn unix_ms(&self) -> Option<u64> {
+        None
     }
 
     /// The entry of `key`, also one that expired: whoever reads knows what time it is. See [`Backend::keep_expired_from`].

@@ -222,9 +222,8 @@ impl Keyspace {
         self.spaces_now.iter().position(|s| *s == space).unwrap_or(0) as u8
     }
 
-    /// Starts a transaction at `now`. What another one left uncommitted is forgotten.
+    /// Starts a transaction at `now`, unless the store has a clock. What another one left uncommitted is forgotten.
     pub fn begin(&mut self, now: u64) {
-        self.now = now;
         self.effects.clear();
         self.spaces_now = self.spaces;
         self.starts(false);
@@ -235,6 +234,7 @@ impl Keyspace {
         let _ = self.builds.sweep(self.txn.backend().as_ref());
         self.ranks.begin();
         self.txn.begin();
+        self.now = self.txn.backend().unix_ms().unwrap_or(now);
         // Nothing was written under a number that is none.
         let _ = self.numbers.check();
     }

@@ -1,7 +1,7 @@
 //! Redis keys on their way into an embedded database, where no row is attached.
 
 use nokv_client::space::front::{ELEMENTS, EXPIRIES, SCORES, SYSTEM};
-use nokv_client::{Bytes, Client, Pair, Span};
+use nokv_client::{BlockingNet, Bytes, Client, Pair, Span};
 use nokv_core::formats::redis::{self, Head, Kind, SYSTEM_BUILDING};
 use nokv_proto::attached;
 
@@ -13,7 +13,7 @@ const NUMBER_IN_HEAD: usize = 8;
 const NUMBER_IN_EXPIRY: usize = 1;
 
 /// Could rows be attached, or values be homed, at this timestamp?
-pub(super) fn has_fence(client: &Client, at: u64) -> super::Result<bool> {
+pub(super) fn has_fence(client: &Client<impl BlockingNet>, at: u64) -> super::Result<bool> {
     let fence = client.wait(client.cluster().get_many_at(at, &[attached::FENCE.into()]))?;
     Ok(fence.iter().any(Option::is_some))
 }

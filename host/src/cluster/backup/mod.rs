@@ -8,7 +8,7 @@
 //! detach             the rows of Redis keys in an export
 //! ```
 
-use nokv_client::{Client, ClusterError, Pair, Span};
+use nokv_client::{BlockingNet, Client, ClusterError, Pair, Span};
 use nokv_core::vfs::{Vfs, VfsFile, join};
 
 use crate::{Error, StdFs};
@@ -105,7 +105,12 @@ impl<V: Vfs> Backups<V> {
 }
 
 /// Visits the pairs of a range at a timestamp. Expired ones are among them: the Redis server has rows that refer to them.
-fn scan(client: &Client, at: u64, span: Span, mut visit: impl FnMut(Pair) -> Result<()>) -> Result<()> {
+fn scan(
+    client: &Client<impl BlockingNet>,
+    at: u64,
+    span: Span,
+    mut visit: impl FnMut(Pair) -> Result<()>,
+) -> Result<()> {
     let start = span.start.clone().max(nokv_client::space::FIRST_KEY);
     let mut rest = Some(Span { start, with_expired: true, ..span });
     while let Some(span) = rest {

@@ -12,7 +12,7 @@
 
 use futures_util::future::try_join_all;
 use nokv_client::space::{RESTORE_MARK, describe};
-use nokv_client::{Bytes, Client, ClusterError, Mutation, NextStep, Span, delete, put};
+use nokv_client::{BlockingNet, Bytes, Client, ClusterError, Mutation, NextStep, Span, delete, put};
 use nokv_core::vfs::Vfs;
 
 use super::families::is_server_note;
@@ -31,7 +31,7 @@ const RETRIES: usize = 16;
 ///
 /// # Errors
 /// What the cluster met.
-pub fn is_being_restored(client: &Client) -> nokv_client::Result<bool> {
+pub fn is_being_restored(client: &Client<impl BlockingNet>) -> nokv_client::Result<bool> {
     Ok(client.wait(client.cluster().get(RESTORE_MARK))?.is_some())
 }
 
@@ -40,13 +40,13 @@ fn unfinished(mark: &[u8]) -> BackupError {
 }
 
 /// Refuses a snapshot that shows a part of a backup.
-pub(super) fn check_whole(client: &Client, at: u64) -> Result<()> {
+pub(super) fn check_whole(client: &Client<impl BlockingNet>, at: u64) -> Result<()> {
     let mark = client.wait(client.cluster().get_many_at(at, &[RESTORE_MARK]))?.pop().flatten();
     mark.map_or(Ok(()), |mark| Err(unfinished(&mark.value)))
 }
 
 /// Step b. It is a transaction, so that only one of two different restores begins. Gives the id of the run.
-fn claim(client: &Client, backup: &Backup) -> Result<u64> {
+fn claim(client: &Client<impl BlockingNet>, backup: &Backup) -> Result<u64> {
     let name = Bytes::from(format!("backup {} (timestamp {})", backup.number, backup.timestamp));
     let mut txn = client.wait(client.cluster().begin())?;
     match client.wait(txn.get(RESTORE_MARK))? {
@@ -65,7 +65,11 @@ fn claim(client: &Client, backup: &Backup) -> Result<u64> {
 }
 
 /// Writes a batch, unless another run has taken over: then it gives false.
-async fn write_batch(client: &Client, run: u64, batch: Vec<Mutation>) -> nokv_client::Result<bool> {
+async fn write_batch(
+    client: &Client<impl BlockingNet>,
+    run: u64,
+    batch: Vec<Mutation>,
+) -> nokv_client::Result<bool> {
     let is_rivalry = |error: &ClusterError| {
         error.next_step() == NextStep::BeginAgain || matches!(error, ClusterError::Locked { .. })
     };
@@ -83,7 +87,7 @@ async fn write_batch(client: &Client, run: u64, batch: Vec<Mutation>) -> nokv_cl
     }
 }
 
-fn write(client: &Client, run: u64, batches: Vec<Vec<Mutation>>) -> Result<()> {
+fn write(client: &Client<impl BlockingNet>, run: u64, batches: Vec<Vec<Mutation>>) -> Result<()> {
     let written =
         client.wait(try_join_all(batches.into_iter().map(|batch| write_batch(client, run, batch))))?;
     if written.contains(&false) { Err(BackupError::TakenOver) } else { Ok(()) }
@@ -105,7 +109,12 @@ impl<V: Vfs> Backups<V> {
     ///
     /// # Errors
     /// [`BackupError`]. If writing had begun, [`is_being_restored`] says so: repeat the call.
-    pub fn restore(&self, client: &Client, number: Option<u64>, progress: Progress<'_>) -> Result<Backup> {
+    pub fn restore(
+        &self,
+        client: &Client<impl BlockingNet>,
+        number: Option<u64>,
+        progress: Progress<'_>,
+    ) -> Result<Backup> {
         let backup = self.verify(number, &mut |_| {})?;
         if backup.format == FORMAT_ATTACHED {
             client.wait(client.cluster().allow_attached())?;

@@ -8,7 +8,7 @@
 //! | a. the tables, synced with their directory | files that no manifest names: the next backup removes them |
 //! | b. the manifest, by a rename | a finished backup |
 
-use nokv_client::{Client, Pair, Span};
+use nokv_client::{BlockingNet, Client, Pair, Span};
 use nokv_core::vfs::{Vfs, join};
 
 use super::detach::has_fence;
@@ -26,7 +26,7 @@ impl<V: Vfs> Backups<V> {
     ///
     /// # Errors
     /// [`BackupError`]. Earlier backups stay as they are, and the call can be repeated.
-    pub fn take(&self, client: &Client, progress: Progress<'_>) -> Result<Backup> {
+    pub fn take(&self, client: &Client<impl BlockingNet>, progress: Progress<'_>) -> Result<Backup> {
         self.add(client, false, progress)
     }
 
@@ -34,11 +34,16 @@ impl<V: Vfs> Backups<V> {
     ///
     /// # Errors
     /// As [`Backups::take`].
-    pub fn take_full(&self, client: &Client, progress: Progress<'_>) -> Result<Backup> {
+    pub fn take_full(&self, client: &Client<impl BlockingNet>, progress: Progress<'_>) -> Result<Backup> {
         self.add(client, true, progress)
     }
 
-    fn add(&self, client: &Client, is_full: bool, progress: Progress<'_>) -> Result<Backup> {
+    fn add(
+        &self,
+        client: &Client<impl BlockingNet>,
+        is_full: bool,
+        progress: Progress<'_>,
+    ) -> Result<Backup> {
         create_dir(&self.fs, &self.dir)?;
         let _lock = lock(&self.fs, &self.dir)?;
         let at = client.wait(client.cluster().timestamps(1))?;
@@ -71,7 +76,7 @@ impl<V: Vfs> Backups<V> {
 
     fn write_difference(
         &self,
-        client: &Client,
+        client: &Client<impl BlockingNet>,
         backup: Backup,
         mut before: Content<'_, V>,
         progress: Progress<'_>,

@@ -31,7 +31,7 @@ thread_local! {
 
 /// Runs the programs of Redis servers.
 #[derive(Debug)]
-pub(in crate::cluster) struct Commands;
+pub struct Commands;
 
 impl Evaluator for Commands {
     fn run(&self, program: &Bytes, start: u64, rows: ProgramRows) -> Option<(ProgramRows, Bytes)> {

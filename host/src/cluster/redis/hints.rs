@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use nokv_client::space::front::EXPIRIES;
-use nokv_client::{Bytes, Cluster, ClusterError, Mutation, MutationKind, Net, Pair, Span, Wire, delete, put};
+use nokv_client::{Bytes, Cluster, ClusterError, Mutation, MutationKind, Net, Pair, Span, delete, put};
 use nokv_db::Result;
 use nokv_db::core::formats::redis::split_expiry_key;
 use nokv_proto::attached;
@@ -33,6 +33,8 @@ const WRITE_BYTES: usize = 512 << 10;
 /// The pause after a write that had room for more, and after one that failed.
 const GATHER_MS: u64 = 20;
 const RETRY_MS: u64 = 1000;
+/// How long a server that stops waits for its hints.
+const DRAIN_MS: u64 = 2000;
 
 #[derive(Default)]
 struct Queue {
@@ -78,14 +80,19 @@ impl Queue {
 }
 
 /// See the module.
-#[derive(Clone)]
-pub(super) struct Hints {
-    cluster: Cluster<Wire>,
+pub(super) struct Hints<N: Net> {
+    cluster: Cluster<N>,
     queue: Arc<Mutex<Queue>>,
 }
 
-impl Hints {
-    pub(super) fn new(cluster: Cluster<Wire>) -> Self {
+impl<N: Net> Clone for Hints<N> {
+    fn clone(&self) -> Self {
+        Self { cluster: self.cluster.clone(), queue: self.queue.clone() }
+    }
+}
+
+impl<N: Net> Hints<N> {
+    pub(super) fn new(cluster: Cluster<N>) -> Self {
         Self { cluster, queue: Arc::default() }
     }
 
@@ -113,6 +120,15 @@ impl Hints {
     /// The spaces that got hints since the last call, each with the earliest time.
     pub(super) fn take_written(&self) -> Vec<(u8, u64)> {
         std::mem::take(&mut self.queue.lock().written).into_iter().collect()
+    }
+
+    /// Waits until all hints are written, for [`DRAIN_MS`] at most.
+    pub(super) async fn drain(&self) {
+        let net = self.cluster.net();
+        let end_ms = net.now_ms() + DRAIN_MS;
+        while !self.queue.lock().wanted.is_empty() && net.now_ms() < end_ms {
+            net.sleep(GATHER_MS).await;
+        }
     }
 
     async fn write(self) {

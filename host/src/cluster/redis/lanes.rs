@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use nokv_client::{Bytes, Client, Net};
+use nokv_client::{BlockingNet, Bytes, Client, Net};
 use nokv_db::{Error, Result};
 use nokv_proto::Message;
 use nokv_proto::v1::{Lock, RedisBatch, RedisProgram, RedisReport, RedisReports};
@@ -48,17 +48,17 @@ struct Lane {
 }
 
 /// See the module.
-pub(super) struct Lanes {
-    client: Client,
+pub(super) struct Lanes<N: Net> {
+    client: Client<N>,
     outage: Outage,
     layout: Arc<Layout>,
-    hints: Hints,
+    hints: Hints<N>,
     lanes: Mutex<BTreeMap<Name, Lane>>,
     paused_until_ms: AtomicU64,
 }
 
-impl Lanes {
-    pub(super) fn new(client: Client, outage: Outage, layout: Arc<Layout>, hints: Hints) -> Arc<Self> {
+impl<N: BlockingNet> Lanes<N> {
+    pub(super) fn new(client: Client<N>, outage: Outage, layout: Arc<Layout>, hints: Hints<N>) -> Arc<Self> {
         Arc::new(Self {
             client,
             outage,
@@ -153,7 +153,7 @@ impl Lanes {
         let commands = batches.iter().map(|batch| batch.commands.len() as u32).sum();
         let program = RedisProgram { batches, attaches: self.layout.attaches() }.encode_to_vec().into();
         let ran = cluster.run(key, program, writes, if writes { commands } else { 0 }).await;
-        let Some(reply) = ran.inspect_err(|error| self.outage.note(error, &self.client))? else {
+        let Some(reply) = ran.inspect_err(|error| self.outage.note(error, cluster))? else {
             self.paused_until_ms.store(cluster.net().now_ms() + PAUSE_MS, Ordering::Relaxed);
             return Ok(vec![RedisReport { declined: true, ..RedisReport::default() }; count]);
         };

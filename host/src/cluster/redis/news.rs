@@ -11,7 +11,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use futures_util::future::{Either, select};
-use nokv_client::{Bytes, Cluster, ClusterError, Net, Wire};
+use nokv_client::{Bytes, Cluster, ClusterError, Net};
 use nokv_proto::attached;
 use nokv_proto::v1::{self, Listen, Member, Notice, Post};
 use nokv_redis::cluster::{Card, Heard, Later, News};
@@ -85,8 +85,8 @@ impl Outbox {
 }
 
 /// What the server and the tasks that post and listen share.
-struct Shared {
-    cluster: Cluster<Wire>,
+struct Shared<N: Net> {
+    cluster: Cluster<N>,
     id: u64,
     layout: Arc<Layout>,
     outbox: Mutex<Outbox>,
@@ -97,13 +97,13 @@ struct Shared {
 }
 
 /// See the module.
-pub(super) struct Exchange {
-    shared: Arc<Shared>,
+pub(super) struct Exchange<N: Net> {
+    shared: Arc<Shared<N>>,
     answers: Arc<tokio::sync::Mutex<mpsc::Receiver<Heard>>>,
 }
 
-impl Exchange {
-    pub(super) fn new(cluster: Cluster<Wire>, layout: Arc<Layout>) -> Self {
+impl<N: Net> Exchange<N> {
+    pub(super) fn new(cluster: Cluster<N>, layout: Arc<Layout>) -> Self {
         let (id, (answers, receiver)) = (cluster.net().random(), mpsc::channel(ANSWERS_MAX));
         let (outbox, card, card_changed) = Default::default();
         let shared = Arc::new(Shared { cluster, id, layout, outbox, card, card_changed, answers });
@@ -157,7 +157,7 @@ impl Exchange {
     }
 }
 
-impl Shared {
+impl<N: Net> Shared<N> {
     fn start_posting(self: &Arc<Self>, outbox: &mut Outbox) {
         if !outbox.waiting.is_empty() && !std::mem::replace(&mut outbox.is_posting, true) {
             self.cluster.net().spawn(Box::pin(self.clone().post()));

@@ -1,15 +1,13 @@
 //! Whether the cluster answers. While it does not, commands fail at once: a server that let each of them wait for its deadline
 //! would answer nobody, not even a PING.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "a thread of its own looks again")]
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use nokv_client::{Client, ClusterError, NextStep};
+use nokv_client::{BlockingNet, Client, Cluster, ClusterError, Net, NextStep};
 use parking_lot::Mutex;
 
 /// Between two looks.
-const PAUSE: Duration = Duration::from_millis(200);
+const PAUSE_MS: u64 = 200;
 
 /// See the module.
 #[derive(Clone, Default)]
@@ -19,11 +17,11 @@ impl Outage {
     /// Waits for an operation, unless the cluster is known to answer none.
     pub(super) fn wait<T>(
         &self,
-        client: &Client,
+        client: &Client<impl BlockingNet>,
         operation: impl Future<Output = Result<T, ClusterError>>,
     ) -> Result<T, ClusterError> {
         self.check()?;
-        client.wait(operation).inspect_err(|error| self.note(error, client))
+        client.wait(operation).inspect_err(|error| self.note(error, client.cluster()))
     }
 
     /// Fails while the cluster is known to answer nothing.
@@ -31,10 +29,11 @@ impl Outage {
         self.0.lock().clone().map_or(Ok(()), Err)
     }
 
-    /// Looks at an error of an operation. If the cluster did not answer it, a thread asks until it does.
-    pub(super) fn note(&self, error: &ClusterError, client: &Client) {
+    /// Looks at an error of an operation. If the cluster did not answer it, a task asks until it does.
+    pub(super) fn note(&self, error: &ClusterError, cluster: &Cluster<impl Net>) {
         let is_silent = match error {
-            ClusterError::OutcomeUnknown { why, .. } => !matches!(**why, ClusterError::DisksFull(_)),
+            // The commands that fail at once are not sent, so their outcome is known.
+            ClusterError::OutcomeUnknown { why, .. } => return self.note(why, cluster),
             // Others hold a key, or a store has too much to do or no room: it answers.
             ClusterError::Locked { .. } | ClusterError::Busy(_) | ClusterError::DisksFull(_) => false,
             other => other.next_step() == NextStep::TryAgain,
@@ -42,20 +41,16 @@ impl Outage {
         if !is_silent || self.0.lock().replace(error.clone()).is_some() {
             return;
         }
-        let (cause, asker) = (Arc::downgrade(&self.0), client.clone());
-        let ask = move || {
+        let (cause, asker) = (Arc::downgrade(&self.0), cluster.clone());
+        cluster.net().spawn(Box::pin(async move {
             while let Some(cause) = cause.upgrade() {
-                match asker.wait(asker.cluster().begin()) {
-                    Ok(_) | Err(ClusterError::Closed) => return *cause.lock() = None,
+                match asker.timestamps(1).await {
+                    Ok(_) => return *cause.lock() = None,
                     Err(error) => *cause.lock() = Some(error),
                 }
                 drop(cause);
-                std::thread::sleep(PAUSE);
+                asker.net().sleep(PAUSE_MS).await;
             }
-        };
-        if std::thread::Builder::new().name("nokv-redis-ask".to_owned()).spawn(ask).is_err() {
-            // The next command asks.
-            *self.0.lock() = None;
-        }
+        }));
     }
 }

@@ -94,7 +94,7 @@ impl Link<'_> {
         let resume = self.forwarding.sent.insert(Resume::default()).clone();
         let (shared, client, end, since) =
             (self.shared.clone(), self.client.clone(), self.taken, Instant::now());
-        tokio::task::spawn_local(async move {
+        self.shared.spawn(async move {
             let report = report.await;
             let (done, is_declined) =
                 shared.server.borrow_mut().take_report(&client, &commands, report, since.elapsed());

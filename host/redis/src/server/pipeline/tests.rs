@@ -1,6 +1,5 @@
 //! Pipelines are answered as single commands are, and share a commit.
 
-use std::cell::RefCell;
 use std::rc::Rc;
 
 use nokv_vfs_mem::MemFs;
@@ -30,8 +29,8 @@ impl Pipes {
         bench.server.expire_due(1).expect("no keys");
         let backend = bench.server.keys.txn().backend().clone();
         let syncer = Syncer::start(backend, SyncPolicy::No).expect("a thread");
-        let shared = Shared { server: RefCell::new(bench.server), sync: syncer.handle() };
-        Self { shared: Rc::new(shared), client: bench.client, _syncer: syncer }
+        let shared = Shared::new(bench.server, syncer.handle(), drop);
+        Self { shared, client: bench.client, _syncer: syncer }
     }
 
     /// All lines arrive at once; gives the replies.

@@ -1,0 +1,80 @@
+//! A server on a cluster without sockets, threads or timers. Its caller brings streams, runs its tasks and gives it ticks.
+//!
+//! Who may call it: simulators. Connections and commands run the same code as under [`super::listen`].
+//!
+//! 1. What it asks of the cluster follows from these calls and the backend alone, unless a command draws random numbers.
+//! 2. Commands that need a thread or a timeout of their own must not be sent: saving, replication, counting keys, timed blocking.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use super::client::{Client, ClientRef};
+use super::connection::{Shared, talk};
+use super::exec::{Clock, Server};
+use super::listen::ServeError;
+use super::state::{Counters, State};
+use super::syncer::SyncHandle;
+use crate::cluster::{Later, others};
+use crate::config::Config;
+use crate::store::backend::Backend;
+use crate::store::keyspace::Keyspace;
+
+/// See the module.
+pub struct Driven(Rc<Shared>);
+
+impl Driven {
+    /// Starts with the default settings. It waits for news of other servers until `timeout` ends.
+    ///
+    /// # Errors
+    /// The backend is no cluster, or cannot be read.
+    pub async fn start(
+        backend: Arc<dyn Backend>,
+        spawn: impl Fn(Later<()>) + 'static,
+        timeout: impl Future<Output = ()>,
+    ) -> Result<Self, ServeError> {
+        let cluster = backend
+            .clone()
+            .cluster()
+            .ok_or_else(|| ServeError::Store("the store is no cluster".to_owned()))?;
+        let keys = Keyspace::open(backend.clone(), 0)?;
+        let state = State::new(Config::default()).map_err(ServeError::Store)?;
+        let shared =
+            Shared::new(Server { keys, state, clock: Clock::of(&*backend) }, SyncHandle::needless(), spawn);
+        others::join(shared.clone(), cluster, None, timeout).await;
+        Ok(Self(shared))
+    }
+
+    /// Serves a client in a task.
+    pub fn accept(&self, stream: impl AsyncRead + AsyncWrite + 'static) {
+        let state = &mut self.0.server.borrow_mut().state;
+        let id = state.next_client();
+        let mut client = Client::new(id, String::new(), String::new(), state.common.clone());
+        client.user = state.acl.at_start();
+        let (shared, client) = (self.0.clone(), ClientRef::new(client.into()));
+        state.clients.insert(id, client.clone());
+        self.0.spawn(async move {
+            talk(&shared, &client, stream).await;
+            shared.server.borrow_mut().forget(&client);
+        });
+    }
+
+    /// Does what is due in the cluster. Call it ten times a second.
+    pub fn tick(&self) {
+        let mut server = self.0.server.borrow_mut();
+        server.look_at_clock();
+        server.look_at_others();
+        server.expire_some();
+    }
+
+    /// Makes the last writes of an orderly stop.
+    pub fn finish(&self) {
+        self.0.server.borrow_mut().finish();
+    }
+
+    /// The counters since the last call.
+    pub fn take_counters(&self) -> Counters {
+        std::mem::take(&mut self.0.server.borrow_mut().state.counters)
+    }
+}
