@@ -14,6 +14,7 @@ mod records;
 mod redis;
 #[cfg(feature = "tls")]
 mod security;
+mod simulated;
 mod snapshots;
 mod start;
 mod streams;

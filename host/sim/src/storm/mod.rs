@@ -27,6 +27,7 @@ use crate::world::{World, WorldOptions};
 
 mod client;
 mod failure;
+mod guests;
 mod judge;
 mod notes;
 mod plan;
@@ -34,6 +35,7 @@ mod tally;
 mod troubles;
 
 pub use self::failure::Failure;
+pub use self::guests::{Guests, Visit};
 pub use self::plan::{Part, Plan};
 pub use self::tally::Tally;
 
@@ -65,12 +67,17 @@ impl Plan {
     /// # Errors
     /// What did not hold.
     pub fn run(&self) -> Result<Report, Failure> {
+        self.host(None)
+    }
+
+    fn host(&self, guests: Option<&dyn Guests>) -> Result<Report, Failure> {
         let mut dice = Dice::new(self.seed);
-        let world = self.world(&mut dice);
+        let mut world = self.world(&mut dice);
+        world.evaluator = guests.map(Guests::evaluator).or(world.evaluator);
         let (plan, stores) = (Arc::new(self.clone()), world.stores);
         let mut storm =
             Storm { plan, stores, clients: Clients::new(World::new(world)), notes: Notes::default(), dice };
-        let result = catch_unwind(AssertUnwindSafe(|| storm.run()));
+        let result = catch_unwind(AssertUnwindSafe(|| storm.run(guests)));
         let text =
             |panic: Box<dyn std::any::Any + Send>| panic.downcast().map(|text| *text).unwrap_or_default();
         result.unwrap_or_else(|panic| Err(("a panic", text(panic)))).map_err(|(symptom, seen)| {
@@ -119,9 +126,12 @@ struct Storm {
 }
 
 impl Storm {
-    fn run(&mut self) -> Result<Report, Wrong> {
+    fn run(&mut self, guests: Option<&dyn Guests>) -> Result<Report, Wrong> {
         let opened = self.in_time(Client::open_accounts)?;
-        self.start_clients(opened);
+        match guests {
+            Some(guests) => self.start_guests(guests),
+            None => self.start_clients(opened),
+        }
         self.clients.world.set_faults(self.plan.faults(&mut self.dice));
         self.rage()?;
         self.notes.seen().is_over = true;

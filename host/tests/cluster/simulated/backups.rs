@@ -1,0 +1,179 @@
+//! Backups in a storm. After it, each is restored into a new cluster, and judged by what that holds.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use nokv::cluster::backup::{BackupError, Backups};
+use nokv_client::space::FIRST_KEY;
+use nokv_client::{BlockingNet, Bytes, Cluster, Net, NextStep, Result, Span, Value, delete, put};
+use nokv_sim::{SimNet, WorldOptions};
+use nokv_vfs_mem::MemFs;
+use parking_lot::Mutex;
+
+use super::process::{IMMORTAL, Process};
+use super::storm::{GROUPS, Scene, key, name};
+use super::{Calm, Verdict, ensure};
+
+/// Without versions: a restore gives new ones.
+pub type Rows = BTreeMap<Bytes, Value>;
+
+/// All rows at a timestamp; 0 is now.
+pub async fn rows(cluster: &Cluster<SimNet>, mut at: u64) -> Result<Rows> {
+    let (mut rest, mut rows) =
+        (Some(Span { start: FIRST_KEY, with_expired: true, ..Span::default() }), Rows::new());
+    while let Some(span) = rest {
+        let page = cluster.scan(at, &span, 0).await?;
+        rows.extend(
+            page.pairs
+                .into_iter()
+                .map(|pair| (pair.key, Value { version: 0, ..pair.value.unwrap_or_default() })),
+        );
+        (at, rest) = (page.at, page.rest);
+    }
+    Ok(rows)
+}
+
+/// The writes of one key; `None` deletes it.
+#[derive(Debug, Default)]
+struct Writes {
+    by_commit: BTreeMap<u64, Option<Bytes>>,
+    unknown: Vec<Option<Bytes>>,
+}
+
+/// The backups, and what they must hold.
+pub struct Archive {
+    backups: Backups<MemFs>,
+    /// The timestamp of each finished backup, and a scan at it unless the history ended first.
+    taken: Mutex<Vec<(u64, Option<Rows>)>>,
+    ledger: Mutex<BTreeMap<Bytes, Writes>>,
+}
+
+impl Archive {
+    pub fn new() -> Self {
+        Self {
+            backups: Backups::on(MemFs::new(), "backups"),
+            taken: Mutex::default(),
+            ledger: Mutex::default(),
+        }
+    }
+
+    pub fn judge(&self, seed: u64) -> Verdict {
+        for (number, (at, snapshot)) in (1..).zip(&*self.taken.lock()) {
+            let restored = self.restore(seed, number)?;
+            if let Some(snapshot) = snapshot {
+                let mut pairs = snapshot
+                    .keys()
+                    .chain(restored.keys())
+                    .map(|key| (key, snapshot.get(key), restored.get(key)));
+                let other = pairs.find(|(_, was, is)| was != is);
+                ensure(other.is_none(), "a backup differs from its snapshot", (number, other))?;
+            }
+            for (key, writes) in &*self.ledger.lock() {
+                let found = restored.get(key).map(|row| row.value.clone());
+                let last = writes.by_commit.range(..=at).next_back().and_then(|(_, value)| value.clone());
+                let holds = found == last || writes.unknown.contains(&found);
+                ensure(
+                    holds,
+                    "a backup differs from the acknowledged writes",
+                    (number, at, key, found, writes),
+                )?;
+            }
+            let accounts = (0..GROUPS).filter_map(|account| restored.get(&key(&name("account", account))));
+            let accounts: Vec<i64> =
+                accounts.map(|row| String::from_utf8_lossy(&row.value).parse().expect("a sum")).collect();
+            ensure(
+                accounts.iter().sum::<i64>() == 0,
+                "the accounts of a backup do not add up",
+                (number, accounts),
+            )?;
+        }
+        Ok(())
+    }
+
+    fn restore(&self, seed: u64, number: u64) -> Verdict<Rows> {
+        let backups = self.backups.clone();
+        let options =
+            WorldOptions { seed, stores: 1, cuts: vec![key("r3").into()], ..WorldOptions::default() };
+        let restored = Calm::run(options, move |calm| async move {
+            calm.process(move |client| backups.restore(&client, Some(number), &mut |_| {})).await?;
+            Ok(rows(&calm.cluster, 0).await?)
+        });
+        restored.map_err(|error: BackupError| ("a backup cannot be restored", format!("{number}: {error}")))
+    }
+}
+
+impl Scene {
+    /// Writes plain keys. Unlike a Redis client, it learns their commit timestamps.
+    pub async fn write_ledger(&self) {
+        while self.rest(300).await {
+            let first = self.below(4 * GROUPS);
+            let keys = [first, first + 1 + self.below(GROUPS)].map(|number| key(&self.name("plain", number)));
+            let value = (self.below(3) > 0).then(|| Bytes::from(self.visit.tick().to_string()));
+            let mutations = keys.clone().map(|key| match value.clone() {
+                Some(value) => put(key, value),
+                None => delete(key),
+            });
+            let result = self.cluster.write(mutations.into()).await;
+            let mut ledger = self.archive.ledger.lock();
+            for key in keys {
+                let writes = ledger.entry(key).or_default();
+                match &result {
+                    Ok(commit) => drop(writes.by_commit.insert(*commit, value.clone())),
+                    Err(error) if error.next_step() == NextStep::Look => writes.unknown.push(value.clone()),
+                    Err(_) => {}
+                }
+            }
+        }
+    }
+
+    /// Takes backups until the storm is over, and one after it. The second is an incremental one.
+    pub async fn back_up(self: &Arc<Self>) {
+        loop {
+            let rages = self.rest(1_500).await;
+            if self.take_backup().await.is_some() && !rages && self.archive.taken.lock().len() >= 2 {
+                return;
+            }
+        }
+    }
+
+    async fn take_backup(self: &Arc<Self>) -> Option<()> {
+        let (visit, scene, is_full) = (&self.visit, self.clone(), self.archive.taken.lock().len() % 4 == 3);
+        let requests = if self.below(6) == 0 && !visit.is_over() { 1 + self.below(20) } else { IMMORTAL };
+        visit.set_backing_up(true);
+        let result = Process::run(&visit.net, &visit.addresses, requests, move |client| {
+            // A slow disk gives faults and garbage collection time to fall between two pages.
+            let pause_ms = [10, 400, 1_500][scene.below(3) as usize];
+            let progress = &mut |keys: u64| {
+                if keys.is_power_of_two() && !scene.visit.is_over() {
+                    client.cluster().net().block_on(scene.rest(pause_ms));
+                }
+            };
+            let backups = &scene.archive.backups;
+            if is_full { backups.take_full(&client, progress) } else { backups.take(&client, progress) }
+        })
+        .await;
+        visit.set_backing_up(false);
+        match &result {
+            None => visit.count("fault: backups that were killed", 1),
+            Some(Ok(backup)) if backup.since.is_some() => visit.count("backups: incremental", 1),
+            Some(Ok(_)) => visit.count("backups: full", 1),
+            Some(Err(BackupError::Cluster(_))) => visit.count("backups: given up", 1),
+            Some(Err(error)) => visit.wrong("no fault explains why a backup fails", error.to_string()),
+        }
+        let at = result?.ok()?.timestamp;
+        let snapshot = self.snapshot(at).await;
+        visit.count("backups: compared with a scan", snapshot.is_some().into());
+        self.archive.taken.lock().push((at, snapshot));
+        Some(())
+    }
+
+    async fn snapshot(&self, at: u64) -> Option<Rows> {
+        let _hold = self.cluster.hold(at);
+        loop {
+            match rows(&self.cluster, at).await {
+                Err(error) if error.next_step() == NextStep::TryAgain => self.visit.net.sleep(100).await,
+                result => return result.ok(),
+            }
+        }
+    }
+}

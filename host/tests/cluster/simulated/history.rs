@@ -1,0 +1,57 @@
+//! What the Redis clients of a storm did and saw, and its verdict.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use nokv_sim::history::{Op, is_linearizable, lists};
+
+use super::gateway::{Answer, Failed};
+use super::{Verdict, ensure};
+
+/// A key that is only counted up.
+#[derive(Debug, Default)]
+pub struct Counter {
+    /// The replies.
+    given: BTreeSet<u64>,
+    /// Increments with an unknown outcome.
+    open: u64,
+    /// Its value after the storm.
+    pub last: u64,
+}
+
+impl Counter {
+    pub fn highest(&self) -> u64 {
+        self.given.last().copied().unwrap_or(0)
+    }
+
+    /// An increment began when `highest` was given already.
+    pub fn note(&mut self, highest: u64, answer: Answer<u64>) -> Verdict {
+        self.open += u64::from(answer == Err(Failed::Unknown));
+        let Ok(number) = answer else { return Ok(()) };
+        ensure(number > highest && self.given.insert(number), "a counter repeats a number", (number, self))
+    }
+}
+
+#[derive(Default)]
+pub struct History {
+    pub strings: BTreeMap<u64, Vec<Op>>,
+    pub lists: Vec<lists::Txn>,
+    pub counters: BTreeMap<u64, Counter>,
+    /// Operations that were answered.
+    pub answered: usize,
+    /// All keys that were named.
+    pub names: BTreeSet<String>,
+}
+
+impl History {
+    pub fn judge(&self) -> Verdict {
+        for (key, ops) in &self.strings {
+            ensure(is_linearizable(ops), "a Redis string is not linearizable", (key, ops))?;
+        }
+        for (key, counter) in &self.counters {
+            let possible = counter.highest()..=counter.given.len() as u64 + counter.open;
+            ensure(possible.contains(&counter.last), "increments are lost or doubled", (key, counter))?;
+        }
+        lists::check(&self.lists)
+            .map_err(|anomaly| ("Redis transactions are not isolated", anomaly.to_string()))
+    }
+}

@@ -1,0 +1,112 @@
+//! The real Redis gateways and backups in the simulator's storms. See docs/cluster-faults.md.
+
+mod backups;
+mod commands;
+mod gateway;
+mod history;
+mod process;
+mod stop;
+mod storm;
+
+use std::fmt::Debug;
+
+use nokv_client::{Client, Cluster, ClusterOptions};
+use nokv_sim::storm::{Part, Plan, Tally};
+use nokv_sim::{Clients, Dice, SimNet, World, WorldOptions};
+use parking_lot::Mutex;
+
+use self::commands::{KINDS, Kind};
+use self::process::{IMMORTAL, Process};
+
+/// An error is a symptom, and what was seen.
+type Verdict<T = ()> = Result<T, (&'static str, String)>;
+
+fn ensure(holds: bool, symptom: &'static str, seen: impl Debug) -> Verdict {
+    if holds { Ok(()) } else { Err((symptom, format!("{seen:?}"))) }
+}
+
+/// A new simulated cluster without faults.
+struct Calm {
+    cluster: Cluster<SimNet>,
+    addresses: Vec<String>,
+}
+
+impl Calm {
+    fn run<F>(options: WorldOptions, work: impl FnOnce(Self) -> F) -> F::Output
+    where
+        F: Future<Output: Send> + Send + 'static,
+    {
+        let mut clients = Clients::new(World::new(options));
+        let addresses = clients.world.stores().into_iter().map(|store| store.address).collect();
+        let calm = Self { cluster: clients.client(ClusterOptions::default()), addresses };
+        clients.wait(60_000, work(calm)).expect("an end within a minute")
+    }
+
+    async fn process<T: Send + 'static>(
+        &self,
+        main: impl FnOnce(Client<Process>) -> T + Send + 'static,
+    ) -> T {
+        Process::run(self.cluster.net(), &self.addresses, IMMORTAL, main).await.expect("it is immortal")
+    }
+}
+
+fn drawn_kinds(seed: u64) -> Vec<Kind> {
+    let (mut dice, mut kinds) = (Dice::new(seed.rotate_left(32)), Vec::new());
+    while kinds.is_empty() {
+        kinds.extend(KINDS.iter().filter(|_| dice.chance(650)));
+    }
+    kinds
+}
+
+/// Runs the storms of all seeds, prints those that fail and the tally of the others, and demands that none has failed.
+fn storms(seeds: impl Iterator<Item = u64> + Send, operations: u64) -> Tally {
+    let (seeds, tally, failed) = (Mutex::new(seeds), Mutex::new(Tally::default()), Mutex::new(Vec::new()));
+    let work = || {
+        for seed in std::iter::from_fn(|| seeds.lock().next()) {
+            match storm::run(&Plan::drawn(seed, operations), &drawn_kinds(seed)) {
+                Ok(report) => tally.lock().merge(&report.tally),
+                Err(failure) => {
+                    println!("{failure}");
+                    failed.lock().push((seed, failure.symptom));
+                }
+            }
+        }
+    };
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));
+    println!("{}", tally.lock());
+    assert_eq!(failed.into_inner(), []);
+    tally.into_inner()
+}
+
+#[test]
+fn a_storm_holds_and_its_seed_repeats_it() {
+    use Part::{Delay, Doubling, Kill, LeaderMoves, LostCalls, Merges, Partition, PowerCut};
+    let parts = vec![Merges, LeaderMoves, Kill, PowerCut, Partition, Doubling, Delay, LostCalls];
+    let plan = Plan { seed: 1, operations: 150, parts };
+    let run = || storm::run(&plan, &KINDS).unwrap_or_else(|failure| panic!("{failure}"));
+    let report = run();
+    println!("{}", report.tally);
+    assert_eq!(report, run());
+    for what in [
+        "Redis: commands at leaders",
+        "Redis: other commands",
+        "Redis: splits among its rows",
+        "backups: compared with a scan",
+        "backups: incremental",
+        "fault: gateways that died",
+    ] {
+        assert!(report.tally.get(what) > 0, "{what}");
+    }
+}
+
+#[test]
+#[ignore = "long: .ci/net gateways"]
+fn many_storms() {
+    let variable = |name, default: &str| std::env::var(name).unwrap_or_else(|_| default.to_owned());
+    let number = |text: &str| text.parse::<u64>().expect("NOKV_SEEDS=FIRST[-LAST] NOKV_OPERATIONS=COUNT");
+    let seeds = variable("NOKV_SEEDS", "1-500");
+    let (first, last) = seeds.split_once('-').unwrap_or((&seeds, &seeds));
+    let tally = storms(number(first)..=number(last), number(&variable("NOKV_OPERATIONS", "2000")));
+    assert!(tally.get("all: storms") > 0, "no seed is in {seeds}");
+}

@@ -1,0 +1,150 @@
+//! A simulated process: code that blocks, in the simulator's one thread.
+//!
+//! 1. The code has a stack of its own. Where it would block, the simulator goes on instead.
+//! 2. A dead process sends nothing more, and all its jobs end. What it has sent may still arrive.
+
+use std::future::{pending, poll_fn};
+use std::panic::resume_unwind;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll, Waker};
+
+use futures_util::future::{Either, select};
+use generator::Gn;
+use nokv_client::{BlockingNet, Client, Cluster, ClusterOptions, Job, Net, Unreachable};
+use nokv_proto::v1::{Request, Response};
+use nokv_sim::SimNet;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot};
+
+const STACK_WORDS: usize = 512 << 10;
+/// The requests of a process that does not die by itself.
+pub const IMMORTAL: u64 = u64::MAX;
+
+pub fn options() -> ClusterOptions {
+    ClusterOptions { deadline_ms: 3_000, try_ms: 1_000, ..ClusterOptions::default() }
+}
+
+struct Life {
+    net: SimNet,
+    /// It is dead at 0.
+    requests_left: AtomicU64,
+    died: Notify,
+    /// Resumes its stack.
+    waker: Mutex<Waker>,
+}
+
+#[derive(Clone)]
+pub struct Process(Arc<Life>);
+
+/// It goes on when it is sent a unit, and unwinds when it is sent nothing.
+struct Stack(Box<dyn FnMut(Option<()>) -> Option<()> + Send>);
+
+impl Stack {
+    fn new(code: impl FnOnce() + Send + 'static) -> Self {
+        let mut generator = Gn::new_opt(STACK_WORDS, code);
+        Self(Box::new(move |sent| generator.raw_send(sent)))
+    }
+}
+
+impl Drop for Stack {
+    fn drop(&mut self) {
+        // The generator's own way to cancel swaps the panic hook, which all tests share.
+        if !std::thread::panicking() {
+            self.0(None);
+        }
+    }
+}
+
+impl Process {
+    /// Runs `main` in a new process, which dies right after it has sent so many `requests`. Then it gives `None`.
+    pub async fn run<T: Send + 'static>(
+        net: &SimNet,
+        addresses: &[String],
+        requests: u64,
+        main: impl FnOnce(Client<Self>) -> T + Send + 'static,
+    ) -> Option<T> {
+        let (died, waker) = (Notify::new(), Mutex::new(Waker::noop().clone()));
+        let process = Self(Arc::new(Life { net: net.clone(), requests_left: requests.into(), died, waker }));
+        let client = Client::on(Cluster::new(process.clone(), addresses, options()));
+        let (give, mut given) = oneshot::channel();
+        let mut stack = Stack::new(move || drop(give.send(main(client))));
+        let resumed = poll_fn(|context| {
+            process.0.waker.lock().clone_from(context.waker());
+            stack.0(Some(()));
+            given.try_recv().map_or(Poll::Pending, Poll::Ready)
+        });
+        let result = process.while_alive(resumed).await;
+        process.kill();
+        result
+    }
+
+    fn kill(&self) {
+        self.0.requests_left.store(0, Ordering::Relaxed);
+        self.0.died.notify_waiters();
+    }
+
+    fn is_dead(&self) -> bool {
+        self.0.requests_left.load(Ordering::Relaxed) == 0
+    }
+
+    async fn while_alive<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        if self.is_dead() {
+            return None;
+        }
+        match select(pin!(self.0.died.notified()), pin!(work)).await {
+            Either::Left(_) => None,
+            Either::Right((result, _)) => Some(result),
+        }
+    }
+}
+
+impl Net for Process {
+    async fn call(&self, address: &str, request: Request) -> Result<Response, Unreachable> {
+        if self.is_dead() {
+            return pending().await;
+        }
+        if self.0.requests_left.fetch_sub(1, Ordering::Relaxed) == 1 {
+            self.kill();
+        }
+        self.0.net.call(address, request).await
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.0.net.now_ms()
+    }
+
+    async fn sleep(&self, ms: u64) {
+        self.0.net.sleep(ms).await;
+    }
+
+    fn random(&self) -> u64 {
+        self.0.net.random()
+    }
+
+    fn spawn(&self, job: Job) {
+        let process = self.clone();
+        self.0.net.spawn(Box::pin(async move {
+            process.while_alive(job).await;
+        }));
+    }
+}
+
+impl BlockingNet for Process {
+    fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
+        let mut work = pin!(work);
+        loop {
+            let waker = self.0.waker.lock().clone();
+            if let Poll::Ready(result) = work.as_mut().poll(&mut Context::from_waker(&waker)) {
+                // This wait may have used up the wake-up of an outer one.
+                waker.wake();
+                return result;
+            }
+            #[expect(deprecated, reason = "the scoped form cannot be passed through the code under test")]
+            if generator::yield_::<(), ()>(()).is_none() {
+                resume_unwind(Box::new(generator::Error::Cancel));
+            }
+        }
+    }
+}

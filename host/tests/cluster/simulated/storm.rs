@@ -1,0 +1,173 @@
+//! The guests of a storm: who runs, and in which order they end.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures_util::future::{join, join_all, join4};
+use nokv::cluster::redis::Commands;
+use nokv_client::{Bytes, Cluster, Job, Net, delete};
+use nokv_raftstore::group::run::Evaluator;
+use nokv_sim::SimNet;
+use nokv_sim::storm::{Failure, Guests, Plan, Report, Visit};
+use parking_lot::Mutex;
+use tokio::sync::mpsc::unbounded_channel;
+
+use super::Verdict;
+use super::backups::{Archive, rows};
+use super::commands::Kind;
+use super::gateway::{Answer, Connection, Failed, Port, serve};
+use super::history::History;
+use super::process::{IMMORTAL, Process, options};
+
+/// Keys of each kind are spread over so many prefixes, so that any split falls among them.
+pub const GROUPS: u64 = 6;
+/// The most requests that each gateway sends before it dies.
+const LIVES: [u64; 3] = [300, 5_000, 1_500];
+const REGIONS_MAX: usize = 8;
+
+pub fn name(kind: &str, number: u64) -> String {
+    format!("r{}:{kind}:{number}", number % GROUPS)
+}
+
+/// The cluster's key for one of database 0.
+pub fn key(name: &str) -> Bytes {
+    format!("\x01{name}").into()
+}
+
+/// Runs a storm with gateways and backups.
+pub fn run(plan: &Plan, kinds: &[Kind]) -> Result<Report, Failure> {
+    let guests = Party { archive: Arc::new(Archive::new()), kinds: kinds.to_vec() };
+    let report = plan.run_with(&guests)?;
+    guests.archive.judge(plan.seed).map_err(|(symptom, details)| Failure {
+        plan: plan.clone(),
+        symptom,
+        details,
+    })?;
+    Ok(report)
+}
+
+struct Party {
+    archive: Arc<Archive>,
+    kinds: Vec<Kind>,
+}
+
+impl Guests for Party {
+    fn evaluator(&self) -> Arc<dyn Evaluator> {
+        Arc::new(Commands)
+    }
+
+    fn work(&self, visit: Visit) -> Job {
+        let cluster = Cluster::new(visit.net.clone(), &visit.addresses, options());
+        let (history, ports) = (Mutex::default(), Mutex::new(Some(BTreeMap::new())));
+        Box::pin(
+            Arc::new(Scene { visit, cluster, archive: self.archive.clone(), history, ports })
+                .play(self.kinds.clone()),
+        )
+    }
+}
+
+/// What the guests share.
+pub struct Scene {
+    pub visit: Visit,
+    pub cluster: Cluster<SimNet>,
+    pub archive: Arc<Archive>,
+    pub history: Mutex<History>,
+    /// Of each gateway; `None` once they are to stop.
+    ports: Mutex<Option<BTreeMap<u64, Port>>>,
+}
+
+impl Scene {
+    pub fn below(&self, bound: u64) -> u64 {
+        self.visit.net.random() % bound
+    }
+
+    /// Pauses for less than `ms`. False when the storm is over.
+    pub async fn rest(&self, ms: u64) -> bool {
+        self.visit.net.sleep(self.below(ms)).await;
+        !self.visit.is_over()
+    }
+
+    /// The name of a key that is about to be used.
+    pub fn name(&self, kind: &str, number: u64) -> String {
+        self.history.lock().names.insert(name(kind, number));
+        name(kind, number)
+    }
+
+    pub fn connect(&self) -> Answer<Connection> {
+        let ports = self.ports.lock();
+        ports
+            .as_ref()
+            .and_then(|ports| Connection::to(&ports[&self.below(ports.len() as u64)]))
+            .ok_or(Failed::Refused)
+    }
+
+    pub fn report(&self, verdict: Verdict) {
+        verdict.unwrap_or_else(|(symptom, details)| self.visit.wrong(symptom, details));
+    }
+
+    async fn play(self: Arc<Self>, kinds: Vec<Kind>) {
+        let gateways = join_all((0..2 + self.below(2)).map(|number| self.keep_gateway(number)));
+        join(gateways, self.use_cluster(&kinds)).await;
+        self.report(self.history.lock().judge());
+        while self.remove_locks().await.is_err() {
+            self.rest(500).await;
+        }
+    }
+
+    async fn use_cluster(self: &Arc<Self>, kinds: &[Kind]) {
+        let pause_ms = [5, 30, 100][self.below(3) as usize];
+        let clients = join_all((0..6 + self.below(7)).map(|_| self.use_redis(kinds, pause_ms)));
+        join4(clients, self.split(), self.write_ledger(), self.back_up()).await;
+        while self.read_redis().await.is_err() {
+            self.rest(500).await;
+        }
+        *self.ports.lock() = None;
+    }
+
+    /// Starts a gateway, and a new one whenever it has died.
+    async fn keep_gateway(&self, number: u64) {
+        let life = LIVES[number as usize];
+        loop {
+            let (port, listener) = unbounded_channel();
+            if self.ports.lock().as_mut().map(|ports| ports.insert(number, port)).is_none() {
+                return;
+            }
+            let visit = self.visit.clone();
+            let requests = if visit.is_over() { IMMORTAL } else { 1 + self.below(life) };
+            let gateway = Process::run(&self.visit.net, &self.visit.addresses, requests, move |client| {
+                serve(&client, listener, |counters| {
+                    visit.count("Redis: commands at leaders", counters.at_leaders);
+                    visit.count("Redis: other commands", counters.commands - counters.at_leaders);
+                    visit.count("Redis: expired keys removed", counters.expired);
+                });
+            });
+            self.visit.count("fault: gateways that died", gateway.await.is_none().into());
+            self.rest(300).await;
+        }
+    }
+
+    /// Cuts at stored rows: between keys, inside lists, among hints. The storm's operator merges and moves the regions.
+    async fn split(&self) {
+        let mut pause_ms = 300;
+        while self.rest(pause_ms).await {
+            if self.cluster.overview().await.is_ok_and(|overview| overview.regions.len() < REGIONS_MAX)
+                && let Ok(rows) = rows(&self.cluster, 0).await.map(|mut rows| rows.split_off(&key("r")))
+                && let Some(row) = rows.keys().nth(self.below(rows.len().max(1) as u64) as usize)
+                && self.cluster.split_at(row.clone()).await.is_ok()
+            {
+                self.visit.count("Redis: splits among its rows", 1);
+                pause_ms = 4_000;
+            }
+        }
+    }
+
+    /// Dead gateways leave locks until the history ends, or somebody meets them. Only a writer meets that of a key that was just read.
+    async fn remove_locks(&self) -> nokv_client::Result<()> {
+        self.visit.net.sleep(options().lock_ms).await;
+        let deletes: Vec<_> = self.history.lock().names.iter().map(|name| delete(key(name))).collect();
+        for some in deletes.chunks(100) {
+            self.cluster.write(some.to_vec()).await?;
+        }
+        rows(&self.cluster, 0).await.map(drop)
+    }
+}
