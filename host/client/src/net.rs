@@ -20,6 +20,8 @@ pub type Job = Pin<Box<dyn Future<Output = ()> + Send>>;
 pub trait Net: Send + Sync + 'static {
     /// Sends a request to the store at `address` (`HOST:PORT`) and waits for its answer, for as long as the future is kept. The
     /// number in [`Request::id`] is the connection's own matter.
+    ///
+    /// It must not repeat a request and then give an answer: a refusal says nothing of what became of the other copy.
     fn call(
         &self,
         address: &str,

@@ -15,8 +15,10 @@ pub const fn apply_bytes(mem_table_bytes: usize) -> usize {
     // Small rows take several times their bytes in a memtable.
     if mem_table_bytes < 4 << 20 { mem_table_bytes / 8 } else { 512 << 10 }
 }
-/// Entries of one record of the log.
-pub const RECORD_BYTES: usize = 4 << 20;
+/// Entries of one record of the log, in bytes; one entry always goes. The engine takes no record above a memtable.
+pub const fn record_bytes(mem_table_bytes: usize) -> usize {
+    if mem_table_bytes < 16 << 20 { mem_table_bytes / 4 } else { 4 << 20 }
+}
 /// What of a group's log may wait to be applied before it takes no more from the leader.
 pub const UNAPPLIED_BYTES_MAX: usize = 256 << 20;
 /// The longest time that a lock holds others up when its client has died.

@@ -107,6 +107,8 @@ bugs! {
     OldLocksAreRolledBack,
     /// A write commits behind the position of a change feed, which never shows it.
     FeedsAreNoReaders,
+    /// The log is cut behind what is applied, although no table holds it yet.
+    LogGoesBeforeFlush,
 }
 
 #[cfg(feature = "planted")]

@@ -18,6 +18,7 @@
 
 use nokv_db::core::formats::batch::Op;
 use nokv_db::core::formats::crc::crc32c;
+use nokv_db::core::formats::key::KEY_BYTES_MAX;
 use nokv_db::core::formats::{KeyRef, Kind, NEVER};
 use nokv_db::core::vfs::{OpenMode, VfsFile, join};
 use nokv_db::{CfId, Db, Error, MemIndex, Result, Snapshot, Version, Vfs, WriteBatch};
@@ -277,7 +278,7 @@ impl<V: Vfs, I: MemIndex> Install<V, I> {
             // ORDER: with the rows that name these ranges. After a crash nobody would know of them.
             for old in self.replaced.iter().chain([&self.old]) {
                 let Some(range) = old.region.as_ref().filter(|range| range.version > 0) else { continue };
-                clear(batch, range)?;
+                clear(&self.db, batch, range)?;
                 if let Some(other) = old.peer.filter(|other| other.id != peer) {
                     rows::remove_peer(
                         batch,
@@ -290,7 +291,7 @@ impl<V: Vfs, I: MemIndex> Install<V, I> {
         })?;
         self.db.flush()?;
         let region = state.region.clone().unwrap_or_default();
-        self.write(|batch| clear(batch, &region))?;
+        self.write(|batch| clear(&self.db, batch, &region))?;
         let mut batch = WriteBatch::new();
         while let Some(list) = frames.next()? {
             let mut list = &list[..];
@@ -329,15 +330,25 @@ impl<V: Vfs, I: MemIndex> Install<V, I> {
 /// Deletes everything of a region.
 ///
 /// # Errors
-/// None that its keys can meet.
-pub fn clear(batch: &mut WriteBatch, region: &Region) -> Result<()> {
+/// What the database met.
+pub fn clear<V: Vfs, I: MemIndex>(db: &Db<V, I>, batch: &mut WriteBatch, region: &Region) -> Result<()> {
     if planted::is(Bug::OldRowsStay) {
         return Ok(());
     }
-    // No key of a cluster is as long as this one.
-    let last = vec![0xff; nokv_db::core::formats::key::KEY_BYTES_MAX];
-    let end = if region.end.is_empty() { &last[..] } else { &region.end[..] };
-    FAMILIES.into_iter().try_for_each(|family| batch.delete_range(family, &region.start, end))
+    for family in FAMILIES {
+        if !region.end.is_empty() {
+            batch.delete_range(family, &region.start, &region.end)?;
+            continue;
+        }
+        // An end above all possible keys takes 64 KiB, in every table and manifest that names it.
+        let from = region.start.clone().max(Bytes::from_static(&[0xff]));
+        let has_more = db.versions(&db.snapshot()?, family, &from, None)?.next().transpose()?.is_some();
+        let end = if has_more { vec![0xff; KEY_BYTES_MAX].into() } else { from };
+        if region.start < end {
+            batch.delete_range(family, &region.start, &end)?;
+        }
+    }
+    Ok(())
 }
 
 fn push(batch: &mut WriteBatch, entry: &SnapshotEntry) -> Option<Result<()>> {

@@ -78,7 +78,7 @@ impl<N: Net> Cluster<N> {
 
     /// Makes sure that every timestamp from now on is above `passed`, before anyone is told of it.
     pub(super) async fn pass(&self, passed: u64, patience: &Patience) -> Result<()> {
-        if passed == 0 {
+        if passed <= self.inner.times.0.lock().last {
             return Ok(());
         }
         self.time(1, passed, patience).await.map(|_| ())

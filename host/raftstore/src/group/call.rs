@@ -35,27 +35,21 @@ pub(super) fn mutations(list: &[v1::Mutation]) -> std::result::Result<Vec<Mutati
     Ok(out)
 }
 
-fn keys_of(command: &Command) -> Vec<&[u8]> {
-    fn all(keys: &[Bytes]) -> Vec<&[u8]> {
-        keys.iter().map(|key| &key[..]).collect()
-    }
-    let of_mutations = |list: &'_ [v1::Mutation]| -> Vec<&[u8]> { Vec::with_capacity(list.len()) };
-    match command {
-        Command::Get(get) => all(&get.keys),
-        Command::Scan(scan) => vec![&scan.start],
-        Command::Changes(changes) => vec![&changes.start],
-        Command::Write(write) => {
-            let mut keys = of_mutations(&write.mutations);
-            keys.extend(write.mutations.iter().map(|m| &m.key[..]));
-            keys
-        }
-        Command::Prewrite(prewrite) => prewrite.mutations.iter().map(|m| &m.key[..]).collect(),
-        Command::Commit(commit) => all(&commit.keys),
-        Command::Rollback(rollback) => all(&rollback.keys),
-        Command::CheckTxn(check) => vec![&check.primary],
-        Command::Run(run) => vec![&run.key],
-        _ => Vec::new(),
-    }
+fn keys_of(command: &Command) -> impl Iterator<Item = &[u8]> {
+    let one = std::slice::from_ref;
+    let (keys, mutations): (&[Bytes], &[v1::Mutation]) = match command {
+        Command::Get(get) => (&get.keys, &[]),
+        Command::Scan(scan) => (one(&scan.start), &[]),
+        Command::Changes(changes) => (one(&changes.start), &[]),
+        Command::Write(write) => (&[], &write.mutations),
+        Command::Prewrite(prewrite) => (&[], &prewrite.mutations),
+        Command::Commit(commit) => (&commit.keys, &[]),
+        Command::Rollback(rollback) => (&rollback.keys, &[]),
+        Command::CheckTxn(check) => (one(&check.primary), &[]),
+        Command::Run(run) => (one(&run.key), &[]),
+        _ => (&[], &[]),
+    };
+    keys.iter().chain(mutations.iter().map(|m| &m.key)).map(|key| &key[..])
 }
 
 const fn is_for_control(command: &Command) -> bool {
@@ -90,7 +84,7 @@ fn flaw(command: &Command, is_control: bool, time_limit: u64) -> Option<&'static
         _ => (None, 0),
     };
     let is_long = |key: &[u8]| key.len() > KEY_BYTES_MAX;
-    if keys_of(command).into_iter().any(is_long) || primary.is_some_and(|key| is_long(key)) {
+    if keys_of(command).any(is_long) || primary.is_some_and(|key| is_long(key)) {
         Some("a key above 65535 bytes")
     } else if primary.is_some_and(Bytes::is_empty) {
         Some("a transaction without a first key")
@@ -143,7 +137,7 @@ impl Group {
         self.handed = self.handed.max(timestamp_of(&command));
         // A program counts when its rows are known.
         if !matches!(command, Command::Run(_)) {
-            self.load.count(&keys_of(&command));
+            self.load.count(&keys_of(&command).collect::<Vec<_>>());
         }
         match command {
             Command::Get(get) => self.read(ticket, get.at, Read::Get(get)),
@@ -201,7 +195,7 @@ impl Group {
             return Err(Why::Invalid(flaw.to_owned()));
         }
         let fits = request.region_version == self.region().version
-            && keys_of(command).iter().all(|key| covers(self.region(), key));
+            && keys_of(command).all(|key| covers(self.region(), key));
         if !fits && !planted::is(Bug::RangesAreNotChecked) {
             return Err(self.changed());
         }
@@ -386,7 +380,7 @@ fn locked_bytes(rows: &Evaluation<'_>, keys: &[&[u8]]) -> Result<usize> {
 fn rows_len(command: &Command) -> usize {
     let primary = if let Command::Prewrite(prewrite) = command { prewrite.primary.len() } else { 0 };
     let is_write = !matches!(command, Command::Get(_) | Command::Scan(_));
-    let rows = keys_of(command).into_iter().map(|key| 3 * key.len() + primary + limits::ROW_BYTES);
+    let rows = keys_of(command).map(|key| 3 * key.len() + primary + limits::ROW_BYTES);
     if is_write { rows.sum() } else { 0 }
 }
 

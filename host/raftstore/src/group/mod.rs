@@ -465,9 +465,20 @@ impl Group {
             }
             self.propose_change();
         }
+        // Nobody waits for followers to apply data. But others go by their regions, and by their copy of the map.
+        self.raft.announce_commits(self.barrier.is_some() || self.region().id == control::REGION);
         let raft = &mut self.raft;
         self.rounds.start(|| raft.read_round());
         Ok(())
+    }
+
+    /// Would another turn do anything, without a further event?
+    pub fn has_work(&self) -> bool {
+        let controls = self.region().id == control::REGION && self.serves();
+        self.raft.has_work()
+            || self.rounds.is_due()
+            || self.readers.rounds.is_due()
+            || controls && self.control.as_ref().is_none_or(Control::has_waiters)
     }
 
     /// The entry of this turn starts, unless it has.
@@ -564,6 +575,7 @@ impl Group {
         for waiter in self.rounds.ready(self.applied.index).into_iter().chain(readers) {
             match waiter.what {
                 Rest::Follower(peer, id) => {
+                    self.raft.announce_commit(peer, waiter.need);
                     let permission = v1::ReadPermission { id, index: waiter.need, handed: self.handed };
                     self.notes.push((peer, Note::ReadPermission(permission)));
                 }

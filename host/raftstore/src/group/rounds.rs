@@ -46,9 +46,14 @@ impl<T> Rounds<T> {
         self.waiting.len() + self.confirmed.len() + self.running.as_ref().map_or(0, |(_, all)| all.len())
     }
 
-    /// Is a round due? Then `start` starts one and gives its number, unless it cannot now.
+    /// Do some wait while no round runs?
+    pub const fn is_due(&self) -> bool {
+        self.running.is_none() && !self.waiting.is_empty()
+    }
+
+    /// If a round is due, `start` starts one and gives its number, unless it cannot now.
     pub fn start(&mut self, start: impl FnOnce() -> Option<u64>) {
-        if self.running.is_none() && !self.waiting.is_empty() {
+        if self.is_due() {
             self.running = start().map(|round| (round, std::mem::take(&mut self.waiting)));
         }
     }
@@ -62,12 +67,7 @@ impl<T> Rounds<T> {
 
     /// Who can be answered now that everything up to `applied` is.
     pub fn ready(&mut self, applied: u64) -> Vec<Waiter<T>> {
-        if self.confirmed.iter().all(|w| w.need > applied) {
-            return Vec::new();
-        }
-        let (ready, rest) = std::mem::take(&mut self.confirmed).into_iter().partition(|w| w.need <= applied);
-        self.confirmed = rest;
-        ready
+        self.confirmed.extract_if(.., |w| w.need <= applied).collect()
     }
 
     /// Takes out all that rest on an entry from `index` on: it will never be.

@@ -118,7 +118,7 @@ impl ServerOptions {
             seed,
             evaluator: None,
             tick: Duration::from_millis(50),
-            raft: RaftOptions { election_ticks: 8, heartbeat_ticks: 2, ..RaftOptions::default() },
+            raft: RaftOptions::of_node(),
             snapshot_rate: limits::SNAPSHOT_RATE,
             snapshot_patience: Duration::from_secs(30),
             gate: Gate::default(),

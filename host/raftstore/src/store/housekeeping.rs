@@ -125,7 +125,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Lets go of the log what all replicas have flushed.
     fn clean_log(&mut self) -> Result<()> {
         self.drop_logs_of_removed();
-        self.log.flushed(self.db.engine().flushed_seq());
+        let is_hasty = planted::is(Bug::LogGoesBeforeFlush);
+        self.log.flushed(if is_hasty { self.db.published_seq() } else { self.db.engine().flushed_seq() });
         let Some(end) = self.db.wal().end() else { return Ok(()) };
         match self.db.wal().release_typed_before(self.log.first().unwrap_or(end)) {
             // It goes later: what is released makes room, but saying so takes some.

@@ -1,7 +1,5 @@
 //! What goes to the other stores after a step: messages of groups, orders, and what this store says of itself, in one batch each.
 
-use std::collections::BTreeMap;
-
 use nokv_db::{MemIndex, Vfs};
 use nokv_proto::Message;
 use nokv_proto::v1::{GroupMessage, Order, RaftBatch};
@@ -17,43 +15,32 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if out.messages.is_empty() && out.orders.is_empty() && beat.is_none() {
             return Vec::new();
         }
-        let mut stores: BTreeMap<u64, (Vec<GroupMessage>, Vec<Order>)> = BTreeMap::new();
-        for message in std::mem::take(&mut out.messages) {
-            stores.entry(message.to.unwrap_or_default().store).or_default().0.push(message);
-        }
-        for (store, order) in std::mem::take(&mut out.orders) {
-            stores.entry(store).or_default().1.push(order);
-        }
         let mut letters = Vec::new();
         for (store, _) in self.others() {
-            let (messages, orders) = stores.remove(&store).unwrap_or_default();
-            if messages.is_empty() && orders.is_empty() && beat.is_none() {
+            let is_meant = |message: &GroupMessage| message.to.unwrap_or_default().store == store;
+            let count = out.messages.iter().filter(|message| is_meant(message)).count();
+            let orders = out.orders.extract_if(.., |(to, _)| *to == store).map(|(_, order)| order);
+            let orders: Vec<Order> = orders.collect();
+            if count == 0 && orders.is_empty() && beat.is_none() {
                 continue;
             }
-            let first = letters.len();
-            letters.extend(cut(messages).into_iter().map(|messages| self.batch_to(store, messages, now)));
-            if let Some(batch) = letters.get_mut(first) {
-                (batch.beat, batch.orders) = (beat.as_ref().map(|beat| self.beat_for(store, beat)), orders);
+            let mut batch = self.batch_to(store, Vec::with_capacity(count), now);
+            (batch.beat, batch.orders) = (beat.as_ref().map(|beat| self.beat_for(store, beat)), orders);
+            let mut bytes = 0;
+            for message in out.messages.extract_if(.., |message| is_meant(message)) {
+                let len = if count > 1 { message.encoded_len() } else { 0 };
+                if bytes + len > BATCH_BYTES && bytes > 0 {
+                    letters.push(std::mem::replace(&mut batch, self.batch_to(store, Vec::new(), now)));
+                    bytes = 0;
+                }
+                bytes += len;
+                batch.messages.push(message);
             }
+            letters.push(batch);
         }
+        // Nobody knows where the other receivers are.
+        out.messages.clear();
+        out.orders.clear();
         letters
     }
-}
-
-/// Messages in lists that fit a message of the wire; at least one list.
-fn cut(messages: Vec<GroupMessage>) -> Vec<Vec<GroupMessage>> {
-    let mut lists = vec![Vec::new()];
-    let mut bytes = 0;
-    for message in messages {
-        let len = message.encoded_len();
-        if bytes + len > BATCH_BYTES && bytes > 0 {
-            lists.push(Vec::new());
-            bytes = 0;
-        }
-        bytes += len;
-        if let Some(list) = lists.last_mut() {
-            list.push(message);
-        }
-    }
-    lists
 }

@@ -97,7 +97,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             return Ok(());
         }
         let mut batch = WriteBatch::new();
-        snapshot::clear(&mut batch, group.region())?;
+        snapshot::clear(&self.db, &mut batch, group.region())?;
         rows::remove_peer(&mut batch, RemovedPeer { region, peer })?;
         let Some(seq) = self.try_write(&batch)? else { return Ok(()) };
         tracing::info!(region, peer, "a replica was removed");

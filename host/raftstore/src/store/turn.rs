@@ -11,7 +11,7 @@ use nokv_proto::v1::{
 use super::{Outbox, Record, Store, marks};
 use crate::group::raft::{Place, Work};
 use crate::group::{Applying, Group, Neighbour, Now, control};
-use crate::limits::{RECORD_BYTES, apply_bytes};
+use crate::limits::{apply_bytes, record_bytes};
 use crate::planted::{self, Bug};
 use crate::region::epoch;
 use crate::rows;
@@ -84,11 +84,11 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     /// Notes entries for the log, in records that are not too large for it.
     pub(super) fn log_entries(&mut self, peer: u64, generation: u64, entries: Vec<RaftEntry>) {
+        let bytes_max = record_bytes(self.db.options().mem_table_bytes);
         let mut rest = entries.into_iter().peekable();
         while rest.peek().is_some() {
             let (mut entries, mut bytes) = (Vec::new(), 0);
-            while let Some(entry) =
-                rest.next_if(|entry| bytes == 0 || bytes + entry.data.len() <= RECORD_BYTES)
+            while let Some(entry) = rest.next_if(|entry| bytes == 0 || bytes + entry.data.len() <= bytes_max)
             {
                 bytes += entry.data.len().max(1);
                 entries.push(entry);
@@ -144,12 +144,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// # Errors
     /// The store cannot go on: what reached the disk is unknown.
     pub fn persist(&mut self) -> Result<bool> {
+        let bytes_max = record_bytes(self.db.options().mem_table_bytes);
         while !self.records.is_empty() {
             // A log record has a largest size. A crash between two of them leaves votes and entries that nobody has heard of.
             let mut bytes = 0;
             let fits = |record: &&Record| {
                 bytes += record.bytes.len();
-                bytes <= RECORD_BYTES
+                bytes <= bytes_max
             };
             let count = self.records.iter().take_while(fits).count().max(1);
             let sections = self.records[..count].iter();
@@ -187,6 +188,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             if let Some(group) = self.groups.get_mut(&region) {
                 out.replies.extend(group.replies(now));
                 send_notes(group, out);
+                if !group.has_work() {
+                    self.awake.remove(&region);
+                }
             }
             self.offer_snapshot(region)?;
         }
@@ -294,7 +298,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 if is_snapshot { self.exports.remove(&(region, message.to)) } else { None };
             // Data replaces what is in its own range, which may have changed since.
             let exported = export.as_ref().and_then(|export| export.head().state.as_ref()?.region.as_ref());
-            let range = Some(Region { peers: Vec::new(), ..exported.unwrap_or(own).clone() });
+            let range = exported.unwrap_or(own);
+            let range = Some(Region {
+                peers: Vec::new(),
+                start: range.start.clone(),
+                end: range.end.clone(),
+                ..*range
+            });
             let message = GroupMessage { region, from, to, message: Some(message), range, note: None };
             match export {
                 Some(export) => out.snapshots.push((message, export)),

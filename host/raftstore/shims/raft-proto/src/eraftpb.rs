@@ -2,6 +2,8 @@
 //! calls, named as protobuf 2 names them.
 #![allow(missing_docs, reason = "the names are those of eraftpb.proto, which explains them")]
 
+use std::sync::LazyLock;
+
 use bytes::Bytes;
 
 /// Accessors of single fields: `get_x`, `set_x`, `mut_x` and `take_x` of protobuf 2.
@@ -140,7 +142,8 @@ pub struct Message {
     pub entries: Vec<Entry>,
     pub commit: u64,
     pub commit_term: u64,
-    pub snapshot: Snapshot,
+    /// Few messages have one, and all are moved many times.
+    pub snapshot: Option<Box<Snapshot>>,
     pub request_snapshot: u64,
     pub reject: bool,
     pub reject_hint: u64,
@@ -158,11 +161,23 @@ accessors!(Message {
     set set_entries = entries: Vec<Entry>;
     edit mut_entries = entries: Vec<Entry>;
     take take_entries = entries: Vec<Entry>;
-    view get_snapshot = snapshot: Snapshot;
-    set set_snapshot = snapshot: Snapshot;
-    take take_snapshot = snapshot: Snapshot;
     take take_context = context: Bytes;
 });
+
+impl Message {
+    pub fn get_snapshot(&self) -> &Snapshot {
+        static NONE: LazyLock<Snapshot> = LazyLock::new(Snapshot::default);
+        self.snapshot.as_deref().unwrap_or(&NONE)
+    }
+
+    pub fn set_snapshot(&mut self, value: Snapshot) {
+        self.snapshot = Some(Box::new(value));
+    }
+
+    pub fn take_snapshot(&mut self) -> Snapshot {
+        self.snapshot.take().map(|snapshot| *snapshot).unwrap_or_default()
+    }
+}
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct HardState {

@@ -150,6 +150,11 @@ impl Control {
         Ok(Some(TimeRange { first, count }))
     }
 
+    /// Do requests wait for a higher limit?
+    pub const fn has_waiters(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
     /// Proposes a higher limit if it is time.
     pub fn renew(&mut self, now: Now, ops: &mut Vec<u8>) {
         let at = self.last.max(self.time(now));

@@ -26,6 +26,14 @@ pub struct RaftOptions {
     pub log_bytes_kept: usize,
 }
 
+impl RaftOptions {
+    /// Those of a node, whose ticks take 50 ms.
+    #[must_use]
+    pub fn of_node() -> Self {
+        Self { election_ticks: 8, heartbeat_ticks: 2, ..Self::default() }
+    }
+}
+
 impl Default for RaftOptions {
     fn default() -> Self {
         Self {

@@ -51,6 +51,27 @@ pub(super) struct HandedOut {
 }
 
 impl Raft {
+    /// Would [`work`](Self::work) give any?
+    #[must_use]
+    pub fn has_work(&self) -> bool {
+        self.node.has_ready()
+    }
+
+    /// Does a commit get messages of its own? If not, followers hear of it with the next entries or the next heartbeat. That of
+    /// a change of members always does.
+    pub fn announce_commits(&mut self, announces: bool) {
+        self.node().skip_bcast_commit(!announces);
+    }
+
+    /// Tells one member now that `index` is committed, unless it knows.
+    pub fn announce_commit(&mut self, to: u64, index: u64) {
+        if self.leads()
+            && self.node.raft.prs().get(to).is_some_and(|progress| progress.committed_index < index)
+        {
+            self.node().raft.send_append(to);
+        }
+    }
+
     /// What is to be stored and sent; None if there is nothing to do. After it, [`stored`](Self::stored) comes before any
     /// other call that changes this member.
     pub fn work(&mut self) -> Option<Work> {
