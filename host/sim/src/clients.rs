@@ -4,6 +4,7 @@
 //! client -> SimNet: call, sleep, spawn -> Clients -> World -> Clients -> client
 //! ```
 //! 1. A store that is down refuses at once, and one that dies resets its connections: as over TCP.
+//! 2. A request that commits arrives twice only if its connection breaks: see [`Net::call`].
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -23,6 +24,10 @@ use crate::dice::Dice;
 use crate::world::{Call, World};
 
 type Answer = Result<Response, Unreachable>;
+
+fn reset() -> Unreachable {
+    Unreachable { sent: true, why: "connection reset".to_owned() }
+}
 
 #[derive(Default)]
 struct Shared {
@@ -87,12 +92,13 @@ impl Net for SimNet {
 
     async fn sleep(&self, ms: u64) {
         let (give, given) = oneshot::channel();
-        {
+        let _timer = {
             let mut shared = self.shared();
             let (at, count) = (shared.now.saturating_add(ms.max(1)), shared.count);
             shared.count += 1;
             shared.timers.insert((at, count), give);
-        }
+            Timer(self, (at, count))
+        };
         // It is over when time is.
         let _ = given.await;
     }
@@ -103,6 +109,15 @@ impl Net for SimNet {
 
     fn spawn(&self, job: Job) {
         self.shared().jobs.push(job);
+    }
+}
+
+/// Most sleeps are timeouts that nobody waits for in the end.
+struct Timer<'a>(&'a SimNet, (u64, u64));
+
+impl Drop for Timer<'_> {
+    fn drop(&mut self) {
+        self.0.shared().timers.remove(&self.1);
     }
 }
 
@@ -215,8 +230,17 @@ impl Clients {
         for (id, request, give) in calls {
             match self.world.life(id) {
                 Some(life) => {
+                    let commits = matches!(
+                        request.command,
+                        Some(Command::Write(_) | Command::Run(_) | Command::Commit(_))
+                    );
+                    let doubled = self.world.counts().doubled;
                     let call = self.world.call(id, request);
-                    self.asked.insert(call, Asked { store: id, life, give });
+                    if commits && self.world.counts().doubled > doubled {
+                        let _ = give.send(Err(reset()));
+                    } else {
+                        self.asked.insert(call, Asked { store: id, life, give });
+                    }
                 }
                 None => {
                     // It may have stopped waiting.
@@ -226,6 +250,9 @@ impl Clients {
         }
         let timer = self.net.shared().timers.keys().next().map_or(end, |(at, _)| *at);
         self.world.step(end.min(timer).max(self.world.time()));
+        while self.world.is_by_itself() {
+            self.world.step(self.world.time());
+        }
         let now = self.world.time();
         for (call, answer) in self.world.answers() {
             if let Some(asked) = self.asked.remove(&call) {
@@ -245,13 +272,13 @@ impl Clients {
     }
 
     fn reset_connections(&mut self) {
-        let (reset, open): (BTreeMap<_, _>, _) = std::mem::take(&mut self.asked)
+        let (broken, open): (BTreeMap<_, _>, _) = std::mem::take(&mut self.asked)
             .into_iter()
             .partition(|(_, asked)| self.world.life(asked.store) != Some(asked.life));
         self.asked = open;
-        for asked in reset.into_values() {
+        for asked in broken.into_values() {
             // It may have stopped waiting.
-            let _ = asked.give.send(Err(Unreachable { sent: true, why: "connection reset".to_owned() }));
+            let _ = asked.give.send(Err(reset()));
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use nokv_db::{BuiltinIndex, Clock, Db, ManualClock, Options, Result};
 use nokv_proto::v1::StoreInfo;
@@ -27,7 +27,7 @@ pub(crate) struct Node {
     pub(crate) store: Option<Store<MemFs>>,
     /// Counts its starts: what was sent to an earlier life is lost.
     pub(crate) life: u64,
-    pub(crate) inbox: VecDeque<Event>,
+    pub(crate) inbox: VecDeque<Box<Event>>,
     /// A turn is under way: its records are on their way to the disk.
     pub(crate) syncing: bool,
     /// The process stands still.
@@ -36,8 +36,10 @@ pub(crate) struct Node {
     pub(crate) level: u32,
     /// What is wrong with its disk.
     pub(crate) disk: Disk,
+    /// Its own disk, while it runs on an older copy.
+    pub(crate) set_aside: Option<MemFs>,
     /// The disk as it was when the power failed, in the middle of a step that still runs.
-    crash: Arc<Mutex<Option<MemFs>>>,
+    crash: Arc<OnceLock<MemFs>>,
 }
 
 /// Small, so that everything happens with little data.
@@ -71,6 +73,7 @@ impl Node {
             paused: false,
             level: LEVEL,
             disk: Disk::Well,
+            set_aside: None,
             crash: Arc::default(),
         }
     }
@@ -78,8 +81,12 @@ impl Node {
     /// What this store takes for the time.
     pub(crate) fn now(&self, time: u64) -> Now {
         let unix_ms = (super::world::EPOCH_MS + time).saturating_add_signed(self.skew_ms);
-        self.clock.advance_ms(time - self.clock.monotonic_ns() / 1_000_000);
-        self.clock.set_unix_ms(unix_ms);
+        if let passed @ 1.. = time - self.clock.monotonic_ns() / 1_000_000 {
+            self.clock.advance_ms(passed);
+        }
+        if self.clock.unix_ms() != unix_ms {
+            self.clock.set_unix_ms(unix_ms);
+        }
         Now { mono_ms: time, unix_ms }
     }
 
@@ -92,7 +99,7 @@ impl Node {
         let db: Db<MemFs, BuiltinIndex> =
             Db::open_on(self.fs.clone(), options(self.clock.clone(), seed, world.mem_table_bytes))?;
         // So little that those who were away need snapshots.
-        let raft = RaftOptions { log_bytes_kept: 16 << 10, ..RaftOptions::default() };
+        let raft = RaftOptions { log_bytes_kept: 16 << 10, ..RaftOptions::of_node() };
         let (address, zone) =
             (address(self.id), world.zones.get(self.id as usize - 1).cloned().unwrap_or_default());
         let options = StoreOptions {
@@ -144,8 +151,7 @@ impl Node {
         let (fs, crash, left) = (self.fs.clone(), self.crash.clone(), AtomicU64::new(changes));
         self.fs.set_call_hook(Box::new(move |_, _, _| {
             if left.fetch_sub(1, Ordering::Relaxed) == 1 {
-                let image = fs.crash_clone(seed, CrashMode::Posix, CrashImage::Random);
-                *crash.lock().unwrap_or_else(PoisonError::into_inner) = Some(image);
+                crash.get_or_init(|| fs.crash_clone(seed, CrashMode::Posix, CrashImage::Random));
             }
         }));
     }
@@ -157,12 +163,12 @@ impl Node {
 
     /// Has the power failed meanwhile? Then nothing that the store says counts any more.
     pub(crate) fn has_crashed(&self) -> bool {
-        self.crash.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+        self.crash.get().is_some()
     }
 
     /// Ends the store if the power has failed meanwhile.
     pub(crate) fn end_if_crashed(&mut self) -> bool {
-        let image = self.crash.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let image = self.crash.get().cloned();
         image.map(|image| self.stop(image)).is_some()
     }
 

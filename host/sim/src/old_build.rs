@@ -1,4 +1,4 @@
-//! A store of an older build: the same code at level 1, which neither sends nor hears what that build does not know.
+//! A store of an older build: the same code at level 1 or 2, which neither sends nor hears what that build does not know.
 
 use nokv_db::core::formats::cluster::{Change, decode_change};
 use nokv_proto::Message;
@@ -7,9 +7,12 @@ use nokv_proto::v1::region_step::Step;
 use nokv_proto::v1::{Beat, RaftBatch, RaftEntry, RegionReport, RegionStep};
 
 /// Drops the fields of a batch that the old build would drop.
-pub(crate) fn strip(batch: &mut RaftBatch) {
-    batch.level = 0;
+pub(crate) fn strip(batch: &mut RaftBatch, level: u32) {
     (batch.from_mark, batch.to_mark) = (None, None);
+    if level >= 2 {
+        return batch.beat.iter_mut().for_each(|beat| (beat.brief, beat.knows_all) = (false, false));
+    }
+    batch.level = 0;
     batch.orders.retain(|order| !matches!(order.what, Some(What::Judge(_) | What::Resolve(_))));
     batch.orders.iter_mut().for_each(|order| order.automatic = false);
     batch.beat = batch.beat.take().map(|Beat { led, reports, lost, replicas, stores, .. }| {
@@ -32,7 +35,10 @@ pub(crate) fn strip(batch: &mut RaftBatch) {
 }
 
 /// Does a batch hold what the old build would stop at, or get wrong?
-pub(crate) fn is_too_new(batch: &RaftBatch) -> bool {
+pub(crate) fn is_too_new(batch: &RaftBatch, level: u32) -> bool {
+    if level >= 2 {
+        return batch.level > level;
+    }
     let is_new = |entry: &RaftEntry| match decode_change(&entry.data) {
         Ok((.., Change::Region(step))) => RegionStep::decode(step).is_ok_and(|step| {
             step.outcomes_from != 0 || !matches!(step.step, Some(Step::Split(_) | Step::Forget(_)))

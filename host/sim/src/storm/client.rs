@@ -61,6 +61,8 @@ impl Client {
                 self.spawn_dying(part);
             } else if self.operation(part).await.is_ok() {
                 self.notes.seen().answered += 1;
+            } else {
+                self.notes.count("clients: operations that failed or were aborted");
             }
         }
     }

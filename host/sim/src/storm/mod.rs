@@ -98,6 +98,9 @@ impl Plan {
             replicas,
             history_ms: if self.has(Part::ShortHistory) { 3_000 } else { 900_000 },
             old_builds: (1..=stores).filter(|_| dice.chance(250) && self.has(Part::OldBuilds)).collect(),
+            old_level: 1 + dice.below(2) as u32,
+            turn_ms: [1, 1, 2, 5][dice.below(4) as usize],
+            split_bytes: if self.has(Part::SmallRegions) { 128 << 10 } else { u64::MAX },
             mem_table_bytes: 256 << 10,
             evaluator: Some(Arc::new(Appender)),
             ..WorldOptions::default()
@@ -128,12 +131,15 @@ struct Storm {
 impl Storm {
     fn run(&mut self, guests: Option<&dyn Guests>) -> Result<Report, Wrong> {
         let opened = self.in_time(Client::open_accounts)?;
+        let plan = self.plan.clone();
+        let mut troubles = Troubles::new(&plan, self.notes.clone(), Dice::new(self.dice.next()), self.stores);
+        troubles.copy_disks(&mut self.clients);
         match guests {
             Some(guests) => self.start_guests(guests),
             None => self.start_clients(opened),
         }
         self.clients.world.set_faults(self.plan.faults(&mut self.dice));
-        self.rage()?;
+        self.rage(troubles)?;
         self.notes.seen().is_over = true;
         self.clients.world.set_faults(Faults::NONE);
         self.judge()?;
@@ -167,11 +173,17 @@ impl Storm {
 
     fn start_clients(&mut self, opened: u64) {
         let pause_ms = [2, 20, 100, 200][self.dice.below(4) as usize];
-        for who in 0..8 + self.dice.below(9) {
+        // The workers of one process share its routes and its requests for timestamps.
+        let (processes, workers) = [(12, 1), (6, 3), (4, 6), (3, 12), (2, 16)][self.dice.below(5) as usize];
+        for process in 0..processes {
             let follows = self.dice.chance(600) && self.plan.has(Part::FollowerReads);
             let read_from = if follows { ReadFrom::Any } else { ReadFrom::Leader };
-            let client = self.client(who, ClusterOptions { read_from, ..options() });
-            self.clients.spawn(client.work(pause_ms));
+            let client = self.client(0, ClusterOptions { read_from, ..options() });
+            for who in process * workers..(process + 1) * workers {
+                self.clients.spawn(
+                    Client { who, dice: Dice::new(self.dice.next()), ..client.clone() }.work(pause_ms),
+                );
+            }
         }
         for _ in 0..=self.dice.below(3) {
             let operator = self.client(0, options());
@@ -191,12 +203,10 @@ impl Storm {
     }
 
     /// Troubles come and go until enough operations are answered.
-    fn rage(&mut self) -> Result<(), Wrong> {
-        let plan = self.plan.clone();
-        let mut troubles = Troubles::new(&plan, self.notes.clone(), Dice::new(self.dice.next()), self.stores);
+    fn rage(&mut self, mut troubles: Troubles<'_>) -> Result<(), Wrong> {
         let mut progress_ms = self.clients.world.time();
         while let before = self.answered()
-            && before < plan.operations
+            && before < self.plan.operations
         {
             let stage = self.wait_for_trouble();
             self.check()?;

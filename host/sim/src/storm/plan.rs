@@ -65,6 +65,8 @@ parts! {
         SlowDisk,
         /// Its flushes and compactions hang.
         StalledDisk,
+        /// It starts on a copy of its disk from before the storm. Older builds cannot notice that, so it excludes them.
+        OlderDisk,
         /// Its disk is full, or nearly.
         FullDisk,
     }
@@ -93,6 +95,8 @@ parts! {
         Lulls,
         /// Old versions go after seconds.
         ShortHistory,
+        /// Regions split by their size.
+        SmallRegions,
         /// A client follows the change feed.
         Feed,
         /// A client reads a snapshot slowly, as a backup does.

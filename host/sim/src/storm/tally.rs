@@ -32,6 +32,7 @@ impl Tally {
             ("cluster: changes of members", counts.changes),
             ("cluster: snapshots", counts.snapshots),
             ("cluster: reads at followers", counts.follower_reads),
+            ("cluster: older disks refused", counts.refused_disks),
             ("fault: messages lost", counts.lost),
             ("fault: messages doubled", counts.doubled),
             ("fault: messages late", counts.late),

@@ -1,12 +1,17 @@
 //! Faults that come and go, up to three at a time. They do not spare a majority.
 
+use nokv_vfs_mem::MemFs;
+
 use super::notes::Notes;
 use super::plan::{Part, Plan, TROUBLES};
+use crate::clients::Clients;
 use crate::dice::Dice;
 use crate::faults::Disk;
 use crate::world::World;
 
 const YEAR_MS: i64 = 365 * 24 * 3600 * 1000;
+/// Within this time a store has synced again, and all others have noted that on their disks.
+const NOTED_MS: u64 = 7_500;
 
 pub(super) struct Troubles<'a> {
     plan: &'a Plan,
@@ -16,11 +21,29 @@ pub(super) struct Troubles<'a> {
     at_once: usize,
     /// Those that last, with their stores.
     active: Vec<(Part, u64)>,
+    /// The disks of all stores before the storm.
+    older: Vec<MemFs>,
 }
 
 impl<'a> Troubles<'a> {
     pub fn new(plan: &'a Plan, notes: Notes, mut dice: Dice, stores: u64) -> Self {
-        Self { plan, notes, at_once: 1 + dice.below(3) as usize, dice, stores, active: Vec::new() }
+        Self {
+            plan,
+            notes,
+            at_once: 1 + dice.below(3) as usize,
+            dice,
+            stores,
+            active: Vec::new(),
+            older: Vec::new(),
+        }
+    }
+
+    /// Takes the copies for [`Part::OlderDisk`], and lets them age.
+    pub fn copy_disks(&mut self, clients: &mut Clients) {
+        if self.plan.has(Part::OlderDisk) && !self.plan.has(Part::OldBuilds) {
+            self.older = (1..=self.stores).map(|id| clients.world.copy_disk(id)).collect();
+            clients.run(NOTED_MS);
+        }
     }
 
     /// One trouble begins or ends. `stage`: what a store has just begun.
@@ -33,7 +56,10 @@ impl<'a> Troubles<'a> {
         let Some(part) = self.plan.pick(TROUBLES, &mut self.dice) else { return };
         let any = 1 + self.dice.below(self.stores);
         let store = stage.filter(|_| self.dice.chance(700)).map_or(any, |(_, store)| store);
-        if self.active.iter().any(|(_, troubled)| *troubled == store) {
+        // Two older disks would vouch for each other.
+        let is_unseen = part == Part::OlderDisk
+            && (self.older.is_empty() || self.active.iter().any(|(other, _)| *other == part));
+        if is_unseen || self.active.iter().any(|(_, troubled)| *troubled == store) {
             return;
         }
         self.cause(world, part, store);
@@ -59,6 +85,7 @@ impl<'a> Troubles<'a> {
                 running.iter().for_each(|id| world.power_cut(*id));
                 running.iter().for_each(|id| world.start(*id));
             }
+            Part::OlderDisk => world.set_disk_back(store, self.older[store as usize - 1].kill_clone()),
             Part::Pause => world.pause(store),
             Part::OneWayCut => world.cut(store, next(1 + dice.below(self.stores - 1))),
             Part::Partition | Part::Bridge => {
@@ -88,6 +115,7 @@ impl<'a> Troubles<'a> {
                 world.heal();
                 self.active.retain(|(part, _)| !is_cut(*part));
             }
+            (Part::OlderDisk, store) => world.return_disk(store),
             (Part::Pause, store) => world.go_on(store),
             (Part::ClockJump, store) => world.skew(store, 0),
             (Part::SlowDisk | Part::StalledDisk | Part::FullDisk, store) => world.set_disk(store, Disk::Well),

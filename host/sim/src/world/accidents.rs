@@ -30,7 +30,7 @@ impl World {
         let (others, seed) = (self.stores(), self.dice.next());
         let Some(node) = self.nodes.get_mut(&id).filter(|node| node.store.is_none()) else { return Ok(()) };
         node.now(self.time);
-        node.level = if self.options.old_builds.contains(&id) { 1 } else { LEVEL };
+        node.level = if self.options.old_builds.contains(&id) { self.options.old_level } else { LEVEL };
         node.start(others, seed, &self.options)?;
         self.note(format!("store {id} starts"));
         let first = self.dice.below(TICK_MS);
@@ -100,6 +100,22 @@ impl World {
         if let Some(node) = self.nodes.get_mut(&id) {
             node.stop(disk);
             self.counts.deaths += 1;
+        }
+    }
+
+    /// Restarts a store on an older copy of its disk, until [`World::return_disk`]. That it ends meanwhile is no failure.
+    pub fn set_disk_back(&mut self, id: u64, older: MemFs) {
+        let own = self.copy_disk(id);
+        self.replace_disk(id, older);
+        self.nodes.entry(id).and_modify(|node| node.set_aside = Some(own));
+        self.start(id);
+    }
+
+    /// Restarts it on its own disk.
+    pub fn return_disk(&mut self, id: u64) {
+        if let Some(own) = self.nodes.get_mut(&id).and_then(|node| node.set_aside.take()) {
+            self.replace_disk(id, own);
+            self.start(id);
         }
     }
 

@@ -49,6 +49,10 @@ pub struct WorldOptions {
     pub zones: Vec<String>,
     /// Stores that run an older build, until [`World::upgrade`].
     pub old_builds: Vec<u64>,
+    /// The level of that build.
+    pub old_level: u32,
+    /// What a turn of a store takes, with its sync. Longer ones do more at once.
+    pub turn_ms: u64,
     /// Snapshots can be read for so long.
     pub history_ms: u64,
     /// Of each store. The largest command has to fit several times.
@@ -71,6 +75,8 @@ impl Default for WorldOptions {
             split_load: 0,
             zones: Vec::new(),
             old_builds: Vec::new(),
+            old_level: 1,
+            turn_ms: 1,
             history_ms: 900_000,
             mem_table_bytes: 1 << 20,
             evaluator: None,
@@ -108,6 +114,8 @@ pub struct Counts {
     pub deaths: u64,
     /// Those of them by a loss of power in the middle of a step.
     pub torn_steps: u64,
+    /// Stores that ended by themselves after [`World::set_disk_back`].
+    pub refused_disks: u64,
 }
 
 /// A request that was sent.
@@ -118,24 +126,36 @@ enum Due {
     Tick,
     /// The records of a turn are on the disk.
     Synced,
-    Event(Event),
-    Read(Ticket, Permit),
+    Event(Box<Event>),
+    Read(Ticket, Box<Permit>),
     /// The data of a snapshot, and the message behind it.
-    Snapshot(RaftBatch, Vec<Bytes>),
-    Install(u64, Install<MemFs, nokv_db::BuiltinIndex>),
+    Snapshot(Box<RaftBatch>, Vec<Bytes>),
+    Install(u64, Box<Install<MemFs, nokv_db::BuiltinIndex>>),
 }
 
 impl Due {
+    fn event(event: Event) -> Self {
+        Self::Event(Box::new(event))
+    }
+
     /// A number that follows from what is seen of it outside of its store.
     fn print(&self) -> u64 {
         match self {
             Self::Tick => 1,
             Self::Synced => 2,
-            Self::Event(Event::Raft(batch)) => 3 ^ (batch.encoded_len() as u64) << 8 ^ batch.time_limit << 32,
-            Self::Event(Event::Call(ticket, request)) => {
-                4 ^ (request.encoded_len() as u64) << 8 ^ ticket << 32
-            }
-            Self::Event(_) => 5,
+            Self::Event(event) => match &**event {
+                Event::Raft(batch) => {
+                    let entries = batch
+                        .messages
+                        .iter()
+                        .flat_map(|message| &message.message)
+                        .flat_map(|raft| &raft.entries);
+                    let len = batch.messages.len() + entries.map(|entry| entry.data.len()).sum::<usize>();
+                    3 ^ (len as u64) << 8 ^ batch.time_limit << 32
+                }
+                Event::Call(ticket, request) => 4 ^ (request.encoded_len() as u64) << 8 ^ ticket << 32,
+                _ => 5,
+            },
             Self::Read(ticket, permit) => 6 ^ ticket << 8 ^ permit.handed << 32,
             Self::Snapshot(_, frames) => 7 ^ (frames.iter().map(Bytes::len).sum::<usize>() as u64) << 8,
             Self::Install(region, _) => 8 ^ region << 8,
@@ -149,8 +169,7 @@ pub struct World {
     dice: Dice,
     time: u64,
     /// Events by time and order: the store, its life, and what.
-    due: BTreeMap<(u64, u64), (u64, u64, Box<Due>)>,
-    count: u64,
+    due: BTreeMap<u64, VecDeque<(u64, u64, Due)>>,
     nodes: BTreeMap<u64, Node>,
     /// Nothing gets from the first to the second.
     cuts: BTreeSet<(u64, u64)>,
@@ -198,7 +217,7 @@ impl World {
             dice: Dice::new(options.seed),
             time: 0,
             due: BTreeMap::new(),
-            count: 0,
+
             nodes: (1..=options.stores).map(|id| (id, Node::new(id))).collect(),
             cuts: BTreeSet::new(),
             answers: BTreeMap::new(),
@@ -260,6 +279,11 @@ impl World {
         self.nodes.get(&id).filter(|node| node.store.is_some()).map(|node| node.life)
     }
 
+    /// Does more happen in this millisecond, while clients have nothing to hear of?
+    pub(crate) fn is_by_itself(&self) -> bool {
+        self.answers.is_empty() && self.due.first_key_value().is_some_and(|(time, _)| *time == self.time)
+    }
+
     /// All answers that nobody took yet.
     pub(crate) fn answers(&mut self) -> BTreeMap<Call, Answer> {
         std::mem::take(&mut self.answers)
@@ -304,17 +328,18 @@ impl World {
 
     fn push(&mut self, after: u64, to: u64, due: Due) {
         let life = self.nodes.get(&to).map_or(0, |node| node.life);
-        self.count += 1;
-        self.due.insert((self.time + after, self.count), (to, life, Box::new(due)));
+        self.due.entry(self.time + after).or_default().push_back((to, life, due));
     }
 
     /// Sends a request to a store.
     pub fn call(&mut self, to: u64, mut request: Request) -> Call {
         self.calls += 1;
         request.id = self.calls;
-        for late in self.arrivals(self.options.faults.calls_lost).into_iter().flatten() {
+        let [first, double] = self.arrivals(self.options.faults.calls_lost);
+        let double = double.map(|late| (late, request.clone()));
+        for (late, request) in first.map(|late| (late, request)).into_iter().chain(double) {
             let after = 1 + self.dice.below(2) + late;
-            self.push(after, to, Due::Event(Event::Call(self.calls, request.clone())));
+            self.push(after, to, Due::event(Event::Call(self.calls, request)));
         }
         self.calls
     }
@@ -346,18 +371,26 @@ impl World {
 
     /// The next event, unless it is later than `end`. Gives false if it was.
     pub fn step(&mut self, end: u64) -> bool {
-        let Some(entry) = self.due.first_entry().filter(|entry| entry.key().0 <= end) else {
+        let Some(mut entry) = self.due.first_entry().filter(|entry| *entry.key() <= end) else {
             self.time = end;
             return false;
         };
-        let ((time, _), (to, life, due)) = entry.remove_entry();
+        let time = *entry.key();
+        let (to, life, due) = entry.get_mut().pop_front().expect("no list is empty");
+        if entry.get().is_empty() {
+            entry.remove();
+        }
         self.time = time;
         self.print = Dice::new(self.print ^ time << 8 ^ to ^ due.print().rotate_left(17)).next();
         let lives = self.nodes.get(&to).is_some_and(|node| node.life == life && node.store.is_some());
-        if lives && let Err(error) = self.happen(to, *due) {
+        if lives && let Err(error) = self.happen(to, due) {
             // A store that cannot go on ends, as its process would.
             self.note(format!("store {to} ends: {error}"));
-            self.ended.push(format!("store {to}: {error}"));
+            if self.nodes.get(&to).is_some_and(|node| node.set_aside.is_some()) {
+                self.counts.refused_disks += 1;
+            } else {
+                self.ended.push(format!("store {to}: {error}"));
+            }
             self.kill(to);
         }
         self.end_if_crashed(to);

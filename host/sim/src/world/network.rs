@@ -30,7 +30,7 @@ impl World {
                 Reply::Answer(answer) => self.reply(ticket, answer),
                 Reply::Read(permit) => {
                     let after = self.dice.below(3);
-                    self.push(after, from, Due::Read(ticket, permit));
+                    self.push(after, from, Due::Read(ticket, Box::new(permit)));
                 }
             }
         }
@@ -38,7 +38,7 @@ impl World {
         for (region, install) in out.installs {
             self.stage = Some(("a snapshot", from));
             let after = 1 + self.dice.below(20);
-            self.push(after, from, Due::Install(region, install));
+            self.push(after, from, Due::Install(region, Box::new(install)));
         }
         for (message, export) in out.snapshots {
             let mut frames = Vec::new();
@@ -59,12 +59,12 @@ impl World {
                 let now = self.now(from);
                 let Some(store) = self.store(from) else { return Ok(()) };
                 let batch = store.batch_to(to, vec![message], now);
-                self.push(after, to, Due::Snapshot(batch, frames));
+                self.push(after, to, Due::Snapshot(Box::new(batch), frames));
                 Event::SnapshotLeft { region, to: peer }
             } else {
                 Event::SnapshotLost { region, to: peer }
             };
-            self.push(after, from, Due::Event(event));
+            self.push(after, from, Due::event(event));
         }
         for batch in letters {
             self.send_batch(from, batch.to_store, batch);
@@ -104,24 +104,24 @@ impl World {
     fn send_batch(&mut self, from: u64, to: u64, mut batch: RaftBatch) {
         self.counts.messages += batch.messages.iter().filter(|message| message.region != 1).count() as u64;
         if [from, to].iter().any(|id| self.nodes.get(id).is_some_and(|node| node.level < LEVEL)) {
-            if old_build::is_too_new(&batch) {
+            if old_build::is_too_new(&batch, self.options.old_level) {
                 self.ended.push(format!("store {from} sent {to} what an old build does not know"));
             }
-            old_build::strip(&mut batch);
+            old_build::strip(&mut batch, self.options.old_level);
         }
         if self.life(to).is_none() {
             // Its machine says that nobody listens.
-            return self.push(1, from, Due::Event(Event::Unreachable(to)));
+            return self.push(1, from, Due::event(Event::Unreachable(to)));
         }
         if self.cuts.contains(&(from, to)) {
             return;
         }
         let [first, double] = self.arrivals(self.options.faults.lost);
         if let Some(late) = double {
-            self.push(1 + late, to, Due::Event(Event::Raft(batch.clone())));
+            self.push(1 + late, to, Due::event(Event::Raft(batch.clone())));
         }
         if let Some(late) = first {
-            self.push(1 + late, to, Due::Event(Event::Raft(batch)));
+            self.push(1 + late, to, Due::event(Event::Raft(batch)));
         }
     }
 }

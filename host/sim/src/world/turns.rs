@@ -28,8 +28,8 @@ impl World {
                     return Err(error);
                 }
                 // As in a process, the time that a turn takes too long is not made up for.
-                if !node.inbox.iter().any(|event| matches!(event, Event::Tick)) {
-                    node.inbox.push_back(Event::Tick);
+                if !node.inbox.iter().any(|event| matches!(**event, Event::Tick)) {
+                    node.inbox.push_back(Box::new(Event::Tick));
                 }
                 self.push(TICK_MS, id, Due::Tick);
             }
@@ -42,7 +42,7 @@ impl World {
                 self.reply(ticket, answer);
             }
             Due::Snapshot(batch, frames) => match receive(store, &batch, &frames) {
-                Ok(()) => node.inbox.push_back(Event::Raft(batch)),
+                Ok(()) => node.inbox.push_back(Box::new(Event::Raft(*batch))),
                 Err(error) if error.is_no_space() => {}
                 Err(error) => return Err(error),
             },
@@ -50,7 +50,7 @@ impl World {
                 Err(error) if error.is_no_space() => self.push(1000, id, Due::Install(region, install)),
                 result => {
                     self.counts.snapshots += 1;
-                    node.inbox.push_back(Event::Installed(region, result));
+                    node.inbox.push_back(Box::new(Event::Installed(region, result)));
                 }
             },
             Due::Synced if !store.persist()? => self.push(200, id, Due::Synced),
@@ -78,7 +78,7 @@ impl World {
         let mut out = Outbox::default();
         let level = store.level();
         for event in node.inbox.drain(..) {
-            store.step(now, event, &mut out)?;
+            store.step(now, *event, &mut out)?;
         }
         if store.level() > level {
             self.stage = Some(("an upgrade", id));
@@ -114,13 +114,13 @@ impl World {
         node.syncing = true;
         let (faults, syncs) = (self.options.faults, store.has_to_persist());
         let sync_ms = match node.disk {
-            _ if !syncs => 1,
+            _ if !syncs => self.options.turn_ms,
             Disk::Slow(ms) => ms,
             _ if self.dice.chance(faults.slow_sync) => {
                 self.counts.slow_syncs += 1;
                 self.dice.below(faults.slow_sync_ms)
             }
-            _ => 1,
+            _ => self.options.turn_ms,
         };
         self.send(id, out)?;
         self.push(sync_ms, id, Due::Synced);

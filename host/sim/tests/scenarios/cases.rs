@@ -9,7 +9,7 @@ use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{CheckTxn, Commit, Get, Mutation, Prewrite, Request, Rollback, Time, Write};
 use nokv_raftstore::group::Group;
 use nokv_raftstore::store::Store;
-use nokv_sim::{Clients, World, WorldOptions};
+use nokv_sim::{Clients, Disk, World, WorldOptions};
 use nokv_vfs_mem::MemFs;
 
 #[path = "leaders.rs"]
@@ -287,9 +287,11 @@ pub fn a_write_of_a_deposed_leader_is_sent_again() -> Outcome {
     lab.call(old, DATA, write_of(start, "1", true));
     lab.0.run(100);
     lab.cut_off(old);
-    let new = lab.next_leader(DATA, old);
+    // The leaders are balanced anew by then.
+    lab.0.run(9000);
     // Somebody writes after it.
     lab.write("2");
+    let new = lab.next_leader(DATA, old);
     let later = lab.version(new)?;
     for _ in 0..20 {
         match lab.ask(new, DATA, write_of(start, "1", true)) {
@@ -390,6 +392,28 @@ pub fn what_was_applied_outlives_its_log() -> Outcome {
     let found = found.ok_or("no answer after the power came back")?.map_err(|error| error.to_string())?;
     let lost = found.iter().filter(|value| value.is_none()).count();
     if lost > 0 { Err(format!("{lost} values are lost")) } else { Ok(()) }
+}
+
+/// A follower's flushes hang. So it applies entries to a memtable that is younger than their segments of the log.
+pub fn what_was_applied_late_outlives_its_log() -> Outcome {
+    let mut lab = Lab::with(WorldOptions { mem_table_bytes: 512 << 10, ..WorldOptions::default() });
+    for rounds in [40, 42, 44] {
+        let late = lab.leader(DATA) % 3 + 1;
+        lab.0.world.set_disk(late, Disk::Stalled);
+        for _ in 0..rounds {
+            let writes = (0..10).map(|at| put(format!("\x01v{at}"), vec![b'v'; 8000])).collect();
+            let cluster = lab.0.client(ClusterOptions::default());
+            let written = lab.0.wait(20_000, async move { cluster.write(writes).await });
+            written.ok_or("no answer")?.map_err(|error| error.to_string())?;
+        }
+        lab.0.world.set_disk(late, Disk::Well);
+        lab.0.run(7_000);
+        lab.0.world.power_cut(late);
+        lab.0.world.try_start(late).map_err(|error| error.to_string())?;
+        lab.write("1");
+        lab.0.run(1_000);
+    }
+    lab.0.world.ended().first().cloned().or(lab.0.world.unfinished()?).map_or(Ok(()), Err)
 }
 
 /// A reader was served at a timestamp, then another leader came. It must not commit below that.

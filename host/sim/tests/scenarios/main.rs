@@ -31,6 +31,7 @@ scenarios! {
     timestamps_do_not_jump_with_a_clock
     timestamps_do_not_jump_with_a_new_leader
     what_was_applied_outlives_its_log
+    what_was_applied_late_outlives_its_log
     a_new_leader_respects_what_the_old_one_served
     a_snapshot_leaves_no_old_log_behind_it
     a_split_is_not_forgotten

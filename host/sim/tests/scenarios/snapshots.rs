@@ -6,25 +6,26 @@ use super::*;
 
 /// While a store is away, one lock goes and another one comes.
 pub fn a_snapshot_brings_all_rows_and_leaves_no_others() -> Outcome {
+    // The last region is cleared in another way if it has keys at the very end.
+    [b"\x01a", b"\xffa"].into_iter().try_for_each(|gone| snapshot_without(Bytes::from_static(gone)))
+}
+
+fn snapshot_without(gone: Bytes) -> Outcome {
     let mut lab = Lab::new();
     let (leader, away, start) = (lab.leader(DATA), lab.follower([DATA, CONTROL]), lab.times(1));
-    let lock = |key: &'static str| {
+    let lock = |key: Bytes| {
         Command::Prewrite(Prewrite {
             start,
-            primary: key.into(),
+            primary: key.clone(),
             mutations: vec![put(key, "")],
             ttl_ms: 60_000,
         })
     };
-    lab.ask(leader, DATA, lock("\x01a"));
-    lab.0.run(100);
+    lab.ask(leader, DATA, lock(gone.clone()));
+    lab.0.run(200);
     lab.cut_off(away);
-    lab.ask(
-        leader,
-        DATA,
-        Command::Rollback(Rollback { start, primary: "\x01a".into(), keys: vec!["\x01a".into()] }),
-    );
-    lab.ask(leader, DATA, lock("\x01b"));
+    lab.ask(leader, DATA, Command::Rollback(Rollback { start, primary: gone.clone(), keys: vec![gone] }));
+    lab.ask(leader, DATA, lock("\x01b".into()));
     lab.0.run(1_500);
     for _ in 0..8 {
         lab.client(async |cluster| cluster.write(vec![put(KEY, vec![b'x'; 8000])]).await)?;

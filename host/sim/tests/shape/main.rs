@@ -177,6 +177,8 @@ fn versions_that_nobody_can_read_go() {
         let all = db.versions(&db.snapshot().expect("a snapshot"), CfId::DEFAULT, b"\x01", None);
         all.expect("versions").map(|version| version.expect("a version").key).collect::<Vec<_>>()
     };
+    // Followers hear of the last commit with a heartbeat.
+    clients.run(200);
     assert_eq!(versions(&clients.world).len(), 101);
     until(&mut clients, 30, |world| {
         let left = versions(world);
