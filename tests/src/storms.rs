@@ -8,6 +8,7 @@ use crate::net::{Scale, run_cases, say};
 
 /// Operations of each storm.
 const OPERATIONS: u64 = 2_000;
+const FOUND: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../host/sim/tests/scenarios/found.rs");
 
 /// Runs the storms of the first seeds, and prints what happened in them; gives their number.
 ///
@@ -20,8 +21,8 @@ pub fn run_all(scale: Scale) -> u64 {
         run_cases("cluster", &seeds, u64::to_string, |seed| match Plan::drawn(*seed, OPERATIONS).run() {
             Ok(report) => tally.lock().unwrap_or_else(PoisonError::into_inner).merge(&report.tally),
             Err(failure) => {
-                let failure = failure.shrunk();
-                panic!("{failure}\nits test: {:?}", failure.leave_test());
+                let failure = failure.shrunk(Plan::run);
+                panic!("{failure}\nits test, in {FOUND}: {:?}", failure.leave_test(FOUND));
             }
         });
     say(&tally.into_inner().unwrap_or_else(PoisonError::into_inner).to_string());

@@ -33,6 +33,11 @@ impl Patience {
         self.left_ms(net).min(usual_ms.saturating_mul(self.stretch)).max(1)
     }
 
+    /// Gives one try all the time.
+    pub(crate) const fn for_one_try(self) -> Self {
+        Self { stretch: u64::MAX, ..self }
+    }
+
     /// Gives further tries twice the time.
     pub(crate) const fn stretch(&mut self) {
         self.stretch = self.stretch.saturating_mul(2);

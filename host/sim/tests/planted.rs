@@ -90,13 +90,18 @@ fn found(bug: Bug) -> Option<String> {
     plan.run().is_ok().then(|| format!("storm {:<4} {symptom}: {details}", plan.seed))
 }
 
+#[allow(clippy::disallowed_methods, reason = "the test is left in a real file")]
 fn a_failure_is_shrunk_to_what_it_needs() {
     plant(Some(Bug::InstallsAreNotFlushed));
     let plan = |seed| Plan { seed, operations: 100, parts: vec![Lists, Doubling, PowerCut, Feed] };
-    let shrunk = (1..=STORMS).find_map(|seed| plan(seed).run().err()).expect("a failure").shrunk();
+    let shrunk = (1..=STORMS).find_map(|seed| plan(seed).run().err()).expect("a failure").shrunk(Plan::run);
     assert_eq!(shrunk.plan.parts, [PowerCut]);
     assert_eq!(shrunk.plan.run().as_ref(), Err(&shrunk));
     assert!(shrunk.test().contains("fn a_panic_"), "{}", shrunk.test());
+    let path = concat!(env!("CARGO_TARGET_TMPDIR"), "/found.rs");
+    std::fs::write(path, "").expect("a file");
+    (0..2).for_each(|_| shrunk.leave_test(path).expect("it is appended"));
+    assert_eq!(std::fs::read_to_string(path).expect("text"), shrunk.test());
 }
 
 #[test]

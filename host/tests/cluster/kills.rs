@@ -4,6 +4,8 @@
 //! prints how long writes were held up.
 
 use std::collections::BTreeMap;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -63,6 +65,9 @@ fn nothing_acknowledged_is_lost_when_nodes_are_killed() {
     let dir = tempfile::tempdir().expect("a directory");
     let cluster = Cluster::start(dir.path());
     let client = cluster.client();
+    // A Redis server that cannot open its keys ends the whole command.
+    let mut redis = TcpStream::connect(cluster.redis()).expect("it listens");
+    redis.write_all(b"PING\r\n").and_then(|()| redis.read_exact(&mut [0; 7])).expect("a reply");
     let end = AtomicBool::new(false);
     let all = Mutex::new((Known::new(), Vec::new()));
     std::thread::scope(|scope| {
@@ -84,6 +89,8 @@ fn nothing_acknowledged_is_lost_when_nodes_are_killed() {
                 _ => None,
             };
             cluster.kill(node.unwrap_or((kill % 3) as usize));
+            let answers = |(addr, _): &(String, u64)| client.wait(client.cluster().status(addr)).is_ok();
+            crate::page::until(|| cluster.nodes().iter().all(answers).then_some(()));
         }
         std::thread::sleep(Duration::from_millis(300));
         end.store(true, Ordering::Relaxed);

@@ -115,6 +115,10 @@ impl Drop for Cluster {
 }
 
 fn kill(pid: u64, signal: &str) {
+    // A node that is down has 0, which would mean the group of this process.
+    if pid == 0 {
+        return;
+    }
     // It may have ended by itself.
     let _ = Command::new("kill").args([signal, &pid.to_string()]).stderr(Stdio::null()).status();
 }

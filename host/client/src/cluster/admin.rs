@@ -14,6 +14,7 @@ use super::locate::CONTROL;
 use super::send::{Refused, protocol};
 use crate::error::{ClusterError, Result};
 use crate::net::Net;
+use crate::patience::Patience;
 
 impl<N: Net> Cluster<N> {
     /// What the store at `address` says of itself.
@@ -21,7 +22,7 @@ impl<N: Net> Cluster<N> {
     /// # Errors
     /// [`ClusterError::Unreachable`].
     pub async fn status(&self, address: &str) -> Result<StatusAnswer> {
-        match self.ask(address, Command::Status(Status {})).await? {
+        match self.ask(address, Command::Status(Status {}), &self.patience()).await? {
             Answer::StatusAnswer(status) => Ok(status),
             _ => Err(protocol(address, "no status when asked for one")),
         }
@@ -46,7 +47,9 @@ impl<N: Net> Cluster<N> {
         };
         // 0 stands for none.
         let cluster = self.inner.net.random().max(1);
-        match self.ask(&address, Command::Init(Init { cluster, stores, cuts, replicas })).await? {
+        // It is not repeated, and waits for several syncs.
+        let patience = self.patience().for_one_try();
+        match self.ask(&address, Command::Init(Init { cluster, stores, cuts, replicas }), &patience).await? {
             Answer::Done(_) => Ok(()),
             _ => Err(protocol(&address, "no word on a new cluster")),
         }
@@ -109,9 +112,9 @@ impl<N: Net> Cluster<N> {
         answer.map_err(Refused::into_error)
     }
 
-    async fn ask(&self, address: &str, command: Command) -> Result<Answer> {
+    async fn ask(&self, address: &str, command: Command, patience: &Patience) -> Result<Answer> {
         let request = Request { command: Some(command), ..Request::default() };
-        match self.call(address, request, &self.patience()).await.map_err(|(error, _)| error)? {
+        match self.call(address, request, patience).await.map_err(|(error, _)| error)? {
             Answer::Refusal(refusal) => Err(match refusal.why {
                 Some(Why::OtherCluster(found)) => {
                     ClusterError::OtherCluster { address: address.to_owned(), expected: 0, found }

@@ -188,7 +188,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             if let Some(group) = self.groups.get_mut(&region) {
                 out.replies.extend(group.replies(now));
                 send_notes(group, out);
-                if !group.has_work() {
+                if !group.has_work() && !group.is_late() {
                     self.awake.remove(&region);
                 }
             }

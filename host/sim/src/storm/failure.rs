@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::Plan;
+use super::{Plan, Report};
 
 /// Seeds that a smaller plan is tried with. Any change makes another run of it, so the first one alone would seldom fail again.
 const TRIES: u64 = 10;
@@ -19,21 +19,25 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// The same symptom with as few operations and parts as a greedy search finds.
+    /// The same symptom with as few operations and parts as a greedy search finds. `run` is what gave this failure.
     #[must_use]
-    pub fn shrunk(mut self) -> Self {
-        while self.plan.operations > 50 && self.try_with(|plan| plan.operations /= 2) {}
+    pub fn shrunk(mut self, run: impl Fn(&Plan) -> Result<Report, Self>) -> Self {
+        while self.plan.operations > 50 && self.try_with(&run, |plan| plan.operations /= 2) {}
         for part in self.plan.parts.clone() {
-            self.try_with(|plan| plan.parts.retain(|other| *other != part));
+            self.try_with(&run, |plan| plan.parts.retain(|other| *other != part));
         }
         self
     }
 
-    fn try_with(&mut self, change: impl FnOnce(&mut Plan)) -> bool {
+    fn try_with(
+        &mut self,
+        run: impl Fn(&Plan) -> Result<Report, Self>,
+        change: impl FnOnce(&mut Plan),
+    ) -> bool {
         let mut plan = self.plan.clone();
         change(&mut plan);
         let mut failures = (0..TRIES)
-            .filter_map(|step| Plan { seed: plan.seed.wrapping_add(step), ..plan.clone() }.run().err());
+            .filter_map(|step| run(&Plan { seed: plan.seed.wrapping_add(step), ..plan.clone() }).err());
         failures.find(|failure| failure.symptom == self.symptom).map(|failure| *self = failure).is_some()
     }
 
@@ -43,18 +47,17 @@ impl Failure {
         format!("\n#[test]\nfn {name}_{seed}() {{\n    holds({seed}, {operations}, &{parts:?});\n}}\n")
     }
 
-    /// Appends [`Failure::test`] to the tests of this package, in the checkout that it was built from. Gives the file.
+    /// Appends [`Failure::test`] to a source file that has a function `holds`, unless it is there.
     ///
     /// # Errors
     /// What the file system gives.
     #[allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "the simulation is over")]
-    pub fn leave_test(&self) -> std::io::Result<&'static str> {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scenarios/found.rs");
+    pub fn leave_test(&self, path: &str) -> std::io::Result<()> {
         if !std::fs::read_to_string(path)?.contains(&self.test()) {
             let mut file = std::fs::OpenOptions::new().append(true).open(path)?;
             std::io::Write::write_all(&mut file, self.test().as_bytes())?;
         }
-        Ok(path)
+        Ok(())
     }
 }
 

@@ -69,7 +69,7 @@ impl Plan {
     /// Runs the storm with guests, one operator and one client of its own.
     ///
     /// # Errors
-    /// What did not hold. [`Failure::shrunk`] and [`Failure::test`] do not apply: they leave the guests out.
+    /// What did not hold.
     pub fn run_with(&self, guests: &dyn Guests) -> Result<Report, Failure> {
         let mut plan = self.clone();
         // The stores have the guests' evaluator.

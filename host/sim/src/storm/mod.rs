@@ -101,6 +101,8 @@ impl Plan {
             old_level: 1 + dice.below(2) as u32,
             turn_ms: [1, 1, 2, 5][dice.below(4) as usize],
             split_bytes: if self.has(Part::SmallRegions) { 128 << 10 } else { u64::MAX },
+            split_load: if self.has(Part::SmallRegions) { 50 } else { 0 },
+            zones: (0..stores).filter(|_| self.has(Part::Zones)).map(|_| dice.below(3).to_string()).collect(),
             mem_table_bytes: 256 << 10,
             evaluator: Some(Arc::new(Appender)),
             ..WorldOptions::default()

@@ -95,8 +95,10 @@ parts! {
         Lulls,
         /// Old versions go after seconds.
         ShortHistory,
-        /// Regions split by their size.
+        /// Regions split by their size and their load.
         SmallRegions,
+        /// Stores stand in up to three zones.
+        Zones,
         /// A client follows the change feed.
         Feed,
         /// A client reads a snapshot slowly, as a backup does.

@@ -103,7 +103,7 @@ impl World {
         }
     }
 
-    /// Restarts a store on an older copy of its disk, until [`World::return_disk`]. That it ends meanwhile is no failure.
+    /// Restarts a store on an older copy of its disk, until [`World::return_disk`]. That it refuses the copy is no failure.
     pub fn set_disk_back(&mut self, id: u64, older: MemFs) {
         let own = self.copy_disk(id);
         self.replace_disk(id, older);

@@ -386,7 +386,9 @@ impl World {
         if lives && let Err(error) = self.happen(to, due) {
             // A store that cannot go on ends, as its process would.
             self.note(format!("store {to} ends: {error}"));
-            if self.nodes.get(&to).is_some_and(|node| node.set_aside.is_some()) {
+            if self.nodes.get(&to).is_some_and(|node| node.set_aside.is_some())
+                && error.to_string().contains("older copy")
+            {
                 self.counts.refused_disks += 1;
             } else {
                 self.ended.push(format!("store {to}: {error}"));

@@ -4,6 +4,8 @@
 mod cases;
 mod found;
 
+use nokv_sim::storm::{Part, Plan};
+
 macro_rules! scenarios {
     ($($name:ident)*) => {
         $(#[test]
@@ -55,8 +57,15 @@ scenarios! {
 
 #[test]
 fn storms_end_well_and_repeat_exactly() {
-    let storm = |seed| nokv_sim::storm::Plan::drawn(seed, 400).run().unwrap_or_else(|what| panic!("{what}"));
+    let storm = |seed| Plan::drawn(seed, 400).run().unwrap_or_else(|what| panic!("{what}"));
     let reports: Vec<_> = (1..=6).map(storm).collect();
     assert!(reports.iter().all(|report| report.tally.get("all: operations") >= 400));
     assert_eq!(storm(1), reports[0]);
+}
+
+#[test]
+fn storms_have_older_disks_refused() {
+    let plan = Plan { seed: 1, operations: 400, parts: vec![Part::OlderDisk] };
+    let report = plan.run().unwrap_or_else(|what| panic!("{what}"));
+    assert!(report.tally.get("cluster: older disks refused") > 0);
 }

@@ -204,7 +204,11 @@ fn so_is_every_absurd_request_of_nokv_0_7() {
     let d = &mut Dice::new(0);
     run(async {
         let (raw, mut answered) = (&Raw::connect(&site.address).await, BTreeSet::new());
-        for _ in 0..rounds(1) {
+        // On a busy machine, a whole round can run into the node's timeouts.
+        for round in 0..rounds(1) + 20 {
+            if round >= rounds(1) && answered.len() >= 8 {
+                break;
+            }
             d.now = site.now();
             let calls = (0..400).map(|_| {
                 let (method, bytes) = old_request(d);

@@ -2,6 +2,7 @@
 
 mod backups;
 mod commands;
+mod found;
 mod gateway;
 mod history;
 mod process;
@@ -11,11 +12,11 @@ mod storm;
 use std::fmt::Debug;
 
 use nokv_client::{Client, Cluster, ClusterOptions};
-use nokv_sim::storm::{Part, Plan, Tally};
+use nokv_sim::storm::{Failure, Part, Plan, Report, Tally};
 use nokv_sim::{Clients, Dice, SimNet, World, WorldOptions};
 use parking_lot::Mutex;
 
-use self::commands::{KINDS, Kind};
+use self::commands::KINDS;
 use self::process::{IMMORTAL, Process};
 
 /// An error is a symptom, and what was seen.
@@ -50,24 +51,25 @@ impl Calm {
     }
 }
 
-fn drawn_kinds(seed: u64) -> Vec<Kind> {
-    let (mut dice, mut kinds) = (Dice::new(seed.rotate_left(32)), Vec::new());
+/// A storm with the kinds of commands that its seed draws.
+fn run(plan: &Plan) -> Result<Report, Failure> {
+    let (mut dice, mut kinds) = (Dice::new(plan.seed.rotate_left(32)), Vec::new());
     while kinds.is_empty() {
         kinds.extend(KINDS.iter().filter(|_| dice.chance(650)));
     }
-    kinds
+    storm::run(plan, &kinds)
 }
 
-/// Runs the storms of all seeds, prints those that fail and the tally of the others, and demands that none has failed.
+/// Runs the storms of all seeds, prints those that fail and the tally of the others, and leaves a test of the first failure.
 fn storms(seeds: impl Iterator<Item = u64> + Send, operations: u64) -> Tally {
     let (seeds, tally, failed) = (Mutex::new(seeds), Mutex::new(Tally::default()), Mutex::new(Vec::new()));
     let work = || {
         for seed in std::iter::from_fn(|| seeds.lock().next()) {
-            match storm::run(&Plan::drawn(seed, operations), &drawn_kinds(seed)) {
+            match run(&Plan::drawn(seed, operations)) {
                 Ok(report) => tally.lock().merge(&report.tally),
                 Err(failure) => {
                     println!("{failure}");
-                    failed.lock().push((seed, failure.symptom));
+                    failed.lock().push(failure);
                 }
             }
         }
@@ -75,7 +77,11 @@ fn storms(seeds: impl Iterator<Item = u64> + Send, operations: u64) -> Tally {
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));
     println!("{}", tally.lock());
-    assert_eq!(failed.into_inner(), []);
+    if let Some(first) = failed.into_inner().into_iter().next() {
+        let (shrunk, path) =
+            (first.shrunk(run), concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/simulated/found.rs"));
+        panic!("{shrunk}\nits test, in {path}: {:?}", shrunk.leave_test(path));
+    }
     tally.into_inner()
 }
 

@@ -39,6 +39,8 @@ impl World {
         let options = ClusterOptions { deadline_ms: 30_000, ..ClusterOptions::default() };
         let native = Client::new(&addresses, options).expect("a client");
         native.wait(native.cluster().init(others, vec![b"\x01m"[..].into()])).expect("a cluster");
+        // The original has little patience with the first elections.
+        native.wait(native.cluster().get_many(&[b"\x01a"[..].into(), b"\x01m"[..].into()])).expect("leaders");
         Self { nodes, native, _dirs: dirs }
     }
 

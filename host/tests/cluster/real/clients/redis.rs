@@ -1,4 +1,4 @@
-//! A Redis client of one gateway. After any error the outcome counts as unknown, and it connects anew.
+//! A Redis client of one gateway. After any error it connects anew.
 //!
 //! Beside the strings that all clients share, it has two Redis lists.
 
@@ -56,7 +56,12 @@ fn reply(stream: &mut impl BufRead) -> io::Result<Vec<String>> {
 
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
-        Self::Unknown(error.to_string())
+        let text = error.to_string();
+        if text.starts_with('-') && !text.contains("this write is unknown") {
+            Self::Refused(text)
+        } else {
+            Self::Unknown(text)
+        }
     }
 }
 
