@@ -109,6 +109,10 @@ bugs! {
     FeedsAreNoReaders,
     /// The log is cut behind what is applied, although no table holds it yet.
     LogGoesBeforeFlush,
+    /// A region is not reported while it takes a step. If that falls on each beat, leaders move for ever.
+    StepsHideRegions,
+    /// Leaders that are on their way count for their old store, so too many are moved.
+    MovingLeadersAreMiscounted,
 }
 
 #[cfg(feature = "planted")]

@@ -49,6 +49,7 @@ const fn scenario_of(bug: Bug) -> Option<fn() -> cases::Outcome> {
         Bug::SnapshotsLackLocks | Bug::OldRowsStay => cases::a_snapshot_brings_all_rows_and_leaves_no_others,
         Bug::SnapshotFilesStay => cases::a_snapshot_that_nobody_installs_goes,
         Bug::LogGoesBeforeFlush => cases::what_was_applied_late_outlives_its_log,
+        Bug::StepsHideRegions | Bug::MovingLeadersAreMiscounted => cases::leaders_come_to_rest,
         _ => return None,
     })
 }

@@ -8,6 +8,7 @@ use nokv_proto::v1::{Beat, LostPeer, Order, Peer, RegionReport, StoreInfo};
 use super::{Outbox, Store};
 use crate::group::{Group, Now, control};
 use crate::limits::BORDER_BYTES_MAX;
+use crate::planted::{self, Bug};
 use crate::region::{epoch, upper};
 
 /// Ticks from one beat to the next.
@@ -94,7 +95,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let idle = self.idle.keys().take_while(|_| !beat.brief);
         for (region, group) in self.running.keys().chain(idle).filter_map(|id| self.groups.get_key_value(id))
         {
-            if group.serves() {
+            // Also during a step: the safe point can move in time with the beats.
+            if group.raft().serves() && (group.serves() || !planted::is(Bug::StepsHideRegions)) {
                 led.push(*region);
             }
             if group.is_frozen() || group.silence() > LOST_TICKS && group.region().version > 0 {

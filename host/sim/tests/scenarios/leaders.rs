@@ -48,3 +48,20 @@ pub fn a_new_leader_hands_out_higher_timestamps() -> Outcome {
     let next = lab.times(1);
     if next > ahead.first { Ok(()) } else { Err(format!("{next} came after {}", ahead.first)) }
 }
+
+/// The safe point moves with each beat, and a step takes so long that other stores beat meanwhile.
+pub fn leaders_come_to_rest() -> Outcome {
+    let cuts = (1..8).map(|at| vec![1, at]).collect();
+    let mut world = World::new(WorldOptions {
+        stores: 5,
+        cuts,
+        history_ms: 3_000,
+        turn_ms: 8,
+        ..WorldOptions::default()
+    });
+    world.run(20_000);
+    // The first store led all nine regions in term 2, and may keep two.
+    let moves: u64 =
+        world.running().flat_map(Store::groups).filter_map(Group::reign).map(|term| term - 2).sum();
+    if moves == 7 { Ok(()) } else { Err(format!("leaders moved {moves} times, not 7")) }
+}

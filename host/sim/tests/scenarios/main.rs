@@ -53,6 +53,7 @@ scenarios! {
     a_new_leader_hands_out_higher_timestamps
     a_snapshot_brings_all_rows_and_leaves_no_others
     a_snapshot_that_nobody_installs_goes
+    leaders_come_to_rest
 }
 
 #[test]

@@ -65,7 +65,10 @@ impl Archive {
                     .keys()
                     .chain(restored.keys())
                     .map(|key| (key, snapshot.get(key), restored.get(key)));
-                let other = pairs.find(|(_, was, is)| was != is);
+                // The scan came later. No hold keeps what had expired before its timestamp.
+                let had_expired = |row: &Value| (1..=nokv_client::unix_ms(*at)).contains(&row.expires_at);
+                let other =
+                    pairs.find(|(_, was, is)| was != is && !(was.is_none() && is.is_some_and(had_expired)));
                 ensure(other.is_none(), "a backup differs from its snapshot", (number, other))?;
             }
             for (key, writes) in &*self.ledger.lock() {

@@ -19,6 +19,7 @@ use nokv_proto::v1::{
 use super::plan::{REGION_BYTES, RegionView, StoreView, Wish, odd, plan};
 use crate::group::Around;
 use crate::limits::REGIONS_MAX;
+use crate::planted::{self, Bug};
 use crate::region::{covers, replaces};
 
 mod history;
@@ -63,6 +64,8 @@ struct HeardRegion {
     report: RegionReport,
     /// The plan leaves it alone until then.
     rests_until: u64,
+    /// The store that the plan asked to lead it, at the start of that time.
+    heir: Option<u64>,
     /// Operators wait until then.
     asked_until: u64,
     /// An operator wants it merged until then.
@@ -83,6 +86,11 @@ impl HeardRegion {
     fn order(&self, what: What) -> (u64, Order) {
         (self.leader, order(&self.region, what))
     }
+}
+
+fn count_leader_move(views: &mut BTreeMap<u64, StoreView>, from: u64, to: u64) {
+    views.entry(to).and_modify(|store| store.led += 1);
+    views.entry(from).and_modify(|store| store.led = store.led.saturating_sub(1));
 }
 
 fn order(region: &Region, what: What) -> Order {
@@ -383,6 +391,12 @@ impl Steer {
             self.stores.entry(*store).or_insert(HeardStore { at_ms: last.mono_ms, ..HeardStore::default() });
         }
         let partners = if around.level >= 2 { self.begin_merges(&views, now_ms) } else { BTreeMap::new() };
+        for heard in self.regions.values_mut() {
+            heard
+                .heir
+                .take_if(|_| heard.rests_until <= now_ms || planted::is(Bug::MovingLeadersAreMiscounted));
+            heard.heir.into_iter().for_each(|to| count_leader_move(&mut views, heard.leader, to));
+        }
         let is_moving = |heard: &&HeardRegion| {
             heard.report.members.as_ref().is_some_and(|members| !members.learners.is_empty())
                 && now_ms < heard.version_ms + MOVE_MS
@@ -421,8 +435,8 @@ impl Steer {
                 }
                 Wish::Leader(peer) => {
                     let to = region.peers.iter().find(|other| other.id == *peer).map_or(0, |peer| peer.store);
-                    views.entry(to).and_modify(|store| store.led += 1);
-                    views.entry(leader).and_modify(|store| store.led = store.led.saturating_sub(1));
+                    count_leader_move(&mut views, leader, to);
+                    self.regions.entry(id).and_modify(|heard| heard.heir = Some(to));
                 }
                 Wish::Split(_) | Wish::Members(..) => {}
             }
