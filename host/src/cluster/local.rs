@@ -24,8 +24,9 @@ use serde_json::{Value as Json, json};
 
 /// A node that dies sooner than this after its start is started again only after a pause.
 const LIVES_AT_LEAST: Duration = Duration::from_secs(2);
-/// That pause.
+/// That pause. It doubles while the node goes on dying.
 const PAUSE: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(16);
 /// Bytes at the end of a log in which its last line is looked for.
 const LAST_WORDS: usize = 4096;
 /// Nodes of a new cluster if nobody says how many.
@@ -65,6 +66,8 @@ struct Process {
     place: Place,
     child: Option<Child>,
     since: Instant,
+    /// Zero until it has ended once.
+    pause: Duration,
 }
 
 /// The processes of a cluster.
@@ -155,7 +158,12 @@ impl Local {
             let metrics = metrics.then(|| free_port(None)).transpose()?;
             taken.push(Place { id, addr: free_port(old)?, dir: dir.join(format!("node-{id}")), metrics });
         }
-        let nodes = taken.into_iter().map(|place| Process { place, child: None, since: Instant::now() });
+        let nodes = taken.into_iter().map(|place| Process {
+            place,
+            child: None,
+            since: Instant::now(),
+            pause: Duration::ZERO,
+        });
         let config = config.map(std::path::absolute).transpose()?;
         let config = config.into_iter().flat_map(|path| [OsString::from("--config"), path.into()]);
         let mut local = Self {
@@ -176,6 +184,11 @@ impl Local {
     /// The nodes.
     pub fn places(&self) -> impl Iterator<Item = &Place> {
         self.nodes.iter().map(|node| &node.place)
+    }
+
+    /// How many of them have ended since the start.
+    pub fn ended(&self) -> usize {
+        self.nodes.iter().filter(|node| !node.pause.is_zero()).count()
     }
 
     fn spawn(&mut self, at: usize) -> io::Result<()> {
@@ -231,13 +244,16 @@ impl Local {
                 let Some(status) = child.try_wait()? else { continue };
                 node.child = None;
                 news.push(format!("node {} has ended ({status})", node.place.id));
+                // Being killed says nothing about the next start.
+                let fails = node.since.elapsed() < LIVES_AT_LEAST && status.code().is_some();
+                node.pause = if fails { (2 * node.pause).clamp(PAUSE, PAUSE_MAX) } else { PAUSE };
                 if node.since.elapsed() < LIVES_AT_LEAST {
                     node.since = Instant::now();
                     news.extend(node.place.last_words().map(|words| format!("its last words: {words}")));
                     self.write()?;
                     continue;
                 }
-            } else if node.since.elapsed() < PAUSE {
+            } else if node.since.elapsed() < node.pause {
                 continue;
             }
             // If it cannot be started now, it is tried again after the pause.

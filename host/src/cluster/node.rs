@@ -179,6 +179,9 @@ impl Node {
         let db = Db::open(database(options.database))?;
         if options.trust_disks {
             nokv_raftstore::store::trust_disks(&db)?;
+            tracing::warn!(
+                "older disks are trusted, so writes may be missing; all nodes must be started this way"
+            );
         }
         let seed = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), std::process::id());
         let server = ServerOptions {

@@ -82,3 +82,28 @@ fn a_node_refuses_the_directory_of_another_one_and_other_machines() {
     let open = refusal(&["--store-id", "1", "--addr", "0.0.0.0:0"]);
     assert!(open.contains("--insecure"), "{open}");
 }
+
+#[test]
+fn a_cluster_starts_without_a_broken_node_and_is_not_called_well() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let cluster = Cluster::start(dir.path());
+    ok(&["cluster", "status", "--wait", "--pd-addr", &cluster.addresses()]);
+    // Node 2 has both regions then.
+    for region in ["1", "2"] {
+        ok(&["cluster", "lead", region, "2", "--pd-addr", &cluster.addresses()]);
+    }
+    assert_eq!(redis(&cluster.redis(), "SET a 1"), "");
+    assert_eq!(cluster.stop(), Some(0));
+    let third = dir.path().join("node-3");
+    std::fs::remove_dir_all(&third).expect("it is there");
+    let embedded = tempfile::tempdir().expect("a directory");
+    ok(&["set", "--workdir", embedded.path().to_str().expect("UTF-8"), "no", "store"]);
+    std::fs::rename(embedded.path(), third).expect("one file system");
+
+    let cluster = Cluster::start(dir.path());
+    let addresses = cluster.addresses();
+    assert!(
+        !nokv(&["cluster", "status", "--wait", "--timeout", "4s", "--pd-addr", &addresses]).status.success()
+    );
+    assert_eq!(ok(&["get", "--pd-addr", &addresses, "a"]), b"1\n");
+}

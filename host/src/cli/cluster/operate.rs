@@ -211,11 +211,21 @@ impl<B: Backend> Session<'_, B> {
     }
 
     fn cluster_status(&mut self, asked: &Asked, args: &StatusArgs) -> Result<()> {
-        let mut shape = asked.shape()?;
-        while args.wait && !shape.troubles().is_empty() && Instant::now() < asked.until {
-            std::thread::sleep(LOOK_EVERY);
-            shape = asked.shape()?;
-        }
+        let begun = Instant::now();
+        let shape = loop {
+            let waited_ms = begun.elapsed().as_millis() as u64;
+            let shape = asked.shape()?;
+            // A node that has just died still looks well.
+            let is_well = shape.troubles().is_empty();
+            if !args.wait || is_well && shape.is_newer_than(waited_ms) {
+                break shape;
+            }
+            match Instant::now() < asked.until {
+                true => std::thread::sleep(LOOK_EVERY),
+                false if is_well => return Err(asked.late("not all stores were heard of")),
+                false => break shape,
+            }
+        };
         self.check_not_restoring(asked, &shape)?;
         match self.json {
             true => self.answer(&shape.status_json())?,

@@ -79,7 +79,8 @@ pub(super) fn signals() -> Result<Signals> {
     Signals::new([SIGINT, SIGTERM]).map_err(|error| Failure::new(error.to_string(), "signals", "try again"))
 }
 
-/// Waits until all nodes answer, and makes a cluster of them if none was ever part of one.
+/// Waits until all nodes answer, and makes a cluster of them if none was ever part of one. A cluster that exists goes on
+/// without a minority that ends.
 fn form(client: &Client, local: &mut Local, signals: &mut Signals, place: &str) -> Result<()> {
     let stores: Vec<StoreInfo> = local
         .places()
@@ -87,24 +88,31 @@ fn form(client: &Client, local: &mut Local, signals: &mut Signals, place: &str) 
         .collect();
     let refused = |error: ClusterError| Failure::new(error.to_string(), place, "see the logs of the nodes");
     let end = Instant::now() + START;
-    let mut are_new = true;
-    for store in &stores {
-        loop {
-            match client.wait(client.cluster().status(&store.address)) {
-                Ok(status) => break are_new &= status.empty,
-                Err(error) if Instant::now() > end => return Err(refused(error)),
-                Err(_) => std::thread::sleep(Duration::from_millis(5)),
-            }
-            if signals.pending().next().is_some() {
-                return Err(Failure::new("interrupted before the nodes answered", place, "")
-                    .with_exit(Exit::Interrupted));
-            }
-            let news = local.watch().map_err(|error| Failure::new(error.to_string(), place, ""))?;
-            if !news.is_empty() {
-                return Err(Failure::new(news.join("; "), place, "fix the cause, then start it again"));
+    let (mut are_new, mut silent, mut news) = (true, stores.clone(), Vec::new());
+    while let Some(store) = silent.pop() {
+        match client.wait(client.cluster().status(&store.address)) {
+            Ok(status) => are_new &= status.empty,
+            Err(error) if Instant::now() > end => return Err(refused(error)),
+            Err(_) => {
+                silent.insert(0, store);
+                std::thread::sleep(Duration::from_millis(5));
             }
         }
+        if signals.pending().next().is_some() {
+            return Err(
+                Failure::new("interrupted before the nodes answered", place, "").with_exit(Exit::Interrupted)
+            );
+        }
+        news.extend(local.watch().map_err(|error| Failure::new(error.to_string(), place, ""))?);
+        let all_others_answer = !silent.is_empty() && silent.len() <= local.ended();
+        if local.ended() * 2 > stores.len() || all_others_answer && are_new {
+            return Err(Failure::new(news.join("; "), place, "fix the cause, then start it again"));
+        }
+        if all_others_answer {
+            break;
+        }
     }
+    news.iter().for_each(|line| tracing::warn!("{line}"));
     if are_new { client.wait(client.cluster().init(stores, Vec::new())).map_err(refused) } else { Ok(()) }
 }
 

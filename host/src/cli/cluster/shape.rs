@@ -196,6 +196,14 @@ impl Shape {
         self.0.regions.iter().filter(|region| region.leader == 0).count()
     }
 
+    /// Has each store spoken within so many milliseconds, but for those that are known to be silent?
+    pub(super) fn is_newer_than(&self, ms: u64) -> bool {
+        self.0.stores.iter().filter(|store| store.silent_ms < SILENT_MS).all(|store| {
+            // A new leader counts from its election for those that it has not heard.
+            store.silent_ms < ms && (store.replicas > 0 || self.regions_on(id_of(store)) == Some(0))
+        })
+    }
+
     /// What is wrong, for people.
     pub(super) fn troubles(&self) -> Vec<String> {
         let mut troubles = Vec::new();
