@@ -51,7 +51,12 @@ pub struct Memory {
 
 impl Memory {
     pub fn now() -> Self {
-        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+        Self::of(Path::new("/proc/self/status"))
+    }
+
+    /// That of the process whose file `status` this is.
+    pub fn of(status: &Path) -> Self {
+        let status = std::fs::read_to_string(status).unwrap_or_default();
         let bytes = |name| number(&status, name).map(|kib| kib * 1024);
         Self { peak: bytes("VmHWM:"), resident: bytes("VmRSS:"), anonymous: bytes("RssAnon:") }
     }
