@@ -9,6 +9,7 @@ use nokv_proto::v1::{Beat, RaftBatch, RaftEntry, RegionReport, RegionStep};
 /// Drops the fields of a batch that the old build would drop.
 pub(crate) fn strip(batch: &mut RaftBatch, level: u32) {
     (batch.from_mark, batch.to_mark) = (None, None);
+    batch.messages.iter_mut().flat_map(|message| &mut message.message).for_each(|raft| raft.everywhere = 0);
     if level >= 2 {
         return batch.beat.iter_mut().for_each(|beat| (beat.brief, beat.knows_all) = (false, false));
     }

@@ -140,6 +140,9 @@ pub struct RaftMessage {
     pub context: ::prost::bytes::Bytes,
     #[prost(int64, tag = "16")]
     pub priority: i64,
+    /// From a leader: all members have stored the entries up to here, so nobody keeps them for the others.
+    #[prost(uint64, tag = "17")]
+    pub everywhere: u64,
 }
 /// A message with what the receiving store needs to find or make the replica.
 #[derive(Clone, PartialEq, ::prost::Message)]

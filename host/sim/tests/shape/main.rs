@@ -11,6 +11,7 @@ use nokv_sim::{Clients, Dice, SimNet, World, WorldOptions};
 
 mod disks;
 mod idle;
+mod logs;
 mod rivals;
 
 const ROWS: u64 = 3000;

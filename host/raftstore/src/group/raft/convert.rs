@@ -149,6 +149,7 @@ pub(super) fn message_out(mut message: Message) -> RaftMessage {
         reject_hint: message.reject_hint,
         context: message.take_context(),
         priority: message.priority,
+        everywhere: 0,
     }
 }
 

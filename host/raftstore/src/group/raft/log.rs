@@ -13,6 +13,9 @@ use raft::{Error, GetEntriesContext, RaftState, StorageError};
 
 use super::Place;
 
+/// Room for so many entries stays when they are cut: a busy log runs empty all the time.
+const PLACES_KEPT: usize = 4;
+
 pub(super) struct Log {
     /// Where the member started from: read once, by the crate's constructor.
     state: RaftState,
@@ -67,8 +70,8 @@ impl Log {
             self.bytes -= entry_approximate_size(&entry);
             self.before = Place { term: entry.term, index: entry.index };
         }
-        if self.entries.is_empty() {
-            self.entries.shrink_to_fit();
+        if self.entries.capacity() > PLACES_KEPT.max(4 * self.entries.len()) {
+            self.entries.shrink_to(PLACES_KEPT.max(2 * self.entries.len()));
         }
     }
 

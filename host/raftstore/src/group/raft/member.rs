@@ -28,6 +28,8 @@ pub struct Raft {
     pub(super) sent: Sent,
     election: ElectionTimeout,
     log_bytes_kept: usize,
+    /// All members had stored the entries up to here, as this one or its leader saw. One that is added later gets a snapshot.
+    pub(super) everywhere: u64,
     /// Members that had answered when the crate last asked whether a majority does: it forgets that then.
     active: Vec<u64>,
 }
@@ -101,6 +103,7 @@ impl Raft {
             sent: Sent::default(),
             election: ElectionTimeout::new(start.seed, start.id, config.election_tick),
             log_bytes_kept: start.options.log_bytes_kept,
+            everywhere: 0,
             active: Vec::new(),
         })
     }
@@ -136,12 +139,20 @@ impl Raft {
     ///
     /// No honest member sends such a message to this one. Nothing has changed.
     pub fn step(&mut self, message: RaftMessage) -> Result<(), BadMessage> {
-        let node = self.node();
-        if let Some(kind) = check(&node.raft, &message)? {
-            // What is left are answers of members that were removed meanwhile.
-            let _ = node.step(convert::message_in(kind, message));
+        let Some(kind) = check(&self.node().raft, &message)? else { return Ok(()) };
+        let told = self.is_of_leader(&message).then_some(message.everywhere);
+        // What is left are answers of members that were removed meanwhile.
+        let _ = self.node.step(convert::message_in(kind, message));
+        if let Some(everywhere) = told.or_else(|| self.stored_by_all()) {
+            self.everywhere = everywhere;
+            self.cut(everywhere);
         }
         Ok(())
+    }
+
+    /// How far all members have acknowledged its log, if it leads.
+    fn stored_by_all(&self) -> Option<u64> {
+        self.leads().then(|| self.node.raft.prs().iter().map(|(_, progress)| progress.matched).min())?
     }
 
     /// Where the next proposal will stand, if this member can propose.
@@ -201,7 +212,9 @@ impl Raft {
             self.node.advance_apply_to(index);
             let needed = self.first_needed().min(index);
             let kept = self.log_bytes_kept;
+            self.everywhere = self.stored_by_all().unwrap_or(self.everywhere);
             let log = self.node.mut_store();
+            log.cut(self.everywhere.min(index));
             log.keep(kept, needed);
             log.keep(kept.saturating_mul(LAG_FACTOR), index);
         }

@@ -22,7 +22,7 @@ pub struct RaftOptions {
     pub inflight_messages_max: usize,
     /// Bytes of data that a leader has proposed and that are not committed yet. One proposal always passes.
     pub uncommitted_bytes_max: u64,
-    /// Bytes of entries that a member keeps in memory for others that lag. Who lags further needs a snapshot.
+    /// Bytes of entries that a member keeps in memory while others lack them. Who lags further needs a snapshot.
     pub log_bytes_kept: usize,
 }
 

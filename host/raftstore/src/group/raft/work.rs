@@ -137,6 +137,10 @@ impl Raft {
             self.node.mut_store().offers.remove(&message.to);
             self.sent.add(message.to);
         }
-        messages.into_iter().map(convert::message_out).collect()
+        let everywhere = if self.leads() { self.everywhere } else { 0 };
+        messages
+            .into_iter()
+            .map(|message| RaftMessage { everywhere, ..convert::message_out(message) })
+            .collect()
     }
 }
