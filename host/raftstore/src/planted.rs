@@ -113,6 +113,8 @@ bugs! {
     StepsHideRegions,
     /// Leaders that are on their way count for their old store, so too many are moved.
     MovingLeadersAreMiscounted,
+    /// A learner that starts while its group is idle stays silent, and never gets its vote.
+    LearnersDoNotCall,
 }
 
 #[cfg(feature = "planted")]

@@ -50,6 +50,7 @@ const fn scenario_of(bug: Bug) -> Option<fn() -> cases::Outcome> {
         Bug::SnapshotFilesStay => cases::a_snapshot_that_nobody_installs_goes,
         Bug::LogGoesBeforeFlush => cases::what_was_applied_late_outlives_its_log,
         Bug::StepsHideRegions | Bug::MovingLeadersAreMiscounted => cases::leaders_come_to_rest,
+        Bug::LearnersDoNotCall => cases::a_learner_wakes_an_idle_group,
         _ => return None,
     })
 }

@@ -4,6 +4,10 @@ use nokv_proto::v1::Idle;
 use nokv_proto::v1::group_message::Note;
 
 use super::{Group, control};
+use crate::planted::{self, Bug};
+
+/// A learner calls after so many ticks without a leader, and then again.
+const CALL_TICKS: u64 = 32;
 
 impl Group {
     /// Its term and last entry, if it has applied everything and nobody waits for it.
@@ -23,6 +27,14 @@ impl Group {
             && !self.raft.changes_members()
             && heard().count() * 2 > peers.len()
             && heard().all(|peer| self.raft.has_all(peer.id))
+    }
+
+    /// A voter that hears of no leader asks for votes, and so wakes the others. A learner has to call them.
+    pub fn misses_leader(&self) -> bool {
+        self.silence > 0
+            && self.silence.is_multiple_of(CALL_TICKS)
+            && self.raft.members().learners.contains(&self.peer())
+            && !planted::is(Bug::LearnersDoNotCall)
     }
 
     /// Sends a note to all other members.

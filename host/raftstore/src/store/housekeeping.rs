@@ -3,6 +3,7 @@
 use nokv_db::{Error, MemIndex, Position, RecordKind, Result, Vfs};
 use nokv_proto::Message;
 use nokv_proto::v1::RaftVote;
+use nokv_proto::v1::group_message::Note;
 
 use super::beat::BEAT_TICKS;
 use super::{Outbox, Record, Store, marks};
@@ -83,6 +84,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         for region in self.running.keys().filter(|region| !self.installing.contains_key(region)) {
             let Some(group) = self.groups.get_mut(region) else { continue };
             group.tick();
+            if self.level >= 2 && group.misses_leader() {
+                group.tell_all(Note::Wake(true));
+            }
             if campaigns.contains(region) {
                 group.campaign();
             }

@@ -2,7 +2,7 @@
 //!
 //! | an idle | wakes when |
 //! |---|---|
-//! | replica | a command, an order or a message comes |
+//! | replica | a command, an order or a message comes, or a learner calls that hears of no leader |
 //! | leader | a store that lags is back, or a majority is silent |
 //! | follower | the beats of its leader's store stop, or stop naming the region |
 //!

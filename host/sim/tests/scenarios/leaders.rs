@@ -1,5 +1,7 @@
 //! Scenarios of what a leader has to wait for.
 
+use nokv_proto::v1::MoveReplica;
+
 use super::*;
 
 /// The entry of a write is lost on its way, so the round of a later read is confirmed before the write commits.
@@ -64,4 +66,30 @@ pub fn leaders_come_to_rest() -> Outcome {
     let moves: u64 =
         world.running().flat_map(Store::groups).filter_map(Group::reign).map(|term| term - 2).sum();
     if moves == 7 { Ok(()) } else { Err(format!("leaders moved {moves} times, not 7")) }
+}
+
+/// A new replica has all entries, and dies before it gets its vote. When it is back, its group has gone idle.
+pub fn a_learner_wakes_an_idle_group() -> Outcome {
+    let mut lab = Lab::with(WorldOptions { stores: 4, founders: 3, replicas: 3, ..WorldOptions::default() });
+    let control = lab.leader(CONTROL);
+    lab.call(
+        control,
+        CONTROL,
+        Command::MoveReplica(MoveReplica { region: DATA, from_store: 3, to_store: 4 }),
+    );
+    let learner = |lab: &Lab, store| lab.group(store, DATA)?.raft().members().learners.first().copied();
+    lab.until("the learner has the data", |lab| learner(lab, 4).is_some())?;
+    let peer = learner(&lab, 4).unwrap_or_default();
+    let has_all = |group: &Group| group.serves() && group.raft().has_all(peer);
+    // The first time, the group still takes steps while the learner is away. A member that lags would wake it.
+    for _ in 0..2 {
+        lab.until("it has all", |lab| (1..=3).any(|store| lab.group(store, DATA).is_some_and(has_all)))?;
+        lab.0.world.kill(4);
+        lab.0.run(15_000);
+        lab.0.world.start(4);
+    }
+    if learner(&lab, 1).is_none() {
+        return Err("it got its vote too early".to_owned());
+    }
+    lab.until("it has its vote", |lab| learner(lab, 1).is_none())
 }

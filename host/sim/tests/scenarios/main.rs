@@ -54,6 +54,7 @@ scenarios! {
     a_snapshot_brings_all_rows_and_leaves_no_others
     a_snapshot_that_nobody_installs_goes
     leaders_come_to_rest
+    a_learner_wakes_an_idle_group
 }
 
 #[test]
