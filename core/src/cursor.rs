@@ -24,6 +24,12 @@ pub trait Cursor {
     /// To the first key at or after `key`.
     fn seek(&mut self, key: KeyRef<'_>) -> Result<()>;
 
+    /// A seek to `key` comes next: it may [ask for](crate::prefetch) the memory of that, while other cursors seek. It may be
+    /// invalid afterwards.
+    fn prepare_seek(&mut self, key: KeyRef<'_>) {
+        let _ = key;
+    }
+
     /// To the last key at or before `key`.
     fn seek_for_prev(&mut self, key: KeyRef<'_>) -> Result<()>;
 

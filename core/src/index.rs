@@ -32,6 +32,12 @@ pub trait MemIndex: Send + Sync + Sized + 'static {
     /// The entries of `key`.
     fn entries(&self, key: KeyRef<'_>) -> Self::Entries<'_>;
 
+    /// Lookups or inserts of `keys` come next, at most [`KEYS_MAX`](crate::prefetch::KEYS_MAX): it may
+    /// [ask for](crate::prefetch) their memory.
+    fn prefetch(&self, keys: &[KeyRef<'_>]) {
+        let _ = keys;
+    }
+
     /// A cursor that is not yet on a key.
     fn cursor(self: &Arc<Self>) -> Self::Cursor;
 

@@ -26,6 +26,7 @@ pub mod memtable;
 pub mod planted;
 #[cfg(not(feature = "planted"))]
 mod planted;
+pub mod prefetch;
 pub mod read;
 mod rewrite;
 pub mod sync;

@@ -122,6 +122,19 @@ impl<I: MemIndex> Memtable<I> {
         self.keys.may_hold(hash)
     }
 
+    /// Asks for the memory that [`Memtable::may_hold`] reads.
+    #[inline]
+    pub(crate) fn prefetch_filter(&self, hash: u64) {
+        self.keys.prefetch(hash);
+    }
+
+    /// Asks for the memory that inserts of these keys touch.
+    #[inline]
+    pub(crate) fn prefetch(&self, keys: &[KeyRef<'_>]) {
+        keys.iter().for_each(|key| self.keys.prefetch(key_hash(*key)));
+        self.index.prefetch(keys);
+    }
+
     /// The index.
     #[inline]
     pub const fn index(&self) -> &Arc<I> {

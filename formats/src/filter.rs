@@ -55,6 +55,12 @@ impl Filter {
         (((hash >> 32) * self.lines.len() as u64) >> 32) as usize
     }
 
+    /// The words that [`Filter::may_contain`] reads for this hash.
+    #[inline]
+    pub fn words_of(&self, hash: u64) -> &[u64] {
+        self.lines.get(self.line_of(hash)).map_or(&[], |Line(words)| words)
+    }
+
     /// False if no key with this hash was added.
     #[inline]
     pub fn may_contain(&self, hash: u64) -> bool {

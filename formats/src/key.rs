@@ -1,6 +1,7 @@
 //! Families and user keys, and the one comparator: family ascending, then bytes ascending.
 
 use alloc::vec::Vec;
+use core::cmp::Ordering;
 use core::fmt;
 
 /// The longest user key, in bytes.
@@ -27,8 +28,8 @@ impl fmt::Display for CfId {
     }
 }
 
-/// A key as the engine orders it. Field order makes the derived order the stored one.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+/// A key as the engine orders it: by family, then by its bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct KeyRef<'a> {
     /// Family.
     pub cf: CfId,
@@ -46,6 +47,32 @@ impl<'a> KeyRef<'a> {
     /// An owned copy.
     pub fn to_buf(self) -> KeyBuf {
         KeyBuf { cf: self.cf, user_key: self.user_key.to_vec() }
+    }
+}
+
+impl Ord for KeyRef<'_> {
+    /// Most keys differ in their first words, and those are compared without a call.
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        if self.cf != other.cf {
+            return self.cf.cmp(&other.cf);
+        }
+        let (mut a, mut b) = (self.user_key, other.user_key);
+        for _ in 0..3 {
+            let (Some(x), Some(y)) = (a.split_first_chunk::<8>(), b.split_first_chunk::<8>()) else { break };
+            if x.0 != y.0 {
+                return u64::from_be_bytes(*x.0).cmp(&u64::from_be_bytes(*y.0));
+            }
+            (a, b) = (x.1, y.1);
+        }
+        a.cmp(b)
+    }
+}
+
+impl PartialOrd for KeyRef<'_> {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
     }
 }
 
@@ -122,6 +149,15 @@ mod tests {
             let y = KeyRef::new(CfId(b.0), &b.1);
             prop_assert_eq!(x.cmp(&y), a.cmp(&b));
             prop_assert_eq!(x.to_buf().cmp(&y.to_buf()), a.cmp(&b));
+        }
+
+        #[test]
+        fn keys_that_begin_alike_order_as_their_bytes(shared in 0..40usize, ends: [Vec<u8>; 2], lens: [u8; 2]) {
+            let [a, b] = [0, 1].map(|i| {
+                let end = ends[i].iter().take(usize::from(lens[i] % 12));
+                core::iter::repeat_n(&0x80, shared).chain(end).copied().collect::<Vec<u8>>()
+            });
+            prop_assert_eq!(KeyRef::new(CfId(1), &a).cmp(&KeyRef::new(CfId(1), &b)), a.cmp(&b));
         }
     }
 

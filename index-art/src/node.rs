@@ -16,10 +16,10 @@ use core::slice;
 
 use nokv_core::arena::entries::{EntryList, NewEntry};
 use nokv_core::arena::{ALIGN, Arena};
-use nokv_core::each_new;
 use nokv_core::formats::Kind::Delete as Deleted;
 use nokv_core::formats::{CfId, EntryRef, KeyRef, Seq, Version};
 use nokv_core::sync::{AtomicPtr, AtomicU8, AtomicU16, AtomicUsize, Fixed, Ordering};
+use nokv_core::{each_new, prefetch};
 
 use crate::key::{Branch, TreeKey};
 use crate::seen::Seen;
@@ -103,7 +103,6 @@ struct Full {
 
 /// Lines of 64 bytes that a walk asks for ahead: key, head of the entry, and the start of a value. The processor itself sees
 /// that a longer value is read from there on.
-#[cfg(all(target_arch = "x86_64", not(miri)))]
 const PREFETCHED_LINES: usize = 4;
 
 const _: () = assert!(align_of::<Leaf>() <= ALIGN && align_of::<Head>() <= ALIGN);
@@ -280,12 +279,8 @@ impl<'a> NodeRef<'a> {
     /// Asks for its memory, which a walk comes to soon: a leaf with its entry, or a node's slots.
     #[inline]
     pub fn prefetch(self) {
-        #[cfg(all(target_arch = "x86_64", not(miri)))]
         for line in 0..PREFETCHED_LINES {
-            use core::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
-            let at = self.node.as_ptr().cast::<i8>().wrapping_add(64 * line);
-            // SAFETY: a hint; it may name any address.
-            unsafe { _mm_prefetch::<_MM_HINT_T0>(at) };
+            prefetch::line(self.node.addr().get().wrapping_add(line * prefetch::LINE_BYTES));
         }
     }
 

@@ -8,6 +8,7 @@ use nokv_core::arena::Arena;
 use nokv_core::arena::entries::{Entries, NewEntry};
 use nokv_core::each_new;
 use nokv_core::formats::{EntryRef, KeyRef, Kind};
+use nokv_core::prefetch::KEYS_MAX;
 use nokv_core::sync::{AtomicUsize, Mutex, MutexGuard, Ordering};
 
 use crate::cursor::ArtCursor;
@@ -73,6 +74,7 @@ impl Art {
                 Node::Leaf(leaf) => return (leaf.key() == key).then_some(leaf),
                 Node::Inner(inner) => at = inner.child(key.branch(inner.depth())?)?.1,
             }
+            at.prefetch();
         }
     }
 
@@ -90,6 +92,7 @@ impl Art {
                     if let Some((slot, child)) = branch.and_then(|branch| inner.child(branch)) {
                         place = Place { parent: Some(inner), slot };
                         at = child;
+                        at.prefetch();
                         continue;
                     }
                     // The bytes on the way here were skipped. A leaf below has them; it is not the key's own,
@@ -286,6 +289,28 @@ impl MemIndex for Art {
 
     fn entries(&self, key: KeyRef<'_>) -> Entries<'_> {
         self.find(TreeKey::new(key)).map(|leaf| leaf.entries().iter()).unwrap_or_default()
+    }
+
+    /// Takes one step down for all keys before the next.
+    fn prefetch(&self, keys: &[KeyRef<'_>]) {
+        let mut places = [self.root(); KEYS_MAX];
+        let mut goes_on = true;
+        while core::mem::take(&mut goes_on) {
+            for (key, place) in keys.iter().zip(&mut places) {
+                match place.take().map(NodeRef::get) {
+                    Some(Node::Inner(inner)) => {
+                        let child =
+                            TreeKey::new(*key).branch(inner.depth()).and_then(|branch| inner.child(branch));
+                        *place = child.map(|(_, child)| child);
+                        // Where the way ends, an insert compares its key with that of a leaf.
+                        place.unwrap_or(inner.leaf().node()).prefetch();
+                        goes_on |= place.is_some();
+                    }
+                    Some(Node::Leaf(leaf)) => leaf.entries().prefetch(),
+                    None => {}
+                }
+            }
+        }
     }
 
     fn cursor(self: &Arc<Self>) -> ArtCursor {

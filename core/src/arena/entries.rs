@@ -18,6 +18,7 @@ use core::slice;
 use nokv_formats::{EntryRef, Kind, Seq, Version};
 
 use super::{ALIGN, Arena};
+use crate::prefetch;
 use crate::sync::{AtomicPtr, Fixed, Ordering};
 
 /// An entry's head; the value follows it.
@@ -106,6 +107,13 @@ impl EntryList {
     #[inline]
     pub fn iter(&self) -> Entries<'_> {
         Entries { at: self.first(), list: PhantomData }
+    }
+
+    /// Asks for the memory of the newest entry and of a short value.
+    #[inline]
+    pub fn prefetch(&self) {
+        let start = self.head.load(Ordering::Relaxed).addr();
+        (0..3).for_each(|line| prefetch::line(start.wrapping_add(line * prefetch::LINE_BYTES)));
     }
 
     /// The newest entry's place.

@@ -9,6 +9,8 @@ use crate::cursor::Cursor;
 use crate::engine::{Engine, Snapshot};
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
+use crate::prefetch::KEYS_MAX;
+use crate::read::ahead;
 use crate::read::merge::MergeCursor;
 use crate::read::point::{self, Hit, Value};
 use crate::read::resolve::Bounds;
@@ -143,6 +145,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         point::get(&view, key, key_hash(key), bounds, &|| self.now_ms()).map(drop)
     }
 
+    /// Reads or writes of `keys` come next: brings what is in memory of the first [`KEYS_MAX`] into the processor's cache, all
+    /// together. It changes no result and no statistics.
+    pub fn prefetch<'k>(&self, keys: impl Iterator<Item = KeyRef<'k>>) {
+        ahead::prefetch(&self.view.load(), ahead::Few::of(keys).keys());
+    }
+
     /// Several point reads at one seq, in the order of `keys`.
     ///
     /// # Errors
@@ -160,7 +168,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             })
         };
         keys.iter()
-            .map(|key| {
+            .enumerate()
+            .map(|(at, key)| {
+                if at % KEYS_MAX == 0 && at + 1 < keys.len() {
+                    ahead::prefetch(&view, &keys[at..]);
+                }
                 self.counters.read(key.cf);
                 self.get_in(&view, *key, bounds, &now_ms)
             })

@@ -26,6 +26,8 @@ use crate::formats::envelope;
 use crate::index::MemIndex;
 use crate::memtable::Memtable;
 use crate::planted::{self, Bug};
+use crate::prefetch::KEYS_MAX;
+use crate::read::ahead::Few;
 use crate::read::point;
 use crate::read::resolve::Bounds;
 use crate::read::view::View;
@@ -378,7 +380,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         let mut seq = ticket.first;
         let mut tally = self.counters.tally();
-        for op in batch.iter() {
+        let mut coming = batch.iter().map(|op| op.key);
+        for (at, op) in batch.iter().enumerate() {
+            if at % KEYS_MAX == 0 && at + 1 < batch.len() {
+                ticket.memtable.prefetch(Few::of(&mut coming).keys());
+            }
             tally.op(op.key.cf);
             ticket.memtable.apply(&op, seq);
             seq = Seq(seq.0 + 1);

@@ -44,6 +44,11 @@ impl KeyFilter {
         }
     }
 
+    #[inline]
+    pub(super) fn prefetch(&self, hash: u64) {
+        crate::prefetch::start_of(self.word(hash));
+    }
+
     /// False only if the key was not added.
     #[inline]
     pub(super) fn may_hold(&self, hash: u64) -> bool {

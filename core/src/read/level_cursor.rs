@@ -29,12 +29,17 @@ impl<V: Vfs> LevelCursor<V> {
         self.open.as_ref().map(|(_, cursor)| cursor.table())
     }
 
-    fn enter(&mut self, n: usize) -> Result<&mut TableCursor<V>> {
+    /// The first table that has `key` or a later one.
+    fn first_reaching(&self, key: KeyRef<'_>) -> usize {
+        self.tables.partition_point(|t| t.meta().props.largest.as_ref() < key)
+    }
+
+    fn enter(&mut self, n: usize) -> &mut TableCursor<V> {
         let cursor = match self.open.take() {
             Some((at, cursor)) if at == n => cursor,
             _ => self.tables[n].cursor(self.options),
         };
-        Ok(&mut self.open.insert((n, cursor)).1)
+        &mut self.open.insert((n, cursor)).1
     }
 
     /// Goes on to the next tables until one has a key.
@@ -48,7 +53,7 @@ impl<V: Vfs> LevelCursor<V> {
                 self.open = None;
                 return Ok(());
             }
-            self.enter(next)?.seek_first()?;
+            self.enter(next).seek_first()?;
         }
         Ok(())
     }
@@ -62,7 +67,7 @@ impl<V: Vfs> LevelCursor<V> {
                 self.open = None;
                 return Ok(());
             };
-            self.enter(previous)?.seek_last()?;
+            self.enter(previous).seek_last()?;
         }
         Ok(())
     }
@@ -86,24 +91,31 @@ impl<V: Vfs> Cursor for LevelCursor<V> {
         if self.tables.is_empty() {
             return Ok(());
         }
-        let result = self.enter(0).and_then(|c| c.seek_first());
+        let result = self.enter(0).seek_first();
         self.moved(result, true)
     }
 
     fn seek_last(&mut self) -> Result<()> {
         let Some(last) = self.tables.len().checked_sub(1) else { return Ok(()) };
-        let result = self.enter(last).and_then(|c| c.seek_last());
+        let result = self.enter(last).seek_last();
         self.moved(result, false)
     }
 
     fn seek(&mut self, key: KeyRef<'_>) -> Result<()> {
-        let n = self.tables.partition_point(|t| t.meta().props.largest.as_ref() < key);
+        let n = self.first_reaching(key);
         if n == self.tables.len() {
             self.open = None;
             return Ok(());
         }
-        let result = self.enter(n).and_then(|c| c.seek(key));
+        let result = self.enter(n).seek(key);
         self.moved(result, true)
+    }
+
+    fn prepare_seek(&mut self, key: KeyRef<'_>) {
+        let n = self.first_reaching(key);
+        if n < self.tables.len() {
+            self.enter(n).prepare_seek(key);
+        }
     }
 
     fn seek_for_prev(&mut self, key: KeyRef<'_>) -> Result<()> {
@@ -112,7 +124,7 @@ impl<V: Vfs> Cursor for LevelCursor<V> {
             self.open = None;
             return Ok(());
         };
-        let result = self.enter(n).and_then(|c| c.seek_for_prev(key));
+        let result = self.enter(n).seek_for_prev(key);
         self.moved(result, false)
     }
 

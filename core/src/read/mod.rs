@@ -1,5 +1,6 @@
 //! Reads: which sources a view has, how they are merged, what of a key is visible.
 
+pub(crate) mod ahead;
 pub mod level_cursor;
 pub mod merge;
 pub mod point;

@@ -143,6 +143,7 @@ pub fn get<V: Vfs, I: MemIndex>(
     bounds: Bounds,
     now_ms: &dyn Fn() -> u64,
 ) -> Result<Option<Hit>> {
+    view.prefetch_filters(hash);
     let mut resolver = Resolver::new(bounds);
     let mut hit = None;
     for memtable in view.memtables() {

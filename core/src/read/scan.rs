@@ -58,6 +58,9 @@ impl<V: Vfs, I: MemIndex> Cursor for SourceCursor<V, I> {
     fn seek(&mut self, key: KeyRef<'_>) -> Result<()> {
         each!(self, c => c.seek(key))
     }
+    fn prepare_seek(&mut self, key: KeyRef<'_>) {
+        each!(self, c => c.prepare_seek(key));
+    }
     fn seek_for_prev(&mut self, key: KeyRef<'_>) -> Result<()> {
         each!(self, c => c.seek_for_prev(key))
     }

@@ -87,6 +87,16 @@ impl<V: Vfs, I: MemIndex> View<V, I> {
         Ok(all)
     }
 
+    /// Asks for the filters of the sources that nearly every read comes by, so that it waits for them once.
+    #[inline]
+    pub(crate) fn prefetch_filters(&self, hash: u64) {
+        self.memtables().for_each(|memtable| memtable.prefetch_filter(hash));
+        for (n, level) in self.tables.levels().iter().enumerate().take(2) {
+            let single = if n == 0 { &level.tables } else { &level.ingest };
+            single.iter().for_each(|table| table.prefetch_filter(hash));
+        }
+    }
+
     /// Visits the tables that may hold `key`, newest source first, until `visit` says stop.
     #[inline]
     pub fn tables_for<'v>(

@@ -3,11 +3,12 @@
 use alloc::vec::Vec;
 use core::ops::{Deref, Range};
 
-use nokv_formats::Malformed;
-use nokv_formats::block::{BlockRef, Layout, TRAILER_BYTES, split_raw_len, unseal};
+use nokv_formats::block::{BlockRef, Entry, Layout, TRAILER_BYTES, split_raw_len, unseal};
+use nokv_formats::{KeyRef, Malformed};
 
 use super::compress::{self, Compression};
 use crate::error::{Error, Result};
+use crate::prefetch;
 use crate::sync::{AtomicU8, Ordering};
 
 /// The payload of a data block. Derefs to its bytes, which never change, so that a reader can keep the block
@@ -22,6 +23,9 @@ pub struct Block {
 
 /// More hits than these tell nothing more.
 const USES_MAX: u8 = 3;
+
+/// So far behind the start of an entry a usual key has ended.
+const KEY_END_BYTES: usize = 32;
 
 /// Where a stored block comes from.
 #[derive(Clone, Copy)]
@@ -48,6 +52,13 @@ impl Place<'_> {
             Error::Unsupported { what, file: self.file.into() }
         })
     }
+}
+
+/// Gives `bytes` room for a block of `len` bytes. Blocks come in few sizes, so that an allocator finds the memory of one that was
+/// evicted fit for the next one, and does not search.
+pub(super) fn make_room(bytes: &mut Vec<u8>, len: usize) {
+    let step = (len.next_power_of_two() / 16).clamp(1, 1024);
+    bytes.reserve_exact(len.next_multiple_of(step).saturating_sub(bytes.len()));
 }
 
 impl Block {
@@ -93,6 +104,7 @@ impl Block {
         match place.codec(tag)? {
             Compression::None => {
                 bytes.clear();
+                make_room(&mut bytes, body.len());
                 bytes.extend_from_slice(body);
             }
             codec => {
@@ -119,6 +131,40 @@ impl Block {
     #[inline]
     pub(super) fn layout(&self) -> &Layout {
         &self.layout
+    }
+
+    /// [`BlockRef::find`], with fewer waits for memory.
+    #[inline]
+    pub(super) fn find(&self, key: KeyRef<'_>, hash: u64) -> core::result::Result<Option<Entry>, Malformed> {
+        let runs = self.view().runs_of(hash)?;
+        let run = match runs.len() {
+            0 => return Ok(None),
+            1 => runs.start,
+            _ => self.seek_restart(key)?,
+        };
+        prefetch::bytes(self.view().run(run));
+        self.view().find_in(run, key)
+    }
+
+    /// [`BlockRef::seek_restart`], likewise.
+    pub(super) fn seek_restart(&self, key: KeyRef<'_>) -> core::result::Result<usize, Malformed> {
+        self.prefetch_runs(0..self.layout.restarts());
+        self.view().seek_restart(key)
+    }
+
+    /// Asks for one run, or for the first keys of several.
+    #[inline]
+    pub(super) fn prefetch_runs(&self, runs: Range<usize>) {
+        if runs.len() == 1 {
+            return prefetch::bytes(self.view().run(runs.start));
+        }
+        if runs.len() <= prefetch::KEYS_MAX {
+            for at in runs.filter_map(|run| self.view().restart(run).ok()) {
+                let start = self.bytes.as_ptr().addr() + at;
+                prefetch::line(start);
+                prefetch::line(start + KEY_END_BYTES);
+            }
+        }
     }
 
     /// Where in the block `part` lies, if it is a part of it (for instance the value of an entry that a read

@@ -14,7 +14,7 @@ use nokv_formats::{
     Version, VlogLive, crc,
 };
 
-use super::compress::{self, Compression};
+use super::compress::{self, Compression, Tries};
 use crate::error::{Error, IoContext, Result};
 use crate::planted::{self, Bug};
 use crate::vfs::VfsFile;
@@ -67,6 +67,7 @@ pub struct TableBuilder<F: VfsFile> {
     /// CRC-32C of the file before `out`.
     crc: u32,
     scratch: Vec<u8>,
+    tries: Tries,
     block: BlockBuilder,
     block_open: bool,
     block_continues: bool,
@@ -112,6 +113,7 @@ impl<F: VfsFile> TableBuilder<F> {
             written: 0,
             crc: 0,
             scratch: Vec::new(),
+            tries: Tries::default(),
             block: BlockBuilder::new(options.restart_interval),
             block_open: false,
             block_continues: false,
@@ -243,7 +245,10 @@ impl<F: VfsFile> TableBuilder<F> {
         let start = self.block.finish(&mut self.out);
         let raw_len = self.out.len() - start;
         let mut codec = Codec::None;
-        if compress::compress(self.options.compression, &self.out[start..], &mut self.scratch) {
+        if self
+            .tries
+            .try_next(|| compress::compress(self.options.compression, &self.out[start..], &mut self.scratch))
+        {
             codec = self.options.compression;
             self.out.truncate(start);
             self.out.extend_from_slice(&(raw_len as u32).to_le_bytes());

@@ -23,7 +23,8 @@ use alloc::vec::Vec;
 use hashbrown::HashTable;
 
 use super::block::Block;
-use crate::sync::{ArcSlot, AtomicU64, Held, Mutex, Ordering, thread_number};
+use crate::prefetch;
+use crate::sync::{ArcSlot, AtomicU64, AtomicUsize, Held, Mutex, Ordering, thread_number};
 
 const SHARDS_MAX: usize = 64;
 const SHARD_BYTES_MIN: usize = 512 << 10;
@@ -59,13 +60,56 @@ pub struct CacheStats {
 pub(super) struct Places {
     /// No other table ever has it.
     table: u64,
-    blocks: Box<[ArcSlot<Block>]>,
+    blocks: Box<[BlockPlace]>,
+}
+
+/// The place of one block.
+#[derive(Default)]
+pub(crate) struct BlockPlace {
+    block: ArcSlot<Block>,
+    /// The address at which the bytes of the last block here ended. Only for asking ahead: a lookup begins there.
+    end: AtomicUsize,
+}
+
+impl BlockPlace {
+    /// The block, which is not touched yet. Its head and its end are on their way.
+    #[inline]
+    fn get(&self) -> Option<Held<Block>> {
+        let end = self.end.load(Ordering::Relaxed);
+        prefetch::line(end.wrapping_sub(1));
+        prefetch::line(end.wrapping_sub(1 + prefetch::LINE_BYTES));
+        self.block.get().inspect(|block| {
+            let head = Arc::as_ptr(block).addr();
+            prefetch::line(head);
+            prefetch::line(head + size_of::<Block>() - 1);
+        })
+    }
+
+    /// Asks for what a lookup reads first. It counts as no use.
+    #[inline]
+    pub(crate) fn prefetch(&self) {
+        self.get();
+    }
+
+    /// Asks for what the lookup of a key with this hash reads next.
+    #[inline]
+    pub(crate) fn prefetch_entry(&self, key_hash: u64) {
+        if let Some(block) = self.block.get() {
+            block.prefetch_runs(block.view().runs_of(key_hash).unwrap_or_default());
+        }
+    }
 }
 
 impl Places {
     /// For a table of `blocks` blocks, none of them cached.
     pub(super) fn new(table: u64, blocks: usize) -> Arc<Self> {
-        Arc::new(Self { table, blocks: (0..blocks).map(|_| ArcSlot::default()).collect() })
+        Arc::new(Self { table, blocks: (0..blocks).map(|_| BlockPlace::default()).collect() })
+    }
+
+    /// That of block `number`.
+    #[inline]
+    pub(super) fn of(&self, number: usize) -> Option<&BlockPlace> {
+        self.blocks.get(number)
     }
 
     /// Bytes of memory that the places take, without the blocks.
@@ -77,7 +121,7 @@ impl Places {
 impl Drop for Places {
     fn drop(&mut self) {
         for place in core::mem::take(&mut self.blocks) {
-            if place.get().is_none() {
+            if place.block.get().is_none() {
                 // Nothing to free, and rule 3.
                 core::mem::forget(place);
             }
@@ -150,7 +194,7 @@ impl BlockCache {
     /// Block `number`, if it is cached; counted for level 0 or the others.
     #[inline]
     pub(super) fn get(&self, places: &Places, number: usize, level_0: bool) -> Option<Held<Block>> {
-        let found = places.blocks.get(number).and_then(ArcSlot::get);
+        let found = places.of(number).and_then(BlockPlace::get);
         if let Some(block) = &found {
             block.note_use();
         }
@@ -169,10 +213,11 @@ impl BlockCache {
         let mut guard = self.shards[(hash >> 16) as usize & (self.shards.len() - 1)].0.lock();
         let shard = &mut *guard;
         let (false, Ok(charged)) = (bytes > shard.capacity, u32::try_from(bytes)) else { return block };
-        if let Some(theirs) = place.get() {
+        if let Some(theirs) = place.block.get() {
             return Arc::clone(&theirs);
         }
-        place.replace(Some(block.clone()));
+        place.end.store(block.as_ptr_range().end.addr(), Ordering::Relaxed);
+        place.block.replace(Some(block.clone()));
         let queued =
             Queued { places: Arc::downgrade(places), table: places.table, number: n, bytes: charged };
         let in_main = shard.take_ghost(hash);
@@ -229,7 +274,7 @@ impl Shard {
         *bytes -= queued.bytes as usize;
         self.evictions += 1;
         let Some(places) = queued.places.upgrade() else { return true };
-        let Some(place) = places.blocks.get(queued.number as usize) else { return true };
+        let Some(BlockPlace { block: place, .. }) = places.of(queued.number as usize) else { return true };
         // In the small queue any hit counts; in the main one each is worth a round.
         let was_used = place.get().is_some_and(|b| if from_small { b.forget_uses() } else { b.spend_use() });
         if was_used && *spared > 0 {

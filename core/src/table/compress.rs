@@ -29,6 +29,25 @@ pub(super) const fn name(codec: Compression) -> &'static str {
     }
 }
 
+/// Blocks in a row that did not shrink, from which on only one in so many is tried.
+const IN_VAIN_MAX: u64 = 8;
+
+/// Data that does not shrink comes in long stretches, and trying takes a third of the time of a merge.
+#[derive(Default)]
+pub(super) struct Tries {
+    /// Blocks since the last one that shrank.
+    plain: u64,
+}
+
+impl Tries {
+    /// Lets `compress` try the next block, if that is worth it. True if it shrank.
+    pub(super) fn try_next(&mut self, compress: impl FnOnce() -> bool) -> bool {
+        let shrank = (self.plain < IN_VAIN_MAX || self.plain.is_multiple_of(IN_VAIN_MAX)) && compress();
+        self.plain = if shrank { 0 } else { self.plain + 1 };
+        shrank
+    }
+}
+
 /// Compresses `raw` into `out`, which it overwrites. False if that would not save an eighth; `out` then holds
 /// nothing of use.
 pub(super) fn compress(codec: Compression, raw: &[u8], out: &mut Vec<u8>) -> bool {
@@ -69,11 +88,13 @@ pub(super) fn decompress(codec: Compression, bytes: &[u8], raw_len: usize, out: 
             if raw_len / LZ4_RATIO_MAX > bytes.len() {
                 return false;
             }
+            super::block::make_room(out, raw_len);
             out.resize(raw_len, 0);
             lz4_flex::block::decompress_into(bytes, out).ok() == Some(raw_len)
         }
         #[cfg(feature = "zstd")]
         Compression::Zstd => {
+            super::block::make_room(out, raw_len);
             out.resize(raw_len, 0);
             zstd::bulk::decompress_to_buffer(bytes, &mut out[..]).ok() == Some(raw_len)
         }
@@ -81,5 +102,23 @@ pub(super) fn decompress(codec: Compression, bytes: &[u8], raw_len: usize, out: 
             let _ = (bytes, raw_len, out);
             false
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn few_blocks_of_a_stretch_that_does_not_shrink_are_tried_and_few_behind_it_are_missed() {
+        let (mut tries, mut in_vain) = (Tries::default(), 0);
+        for _ in 0..801 {
+            tries.try_next(|| {
+                in_vain += 1;
+                false
+            });
+        }
+        assert_eq!(in_vain, 108);
+        assert_eq!((0..100).filter(|_| !tries.try_next(|| true)).count(), 7);
     }
 }

@@ -8,9 +8,11 @@ use nokv_formats::key::KEY_BYTES_MAX;
 use nokv_formats::{EntryRef, KeyBuf, KeyRef, Malformed};
 
 use super::block::Block;
+use super::cache::BlockPlace;
 use super::open::{Loaded, Table, read};
 use crate::cursor::Cursor;
 use crate::error::Result;
+use crate::prefetch;
 use crate::vfs::Vfs;
 
 /// How a cursor reads.
@@ -39,6 +41,9 @@ impl Default for CursorOptions {
 /// Bytes of the first read ahead: a short scan needs no more.
 const FIRST_AHEAD_BYTES: usize = 8 << 10;
 
+/// Bytes of a cached block that are asked for ahead of the cursor, at most.
+const FETCHED_BYTES: usize = 1536;
+
 /// A cursor that owns its table. See [`Cursor`].
 pub struct TableCursor<V: Vfs> {
     table: Arc<Table<V>>,
@@ -53,6 +58,8 @@ pub struct TableCursor<V: Vfs> {
     /// Where the first entry of the key lies.
     head_number: usize,
     head_at: usize,
+    /// The block's bytes before this offset were asked for, or need not be.
+    fetched: usize,
     key: KeyBuf,
     valid: bool,
     /// The first `ahead_len` are file bytes from `ahead_at` on. Only grows, so that it is zeroed once.
@@ -66,6 +73,14 @@ pub struct TableCursor<V: Vfs> {
 }
 
 impl<V: Vfs> Table<V> {
+    fn prefetch_block(&self, number: usize) {
+        self.loaded
+            .get()
+            .and_then(|loaded| loaded.cached.of(number))
+            .into_iter()
+            .for_each(BlockPlace::prefetch);
+    }
+
     /// A cursor that is not yet on a key.
     pub fn cursor(self: &Arc<Self>, options: CursorOptions) -> TableCursor<V> {
         TableCursor {
@@ -77,6 +92,7 @@ impl<V: Vfs> Table<V> {
             next: 0,
             head_number: 0,
             head_at: 0,
+            fetched: 0,
             key: KeyBuf::default(),
             valid: false,
             ahead: Vec::new(),
@@ -115,8 +131,10 @@ impl<V: Vfs> TableCursor<V> {
             && let Some(block) = self.table.cached(loaded, i)
         {
             self.block = Some(Arc::clone(&block));
+            self.fetched = 0;
             return Ok(());
         }
+        self.fetched = usize::MAX;
         let (offset, len) = self.table.block_place(loaded, i)?;
         // A block that nobody pinned and no cache holds gives its buffer to the next one.
         let bytes = old.and_then(Arc::into_inner).map_or_else(Vec::new, Block::into_bytes);
@@ -170,7 +188,15 @@ impl<V: Vfs> TableCursor<V> {
     /// restart is there.
     #[inline]
     fn enter(&mut self, at: usize) -> core::result::Result<(), Malformed> {
-        let view = self.block.as_ref().ok_or(Malformed::new(at, "block"))?.view();
+        let block = self.block.as_ref().ok_or(Malformed::new(at, "block"))?;
+        if self.fetched < block.len().min(at + FETCHED_BYTES / 2) {
+            let from = core::mem::replace(&mut self.fetched, block.len().min(at + FETCHED_BYTES)).max(at);
+            prefetch::bytes(block.get(from..self.fetched).unwrap_or_default());
+            if self.fetched == block.len() {
+                self.table.prefetch_block(self.number + 1);
+            }
+        }
+        let view = block.view();
         let entry = view.entry(at)?;
         let bytes = view.key_bytes(&entry);
         let key = &mut self.key.user_key;
@@ -311,8 +337,7 @@ impl<V: Vfs> Cursor for TableCursor<V> {
             }
             this.load(loaded, i)?;
             let Some(block) = &this.block else { return Ok(()) };
-            let view = block.view();
-            let start = view.seek_restart(key).and_then(|restart| view.restart(restart));
+            let start = block.seek_restart(key).and_then(|restart| block.view().restart(restart));
             let at = start.map_err(|m| this.damaged(loaded, m))?;
             this.enter_or(loaded, at)?;
             while this.valid && this.key.as_ref() < key {
@@ -320,6 +345,12 @@ impl<V: Vfs> Cursor for TableCursor<V> {
             }
             Ok(())
         })
+    }
+
+    fn prepare_seek(&mut self, key: KeyRef<'_>) {
+        if let Some(loaded) = self.table.loaded.get() {
+            self.table.prefetch_block(loaded.index.find(key));
+        }
     }
 
     fn seek_for_prev(&mut self, key: KeyRef<'_>) -> Result<()> {

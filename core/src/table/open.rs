@@ -12,7 +12,7 @@ use nokv_formats::table::{FOOTER_BYTES, Footer, FooterError, Index, decode_range
 use nokv_formats::{CfId, EntryRef, KeyRef, Malformed, RangeDelete, TableMeta, TableProps, crc};
 
 use super::TableShared;
-use super::block::{Block, Place};
+use super::block::{Block, Place, make_room};
 use super::cache::Places;
 use super::compress::Compression;
 use super::filters::{Home, Slot};
@@ -39,15 +39,15 @@ pub struct Table<V: Vfs> {
     level: AtomicU32,
     /// See [`Table::skipped`].
     skipped: AtomicU64,
-    loaded: Lazy<Loaded>,
+    pub(super) loaded: Lazy<Loaded>,
 }
 
 /// What is read on first use and kept.
 pub(super) struct Loaded {
     pub(super) index: Index,
     /// Its blocks that are in the cache.
-    cached: Arc<Places>,
-    filter: Home,
+    pub(super) cached: Arc<Places>,
+    pub(super) filter: Home,
     pub(super) filter_at: Range<u64>,
     pub(super) ranges: Arc<[RangeDelete]>,
     range_set: Arc<RangeSet>,
@@ -502,7 +502,9 @@ impl<V: Vfs> Table<V> {
         debug_assert!(len > TRAILER_BYTES);
         let file = self.file()?;
         // The index was checked against the length of the file.
-        let mut stored = alloc::vec![0; len];
+        let mut stored = Vec::new();
+        make_room(&mut stored, len);
+        stored.resize(len, 0);
         read(&*file, &self.path, offset, &mut stored)?;
         let block = Block::load(stored, self.place(offset))?;
         self.agrees(loaded, i, offset, block.layout())?;

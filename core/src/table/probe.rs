@@ -7,9 +7,12 @@ use nokv_formats::block::HEADER_BYTES;
 use nokv_formats::{EntryRef, KeyRef};
 
 use super::block::Block;
+use super::cache::BlockPlace;
+use super::filters::Home;
 use super::lookups::Lookups;
 use super::open::Table;
 use crate::error::Result;
+use crate::prefetch;
 use crate::vfs::Vfs;
 
 impl<V: Vfs> Table<V> {
@@ -17,6 +20,24 @@ impl<V: Vfs> Table<V> {
     #[inline]
     pub(crate) fn count_lookups(&self, counts: &Lookups) {
         self.shared.lookups.add(counts);
+    }
+
+    /// Asks for the line of the filter that a lookup will read.
+    #[inline]
+    pub(crate) fn prefetch_filter(&self, key_hash: u64) {
+        if let Some(Home::Stays(filter)) = self.loaded.get().map(|loaded| &loaded.filter) {
+            prefetch::start_of(filter.words_of(key_hash));
+        }
+    }
+
+    /// Where the cache has the block of `key`, if at all, unless a filter that is at hand excludes the key.
+    #[inline]
+    pub(crate) fn likely_place(&self, key: KeyRef<'_>, key_hash: u64) -> Option<&BlockPlace> {
+        let loaded = self.loaded.get()?;
+        if matches!(&loaded.filter, Home::Stays(filter) if !filter.may_contain(key_hash)) {
+            return None;
+        }
+        loaded.cached.of(loaded.index.find(key)).inspect(|place| prefetch::start_of(*place))
     }
 
     /// Shows `visit` the entries of exactly `key`, newest first, until it breaks, each with the block that it
@@ -61,7 +82,7 @@ impl<V: Vfs> Table<V> {
             Ok((offset, _)) => self.place(offset).malformed(m),
             Err(e) => e,
         };
-        let found = block.view().find(key, key_hash).map_err(|m| damaged(i, m))?;
+        let found = block.find(key, key_hash).map_err(|m| damaged(i, m))?;
         let Some(mut entry) = found else { return Ok(()) };
         loop {
             if visit(self.stamped(block.view().view(&entry)), &block).is_break() {

@@ -1,6 +1,7 @@
 //! Reads a data block in place: nothing is decoded before it is asked for.
 
 use core::cmp::Ordering;
+use core::ops::Range;
 
 use super::{
     BUCKET_MANY, BUCKET_NONE, HAS_EXPIRY, HAS_META, HAS_VERSION, HEADER_BYTES, KIND_MASK, RESTART, SAME_KEY,
@@ -364,13 +365,35 @@ impl<'a> BlockRef<'a> {
         Ok(low)
     }
 
+    /// The entries from restart `i` to the next one; none where the restarts are damaged.
+    #[inline]
+    pub fn run(&self, i: usize) -> &'a [u8] {
+        let end = self.restart(i + 1).unwrap_or(self.layout.entries_end());
+        self.restart(i).ok().and_then(|start| self.bytes.get(start..end)).unwrap_or_default()
+    }
+
+    /// The restarts in whose runs a key with this hash may stand: none, one or all.
+    #[inline]
+    pub fn runs_of(&self, hash: u64) -> Result<Range<usize>, Malformed> {
+        Ok(match self.bucket(hash)? {
+            Some(BUCKET_NONE) => 0..0,
+            Some(BUCKET_MANY) | None => 0..self.layout.restarts(),
+            Some(run) => usize::from(run)..usize::from(run) + 1,
+        })
+    }
+
     /// The first entry of exactly `key`, whose hash is `hash`.
     pub fn find(&self, key: KeyRef<'_>, hash: u64) -> Result<Option<Entry>, Malformed> {
-        let run = match self.bucket(hash)? {
-            Some(BUCKET_NONE) => return Ok(None),
-            Some(BUCKET_MANY) | None => self.seek_restart(key)?,
-            Some(run) => usize::from(run),
-        };
+        let runs = self.runs_of(hash)?;
+        match runs.len() {
+            0 => Ok(None),
+            1 => self.find_in(runs.start, key),
+            _ => self.find_in(self.seek_restart(key)?, key),
+        }
+    }
+
+    /// The first entry of exactly `key` in the run of restart `run`.
+    pub fn find_in(&self, run: usize, key: KeyRef<'_>) -> Result<Option<Entry>, Malformed> {
         let mut at = self.restart(run)?;
         let mut head = self.restart_head(run)?;
         let target = key.user_key;

@@ -149,6 +149,11 @@ impl MemIndex for BuiltinIndex {
         }
     }
 
+    #[inline]
+    fn prefetch(&self, keys: &[KeyRef<'_>]) {
+        each!(Self, self, index => index.prefetch(keys), { let _ = keys; });
+    }
+
     fn cursor(self: &Arc<Self>) -> BuiltinCursor {
         match &**self {
             #[cfg(feature = "skiplist")]

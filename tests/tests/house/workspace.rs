@@ -69,6 +69,7 @@ pub(crate) const UNSAFE_FILES: &[&str] = &[
     "core/src/arena/entries.rs",
     "core/src/arena/pages.rs",
     "core/src/hotring/once.rs",
+    "core/src/prefetch.rs",
     "index-art/src/cursor.rs",
     "index-art/src/node.rs",
     "index-skiplist/src/cursor.rs",

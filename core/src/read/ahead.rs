@@ -1,0 +1,63 @@
+//! Brings what the reads of several keys will touch into the processor's cache.
+//!
+//! Each step is taken for all keys before the next one, so their misses overlap. It reads no file, counts nothing and changes nothing
+//! in any cache of the engine: a read that follows does the same as without it.
+
+use nokv_formats::key::key_hash;
+use nokv_formats::{CfId, KeyRef};
+
+use crate::index::MemIndex;
+use crate::prefetch::KEYS_MAX;
+use crate::read::view::View;
+use crate::vfs::Vfs;
+
+/// A few keys, on the stack.
+pub(crate) struct Few<'a> {
+    keys: [KeyRef<'a>; KEYS_MAX],
+    len: usize,
+}
+
+impl<'a> Few<'a> {
+    /// The first of `keys`, as many as fit.
+    pub(crate) fn of(keys: impl Iterator<Item = KeyRef<'a>>) -> Self {
+        let mut few = Self { keys: [KeyRef::new(CfId::DEFAULT, &[]); KEYS_MAX], len: 0 };
+        for (place, key) in few.keys.iter_mut().zip(keys) {
+            *place = key;
+            few.len += 1;
+        }
+        few
+    }
+
+    pub(crate) fn keys(&self) -> &[KeyRef<'a>] {
+        &self.keys[..self.len]
+    }
+}
+
+/// For the first source that may hold each key. Keys behind [`KEYS_MAX`] are left out.
+pub(crate) fn prefetch<V: Vfs, I: MemIndex>(view: &View<V, I>, keys: &[KeyRef<'_>]) {
+    // The hash of each key that no memtable seems to hold.
+    let mut hashes = [None; KEYS_MAX];
+    for (key, place) in keys.iter().zip(&mut hashes) {
+        let hash = *place.insert(key_hash(*key));
+        view.memtables().for_each(|memtable| memtable.prefetch_filter(hash));
+        let _ = view.tables_for(*key, |table| {
+            table.prefetch_filter(hash);
+            Ok(true)
+        });
+    }
+    for memtable in view.memtables() {
+        let held = keys.iter().zip(&mut hashes);
+        let held = held.filter_map(|(key, hash)| hash.take_if(|hash| memtable.may_hold(*hash)).map(|_| *key));
+        memtable.index().prefetch(Few::of(held).keys());
+    }
+    let mut blocks = [None; KEYS_MAX];
+    for ((key, hash), block) in keys.iter().zip(hashes).zip(&mut blocks) {
+        let Some(hash) = hash else { continue };
+        let _ = view.tables_for(*key, |table| {
+            *block = table.likely_place(*key, hash).map(|place| (place, hash));
+            Ok(block.is_none())
+        });
+    }
+    blocks.iter().flatten().for_each(|(place, _)| place.prefetch());
+    blocks.iter().flatten().for_each(|(place, hash)| place.prefetch_entry(*hash));
+}
