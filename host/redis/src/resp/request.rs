@@ -137,6 +137,11 @@ impl Parser {
             .map(move |i| if self.is_inline { &self.words[i][..] } else { &bytes[self.args[i].clone()] })
     }
 
+    /// Where those arguments stand, unless the request is inline.
+    pub fn places(&self) -> &[Range<usize>] {
+        &self.args
+    }
+
     /// Bytes of a request that is not whole yet, up to the argument that arrives.
     pub const fn taken(&self) -> usize {
         self.at

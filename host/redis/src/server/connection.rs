@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::watch;
 
+use self::ahead::Ahead;
 use self::forwarding::Forwarding;
 use super::client::{ClientRef, Close};
 use super::exec::Server;
@@ -22,6 +23,7 @@ use super::syncer::{Durable, SyncHandle};
 use crate::cluster::Later;
 use crate::resp::request::Parser;
 
+mod ahead;
 mod forwarding;
 mod requests;
 
@@ -171,6 +173,9 @@ pub(super) struct Link<'s> {
     pipeline_from: usize,
     /// Requests before this place join none: they were undone.
     alone_to: usize,
+    ahead: Ahead,
+    /// Requests before this place were looked at by it.
+    seen_to: usize,
     /// Requests for the leader of a region.
     forwarding: Forwarding,
     /// There may be more to do without anything new from the client.
@@ -190,6 +195,8 @@ impl<'s> Link<'s> {
             pipeline: Pipeline::default(),
             pipeline_from: 0,
             alone_to: 0,
+            ahead: Ahead::default(),
+            seen_to: 0,
             forwarding: Forwarding::default(),
             is_more: false,
             is_at_end: false,

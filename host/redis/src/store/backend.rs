@@ -126,6 +126,9 @@ pub trait Backend: Send + Sync {
         self.begin();
     }
 
+    /// These keys are about to be read or written. A store in this process may fetch their memory together.
+    fn prefetch(&self, _table: Table, _keys: &[&[u8]]) {}
+
     /// The number under which a new collection of `key` is stored, given an unused one. A cluster keeps its rows near that key.
     fn place_collection(&self, number: u64, _key: &[u8]) -> u64 {
         number

@@ -15,6 +15,7 @@ use super::backend::{
     Backend, BatchLimit, CommitError, Conditions, Cursor, Measure, Space, Stored, Table, Unchanged, View,
 };
 use super::changes::Changes;
+use super::prefetch::with_prefix;
 use nokv_db::stats::RedisMetrics;
 use nokv_db::{Db, Iter, IterOptions, Snapshot, WriteOptions};
 
@@ -167,6 +168,18 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
             kind: entry.meta,
             expires_at: entry.expires_at.unwrap_or(0),
         }))
+    }
+
+    fn prefetch(&self, table: Table, keys: &[&[u8]]) {
+        let Place { cf, prefix } = self.place(table);
+        match prefix {
+            None => self.db.engine().prefetch(keys.iter().map(|key| KeyRef::new(cf, key))),
+            Some(byte) => {
+                with_prefix(&[byte], keys, |keys| {
+                    self.db.engine().prefetch(keys.iter().map(|key| KeyRef::new(cf, key)));
+                });
+            }
+        }
     }
 
     fn expiry_of(&self, table: Table, key: &[u8]) -> Result<Option<u64>> {

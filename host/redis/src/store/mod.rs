@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! keyspace   keys with types, expiry, counts; what a command or a transaction changes
+//!   prefetch names the keys that come next
 //!   txn      reads see own writes; commits if nothing changed meanwhile
 //!     backend  ordered tables with one atomic write: the embedded database
 //! ```
@@ -15,6 +16,7 @@ pub mod embedded;
 mod in_place;
 pub mod keyspace;
 mod numbers;
+mod prefetch;
 pub mod ranks;
 mod rebuild;
 pub mod sizes;

@@ -37,7 +37,7 @@ impl Link<'_> {
             server.follow_swaps();
         }
         server.look_at_clock();
-        self.alone_to = 0;
+        (self.alone_to, self.seen_to) = (0, 0);
         let mut done = 0;
         let is_more = loop {
             match self.take_request(&mut server, done) {
@@ -146,6 +146,14 @@ impl Link<'_> {
             }
         }
         let is_one_of_many = !is_first || request.len < bytes.len();
+        let may_name_many = request.len < bytes.len() || args.len() > FEW_ARGS;
+        if may_name_many
+            && self.taken >= self.seen_to
+            && limits != Limits::STRANGER
+            && server.state.others.is_none()
+        {
+            self.seen_to = self.taken + self.ahead.look(server, self.client.borrow().db, bytes);
+        }
         let joined = if is_one_of_many && self.taken >= self.alone_to {
             server.join(&mut self.pipeline, self.client, args)
         } else {

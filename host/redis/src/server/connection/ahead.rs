@@ -1,0 +1,93 @@
+//! A look at requests that wait behind the one that runs: the store fetches the memory of their keys together.
+//!
+//! It is a guess, and changes no reply. What is wrong with a request is found when it is its turn.
+
+use std::ops::Range;
+
+use nokv_core::prefetch::KEYS_MAX;
+
+use crate::commands::{Entry, Keys};
+use crate::resp::request::{Limits, Parser};
+use crate::server::exec::Server;
+
+/// Bytes of requests that one look covers, at most.
+const BYTES_MAX: usize = 32 << 10;
+/// Keys or members of one request that it covers. What more of them touch would not stay in the processor's cache.
+const NAMES_MAX: usize = 8 * KEYS_MAX;
+/// For fewer members of a collection it does not pay to read its head once more.
+const MEMBERS_MIN: usize = 4;
+
+/// Its parts are kept for their memory.
+#[derive(Default)]
+pub(super) struct Ahead {
+    parser: Parser,
+    keys: Vec<Range<usize>>,
+    /// Of the collection that is the last of `keys`.
+    members: Vec<Range<usize>>,
+}
+
+/// The first argument that names a member, and the distance to the next one.
+fn members_of(entry: &Entry) -> Option<(usize, usize)> {
+    match entry.command.name {
+        "sadd" | "srem" | "sismember" | "smismember" | "hget" | "hmget" | "hdel" | "hexists" | "zrem"
+        | "zscore" | "zmscore" => Some((2, 1)),
+        "hset" | "hmset" | "hsetnx" | "hincrby" => Some((2, 2)),
+        "zadd" | "zincrby" => Some((3, 2)),
+        _ => None,
+    }
+}
+
+impl Ahead {
+    /// Looks at the first requests of `bytes`. Gives how many bytes need no other look.
+    pub(super) fn look(&mut self, server: &Server, db: u8, bytes: &[u8]) -> usize {
+        let bytes = &bytes[..bytes.len().min(BYTES_MAX)];
+        let mut at = 0;
+        while self.keys.len() + self.members.len() < KEYS_MAX && at < bytes.len() {
+            match self.note(server, bytes, at) {
+                Some(len) => at += len,
+                // Where the next one begins is not known.
+                None => at = bytes.len(),
+            }
+            self.parser.clear();
+        }
+        let names = |places: &'_ [Range<usize>], each: &dyn Fn(&[&[u8]])| {
+            for places in places.chunks(KEYS_MAX) {
+                let names: [_; KEYS_MAX] =
+                    std::array::from_fn(|i| places.get(i).map_or(&[][..], |place| &bytes[place.clone()]));
+                each(&names[..places.len()]);
+            }
+        };
+        if self.keys.len() > 1 {
+            names(&self.keys, &|keys| server.keys.prefetch(db, keys));
+        }
+        if let Some(key) = self.keys.last().filter(|_| self.members.len() >= MEMBERS_MIN) {
+            names(&self.members, &|members| server.keys.prefetch_members(db, &bytes[key.clone()], members));
+        }
+        self.keys.clear();
+        self.members.clear();
+        at
+    }
+
+    /// Notes the names in the request at `at`, and gives its length.
+    fn note(&mut self, server: &Server, bytes: &[u8], at: usize) -> Option<usize> {
+        let request = bytes.get(at..).filter(|request| request.first() == Some(&b'*'))?;
+        let len = self.parser.parse(request, &Limits::USUAL).ok()??.len;
+        let args = self.parser.places();
+        let entry = args.first().and_then(|name| server.state.table.named(&[&request[name.clone()]]));
+        let Some(entry) = entry.filter(|entry| entry.is_plain) else { return Some(len) };
+        let every = |first, step| {
+            args.iter().skip(first).step_by(step).take(NAMES_MAX).map(|arg| at + arg.start..at + arg.end)
+        };
+        if let Keys::Range { last: ..0, step, .. } = entry.command.keys {
+            self.members.clear();
+            self.keys.extend(every(1, step.max(1) as usize));
+        } else if let Some(key) = every(1, 1).next() {
+            if self.keys.last().is_none_or(|last| bytes[last.clone()] != bytes[key.clone()]) {
+                self.members.clear();
+                self.keys.push(key);
+            }
+            self.members.extend(members_of(entry).into_iter().flat_map(|(first, step)| every(first, step)));
+        }
+        Some(len)
+    }
+}
