@@ -63,6 +63,8 @@ parts! {
         ClockJump,
         /// Every sync of a store is slow.
         SlowDisk,
+        /// Each takes seconds, and the store does nothing else meanwhile.
+        HungDisk,
         /// Its flushes and compactions hang.
         StalledDisk,
         /// It starts on a copy of its disk from before the storm. Older builds cannot notice that, so it excludes them.

@@ -1,4 +1,4 @@
-//! Faults that come and go, up to three at a time. They do not spare a majority.
+//! Faults that come and go, up to three at a time. They do not spare a majority, and those of different kinds may hit one store.
 
 use nokv_vfs_mem::MemFs;
 
@@ -12,6 +12,24 @@ use crate::world::World;
 const YEAR_MS: i64 = 365 * 24 * 3600 * 1000;
 /// Within this time a store has synced again, and all others have noted that on their disks.
 const NOTED_MS: u64 = 7_500;
+
+/// What a trouble hits. A store has one of each kind at a time.
+#[derive(PartialEq, Eq)]
+enum Kind {
+    Process,
+    Network,
+    Clock,
+    Disk,
+}
+
+const fn kind_of(part: Part) -> Kind {
+    match part {
+        Part::OneWayCut | Part::Partition | Part::Bridge => Kind::Network,
+        Part::ClockJump => Kind::Clock,
+        Part::SlowDisk | Part::HungDisk | Part::StalledDisk | Part::FullDisk => Kind::Disk,
+        _ => Kind::Process,
+    }
+}
 
 pub(super) struct Troubles<'a> {
     plan: &'a Plan,
@@ -59,8 +77,13 @@ impl<'a> Troubles<'a> {
         // Two older disks would vouch for each other.
         let is_unseen = part == Part::OlderDisk
             && (self.older.is_empty() || self.active.iter().any(|(other, _)| *other == part));
-        if is_unseen || self.active.iter().any(|(_, troubled)| *troubled == store) {
+        let mut there = self.active.iter().filter(|(_, troubled)| *troubled == store).peekable();
+        let is_second = there.peek().is_some();
+        if is_unseen || there.any(|(other, _)| kind_of(*other) == kind_of(part)) {
             return;
+        }
+        if is_second {
+            self.notes.count("faults of a store that had another one");
         }
         self.cause(world, part, store);
         self.active.push((part, store));
@@ -103,13 +126,14 @@ impl<'a> Troubles<'a> {
             }
             Part::ClockJump => world.skew(store, dice.below(8_000) as i64 - 4_000),
             Part::SlowDisk => world.set_disk(store, Disk::Slow(20 + dice.below(300))),
+            Part::HungDisk => world.set_disk(store, Disk::Slow(1_000 + dice.below(5_000))),
             Part::StalledDisk => world.set_disk(store, Disk::Stalled),
             _ => world.set_disk(store, Disk::Free(dice.below(150).saturating_sub(50))),
         }
     }
 
     fn mend(&mut self, world: &mut World, at: usize) {
-        let is_cut = |part: Part| matches!(part, Part::OneWayCut | Part::Partition | Part::Bridge);
+        let is_cut = |part: Part| kind_of(part) == Kind::Network;
         match self.active.remove(at) {
             (part, _) if is_cut(part) => {
                 world.heal();
@@ -118,7 +142,7 @@ impl<'a> Troubles<'a> {
             (Part::OlderDisk, store) => world.return_disk(store),
             (Part::Pause, store) => world.go_on(store),
             (Part::ClockJump, store) => world.skew(store, 0),
-            (Part::SlowDisk | Part::StalledDisk | Part::FullDisk, store) => world.set_disk(store, Disk::Well),
+            (part, store) if kind_of(part) == Kind::Disk => world.set_disk(store, Disk::Well),
             (_, store) => {
                 world.upgrade(store);
                 world.start(store);
