@@ -4,6 +4,8 @@
 //! once. None of this changes a result, and on other processors than x86-64 it does nothing.
 #![allow(unsafe_code)]
 
+/// Does asking do anything in this build? If not, work that only prepares it is left out.
+pub const WORKS: bool = cfg!(all(target_arch = "x86_64", target_feature = "sse"));
 /// Bytes of a cache line.
 pub const LINE_BYTES: usize = 64;
 /// Keys that are looked for together. A processor has about so many misses under way.

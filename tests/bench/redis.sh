@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # `nokv redis` beside redis-server with `appendfsync everysec`, under redis-benchmark. Prints the speed of NoKV divided by that of
 # redis-server, and the processor time of redis-server divided by that of NoKV: medians of the rounds. Above 1, NoKV is ahead.
+# The time of lrange_100 includes the LPUSH commands with which redis-benchmark fills its list.
 #
 #   ./redis.sh NOKV [OPTIONS.toml]      ROUNDS=3 REQUESTS=200000 (five times as many in pipelines) TESTS=set,get,...
 set -euo pipefail

@@ -26,7 +26,7 @@ use crate::formats::envelope;
 use crate::index::MemIndex;
 use crate::memtable::Memtable;
 use crate::planted::{self, Bug};
-use crate::prefetch::KEYS_MAX;
+use crate::prefetch::{self, KEYS_MAX};
 use crate::read::ahead::Few;
 use crate::read::point;
 use crate::read::resolve::Bounds;
@@ -382,7 +382,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let mut tally = self.counters.tally();
         let mut coming = batch.iter().map(|op| op.key);
         for (at, op) in batch.iter().enumerate() {
-            if at % KEYS_MAX == 0 && at + 1 < batch.len() {
+            if prefetch::WORKS && at % KEYS_MAX == 0 && at + 1 < batch.len() {
                 ticket.memtable.prefetch(Few::of(&mut coming).keys());
             }
             tally.op(op.key.cf);

@@ -7,7 +7,7 @@ use nokv_formats::key::key_hash;
 use nokv_formats::{CfId, KeyRef};
 
 use crate::index::MemIndex;
-use crate::prefetch::KEYS_MAX;
+use crate::prefetch::{KEYS_MAX, WORKS};
 use crate::read::view::View;
 use crate::vfs::Vfs;
 
@@ -35,6 +35,9 @@ impl<'a> Few<'a> {
 
 /// For the first source that may hold each key. Keys behind [`KEYS_MAX`] are left out.
 pub(crate) fn prefetch<V: Vfs, I: MemIndex>(view: &View<V, I>, keys: &[KeyRef<'_>]) {
+    if !WORKS {
+        return;
+    }
     // The hash of each key that no memtable seems to hold.
     let mut hashes = [None; KEYS_MAX];
     for (key, place) in keys.iter().zip(&mut hashes) {

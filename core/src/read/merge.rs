@@ -127,7 +127,9 @@ impl<C: Cursor> MergeCursor<C> {
 
     /// To the first key at or after `key`.
     pub fn seek(&mut self, key: KeyRef<'_>) -> Result<()> {
-        self.sources.iter_mut().for_each(|source| source.prepare_seek(key));
+        if crate::prefetch::WORKS && self.sources.len() > 1 {
+            self.sources.iter_mut().for_each(|source| source.prepare_seek(key));
+        }
         self.seek_all(Direction::Forward, |c| c.seek(key))
     }
 

@@ -136,14 +136,7 @@ impl Block {
     /// [`BlockRef::find`], with fewer waits for memory.
     #[inline]
     pub(super) fn find(&self, key: KeyRef<'_>, hash: u64) -> core::result::Result<Option<Entry>, Malformed> {
-        let runs = self.view().runs_of(hash)?;
-        let run = match runs.len() {
-            0 => return Ok(None),
-            1 => runs.start,
-            _ => self.seek_restart(key)?,
-        };
-        prefetch::bytes(self.view().run(run));
-        self.view().find_in(run, key)
+        self.view().find_telling(key, hash, |runs| self.prefetch_runs(runs))
     }
 
     /// [`BlockRef::seek_restart`], likewise.

@@ -42,7 +42,9 @@ pub(super) struct Tries {
 impl Tries {
     /// Lets `compress` try the next block, if that is worth it. True if it shrank.
     pub(super) fn try_next(&mut self, compress: impl FnOnce() -> bool) -> bool {
-        let shrank = (self.plain < IN_VAIN_MAX || self.plain.is_multiple_of(IN_VAIN_MAX)) && compress();
+        // Multiples of the golden ratio: the gaps vary, so no pattern of blocks is always missed.
+        let is_picked = self.plain.wrapping_mul(0x9e37_79b9_7f4a_7c15) < u64::MAX / IN_VAIN_MAX;
+        let shrank = (self.plain < IN_VAIN_MAX || is_picked) && compress();
         self.plain = if shrank { 0 } else { self.plain + 1 };
         shrank
     }
@@ -118,7 +120,16 @@ mod tests {
                 false
             });
         }
-        assert_eq!(in_vain, 108);
-        assert_eq!((0..100).filter(|_| !tries.try_next(|| true)).count(), 7);
+        assert!((100..=110).contains(&in_vain), "{in_vain}");
+        assert!((0..100).filter(|_| !tries.try_next(|| true)).count() <= 13);
+    }
+
+    #[test]
+    fn blocks_that_take_turns_are_not_missed_for_good() {
+        for (period, shrinks) in [(2, 0), (2, 1), (7, 3), (8, 1), (8, 5)] {
+            let mut tries = Tries { plain: IN_VAIN_MAX };
+            let shrunk = (0..100 * period).filter(|n| tries.try_next(|| n % period == shrinks)).count();
+            assert!(shrunk >= 90, "{shrunk} of 100, one in {period}");
+        }
     }
 }

@@ -384,16 +384,26 @@ impl<'a> BlockRef<'a> {
 
     /// The first entry of exactly `key`, whose hash is `hash`.
     pub fn find(&self, key: KeyRef<'_>, hash: u64) -> Result<Option<Entry>, Malformed> {
-        let runs = self.runs_of(hash)?;
-        match runs.len() {
-            0 => Ok(None),
-            1 => self.find_in(runs.start, key),
-            _ => self.find_in(self.seek_restart(key)?, key),
-        }
+        self.find_telling(key, hash, |_| ())
     }
 
-    /// The first entry of exactly `key` in the run of restart `run`.
-    pub fn find_in(&self, run: usize, key: KeyRef<'_>) -> Result<Option<Entry>, Malformed> {
+    /// [`BlockRef::find`]. It tells `next` in which runs it is about to look: at the first keys of several, or at all of one.
+    pub fn find_telling(
+        &self,
+        key: KeyRef<'_>,
+        hash: u64,
+        next: impl Fn(Range<usize>),
+    ) -> Result<Option<Entry>, Malformed> {
+        let runs = self.runs_of(hash)?;
+        let run = match runs.len() {
+            0 => return Ok(None),
+            1 => runs.start,
+            _ => {
+                next(runs);
+                self.seek_restart(key)?
+            }
+        };
+        next(run..run + 1);
         let mut at = self.restart(run)?;
         let mut head = self.restart_head(run)?;
         let target = key.user_key;

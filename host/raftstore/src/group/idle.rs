@@ -6,8 +6,8 @@ use nokv_proto::v1::group_message::Note;
 use super::{Group, control};
 use crate::planted::{self, Bug};
 
-/// A learner calls after so many ticks without a leader, and then again.
-const CALL_TICKS: u64 = 32;
+/// A learner calls after so many ticks without a leader, and then again. A group that it calls in vain can sleep in between.
+const CALL_TICKS: u64 = 96;
 
 impl Group {
     /// Its term and last entry, if it has applied everything and nobody waits for it.

@@ -14,8 +14,10 @@ impl Keyspace {
     /// The same for members of the set, hash or sorted set at `key`, if there is one.
     pub(crate) fn prefetch_members(&self, db: u8, key: &[u8], members: &[&[u8]]) {
         let (backend, space) = (self.txn_ref().backend(), self.space(db));
-        if let Ok(Some(stored)) = backend.get(Table::Keys(space), key)
-            && [Kind::Set, Kind::Hash, Kind::SortedSet].map(|kind| kind as u8).contains(&stored.kind)
+        // The type first: a string may be huge, and nobody has asked yet whether the client may read it.
+        if let Ok(Some(found)) = backend.measure(Table::Keys(space), key)
+            && [Kind::Set, Kind::Hash, Kind::SortedSet].map(|kind| kind as u8).contains(&found.kind)
+            && let Ok(Some(stored)) = backend.get(Table::Keys(space), key)
             && let Ok(head) = Head::decode(&stored.value)
         {
             let prefix = redis::collection_prefix(space, head.collection);

@@ -129,7 +129,7 @@ pub async fn round<S: System>(running: Running<S>, args: &Args, last: bool) -> R
         round
             .write(PIPELINED, Until::Count(args.writes.saturating_sub(round.writes)), move |n| mix(n) % keys)
             .await?;
-        round.memory(&format!("after at least {} writes", args.writes));
+        round.memory(&format!("after at least {} writes of {keys} keys", args.writes));
     }
     if last && args.kills > 0 {
         round.kills().await?;

@@ -14,7 +14,7 @@ use raft::{Error, GetEntriesContext, RaftState, StorageError};
 use super::Place;
 
 /// Room for so many entries stays when they are cut: a busy log runs empty all the time.
-const PLACES_KEPT: usize = 4;
+const PLACES_KEPT: usize = 16;
 
 pub(super) struct Log {
     /// Where the member started from: read once, by the crate's constructor.

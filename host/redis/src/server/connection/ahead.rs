@@ -10,7 +10,8 @@ use crate::commands::{Entry, Keys};
 use crate::resp::request::{Limits, Parser};
 use crate::server::exec::Server;
 
-/// Bytes of requests that one look covers, at most.
+/// Requests that one look covers, and their bytes, at most.
+const REQUESTS_MAX: usize = 32;
 const BYTES_MAX: usize = 32 << 10;
 /// Keys or members of one request that it covers. What more of them touch would not stay in the processor's cache.
 const NAMES_MAX: usize = 8 * KEYS_MAX;
@@ -42,7 +43,10 @@ impl Ahead {
     pub(super) fn look(&mut self, server: &Server, db: u8, bytes: &[u8]) -> usize {
         let bytes = &bytes[..bytes.len().min(BYTES_MAX)];
         let mut at = 0;
-        while self.keys.len() + self.members.len() < KEYS_MAX && at < bytes.len() {
+        for _ in 0..REQUESTS_MAX {
+            if self.keys.len() + self.members.len() >= KEYS_MAX || at == bytes.len() {
+                break;
+            }
             match self.note(server, bytes, at) {
                 Some(len) => at += len,
                 // Where the next one begins is not known.

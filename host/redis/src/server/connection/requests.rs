@@ -147,7 +147,8 @@ impl Link<'_> {
         }
         let is_one_of_many = !is_first || request.len < bytes.len();
         let may_name_many = request.len < bytes.len() || args.len() > FEW_ARGS;
-        if may_name_many
+        if nokv_core::prefetch::WORKS
+            && may_name_many
             && self.taken >= self.seen_to
             && limits != Limits::STRANGER
             && server.state.others.is_none()
