@@ -2,6 +2,7 @@
 //! records of many groups, copies of ranges.
 #![allow(missing_docs)]
 
+mod ahead;
 mod apply;
 mod deleted;
 mod one_thread;

@@ -179,6 +179,7 @@ fn check_moves<I: MemIndex>(index: I, mut keys: Vec<KeyBuf>, seed: u64) {
         check_stand(&mut cursor, &keys, at);
         cursor.seek_for_prev(probe.as_ref()).unwrap();
         check_stand(&mut cursor, &keys, if found { at } else { at.wrapping_sub(1) });
+        index.prefetch(&[probe.as_ref(), key(b"")]);
         let entries: Vec<_> = index.entries(probe.as_ref()).map(|e| e.value.to_vec()).collect();
         assert_eq!(!entries.is_empty(), found, "{probe:?}");
         assert!(entries.iter().all(|value| *value == probe.user_key));

@@ -41,19 +41,7 @@ fn members_of(entry: &Entry) -> Option<(usize, usize)> {
 impl Ahead {
     /// Looks at the first requests of `bytes`. Gives how many bytes need no other look.
     pub(super) fn look(&mut self, server: &Server, db: u8, bytes: &[u8]) -> usize {
-        let bytes = &bytes[..bytes.len().min(BYTES_MAX)];
-        let mut at = 0;
-        for _ in 0..REQUESTS_MAX {
-            if self.keys.len() + self.members.len() >= KEYS_MAX || at == bytes.len() {
-                break;
-            }
-            match self.note(server, bytes, at) {
-                Some(len) => at += len,
-                // Where the next one begins is not known.
-                None => at = bytes.len(),
-            }
-            self.parser.clear();
-        }
+        let seen = self.gather(server, bytes);
         let names = |places: &'_ [Range<usize>], each: &dyn Fn(&[&[u8]])| {
             for places in places.chunks(KEYS_MAX) {
                 let names: [_; KEYS_MAX] =
@@ -69,6 +57,24 @@ impl Ahead {
         }
         self.keys.clear();
         self.members.clear();
+        seen
+    }
+
+    /// Notes the names in the first requests, and gives their bytes.
+    fn gather(&mut self, server: &Server, bytes: &[u8]) -> usize {
+        let bytes = &bytes[..bytes.len().min(BYTES_MAX)];
+        let mut at = 0;
+        for _ in 0..REQUESTS_MAX {
+            if self.keys.len() + self.members.len() >= KEYS_MAX || at == bytes.len() {
+                break;
+            }
+            match self.note(server, bytes, at) {
+                Some(len) => at += len,
+                // Where the next one begins is not known.
+                None => at = bytes.len(),
+            }
+            self.parser.clear();
+        }
         at
     }
 
@@ -95,3 +101,6 @@ impl Ahead {
         Some(len)
     }
 }
+
+#[cfg(test)]
+mod tests;
