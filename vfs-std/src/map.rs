@@ -18,28 +18,34 @@
 #![allow(unsafe_code)]
 
 use std::fs::File;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
-use memmap2::{Advice, MmapOptions, MmapRaw};
+use memmap2::{Advice, MmapOptions, MmapRaw, UncheckedAdvice};
 use nokv_core::vfs::{IoError, IoErrorKind, IoResult, VfsMap};
 
 use crate::error::{from_errno, from_io};
-use crate::fs::sync_data;
 
 /// `f_type` of ext2, ext3, ext4 (one number), f2fs, tmpfs.
 const HONOURED: [u64; 3] = [0xef53, 0xf2f5_2010, 0x0102_1994];
 
 /// A flush of no more than this is small beside the pieces that are cached.
 const SMALL_FLUSH_BYTES: u64 = 64 << 10;
+/// So many stores behind a flush are positional writes. A flush takes the right to write from each page of the map, and
+/// interrupts the other processors for it; where flushes follow closely, these calls cost less than that.
+const POSITIONAL_STORES: u8 = 64;
 
-/// A mapped file.
+/// A mapped file. Its counters change what stores and flushes cost, not what they do.
 pub(crate) struct StdMap {
     map: MmapRaw,
     file: Arc<File>,
     /// Small flushes since the last large one, as far as they matter.
     small_flushes: AtomicU8,
+    /// What is left of [`POSITIONAL_STORES`].
+    positional: AtomicU8,
+    /// The highest end of a flush of a part.
+    flushed_to: AtomicU64,
 }
 
 impl StdMap {
@@ -56,7 +62,13 @@ impl StdMap {
         }
         let len = usize::try_from(len).map_err(|_| IoError::new(IoErrorKind::InvalidInput))?;
         let map = MmapOptions::new().len(len).map_raw(&**file).map_err(from_io)?;
-        Ok(Self { map, file: Arc::clone(file), small_flushes: AtomicU8::new(0) })
+        Ok(Self {
+            map,
+            file: Arc::clone(file),
+            small_flushes: 0.into(),
+            positional: 0.into(),
+            flushed_to: 0.into(),
+        })
     }
 
     /// Linux caches pages that are touched one behind the other in pieces, up to megabytes: quick to store to, but a piece is
@@ -66,9 +78,17 @@ impl StdMap {
         let now = if len <= SMALL_FLUSH_BYTES { (before + 1).min(2) } else { 0 };
         if now != before {
             self.small_flushes.store(now, Ordering::Relaxed);
-            // It changes what syncs cost, not what they do.
             let _ = self.map.advise(if now == 2 { Advice::Random } else { Advice::Normal });
         }
+    }
+
+    /// Takes the pages of a range out of the map in one step. A flush would do it page by page, in up to ten times the time.
+    fn let_go(&self, offset: u64, len: u64) {
+        // SAFETY: the map is shared and of a file, so the bytes stay in the page cache, marked as changed, and the next access
+        // finds them there. The range lies within the map, whose length is a `usize`.
+        let _ = unsafe {
+            self.map.unchecked_advise_range(UncheckedAdvice::DontNeed, offset as usize, len as usize)
+        };
     }
 
     fn memory(&self) -> Memory {
@@ -120,6 +140,15 @@ impl Memory {
 
 impl VfsMap for StdMap {
     fn store(&self, offset: u64, bytes: &[u8]) {
+        let left = self.positional.load(Ordering::Relaxed);
+        if left > 0 && offset.checked_add(bytes.len() as u64).is_some_and(|end| end <= self.len()) {
+            self.positional.store(left - 1, Ordering::Relaxed);
+            // A store cannot fail. Both ways lead to the same page cache: after an error the map gets all bytes, as it would have
+            // anyway, and the next flush tells whether they reach the disk.
+            if self.file.write_all_at(bytes, offset).is_ok() {
+                return;
+            }
+        }
         // SAFETY: `self` keeps the mapping, which is writable, and hands out no slice of it. Callers store no overlapping
         // ranges at once (contract of `VfsMap`), so no other copy touches these bytes.
         unsafe { self.memory().store(offset, bytes) }
@@ -131,18 +160,20 @@ impl VfsMap for StdMap {
         unsafe { self.memory().load(offset, buf) }
     }
 
-    /// `fdatasync` of the whole file rather than `msync` of a range. On Linux both end in the same file-system
-    /// call and write pages that a map made dirty together with the metadata that reading them needs. `fdatasync`
-    /// also covers bytes that were written positionally, needs no page rounding, and reports write-back errors
-    /// of the open file since its last sync, whichever page they hit.
+    /// `msync`. On Linux it ends in the same call of the file system as `fdatasync`, for a range: it covers positional writes
+    /// too, and the metadata that reading needs, and it reports write-back errors of the whole file.
     fn flush(&self, offset: u64, len: u64) -> IoResult<()> {
-        match offset.checked_add(len) {
-            Some(end) if end <= self.len() => {
-                self.advise(len);
-                sync_data(&self.file)
-            }
-            _ => Err(IoError::new(IoErrorKind::InvalidInput)),
+        let end = offset.checked_add(len).filter(|end| *end <= self.len());
+        let end = end.ok_or(IoError::new(IoErrorKind::InvalidInput))?;
+        // A flush of the whole map, as after an open, does not say where stores go on.
+        let reached = if len == self.len() { 0 } else { end };
+        let new_from = self.flushed_to.fetch_max(reached, Ordering::Relaxed).clamp(offset, end);
+        self.advise(end - new_from);
+        if self.positional.swap(POSITIONAL_STORES, Ordering::Relaxed) == 0 {
+            self.let_go(new_from, end - new_from);
         }
+        // Within the map, whose length is a `usize`.
+        self.map.flush_range(offset as usize, len as usize).map_err(from_io)
     }
 
     fn len(&self) -> u64 {

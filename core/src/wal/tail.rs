@@ -19,7 +19,7 @@ use nokv_formats::walfs::{
 };
 
 use super::batch_log::Tally;
-use super::segment::{Segment, Shape};
+use super::segment::{Proof, Segment, Shape};
 use super::survey::{SegmentInfo, read_segment};
 use crate::clock::Clock;
 use crate::error::{Error, IoContext, Result};
@@ -126,6 +126,8 @@ pub(crate) struct State<V: Vfs> {
     pub frame: Vec<u8>,
     /// Number of the next record, for a log that numbers its records.
     pub record_no: u64,
+    /// The durable position that the last record names, for a log whose records do.
+    pub named: Position,
     /// What its records hold, for a log that counts that.
     pub tally: Tally,
     dead: Option<Error>,
@@ -223,6 +225,7 @@ struct Snapshot<V: Vfs> {
     rotated: VecDeque<Rotated<V>>,
     active: Rotated<V>,
     end: Position,
+    proof: Proof,
 }
 
 /// What a flush did.
@@ -260,6 +263,7 @@ impl<V: Vfs> Tail<V> {
                 settled,
                 frame: Vec::new(),
                 record_no: 1,
+                named: Position::default(),
                 tally: Tally::default(),
                 dead: None,
                 closed: false,
@@ -477,18 +481,19 @@ impl<V: Vfs> Tail<V> {
         if !closing {
             state.active.segment.write_ahead(state.active.end);
         }
-        Ok(Snapshot { rotated: state.rotated.clone(), active: state.active.clone(), end: state.end() })
+        let proof = if state.named >= self.durable() { Proof::Record } else { Proof::Header };
+        Ok(Snapshot { rotated: state.rotated.clone(), active: state.active.clone(), end: state.end(), proof })
     }
 
     /// Holder of `flush` only.
     fn flush_snapshot(&self, snapshot: Snapshot<V>) -> Result<Flushed<V>> {
-        let Snapshot { rotated, active, end } = snapshot;
+        let Snapshot { rotated, active, end, proof } = snapshot;
         if planted::is(Bug::EndBeforeBytes) {
             self.poison(active.segment.update_header(|h| h.write_offset = active.end))?;
         }
         // ORDER: all data, then the seals, then the durable position; so no claim ends inside a batch.
         for old in rotated.iter().chain([&active]) {
-            self.poison(old.segment.flush(old.end))?;
+            self.poison(old.segment.flush(old.end, proof))?;
         }
         let sealed = match self.seal_all(rotated) {
             Err(e) if !is_refused(&e) => return Err(e),

@@ -32,6 +32,7 @@ pub fn check_vfs<V: Vfs>(make: impl Fn() -> (V, String)) {
         ("sync", sync),
         ("map", map),
         ("map stores from threads", map_threads),
+        ("map stores between flushes", map_flushes),
         ("writes from threads", write_threads),
         ("clones", clones),
     ];
@@ -436,6 +437,27 @@ fn map_threads<V: Vfs>(vfs: &V, dir: &str) {
         assert!(chunk.iter().all(|b| usize::from(*b) == i % 4 + 1));
     }
     assert!(bytes[51_200..].iter().all(|b| *b == 0));
+}
+
+/// Few stores and many between two flushes, the next ones in the page that the last flush ended in.
+fn map_flushes<V: Vfs>(vfs: &V, dir: &str) {
+    let path = join(dir, "a");
+    let file = vfs.create(&path).unwrap();
+    file.allocate(0, 256 * 1024).unwrap();
+    let Ok(map) = file.map(256 * 1024) else { return };
+    let mut stored = Vec::new();
+    for stores in [300, 1, 1, 63, 64, 65, 2, 1000, 0, 70] {
+        let from = stored.len() as u64;
+        for _ in 0..stores {
+            let bytes = [(stored.len() % 251) as u8 + 1; 101];
+            map.store(stored.len() as u64, &bytes);
+            stored.extend(bytes);
+        }
+        map.flush(from, stored.len() as u64 - from).unwrap();
+        let mut loaded = vec![0; stored.len()];
+        map.load(0, &mut loaded);
+        assert!(loaded == stored && contents(vfs, &path).starts_with(&stored), "after {stores} stores");
+    }
 }
 
 fn write_threads<V: Vfs>(vfs: &V, dir: &str) {

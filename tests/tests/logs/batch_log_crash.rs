@@ -272,6 +272,31 @@ fn damage_before_a_durable_mark_is_rot_and_behind_it_a_torn_tail() {
     }
 }
 
+/// Batch 2 is synced, then batch 3, which was appended after the first of these syncs or during it.
+#[test]
+fn after_a_power_cut_rot_in_the_last_sync_but_one_is_known_as_such() {
+    use nokv_core::vfs::{OpenMode, VfsFile};
+    for overlaps in [false, true] {
+        let fs = MemFs::new();
+        let batch_log =
+            BatchLog::create(&fs, "wal", BatchLogConfig { segment_bytes: 1 << 16, db_id: 77 }, 1).unwrap();
+        // Long enough that no later sync writes the header by the way.
+        append(&batch_log, 0).unwrap();
+        let start = batch_log.sync().unwrap();
+        append(&batch_log, 2).unwrap();
+        batch_log.sync_after(|| if overlaps { append(&batch_log, 3).map(drop) } else { Ok(()) }).unwrap();
+        if !overlaps {
+            append(&batch_log, 3).unwrap();
+        }
+        batch_log.sync().unwrap();
+        let image = fs.crash_clone(1, CrashMode::Posix, CrashImage::None);
+        let file = image.open("wal/000000001.wal", OpenMode::ReadWrite).unwrap();
+        file.write_at(b"rot", start.offset + 100).unwrap();
+        let found = recover(&image, FROM).map(|(_, report, _)| report);
+        assert!(matches!(found, Err(Error::Corrupt { offset, .. }) if offset == start.offset), "{found:?}");
+    }
+}
+
 #[test]
 fn a_foreign_or_misplaced_record_is_not_taken() {
     let fs = MemFs::new();

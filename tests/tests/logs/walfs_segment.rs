@@ -353,3 +353,24 @@ fn syncs_beside_a_seal_leave_the_sealed_header_as_it_is() {
         assert_eq!(read(&open(&fs)), [10, 11, 12, 13]);
     }
 }
+
+/// Only the header tells rot from a torn append, so a sync does not leave its page behind.
+#[test]
+fn each_sync_takes_the_claim_of_the_one_before_to_the_disk() {
+    let (direct, logged) = (MemFs::new(), MemFs::new());
+    let options = LogOptions { segment_bytes: 1 << 20, ..options() };
+    let segment = SegmentFile::open(direct.clone(), "log", 1, &options).unwrap();
+    let log = Log::open(logged.clone(), "log", options).unwrap();
+    for index in 1..=4 {
+        segment.write(&[7; 5000], index).unwrap();
+        segment.sync().unwrap();
+        log.append(&[7; 5000], index).unwrap();
+        log.sync().unwrap();
+        for fs in [&direct, &logged] {
+            let left = fs.crash_clone(1, CrashMode::Posix, CrashImage::None);
+            let bytes = left.contents("log/000000001.wal").unwrap();
+            let header = nokv_core::formats::walfs::SegmentHeader::decode(&bytes[..64]).unwrap();
+            assert_eq!(header.entry_count, index - 1);
+        }
+    }
+}
