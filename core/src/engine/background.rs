@@ -11,6 +11,10 @@ use crate::memtable::Memtable;
 use crate::planted::{self, Bug};
 use crate::sync::{Arc, Ordering};
 use crate::vfs::Vfs;
+use crate::wal::{Appended, BatchLog};
+
+/// Bytes of the log between two looks at whether its next segment is due.
+const LOG_LOOK_BYTES: u64 = 64 << 10;
 
 /// One step. Dropping it without running it leaves what it claimed busy: always run it.
 pub enum Work<I> {
@@ -63,8 +67,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if let Some(work) = self.claim_flush() {
             return Some(work);
         }
-        if self.wants_log_segment() && !self.log_busy.swap(true, Ordering::AcqRel) {
-            return Some(Work::PrepareLog);
+        if let Some(work) = self.next_log_work() {
+            return Some(work);
         }
         if self.has_removable() && !self.removing.swap(true, Ordering::AcqRel) {
             return Some(Work::RemoveRetired);
@@ -73,6 +77,21 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return None;
         }
         self.claim_compaction().map(Work::Compact)
+    }
+
+    /// As [`Engine::next_work`], but only for the step that makes the next log segment. A host that keeps a thread for it spares
+    /// writers that work, also while flushes and compactions take all its other threads.
+    pub fn next_log_work(&self) -> Option<Work<I>> {
+        let is_due = self.check_writable().is_ok() && self.wants_log_segment();
+        (is_due && !self.log_busy.swap(true, Ordering::AcqRel)).then_some(Work::PrepareLog)
+    }
+
+    /// The log grew. Now and then looks whether its next segment is due, and says so.
+    #[inline]
+    pub(super) fn note_appended(&self, log: &BatchLog<V>, Appended { start, end, .. }: Appended) {
+        if start.offset / LOG_LOOK_BYTES != end.offset / LOG_LOOK_BYTES && log.wants_next() {
+            self.signals.work_ready();
+        }
     }
 
     /// Runs a step. An error is also kept as the database's failure, unless it may pass (a full disk): then

@@ -184,7 +184,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub(super) fn append_sections(&self, commit: &Commit<I>, sections: &[Section<'_>]) -> Result<Appended> {
         let batch_log = self.batch_log.as_ref().ok_or(Error::Closed)?;
         check_seqs(commit.next_seq)?;
-        batch_log.append(commit.next_seq, sections).map_err(|error| {
+        let appended = batch_log.append(commit.next_seq, sections);
+        appended.inspect(|appended| self.note_appended(batch_log, *appended)).map_err(|error| {
             if background::is_passing(&error) {
                 return error;
             }

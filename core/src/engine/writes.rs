@@ -281,6 +281,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             match appended {
                 Ok(appended) => {
                     last = Some(appended);
+                    self.note_appended(batch_log, appended);
                     self.counters.shared.log_records.add(1);
                     self.counters.shared.log_bytes.add(appended.bytes());
                 }

@@ -25,6 +25,16 @@ const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// Least time between two steps of the hot rings.
 const HOT_STEP_PAUSE: Duration = Duration::from_millis(100);
 
+/// Which steps a thread takes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Takes {
+    /// Only the making of the next log segment, which must not wait for a flush.
+    Log,
+    /// All but compactions.
+    Short,
+    All,
+}
+
 /// The threads of a database.
 pub(crate) struct Workers {
     stop: Arc<AtomicBool>,
@@ -45,7 +55,7 @@ pub(crate) struct WorkerOptions {
 }
 
 impl Workers {
-    /// Starts one thread for short steps and `compactors` for all.
+    /// Starts one thread for the log, one for short steps and `compactors` for all.
     pub(crate) fn start<V: Vfs, I: MemIndex>(
         engine: &Arc<Engine<V, I>>,
         signals: &Arc<HostSignals>,
@@ -53,15 +63,19 @@ impl Workers {
     ) -> Result<Self> {
         let stop = Arc::new(AtomicBool::new(false));
         let all_signals = signals.clone();
-        let count = options.compactors + 1;
+        let count = options.compactors + 2;
         let idle_at: Arc<Vec<Mutex<Option<u64>>>> = Arc::new((0..count).map(|_| Mutex::new(None)).collect());
         let workers = Self { stop: stop.clone(), idle_at: idle_at.clone(), threads: Mutex::default() };
         for n in 0..count {
             let (engine, signals, stop) = (engine.clone(), signals.clone(), stop.clone());
             let (idle_at, listener) = (idle_at.clone(), options.listener.clone());
-            let name = if n == 0 { "nokv-flush".to_string() } else { format!("nokv-compact-{n}") };
+            let (name, takes) = match n {
+                0 => ("nokv-log".to_string(), Takes::Log),
+                1 => ("nokv-flush".to_string(), Takes::Short),
+                _ => (format!("nokv-compact-{}", n - 1), Takes::All),
+            };
             let spawned = workers.spawn(name, move || {
-                work_loop(&engine, &signals, &stop, &idle_at[n], n == 0, listener.as_deref());
+                work_loop(&engine, &signals, &stop, &idle_at[n], takes, listener.as_deref());
             });
             spawned.inspect_err(|_| workers.stop(&all_signals))?;
         }
@@ -136,15 +150,19 @@ fn work_loop<V: Vfs, I: MemIndex>(
     signals: &HostSignals,
     stop: &AtomicBool,
     idle_at: &Mutex<Option<u64>>,
-    small_only: bool,
+    takes: Takes,
     listener: Option<&dyn EventListener>,
 ) {
     // A step that dies closes the database to writes: nobody would finish its work.
     let _guard = OnPanic { engine, signals };
     while let Some(epoch) = signals.epoch_unless(stop) {
-        let Some(work) = engine.next_work(small_only) else {
+        let work = match takes {
+            Takes::Log => engine.next_log_work(),
+            Takes::Short | Takes::All => engine.next_work(takes == Takes::Short),
+        };
+        let Some(work) = work else {
             *idle_at.lock() = Some(epoch);
-            if !signals.wait_change(epoch, Some(now() + IDLE_LOOK)) && small_only {
+            if !signals.wait_change(epoch, Some(now() + IDLE_LOOK)) && takes == Takes::Short {
                 engine.look_when_idle();
             }
             *idle_at.lock() = None;

@@ -76,10 +76,6 @@ impl<V: Vfs, I: MemIndex> Wal<V, I> {
         if sync {
             engine.sync_log_to(appended.end)?;
         }
-        // The log may want its next segment.
-        if engine.batch_log().is_some_and(nokv_core::wal::BatchLog::wants_next) {
-            self.db.inner.signals.bump();
-        }
         Ok(appended.start)
     }
 

@@ -128,7 +128,7 @@ fn join<T>(thread: JoinHandle<T>) -> T {
     thread.join().expect("a thread that panics ends the execution")
 }
 
-/// A small database with one thread for flushes and one for compactions.
+/// A small database with one thread each for the log, flushes and compactions.
 fn options() -> Options {
     let mut options = Options::new("db");
     options.mem_table_bytes = 64 << 10;

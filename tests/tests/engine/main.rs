@@ -12,6 +12,7 @@ mod golden;
 mod handle;
 mod hostile_found;
 mod hot_keys;
+mod log_ahead;
 mod model;
 mod model_found;
 mod options_bounds;

@@ -248,7 +248,7 @@ options! {
     open_files_max: usize = 512, "";
 
     ["Levels and compaction"]
-    /// Number of compaction threads, in addition to the flush thread; 0 = one for every two processors, at most 4.
+    /// Number of compaction threads, in addition to those for flushes and the log; 0 = one for every two processors, at most 4.
     num_compactors: usize = 0, "NumCompactors";
     /// Number of level-0 tables above which writers are slowed down; 0 = the default.
     num_level_zero_tables: usize = engine::LEVEL0_SLOWDOWN_TABLES, "NumLevelZeroTables";

@@ -1,0 +1,44 @@
+//! The next log segment is made in the background, not within a write.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use nokv::{CfId, Vfs, WriteBatch};
+use nokv_core::engine::{Engine, Environment, Member};
+use nokv_core::heat::Signals;
+use nokv_index_skiplist::Skiplist;
+use nokv_tests::crash::drive::{environment, tiny};
+use nokv_vfs_mem::MemFs;
+
+#[derive(Default)]
+struct Told(AtomicBool);
+
+impl Signals for Told {
+    fn work_ready(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// The host of this test looks for work only when it is told, and never flushes.
+#[test]
+fn a_host_that_takes_log_steps_when_it_is_told_spares_writers_all_segments() {
+    let (fs, told) = (MemFs::new(), Arc::new(Told::default()));
+    let mut options = tiny(());
+    (options.memtable_bytes, options.wal_segment_bytes) = (64 << 20, 256 << 10);
+    let environment = Environment { signals: told.clone(), ..environment() };
+    let engine = Engine::<_, Skiplist>::open(fs.clone(), "db", options, environment).unwrap();
+    let segments = || fs.list("db/wal").unwrap().len();
+    for key in 0..10_000u32 {
+        let mut batch = WriteBatch::new();
+        batch.put(CfId::DEFAULT, &key.to_be_bytes(), &[7; 100]).unwrap();
+        let mut member = Member { batch: &batch, disable_wal: false, outcome: None };
+        let before = segments();
+        engine.log(core::slice::from_mut(&mut member));
+        engine.apply(&batch, &member.outcome.unwrap().unwrap());
+        assert_eq!(segments(), before, "write {key} made a segment");
+        if told.0.swap(false, Ordering::Relaxed) {
+            engine.run_work(engine.next_log_work().expect("it was told for a reason")).unwrap();
+        }
+    }
+    assert!(segments() > 5);
+}
