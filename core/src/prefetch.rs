@@ -34,10 +34,14 @@ pub fn start_of<T: ?Sized>(value: &T) {
 /// The lines of `bytes`, or the first ones if they are many.
 #[inline]
 pub fn bytes(bytes: &[u8]) {
-    let start = bytes.as_ptr().addr();
-    let mut at = start - start % LINE_BYTES;
-    while at < start + bytes.len().min(BYTES_MAX) {
-        line(at);
-        at += LINE_BYTES;
+    lines(bytes.as_ptr().addr(), bytes.len().min(BYTES_MAX));
+}
+
+/// All lines of the `len` bytes from `address` on, which may be any number.
+#[inline]
+pub(crate) fn lines(address: usize, len: usize) {
+    let before = address % LINE_BYTES;
+    for at in 0..(before + len).div_ceil(LINE_BYTES) {
+        line((address - before).wrapping_add(at * LINE_BYTES));
     }
 }

@@ -94,6 +94,7 @@ impl ArtCursor {
         Self { tree, way: Vec::new(), leaf: None, entry: EntryPlace::END }
     }
 
+    #[inline]
     fn leaf(&self) -> LeafRef<'_> {
         resolve(&self.tree, self.leaf.expect("the cursor is on a key")).any_leaf()
     }
@@ -224,6 +225,7 @@ impl ArtCursor {
 }
 
 impl Cursor for ArtCursor {
+    #[inline]
     fn valid(&self) -> bool {
         self.leaf.is_some()
     }
@@ -268,10 +270,12 @@ impl Cursor for ArtCursor {
         Ok(())
     }
 
+    #[inline]
     fn key(&self) -> KeyRef<'_> {
         self.leaf().key().to_ref()
     }
 
+    #[inline]
     fn entry(&self) -> Option<EntryRef<'_>> {
         // SAFETY: the entry lies in the arena of `tree`, which lives as long as `self`.
         unsafe { self.entry.get() }

@@ -285,6 +285,7 @@ impl<'a> NodeRef<'a> {
     }
 
     /// A leaf at or below it.
+    #[inline]
     pub fn any_leaf(self) -> LeafRef<'a> {
         match self.get() {
             Node::Leaf(leaf) => leaf,

@@ -142,7 +142,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.check_open()?;
         let (view, seq) = self.pin();
         let bounds = Bounds { version: Version::MAX, seq };
-        point::get(&view, key, key_hash(key), bounds, &|| self.now_ms()).map(drop)
+        // A full cache takes a block at its second miss.
+        (0..2).try_for_each(|_| point::get(&view, key, key_hash(key), bounds, &|| self.now_ms()).map(drop))
     }
 
     /// Reads or writes of `keys` come next: brings what is in memory of the first [`KEYS_MAX`] into the processor's cache, all

@@ -9,6 +9,7 @@ use nokv_formats::{CfId, KeyRef};
 use crate::index::MemIndex;
 use crate::prefetch::{KEYS_MAX, WORKS};
 use crate::read::view::View;
+use crate::table::Part;
 use crate::vfs::Vfs;
 
 /// A few keys, on the stack.
@@ -41,12 +42,7 @@ pub(crate) fn prefetch<V: Vfs, I: MemIndex>(view: &View<V, I>, keys: &[KeyRef<'_
     // The hash of each key that no memtable seems to hold.
     let mut hashes = [None; KEYS_MAX];
     for (key, place) in keys.iter().zip(&mut hashes) {
-        let hash = *place.insert(key_hash(*key));
-        view.memtables().for_each(|memtable| memtable.prefetch_filter(hash));
-        let _ = view.tables_for(*key, |table| {
-            table.prefetch_filter(hash);
-            Ok(true)
-        });
+        view.prefetch_filters(*key, *place.insert(key_hash(*key)));
     }
     for memtable in view.memtables() {
         let held = keys.iter().zip(&mut hashes);
@@ -61,6 +57,6 @@ pub(crate) fn prefetch<V: Vfs, I: MemIndex>(view: &View<V, I>, keys: &[KeyRef<'_
             Ok(block.is_none())
         });
     }
-    blocks.iter().flatten().for_each(|(place, _)| place.prefetch());
+    blocks.iter().flatten().for_each(|(place, _)| place.prefetch(Part::End));
     blocks.iter().flatten().for_each(|(place, hash)| place.prefetch_entry(*hash));
 }

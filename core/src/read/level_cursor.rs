@@ -82,7 +82,7 @@ impl<V: Vfs> LevelCursor<V> {
 }
 
 impl<V: Vfs> Cursor for LevelCursor<V> {
-    #[inline]
+    #[inline(always)]
     fn valid(&self) -> bool {
         matches!(&self.open, Some((_, cursor)) if cursor.valid())
     }
@@ -147,7 +147,7 @@ impl<V: Vfs> Cursor for LevelCursor<V> {
         self.moved(result, false)
     }
 
-    #[inline]
+    #[inline(always)]
     fn key(&self) -> KeyRef<'_> {
         match &self.open {
             Some((_, cursor)) => cursor.key(),
@@ -155,7 +155,7 @@ impl<V: Vfs> Cursor for LevelCursor<V> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn entry(&self) -> Option<EntryRef<'_>> {
         self.open.as_ref().and_then(|(_, cursor)| cursor.entry())
     }

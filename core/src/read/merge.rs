@@ -91,7 +91,7 @@ impl<C: Cursor> MergeCursor<C> {
     }
 
     /// The key it stands on. Must be valid.
-    #[inline]
+    #[inline(always)]
     pub fn key(&self) -> KeyRef<'_> {
         self.sources[self.at[0] as usize].key()
     }
@@ -221,15 +221,21 @@ impl<C: Cursor> MergeCursor<C> {
                 self.at.clear();
                 return stepped;
             }
-            // The common case: the next key is in the same source, and in no other.
-            let stays = match (self.slot(n), self.heap.first()) {
-                (Some(slot), Some(top)) => self.order(&slot, top) == Ordering::Less,
-                (Some(_), None) => true,
-                (None, _) => false,
-            };
-            if !stays {
-                self.push(n);
-                self.gather();
+            match (self.slot(n), self.heap.first().copied()) {
+                (Some(_), None) => {}
+                (Some(slot), Some(top)) => match self.order(&slot, &top) {
+                    // The common case: the next key is in the same source, and in no other.
+                    Ordering::Less => {}
+                    Ordering::Greater => {
+                        self.sink(slot);
+                        self.gather_from(top);
+                    }
+                    Ordering::Equal => {
+                        self.push(n);
+                        self.gather();
+                    }
+                },
+                (None, _) => self.gather(),
             }
             return Ok(());
         }
@@ -280,8 +286,16 @@ impl<C: Cursor> MergeCursor<C> {
     /// Takes every source that stands on the first key of the heap.
     #[inline]
     fn gather(&mut self) {
+        match self.pop() {
+            Some(first) => self.gather_from(first),
+            None => self.at.clear(),
+        }
+    }
+
+    /// The same, where the `first` of them has left the heap already.
+    #[inline]
+    fn gather_from(&mut self, first: Slot) {
         self.at.clear();
-        let Some(first) = self.pop() else { return };
         self.at.push(first.source);
         while let Some(top) = self.heap.first() {
             let same = top.prefix == first.prefix
@@ -298,7 +312,7 @@ impl<C: Cursor> MergeCursor<C> {
     }
 
     /// By key, in the direction of travel.
-    #[inline]
+    #[inline(always)]
     fn order(&self, a: &Slot, b: &Slot) -> Ordering {
         let keys = (a.cf, a.prefix).cmp(&(b.cf, b.prefix));
         let keys = if keys == Ordering::Equal { self.order_whole(a, b) } else { keys };
@@ -321,7 +335,7 @@ impl<C: Cursor> MergeCursor<C> {
     }
 
     /// The heap item of a source that stands on a key.
-    #[inline]
+    #[inline(always)]
     fn slot(&self, source: u32) -> Option<Slot> {
         let cursor = &self.sources[source as usize];
         cursor.valid().then(|| {
@@ -347,10 +361,16 @@ impl<C: Cursor> MergeCursor<C> {
 
     #[inline]
     fn pop(&mut self) -> Option<Slot> {
-        if self.heap.is_empty() {
-            return None;
+        let (top, last) = (*self.heap.first()?, self.heap.pop()?);
+        if !self.heap.is_empty() {
+            self.sink(last);
         }
-        let top = self.heap.swap_remove(0);
+        Some(top)
+    }
+
+    /// Puts `slot` into the heap in place of its top.
+    #[inline]
+    fn sink(&mut self, slot: Slot) {
         let mut parent = 0;
         loop {
             let left = 2 * parent + 1;
@@ -362,13 +382,13 @@ impl<C: Cursor> MergeCursor<C> {
             if right < self.heap.len() && self.before(&self.heap[right], &self.heap[left]) {
                 child = right;
             }
-            if !self.before(&self.heap[child], &self.heap[parent]) {
+            if !self.before(&self.heap[child], &slot) {
                 break;
             }
-            self.heap.swap(child, parent);
+            self.heap[parent] = self.heap[child];
             parent = child;
         }
-        Some(top)
+        self.heap[parent] = slot;
     }
 }
 

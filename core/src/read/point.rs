@@ -143,7 +143,7 @@ pub fn get<V: Vfs, I: MemIndex>(
     bounds: Bounds,
     now_ms: &dyn Fn() -> u64,
 ) -> Result<Option<Hit>> {
-    view.prefetch_filters(hash);
+    view.prefetch_filters(key, hash);
     let mut resolver = Resolver::new(bounds);
     let mut hit = None;
     for memtable in view.memtables() {

@@ -45,7 +45,7 @@ macro_rules! each {
 }
 
 impl<V: Vfs, I: MemIndex> Cursor for SourceCursor<V, I> {
-    #[inline]
+    #[inline(always)]
     fn valid(&self) -> bool {
         each!(self, c => c.valid())
     }
@@ -64,7 +64,7 @@ impl<V: Vfs, I: MemIndex> Cursor for SourceCursor<V, I> {
     fn seek_for_prev(&mut self, key: KeyRef<'_>) -> Result<()> {
         each!(self, c => c.seek_for_prev(key))
     }
-    #[inline]
+    #[inline(always)]
     fn next_key(&mut self) -> Result<()> {
         each!(self, c => c.next_key())
     }
@@ -77,11 +77,11 @@ impl<V: Vfs, I: MemIndex> Cursor for SourceCursor<V, I> {
     fn prev_living(&mut self, seq: Seq, limit: Option<KeyRef<'_>>) -> Result<()> {
         each!(self, c => c.prev_living(seq, limit))
     }
-    #[inline]
+    #[inline(always)]
     fn key(&self) -> KeyRef<'_> {
         each!(self, c => c.key())
     }
-    #[inline]
+    #[inline(always)]
     fn entry(&self) -> Option<EntryRef<'_>> {
         each!(self, c => c.entry())
     }
@@ -204,11 +204,13 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
     }
 
     /// The key it stands on.
+    #[inline]
     pub fn key(&self) -> Option<KeyRef<'_>> {
         self.stands.map(|_| self.merge.key())
     }
 
     /// The entry it stands on; for a [`Kind::Pointer`] the value is the encoded pointer.
+    #[inline(always)]
     pub fn entry(&self) -> Option<EntryRef<'_>> {
         self.merge.source(self.stands?).1.entry()
     }
@@ -348,7 +350,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
     }
 
     /// Is there a visible entry at the merge's key? Takes it if so.
-    #[inline]
+    #[inline(always)]
     fn resolve(&mut self) -> Result<bool> {
         // The common cases: one source has the key, and its highest version is a value that nothing can hide, or a delete
         // that hides all else.
@@ -384,6 +386,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
     }
 
     /// As [`Scan::resolve`], by the rule for all.
+    #[inline(never)]
     fn resolve_all(&mut self) -> Result<bool> {
         self.resolver.reset();
         let mut range_delete =

@@ -87,13 +87,19 @@ impl<V: Vfs, I: MemIndex> View<V, I> {
         Ok(all)
     }
 
-    /// Asks for the filters of the sources that nearly every read comes by, so that it waits for them once.
+    /// Asks for the filters of all sources that may hold `key`, so that a read waits for them once.
     #[inline]
-    pub(crate) fn prefetch_filters(&self, hash: u64) {
+    pub(crate) fn prefetch_filters(&self, key: KeyRef<'_>, hash: u64) {
         self.memtables().for_each(|memtable| memtable.prefetch_filter(hash));
-        for (n, level) in self.tables.levels().iter().enumerate().take(2) {
+        for (n, level) in self.tables.levels().iter().enumerate() {
             let single = if n == 0 { &level.tables } else { &level.ingest };
             single.iter().for_each(|table| table.prefetch_filter(hash));
+            if n > 0 && !level.tables.is_empty() {
+                reaching(&level.tables, key)
+                    .first()
+                    .into_iter()
+                    .for_each(|table| table.prefetch_filter(hash));
+            }
         }
     }
 
@@ -118,9 +124,8 @@ impl<V: Vfs, I: MemIndex> View<V, I> {
                     return Ok(());
                 }
             }
-            let at = level.tables.partition_point(|t| t.meta().props.largest.as_ref() < key);
             // Two where a range delete of the one ends at the first key of the other.
-            for table in level.tables.iter().skip(at).take_while(|t| covers(t, key)) {
+            for table in reaching(&level.tables, key).iter().take_while(|t| covers(t, key)) {
                 if !visit(table)? {
                     return Ok(());
                 }
@@ -159,6 +164,12 @@ impl<V: Vfs, I: MemIndex> View<V, I> {
         })?;
         Ok(newest.filter(|seq| *seq > since))
     }
+}
+
+/// Those of a level's sorted tables that end at `key` or later.
+#[inline]
+fn reaching<'t, V: Vfs>(sorted: &'t [Arc<Table<V>>], key: KeyRef<'_>) -> &'t [Arc<Table<V>>] {
+    &sorted[sorted.partition_point(|t| t.meta().props.largest.as_ref() < key)..]
 }
 
 #[inline]

@@ -75,11 +75,6 @@ impl Block {
         }
     }
 
-    /// Were there hits? None of them counts any more.
-    pub(super) fn forget_uses(&self) -> bool {
-        self.uses.swap(0, Ordering::Relaxed) > 0
-    }
-
     /// Were there hits? One less counts afterwards.
     pub(super) fn spend_use(&self) -> bool {
         let uses = self.uses.load(Ordering::Relaxed);

@@ -1,36 +1,38 @@
 //! Block cache: bounded in bytes, in shards, resistant to scans.
 //!
-//! A table has a place for each of its blocks ([`Places`]): a block that is cached is found there by its number, with one
-//! load, and nothing that threads share is written. What the cache itself holds only decides who leaves.
+//! Cached blocks are found in the [`Places`] of their table. What the cache itself holds only decides who comes and who leaves.
 //!
-//! Each shard is an S3-FIFO (Yang et al., SOSP 2023): a new block enters a small queue of a tenth of the
-//! bytes; only one that is hit there moves to the main queue, the others leave and their names stay in a ghost
-//! queue for a while; a block that comes back while its name is there goes to the main queue at once. So a
-//! scan pushes out at most the small queue. A hit raises a counter in the block, up to a bound, and moves nothing.
+//! While a shard has room it takes every block. A full one turns a block away at its first miss: most are not asked for again, and
+//! making room costs about as much as reading. So a scan pushes out nothing. A block that is soon missed again is taken; one that
+//! is missed again late, only in place of one that is not used. Blocks leave in the order in which they came; each hit, up to a
+//! bound, is worth another round.
 //!
-//! 1. The sum of `memory_bytes` of a shard's blocks is at most its share of the capacity after each insert.
-//! 2. A place is filled and emptied only under the lock of its shard, and is full as long as it stands in a queue; or its
-//!    table is gone. The places go with their table: queues only know where they were.
-//! 3. Filling or emptying a place makes sure that no thread is just looking at it, which costs by the threads there are. So
-//!    it is done for blocks that come and go alone, and never for a place that stayed empty.
-//! 4. Nothing iterates a hash table, and the hash is fixed: the same calls give the same content.
+//! 1. A shard's `bytes` are those of its blocks, and at most its share of the capacity after each insert.
+//! 2. A full place stands in the queue of its shard. The places go with their table and give their bytes back: the queue only
+//!    knows where they were.
+//! 3. The hash is fixed: the same calls give the same content.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::sync::{Arc, Weak};
 use alloc::vec::Vec;
-
-use hashbrown::HashTable;
+use core::ops::Range;
 
 use super::block::Block;
-use crate::prefetch;
-use crate::sync::{ArcSlot, AtomicU64, AtomicUsize, Held, Mutex, Ordering, thread_number};
+use super::places::{BlockPlace, Places};
+use crate::sync::{AtomicU64, Held, Mutex, MutexGuard, Ordering, thread_number};
 
 const SHARDS_MAX: usize = 64;
 const SHARD_BYTES_MIN: usize = 512 << 10;
 const COUNTERS: usize = 16;
-/// What a block takes beside its own bytes: its place in a queue.
-const QUEUED_BYTES: usize = size_of::<Queued>();
+/// Time counts in blocks that a shard turns away. *Late* is before these are as many as it holds; *soon* is before they are one in
+/// so many of that, or [`SOON_MIN`].
+const SOON_SHARE: usize = 8;
+const SOON_MIN: usize = 16;
+/// Blocks that are read together, see [`BlockCache::worth_reading`].
+const NEIGHBOURS: usize = 16;
+/// That needs one in so many bytes to be free, and room for two blocks.
+const FREE_SHARE: usize = 16;
 
 /// Hits and misses of one class of reads.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -56,121 +58,65 @@ pub struct CacheStats {
     pub evictions: u64,
 }
 
-/// The cached blocks of one open table, each in the place of its number.
-pub(super) struct Places {
-    /// No other table ever has it.
-    table: u64,
-    blocks: Box<[BlockPlace]>,
-}
-
-/// The place of one block.
-#[derive(Default)]
-pub(crate) struct BlockPlace {
-    block: ArcSlot<Block>,
-    /// The address at which the bytes of the last block here ended. Only for asking ahead: a lookup begins there.
-    end: AtomicUsize,
-}
-
-impl BlockPlace {
-    /// The block, which is not touched yet. Its head and its end are on their way.
-    #[inline]
-    fn get(&self) -> Option<Held<Block>> {
-        let end = self.end.load(Ordering::Relaxed);
-        prefetch::line(end.wrapping_sub(1));
-        prefetch::line(end.wrapping_sub(1 + prefetch::LINE_BYTES));
-        self.block.get().inspect(|block| {
-            let head = Arc::as_ptr(block).addr();
-            prefetch::line(head);
-            prefetch::line(head + size_of::<Block>() - 1);
-        })
-    }
-
-    /// Asks for what a lookup reads first. It counts as no use.
-    #[inline]
-    pub(crate) fn prefetch(&self) {
-        self.get();
-    }
-
-    /// Asks for what the lookup of a key with this hash reads next.
-    #[inline]
-    pub(crate) fn prefetch_entry(&self, key_hash: u64) {
-        if let Some(block) = self.block.get() {
-            block.prefetch_runs(block.view().runs_of(key_hash).unwrap_or_default());
-        }
-    }
-}
-
-impl Places {
-    /// For a table of `blocks` blocks, none of them cached.
-    pub(super) fn new(table: u64, blocks: usize) -> Arc<Self> {
-        Arc::new(Self { table, blocks: (0..blocks).map(|_| BlockPlace::default()).collect() })
-    }
-
-    /// That of block `number`.
-    #[inline]
-    pub(super) fn of(&self, number: usize) -> Option<&BlockPlace> {
-        self.blocks.get(number)
-    }
-
-    /// Bytes of memory that the places take, without the blocks.
-    pub(super) fn memory_bytes(&self) -> usize {
-        size_of_val(&*self.blocks)
-    }
-}
-
-impl Drop for Places {
-    fn drop(&mut self) {
-        for place in core::mem::take(&mut self.blocks) {
-            if place.block.get().is_none() {
-                // Nothing to free, and rule 3.
-                core::mem::forget(place);
-            }
-        }
-    }
-}
-
 struct Queued {
     places: Weak<Places>,
-    table: u64,
-    number: u32,
-    /// What is charged for the block.
-    bytes: u32,
+    number: usize,
 }
 
-/// What left, to be freed outside the lock: the block, and the places if their table went meanwhile.
-type Evicted = (Arc<Places>, Option<Arc<Block>>);
+/// What is charged for a block: its own bytes, and its place in a queue.
+fn charge(block: &Block) -> usize {
+    block.memory_bytes() + size_of::<Queued>()
+}
+
+/// What is freed outside the lock: a block that left, and its places if their table went meanwhile.
+type Freed = (Arc<Places>, Option<Arc<Block>>);
+
+#[derive(PartialEq, Eq)]
+enum Turn {
+    Left,
+    Spared,
+}
 
 #[derive(Default)]
 struct Shard {
     capacity: usize,
-    small: VecDeque<Queued>,
-    main: VecDeque<Queued>,
-    small_bytes: usize,
-    main_bytes: usize,
-    /// Hashes of blocks that left the small queue, oldest first, and which of them count still.
-    ghosts: VecDeque<u64>,
-    ghost_set: HashTable<u64>,
+    /// Oldest first.
+    queue: VecDeque<Queued>,
+    blocks: usize,
+    bytes: usize,
+    /// Blocks that were turned away. It wraps.
+    refusals: u32,
     evictions: u64,
 }
 
 #[repr(align(128))]
 struct Padded<T>(T);
 
+/// A power of two of them, at least one.
+pub(super) struct Shards(Box<[Padded<Mutex<Shard>>]>);
+
+impl Shards {
+    fn of(&self, table: u64, number: usize) -> MutexGuard<'_, Shard> {
+        let mixed =
+            (table.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ number as u64).wrapping_mul(0xd6e8_feb8_6659_fd93);
+        let hash = (mixed ^ mixed >> 32).wrapping_mul(0xd6e8_feb8_6659_fd93);
+        self.0[(hash >> 16) as usize & (self.0.len() - 1)].0.lock()
+    }
+
+    /// A block goes with its table.
+    pub(super) fn release(&self, table: u64, number: usize, block: &Block) {
+        self.of(table, number).discharge(block);
+    }
+}
+
 /// Hits and misses at level 0, then at the others.
 type Counts = [AtomicU64; 4];
 
 /// The cache. All methods may be called from any thread.
 pub struct BlockCache {
-    shards: Box<[Padded<Mutex<Shard>>]>,
+    shards: Arc<Shards>,
     counts: Box<[Padded<Counts>]>,
     capacity: usize,
-}
-
-#[inline]
-fn hash(table: u64, number: u32) -> u64 {
-    let mixed =
-        (table.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ u64::from(number)).wrapping_mul(0xd6e8_feb8_6659_fd93);
-    (mixed ^ mixed >> 32).wrapping_mul(0xd6e8_feb8_6659_fd93)
 }
 
 impl BlockCache {
@@ -180,7 +126,7 @@ impl BlockCache {
         let shards = if shards.is_power_of_two() { shards } else { shards.next_power_of_two() / 2 };
         let shard = || Shard { capacity: capacity / shards, ..Shard::default() };
         Self {
-            shards: (0..shards).map(|_| Padded(Mutex::new(shard()))).collect(),
+            shards: Arc::new(Shards((0..shards).map(|_| Padded(Mutex::new(shard()))).collect())),
             counts: (0..COUNTERS).map(|_| Padded(Counts::default())).collect(),
             capacity,
         }
@@ -191,46 +137,60 @@ impl BlockCache {
         self.capacity
     }
 
+    /// Empty places for a table of `blocks` blocks. No other table ever has the number `table`.
+    pub(super) fn places(&self, table: u64, blocks: usize) -> Arc<Places> {
+        Places::new(self.shards.clone(), table, if self.capacity == 0 { 0 } else { blocks })
+    }
+
     /// Block `number`, if it is cached; counted for level 0 or the others.
     #[inline]
     pub(super) fn get(&self, places: &Places, number: usize, level_0: bool) -> Option<Held<Block>> {
         let found = places.of(number).and_then(BlockPlace::get);
-        if let Some(block) = &found {
-            block.note_use();
-        }
         let which = 2 * usize::from(!level_0) + usize::from(found.is_none());
         self.counts[thread_number() % COUNTERS].0[which].fetch_add(1, Ordering::Relaxed);
-        found
+        found.inspect(|block| block.note_use())
     }
 
-    /// Adds a block and gives it back, or the one that another thread added in the meantime.
-    pub(super) fn insert(&self, places: &Arc<Places>, number: usize, block: Arc<Block>) -> Arc<Block> {
-        let (Some(place), Ok(n)) = (places.blocks.get(number), u32::try_from(number)) else { return block };
-        let bytes = block.memory_bytes() + QUEUED_BYTES;
-        let hash = hash(places.table, n);
-        let mut evicted = Vec::new();
-        // The number of shards is a power of two and at least one.
-        let mut guard = self.shards[(hash >> 16) as usize & (self.shards.len() - 1)].0.lock();
-        let shard = &mut *guard;
-        let (false, Ok(charged)) = (bytes > shard.capacity, u32::try_from(bytes)) else { return block };
-        if let Some(theirs) = place.block.get() {
+    /// The blocks to read because `number` is missing. While there is room, the second miss among neighbours brings them all: one
+    /// read of many blocks costs a fraction of many reads.
+    pub(super) fn worth_reading(&self, places: &Places, number: usize) -> Range<usize> {
+        let first = number - number % NEIGHBOURS;
+        let neighbours = places.within(first..first + NEIGHBOURS);
+        let has_room = !neighbours.is_empty() && {
+            let shard = self.shards.of(places.table, number);
+            shard.has_room((shard.capacity / FREE_SHARE).max(2 * shard.bytes / shard.blocks.max(1)))
+        };
+        if !has_room || !neighbours.iter().any(BlockPlace::seems_full) {
+            return number..number + 1;
+        }
+        let mut missing = (first..).zip(neighbours).filter(|(_, place)| !place.seems_full()).map(|(n, _)| n);
+        let from = missing.next().map_or(number, |n| n.min(number));
+        from..missing.last().unwrap_or(from).max(number) + 1
+    }
+
+    /// Offers a block that was missed. Gives it back, or the one that another thread added in the meantime.
+    pub(super) fn offer(&self, places: &Arc<Places>, number: usize, block: Arc<Block>) -> Arc<Block> {
+        let Some(place) = places.of(number) else { return block };
+        // Declared first, so dropped behind the lock.
+        let mut freed = Vec::new();
+        let mut shard = self.shards.of(places.table, number);
+        if let Some(theirs) = place.get() {
             return Arc::clone(&theirs);
         }
-        place.end.store(block.as_ptr_range().end.addr(), Ordering::Relaxed);
-        place.block.replace(Some(block.clone()));
-        let queued =
-            Queued { places: Arc::downgrade(places), table: places.table, number: n, bytes: charged };
-        let in_main = shard.take_ghost(hash);
-        shard.enqueue(queued, in_main);
-        // Readers may raise counters meanwhile: after so many turns nobody is spared.
-        let mut spared = 4 * (shard.small.len() + shard.main.len());
-        while shard.small_bytes + shard.main_bytes > shard.capacity && shard.evict(&mut spared, &mut evicted)
-        {
+        if shard.admit(place, charge(&block), &mut freed) {
+            shard.add(places, number, place, block.clone());
         }
-        drop(guard);
-        // Freed outside the lock.
-        drop(evicted);
         block
+    }
+
+    /// Adds a block that nobody asked for. False if another one would have to leave for it.
+    pub(super) fn add_spare(&self, places: &Arc<Places>, number: usize, block: Block) -> bool {
+        let mut shard = self.shards.of(places.table, number);
+        let has_room = shard.has_room(charge(&block));
+        if let Some(place) = places.of(number).filter(|place| has_room && place.get().is_none()) {
+            shard.add(places, number, place, Arc::new(block));
+        }
+        has_room
     }
 
     /// All counters, summed over the shards.
@@ -241,10 +201,10 @@ impl BlockCache {
             deeper: HitCount { hits: count(2), misses: count(3) },
             ..CacheStats::default()
         };
-        for Padded(shard) in &self.shards {
+        for Padded(shard) in &self.shards.0 {
             let shard = shard.lock();
-            stats.blocks += shard.small.len() + shard.main.len();
-            stats.bytes += shard.small_bytes + shard.main_bytes;
+            stats.blocks += shard.blocks;
+            stats.bytes += shard.bytes;
             stats.evictions += shard.evictions;
         }
         stats
@@ -252,144 +212,66 @@ impl BlockCache {
 }
 
 impl Shard {
-    fn enqueue(&mut self, queued: Queued, in_main: bool) {
-        let (queue, bytes) = if in_main {
-            (&mut self.main, &mut self.main_bytes)
-        } else {
-            (&mut self.small, &mut self.small_bytes)
-        };
-        *bytes += queued.bytes as usize;
-        queue.push_back(queued);
+    const fn has_room(&self, bytes: usize) -> bool {
+        bytes <= self.capacity - self.bytes
     }
 
-    /// Takes one block out, or moves one on while there are blocks to be `spared`; false when there is none.
-    fn evict(&mut self, spared: &mut usize, evicted: &mut Vec<Evicted>) -> bool {
-        let from_small = self.small_bytes > self.capacity / 10 || self.main.is_empty();
-        let (queue, bytes) = if from_small {
-            (&mut self.small, &mut self.small_bytes)
-        } else {
-            (&mut self.main, &mut self.main_bytes)
-        };
-        let Some(queued) = queue.pop_front() else { return false };
-        *bytes -= queued.bytes as usize;
-        self.evictions += 1;
-        let Some(places) = queued.places.upgrade() else { return true };
-        let Some(BlockPlace { block: place, .. }) = places.of(queued.number as usize) else { return true };
-        // In the small queue any hit counts; in the main one each is worth a round.
-        let was_used = place.get().is_some_and(|b| if from_small { b.forget_uses() } else { b.spend_use() });
-        if was_used && *spared > 0 {
-            *spared -= 1;
-            self.evictions -= 1;
-            self.enqueue(queued, true);
-            evicted.push((places, None));
-            return true;
-        }
-        if from_small {
-            self.remember_ghost(hash(queued.table, queued.number));
-        }
-        let block = place.replace(None);
-        evicted.push((places, block));
-        true
-    }
-
-    fn remember_ghost(&mut self, hash: u64) {
-        // As many names as there are blocks.
-        while self.ghosts.len() > self.small.len() + self.main.len() {
-            if let Some(oldest) = self.ghosts.pop_front() {
-                self.take_ghost(oldest);
+    /// Is a block of `bytes` taken into this place? Then there is room for it. If not, the place remembers.
+    fn admit(&mut self, place: &BlockPlace, bytes: usize, freed: &mut Vec<Freed>) -> bool {
+        let refused_at = place.refused_at.swap(0, Ordering::Relaxed);
+        if refused_at != 0 && bytes <= self.capacity {
+            let since = self.refusals.wrapping_sub(refused_at) as usize;
+            if since < (self.blocks / SOON_SHARE).max(SOON_MIN) {
+                // Readers may raise counters meanwhile: after so many turns nobody is spared.
+                let mut spared = 4 * self.queue.len();
+                while !self.has_room(bytes) && self.turn(spared > 0, freed).is_some() {
+                    spared = spared.saturating_sub(1);
+                }
+            } else if since < self.blocks {
+                while !self.has_room(bytes) && self.turn(true, freed) == Some(Turn::Left) {}
             }
         }
-        if self.ghost_set.find(hash, |h| *h == hash).is_none() {
-            self.ghost_set.insert_unique(hash, hash, |h| *h);
-            self.ghosts.push_back(hash);
+        if !self.has_room(bytes) {
+            self.refusals = self.refusals.wrapping_add(1).max(1);
+            place.refused_at.store(self.refusals, Ordering::Relaxed);
         }
+        self.has_room(bytes)
     }
 
-    /// Was this name in the ghost queue? It is forgotten; its place in the queue runs out by itself.
-    fn take_ghost(&mut self, hash: u64) -> bool {
-        match self.ghost_set.find_entry(hash, |h| *h == hash) {
-            Ok(entry) => {
-                entry.remove();
-                true
-            }
-            Err(_) => false,
+    fn add(&mut self, places: &Arc<Places>, number: usize, place: &BlockPlace, block: Arc<Block>) {
+        if self.queue.len() > 2 * self.blocks {
+            self.queue.retain(|queued| queued.places.strong_count() > 0);
         }
+        self.blocks += 1;
+        self.bytes += charge(&block);
+        self.queue.push_back(Queued { places: Arc::downgrade(places), number });
+        place.replace(Some(block));
+    }
+
+    fn discharge(&mut self, block: &Block) {
+        self.blocks -= 1;
+        self.bytes -= charge(block);
+    }
+
+    /// The oldest block leaves, or goes another round if it has a hit to pay with and `may_spare`. `None` if there is none.
+    fn turn(&mut self, may_spare: bool, freed: &mut Vec<Freed>) -> Option<Turn> {
+        let queued = self.queue.pop_front()?;
+        let Some(places) = queued.places.upgrade() else { return Some(Turn::Left) };
+        let place = places.of(queued.number);
+        if may_spare && place.and_then(BlockPlace::get).is_some_and(|block| block.spend_use()) {
+            self.queue.push_back(queued);
+            freed.push((places, None));
+            return Some(Turn::Spared);
+        }
+        let left = place.and_then(|place| place.replace(None));
+        if let Some(block) = &left {
+            self.discharge(block);
+            self.evictions += 1;
+        }
+        freed.push((places, left));
+        Some(Turn::Left)
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::table::tests::small_block;
-
-    fn fill(cache: &BlockCache, places: &Arc<Places>, numbers: core::ops::Range<usize>) {
-        for number in numbers {
-            if cache.get(places, number, true).is_none() {
-                cache.insert(places, number, small_block());
-            }
-        }
-    }
-
-    #[test]
-    fn bytes_stay_below_the_capacity() {
-        let one = small_block().memory_bytes() + QUEUED_BYTES;
-        for capacity in [0, one - 1, one, 10 * one, 100 * one, 3 << 20] {
-            let cache = BlockCache::new(capacity);
-            let (a, b) = (Places::new(1, 1000), Places::new(2, 1000));
-            fill(&cache, &a, 0..1000);
-            fill(&cache, &b, 0..1000);
-            fill(&cache, &a, 0..50);
-            let stats = cache.stats();
-            assert!(stats.bytes <= capacity, "{stats:?}");
-            assert_eq!(stats.bytes, stats.blocks * one);
-            assert_eq!(stats.blocks == 0, capacity < one);
-            let found = [&a, &b].into_iter().flat_map(|places| &places.blocks);
-            assert_eq!(found.filter(|place| place.get().is_some()).count(), stats.blocks);
-        }
-    }
-
-    #[test]
-    fn a_scan_does_not_push_out_what_is_used() {
-        let one = small_block().memory_bytes() + QUEUED_BYTES;
-        let cache = BlockCache::new(100 * one);
-        let (used, scanned) = (Places::new(1, 50), Places::new(2, 10_000));
-        for _ in 0..3 {
-            fill(&cache, &used, 0..50);
-        }
-        for number in 0..10_000 {
-            cache.insert(&scanned, number, small_block());
-        }
-        let kept = (0..50).filter(|number| cache.get(&used, *number, false).is_some()).count();
-        assert_eq!(kept, 50);
-    }
-
-    #[test]
-    fn blocks_of_a_table_that_is_gone_free_their_memory_and_then_their_room() {
-        let one = small_block().memory_bytes() + QUEUED_BYTES;
-        let cache = BlockCache::new(10 * one);
-        let (gone, other) = (Places::new(1, 10), Places::new(2, 20));
-        fill(&cache, &gone, 0..10);
-        let held = gone.blocks[3].get().map(|block| Arc::downgrade(&block)).unwrap();
-        fill(&cache, &gone, 0..10);
-        drop(gone);
-        assert!(held.upgrade().is_none());
-        fill(&cache, &other, 0..20);
-        assert_eq!(other.blocks.iter().filter(|place| place.get().is_some()).count(), 10);
-    }
-
-    #[test]
-    fn counts_by_class() {
-        let cache = BlockCache::new(1 << 20);
-        let places = Places::new(1, 2);
-        assert!(cache.get(&places, 0, true).is_none());
-        let block = small_block();
-        cache.insert(&places, 0, block.clone());
-        assert!(Arc::ptr_eq(&cache.insert(&places, 0, small_block()), &block));
-        assert!(Arc::ptr_eq(&cache.get(&places, 0, false).unwrap(), &block));
-        assert!(cache.get(&places, 1, false).is_none() && cache.get(&places, 2, false).is_none());
-        let stats = cache.stats();
-        assert_eq!(stats.level_0, HitCount { hits: 0, misses: 1 });
-        assert_eq!(stats.deeper, HitCount { hits: 1, misses: 2 });
-        assert_eq!(stats.blocks, 1);
-    }
-}
+mod tests;

@@ -8,8 +8,8 @@ use nokv_formats::key::KEY_BYTES_MAX;
 use nokv_formats::{EntryRef, KeyBuf, KeyRef, Malformed};
 
 use super::block::Block;
-use super::cache::BlockPlace;
 use super::open::{Loaded, Table, read};
+use super::places::Part;
 use crate::cursor::Cursor;
 use crate::error::Result;
 use crate::prefetch;
@@ -18,7 +18,7 @@ use crate::vfs::Vfs;
 /// How a cursor reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CursorOptions {
-    /// Look for blocks in the cache and leave there what was read. Without it the cache is not touched.
+    /// Look for blocks in the cache and offer it what was read. Without it the cache is not touched.
     pub fill_cache: bool,
     /// Bytes of one read, at most, when blocks are read one behind the other: it begins with 8 KiB and doubles. 0 reads each
     /// by itself.
@@ -47,6 +47,17 @@ const FETCHED_BYTES: usize = 1536;
 /// A cursor that owns its table. See [`Cursor`].
 pub struct TableCursor<V: Vfs> {
     table: Arc<Table<V>>,
+    walk: Walk,
+}
+
+/// A table with its index, lent for one move.
+struct Open<'t, V: Vfs> {
+    table: &'t Table<V>,
+    loaded: &'t Loaded,
+}
+
+/// Where a cursor stands. It is apart from the table, so that a move need not clone that: all threads would write its count.
+struct Walk {
     options: CursorOptions,
     /// The block with the number `number`; only meaningful while there is one.
     block: Option<Arc<Block>>,
@@ -73,18 +84,9 @@ pub struct TableCursor<V: Vfs> {
 }
 
 impl<V: Vfs> Table<V> {
-    fn prefetch_block(&self, number: usize) {
-        self.loaded
-            .get()
-            .and_then(|loaded| loaded.cached.of(number))
-            .into_iter()
-            .for_each(BlockPlace::prefetch);
-    }
-
     /// A cursor that is not yet on a key.
     pub fn cursor(self: &Arc<Self>, options: CursorOptions) -> TableCursor<V> {
-        TableCursor {
-            table: self.clone(),
+        let walk = Walk {
             options,
             block: None,
             number: 0,
@@ -100,7 +102,8 @@ impl<V: Vfs> Table<V> {
             ahead_at: 0,
             next_ahead: FIRST_AHEAD_BYTES,
             read_end: u64::MAX,
-        }
+        };
+        TableCursor { table: self.clone(), walk }
     }
 }
 
@@ -112,46 +115,68 @@ impl<V: Vfs> TableCursor<V> {
 
     /// The block that the entry lies in, to pin a value. Must be valid and on an entry.
     pub fn block(&self) -> Option<&Arc<Block>> {
-        self.block.as_ref()
+        self.walk.block.as_ref()
     }
 
     /// Number of the block and offset in it of the key's first entry.
     pub(super) fn head(&self) -> (usize, usize) {
-        (self.head_number, self.head_at)
+        (self.walk.head_number, self.walk.head_at)
     }
 
+    /// Runs a move; after an error the cursor is invalid.
+    #[inline]
+    fn moved(&mut self, step: impl FnOnce(&mut Walk, &Open<'_, V>) -> Result<()>) -> Result<()> {
+        let (table, walk) = (&*self.table, &mut self.walk);
+        walk.valid = false;
+        let done = table.loaded().and_then(|loaded| step(walk, &Open { table, loaded }));
+        if done.is_err() {
+            walk.valid = false;
+            walk.block = None;
+        }
+        done
+    }
+}
+
+impl Walk {
     /// Makes block `i` the current one.
-    fn load(&mut self, loaded: &Loaded, i: usize) -> Result<()> {
+    fn load<V: Vfs>(&mut self, open: &Open<'_, V>, i: usize) -> Result<()> {
         if self.block.is_some() && self.number == i {
             return Ok(());
         }
         let old = self.block.take();
         self.number = i;
         if self.options.fill_cache
-            && let Some(block) = self.table.cached(loaded, i)
+            && let Some(block) = open.table.cached(open.loaded, i)
         {
             self.block = Some(Arc::clone(&block));
             self.fetched = 0;
             return Ok(());
         }
         self.fetched = usize::MAX;
-        let (offset, len) = self.table.block_place(loaded, i)?;
+        if self.options.fill_cache
+            && let Some(block) = open.table.read_with_neighbours(open.loaded, i)?
+        {
+            self.block = Some(block);
+            return Ok(());
+        }
+        let (offset, len) = open.table.block_place(open.loaded, i)?;
         // A block that nobody pinned and no cache holds gives its buffer to the next one.
         let bytes = old.and_then(Arc::into_inner).map_or_else(Vec::new, Block::into_bytes);
         let sequential = offset == self.read_end;
-        self.read(offset, len, sequential)?;
+        self.read(open.table, offset, len, sequential)?;
         self.read_end = offset + len as u64;
         let start = (offset - self.ahead_at) as usize;
         let stored = self.ahead.get(start..start + len).unwrap_or(&[]);
-        let block = Block::copy(stored, bytes, self.table.place(offset))?;
-        self.table.agrees(loaded, i, offset, block.layout())?;
+        let block = Block::copy(stored, bytes, open.table.place(offset))?;
+        open.table.agrees(open.loaded, i, offset, block.layout())?;
         let block = Arc::new(block);
-        self.block = Some(if self.options.fill_cache { self.table.cache(loaded, i, block) } else { block });
+        self.block =
+            Some(if self.options.fill_cache { open.table.cache(open.loaded, i, block) } else { block });
         Ok(())
     }
 
     /// Brings `len` bytes at `offset` into `ahead`.
-    fn read(&mut self, offset: u64, len: usize, sequential: bool) -> Result<()> {
+    fn read<V: Vfs>(&mut self, table: &Table<V>, offset: u64, len: usize, sequential: bool) -> Result<()> {
         let end = offset + len as u64;
         if offset >= self.ahead_at && end <= self.ahead_at + self.ahead_len as u64 {
             return Ok(());
@@ -159,7 +184,7 @@ impl<V: Vfs> TableCursor<V> {
         let mut want = len;
         if sequential {
             // Not behind the file: its length was checked when the index was loaded.
-            let left = self.table.meta().file_bytes.saturating_sub(offset);
+            let left = table.meta().file_bytes.saturating_sub(offset);
             let ahead = self.next_ahead.min(self.options.read_ahead);
             want = want.max(ahead.min(usize::try_from(left).unwrap_or(usize::MAX)));
             self.next_ahead = 2 * ahead.max(FIRST_AHEAD_BYTES);
@@ -171,15 +196,15 @@ impl<V: Vfs> TableCursor<V> {
         }
         (self.ahead_at, self.ahead_len) = (offset, 0);
         let bytes = self.ahead.get_mut(..want).unwrap_or_default();
-        self.table.file().and_then(|file| read(&*file, self.table.path(), offset, bytes))?;
+        table.file().and_then(|file| read(&*file, table.path(), offset, bytes))?;
         self.ahead_len = want;
         Ok(())
     }
 
     #[cold]
-    fn damaged(&self, loaded: &Loaded, m: Malformed) -> crate::error::Error {
-        match self.table.block_place(loaded, self.number) {
-            Ok((offset, _)) => self.table.place(offset).malformed(m),
+    fn damaged<V: Vfs>(&self, open: &Open<'_, V>, m: Malformed) -> crate::error::Error {
+        match open.table.block_place(open.loaded, self.number) {
+            Ok((offset, _)) => open.table.place(offset).malformed(m),
             Err(e) => e,
         }
     }
@@ -187,13 +212,15 @@ impl<V: Vfs> TableCursor<V> {
     /// To the key that starts at `at` of the current block; the key buffer holds the key before it, unless a
     /// restart is there.
     #[inline]
-    fn enter(&mut self, at: usize) -> core::result::Result<(), Malformed> {
+    fn enter(&mut self, loaded: Option<&Loaded>, at: usize) -> core::result::Result<(), Malformed> {
         let block = self.block.as_ref().ok_or(Malformed::new(at, "block"))?;
         if self.fetched < block.len().min(at + FETCHED_BYTES / 2) {
             let from = core::mem::replace(&mut self.fetched, block.len().min(at + FETCHED_BYTES)).max(at);
             prefetch::bytes(block.get(from..self.fetched).unwrap_or_default());
-            if self.fetched == block.len() {
-                self.table.prefetch_block(self.number + 1);
+            if self.fetched == block.len()
+                && let Some(loaded) = loaded
+            {
+                loaded.prefetch(self.number + 1, Part::Start);
             }
         }
         let view = block.view();
@@ -219,8 +246,8 @@ impl<V: Vfs> TableCursor<V> {
         Ok(())
     }
 
-    fn enter_or(&mut self, loaded: &Loaded, at: usize) -> Result<()> {
-        self.enter(at).map_err(|m| self.damaged(loaded, m))
+    fn enter_or<V: Vfs>(&mut self, open: &Open<'_, V>, at: usize) -> Result<()> {
+        self.enter(Some(open.loaded), at).map_err(|m| self.damaged(open, m))
     }
 
     /// Where the key behind the current one starts in this block, or the end of its entries.
@@ -230,54 +257,41 @@ impl<V: Vfs> TableCursor<V> {
         Ok((block.view().skip_older(self.next)?, block.layout().entries_end()))
     }
 
-    /// Runs a move; after an error the cursor is invalid.
-    #[inline]
-    fn moved(&mut self, step: impl FnOnce(&mut Self, &Loaded) -> Result<()>) -> Result<()> {
-        self.valid = false;
-        let table = self.table.clone();
-        let done = table.loaded().and_then(|loaded| step(self, loaded));
-        if done.is_err() {
-            self.valid = false;
-            self.block = None;
-        }
-        done
-    }
-
-    fn step(&mut self, loaded: &Loaded) -> Result<()> {
+    fn step<V: Vfs>(&mut self, open: &Open<'_, V>) -> Result<()> {
         self.valid = false;
         loop {
-            let (mut at, end) = self.behind().map_err(|m| self.damaged(loaded, m))?;
+            let (mut at, end) = self.behind().map_err(|m| self.damaged(open, m))?;
             if at < end {
-                return self.enter_or(loaded, at);
+                return self.enter_or(open, at);
             }
             let i = self.number + 1;
-            if i >= loaded.index.blocks() {
+            if i >= open.loaded.index.blocks() {
                 return Ok(());
             }
-            self.load(loaded, i)?;
+            self.load(open, i)?;
             at = HEADER_BYTES;
-            if !loaded.index.continues(i) {
-                return self.enter_or(loaded, at);
+            if !open.loaded.index.continues(i) {
+                return self.enter_or(open, at);
             }
             // The block begins with older versions of the key it stands on.
             let first = self.block.as_ref().map(|block| block.view().entry(at));
             match first {
                 Some(Ok(first)) => self.next = first.next(),
-                Some(Err(m)) => return Err(self.damaged(loaded, m)),
+                Some(Err(m)) => return Err(self.damaged(open, m)),
                 None => return Ok(()),
             }
         }
     }
 
     /// To the last key that starts before offset `before` of the current block.
-    fn last_before(&mut self, loaded: &Loaded, before: usize) -> Result<()> {
+    fn last_before<V: Vfs>(&mut self, open: &Open<'_, V>, before: usize) -> Result<()> {
         let Some(block) = &self.block else { return Ok(()) };
         let view = block.view();
         let start = view.restart_before(before).and_then(|restart| view.restart(restart));
-        let mut at = start.map_err(|m| self.damaged(loaded, m))?;
+        let mut at = start.map_err(|m| self.damaged(open, m))?;
         loop {
-            self.enter_or(loaded, at)?;
-            let (next, end) = self.behind().map_err(|m| self.damaged(loaded, m))?;
+            self.enter_or(open, at)?;
+            let (next, end) = self.behind().map_err(|m| self.damaged(open, m))?;
             if next >= before.min(end) {
                 return Ok(());
             }
@@ -286,13 +300,13 @@ impl<V: Vfs> TableCursor<V> {
     }
 
     /// To the last key that starts in block `i` or before.
-    fn last_of(&mut self, loaded: &Loaded, mut i: usize, mut before: usize) -> Result<()> {
+    fn last_of<V: Vfs>(&mut self, open: &Open<'_, V>, mut i: usize, mut before: usize) -> Result<()> {
         loop {
             self.valid = false;
             if before > HEADER_BYTES {
-                self.load(loaded, i)?;
-                self.last_before(loaded, before)?;
-                if self.head_at > HEADER_BYTES || !loaded.index.continues(i) {
+                self.load(open, i)?;
+                self.last_before(open, before)?;
+                if self.head_at > HEADER_BYTES || !open.loaded.index.continues(i) {
                     return Ok(());
                 }
             }
@@ -309,39 +323,39 @@ impl<V: Vfs> TableCursor<V> {
 impl<V: Vfs> Cursor for TableCursor<V> {
     #[inline]
     fn valid(&self) -> bool {
-        self.valid
+        self.walk.valid
     }
 
     fn seek_first(&mut self) -> Result<()> {
-        self.moved(|this, loaded| {
-            if loaded.index.blocks() == 0 {
+        self.moved(|this, open| {
+            if open.loaded.index.blocks() == 0 {
                 return Ok(());
             }
-            this.load(loaded, 0)?;
-            this.enter_or(loaded, HEADER_BYTES)
+            this.load(open, 0)?;
+            this.enter_or(open, HEADER_BYTES)
         })
     }
 
     fn seek_last(&mut self) -> Result<()> {
-        self.moved(|this, loaded| match loaded.index.blocks().checked_sub(1) {
-            Some(last) => this.last_of(loaded, last, usize::MAX),
+        self.moved(|this, open| match open.loaded.index.blocks().checked_sub(1) {
+            Some(last) => this.last_of(open, last, usize::MAX),
             None => Ok(()),
         })
     }
 
     fn seek(&mut self, key: KeyRef<'_>) -> Result<()> {
-        self.moved(|this, loaded| {
-            let i = loaded.index.find(key);
-            if i >= loaded.index.blocks() {
+        self.moved(|this, open| {
+            let i = open.loaded.index.find(key);
+            if i >= open.loaded.index.blocks() {
                 return Ok(());
             }
-            this.load(loaded, i)?;
+            this.load(open, i)?;
             let Some(block) = &this.block else { return Ok(()) };
             let start = block.seek_restart(key).and_then(|restart| block.view().restart(restart));
-            let at = start.map_err(|m| this.damaged(loaded, m))?;
-            this.enter_or(loaded, at)?;
+            let at = start.map_err(|m| this.damaged(open, m))?;
+            this.enter_or(open, at)?;
             while this.valid && this.key.as_ref() < key {
-                this.step(loaded)?;
+                this.step(open)?;
             }
             Ok(())
         })
@@ -349,81 +363,81 @@ impl<V: Vfs> Cursor for TableCursor<V> {
 
     fn prepare_seek(&mut self, key: KeyRef<'_>) {
         if let Some(loaded) = self.table.loaded.get() {
-            self.table.prefetch_block(loaded.index.find(key));
+            loaded.prefetch(loaded.block_of(key), Part::All);
         }
     }
 
     fn seek_for_prev(&mut self, key: KeyRef<'_>) -> Result<()> {
         self.seek(key)?;
-        if !self.valid {
+        if !self.walk.valid {
             return self.seek_last();
         }
-        if self.key.as_ref() == key { Ok(()) } else { self.prev_key() }
+        if self.walk.key.as_ref() == key { Ok(()) } else { self.prev_key() }
     }
 
     #[inline]
     fn next_key(&mut self) -> Result<()> {
-        debug_assert!(self.valid);
+        debug_assert!(self.walk.valid);
         // The common case: the next entry stands in this block and has a new key.
-        if let Some(block) = &self.block
-            && self.next < block.layout().entries_end()
-            && !block.view().is_older(self.next)
-            && self.enter(self.next).is_ok()
+        if let Some(block) = &self.walk.block
+            && self.walk.next < block.layout().entries_end()
+            && !block.view().is_older(self.walk.next)
+            && self.walk.enter(self.table.loaded.get(), self.walk.next).is_ok()
         {
             return Ok(());
         }
-        self.moved(|this, loaded| this.step(loaded))
+        self.moved(|this, open| this.step(open))
     }
 
     fn prev_key(&mut self) -> Result<()> {
-        debug_assert!(self.valid);
-        self.moved(|this, loaded| this.last_of(loaded, this.head_number, this.head_at))
+        debug_assert!(self.walk.valid);
+        self.moved(|this, open| this.last_of(open, this.head_number, this.head_at))
     }
 
-    #[inline]
+    #[inline(always)]
     fn key(&self) -> KeyRef<'_> {
-        self.key.as_ref()
+        self.walk.key.as_ref()
     }
 
-    #[inline]
+    #[inline(always)]
     fn entry(&self) -> Option<EntryRef<'_>> {
-        let (block, entry) = (self.block.as_ref()?, self.entry.as_ref()?);
+        let (block, entry) = (self.walk.block.as_ref()?, self.walk.entry.as_ref()?);
         Some(self.table.stamped(block.view().view(entry)))
     }
 
     fn next_entry(&mut self) -> Result<()> {
-        debug_assert!(self.valid && self.entry.is_some());
+        debug_assert!(self.walk.valid && self.walk.entry.is_some());
         // The common case: this block says what follows.
-        if let Some(block) = &self.block
-            && self.next < block.layout().entries_end()
+        if let Some(block) = &self.walk.block
+            && self.walk.next < block.layout().entries_end()
         {
-            if !block.view().is_older(self.next) {
-                self.entry = None;
+            if !block.view().is_older(self.walk.next) {
+                self.walk.entry = None;
                 return Ok(());
             }
-            if let Ok(entry) = block.view().entry(self.next) {
-                self.next = entry.next();
-                self.entry = Some(entry);
+            if let Ok(entry) = block.view().entry(self.walk.next) {
+                self.walk.next = entry.next();
+                self.walk.entry = Some(entry);
                 return Ok(());
             }
         }
-        self.moved(|this, loaded| {
+        self.moved(|this, open| {
             this.entry = None;
             let Some(block) = &this.block else { return Ok(()) };
             let mut at = this.next;
             if at == block.layout().entries_end() {
-                if !loaded.index.continues(this.number + 1) {
+                if !open.loaded.index.continues(this.number + 1) {
                     this.valid = true;
                     return Ok(());
                 }
-                this.load(loaded, this.number + 1)?;
+                this.load(open, this.number + 1)?;
                 at = HEADER_BYTES;
             } else if !block.view().is_older(at) {
                 this.valid = true;
                 return Ok(());
             }
             let Some(block) = &this.block else { return Ok(()) };
-            let entry = block.view().entry(at).map_err(|m| this.damaged(loaded, m))?;
+            let entry = block.view().entry(at).map_err(|m| this.damaged(open, m))?;
             this.next = entry.next();
             this.entry = Some(entry);
             this.valid = true;

@@ -5,23 +5,22 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use nokv_formats::block::{Layout, TRAILER_BYTES, unseal};
+use nokv_formats::block::unseal;
 use nokv_formats::bytes::Reader;
 use nokv_formats::filter::Filter;
 use nokv_formats::table::{FOOTER_BYTES, Footer, FooterError, Index, decode_range_deletes};
 use nokv_formats::{CfId, EntryRef, KeyRef, Malformed, RangeDelete, TableMeta, TableProps, crc};
 
 use super::TableShared;
-use super::block::{Block, Place, make_room};
-use super::cache::Places;
+use super::block::Place;
 use super::compress::Compression;
 use super::filters::{Home, Slot};
 use super::lazy::Lazy;
 use super::lookups::Lookups;
+use super::places::Places;
 use crate::error::{Error, IoContext, Result};
-use crate::planted::{self, Bug};
 use crate::read::range_set::RangeSet;
-use crate::sync::{AtomicU32, AtomicU64, Held, Ordering};
+use crate::sync::{AtomicU32, AtomicU64, Ordering};
 use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
 
 /// Bytes of one read when a whole file is read.
@@ -432,8 +431,7 @@ impl<V: Vfs> Table<V> {
         }
         let ranges_bytes =
             ranges.iter().map(|r| size_of::<RangeDelete>() + r.start.len() + r.end.len()).sum::<usize>();
-        let cached =
-            Places::new(self.key, if self.shared.cache.capacity() == 0 { 0 } else { index.blocks() });
+        let cached = self.shared.cache.places(self.key, index.blocks());
         let memory_bytes = index.memory_bytes() + cached.memory_bytes() + ranges_bytes;
         let range_set = Arc::new(RangeSet::of(&ranges));
         let filter_at = footer.filter();
@@ -456,59 +454,6 @@ impl<V: Vfs> Table<V> {
 
     pub(super) fn place(&self, offset: u64) -> Place<'_> {
         Place { file: &self.path, uid: self.meta.props.uid, offset }
-    }
-
-    /// Where block `i` lies, and how long it is as stored.
-    pub(super) fn block_place(&self, loaded: &Loaded, i: usize) -> Result<(u64, usize)> {
-        let place = loaded.index.block(i).and_then(|(at, len)| Some((at, usize::try_from(len).ok()?)));
-        place.ok_or_else(|| Error::corrupt(&self.path, 0, "block number within the table"))
-    }
-
-    /// A block is at least a trailer and says of its first key what the index says.
-    pub(super) fn agrees(&self, loaded: &Loaded, i: usize, offset: u64, layout: &Layout) -> Result<()> {
-        if layout.continues() == loaded.index.continues(i) {
-            return Ok(());
-        }
-        Err(Error::corrupt(&self.path, offset, "block and index disagree on the first key"))
-    }
-
-    #[inline]
-    pub(super) fn cached(&self, loaded: &Loaded, mut i: usize) -> Option<Held<Block>> {
-        if planted::is(Bug::CacheKeysCollide) {
-            i &= !1;
-        }
-        self.shared.cache.get(&loaded.cached, i, self.level.load(Ordering::Relaxed) == 0)
-    }
-
-    pub(super) fn cache(&self, loaded: &Loaded, mut i: usize, block: Arc<Block>) -> Arc<Block> {
-        if planted::is(Bug::CacheKeysCollide) {
-            i &= !1;
-        }
-        self.shared.cache.insert(&loaded.cached, i, block)
-    }
-
-    /// Block `i`, from the cache or else read into it.
-    #[inline]
-    pub(super) fn block(&self, loaded: &Loaded, i: usize) -> Result<Held<Block>> {
-        match self.cached(loaded, i) {
-            Some(block) => Ok(block),
-            None => self.read_block(loaded, i).map(Held::from),
-        }
-    }
-
-    #[cold]
-    fn read_block(&self, loaded: &Loaded, i: usize) -> Result<Arc<Block>> {
-        let (offset, len) = self.block_place(loaded, i)?;
-        debug_assert!(len > TRAILER_BYTES);
-        let file = self.file()?;
-        // The index was checked against the length of the file.
-        let mut stored = Vec::new();
-        make_room(&mut stored, len);
-        stored.resize(len, 0);
-        read(&*file, &self.path, offset, &mut stored)?;
-        let block = Block::load(stored, self.place(offset))?;
-        self.agrees(loaded, i, offset, block.layout())?;
-        Ok(self.cache(loaded, i, Arc::new(block)))
     }
 
     /// An entry as this table means it: a foreign table's have one seq.

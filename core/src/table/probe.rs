@@ -7,10 +7,10 @@ use nokv_formats::block::HEADER_BYTES;
 use nokv_formats::{EntryRef, KeyRef};
 
 use super::block::Block;
-use super::cache::BlockPlace;
 use super::filters::Home;
 use super::lookups::Lookups;
 use super::open::Table;
+use super::places::{BlockPlace, Part};
 use crate::error::Result;
 use crate::prefetch;
 use crate::vfs::Vfs;
@@ -73,10 +73,11 @@ impl<V: Vfs> Table<V> {
             return Ok(());
         }
         counts.indexes += 1;
-        let mut i = loaded.index.find(key);
+        let mut i = loaded.block_of(key);
         if i >= loaded.index.blocks() {
             return Ok(());
         }
+        loaded.prefetch(i, Part::End);
         let mut block = self.block(loaded, i)?;
         let damaged = |i, m| match self.block_place(loaded, i) {
             Ok((offset, _)) => self.place(offset).malformed(m),

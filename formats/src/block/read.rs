@@ -170,12 +170,12 @@ impl<'a> BlockRef<'a> {
         Self { bytes, layout }
     }
 
-    #[inline]
+    #[inline(always)]
     fn head(&self, at: usize) -> Result<Head, Malformed> {
         self.head_at(at).ok_or(Malformed::new(at, "entry within its block"))
     }
 
-    #[inline]
+    #[inline(always)]
     fn head_at(&self, at: usize) -> Option<Head> {
         let bytes = self.bytes;
         let end = self.layout.entries_end();
@@ -211,7 +211,7 @@ impl<'a> BlockRef<'a> {
         })
     }
 
-    #[inline]
+    #[inline(always)]
     fn fields(&self, at: usize, head: &Head) -> Result<Entry, Malformed> {
         let bad = |what| Malformed::new(at, what);
         let kind = match head.flags & KIND_MASK {
@@ -274,7 +274,7 @@ impl<'a> BlockRef<'a> {
     }
 
     /// The entry at offset `at`, which is 8, a restart, or another entry's `next`.
-    #[inline]
+    #[inline(always)]
     pub fn entry(&self, at: usize) -> Result<Entry, Malformed> {
         let head = self.head(at)?;
         self.fields(at, &head)
@@ -303,7 +303,7 @@ impl<'a> BlockRef<'a> {
     }
 
     /// The entry as the engine sees it.
-    #[inline]
+    #[inline(always)]
     pub fn view(&self, entry: &Entry) -> EntryRef<'a> {
         EntryRef {
             version: entry.version,

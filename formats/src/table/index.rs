@@ -17,8 +17,9 @@
 //! all of the family share; only where these are equal it looks at whole separators.
 
 use alloc::vec::Vec;
+use core::ops::Range;
 
-use super::words::Words;
+use super::words::{GROUP, Words};
 use crate::block::{TRAILER_BYTES, common_prefix};
 use crate::bytes::{Malformed, Reader};
 use crate::key::{CfId, KEY_BYTES_MAX, KeyBuf, KeyRef};
@@ -272,6 +273,12 @@ impl Index {
     /// The first block that may hold `key` or a later one; `blocks()` if there is none.
     #[inline]
     pub fn find(&self, key: KeyRef<'_>) -> usize {
+        self.find_telling(key, |_| ())
+    }
+
+    /// [`Index::find`]. Before its last step it may tell `near` a few numbers, among which the answer most likely is.
+    #[inline]
+    pub fn find_telling(&self, key: KeyRef<'_>, near: impl FnOnce(Range<usize>)) -> usize {
         let family = (key.cf.0, 4);
         let run = self.runs.partition_point(|run| run.family < family);
         let Some(run) = self.runs.get(run) else { return self.blocks() };
@@ -281,13 +288,13 @@ impl Index {
         let rest = match key.user_key.split_at_checked(run.common.len()) {
             Some((head, rest)) if head == run.common => rest,
             _ if key.user_key < &run.common[..] => return run.start,
-            _ => return run.start + run.words.all().len(),
+            _ => return run.start + run.words.len(),
         };
         let target = word(rest);
         // Zeros that pad a word say nothing, and keys may begin alike, so among equal words whole separators decide.
-        let mut from = run.words.first_from(target);
-        let mut to = match run.words.all().get(from) {
-            Some(word) if *word == target => run.words.first_behind(target),
+        let mut from = run.words.first_from(target, |at| near(run.start + at..run.start + at + GROUP));
+        let mut to = match run.words.get(from) {
+            Some(word) if word == target => run.words.first_behind(target),
             _ => from,
         };
         while from < to {

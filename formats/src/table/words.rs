@@ -1,60 +1,76 @@
 //! A sorted row of words that is searched with few cache misses.
 //!
 //! Above the row stand rows of the greatest word of each group of eight, up to one that is a group itself. A search reads one
-//! group of each row, from the top: that is a cache line or two, and all rows but the lowest fit a processor's own cache.
+//! group of each row, from the top: that is a cache line, and all rows but the lowest fit a processor's own cache.
 
 use alloc::vec::Vec;
 
-/// Words of a group: a cache line.
-const GROUP: usize = 8;
+/// Words of a group.
+pub(super) const GROUP: usize = 8;
+
+/// A cache line. The last one of a row is filled up with the highest word, which is below no other.
+#[derive(Debug, Clone)]
+#[repr(align(64))]
+struct Group([u64; GROUP]);
 
 /// Sorted words. The default has none.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Words {
-    /// The words first, then each row above; never empty but for the default.
-    rows: Vec<Vec<u64>>,
+    /// The words first, then each row above.
+    rows: Vec<Vec<Group>>,
+    len: usize,
 }
 
 impl Words {
     /// `words` must ascend.
-    pub(super) fn new(words: Vec<u64>) -> Self {
-        let mut rows = Vec::from([words]);
-        while let Some(row) = rows.last()
-            && row.len() > GROUP
-        {
-            let above = row.chunks(GROUP).filter_map(|group| group.last().copied()).collect();
-            rows.push(above);
+    pub(super) fn new(mut words: Vec<u64>) -> Self {
+        let (mut rows, len) = (Vec::new(), words.len());
+        loop {
+            let filled =
+                |part: &[u64]| Group(core::array::from_fn(|i| part.get(i).copied().unwrap_or(u64::MAX)));
+            rows.reserve_exact(1);
+            rows.push(words.chunks(GROUP).map(filled).collect());
+            if words.len() <= GROUP {
+                return Self { rows, len };
+            }
+            words = words.chunks(GROUP).filter_map(|group| group.last().copied()).collect();
         }
-        Self { rows }
     }
 
-    /// All words.
+    /// How many words there are.
     #[inline]
-    pub(super) fn all(&self) -> &[u64] {
-        self.rows.first().map_or(&[], Vec::as_slice)
+    pub(super) const fn len(&self) -> usize {
+        self.len
     }
 
-    /// Number of the first word that is not below `target`; how many there are if all are.
+    /// Word number `at`.
     #[inline]
-    pub(super) fn first_from(&self, target: u64) -> usize {
-        let mut at = 0;
-        for row in self.rows.iter().rev() {
-            // Behind the end where all words are below: then no row has a group there.
-            let group = row.get(at * GROUP..).unwrap_or_default();
-            let group = group.get(..GROUP).unwrap_or(group);
-            at = (at * GROUP).min(row.len()) + group.iter().filter(|word| **word < target).count();
-        }
-        at
+    pub(super) fn get(&self, at: usize) -> Option<u64> {
+        let group = self.rows.first()?.get(at / GROUP).filter(|_| at < self.len)?;
+        Some(group.0[at % GROUP])
+    }
+
+    /// Number of the first word that is not below `target`; how many there are if all are. Before it reads the lowest row, it
+    /// tells `near` where the group begins in which it will look.
+    #[inline]
+    pub(super) fn first_from(&self, target: u64, near: impl FnOnce(usize)) -> usize {
+        // No row has a group behind the end, where a search gets if all words are below.
+        let step = |at: usize, row: &Vec<Group>| {
+            row.get(at).map(|group| at * GROUP + group.0.iter().filter(|word| **word < target).count())
+        };
+        let Some((lowest, above)) = self.rows.split_first() else { return 0 };
+        let group = above.iter().rev().try_fold(0, step);
+        group.inspect(|group| near(group * GROUP)).and_then(|group| step(group, lowest)).unwrap_or(self.len)
     }
 
     /// Number of the first word above `target`; how many there are if none is.
     pub(super) fn first_behind(&self, target: u64) -> usize {
-        target.checked_add(1).map_or(self.all().len(), |next| self.first_from(next))
+        target.checked_add(1).map_or(self.len, |next| self.first_from(next, |_| ()))
     }
 
     /// Bytes of memory it holds.
     pub(super) fn memory_bytes(&self) -> usize {
-        self.rows.iter().map(|row| 8 * row.capacity() + size_of::<Vec<u64>>()).sum()
+        self.rows.iter().map(|row| size_of::<Group>() * row.capacity() + size_of::<Vec<Group>>()).sum()
     }
 }
 
@@ -68,15 +84,16 @@ mod tests {
             // Runs of equal words, and gaps.
             let words: Vec<u64> = (0..len as u64).map(|i| i / 3 * 5 + 1).collect();
             let sorted = Words::new(words.clone());
-            assert_eq!(sorted.all(), words);
+            assert!((0..=len).all(|at| sorted.get(at) == words.get(at).copied()));
             let top = words.last().copied().unwrap_or(0) + 2;
             for target in (0..top).chain([u64::MAX]) {
                 let want = words.partition_point(|word| *word < target);
-                assert_eq!(sorted.first_from(target), want, "{target} of {len}");
+                let near = |from| assert!(want == len || (from..from + GROUP).contains(&want));
+                assert_eq!(sorted.first_from(target, near), want, "{target} of {len}");
                 let behind = words.partition_point(|word| *word <= target);
                 assert_eq!(sorted.first_behind(target), behind, "{target} of {len}");
             }
         }
-        assert_eq!((Words::default().first_from(5), Words::default().all().len()), (0, 0));
+        assert_eq!((Words::default().first_from(5, |_| ()), Words::default().len()), (0, 0));
     }
 }

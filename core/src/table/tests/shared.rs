@@ -57,11 +57,32 @@ fn a_cached_block_needs_no_file() {
     read_all(&tables[0]);
     assert_eq!(disk.opens(), 2);
     let stats = tables[0].shared.cache().stats();
-    assert_eq!((stats.level_0.misses as usize, stats.evictions), (stats.blocks, 0));
+    // The second miss brings all neighbours.
+    let blocks = tables[0].loaded().unwrap().index.blocks();
+    assert_eq!((stats.level_0.misses, stats.blocks, stats.evictions), (2, blocks, 0));
     tables[0].set_level(2);
     read_all(&tables[0]);
     let after = tables[0].shared.cache().stats();
     assert_eq!((after.level_0, after.deeper.hits), (stats.level_0, 100));
+}
+
+#[test]
+fn a_damaged_neighbour_fails_only_the_reads_that_need_it() {
+    let (disk, tables) = tables(1, 3, 1 << 20);
+    let (table, mut bytes) = (&tables[0], disk.bytes("t0"));
+    let index = &table.loaded().unwrap().index;
+    let (offset, _) = index.block(3).unwrap();
+    bytes[offset as usize + 10] ^= 1;
+    disk.set("t0", &bytes);
+    table.shared.files().close_all();
+    for key in (0..200).map(|i| alloc::format!("key{:03}", i % 100)) {
+        let key = KeyRef::new(CfId(0), key.as_bytes());
+        match (index.find(key), find(table, key)) {
+            (3, found) => assert!(matches!(found, Err(Error::Corrupt { .. })), "{found:?}"),
+            (_, found) => assert_eq!(found.unwrap().len(), 1),
+        }
+    }
+    assert_eq!(table.shared.cache().stats().blocks, index.blocks() - 1);
 }
 
 #[test]

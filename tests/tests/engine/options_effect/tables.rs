@@ -60,7 +60,7 @@ fn block_bytes() {
         for k in 0..2000u32 {
             db.get(&k.to_be_bytes()).unwrap().unwrap();
         }
-        misses(&db)
+        db.engine().stats().cache.blocks
     };
     let (small, large) = (blocks(512), blocks(16 << 10));
     assert!(small > 300 && large < 30, "{small} and {large} blocks were read");

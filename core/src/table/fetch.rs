@@ -1,0 +1,122 @@
+//! How a table gets a data block: from the cache, or else from its file.
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use nokv_formats::KeyRef;
+use nokv_formats::block::Layout;
+
+use super::block::{Block, make_room};
+use super::open::{Loaded, Table, read};
+use super::places::Part;
+use crate::error::{Error, Result};
+use crate::planted::{self, Bug};
+use crate::sync::Held;
+use crate::vfs::Vfs;
+
+/// Neighbours of more stored bytes than these are not read together.
+const TOGETHER_BYTES_MAX: u64 = 128 << 10;
+
+impl Loaded {
+    /// Number of the first block that may hold `key` or a later one. Its place in the cache is on its way.
+    #[inline]
+    pub(super) fn block_of(&self, key: KeyRef<'_>) -> usize {
+        self.index.find_telling(key, |near| self.cached.prefetch(near))
+    }
+
+    /// Asks for a part of block `i`, if that is cached.
+    #[inline]
+    pub(super) fn prefetch(&self, i: usize, part: Part) {
+        if let Some(place) = self.cached.of(i) {
+            place.prefetch(part);
+        }
+    }
+}
+
+impl<V: Vfs> Table<V> {
+    /// Where block `i` lies, and how long it is as stored.
+    pub(super) fn block_place(&self, loaded: &Loaded, i: usize) -> Result<(u64, usize)> {
+        let place = loaded.index.block(i).and_then(|(at, len)| Some((at, usize::try_from(len).ok()?)));
+        place.ok_or_else(|| Error::corrupt(self.path(), 0, "block number within the table"))
+    }
+
+    /// A block is at least a trailer and says of its first key what the index says.
+    pub(super) fn agrees(&self, loaded: &Loaded, i: usize, offset: u64, layout: &Layout) -> Result<()> {
+        if layout.continues() == loaded.index.continues(i) {
+            return Ok(());
+        }
+        Err(Error::corrupt(self.path(), offset, "block and index disagree on the first key"))
+    }
+
+    #[inline]
+    pub(super) fn cached(&self, loaded: &Loaded, mut i: usize) -> Option<Held<Block>> {
+        if planted::is(Bug::CacheKeysCollide) {
+            i &= !1;
+        }
+        self.shared.cache.get(&loaded.cached, i, self.level() == 0)
+    }
+
+    pub(super) fn cache(&self, loaded: &Loaded, mut i: usize, block: Arc<Block>) -> Arc<Block> {
+        if planted::is(Bug::CacheKeysCollide) {
+            i &= !1;
+        }
+        self.shared.cache.offer(&loaded.cached, i, block)
+    }
+
+    /// Block `i`, from the cache or else from the file.
+    #[inline]
+    pub(super) fn block(&self, loaded: &Loaded, i: usize) -> Result<Held<Block>> {
+        match self.cached(loaded, i) {
+            Some(block) => Ok(block),
+            None => self.read_block(loaded, i).map(Held::from),
+        }
+    }
+
+    #[cold]
+    fn read_block(&self, loaded: &Loaded, i: usize) -> Result<Arc<Block>> {
+        if let Some(block) = self.read_with_neighbours(loaded, i)? {
+            return Ok(block);
+        }
+        let (offset, len) = self.block_place(loaded, i)?;
+        let block = Block::load(self.read_stored(offset, len)?, self.place(offset))?;
+        self.agrees(loaded, i, offset, block.layout())?;
+        Ok(self.cache(loaded, i, Arc::new(block)))
+    }
+
+    /// Block `i`, if the cache wants its neighbours too. One of those that is damaged is left to the read that needs it.
+    pub(super) fn read_with_neighbours(&self, loaded: &Loaded, i: usize) -> Result<Option<Arc<Block>>> {
+        let numbers = self.shared.cache.worth_reading(&loaded.cached, i);
+        let (from, _) = self.block_place(loaded, numbers.start)?;
+        let (last, last_len) = self.block_place(loaded, numbers.end - 1)?;
+        let bytes = last - from + last_len as u64;
+        if numbers.len() == 1 || bytes > TOGETHER_BYTES_MAX {
+            return Ok(None);
+        }
+        // The disk may fail at a neighbour alone.
+        let Ok(stored) = self.read_stored(from, bytes as usize) else { return Ok(None) };
+        let unpack = |n| {
+            let (offset, len) = self.block_place(loaded, n)?;
+            let at = (offset - from) as usize;
+            let block =
+                Block::copy(stored.get(at..at + len).unwrap_or_default(), Vec::new(), self.place(offset))?;
+            self.agrees(loaded, n, offset, block.layout()).map(|()| block)
+        };
+        let block = self.cache(loaded, i, Arc::new(unpack(i)?));
+        for n in numbers.filter(|n| *n != i && loaded.cached.of(*n).is_some_and(|place| !place.seems_full()))
+        {
+            if unpack(n).is_ok_and(|spare| !self.shared.cache.add_spare(&loaded.cached, n, spare)) {
+                break;
+            }
+        }
+        Ok(Some(block))
+    }
+
+    /// The index was checked against the length of the file, and so is `len`.
+    fn read_stored(&self, offset: u64, len: usize) -> Result<Vec<u8>> {
+        let mut stored = Vec::new();
+        make_room(&mut stored, len);
+        stored.resize(len, 0);
+        read(&*self.file()?, self.path(), offset, &mut stored)?;
+        Ok(stored)
+    }
+}

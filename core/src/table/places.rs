@@ -1,0 +1,148 @@
+//! Where a table's cached blocks are found: one place for each of its blocks.
+//!
+//! A hit takes one load and writes nothing that threads share. Which places are full is decided by [`super::cache`], under
+//! the lock of the block's shard.
+//!
+//! Filling or emptying a place makes sure that no thread is just looking at it, which costs by the threads there are. So it is
+//! done for blocks that come and go alone, and never for a place that stayed empty.
+
+use alloc::boxed::Box;
+use alloc::sync::Arc;
+use core::ops::Range;
+
+use super::block::Block;
+use super::cache::Shards;
+use crate::prefetch::{self, LINE_BYTES};
+use crate::sync::{ArcSlot, AtomicU32, AtomicUsize, Held, Ordering};
+
+/// The cached blocks of one open table, each in the place of its number.
+pub(super) struct Places {
+    /// No other table ever has it.
+    pub(super) table: u64,
+    blocks: Box<[BlockPlace]>,
+    /// Where they are charged.
+    shards: Arc<Shards>,
+}
+
+/// The place of one block. Its addresses are hints: with them, a block is asked for without a look at it.
+#[derive(Default)]
+#[cfg_attr(feature = "std", repr(align(32)))]
+pub(crate) struct BlockPlace {
+    block: ArcSlot<Block>,
+    /// Address of the [`Block`]; 0 while there is none.
+    head: AtomicUsize,
+    /// Address and length of its bytes.
+    start: AtomicUsize,
+    len: AtomicU32,
+    /// When a full cache last turned the block away, by its shard's count of such misses; 0 for never.
+    pub(super) refused_at: AtomicU32,
+}
+
+impl BlockPlace {
+    /// The block, which is not touched yet.
+    #[inline]
+    pub(super) fn get(&self) -> Option<Held<Block>> {
+        self.block.get()
+    }
+
+    /// Was there a block a moment ago?
+    #[inline]
+    pub(super) fn seems_full(&self) -> bool {
+        self.head.load(Ordering::Relaxed) != 0
+    }
+
+    /// Puts a block here, or none; gives the one that was.
+    pub(super) fn replace(&self, block: Option<Arc<Block>>) -> Option<Arc<Block>> {
+        self.head.store(block.as_ref().map_or(0, |block| Arc::as_ptr(block).addr()), Ordering::Relaxed);
+        if let Some(block) = &block {
+            self.start.store(block.as_ptr().addr(), Ordering::Relaxed);
+            // A block is below 4 GiB.
+            self.len.store(block.len() as u32, Ordering::Relaxed);
+        }
+        self.block.replace(block)
+    }
+
+    /// Asks for the block's head and for the `part` of its bytes. It counts as no use.
+    #[inline]
+    pub(crate) fn prefetch(&self, part: Part) {
+        let head = self.head.load(Ordering::Relaxed);
+        if head == 0 {
+            return;
+        }
+        // The counts of its `Arc` stand before it.
+        prefetch::line(head - 2 * size_of::<usize>());
+        prefetch::line(head + size_of::<Block>() - 1);
+        let (start, len) = (self.start.load(Ordering::Relaxed), self.len.load(Ordering::Relaxed) as usize);
+        let (from, bytes) = match part {
+            Part::Start => (0, len.min(START_BYTES)),
+            Part::All if len <= ALL_BYTES_MAX => (0, len),
+            Part::End | Part::All => (len.saturating_sub(END_BYTES), len.min(END_BYTES)),
+        };
+        prefetch::lines(start.wrapping_add(from), bytes);
+    }
+
+    /// Asks for what the lookup of a key with this hash reads behind [`Part::End`].
+    #[inline]
+    pub(crate) fn prefetch_entry(&self, key_hash: u64) {
+        if let Some(block) = self.block.get() {
+            block.prefetch_runs(block.view().runs_of(key_hash).unwrap_or_default());
+        }
+    }
+}
+
+/// What of a block is about to be read.
+#[derive(Clone, Copy)]
+pub(crate) enum Part {
+    /// The first entries.
+    Start,
+    /// Restarts and hash table, where a search begins.
+    End,
+    /// The end, and entries from anywhere on, as by a scan. Of a block above the usual size only the end is asked for.
+    All,
+}
+
+const START_BYTES: usize = 12 * LINE_BYTES;
+const END_BYTES: usize = LINE_BYTES + 1;
+const ALL_BYTES_MAX: usize = 4 << 10;
+
+impl Places {
+    /// For a table of `blocks` blocks, none of them cached.
+    pub(super) fn new(shards: Arc<Shards>, table: u64, blocks: usize) -> Arc<Self> {
+        Arc::new(Self { table, blocks: (0..blocks).map(|_| BlockPlace::default()).collect(), shards })
+    }
+
+    /// That of block `number`.
+    #[inline]
+    pub(super) fn of(&self, number: usize) -> Option<&BlockPlace> {
+        self.blocks.get(number)
+    }
+
+    /// Those of `numbers` that there are.
+    #[inline]
+    pub(super) fn within(&self, numbers: Range<usize>) -> &[BlockPlace] {
+        self.blocks.get(numbers.start..numbers.end.min(self.blocks.len())).unwrap_or_default()
+    }
+
+    /// Asks for the places of `numbers`.
+    #[inline]
+    pub(super) fn prefetch(&self, numbers: Range<usize>) {
+        let places = self.within(numbers);
+        prefetch::lines(places.as_ptr().addr(), size_of_val(places));
+    }
+
+    /// Bytes of memory that the places take, without the blocks.
+    pub(super) fn memory_bytes(&self) -> usize {
+        size_of_val(&*self.blocks)
+    }
+}
+
+impl Drop for Places {
+    fn drop(&mut self) {
+        for (number, place) in core::mem::take(&mut self.blocks).into_iter().enumerate() {
+            match place.get() {
+                Some(block) => self.shards.release(self.table, number, &block),
+                None => core::mem::forget(place),
+            }
+        }
+    }
+}
