@@ -240,9 +240,18 @@ fn line(out: &mut Vec<u8>, mark: u8, text: &[u8]) {
 }
 
 fn integer(out: &mut Vec<u8>, mark: u8, n: i64) {
-    out.push(mark);
-    push_integer(out, n);
-    out.extend_from_slice(b"\r\n");
+    // Lengths and counts are mostly short, and a copy of a fixed size takes no call.
+    let digit = |unit: i64| b'0' + (n / unit % 10) as u8;
+    match n {
+        0..10 => out.extend_from_slice(&[mark, digit(1), b'\r', b'\n']),
+        10..100 => out.extend_from_slice(&[mark, digit(10), digit(1), b'\r', b'\n']),
+        100..1000 => out.extend_from_slice(&[mark, digit(100), digit(10), digit(1), b'\r', b'\n']),
+        _ => {
+            out.push(mark);
+            push_integer(out, n);
+            out.extend_from_slice(b"\r\n");
+        }
+    }
 }
 
 /// Appends a number in decimal.
