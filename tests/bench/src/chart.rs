@@ -19,7 +19,7 @@ const THEIRS: &str = "#748ca3";
 /// The picture; `caption` says what was run.
 pub fn svg(phases: &[Phase], caption: &str) -> String {
     let rows: Vec<Row> =
-        rows(phases).into_iter().filter(|row| !matches!(&*row.engine, "null" | "spin")).collect();
+        rows(phases).into_iter().filter(|row| !crate::engines::is_hollow(&row.engine)).collect();
     let workloads = workloads(phases);
     let panel_height = TITLE_HEIGHT + rows.len() * BAR_HEIGHT + GAP;
     let width = PANEL_COLUMNS * (PANEL_WIDTH + GAP) + GAP;

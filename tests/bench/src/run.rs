@@ -241,7 +241,11 @@ pub fn run(args: &Args) -> Result<Vec<Phase>, String> {
 fn engine_names(args: &Args) -> Result<Vec<String>, String> {
     let known = engines::names();
     if args.engines.iter().any(|name| name == "all") {
-        return Ok(known.into_iter().filter(|name| *name != "spin").map(String::from).collect());
+        return Ok(known
+            .into_iter()
+            .filter(|name| !matches!(*name, "spin" | "disk"))
+            .map(String::from)
+            .collect());
     }
     match args.engines.iter().find(|name| !known.contains(&name.as_str())) {
         Some(name) => Err(format!("no engine {name} in this build; there are {}", known.join(", "))),

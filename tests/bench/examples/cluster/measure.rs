@@ -16,7 +16,7 @@ use crate::{Args, Result};
 const VALUE_BYTES: usize = 1024;
 /// Requests in flight where clients do not wait for one answer before the next request.
 const PIPELINED: usize = 1024;
-/// After a restart, the node has so long to catch up.
+/// After a restart or a load, the nodes have so long to catch up.
 const RECOVERY: Duration = Duration::from_secs(2);
 
 /// Rows of the table.
@@ -177,6 +177,10 @@ impl<S: System> Round<'_, S> {
     async fn writes(&mut self) -> Result<()> {
         let &Args { clients, keys, .. } = self.args;
         let any = move |n| mix(n) % keys;
+        // One client has the nodes to itself, without the compactions of the load before.
+        sleep(RECOVERY).await;
+        let one = self.write(1, self.time(), any).await?;
+        self.note("p50 of a write, 1 client, ms", one.millis(0.5));
         let syncs = self.running.system.syncs()?;
         let many = self.write(clients, self.time(), any).await?;
         let syncs = (self.running.system.syncs()? - syncs) / NODES as f64;
@@ -186,8 +190,6 @@ impl<S: System> Round<'_, S> {
         self.note("  p99 of one, ms", many.millis(0.99));
         let pipelined = self.write(PIPELINED, self.time(), any).await?;
         self.note(format!("writes a second, {PIPELINED} in flight"), pipelined.rate());
-        let one = self.write(1, self.time(), any).await?;
-        self.note("p50 of a write, 1 client, ms", one.millis(0.5));
         Ok(())
     }
 

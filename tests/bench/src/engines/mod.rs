@@ -4,6 +4,7 @@
 
 use std::path::PathBuf;
 
+mod disk;
 #[cfg(feature = "fjall")]
 mod fjall;
 #[cfg(feature = "lmdb")]
@@ -58,7 +59,7 @@ pub struct Config {
 
 /// Names of the engines in this build.
 pub fn names() -> Vec<&'static str> {
-    let mut names = vec!["null", "spin"];
+    let mut names = vec!["null", "spin", "disk"];
     #[cfg(feature = "nokv")]
     names.extend(["nokv-art", "nokv-skiplist", "nokv-art-hot"]);
     #[cfg(feature = "rocksdb")]
@@ -82,6 +83,7 @@ pub fn open(name: &str, config: &Config) -> Result<Box<dyn Engine>, String> {
     Ok(match name {
         "null" => Box::new(null::Null),
         "spin" => Box::new(null::Spin),
+        "disk" => Box::new(disk::Disk::open(config)),
         #[cfg(feature = "nokv")]
         "nokv-art" | "nokv-skiplist" | "nokv-art-hot" => Box::new(nokv::Nokv::open(name, config)?),
         #[cfg(feature = "rocksdb")]
@@ -100,5 +102,5 @@ pub fn open(name: &str, config: &Config) -> Result<Box<dyn Engine>, String> {
 
 /// Engines that hold no data: nothing read from them is checked.
 pub fn is_hollow(name: &str) -> bool {
-    matches!(name, "null" | "spin")
+    matches!(name, "null" | "spin" | "disk")
 }
