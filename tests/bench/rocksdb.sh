@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the RocksDB that comes with the crate `librocksdb-sys`, with the flags of that crate but with many sources in one
-# unit (RocksDB's own `unity` build): minutes instead of an hour. Prints nothing but errors.
+# unit (RocksDB's own `unity` build): minutes instead of more than half an hour. Prints nothing but errors.
 #
 #   ./rocksdb.sh DIR      makes DIR/librocksdb.a; then build with ROCKSDB_LIB_DIR=DIR ROCKSDB_STATIC=1
 set -euo pipefail

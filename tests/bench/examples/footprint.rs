@@ -1,7 +1,7 @@
 //! Memory, disk and opening time of a large database, in one run:
 //! `cargo run --release --example footprint -- DIR [RECORDS]`
 //!
-//! Values are 256 random bytes, which no codec makes smaller. The killed process is this program itself, started
+//! DIR must not exist yet. Values are 256 random bytes, which no codec makes smaller. The killed process is this program itself, started
 //! again with `kill` as its third argument.
 
 use std::path::Path;
@@ -20,7 +20,10 @@ fn main() {
     if args.get(3).is_some_and(|a| a == "kill") {
         return write_and_die(dir, records);
     }
-    let _ = std::fs::remove_dir_all(dir);
+    if let Err(error) = std::fs::create_dir(dir) {
+        eprintln!("{dir}: {error}; name a directory that does not exist yet");
+        std::process::exit(2);
+    }
     let fresh = Db::open(Options::new(dir)).expect("open");
     drop(fresh);
     println!(
