@@ -3,6 +3,7 @@
 //! Above the row stand rows of the greatest word of each group of eight, up to one that is a group itself. A search reads one
 //! group of each row, from the top: that is a cache line, and all rows but the lowest fit a processor's own cache.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 /// Words of a group.
@@ -16,25 +17,28 @@ struct Group([u64; GROUP]);
 /// Sorted words. The default has none.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Words {
-    /// The words first, then each row above.
-    rows: Vec<Vec<Group>>,
+    /// The words first, then each row above, but for the top one.
+    rows: Box<[Box<[Group]>]>,
+    /// At most a group. It is not filled up: an index may have many families of one word each.
+    top: Box<[u64]>,
     len: usize,
+}
+
+#[inline]
+fn count_below(words: &[u64], target: u64) -> usize {
+    words.iter().filter(|word| **word < target).count()
 }
 
 impl Words {
     /// `words` must ascend.
     pub(super) fn new(mut words: Vec<u64>) -> Self {
         let (mut rows, len) = (Vec::new(), words.len());
-        loop {
-            let filled =
-                |part: &[u64]| Group(core::array::from_fn(|i| part.get(i).copied().unwrap_or(u64::MAX)));
-            rows.reserve_exact(1);
+        let filled = |part: &[u64]| Group(core::array::from_fn(|i| part.get(i).copied().unwrap_or(u64::MAX)));
+        while words.len() > GROUP {
             rows.push(words.chunks(GROUP).map(filled).collect());
-            if words.len() <= GROUP {
-                return Self { rows, len };
-            }
             words = words.chunks(GROUP).filter_map(|group| group.last().copied()).collect();
         }
+        Self { rows: rows.into(), top: words.into(), len }
     }
 
     /// How many words there are.
@@ -46,20 +50,22 @@ impl Words {
     /// Word number `at`.
     #[inline]
     pub(super) fn get(&self, at: usize) -> Option<u64> {
-        let group = self.rows.first()?.get(at / GROUP).filter(|_| at < self.len)?;
-        Some(group.0[at % GROUP])
+        match self.rows.first() {
+            Some(lowest) => lowest.get(at / GROUP).filter(|_| at < self.len).map(|group| group.0[at % GROUP]),
+            None => self.top.get(at).copied(),
+        }
     }
 
-    /// Number of the first word that is not below `target`; how many there are if all are. Before it reads the lowest row, it
+    /// Number of the first word that is not below `target`; how many there are if all are. Before it reads the lowest of several rows, it
     /// tells `near` where the group begins in which it will look.
     #[inline]
     pub(super) fn first_from(&self, target: u64, near: impl FnOnce(usize)) -> usize {
         // No row has a group behind the end, where a search gets if all words are below.
-        let step = |at: usize, row: &Vec<Group>| {
-            row.get(at).map(|group| at * GROUP + group.0.iter().filter(|word| **word < target).count())
-        };
-        let Some((lowest, above)) = self.rows.split_first() else { return 0 };
-        let group = above.iter().rev().try_fold(0, step);
+        let step =
+            |at: usize, row: &[Group]| row.get(at).map(|group| at * GROUP + count_below(&group.0, target));
+        let at = count_below(&self.top, target);
+        let Some((lowest, above)) = self.rows.split_first() else { return at };
+        let group = above.iter().rev().try_fold(at, |at, row| step(at, row));
         group.inspect(|group| near(group * GROUP)).and_then(|group| step(group, lowest)).unwrap_or(self.len)
     }
 
@@ -70,7 +76,8 @@ impl Words {
 
     /// Bytes of memory it holds.
     pub(super) fn memory_bytes(&self) -> usize {
-        self.rows.iter().map(|row| size_of::<Group>() * row.capacity() + size_of::<Vec<Group>>()).sum()
+        let rows: usize = self.rows.iter().map(|row| size_of_val(&**row)).sum();
+        rows + size_of_val(&*self.rows) + size_of_val(&*self.top)
     }
 }
 

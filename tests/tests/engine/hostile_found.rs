@@ -77,3 +77,9 @@ fn numbers_that_are_used_up_are_errors() {
     fs.create(&format!("{DIR}/tables/18446744073709551615.sst")).unwrap();
     assert!(matches!(Db::open_on(fs, options(DIR)), Err(Error::Corrupt { .. })));
 }
+
+/// An index in which each separator is a family of its own took a whole cache line for each.
+#[test]
+fn an_index_of_many_families_takes_little_memory() {
+    nokv_tests::hostile::blocks::table_index(&[6, 0x27, 0, 8, 3, 1, 0, 0x40, 0, 0x10, 0, 0x32, 0]);
+}
