@@ -110,8 +110,9 @@ def queue(server, folder, producer, worker, env=None):
         wait_for(has_begun, f"job {LONG} to begin")
         server.kill_and_restart()
         (folder / "go").touch()
-        wait_for(all_done, f"all {JOBS} jobs; done are {sorted(int(f.name) for f in done.iterdir())}")
+        wait_for(all_done, f"all {JOBS} jobs")
     except AssertionError:
+        print("not done:", sorted(set(range(JOBS)) - {int(f.name) for f in done.iterdir()}), file=sys.stderr)
         print((folder / "worker.log").read_text(errors="replace")[-3000:], file=sys.stderr)
         raise
     finally:

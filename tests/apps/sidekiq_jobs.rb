@@ -1,9 +1,19 @@
 # Jobs by Sidekiq: run as a program it enqueues them; `sidekiq -r` works on them.
 require 'fileutils'
 require 'sidekiq'
+require 'sidekiq/scheduled'
 
 # Looks for jobs whose time has come each second.
 Sidekiq.options[:poll_interval_average] = 1
+
+# Sidekiq takes a due job out of the schedule with one command and queues it with another, so a kill between them loses it with
+# any server. The server is killed only while the long job holds this.
+SCHEDULE = Mutex.new
+Sidekiq.options[:scheduled_enq] = Class.new(Sidekiq::Scheduled::Enq) do
+  def enqueue_jobs(*)
+    SCHEDULE.synchronize { super }
+  end
+end
 
 class Job
   include Sidekiq::Worker
@@ -11,8 +21,10 @@ class Job
   def perform(number)
     folder = ENV.fetch('FOLDER')
     if number == ENV.fetch('LONG').to_i
-      FileUtils.touch(File.join(folder, 'begun'))
-      sleep 0.02 until File.exist?(File.join(folder, 'go'))
+      SCHEDULE.synchronize do
+        FileUtils.touch(File.join(folder, 'begun'))
+        sleep 0.02 until File.exist?(File.join(folder, 'go'))
+      end
     end
     FileUtils.touch(File.join(folder, 'done', number.to_s))
   end
