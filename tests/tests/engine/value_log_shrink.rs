@@ -60,6 +60,22 @@ fn log_bytes(dir: &Path) -> u64 {
     files.flatten().filter_map(|file| file.metadata().ok()).map(|m| m.len()).sum()
 }
 
+/// The same between two collections. While one runs, the values that it moves are there twice.
+fn log_bytes_at_rest(db: &Db, dir: &Path, deadline: Instant) -> u64 {
+    let ended_jobs = || {
+        let stats = db.engine().gc_stats();
+        (stats.gc_active == 0 && stats.pending_deletes == 0).then_some(stats.gc_runs)
+    };
+    loop {
+        let (before, bytes, after) = (ended_jobs(), log_bytes(dir), ended_jobs());
+        if before.is_some() && before == after {
+            return bytes;
+        }
+        assert!(Instant::now() < deadline, "collection does not end: {:?}", db.engine().gc_stats());
+        std::thread::yield_now();
+    }
+}
+
 type Model = BTreeMap<Vec<u8>, u64>;
 
 fn live_bytes(model: &Model) -> u64 {
@@ -144,7 +160,7 @@ fn shrink(setup: &Setup, dir: &Path) -> f64 {
             });
         }
     });
-    let at_end = ratio();
+    let at_end = log_bytes_at_rest(&db, dir, deadline) as f64 / live as f64;
     eprintln!(
         "from {:.1} MiB to {:.3} of live after {:.1} s; {:?}",
         full as f64 / f64::from(1 << 20),
@@ -154,7 +170,7 @@ fn shrink(setup: &Setup, dir: &Path) -> f64 {
     );
     let model: Model = models.into_iter().flat_map(|m| m.into_inner().unwrap()).collect();
     verify(&db, &model, keys);
-    let seen = log_bytes(dir) as f64 / live_bytes(&model) as f64;
+    let seen = log_bytes_at_rest(&db, dir, deadline) as f64 / live_bytes(&model) as f64;
     assert!(db.check_all().unwrap().is_clean());
     assert!(db.engine().gc_refusals().is_empty());
     db.close().unwrap();
