@@ -1,5 +1,5 @@
-//! The end of a log that takes records: append, rotate, sync, seal. Shared by [`super::Log`] and
-//! [`super::BatchLog`]; each puts its own rules on top.
+//! The end of a log that takes records: append and rotate here, syncs and seals in `durable`, new segments in `ahead`.
+//! Shared by [`super::Log`] and [`super::BatchLog`]; each puts its own rules on top.
 //!
 //! Invariants
 //! 1. Frames are stored in order under the `state` lock; a frame is one store.
@@ -8,6 +8,9 @@
 //! 3. The active header's write offset is stored only after the flush that covers it.
 //! 4. After a failed write or flush the tail is dead: every later call gives that error. A full disk while a
 //!    segment is made is clean: nothing was half done.
+
+mod ahead;
+mod durable;
 
 use alloc::collections::VecDeque;
 use alloc::string::String;
@@ -19,11 +22,10 @@ use nokv_formats::walfs::{
 };
 
 use super::batch_log::Tally;
-use super::segment::{Proof, Segment, Shape};
+use super::segment::{Segment, Shape};
 use super::survey::{SegmentInfo, read_segment};
 use crate::clock::Clock;
 use crate::error::{Error, IoContext, Result};
-use crate::planted::{self, Bug};
 use crate::sync::{Arc, AtomicU32, Mutex, MutexGuard, Ordering};
 use crate::vfs::{IoErrorKind, Vfs, VfsFile, join};
 
@@ -220,23 +222,6 @@ impl<V: Vfs> State<V> {
     }
 }
 
-/// The log up to one moment.
-struct Snapshot<V: Vfs> {
-    rotated: VecDeque<Rotated<V>>,
-    active: Rotated<V>,
-    end: Position,
-    proof: Proof,
-}
-
-/// What a flush did.
-struct Flushed<V: Vfs> {
-    /// Everything before is durable.
-    end: Position,
-    active: Rotated<V>,
-    /// An error is a header that found no space: its segment waits for a later flush to seal it.
-    sealed: Result<()>,
-}
-
 pub(crate) struct Tail<V: Vfs> {
     pub fs: V,
     pub config: Config,
@@ -283,19 +268,6 @@ impl<V: Vfs> Tail<V> {
         *self.durable.lock()
     }
 
-    fn advance_durable(&self, to: Position) {
-        let mut durable = self.durable.lock();
-        *durable = to.max(*durable);
-    }
-
-    /// Declares the tail dead if `result` is a failure of a write or sync.
-    fn poison<T>(&self, result: Result<T>) -> Result<T> {
-        if let Err(e) = &result {
-            self.state.lock().dead.get_or_insert_with(|| e.clone());
-        }
-        result
-    }
-
     /// Goes on in the next segment, whose first record will have `first_log_index`. An empty active segment of
     /// full size is that segment already.
     pub fn rotate(&self, state: &mut State<V>, first_log_index: u64) -> Result<()> {
@@ -320,18 +292,6 @@ impl<V: Vfs> Tail<V> {
         self.set_first_index(state, first_log_index)
     }
 
-    /// Sees to it that the next `count` rotations cannot fail for want of space. `first_log_index` is a guess for
-    /// the first segment made.
-    pub fn reserve(&self, state: &mut State<V>, count: usize, first_log_index: u64) -> Result<()> {
-        let mut next = self.next.lock();
-        while next.len() < count {
-            let made = next_number(next.back().map_or(state.active.segment.number, |s| s.number))
-                .and_then(|number| self.config.create_segment(&self.fs, number, first_log_index));
-            next.push_back(made.inspect_err(|e| poison_unless_clean(state, e))?);
-        }
-        Ok(())
-    }
-
     pub fn set_first_index(&self, state: &mut State<V>, first_log_index: u64) -> Result<()> {
         let segment = &state.active.segment;
         if segment.first_log_index() == first_log_index {
@@ -348,206 +308,6 @@ impl<V: Vfs> Tail<V> {
                 state.dead = Some(e.clone());
             }
         })
-    }
-
-    /// Is the active segment half full, and no next one there?
-    pub fn wants_next(&self) -> bool {
-        let half_full = {
-            let state = self.state.lock();
-            state.dead.is_none() && !state.closed && state.room() < state.active.segment.capacity / 2
-        };
-        half_full && self.next.try_lock().is_some_and(|next| next.is_empty())
-    }
-
-    /// Is the active segment in its last quarter, and no next one there?
-    pub fn is_running_out(&self) -> bool {
-        let state = self.state.lock();
-        let is_last_quarter = state.room() < state.active.segment.capacity / 4;
-        drop(state);
-        is_last_quarter && self.next.try_lock().is_some_and(|next| next.is_empty())
-    }
-
-    /// Unlinks the segments that were made ahead of time, the last one first. One that stays is empty, and the next attempt to
-    /// make it, or the next open, finds it.
-    pub fn drop_next(&self) {
-        // Not while a batch in several parts is stored: it counts on the segments that were reserved for it.
-        let _no_append = self.state.lock();
-        let mut next = self.next.lock();
-        while let Some(segment) = next.pop_back() {
-            if let Err(error) = self.fs.unlink(&segment.path) {
-                if error.kind != IoErrorKind::NotFound {
-                    next.push_back(segment);
-                }
-                return;
-            }
-        }
-    }
-
-    /// Makes the next segment ahead of time. Does nothing if it is there.
-    pub fn prepare_next(&self) -> Result<bool> {
-        self.state.lock().alive()?;
-        let mut next = self.next.lock();
-        if !next.is_empty() {
-            return Ok(false);
-        }
-        // Stable while `next` is held.
-        let number = next_number(self.active_number.load(Ordering::Acquire))?;
-        match self.config.create_segment(&self.fs, number, 0) {
-            Ok(segment) => {
-                next.push_back(segment);
-                Ok(true)
-            }
-            Err(e) => {
-                drop(next);
-                poison_unless_clean(&mut self.state.lock(), &e);
-                Err(e)
-            }
-        }
-    }
-
-    /// Makes everything appended before the call durable, after `before` did its part. Callers share flushes.
-    ///
-    /// `before` makes durable what records point to. It runs behind the look at the end of the log, and nothing
-    /// behind that end is claimed: a record that is appended meanwhile may point to what `before` did not see.
-    pub fn sync_after(&self, before: impl FnOnce() -> Result<()>) -> Result<Position> {
-        let wanted = {
-            let state = self.state.lock();
-            state.alive()?;
-            state.end()
-        };
-        let durable = self.durable();
-        if durable >= wanted {
-            return Ok(durable);
-        }
-        let _one_at_a_time = self.flush.lock();
-        let durable = self.durable();
-        if durable >= wanted {
-            return Ok(durable);
-        }
-        let snapshot = self.snapshot(false)?;
-        before()?;
-        // Seals that found no space are left to a later flush: the bytes are durable.
-        self.flush_snapshot(snapshot).map(|flushed| flushed.end)
-    }
-
-    /// Makes everything appended before the call durable. Callers share flushes. A full disk may leave no space for the
-    /// proof, where headers are the only one; the log goes on then.
-    pub fn sync(&self) -> Result<Position> {
-        self.sync_after(|| Ok(()))
-    }
-
-    /// Seals what was rotated, so that the next sync need not. Data up to the end is flushed with it: a seal claims
-    /// durability, and a claim may not end inside a batch that goes on in the next segment.
-    pub fn seal_rotated(&self) -> Result<()> {
-        let _one_at_a_time = self.flush.lock();
-        let nothing_to_do = {
-            let state = self.state.lock();
-            state.alive()?;
-            state.rotated.is_empty()
-        };
-        if nothing_to_do { Ok(()) } else { self.flush_to_end(false).map(|_| ()) }
-    }
-
-    /// Syncs, seals the active segment too if `seal` says so and it has records, and takes no more records.
-    pub fn close(&self, seal: bool) -> Result<Position> {
-        let _one_at_a_time = self.flush.lock();
-        {
-            let mut state = self.state.lock();
-            state.alive()?;
-            state.closed = true;
-        }
-        let (end, active) = self.flush_to_end(true)?;
-        if seal && active.entries > 0 {
-            self.seal_one(&active)?;
-        } else {
-            self.poison(active.segment.flush_header())?;
-        }
-        Ok(end)
-    }
-
-    /// Holder of `flush` only. With `closing`, the closed flag is not an error.
-    pub(super) fn flush_to_end(&self, closing: bool) -> Result<(Position, Rotated<V>)> {
-        let snapshot = self.snapshot(closing)?;
-        let Flushed { end, active, sealed } = self.flush_snapshot(snapshot)?;
-        sealed.map(|()| (end, active))
-    }
-
-    /// What a flush will cover.
-    fn snapshot(&self, closing: bool) -> Result<Snapshot<V>> {
-        let state = self.state.lock();
-        if !closing || state.dead.is_some() {
-            state.alive()?;
-        }
-        if !closing {
-            state.active.segment.write_ahead(state.active.end);
-        }
-        let proof = if state.named >= self.durable() { Proof::Record } else { Proof::Header };
-        Ok(Snapshot { rotated: state.rotated.clone(), active: state.active.clone(), end: state.end(), proof })
-    }
-
-    /// Holder of `flush` only.
-    fn flush_snapshot(&self, snapshot: Snapshot<V>) -> Result<Flushed<V>> {
-        let Snapshot { rotated, active, end, proof } = snapshot;
-        if planted::is(Bug::EndBeforeBytes) {
-            self.poison(active.segment.update_header(|h| h.write_offset = active.end))?;
-        }
-        // ORDER: all data, then the seals, then the durable position; so no claim ends inside a batch.
-        for old in rotated.iter().chain([&active]) {
-            self.poison(old.segment.flush(old.end, proof))?;
-        }
-        let sealed = match self.seal_all(rotated) {
-            Err(e) if !is_refused(&e) => return Err(e),
-            sealed => sealed,
-        };
-        if !self.config.only_headers_prove {
-            self.advance_durable(end);
-        }
-        // ORDER: the write offset is a proof of durability, so it comes after the flush.
-        let mut claimed = sealed.clone();
-        if active.entries > 0 {
-            let now = self.config.now_ns();
-            // It claims the segments before it too, sealed or not.
-            claimed = active.segment.update_header(|h| {
-                h.write_offset = active.end;
-                h.entry_count = active.entries;
-                h.modified_ns = now.max(h.modified_ns);
-            });
-            if matches!(&claimed, Err(e) if !is_refused(e)) {
-                self.poison(claimed.clone())?;
-            }
-        }
-        if self.config.only_headers_prove {
-            // Durable or not: later damage to what no header claims would pass for an append that a stop interrupted. The
-            // next sync tries again.
-            claimed?;
-            self.advance_durable(end);
-        }
-        Ok(Flushed { end, active, sealed })
-    }
-
-    fn seal_all(&self, rotated: VecDeque<Rotated<V>>) -> Result<()> {
-        for old in rotated {
-            self.seal_one(&old)?;
-            let info = old.info();
-            let mut state = self.state.lock();
-            state.rotated.pop_front();
-            state.settled.push_back(info);
-        }
-        Ok(())
-    }
-
-    fn seal_one(&self, old: &Rotated<V>) -> Result<()> {
-        let sealed = old.segment.seal(old.end, old.entries, self.config.now_ns());
-        if matches!(&sealed, Err(e) if is_refused(e)) {
-            return sealed;
-        }
-        self.poison(sealed)?;
-        if self.config.write_index {
-            // The index can be rebuilt from the records at any time: failing to write it loses nothing, and no
-            // reader believes one that is wrong.
-            let _ = write_index(&self.fs, &self.config, old.segment.number);
-        }
-        Ok(())
     }
 
     /// Removes the segments before `segment`, oldest first, never the active one.
@@ -582,22 +342,9 @@ impl<V: Vfs> Tail<V> {
     }
 }
 
-fn next_number(number: u32) -> Result<u32> {
-    number.checked_add(1).ok_or_else(|| Error::InvalidArgument("the log is out of segment numbers".into()))
-}
-
 /// Did a write find no space? A header is then as it was: only bytes behind the end of a file are ever written in part.
 fn is_refused(e: &Error) -> bool {
     matches!(e, Error::Io { op: "write", source, .. } if source.kind == IoErrorKind::NoSpace)
-}
-
-/// Making a segment may fail cleanly (no space, no handles); a failed sync may not.
-fn poison_unless_clean<V: Vfs>(state: &mut State<V>, e: &Error) {
-    if let Error::Io { op: "sync" | "sync_dir" | "write" | "rename", source, .. } = e
-        && source.kind != IoErrorKind::NoSpace
-    {
-        state.dead.get_or_insert_with(|| e.clone());
-    }
 }
 
 /// Removes a segment and its index, durably.

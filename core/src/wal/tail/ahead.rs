@@ -1,0 +1,88 @@
+//! Segments that are made before an append needs them.
+
+use super::{State, Tail};
+use crate::error::{Error, Result};
+use crate::sync::Ordering;
+use crate::vfs::{IoErrorKind, Vfs};
+
+impl<V: Vfs> Tail<V> {
+    /// Sees to it that the next `count` rotations cannot fail for want of space. `first_log_index` is a guess for
+    /// the first segment made.
+    pub fn reserve(&self, state: &mut State<V>, count: usize, first_log_index: u64) -> Result<()> {
+        let mut next = self.next.lock();
+        while next.len() < count {
+            let made = next_number(next.back().map_or(state.active.segment.number, |s| s.number))
+                .and_then(|number| self.config.create_segment(&self.fs, number, first_log_index));
+            next.push_back(made.inspect_err(|e| poison_unless_clean(state, e))?);
+        }
+        Ok(())
+    }
+
+    /// Is the active segment half full, and no next one there?
+    pub fn wants_next(&self) -> bool {
+        let half_full = {
+            let state = self.state.lock();
+            state.dead.is_none() && !state.closed && state.room() < state.active.segment.capacity / 2
+        };
+        half_full && self.next.try_lock().is_some_and(|next| next.is_empty())
+    }
+
+    /// Is the active segment in its last quarter, and no next one there?
+    pub fn is_running_out(&self) -> bool {
+        let state = self.state.lock();
+        let is_last_quarter = state.room() < state.active.segment.capacity / 4;
+        drop(state);
+        is_last_quarter && self.next.try_lock().is_some_and(|next| next.is_empty())
+    }
+
+    /// Unlinks the segments that were made ahead of time, the last one first. One that stays is empty, and the next attempt to
+    /// make it, or the next open, finds it.
+    pub fn drop_next(&self) {
+        // Not while a batch in several parts is stored: it counts on the segments that were reserved for it.
+        let _no_append = self.state.lock();
+        let mut next = self.next.lock();
+        while let Some(segment) = next.pop_back() {
+            if let Err(error) = self.fs.unlink(&segment.path) {
+                if error.kind != IoErrorKind::NotFound {
+                    next.push_back(segment);
+                }
+                return;
+            }
+        }
+    }
+
+    /// Makes the next segment ahead of time. Does nothing if it is there.
+    pub fn prepare_next(&self) -> Result<bool> {
+        self.state.lock().alive()?;
+        let mut next = self.next.lock();
+        if !next.is_empty() {
+            return Ok(false);
+        }
+        // Stable while `next` is held.
+        let number = next_number(self.active_number.load(Ordering::Acquire))?;
+        match self.config.create_segment(&self.fs, number, 0) {
+            Ok(segment) => {
+                next.push_back(segment);
+                Ok(true)
+            }
+            Err(e) => {
+                drop(next);
+                poison_unless_clean(&mut self.state.lock(), &e);
+                Err(e)
+            }
+        }
+    }
+}
+
+fn next_number(number: u32) -> Result<u32> {
+    number.checked_add(1).ok_or_else(|| Error::InvalidArgument("the log is out of segment numbers".into()))
+}
+
+/// Making a segment may fail cleanly (no space, no handles); a failed sync may not.
+fn poison_unless_clean<V: Vfs>(state: &mut State<V>, e: &Error) {
+    if let Error::Io { op: "sync" | "sync_dir" | "write" | "rename", source, .. } = e
+        && source.kind != IoErrorKind::NoSpace
+    {
+        state.dead.get_or_insert_with(|| e.clone());
+    }
+}
