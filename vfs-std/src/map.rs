@@ -213,6 +213,24 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(miri, ignore = "Miri has no maps of files")]
+    fn a_store_whose_positional_write_fails_goes_through_the_map() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&file, [1; 8]).expect("its bytes");
+        let map = StdMap {
+            map: MmapOptions::new().map_raw(file.as_file()).expect("a map"),
+            // Writes to this handle fail.
+            file: Arc::new(File::open(&file).expect("a handle to read")),
+            small_flushes: 0.into(),
+            positional: POSITIONAL_STORES.into(),
+            flushed_to: 0.into(),
+        };
+        map.store(2, &[9; 4]);
+        map.flush(2, 4).expect("a flush");
+        assert_eq!(std::fs::read(&file).expect("its bytes"), [1, 1, 9, 9, 9, 9, 1, 1]);
+    }
+
+    #[test]
     fn nothing_outside_is_touched() {
         let mut bytes = [7u8; 8];
         let memory = Memory { start: bytes.as_mut_ptr(), len: 8 };

@@ -1,9 +1,9 @@
 //! The next log segment is made in the background, not within a write.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, RwLock};
 
-use nokv::{CfId, Vfs, WriteBatch};
+use nokv::{CfId, Db, Event, EventListener, Options, Vfs, WriteBatch};
 use nokv_core::engine::{Engine, Environment, Member};
 use nokv_core::heat::Signals;
 use nokv_index_skiplist::Skiplist;
@@ -41,4 +41,45 @@ fn a_host_that_takes_log_steps_when_it_is_told_spares_writers_all_segments() {
         }
     }
     assert!(segments() > 5);
+}
+
+/// Keeps each thread that can flush in its first step, as a long flush or compaction would. Counts the segments that others make.
+#[derive(Default)]
+struct Busy {
+    hold: RwLock<()>,
+    made: AtomicUsize,
+}
+
+impl EventListener for Busy {
+    fn on_event(&self, event: &Event) {
+        let Event::StepDone { what, .. } = event else { return };
+        let thread = std::thread::current();
+        if thread.name().is_some_and(|name| name == "nokv-flush" || name.starts_with("nokv-compact")) {
+            drop(self.hold.read().unwrap());
+        } else if what == "prepare the log" {
+            self.made.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+}
+
+#[test]
+fn segments_are_made_ahead_while_flushes_and_compactions_take_their_threads() {
+    let busy = Arc::new(Busy::default());
+    let options = Options {
+        wal_segment_bytes: 256 << 10,
+        num_compactors: 1,
+        listener: Some(busy.clone()),
+        ..Options::new("db")
+    };
+    let db = Db::open_on(MemFs::new(), options).unwrap();
+    let held = busy.hold.write().unwrap();
+    // A hundred segments, and too little to fill a memtable.
+    let is_made_ahead = (0..25_000u32).any(|key| {
+        db.set(&key.to_be_bytes(), &[7; 1000]).unwrap();
+        std::thread::yield_now();
+        busy.made.load(Ordering::Relaxed) >= 3
+    });
+    drop(held);
+    db.close().unwrap();
+    assert!(is_made_ahead);
 }
