@@ -262,7 +262,9 @@ impl Local {
             if let Some(addr) = &mut node.place.metrics {
                 *addr = free_port(Some(addr))?;
             }
+            let id = node.place.id;
             self.spawn(at)?;
+            news.push(format!("node {id} was started again"));
             self.write()?;
         }
         Ok(news)
