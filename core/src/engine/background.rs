@@ -124,13 +124,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             Err(Error::Busy(_)) => {}
             Err(error) => {
                 self.counters.background_error();
-                if error.is_no_space() {
-                    self.give_back_space();
-                }
                 if is_passing(error) {
                     *self.hindrance.lock() = Some(error.clone());
                 } else {
                     self.poison(error);
+                }
+                // ORDER: behind the hindrance, which keeps other threads from making the segment again.
+                if error.is_no_space() {
+                    self.give_back_space();
                 }
             }
         }

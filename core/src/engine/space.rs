@@ -5,6 +5,7 @@
 //! 1. Large values, and a log segment that would be made ahead, are refused while less would be left than [`Engine::spare`].
 //! 2. If no segment can be made ahead, the last quarter of the active one is for batches that delete something.
 //! 3. If a background step finds no space all the same, as others fill the disk too, the segment that was made ahead goes.
+//!    No other one is made while a flush waits for that space.
 
 use alloc::string::ToString;
 
@@ -76,7 +77,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Is the next log segment to be made now?
     pub(super) fn wants_log_segment(&self) -> bool {
         let Some(log) = self.batch_log.as_ref().filter(|log| log.wants_next()) else { return false };
-        let is_short = self.check_room(log.next_bytes()).is_err();
+        let flush_waits = self.has_flush_work() && self.hindrance().is_some_and(|error| error.is_no_space());
+        let is_short = flush_waits || self.check_room(log.next_bytes()).is_err();
         self.space.log_is_short.store(is_short, Ordering::Relaxed);
         !is_short
     }
@@ -93,6 +95,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Lets go of what the log holds ahead of its needs: a background step found no space.
     pub(super) fn give_back_space(&self) {
+        // What the last look found is no longer true.
+        self.space.room.store(0, Ordering::Relaxed);
         if let Some(log) = &self.batch_log {
             self.space.log_is_short.store(true, Ordering::Relaxed);
             log.drop_next();

@@ -19,6 +19,14 @@ impl Signals for Told {
     }
 }
 
+fn put(engine: &Engine<MemFs, Skiplist>, key: u32) {
+    let mut batch = WriteBatch::new();
+    batch.put(CfId::DEFAULT, &key.to_be_bytes(), &[7; 100]).unwrap();
+    let mut member = Member { batch: &batch, disable_wal: false, outcome: None };
+    engine.log(core::slice::from_mut(&mut member));
+    engine.apply(&batch, &member.outcome.unwrap().unwrap());
+}
+
 /// The host of this test looks for work only when it is told, and never flushes.
 #[test]
 fn a_host_that_takes_log_steps_when_it_is_told_spares_writers_all_segments() {
@@ -29,18 +37,39 @@ fn a_host_that_takes_log_steps_when_it_is_told_spares_writers_all_segments() {
     let engine = Engine::<_, Skiplist>::open(fs.clone(), "db", options, environment).unwrap();
     let segments = || fs.list("db/wal").unwrap().len();
     for key in 0..10_000u32 {
-        let mut batch = WriteBatch::new();
-        batch.put(CfId::DEFAULT, &key.to_be_bytes(), &[7; 100]).unwrap();
-        let mut member = Member { batch: &batch, disable_wal: false, outcome: None };
         let before = segments();
-        engine.log(core::slice::from_mut(&mut member));
-        engine.apply(&batch, &member.outcome.unwrap().unwrap());
+        put(&engine, key);
         assert_eq!(segments(), before, "write {key} made a segment");
         if told.0.swap(false, Ordering::Relaxed) {
             engine.run_work(engine.next_log_work().expect("it was told for a reason")).unwrap();
         }
     }
     assert!(segments() > 5);
+}
+
+#[test]
+fn the_log_does_not_take_back_the_space_that_it_gave_to_a_flush() {
+    const DISK_BYTES: u64 = 1 << 40;
+    let fs = MemFs::new();
+    fs.set_capacity(DISK_BYTES);
+    let mut options = tiny(());
+    (options.memtable_bytes, options.wal_segment_bytes) = (64 << 20, 256 << 10);
+    let engine = Engine::<_, Skiplist>::open(fs.clone(), "db", options, environment()).unwrap();
+    let ahead = (0..10_000).find_map(|key| {
+        put(&engine, key);
+        engine.next_log_work()
+    });
+    engine.run_work(ahead.expect("a segment is due")).unwrap();
+    engine.rotate_memtable().unwrap();
+    // Another program fills the disk.
+    fs.set_capacity(DISK_BYTES - fs.free_space("db").unwrap());
+    let flush = || engine.run_work(engine.next_work(true).expect("a flush is due"));
+    assert!(flush().unwrap_err().is_no_space());
+    assert!(engine.next_log_work().is_none());
+    flush().unwrap();
+    assert!(!engine.has_flush_work());
+    fs.set_capacity(DISK_BYTES);
+    engine.run_work(engine.next_log_work().expect("there is room again")).unwrap();
 }
 
 /// Keeps each thread that can flush in its first step, as a long flush or compaction would. Counts the segments that others make.
