@@ -223,7 +223,8 @@ pub trait VfsMap: Send + Sync + 'static {
     /// Copies from `offset` into `buf`. Must lie within the map.
     fn load(&self, offset: u64, buf: &mut [u8]);
 
-    /// Makes `len` bytes at `offset` durable, file metadata included.
+    /// Makes `len` bytes at `offset` durable, file metadata included. The log names all of its segment so far, for the header and
+    /// the newest records: write only what changed.
     fn flush(&self, offset: u64, len: u64) -> IoResult<()>;
 
     /// Length of the map in bytes.

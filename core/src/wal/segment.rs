@@ -28,15 +28,6 @@ const SMALL_SYNC_BYTES: u64 = 16 << 10;
 /// How far ahead.
 const AHEAD_BYTES: u64 = 64 << 10;
 
-/// What says that the flush before this one has ended. Each flush takes that to the disk, so that recovery can tell rot from an
-/// append that a stop interrupted.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Proof {
-    Header,
-    /// One of the new records: the page of the header need not be written.
-    Record,
-}
-
 /// What a new segment is made of.
 pub(crate) struct Shape<'a> {
     pub dir: &'a str,
@@ -184,16 +175,15 @@ impl<V: Vfs> Segment<V> {
         }
     }
 
-    /// Makes everything before `end` durable; the header too if nothing was flushed yet, or if it is the `proof`.
-    pub fn flush(&self, end: u64, proof: Proof) -> Result<()> {
-        let from = self.flushed.load(Ordering::Acquire);
-        if end <= from {
+    /// Makes everything before `end` durable, the header too. That says where the flush before this one ended, so recovery can
+    /// tell rot from an append that a stop interrupted. Records say it as well, but damage may take them all at once.
+    pub fn flush(&self, end: u64) -> Result<()> {
+        if end <= self.flushed.load(Ordering::Acquire) {
             return Ok(());
         }
-        let from = if from == HEADER_BYTES as u64 || proof == Proof::Header { 0 } else { from };
         let to = end.max(self.zeroed.load(Ordering::Relaxed));
         let flush = || match &self.map {
-            Some(map) => map.flush(from, to - from).at("flush", &self.path),
+            Some(map) => map.flush(0, to).at("flush", &self.path),
             None => self.file.sync().at("sync", &self.path),
         };
         flush().or_else(|e| if planted::is(Bug::SyncTriedAgain) { flush() } else { Err(e) })?;
@@ -233,7 +223,7 @@ impl<V: Vfs> Segment<V> {
     /// Seals: data durable, then a header that says so, then the header durable.
     pub fn seal(&self, end: u64, entries: u64, now_ns: u64) -> Result<()> {
         // ORDER: the header may say "sealed" only about bytes that are durable.
-        self.flush(end, Proof::Header)?;
+        self.flush(end)?;
         self.update_header(|h| {
             h.flags = FLAG_SEALED;
             h.write_offset = end;

@@ -21,7 +21,7 @@ use super::options::{LogOptions, OnDamage, check_marker};
 use super::owner::refuse_database_log;
 use super::read::read_payload;
 use super::readers::Readers;
-use super::segment::{Proof, make_dir};
+use super::segment::make_dir;
 use super::segment_reader::SegmentReader;
 use super::survey::{
     SegmentInfo, Surveyed, Verdict, check_log_index, judge, list_segments, read_segment, survey_segment,
@@ -272,7 +272,7 @@ impl<V: Vfs> SegmentFile<V> {
         };
         let Some(open) = open else { return Ok(()) };
         // ORDER: the write offset is a proof of durability, so it comes after the flush.
-        let synced = open.segment.flush(open.end, Proof::Header).and_then(|()| {
+        let synced = open.segment.flush(open.end).and_then(|()| {
             let now = self.config.now_ns();
             open.segment.update_header(|h| {
                 (h.write_offset, h.entry_count) = (open.end, open.entries);

@@ -128,8 +128,6 @@ pub(crate) struct State<V: Vfs> {
     pub frame: Vec<u8>,
     /// Number of the next record, for a log that numbers its records.
     pub record_no: u64,
-    /// The durable position that the last record names, for a log whose records do.
-    pub named: Position,
     /// What its records hold, for a log that counts that.
     pub tally: Tally,
     dead: Option<Error>,
@@ -248,7 +246,6 @@ impl<V: Vfs> Tail<V> {
                 settled,
                 frame: Vec::new(),
                 record_no: 1,
-                named: Position::default(),
                 tally: Tally::default(),
                 dead: None,
                 closed: false,

@@ -297,6 +297,27 @@ fn after_a_power_cut_rot_in_the_last_sync_but_one_is_known_as_such() {
     }
 }
 
+/// The records that name the durable position are gone with the others, so only the header can tell.
+#[test]
+fn after_a_power_cut_the_loss_of_several_synced_records_is_known_as_rot() {
+    use nokv_core::vfs::{OpenMode, VfsFile};
+    let fs = MemFs::new();
+    let batch_log =
+        BatchLog::create(&fs, "wal", BatchLogConfig { segment_bytes: 1 << 16, db_id: 77 }, 1).unwrap();
+    // Long enough that no later sync writes the header by the way.
+    append(&batch_log, 0).unwrap();
+    let start = batch_log.sync().unwrap();
+    for batch in 1..=6 {
+        append(&batch_log, batch).unwrap();
+        batch_log.sync().unwrap();
+    }
+    let image = fs.crash_clone(1, CrashMode::Posix, CrashImage::None);
+    let file = image.open("wal/000000001.wal", OpenMode::ReadWrite).unwrap();
+    file.write_at(&[0; 4096], start.offset).unwrap();
+    let found = recover(&image, FROM).map(|(_, report, _)| report);
+    assert!(matches!(found, Err(Error::Corrupt { offset, .. }) if offset == start.offset), "{found:?}");
+}
+
 #[test]
 fn a_foreign_or_misplaced_record_is_not_taken() {
     let fs = MemFs::new();

@@ -200,7 +200,6 @@ impl<V: Vfs> BatchLog<V> {
         }
         finish_frame(&mut state.frame, 0);
         state.store_frame()?;
-        state.named = durable;
         state.record_no += 1;
         count(state, start, sections);
         Ok(Appended { start, end: state.end(), segment: start.segment })

@@ -8,14 +8,12 @@ use super::{Rotated, Tail, is_refused, write_index};
 use crate::error::Result;
 use crate::planted::{self, Bug};
 use crate::vfs::Vfs;
-use crate::wal::segment::Proof;
 
 /// The log up to one moment.
 struct Snapshot<V: Vfs> {
     rotated: VecDeque<Rotated<V>>,
     active: Rotated<V>,
     end: Position,
-    proof: Proof,
 }
 
 /// What a flush did.
@@ -117,19 +115,18 @@ impl<V: Vfs> Tail<V> {
         if !closing {
             state.active.segment.write_ahead(state.active.end);
         }
-        let proof = if state.named >= self.durable() { Proof::Record } else { Proof::Header };
-        Ok(Snapshot { rotated: state.rotated.clone(), active: state.active.clone(), end: state.end(), proof })
+        Ok(Snapshot { rotated: state.rotated.clone(), active: state.active.clone(), end: state.end() })
     }
 
     /// Holder of `flush` only.
     fn flush_snapshot(&self, snapshot: Snapshot<V>) -> Result<Flushed<V>> {
-        let Snapshot { rotated, active, end, proof } = snapshot;
+        let Snapshot { rotated, active, end } = snapshot;
         if planted::is(Bug::EndBeforeBytes) {
             self.poison(active.segment.update_header(|h| h.write_offset = active.end))?;
         }
         // ORDER: all data, then the seals, then the durable position; so no claim ends inside a batch.
         for old in rotated.iter().chain([&active]) {
-            self.poison(old.segment.flush(old.end, proof))?;
+            self.poison(old.segment.flush(old.end))?;
         }
         let sealed = match self.seal_all(rotated) {
             Err(e) if !is_refused(&e) => return Err(e),
