@@ -5,7 +5,7 @@
 //! 1. Large values, and a log segment that would be made ahead, are refused while less would be left than [`Engine::spare`].
 //! 2. If no segment can be made ahead, the last quarter of the active one is for batches that delete something.
 //! 3. If a background step finds no space all the same, as others fill the disk too, the segment that was made ahead goes.
-//!    No other one is made while a flush waits for that space.
+//!    No other one is made ahead while a flush is hindered by that.
 
 use alloc::string::ToString;
 

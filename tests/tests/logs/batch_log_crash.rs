@@ -280,7 +280,7 @@ fn after_a_power_cut_rot_in_the_last_sync_but_one_is_known_as_such() {
         let fs = MemFs::new();
         let batch_log =
             BatchLog::create(&fs, "wal", BatchLogConfig { segment_bytes: 1 << 16, db_id: 77 }, 1).unwrap();
-        // Long enough that no later sync writes the header by the way.
+        // Long enough that later records share no sector with the header.
         append(&batch_log, 0).unwrap();
         let start = batch_log.sync().unwrap();
         append(&batch_log, 2).unwrap();
@@ -304,7 +304,7 @@ fn after_a_power_cut_the_loss_of_several_synced_records_is_known_as_rot() {
     let fs = MemFs::new();
     let batch_log =
         BatchLog::create(&fs, "wal", BatchLogConfig { segment_bytes: 1 << 16, db_id: 77 }, 1).unwrap();
-    // Long enough that no later sync writes the header by the way.
+    // Long enough that later records share no sector with the header.
     append(&batch_log, 0).unwrap();
     let start = batch_log.sync().unwrap();
     for batch in 1..=6 {

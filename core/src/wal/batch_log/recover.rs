@@ -4,7 +4,7 @@
 //! and numbered without a hole. The *mark* is the highest position that anything found proves to have been durable:
 //! a durable position in a record (also in whole records behind the chain), the write offset of a header that
 //! moved, the end that a clean close recorded. The chain ends before the mark: *rot*, an error, nothing is
-//! changed. Else what lies behind the last complete batch is a *torn tail*: appends that no sync covered, some
+//! changed. Else what lies behind the last complete batch is a *torn tail*: appends that no known sync covered, some
 //! sectors of which may have reached the disk.
 //!
 //! ```text
