@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use nokv_client::{Bytes, Cluster, ClusterError, Net, NextStep, Result, Value};
+use nokv_client::space::FIRST_KEY;
+use nokv_client::{Bytes, Cluster, ClusterError, Net, NextStep, Result, Span, Value};
 
 use super::notes::Notes;
 use super::plan::{OPERATIONS, Part, Plan};
@@ -123,5 +124,14 @@ impl Client {
         self.read_lists().await?;
         self.add_up().await?;
         self.count_transfers().await
+    }
+
+    /// Reads every row of the cluster. That removes one lock of each transaction that is over; the scan passes its others.
+    pub async fn scan_all(self) -> Result<()> {
+        let mut rest = Some(Span { start: FIRST_KEY, keys_only: true, ..Span::default() });
+        while let Some(span) = rest {
+            rest = self.cluster.scan(0, &span, 0).await?.rest;
+        }
+        Ok(())
     }
 }

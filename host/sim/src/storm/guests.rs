@@ -19,7 +19,8 @@ pub trait Guests {
     /// What runs their programs at leaders.
     fn evaluator(&self) -> Arc<dyn Evaluator>;
 
-    /// All that they do. It must end within a minute after [`Visit::is_over`], with the jobs that it spawned, and leave no lock.
+    /// All that they do. It must end within a minute after [`Visit::is_over`], with the jobs that it spawned, and leave no lock
+    /// that scans do not remove.
     fn work(&self, visit: Visit) -> Job;
 }
 

@@ -20,7 +20,7 @@ impl Storm {
     }
 
     /// After the last fault: all goes on, and nothing is missing or too much.
-    pub(super) fn judge(&mut self) -> Result<(), Wrong> {
+    pub(super) fn judge(&mut self, has_guests: bool) -> Result<(), Wrong> {
         // Stores tell each other within a beat that their disks have room again.
         self.clients.run(1_200);
         self.in_time(|mut client| async move { client.write_key().await })?;
@@ -40,7 +40,11 @@ impl Storm {
             let left =
                 replicas::left_behind(world, is_short).map_err(|what| ("a disk cannot be read", what))?;
             if left.is_some() && !is_short {
-                storm.in_time(Client::read_all)?;
+                if has_guests {
+                    storm.in_time(Client::scan_all)?;
+                } else {
+                    storm.in_time(Client::read_all)?;
+                }
             }
             Ok(left)
         })?;

@@ -144,7 +144,7 @@ impl Storm {
         self.rage(troubles)?;
         self.notes.seen().is_over = true;
         self.clients.world.set_faults(Faults::NONE);
-        self.judge()?;
+        self.judge(guests.is_some())?;
         let (seen, world) = (self.notes.seen(), &self.clients.world);
         let mut tally = seen.tally.clone();
         tally.add("all: storms", 1);

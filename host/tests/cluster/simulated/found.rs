@@ -1,5 +1,4 @@
 //! Storms that once failed, named by their symptoms. `.ci/net gateways` appends them.
-#![allow(dead_code, unused_imports, reason = "while there is none")]
 
 use nokv_sim::storm::Part::{self, *};
 use nokv_sim::storm::Plan;
@@ -7,4 +6,29 @@ use nokv_sim::storm::Plan;
 fn holds(seed: u64, operations: u64, parts: &[Part]) {
     super::run(&Plan { seed, operations, parts: parts.to_vec() })
         .unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+/// A gateway died with two locks on the elements of one list.
+#[test]
+fn something_is_left_behind_257() {
+    holds(
+        257,
+        2000,
+        &[
+            Transfers,
+            LeaderMoves,
+            ReplicaMoves,
+            Kill,
+            PowerCutInRecovery,
+            OneWayCut,
+            Bridge,
+            SlowDisk,
+            HungDisk,
+            StalledDisk,
+            OlderDisk,
+            Doubling,
+            Delay,
+            SlowSyncs,
+        ],
+    );
 }

@@ -161,13 +161,14 @@ impl Scene {
         }
     }
 
-    /// Dead gateways leave locks until the history ends, or somebody meets them. Only a writer meets that of a key that was just read.
+    /// Dead gateways leave locks until the history ends, or somebody meets them. The storm's last scans meet most, but
+    /// only a writer meets that of a key that was just read.
     async fn remove_locks(&self) -> nokv_client::Result<()> {
         self.visit.net.sleep(options().lock_ms).await;
         let deletes: Vec<_> = self.history.lock().names.iter().map(|name| delete(key(name))).collect();
         for some in deletes.chunks(100) {
             self.cluster.write(some.to_vec()).await?;
         }
-        rows(&self.cluster, 0).await.map(drop)
+        Ok(())
     }
 }
