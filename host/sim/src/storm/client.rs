@@ -126,7 +126,7 @@ impl Client {
         self.count_transfers().await
     }
 
-    /// Reads every row of the cluster. That removes one lock of each transaction that is over; the scan passes its others.
+    /// Reads every row of the cluster. Of a transaction that was given up, each page removes one lock and passes the others.
     pub async fn scan_all(self) -> Result<()> {
         let mut rest = Some(Span { start: FIRST_KEY, keys_only: true, ..Span::default() });
         while let Some(span) = rest {

@@ -40,10 +40,9 @@ impl Storm {
             let left =
                 replicas::left_behind(world, is_short).map_err(|what| ("a disk cannot be read", what))?;
             if left.is_some() && !is_short {
+                storm.in_time(Client::read_all)?;
                 if has_guests {
                     storm.in_time(Client::scan_all)?;
-                } else {
-                    storm.in_time(Client::read_all)?;
                 }
             }
             Ok(left)

@@ -63,7 +63,7 @@ fn block_bytes() {
         db.engine().stats().cache.blocks
     };
     let (small, large) = (blocks(512), blocks(16 << 10));
-    assert!(small > 300 && large < 30, "{small} and {large} blocks were read");
+    assert!(small > 300 && large < 30, "{small} and {large} blocks are cached");
 }
 
 fn bloom_bits_per_key() {
