@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # `nokv redis` beside redis-server with `appendfsync everysec`, under redis-benchmark. Prints the speed of NoKV divided by that of
 # redis-server, and the processor time of redis-server divided by that of NoKV: medians of the rounds. Above 1, NoKV is ahead.
-# The time of lrange_100 includes the LPUSH commands with which redis-benchmark fills its list.
+# The time of lrange includes the LPUSH commands with which redis-benchmark fills its list.
 #
 #   ./redis.sh NOKV [OPTIONS.toml]      ROUNDS=3 REQUESTS=200000 (five times as many in pipelines) TESTS=set,get,...
 set -euo pipefail
@@ -9,7 +9,7 @@ nokv=$(realpath "${1:?the program nokv, optimised}")
 config=()
 [ $# -lt 2 ] || config=(--config "$(realpath "$2")")
 rounds=${ROUNDS:-3} requests=${REQUESTS:-200000}
-tests=${TESTS:-set,get,incr,lpush,lpop,sadd,hset,zadd,mset,lrange_100}
+tests=${TESTS:-ping_inline,ping_mbulk,set,get,incr,lpush,rpush,lpop,rpop,sadd,hset,spop,zadd,zpopmin,mset,lrange_100,lrange_300,lrange_500,lrange_600}
 
 dir=$(mktemp -d)
 pids=()
@@ -31,9 +31,13 @@ done
 # Of a process and the children that it has waited for.
 ticks() { awk '{ print $14 + $15 + $16 + $17 }' "/proc/$1/stat"; }
 
+# fill SERVER TEST MEMBERS: adds at least so many, so that no pop meets an empty key.
+fill() { redis-benchmark -p "${ports[$1]}" -r 1000000000 -t "$2" -P 16 -n $(($3 * 101 / 100)) --csv >/dev/null 2>&1; }
+
 # measure SERVER TEST PIPELINE REQUESTS: prints requests a second, and ticks.
 measure() {
   local before rate
+  case $2 in spop) fill "$1" sadd "$4" ;; zpopmin) fill "$1" zadd "$4" ;; esac
   before=$(ticks "${pids[$1]}")
   rate=$(redis-benchmark -p "${ports[$1]}" -c 50 -r 1000000 -d 100 -t "$2" -P "$3" -n "$4" --csv 2>/dev/null | tail -n 1 | cut -d'"' -f4)
   echo "${rate:?redis-benchmark failed}" $(($(ticks "${pids[$1]}") - before))
@@ -47,8 +51,8 @@ for test in ${tests//,/ }; do
   printf '%-12s' "$test"
   for pipeline in 1 16; do
     count=$((pipeline == 1 ? requests : 5 * requests))
-    # These move ten and a hundred values.
-    case $test in mset | lrange*) count=$((count / 5)) ;; esac
+    # These move ten and hundreds of values.
+    case $test in mset) count=$((count / 5)) ;; lrange_*) count=$((count * 20 / ${test#lrange_})) ;; esac
     for _ in $(seq "$rounds"); do
       echo "$(measure 0 "$test" $pipeline $count) $(measure 1 "$test" $pipeline $count)"
     done >"$dir/rounds"
