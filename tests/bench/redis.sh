@@ -5,7 +5,8 @@
 #
 #   ./redis.sh NOKV [OPTIONS.toml]      ROUNDS=3 REQUESTS=200000 (five times as many in pipelines) TESTS=set,get,...
 set -euo pipefail
-nokv=$(realpath "${1:?the program nokv, optimised}")
+[ $# -gt 0 ] || { echo "redis.sh NOKV [OPTIONS.toml]   NOKV is the path of an optimised nokv" >&2; exit 2; }
+nokv=$(realpath "$1")
 config=()
 [ $# -lt 2 ] || config=(--config "$(realpath "$2")")
 rounds=${ROUNDS:-3} requests=${REQUESTS:-200000}
@@ -45,6 +46,7 @@ measure() {
 
 median() { sort -g | awk '{ all[NR] = $1 } END { printf "%10.2f", all[int((NR + 1) / 2)] }'; }
 
+echo "First two million SETs to each server. Above 1, NoKV is ahead: in speed, and in processor time." >&2
 for at in 0 1; do measure $at set 16 2000000 >/dev/null; done
 printf '%-12s%10s%10s%10s%10s\n' '' speed time '-P 16' time
 for test in ${tests//,/ }; do
