@@ -234,23 +234,32 @@ fn check_child(figures: &Round, options: &Options, (segments, log): (u64, u64)) 
     Ok(())
 }
 
-/// Brings the database to rest: everything merged and collected.
+/// Brings the database to rest: everything merged and collected, and all tables cut to the same size in each round.
+///
+/// Children differ in their options. A table of the last level stays as a child cut it until something newer overlaps it: how
+/// many of those are left tells when the kill came, not whether anything grows.
 fn settle(dir: &Path, seed: u64, n: u64) -> Result<(), String> {
     let told = |what: &'static str| move |e: nokv::Error| format!("{what}: {e}");
     let options = Options { value_log_gc_interval: Duration::ZERO, ..options(dir, seed, 0) };
     let db = Db::open_on(file_system(seed, n), options).map_err(told("open"))?;
-    let mut batch = WriteBatch::new();
-    batch.delete(CfId::DEFAULT, b"~").map_err(told("delete"))?;
-    db.write(batch, &WriteOptions::default()).map_err(told("write"))?;
+    // Two keys around all others come and go. Behind the first merge everything is in the last level; the second rewrites it.
+    for comes in [true, false] {
+        let mut batch = WriteBatch::new();
+        for (cf, key) in [(CfId::DEFAULT, b"!"), (CfId(FAMILIES - 1), b"~")] {
+            if comes { batch.put(cf, key, b"") } else { batch.delete(cf, key) }.map_err(told("batch"))?;
+        }
+        db.write(batch, &WriteOptions::default()).map_err(told("write"))?;
+        for cf in 0..FAMILIES {
+            db.compact_range(CfId(cf), None, None).map_err(told("compact"))?;
+        }
+    }
+    // Not before: a value is dead when a merge has dropped its pointer.
     for _ in 0..200 {
         match db.run_value_log_gc(0.05) {
             Ok(_) => {}
             Err(nokv::Error::NothingToCollect) => break,
             Err(error) => return Err(format!("collect: {error}")),
         }
-    }
-    for cf in 0..FAMILIES {
-        db.compact_range(CfId(cf), None, None).map_err(told("compact"))?;
     }
     db.wait_idle().map_err(told("wait"))?;
     db.close().map_err(told("close"))
