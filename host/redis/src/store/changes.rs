@@ -153,8 +153,8 @@ impl Changes {
     pub fn range<'a>(
         &'a self,
         table: Table,
-        lower: &'a [u8],
-        upper: Option<&'a [u8]>,
+        lower: &[u8],
+        upper: Option<&[u8]>,
     ) -> impl DoubleEndedIterator<Item = (&'a Vec<u8>, &'a Option<Put>)> {
         let writes = self.tables.iter().find(move |(of, _)| *of == table);
         writes.into_iter().flat_map(move |(_, writes)| writes.range(lower, upper))

@@ -15,10 +15,13 @@
 //!    change). At the commit the notes and the changes give by how much each run grew. The commit requires that the head
 //!    was not written since `as_of`. An index goes if an entry that changed has no note, or if its total is not the
 //!    count of the head then. A transaction that does not commit changes nothing.
-//! 3. Reads of a transaction that changes the collection itself walk.
+//! 3. An index counts what is stored. A transaction that changes the collection adds its own changes to these counts
+//!    (`own.rs`). It walks if it has deleted a range of the collection, or changed a large share of it.
 //! 4. All of them together take `Sizes::bytes_max`; the one that was used longest ago goes first.
 
 mod fences;
+mod lookup;
+mod own;
 
 use std::collections::{HashMap, HashSet};
 
@@ -26,15 +29,17 @@ use nokv_core::Result;
 use nokv_core::formats::redis::{self, COLLECTION_PREFIX_BYTES, Head};
 
 use self::fences::{Fences, Place, SIZES, Sizes, runs_of};
-use super::backend::{Backend, Cursor, Table, Unchanged};
+use self::own::Own;
+use super::backend::{Backend, Table, Unchanged};
 use super::changes::Changes;
 use super::keyspace::{Collection, Keyspace, part_of};
 use super::txn::Txn;
 use super::writes::Writes;
-use crate::fail::Answer;
 
 /// A space and a key in it.
 type Name = (u8, Vec<u8>);
+/// Did an entry stand in the store before the transaction?
+type Notes = HashMap<Vec<u8>, bool>;
 
 #[derive(Debug)]
 struct Index {
@@ -54,7 +59,7 @@ pub struct Ranks {
     /// What has an index.
     covered: HashSet<(Table, [u8; COLLECTION_PREFIX_BYTES])>,
     /// Entries that the transaction changed: did they stand there before it?
-    notes: HashMap<Table, HashMap<Vec<u8>, bool>>,
+    notes: HashMap<Table, Notes>,
     uses: u64,
     bytes: usize,
     sizes: Sizes,
@@ -82,8 +87,8 @@ impl Ranks {
         !self.by_key.is_empty() && self.by_key.contains_key(&(space, key.to_vec()))
     }
 
-    /// The transaction is about to change this entry: does it stand there now? Changes of an entry after the first one
-    /// in a transaction may be noted, too. Without a note an index is only lost.
+    /// The transaction is about to change this entry for the first time: does it stand there now? Later notes of an entry
+    /// that has one change nothing. Without a note an index is only lost.
     pub fn note(&mut self, table: Table, key: &[u8], stands: bool) {
         if self.covered.is_empty() {
             return;
@@ -91,6 +96,13 @@ impl Ranks {
         let Some(prefix) = key.first_chunk::<COLLECTION_PREFIX_BYTES>() else { return };
         if self.covered.contains(&(table, *prefix)) {
             self.notes.entry(table).or_default().entry(key.to_vec()).or_insert(stands);
+        }
+    }
+
+    /// As [`Ranks::note`], of any change: what stands there behind an earlier one says nothing of the store.
+    fn note_first(&mut self, changes: &Changes, table: Table, key: &[u8], stands: bool) {
+        if !self.covered.is_empty() && !changes.has_written(table, key) {
+            self.note(table, key, stands);
         }
     }
 
@@ -164,14 +176,19 @@ impl Ranks {
         }
     }
 
-    /// The index of a collection, if it has one that is right now.
-    fn valid(&mut self, backend: &dyn Backend, table: Table, of: &Collection<'_>) -> Result<Option<Name>> {
+    /// The index of a collection with so many `stored` entries, if it has one that is right now.
+    fn valid(
+        &mut self,
+        backend: &dyn Backend,
+        table: Table,
+        of: &Collection<'_>,
+        stored: u64,
+    ) -> Result<Option<Name>> {
         let name = (of.space(), of.key.to_vec());
         let Some(index) = self.by_key.get(&name) else { return Ok(None) };
         let prefix = redis::collection_prefix(of.space(), of.head.collection);
         let condition = Unchanged { table: Table::Keys(name.0), key: name.1.clone(), since: index.as_of };
-        let is_of_it =
-            index.table == table && index.prefix == prefix && index.fences.entries == of.head.count;
+        let is_of_it = index.table == table && index.prefix == prefix && index.fences.entries == stored;
         if is_of_it && backend.is_unchanged(&condition)? {
             return Ok(Some(name));
         }
@@ -180,18 +197,24 @@ impl Ranks {
     }
 
     /// Makes an index with one walk. `None` if it would take too much memory, or the collection changes meanwhile.
-    fn make(&mut self, backend: &dyn Backend, table: Table, of: &Collection<'_>) -> Result<Option<Name>> {
+    fn make(
+        &mut self,
+        backend: &dyn Backend,
+        table: Table,
+        of: &Collection<'_>,
+        stored: u64,
+    ) -> Result<Option<Name>> {
         let prefix = redis::collection_prefix(of.space(), of.head.collection);
         let end = of.end();
         let as_of = backend.seq();
         let mut cursor = backend.scan(table, &prefix, Some(&end), false)?;
-        let Sizes { run, bytes_max, .. } = self.sizes;
+        let (run, bytes_max) = (self.sizes.run_of(stored), self.sizes.bytes_max);
         let Some(runs) = runs_of(cursor.as_mut(), Box::default(), run, bytes_max / 2)? else {
             return Ok(None);
         };
         drop(cursor);
         let fences = Fences::new(runs, self.sizes);
-        if fences.entries != of.head.count {
+        if fences.entries != stored {
             return Ok(None);
         }
         let name = (of.space(), of.key.to_vec());
@@ -208,19 +231,28 @@ impl Ranks {
         Ok(Some(name))
     }
 
-    /// The index of a collection; makes it if it is missing and worth it.
-    fn of(&mut self, txn: &Txn, table: Table, of: &Collection<'_>) -> Result<Option<Name>> {
-        if of.head.count < self.sizes.entries_min || !of.exists || changes_some(txn.changes(), table, of) {
+    /// The index of a collection, and what the transaction changes of its counts; makes it if it is missing and worth it.
+    fn of<'t>(&mut self, txn: &'t Txn, table: Table, of: &Collection<'_>) -> Result<Option<(Name, Own<'t>)>> {
+        if of.head.count < self.sizes.entries_min || !of.exists {
             return Ok(None);
         }
-        let backend = txn.backend().as_ref();
-        match self.valid(backend, table, of)? {
-            Some(name) => Ok(Some(name)),
-            None => self.make(backend, table, of),
+        let (prefix, end) = (redis::collection_prefix(of.space(), of.head.collection), of.end());
+        let changes_max = of.head.count / self.sizes.entries_for_a_change;
+        let changed = txn.changes().range(table, &prefix, Some(&end));
+        if overlaps(txn.changes(), table, &prefix, &end) || changed.count() as u64 > changes_max {
+            return Ok(None);
         }
+        let own = Own::of(txn, table, (&prefix, &end), self.notes.entry(table).or_default())?;
+        let Some(stored) = own.stored(of.head.count) else { return Ok(None) };
+        let backend = txn.backend().as_ref();
+        let name = match self.valid(backend, table, of, stored)? {
+            Some(name) => Some(name),
+            None => self.make(backend, table, of, stored)?,
+        };
+        Ok(name.map(|name| (name, own)))
     }
 
-    /// Cuts a run that has grown; gives the place of the key or rank that `again` looks up.
+    /// Cuts a run that has grown; gives the place of the key or rank that `find` looks up.
     fn settle(
         &mut self,
         backend: &dyn Backend,
@@ -231,31 +263,25 @@ impl Ranks {
         let uses = self.uses;
         let Some(index) = self.by_key.get_mut(name) else { return Ok(None) };
         index.used = uses;
-        let at = find(&index.fences);
-        if index.fences.run(at).entries > 2 * self.sizes.run {
+        let (mut at, run) = (find(&index.fences), self.sizes.run_of(index.fences.entries));
+        if index.fences.run(at).entries > 2 * run {
             let before = index.fences.bytes;
             let (lower, upper) = index.bounds(at);
             let mut cursor = backend.scan(index.table, &lower, Some(&upper), false)?;
             let fence = index.fences.run(at).fence.clone();
             let entries = index.fences.run(at).entries;
-            let runs = runs_of(cursor.as_mut(), fence, self.sizes.run, usize::MAX)?.unwrap_or_default();
+            let runs = runs_of(cursor.as_mut(), fence, run, usize::MAX)?.unwrap_or_default();
             if runs.iter().map(|run| run.entries).sum::<u64>() != entries {
                 // Someone else wrote since it was found valid.
                 self.remove(name);
                 return Ok(None);
             }
             index.fences.replace(at, runs);
+            at = find(&index.fences);
             self.bytes = self.bytes + index.fences.bytes - before;
         }
-        Ok(self.by_key.get(name).map(|index| (find(&index.fences), index)))
+        Ok(self.by_key.get(name).map(|index| (at, index)))
     }
-}
-
-/// Does the transaction itself change entries of the collection?
-fn changes_some(changes: &Changes, table: Table, of: &Collection<'_>) -> bool {
-    let lower = redis::collection_prefix(of.space(), of.head.collection);
-    let end = of.end();
-    changes.range(table, &lower, Some(&end)).next().is_some() || overlaps(changes, table, &lower, &end)
 }
 
 /// Does a deleted range meet `lower..end`?
@@ -277,13 +303,7 @@ impl Index {
     }
 
     /// Goes on to the state after a commit; false if it cannot.
-    fn follow(
-        &mut self,
-        name: &Name,
-        notes: Option<&HashMap<Vec<u8>, bool>>,
-        changes: &Changes,
-        seq: u64,
-    ) -> bool {
+    fn follow(&mut self, name: &Name, notes: Option<&Notes>, changes: &Changes, seq: u64) -> bool {
         let head = match changes.get(Table::Keys(name.0), &name.1) {
             Some(Some(put)) => Head::decode(&put.value),
             _ => return false,
@@ -306,102 +326,18 @@ impl Index {
     }
 }
 
-/// Where the entry at some rank is found: in a walk from the first or the last key of a range, so many entries further.
-struct Walk {
-    lower: Vec<u8>,
-    upper: Vec<u8>,
-    skip: u64,
-}
-
 impl Keyspace {
-    /// How many entries of a collection stand before `part` in its table, be there such an entry or not.
-    ///
-    /// # Errors
-    /// What the store met.
-    pub fn rank_of(&mut self, of: &Collection<'_>, table: Table, part: &[u8]) -> Answer<u64> {
-        let prefix = redis::collection_prefix(of.space(), of.head.collection);
-        let key = [&prefix[..], part].concat();
-        let (ranks, txn) = self.ranks_and_txn();
-        let mut before = 0;
-        let mut lower = prefix.to_vec();
-        if let Some(name) = ranks.of(txn, table, of)?
-            && let Some((at, index)) = ranks.settle(txn.backend().as_ref(), &name, |f| f.of_key(part))?
-        {
-            before = at.before;
-            lower = index.bounds(at).0;
-        }
-        let mut cursor = txn.scan(table, &lower, Some(&key), false)?;
-        while cursor.advance()? {
-            before += 1;
-        }
-        Ok(before)
-    }
-
-    /// A cursor over the entries of a collection in its table that stands before the one at `rank` (0 is the first), and
-    /// goes on to the last; or backwards to the first. Past the end it ends at once.
-    ///
-    /// # Errors
-    /// What the store met.
-    pub fn seek_rank(
-        &mut self,
-        of: &Collection<'_>,
-        table: Table,
-        rank: u64,
-        reverse: bool,
-    ) -> Answer<Box<dyn Cursor>> {
-        let (lower, end) = of.bounds(table);
-        let (ranks, txn) = self.ranks_and_txn();
-        if rank >= of.head.count {
-            return Ok(txn.scan(table, &end, Some(&end), reverse)?);
-        }
-        let behind = of.head.count - 1 - rank;
-        let mut walk = Walk { lower, upper: end, skip: if reverse { behind } else { rank } };
-        if rank.min(behind) > ranks.sizes.walk_max
-            && let Some(name) = ranks.of(txn, table, of)?
-            && let Some((at, index)) = ranks.settle(txn.backend().as_ref(), &name, |f| f.of_rank(rank))?
-        {
-            let (lower, upper) = index.bounds(at);
-            let within = rank - at.before;
-            if reverse {
-                walk.skip = index.fences.run(at).entries - 1 - within;
-                walk.upper = upper;
-            } else {
-                walk.skip = within;
-                walk.lower = lower;
-            }
-        } else if walk.skip > of.head.count / 2 {
-            // From the other end it is nearer: its key is where the walk begins.
-            let other = of.head.count - 1 - walk.skip;
-            let mut cursor = txn.scan(table, &walk.lower, Some(&walk.upper), !reverse)?;
-            for _ in 0..=other {
-                cursor.advance()?;
-            }
-            let key = cursor.key().to_vec();
-            walk.skip = 0;
-            if reverse {
-                walk.upper = [&key[..], &[0]].concat();
-            } else {
-                walk.lower = key;
-            }
-        }
-        let mut cursor = txn.scan(table, &walk.lower, Some(&walk.upper), reverse)?;
-        for _ in 0..walk.skip {
-            cursor.advance()?;
-        }
-        Ok(cursor)
-    }
-
     /// Sets an entry of a collection, for whoever knows whether it stands there already.
     pub fn put_entry(&mut self, table: Table, key: &[u8], value: Vec<u8>, stands: bool) {
         let (ranks, txn) = self.ranks_and_txn();
-        ranks.note(table, key, stands);
+        ranks.note_first(txn.changes(), table, key, stands);
         txn.set(table, key, value);
     }
 
     /// Removes an entry of a collection that stands there.
     pub fn delete_entry(&mut self, table: Table, key: &[u8]) {
         let (ranks, txn) = self.ranks_and_txn();
-        ranks.note(table, key, true);
+        ranks.note_first(txn.changes(), table, key, true);
         txn.delete(table, key);
     }
 }

@@ -105,8 +105,8 @@ impl Writes {
     /// Those in `lower..upper`, in order.
     pub fn range<'a>(
         &'a self,
-        lower: &'a [u8],
-        upper: Option<&'a [u8]>,
+        lower: &[u8],
+        upper: Option<&[u8]>,
     ) -> impl DoubleEndedIterator<Item = (&'a Vec<u8>, &'a Option<Put>)> {
         let from = self.few.partition_point(|(key, _)| key.as_slice() < lower);
         let to = upper.map_or(self.few.len(), |upper| {

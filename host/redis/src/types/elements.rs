@@ -55,9 +55,11 @@ pub fn walk(keys: &mut Keyspace, of: &Collection<'_>, from: &[u8]) -> Result<Box
 /// What the store met.
 pub fn pick(keys: &mut Keyspace, of: &Collection<'_>, ranks: &[u64]) -> Answer<Vec<(Vec<u8>, Value)>> {
     let mut picked: Vec<(Vec<u8>, Value)> = Vec::with_capacity(ranks.len());
-    let mut cursor = walk(keys, of, &[])?;
     // The rank of the element that the cursor comes to next.
-    let mut next = 0;
+    let (mut cursor, mut next) = match ranks.first() {
+        Some(first) if *first > WALK_MAX => (keys.seek_rank(of, Table::Elements, *first, false)?, *first),
+        _ => (walk(keys, of, &[])?, 0),
+    };
     for rank in ranks {
         if *rank + 1 == next
             && let Some(same) = picked.last().cloned()

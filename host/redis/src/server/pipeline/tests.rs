@@ -96,6 +96,40 @@ fn another_writer_in_between_undoes_a_pipeline() {
 }
 
 #[test]
+fn pops_by_chance_share_a_commit_and_lose_no_member_when_it_is_undone() {
+    let pipes = Pipes::new();
+    let mut members: Vec<String> = (0..3_000).map(|n| format!("m{n}")).collect();
+    assert_eq!(pipes.send(&[&format!("sadd s {}", members.join(" "))]), ":3000");
+    let before = pipes.seq();
+    let mut popped = pipes.send(&["spop s"; 20]);
+    // Twenty deletes, and the head once.
+    assert_eq!(pipes.seq(), before + 21);
+    let mut fails = vec!["spop s"; 20];
+    fails.push("incr s");
+    for _ in 0..10 {
+        let replies = pipes.send(&fails);
+        popped = format!("{popped} {}", replies.split_once(" -WRONGTYPE").expect("the error").0);
+    }
+    popped = format!("{popped} {}", pipes.send(&["spop s"; 2_780]));
+    assert_eq!(pipes.send(&["spop s", "exists s"]), "nil :0");
+    let mut popped: Vec<&str> = popped.split(' ').collect();
+    popped.sort_unstable();
+    members.sort_unstable();
+    assert_eq!(popped, members);
+}
+
+/// So many that the others are written ahead as a new collection.
+#[test]
+fn a_pop_of_most_members_is_undone_whole() {
+    let pipes = Pipes::new();
+    let scored: Vec<String> = (0..6_000).map(|n| format!("{n} m{n}")).collect();
+    assert_eq!(pipes.send(&[&format!("zadd z {}", scored.join(" "))]), ":6000");
+    let replies = pipes.send(&["zpopmin z 5000", "incr z"]);
+    assert!(replies.starts_with("[m0 0 m1 1 ") && replies.contains(" m4999 4999] -WRONGTYPE"));
+    assert_eq!(pipes.send(&["zcard z", "zpopmin z", "zpopmax z"]), ":1000 [m5000 5000] [m5999 5999]");
+}
+
+#[test]
 fn who_waits_or_watches_is_told_between_the_commands() {
     let pipes = Pipes::new();
     let waits = {
@@ -158,6 +192,9 @@ fn command() -> impl Strategy<Value = String> {
         "zscore K m",
         "zrank K n",
         "zrem K m",
+        "zpopmin K",
+        "zpopmax K 2",
+        "spop K 3",
         "zcard K",
         "dbsize",
         "nothing K",

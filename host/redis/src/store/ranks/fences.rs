@@ -9,21 +9,39 @@ use crate::store::keyspace::part_of;
 /// How large things are.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Sizes {
-    /// Entries of a run when it is made. One with more than twice as many is cut when it is read; two with less than
-    /// half of it become one.
+    /// Entries of a run in a small collection: see [`Sizes::run_of`].
     pub(super) run: u64,
+    /// Runs of a collection from which on they get longer.
+    pub(super) runs: u64,
     /// Runs of a block when it is made. It is cut at twice as many.
     pub(super) block: usize,
     /// Collections with fewer entries are walked.
     pub(super) entries_min: u64,
+    /// A collection is walked, too, if it has fewer than so many entries for each that the transaction changed.
+    pub(super) entries_for_a_change: u64,
     /// An entry that is not further from an end is walked to.
     pub(super) walk_max: u64,
     /// Bytes of all indexes.
     pub(super) bytes_max: usize,
 }
 
-pub(super) const SIZES: Sizes =
-    Sizes { run: 128, block: 32, entries_min: 1024, walk_max: 256, bytes_max: 64 << 20 };
+pub(super) const SIZES: Sizes = Sizes {
+    run: 32,
+    runs: 32 << 10,
+    block: 32,
+    entries_min: 1024,
+    entries_for_a_change: 16,
+    walk_max: 256,
+    bytes_max: 64 << 20,
+};
+
+impl Sizes {
+    /// Entries of a run when it is made, in a collection of so many. One with more than twice as many is cut when it is read;
+    /// two with less than half of it become one. Short runs save steps; up to four times longer ones save memory.
+    pub(super) fn run_of(&self, entries: u64) -> u64 {
+        (entries / self.runs).clamp(self.run, 4 * self.run)
+    }
+}
 
 /// Bytes of a run beside its fence.
 const RUN_BYTES: usize = std::mem::size_of::<Run>();
@@ -146,7 +164,7 @@ impl Fences {
         // The later of the two; its fence goes.
         let second = at.run.max(1);
         if let Some([first, later]) = block.runs.get_mut(second - 1..=second) {
-            if first.entries + later.entries < self.sizes.run / 2 {
+            if first.entries + later.entries < self.sizes.run_of(self.entries) / 2 {
                 first.entries += later.entries;
                 self.bytes -= RUN_BYTES + later.fence.len();
                 block.runs.remove(second);

@@ -1,12 +1,20 @@
 use super::*;
 use crate::store::embedded::Embedded;
-use crate::testing::database;
+use crate::testing::{Bench, database};
 use nokv_core::formats::redis::Kind;
 use nokv_vfs_mem::MemFs;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-const SMALL: Sizes = Sizes { run: 4, block: 3, entries_min: 8, walk_max: 2, bytes_max: 1 << 20 };
+const SMALL: Sizes = Sizes {
+    run: 4,
+    runs: 16,
+    block: 3,
+    entries_min: 8,
+    entries_for_a_change: 2,
+    walk_max: 2,
+    bytes_max: 1 << 20,
+};
 
 /// A sequence of numbers that is the same in each run.
 struct Dice(u64);
@@ -128,6 +136,38 @@ fn any_history_gives_the_ranks_of_a_model() {
     }
 }
 
+/// Entries come and go several times, with and without notes, before and after the index is made.
+#[test]
+fn a_transaction_finds_its_own_changes_through_the_index() {
+    for seed in 0..24 {
+        let (mut keys, _) = open(SMALL);
+        let (mut dice, mut model) = (Dice(seed), BTreeSet::new());
+        keys.begin(1_000);
+        (0..400).step_by(2).for_each(|n| toggle(&mut keys, &mut model, part(n), true));
+        keys.commit().expect("a commit");
+        for _ in 0..6 {
+            keys.begin(1_000);
+            // At the lower end, at the upper one, or anywhere.
+            let (from, among) = [(0x100, 30), (0xe0, 30), (0, 400)][dice.below(3) as usize];
+            let mut wanted = model.clone();
+            for _ in 0..40 {
+                toggle(&mut keys, &mut wanted, part(from + dice.below(among)), dice.below(3) > 0);
+                if dice.below(3) == 0 {
+                    let uses = keys.ranks_and_txn().0.uses;
+                    check(&mut keys, &wanted, &mut dice);
+                    assert!(keys.ranks_and_txn().0.uses >= uses + 3, "seed {seed}: ranks were walked to");
+                }
+            }
+            if dice.below(3) > 0 {
+                keys.commit().expect("a commit");
+                model = wanted;
+            }
+            keys.begin(1_000);
+            check(&mut keys, &model, &mut dice);
+        }
+    }
+}
+
 #[test]
 fn what_another_writer_did_is_seen() {
     let (mut keys, backend) = open(SMALL);
@@ -172,4 +212,43 @@ fn they_stay_within_their_memory() {
         let ranks = keys.ranks_and_txn().0;
         assert!(ranks.bytes <= 4 << 10 && !ranks.by_key.is_empty(), "{}", ranks.bytes);
     }
+}
+
+/// With the real sizes and commands: a server that runs them in transactions answers as one that runs them alone and walks.
+#[test]
+fn commands_in_a_transaction_see_the_ranks_that_a_walk_finds() {
+    let (mut indexed, mut walks) = (Bench::new(), Bench::new());
+    *walks.server.keys.ranks_and_txn().0 = Ranks::none();
+    let words = |each: fn(u64) -> String| (0..2_000).map(each).collect::<Vec<_>>().join(" ");
+    let (scored, elements) = (words(|n| format!("{} m{n}", n / 2)), words(|n| format!("m{n}")));
+    for fill in [format!("zadd z {scored}"), format!("rpush l {elements}")] {
+        assert_eq!(indexed.run(&fill), walks.run(&fill));
+    }
+    let mut dice = Dice(3);
+    for _ in 0..40 {
+        let mut wanted = Vec::new();
+        indexed.run("multi");
+        for _ in 0..20 {
+            let (n, rank) = (dice.below(2_200), dice.below(1_800));
+            let command = match dice.below(13) {
+                0 => format!("zincrby z {} m{n}", dice.below(300)),
+                1 => format!("zrem z m{n}"),
+                2 => format!("zremrangebyrank z {rank} {}", rank + 1),
+                3 => "zpopmin z".to_owned(),
+                4 => format!("zrank z m{n}"),
+                5 => format!("zrange z {rank} {}", rank + 2),
+                6 => format!("zrevrange z {rank} {}", rank + 2),
+                7 => format!("zcount z 20 {}", 400 + rank),
+                // Always at one place, so that its neighbours must make room.
+                8 | 9 => format!("linsert l before m900 n{n}"),
+                10 => format!("lset l {rank} s{n}"),
+                11 => format!("lrem l 1 m{}", n + 1_000),
+                _ => format!("lrange l {rank} {}", rank + 2),
+            };
+            wanted.push(walks.run(&command));
+            indexed.run(&command);
+        }
+        assert_eq!(indexed.run("exec"), format!("[{}]", wanted.join(" ")));
+    }
+    assert!(indexed.server.keys.has_ranks(0, b"z") && indexed.server.keys.ranks_and_txn().0.uses > 200);
 }

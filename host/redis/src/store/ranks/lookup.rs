@@ -1,0 +1,114 @@
+//! From a key to its rank and back: an index says where to start, and a walk does the rest.
+
+use nokv_core::Result;
+use nokv_core::formats::redis;
+
+use super::Ranks;
+use super::fences::Fences;
+use crate::fail::Answer;
+use crate::store::backend::{Cursor, Table};
+use crate::store::keyspace::{Collection, Keyspace};
+use crate::store::txn::Txn;
+
+/// Where the entry at some rank is found: in a walk from the first or the last key of a range, so many entries further.
+struct Walk {
+    lower: Vec<u8>,
+    upper: Vec<u8>,
+    skip: u64,
+}
+
+impl Ranks {
+    /// A walk to the entry at `rank` that starts at a fence, if an index has one before it; behind it, if `reverse`.
+    fn walk_to(
+        &mut self,
+        txn: &Txn,
+        table: Table,
+        of: &Collection<'_>,
+        rank: u64,
+        reverse: bool,
+    ) -> Result<Option<Walk>> {
+        let Some((name, own)) = self.of(txn, table, of)? else { return Ok(None) };
+        // A stored entry that the walk meets no later than the wanted one, wherever the own changes lie.
+        let start = if reverse { rank + own.removed() } else { rank.saturating_sub(own.added()) };
+        let find = |fences: &Fences| fences.of_rank(start.min(fences.entries.saturating_sub(1)));
+        let Some((at, index)) = self.settle(txn.backend().as_ref(), &name, find)? else { return Ok(None) };
+        let ((first, end), (lower, upper)) = (of.bounds(table), index.bounds(at));
+        Ok(if reverse {
+            let up_to = own.before(&upper, at.before + index.fences.run(at).entries);
+            up_to.checked_sub(rank + 1).map(|skip| Walk { lower: first, upper, skip })
+        } else {
+            let before = own.before(&lower, at.before);
+            rank.checked_sub(before).map(|skip| Walk { lower, upper: end, skip })
+        })
+    }
+}
+
+impl Keyspace {
+    /// How many entries of a collection stand before `part` in its table, be there such an entry or not.
+    ///
+    /// # Errors
+    /// What the store met.
+    pub fn rank_of(&mut self, of: &Collection<'_>, table: Table, part: &[u8]) -> Answer<u64> {
+        let prefix = redis::collection_prefix(of.space(), of.head.collection);
+        let key = [&prefix[..], part].concat();
+        let (ranks, txn) = self.ranks_and_txn();
+        let mut before = 0;
+        let mut lower = prefix.to_vec();
+        if let Some((name, own)) = ranks.of(txn, table, of)?
+            && let Some((at, index)) = ranks.settle(txn.backend().as_ref(), &name, |f| f.of_key(part))?
+        {
+            lower = index.bounds(at).0;
+            before = own.before(&lower, at.before);
+        }
+        let mut cursor = txn.scan(table, &lower, Some(&key), false)?;
+        while cursor.advance()? {
+            before += 1;
+        }
+        Ok(before)
+    }
+
+    /// A cursor over the entries of a collection in its table that stands before the one at `rank` (0 is the first), and
+    /// goes on to the last; or backwards to the first. Past the end it ends at once.
+    ///
+    /// # Errors
+    /// What the store met.
+    pub fn seek_rank(
+        &mut self,
+        of: &Collection<'_>,
+        table: Table,
+        rank: u64,
+        reverse: bool,
+    ) -> Answer<Box<dyn Cursor>> {
+        let (lower, end) = of.bounds(table);
+        let (ranks, txn) = self.ranks_and_txn();
+        if rank >= of.head.count {
+            return Ok(txn.scan(table, &end, Some(&end), reverse)?);
+        }
+        let behind = of.head.count - 1 - rank;
+        let mut walk = Walk { lower, upper: end, skip: if reverse { behind } else { rank } };
+        if rank.min(behind) > ranks.sizes.walk_max
+            && let Some(shorter) = ranks.walk_to(txn, table, of, rank, reverse)?
+        {
+            walk = shorter;
+        } else if walk.skip > of.head.count / 2 {
+            // From the other end it is nearer: its key is where the walk begins.
+            let other = of.head.count - 1 - walk.skip;
+            let mut cursor = txn.scan(table, &walk.lower, Some(&walk.upper), !reverse)?;
+            for _ in 0..=other {
+                cursor.advance()?;
+            }
+            let key = cursor.key().to_vec();
+            walk.skip = 0;
+            if reverse {
+                walk.upper = [&key[..], &[0]].concat();
+            } else {
+                walk.lower = key;
+            }
+        }
+        let mut cursor = txn.scan(table, &walk.lower, Some(&walk.upper), reverse)?;
+        for _ in 0..walk.skip {
+            cursor.advance()?;
+        }
+        Ok(cursor)
+    }
+}
