@@ -38,7 +38,7 @@ fill() { redis-benchmark -p "${ports[$1]}" -r 1000000000 -t "$2" -P 16 -n $(($3 
 # measure SERVER TEST PIPELINE REQUESTS: prints requests a second, and ticks.
 measure() {
   local before rate
-  case $2 in spop) fill "$1" sadd "$4" ;; zpopmin) fill "$1" zadd "$4" ;; esac
+  case $2 in spop) fill "$1" sadd "$4" ;; zpopmin) fill "$1" zadd "$4" ;; esac || { echo "the fill for $2 failed" >&2; exit 1; }
   before=$(ticks "${pids[$1]}")
   rate=$(redis-benchmark -p "${ports[$1]}" -c 50 -r 1000000 -d 100 -t "$2" -P "$3" -n "$4" --csv 2>/dev/null | tail -n 1 | cut -d'"' -f4)
   echo "${rate:?redis-benchmark failed}" $(($(ticks "${pids[$1]}") - before))
@@ -56,7 +56,9 @@ for test in ${tests//,/ }; do
     # These move ten and hundreds of values.
     case $test in mset) count=$((count / 5)) ;; lrange_*) count=$((count * 20 / ${test#lrange_})) ;; esac
     for _ in $(seq "$rounds"); do
-      echo "$(measure 0 "$test" $pipeline $count) $(measure 1 "$test" $pipeline $count)"
+      ours=$(measure 0 "$test" $pipeline $count)
+      theirs=$(measure 1 "$test" $pipeline $count)
+      echo "$ours $theirs"
     done >"$dir/rounds"
     awk '{ print $1 / $3 }' "$dir/rounds" | median
     awk '{ print $4 / $2 }' "$dir/rounds" | median

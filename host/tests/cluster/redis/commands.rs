@@ -120,6 +120,32 @@ fn replies_are_those_of_a_server_on_a_directory() {
     assert!(ours.reply().starts_with("-ERR Protocol error"));
 }
 
+/// Each server keeps an index of ranks for itself, which the other one's writes outdate.
+#[test]
+fn ranks_behind_writes_of_a_transaction_are_right_on_two_servers() {
+    let (world, dir) = (World::start(1), tempfile::tempdir().expect("a directory"));
+    let directory = Server::start("--workdir", dir.path().to_str().expect("UTF-8"));
+    let servers = [world.attaching_server(), world.attaching_server()];
+    let (mut ours, mut model) = (servers.each_ref().map(Server::connect), directory.connect());
+    let fill = (0..1_500).fold("ZADD z".to_owned(), |fill, n| format!("{fill} {n} m{n}"));
+    assert_eq!(ours[0].ask(&fill), model.ask(&fill));
+    let mut seed = 1;
+    for _ in 0..20 {
+        let [moved, new, asked, rank] = [1_500, 1_500, 1_500, 1_400].map(|below| draw(&mut seed, below));
+        let lines = [
+            format!("ZINCRBY z 400 m{moved}"),
+            format!("ZADD z {new} n{new}"),
+            "ZPOPMIN z".to_owned(),
+            format!("ZRANK z m{asked}"),
+            format!("ZRANGE z {rank} {rank}"),
+            format!("ZREVRANGE z {rank} {rank}"),
+        ];
+        let wanted = lines.each_ref().map(|line| model.ask(line));
+        let replies = ours[draw(&mut seed, 2)].pipeline(&format!("MULTI\n{}\nEXEC", lines.join("\n")));
+        assert_eq!(replies.last(), Some(&format!("[{}]", wanted.join(" "))), "{lines:?}");
+    }
+}
+
 #[test]
 fn transactions_over_two_regions_get_their_turn_on_hot_keys() {
     let world = World::start(1);
