@@ -40,8 +40,9 @@ measure() {
   local before rate
   case $2 in spop) fill "$1" sadd "$4" ;; zpopmin) fill "$1" zadd "$4" ;; esac || { echo "the fill for $2 failed" >&2; exit 1; }
   before=$(ticks "${pids[$1]}")
-  rate=$(redis-benchmark -p "${ports[$1]}" -c 50 -r 1000000 -d 100 -t "$2" -P "$3" -n "$4" --csv 2>/dev/null | tail -n 1 | cut -d'"' -f4)
-  echo "${rate:?redis-benchmark failed}" $(($(ticks "${pids[$1]}") - before))
+  rate=$(redis-benchmark -p "${ports[$1]}" -c 50 -r 1000000 -d 100 -t "$2" -P "$3" -n "$4" --csv 2>/dev/null | tail -n 1 | cut -d'"' -f4) ||
+    { echo "redis-benchmark failed in $2" >&2; exit 1; }
+  echo "$rate" $(($(ticks "${pids[$1]}") - before))
 }
 
 median() { sort -g | awk '{ all[NR] = $1 } END { printf "%10.2f", all[int((NR + 1) / 2)] }'; }

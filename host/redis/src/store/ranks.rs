@@ -10,7 +10,7 @@
 //! A rank is a sum over blocks, one over runs, and a walk within a run.
 //!
 //! 1. An index is right for the store at the seq `as_of`. It is used only if nobody wrote the head's key since: whoever
-//!    changes a collection writes its head.
+//!    changes a collection writes its head. So it is made only under the key at which the store has that head.
 //! 2. Whoever changes an entry says whether it stood there before the transaction ([`Ranks::note`], before the first
 //!    change). At the commit the notes and the changes give by how much each run grew. The commit requires that the head
 //!    was not written since `as_of`. An index goes if an entry that changed has no note, or if its total is not the
@@ -99,7 +99,7 @@ impl Ranks {
         }
     }
 
-    /// As [`Ranks::note`], of any change: what stands there behind an earlier one says nothing of the store.
+    /// Notes a change only if it is the entry's first: later, `stands` tells of the transaction and not of the store.
     fn note_first(&mut self, changes: &Changes, table: Table, key: &[u8], stands: bool) {
         if !self.covered.is_empty() && !changes.has_written(table, key) {
             self.note(table, key, stands);
@@ -237,17 +237,19 @@ impl Ranks {
             return Ok(None);
         }
         let (prefix, end) = (redis::collection_prefix(of.space(), of.head.collection), of.end());
-        let changes_max = of.head.count / self.sizes.entries_for_a_change;
-        let changed = txn.changes().range(table, &prefix, Some(&end));
-        if overlaps(txn.changes(), table, &prefix, &end) || changed.count() as u64 > changes_max {
+        let changed = txn.changes().range(table, &prefix, Some(&end)).count() as u64;
+        if changed > of.head.count / self.sizes.changed_one_in
+            || overlaps(txn.changes(), table, &prefix, &end)
+            || !(self.has(of.space(), of.key) || may_make(txn, of, changed)?)
+        {
             return Ok(None);
         }
         let own = Own::of(txn, table, (&prefix, &end), self.notes.entry(table).or_default())?;
         let Some(stored) = own.stored(of.head.count) else { return Ok(None) };
         let backend = txn.backend().as_ref();
         let name = match self.valid(backend, table, of, stored)? {
-            Some(name) => Some(name),
-            None => self.make(backend, table, of, stored)?,
+            None if may_make(txn, of, changed)? => self.make(backend, table, of, stored)?,
+            name => name,
         };
         Ok(name.map(|name| (name, own)))
     }
@@ -282,6 +284,22 @@ impl Ranks {
         }
         Ok(self.by_key.get(name).map(|index| (at, index)))
     }
+}
+
+/// May a transaction that changed so many entries of a collection make its index?
+fn may_make(txn: &Txn, of: &Collection<'_>, changed: u64) -> Result<bool> {
+    // During so long a walk another server may write. The commit would fail, and each new try would walk again.
+    if changed > 0 && txn.backend().is_shared() {
+        return Ok(false);
+    }
+    let heads = Table::Keys(of.space());
+    if !txn.changes().has_written(heads, of.key) {
+        return Ok(true);
+    }
+    // The transaction may have renamed it, or built it.
+    let stored = txn.backend().get(heads, of.key)?.filter(|stored| stored.kind == of.kind as u8);
+    let head = stored.and_then(|stored| Head::decode(&stored.value).ok());
+    Ok(head.is_some_and(|head| head.collection == of.head.collection))
 }
 
 /// Does a deleted range meet `lower..end`?

@@ -140,8 +140,14 @@ fn ranks_behind_writes_of_a_transaction_are_right_on_two_servers() {
             format!("ZRANGE z {rank} {rank}"),
             format!("ZREVRANGE z {rank} {rank}"),
         ];
+        let redis = &mut ours[draw(&mut seed, 2)];
+        // Only a command that changes nothing makes an index. A read of one key alone would go to its leader.
+        if draw(&mut seed, 2) == 0 {
+            let read = "MULTI\nZRANK z m1499\nEXEC";
+            assert_eq!(redis.pipeline(read), model.pipeline(read));
+        }
         let wanted = lines.each_ref().map(|line| model.ask(line));
-        let replies = ours[draw(&mut seed, 2)].pipeline(&format!("MULTI\n{}\nEXEC", lines.join("\n")));
+        let replies = redis.pipeline(&format!("MULTI\n{}\nEXEC", lines.join("\n")));
         assert_eq!(replies.last(), Some(&format!("[{}]", wanted.join(" "))), "{lines:?}");
     }
 }

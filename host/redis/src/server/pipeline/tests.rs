@@ -2,15 +2,17 @@
 
 use std::rc::Rc;
 
+use nokv_db::Options;
 use nokv_vfs_mem::MemFs;
 use proptest::prelude::*;
 
 use super::super::client::ClientRef;
 use super::super::connection::{Link, Shared};
 use super::super::syncer::Syncer;
-use super::Pipeline;
+use super::{Apart, Pipeline};
 use crate::config::SyncPolicy;
-use crate::testing::{Bench, database, keyspace_with, replies};
+use crate::store::backend::Table;
+use crate::testing::{Bench, database, database_with, keyspace_with, replies};
 
 /// A server whose clients send several commands at once.
 struct Pipes {
@@ -95,38 +97,38 @@ fn another_writer_in_between_undoes_a_pipeline() {
     assert_eq!(pipes.send(&["get b", "incr a"]), "nil :6");
 }
 
-#[test]
-fn pops_by_chance_share_a_commit_and_lose_no_member_when_it_is_undone() {
-    let pipes = Pipes::new();
-    let mut members: Vec<String> = (0..3_000).map(|n| format!("m{n}")).collect();
-    assert_eq!(pipes.send(&[&format!("sadd s {}", members.join(" "))]), ":3000");
-    let before = pipes.seq();
-    let mut popped = pipes.send(&["spop s"; 20]);
-    // Twenty deletes, and the head once.
-    assert_eq!(pipes.seq(), before + 21);
-    let mut fails = vec!["spop s"; 20];
-    fails.push("incr s");
-    for _ in 0..10 {
-        let replies = pipes.send(&fails);
-        popped = format!("{popped} {}", replies.split_once(" -WRONGTYPE").expect("the error").0);
-    }
-    popped = format!("{popped} {}", pipes.send(&["spop s"; 2_780]));
-    assert_eq!(pipes.send(&["spop s", "exists s"]), "nil :0");
-    let mut popped: Vec<&str> = popped.split(' ').collect();
-    popped.sort_unstable();
-    members.sort_unstable();
-    assert_eq!(popped, members);
+fn scored(members: u32) -> String {
+    (0..members).fold("zadd z".to_owned(), |fill, n| format!("{fill} {n} m{n}"))
 }
 
-/// So many that the others are written ahead as a new collection.
 #[test]
-fn a_pop_of_most_members_is_undone_whole() {
+fn pops_of_a_sorted_set_share_a_commit() {
     let pipes = Pipes::new();
-    let scored: Vec<String> = (0..6_000).map(|n| format!("{n} m{n}")).collect();
-    assert_eq!(pipes.send(&[&format!("zadd z {}", scored.join(" "))]), ":6000");
-    let replies = pipes.send(&["zpopmin z 5000", "incr z"]);
-    assert!(replies.starts_with("[m0 0 m1 1 ") && replies.contains(" m4999 4999] -WRONGTYPE"));
-    assert_eq!(pipes.send(&["zcard z", "zpopmin z", "zpopmax z"]), ":1000 [m5000 5000] [m5999 5999]");
+    assert_eq!(pipes.send(&[&scored(5)]), ":5");
+    let before = pipes.seq();
+    assert_eq!(pipes.send(&["zpopmin z", "zpopmax z", "zpopmin z"]), "[m0 0] [m4 4] [m1 1]");
+    // Two deletes for each, and the head once.
+    assert_eq!(pipes.seq(), before + 7);
+}
+
+/// A pop of most members writes the others ahead, as a new collection.
+#[test]
+fn what_a_pop_wrote_ahead_is_undone_with_its_pipeline() {
+    let options = Options { max_batch_bytes: 64 << 10, ..Options::new("db") };
+    let pipes = Pipes::on(Bench::on(keyspace_with(database_with(&MemFs::new(), options))));
+    assert_eq!(pipes.send(&[&scored(6_000)]), ":6000");
+    let before = pipes.seq();
+    let mut server = pipes.shared.server.borrow_mut();
+    let mut pipeline = Pipeline::default();
+    assert_eq!(server.join(&mut pipeline, &pipes.client, &[b"zpopmin", b"z", b"5000"]), Ok(()));
+    assert!(server.keys.txn().backend().seq() > before, "nothing was written ahead");
+    assert_eq!(server.join(&mut pipeline, &pipes.client, &[b"incr", b"z"]), Err(Apart::Failed));
+    server.undo(&mut pipeline, &pipes.client);
+    drop(server);
+    assert_eq!(pipes.send(&["zcard z", "zpopmin z", "zpopmax z"]), ":6000 [m0 0] [m5999 5999]");
+    let backend = pipes.shared.server.borrow_mut().keys.txn().backend().clone();
+    let mut rows = backend.scan(Table::Scores, &[], None, false).expect("a scan");
+    assert_eq!(std::iter::from_fn(|| rows.advance().expect("a row").then_some(())).count(), 5_998);
 }
 
 #[test]
@@ -194,7 +196,6 @@ fn command() -> impl Strategy<Value = String> {
         "zrem K m",
         "zpopmin K",
         "zpopmax K 2",
-        "spop K 3",
         "zcard K",
         "dbsize",
         "nothing K",

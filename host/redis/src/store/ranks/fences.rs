@@ -11,14 +11,14 @@ use crate::store::keyspace::part_of;
 pub(super) struct Sizes {
     /// Entries of a run in a small collection: see [`Sizes::run_of`].
     pub(super) run: u64,
-    /// Runs of a collection from which on they get longer.
+    /// Runs get longer where a collection would have more than this many.
     pub(super) runs: u64,
     /// Runs of a block when it is made. It is cut at twice as many.
     pub(super) block: usize,
     /// Collections with fewer entries are walked.
     pub(super) entries_min: u64,
-    /// A collection is walked, too, if it has fewer than so many entries for each that the transaction changed.
-    pub(super) entries_for_a_change: u64,
+    /// A transaction walks, too, if it has changed more than one in this many entries.
+    pub(super) changed_one_in: u64,
     /// An entry that is not further from an end is walked to.
     pub(super) walk_max: u64,
     /// Bytes of all indexes.
@@ -30,7 +30,7 @@ pub(super) const SIZES: Sizes = Sizes {
     runs: 32 << 10,
     block: 32,
     entries_min: 1024,
-    entries_for_a_change: 16,
+    changed_one_in: 16,
     walk_max: 256,
     bytes_max: 64 << 20,
 };

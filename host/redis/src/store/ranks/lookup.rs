@@ -11,15 +11,15 @@ use crate::store::keyspace::{Collection, Keyspace};
 use crate::store::txn::Txn;
 
 /// Where the entry at some rank is found: in a walk from the first or the last key of a range, so many entries further.
-struct Walk {
+pub(super) struct Walk {
     lower: Vec<u8>,
     upper: Vec<u8>,
-    skip: u64,
+    pub(super) skip: u64,
 }
 
 impl Ranks {
     /// A walk to the entry at `rank` that starts at a fence, if an index has one before it; behind it, if `reverse`.
-    fn walk_to(
+    pub(super) fn walk_to(
         &mut self,
         txn: &Txn,
         table: Table,

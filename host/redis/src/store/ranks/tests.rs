@@ -6,15 +6,8 @@ use nokv_vfs_mem::MemFs;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-const SMALL: Sizes = Sizes {
-    run: 4,
-    runs: 16,
-    block: 3,
-    entries_min: 8,
-    entries_for_a_change: 2,
-    walk_max: 2,
-    bytes_max: 1 << 20,
-};
+const SMALL: Sizes =
+    Sizes { run: 4, runs: 16, block: 3, entries_min: 8, changed_one_in: 2, walk_max: 2, bytes_max: 1 << 20 };
 
 /// A sequence of numbers that is the same in each run.
 struct Dice(u64);
@@ -155,7 +148,15 @@ fn a_transaction_finds_its_own_changes_through_the_index() {
                 if dice.below(3) == 0 {
                     let uses = keys.ranks_and_txn().0.uses;
                     check(&mut keys, &wanted, &mut dice);
-                    assert!(keys.ranks_and_txn().0.uses >= uses + 3, "seed {seed}: ranks were walked to");
+                    let set = set_of(&mut keys);
+                    let (ranks, txn) = keys.ranks_and_txn();
+                    assert!(ranks.uses >= uses + 3, "seed {seed}: ranks were walked to");
+                    for reverse in [false, true] {
+                        let walk = ranks.walk_to(txn, Table::Elements, &set, set.head.count / 2, reverse);
+                        let skip = walk.expect("a lookup").expect("a walk from a fence").skip;
+                        // A run that is not cut yet, and the changes.
+                        assert!(skip < 2 * SMALL.run_of(400) + 40, "seed {seed}: {skip} steps");
+                    }
                 }
             }
             if dice.below(3) > 0 {
@@ -251,4 +252,24 @@ fn commands_in_a_transaction_see_the_ranks_that_a_walk_finds() {
         assert_eq!(indexed.run("exec"), format!("[{}]", wanted.join(" ")));
     }
     assert!(indexed.server.keys.has_ranks(0, b"z") && indexed.server.keys.ranks_and_txn().0.uses > 200);
+}
+
+/// The other name is never stored, so nothing would outdate an index under it.
+#[test]
+fn a_name_that_a_collection_has_within_a_transaction_keeps_no_index() {
+    for changes_within in [true, false] {
+        let mut bench = Bench::new();
+        bench.run(&(0..2_000).fold("zadd a".to_owned(), |fill, n| format!("{fill} {n} m{n}")));
+        for n in 0..3 {
+            if !changes_within {
+                bench.run(&format!("zincrby a 5000 m{n}"));
+            }
+            let change = if changes_within { format!("zincrby t 5000 m{n}") } else { "ping".to_owned() };
+            for command in ["multi", "rename a t", &change, "zrank t m1000", "rename t a"] {
+                bench.run(command);
+            }
+            let replies = bench.run("exec");
+            assert!(replies.ends_with(&format!(" :{} +OK]", 999 - n)), "{changes_within}, {n}: {replies}");
+        }
+    }
 }
