@@ -1,6 +1,8 @@
 //! Areas around a place, and the cells that cover them: the one of the place and those around it.
 
-use super::{Cell, EARTH_RADIUS, Place};
+use std::f64::consts::PI;
+
+use super::{Cell, EARTH_RADIUS, LATITUDE_MAX, Place};
 
 /// Half of the earth's circumference in Mercator's projection, in meters.
 const HALF_ROUND: f64 = 20_037_726.37;
@@ -66,8 +68,17 @@ impl Area {
         let Place { longitude, latitude } = self.middle;
         let up = (up / EARTH_RADIUS).to_degrees();
         // Meridians are closest to each other at the end that is nearer to a pole.
-        let narrow = if latitude < 0.0 { latitude - up } else { latitude + up };
-        let side = (side / EARTH_RADIUS / narrow.to_radians().cos()).to_degrees();
+        let (narrow, arc) = (latitude.abs() + up, side / EARTH_RADIUS);
+        let side = match self.shape {
+            Shape::Circle(_) if narrow >= 90.0 => PI,
+            Shape::Circle(_) => arc / narrow.to_radians().cos(),
+            // Its width is measured on great circles, which cut across a parallel, at last over the pole.
+            Shape::Box { .. } => {
+                let sine = (arc.min(PI) / 2.0).sin() / narrow.min(LATITUDE_MAX).to_radians().cos();
+                2.0 * sine.min(1.0).asin()
+            }
+        };
+        let side = side.to_degrees();
         Frame { west: longitude - side, east: longitude + side, south: latitude - up, north: latitude + up }
     }
 
@@ -96,8 +107,11 @@ impl Area {
     pub fn cells(&self) -> Vec<Cell> {
         let frame = self.frame();
         let mut middle = Cell::around(self.middle, self.step());
-        if !covers(middle, &frame) && middle.step > 1 {
+        // Redis goes one step at most, also at an edge of the grid. The order of unsorted results follows from that.
+        let mut is_too_fine = !covers(middle, &frame);
+        while is_too_fine && middle.step > 1 {
             middle = Cell::around(self.middle, middle.step - 1);
+            is_too_fine = !is_wide_enough(middle, &frame);
         }
         let (west, east) = middle.longitudes();
         let (south, north) = middle.latitudes();
@@ -127,4 +141,10 @@ fn covers(cell: Cell, frame: &Frame) -> bool {
         && cell.neighbour(0, -1).latitudes().0 <= frame.south
         && cell.neighbour(1, 0).longitudes().1 >= frame.east
         && cell.neighbour(-1, 0).longitudes().0 <= frame.west
+}
+
+/// Are a cell and its neighbours as wide as the frame, counted on past the 180th meridian? Near a pole that takes coarser cells.
+fn is_wide_enough(cell: Cell, frame: &Frame) -> bool {
+    let (west, east) = cell.longitudes();
+    west - (east - west) <= frame.west && east + (east - west) >= frame.east
 }

@@ -27,6 +27,30 @@ fn is_found(area: &Area, place: Place) -> bool {
     area.cells().into_iter().map(Cell::scores).any(|(first, behind)| (first..behind).contains(&score))
 }
 
+/// Large areas near a pole, and places on every meridian.
+#[test]
+fn cells_cover_what_lies_beyond_a_pole() {
+    let mut beyond = 0;
+    for (latitude, meters) in [-85.0, -81.0, -70.0, 60.0, 79.0, 84.9]
+        .into_iter()
+        .flat_map(|latitude| [3e5, 6.2e5, 1.2e6, 2.4e6, 4.9e6].map(|meters| (latitude, meters)))
+    {
+        let middle = Place { longitude: -21.9, latitude };
+        let boxes = [2.0, 0.1].map(|high| Shape::Box { width: 2.0 * meters, height: high * meters });
+        for area in [Shape::Circle(meters), boxes[0], boxes[1]].map(|shape| Area { middle, shape }) {
+            for (east, north) in (-36..=36).flat_map(|east| (-17..=17).map(move |north| (east, north))) {
+                let place = Place { longitude: f64::from(east * 5), latitude: f64::from(north * 5) };
+                let place = Place::from_score(place.to_score());
+                if area.distance(place).is_some() {
+                    assert!(is_found(&area, place), "{area:?} misses {place:?}");
+                    beyond += u32::from(east == 32);
+                }
+            }
+        }
+    }
+    assert!(beyond > 10, "{beyond}");
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(1024))]
 
