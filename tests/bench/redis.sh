@@ -42,7 +42,7 @@ measure() {
   before=$(ticks "${pids[$1]}")
   rate=$(redis-benchmark -p "${ports[$1]}" -c 50 -r 1000000 -d 100 -t "$2" -P "$3" -n "$4" --csv 2>/dev/null | tail -n 1 | cut -d'"' -f4) ||
     { echo "redis-benchmark failed in $2" >&2; exit 1; }
-  echo "$rate" $(($(ticks "${pids[$1]}") - before))
+  echo "${rate:?redis-benchmark printed no speed}" $(($(ticks "${pids[$1]}") - before))
 }
 
 median() { sort -g | awk '{ all[NR] = $1 } END { printf "%10.2f", all[int((NR + 1) / 2)] }'; }

@@ -11,7 +11,7 @@
 //!    failure concerns one command alone, and its rules are those of [`Server::request`]. Where it is not known whether the batch
 //!    was written, all of them are told so: run again, they might count twice.
 //! 3. Only those join that touch nothing but keys, give the same when they run again, and find what they need by its name
-//!    or at an end of a collection ([`is_plain`]). Each search for a rank would go through all that the transaction changed.
+//!    or at an end of a collection ([`is_plain`]). SPOP stays out: for each member it would go through all changes so far.
 //! 4. None joins while somebody would be told, or served, between two commands: who waits for keys, MONITOR, a client that
 //!    listens itself, a SLOWLOG of all commands; nor while keys are due to expire.
 

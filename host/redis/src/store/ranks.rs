@@ -237,8 +237,9 @@ impl Ranks {
             return Ok(None);
         }
         let (prefix, end) = (redis::collection_prefix(of.space(), of.head.collection), of.end());
-        let changed = txn.changes().range(table, &prefix, Some(&end)).count() as u64;
-        if changed > of.head.count / self.sizes.changed_one_in
+        let changed_max = of.head.count / self.sizes.changed_one_in;
+        let changed = txn.changes().range(table, &prefix, Some(&end)).zip(0..=changed_max).count() as u64;
+        if changed > changed_max
             || overlaps(txn.changes(), table, &prefix, &end)
             || !(self.has(of.space(), of.key) || may_make(txn, of, changed)?)
         {

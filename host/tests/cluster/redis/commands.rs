@@ -141,7 +141,7 @@ fn ranks_behind_writes_of_a_transaction_are_right_on_two_servers() {
             format!("ZREVRANGE z {rank} {rank}"),
         ];
         let redis = &mut ours[draw(&mut seed, 2)];
-        // Only a command that changes nothing makes an index. A read of one key alone would go to its leader.
+        // An index is made only before the first change. Without MULTI the read would go to its leader.
         if draw(&mut seed, 2) == 0 {
             let read = "MULTI\nZRANK z m1499\nEXEC";
             assert_eq!(redis.pipeline(read), model.pipeline(read));

@@ -17,6 +17,15 @@ pub(super) struct Walk {
     pub(super) skip: u64,
 }
 
+/// How many entries a cursor has, up to `limit`.
+fn count(mut cursor: Box<dyn Cursor>, limit: u64) -> Result<u64> {
+    let mut entries = 0;
+    while entries < limit && cursor.advance()? {
+        entries += 1;
+    }
+    Ok(entries)
+}
+
 impl Ranks {
     /// A walk to the entry at `rank` that starts at a fence, if an index has one before it; behind it, if `reverse`.
     pub(super) fn walk_to(
@@ -52,6 +61,15 @@ impl Keyspace {
         let prefix = redis::collection_prefix(of.space(), of.head.collection);
         let key = [&prefix[..], part].concat();
         let (ranks, txn) = self.ranks_and_txn();
+        // To use an index, all changes are gone through. Where they are many, a walk to a low rank is shorter.
+        let writes =
+            txn.changes().tables().find(|(of, _)| *of == table).map_or(0, |(_, writes)| writes.len() as u64);
+        if writes > ranks.sizes.walk_max {
+            let rank = count(txn.scan(table, &prefix, Some(&key), false)?, writes)?;
+            if rank < writes {
+                return Ok(rank);
+            }
+        }
         let mut before = 0;
         let mut lower = prefix.to_vec();
         if let Some((name, own)) = ranks.of(txn, table, of)?
@@ -60,11 +78,7 @@ impl Keyspace {
             lower = index.bounds(at).0;
             before = own.before(&lower, at.before);
         }
-        let mut cursor = txn.scan(table, &lower, Some(&key), false)?;
-        while cursor.advance()? {
-            before += 1;
-        }
-        Ok(before)
+        Ok(before + count(txn.scan(table, &lower, Some(&key), false)?, u64::MAX)?)
     }
 
     /// A cursor over the entries of a collection in its table that stands before the one at `rank` (0 is the first), and

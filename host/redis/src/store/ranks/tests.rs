@@ -146,11 +146,11 @@ fn a_transaction_finds_its_own_changes_through_the_index() {
             for _ in 0..40 {
                 toggle(&mut keys, &mut wanted, part(from + dice.below(among)), dice.below(3) > 0);
                 if dice.below(3) == 0 {
-                    let uses = keys.ranks_and_txn().0.uses;
                     check(&mut keys, &wanted, &mut dice);
-                    let set = set_of(&mut keys);
+                    let (set, uses) = (set_of(&mut keys), keys.ranks_and_txn().0.uses);
+                    assert_eq!(keys.rank_of(&set, Table::Elements, b"z").expect("a rank"), set.head.count);
                     let (ranks, txn) = keys.ranks_and_txn();
-                    assert!(ranks.uses >= uses + 3, "seed {seed}: ranks were walked to");
+                    assert_eq!(ranks.uses, uses + 1, "seed {seed}: the rank was walked to");
                     for reverse in [false, true] {
                         let walk = ranks.walk_to(txn, Table::Elements, &set, set.head.count / 2, reverse);
                         let skip = walk.expect("a lookup").expect("a walk from a fence").skip;
@@ -166,6 +166,21 @@ fn a_transaction_finds_its_own_changes_through_the_index() {
             keys.begin(1_000);
             check(&mut keys, &model, &mut dice);
         }
+    }
+}
+
+#[test]
+fn behind_many_changes_a_low_rank_is_walked_to() {
+    let ((mut keys, _), mut model) = (open(SMALL), BTreeSet::new());
+    for range in [0x100..0x200, 0x200..0x220] {
+        keys.commit().expect("a commit");
+        keys.begin(1_000);
+        range.for_each(|n| toggle(&mut keys, &mut model, part(n), true));
+    }
+    let set = set_of(&mut keys);
+    for (rank, uses) in [(31, 0), (32, 1)] {
+        assert_eq!(keys.rank_of(&set, Table::Elements, &part(0x100 + rank)).expect("a rank"), rank);
+        assert_eq!(keys.ranks_and_txn().0.uses.min(1), uses);
     }
 }
 

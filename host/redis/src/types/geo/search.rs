@@ -1,6 +1,6 @@
 //! Areas around a place, and the cells that cover them: the one of the place and those around it.
 
-use std::f64::consts::PI;
+use std::f64::consts::{FRAC_PI_2, PI};
 
 use super::{Cell, EARTH_RADIUS, LATITUDE_MAX, Place};
 
@@ -63,23 +63,37 @@ impl Area {
         }
     }
 
+    /// How many degrees of longitude it reaches to each side.
+    fn half_width(&self) -> f64 {
+        let (side, up, _) = self.reach();
+        let (latitude, arc) = (self.middle.latitude.abs().to_radians(), side / EARTH_RADIUS);
+        let angle = match self.shape {
+            Shape::Circle(_) if latitude + arc >= FRAC_PI_2 => PI,
+            Shape::Circle(_) => (arc.sin() / latitude.cos()).min(1.0).asin(),
+            // Its width is measured on great circles, which cut across a parallel, at last over the pole.
+            Shape::Box { .. } => {
+                let narrow = (latitude + up / EARTH_RADIUS).min(LATITUDE_MAX.to_radians());
+                2.0 * ((arc.min(PI) / 2.0).sin() / narrow.cos()).min(1.0).asin()
+            }
+        };
+        angle.to_degrees()
+    }
+
+    /// The frame that Redis estimates, widened where that is too narrow.
     fn frame(&self) -> Frame {
         let (side, up, _) = self.reach();
         let Place { longitude, latitude } = self.middle;
         let up = (up / EARTH_RADIUS).to_degrees();
         // Meridians are closest to each other at the end that is nearer to a pole.
-        let (narrow, arc) = (latitude.abs() + up, side / EARTH_RADIUS);
-        let side = match self.shape {
-            Shape::Circle(_) if narrow >= 90.0 => PI,
-            Shape::Circle(_) => arc / narrow.to_radians().cos(),
-            // Its width is measured on great circles, which cut across a parallel, at last over the pole.
-            Shape::Box { .. } => {
-                let sine = (arc.min(PI) / 2.0).sin() / narrow.min(LATITUDE_MAX).to_radians().cos();
-                2.0 * sine.min(1.0).asin()
-            }
-        };
-        let side = side.to_degrees();
+        let narrow = if latitude < 0.0 { latitude - up } else { latitude + up };
+        let side = (side / EARTH_RADIUS / narrow.to_radians().cos()).to_degrees().max(self.half_width());
         Frame { west: longitude - side, east: longitude + side, south: latitude - up, north: latitude + up }
+    }
+
+    /// Are a cell and its neighbours as wide as the area, counted on past the 180th meridian?
+    fn fits_around(&self, cell: Cell) -> bool {
+        let ((west, east), longitude) = (cell.longitudes(), self.middle.longitude);
+        (longitude - west).min(east - longitude) + (east - west) >= self.half_width()
     }
 
     /// The step whose cells are about as large as the area, or larger.
@@ -107,11 +121,12 @@ impl Area {
     pub fn cells(&self) -> Vec<Cell> {
         let frame = self.frame();
         let mut middle = Cell::around(self.middle, self.step());
-        // Redis goes one step at most, also at an edge of the grid. The order of unsorted results follows from that.
-        let mut is_too_fine = !covers(middle, &frame);
-        while is_too_fine && middle.step > 1 {
+        if !covers(middle, &frame) && middle.step > 1 {
             middle = Cell::around(self.middle, middle.step - 1);
-            is_too_fine = !is_wide_enough(middle, &frame);
+        }
+        // Redis stops here, and the order of unsorted results follows from its cells. Near a pole they may be too narrow.
+        while !self.fits_around(middle) && middle.step > 1 {
+            middle = Cell::around(self.middle, middle.step - 1);
         }
         let (west, east) = middle.longitudes();
         let (south, north) = middle.latitudes();
@@ -141,10 +156,4 @@ fn covers(cell: Cell, frame: &Frame) -> bool {
         && cell.neighbour(0, -1).latitudes().0 <= frame.south
         && cell.neighbour(1, 0).longitudes().1 >= frame.east
         && cell.neighbour(-1, 0).longitudes().0 <= frame.west
-}
-
-/// Are a cell and its neighbours as wide as the frame, counted on past the 180th meridian? Near a pole that takes coarser cells.
-fn is_wide_enough(cell: Cell, frame: &Frame) -> bool {
-    let (west, east) = cell.longitudes();
-    west - (east - west) <= frame.west && east + (east - west) >= frame.east
 }

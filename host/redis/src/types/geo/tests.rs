@@ -51,6 +51,12 @@ fn cells_cover_what_lies_beyond_a_pole() {
     assert!(beyond > 10, "{beyond}");
 }
 
+#[test]
+fn a_large_circle_short_of_the_pole_takes_no_coarser_cells_than_it_needs() {
+    let area = Area { middle: Place { longitude: 10.75, latitude: 59.91 }, shape: Shape::Circle(2.3e6) };
+    assert_eq!(area.cells()[0].step, 2);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(1024))]
 
