@@ -7,11 +7,13 @@ use std::fs;
 use std::io::Write;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// Far above what any wait here takes; it ends a test that would hang.
 const PATIENCE: Duration = Duration::from_secs(120);
+/// Lines that are fed at most between two stops. Each stop reads the whole log, which must not grow with a busy machine's delays.
+const LINES_AHEAD_MAX: u64 = 1_000;
 
 /// CRC-32C, reflected, from its polynomial.
 struct Crc([u32; 256]);
@@ -245,44 +247,64 @@ fn check_image(crc: &Crc, segments: &BTreeMap<u32, Vec<u8>>, what: &str) -> u64 
     next
 }
 
+/// Ends the feeding, also of a test that fails while the process is stopped.
+struct Enough<'a>(&'a AtomicBool, &'a Child);
+
+impl Drop for Enough<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+        signal(self.1, "CONT");
+    }
+}
+
 fn stopped_at_many_instants(name: &str, args: &[&str], stops: u64) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let log = dir.path().join(name);
     let mut child = append(log.to_str().expect("text"), args);
     let mut stdin = child.stdin.take().expect("a pipe");
-    let enough = AtomicBool::new(false);
+    let (enough, allowed) = (AtomicBool::new(false), AtomicU64::new(LINES_AHEAD_MAX));
     let crc = Crc::new();
     let (fed, seen) = std::thread::scope(|scope| {
         let feeder = scope.spawn(|| {
             let mut fed = 0;
             while !enough.load(Ordering::Relaxed) {
-                writeln!(stdin, "{}", line(fed)).expect("it reads");
-                fed += 1;
+                if fed < allowed.load(Ordering::Relaxed) {
+                    writeln!(stdin, "{}", line(fed)).expect("it reads");
+                    fed += 1;
+                } else {
+                    std::thread::sleep(Duration::from_millis(1));
+                }
             }
             drop(stdin);
             fed
         });
-        let start = Instant::now();
+        let (ends, start) = (Enough(&enough, &child), Instant::now());
         while image_is_empty(&log) {
             assert!(start.elapsed() < PATIENCE, "no segment appears");
             std::thread::yield_now();
         }
         let mut seen = vec![];
         for stop in 0..stops {
+            let start = Instant::now();
             signal(&child, "STOP");
             while state(&child) != 'T' {
                 assert!(start.elapsed() < PATIENCE, "it does not stop");
                 std::thread::yield_now();
             }
-            seen.push(check_image(&crc, &image(&log), &format!("{name}, stop {stop}")));
-            signal(&child, "CONT");
+            let segments = image(&log);
+            let records = check_image(&crc, &segments, &format!("{name}, stop {stop}"));
+            seen.push(records);
+            allowed.store(records + LINES_AHEAD_MAX, Ordering::Relaxed);
             // It goes on for a while that differs from stop to stop.
-            let until = *seen.last().expect("just pushed") + stop % 7;
-            while records_now(&crc, &log) < until {
+            let newest =
+                segments.iter().rfind(|(_, bytes)| records_in(&crc, bytes) > 0).map_or(1, |(n, _)| *n);
+            let until = records_from(&crc, &log, newest) + stop % 7;
+            signal(&child, "CONT");
+            while records_from(&crc, &log, newest) < until {
                 assert!(start.elapsed() < PATIENCE, "it does not go on");
             }
         }
-        enough.store(true, Ordering::Relaxed);
+        drop(ends);
         (feeder.join().expect("no panic"), seen)
     });
     assert!(seen.is_sorted(), "{seen:?}");
@@ -295,20 +317,19 @@ fn image_is_empty(log: &Path) -> bool {
     !log.exists() || image(log).is_empty()
 }
 
-/// Records of the newest segments, without checks: the process runs meanwhile.
-fn records_now(crc: &Crc, log: &Path) -> u64 {
-    image(log)
-        .values()
-        .map(|bytes| {
-            let mut at = 64;
-            let mut count = 0;
-            while let Some(payload) = read_record(crc, bytes, at) {
-                at += (8 + payload.len() + 8).next_multiple_of(8);
-                count += 1;
-            }
-            count
-        })
-        .sum()
+fn records_in(crc: &Crc, bytes: &[u8]) -> u64 {
+    let (mut at, mut count) = (64, 0);
+    while let Some(payload) = read_record(crc, bytes, at) {
+        at += (8 + payload.len() + 8).next_multiple_of(8);
+        count += 1;
+    }
+    count
+}
+
+/// Records of a segment and the next, without checks: the process runs meanwhile, and would outrun a look at all.
+fn records_from(crc: &Crc, log: &Path, segment: u32) -> u64 {
+    let files = [segment, segment + 1].map(|n| fs::read(log.join(format!("{n:09}.wal"))));
+    files.iter().flatten().map(|bytes| records_in(crc, bytes)).sum()
 }
 
 #[test]
