@@ -18,7 +18,7 @@ mod wire;
 
 #[cfg(feature = "wire")]
 pub use blocking::{BlockingNet, Client};
-pub use cluster::{Cluster, Feed, Hold, Page, Position, Span, Txn};
+pub use cluster::{ClockOffset, Cluster, Feed, Hold, Page, Position, Span, Txn};
 pub use error::{ClusterError, NextStep, Result};
 pub use net::{Job, Net, Unreachable};
 #[cfg(feature = "wire")]

@@ -12,6 +12,7 @@
 //! 2. The first key decides. Its outcome is written in the same step that makes its value visible, or that gives it up.
 //! 3. An outcome never changes.
 //! 4. A commit timestamp is above every timestamp that was served to a reader of the region before.
+//! 5. A transaction that saw a value alive commits before that value expires, or not at all.
 #![forbid(unsafe_code)]
 
 mod check;
@@ -22,6 +23,6 @@ mod write;
 
 pub use check::{Status, check, check_lock};
 pub use read::{Reader, is_in_the_way};
-pub use two_phase::{commit, commit_first, prewrite, rollback};
+pub use two_phase::{commit, commit_first, commit_first_before, prewrite, rollback};
 pub use types::{Change, Lock, Mutation, MutationKind, Outcome, Refusal, Rows, expiry_of_lock, unix_ms};
-pub use write::{Written, write};
+pub use write::{Written, write, write_before};

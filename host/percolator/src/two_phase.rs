@@ -6,7 +6,7 @@
 //! | b. commit of the first key: version and outcome, in one step | the transaction is committed; locks lead to the outcome |
 //! | c. commit of the other keys | nothing |
 
-use crate::types::{Change, Lock, Mutation, MutationKind, Outcome, Refusal, Rows, version_of};
+use crate::types::{Change, Lock, Mutation, MutationKind, Outcome, Refusal, Rows, is_expired, version_of};
 
 /// Locks `mutations` for the transaction that started at `start` and is decided at `primary`.
 ///
@@ -119,6 +119,20 @@ pub fn commit_first<R: Rows>(
     keys: &[&[u8]],
     least: u64,
 ) -> Result<u64, Refusal<R::Error>> {
+    commit_first_before(rows, start, primary, keys, (least, 0))?.ok_or(Refusal::RolledBack)
+}
+
+/// As [`commit_first`], with the deadline of [`write_before`](crate::write_before).
+///
+/// # Errors
+/// [`Refusal`]: nothing was written.
+pub fn commit_first_before<R: Rows>(
+    rows: &mut R,
+    start: u64,
+    primary: &[u8],
+    keys: &[&[u8]],
+    (least, deadline_ms): (u64, u64),
+) -> Result<Option<u64>, Refusal<R::Error>> {
     if !keys.contains(&primary) {
         return Err(Refusal::Invalid("the first key decides, and is not among the keys"));
     }
@@ -128,10 +142,14 @@ pub fn commit_first<R: Rows>(
         Some(Outcome::RolledBack) => return Err(Refusal::RolledBack),
         None => {
             let lock = rows.lock(primary)?.filter(|lock| lock.start == start);
-            lock.map_or(least, |lock| least.max(lock.commit_min))
+            let at = lock.map_or(least, |lock| least.max(lock.commit_min));
+            if is_expired(deadline_ms, at) {
+                return Ok(None);
+            }
+            at
         }
     };
-    commit(rows, start, primary, keys, at).map(|()| at)
+    commit(rows, start, primary, keys, at).map(|()| Some(at))
 }
 
 /// Gives a transaction up at `keys`. A prewrite that comes later fails.

@@ -22,7 +22,7 @@ pub struct Mutation<'a> {
     pub value: &'a [u8],
     /// The caller's byte.
     pub meta: u8,
-    /// Unix milliseconds; 0 = never.
+    /// Milliseconds of cluster time; 0 = never.
     pub expires_at: u64,
 }
 
@@ -43,7 +43,7 @@ pub struct Lock {
     pub value: Vec<u8>,
     /// The caller's byte.
     pub meta: u8,
-    /// Unix milliseconds; 0 = never.
+    /// Milliseconds of cluster time; 0 = never.
     pub expires_at: u64,
 }
 
@@ -69,7 +69,7 @@ pub enum Change<'a> {
         value: Option<&'a [u8]>,
         /// The caller's byte.
         meta: u8,
-        /// Unix milliseconds; 0 = never.
+        /// Milliseconds of cluster time; 0 = never.
         expires_at: u64,
     },
     /// A lock is set, in place of one that the same transaction may have there.
@@ -142,12 +142,18 @@ impl<E> From<E> for Refusal<E> {
     }
 }
 
-/// The Unix milliseconds of a timestamp: 46 bits of them stand above an 18-bit counter.
+/// The milliseconds of a timestamp, in cluster time: 46 bits of them stand above an 18-bit counter. Cluster time starts as Unix
+/// time, and does not follow later steps of wall clocks.
 pub const fn unix_ms(timestamp: u64) -> u64 {
     timestamp >> 18
 }
 
-/// When a lock is over, in Unix milliseconds.
+/// Has a value that expires at `expires_at` (0: never) expired at `timestamp`?
+pub(crate) const fn is_expired(expires_at: u64, timestamp: u64) -> bool {
+    expires_at != 0 && expires_at <= unix_ms(timestamp)
+}
+
+/// When a lock is over, in milliseconds of cluster time.
 pub const fn expiry_of_lock(lock: &Lock) -> u64 {
     unix_ms(lock.start).saturating_add(lock.ttl_ms)
 }

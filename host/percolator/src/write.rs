@@ -1,6 +1,6 @@
 //! A transaction whose keys are all in one region, or a plain write: one round, no lock.
 
-use crate::types::{Change, Mutation, Outcome, Refusal, Rows};
+use crate::types::{Change, Mutation, Outcome, Refusal, Rows, is_expired};
 
 /// What came of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,9 +25,24 @@ pub fn write<R: Rows>(
     blind: bool,
     served: u64,
 ) -> Result<Written, Refusal<R::Error>> {
+    write_before(rows, start, mutations, blind, (served, 0))?.ok_or(Refusal::RolledBack)
+}
+
+/// As [`write()`], for a transaction that relies on a value which expires at `deadline_ms` (0: on none). `None`: it cannot commit
+/// before that time, and nothing was written. A reader may have seen the value expired.
+///
+/// # Errors
+/// [`Refusal`]: nothing was written.
+pub fn write_before<R: Rows>(
+    rows: &mut R,
+    start: u64,
+    mutations: &[Mutation<'_>],
+    blind: bool,
+    (served, deadline_ms): (u64, u64),
+) -> Result<Option<Written>, Refusal<R::Error>> {
     let Some(first) = mutations.first() else { return Err(Refusal::Invalid("a write without keys")) };
     match rows.outcome(first.key, start)? {
-        Some(Outcome::Committed(commit)) => return Ok(Written { commit, before: true }),
+        Some(Outcome::Committed(commit)) => return Ok(Some(Written { commit, before: true })),
         Some(Outcome::RolledBack) => return Err(Refusal::RolledBack),
         None => {}
     }
@@ -43,11 +58,14 @@ pub fn write<R: Rows>(
         above = above.max(newest);
     }
     let Some(commit) = above.checked_add(1) else { return Err(Refusal::Invalid("no timestamp is left")) };
+    if is_expired(deadline_ms, commit) {
+        return Ok(None);
+    }
     for mutation in mutations {
         if let Some(version) = mutation.version(commit) {
             rows.change(version);
         }
     }
     rows.change(Change::Outcome(first.key, start, Outcome::Committed(commit)));
-    Ok(Written { commit, before: false })
+    Ok(Some(Written { commit, before: false }))
 }

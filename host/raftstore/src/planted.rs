@@ -115,6 +115,16 @@ bugs! {
     MovingLeadersAreMiscounted,
     /// A learner that starts while its group is idle stays silent, and never gets its vote.
     LearnersDoNotCall,
+    /// Timestamps are handed out before cluster time has reached them: locks end early when the control region gets a new leader.
+    TimestampsRunAhead,
+    /// A new leader of the control region takes the time from wall clocks: keys vanish after those were set forward.
+    NewLeadersFollowWallClocks,
+    /// The clock offset never changes: absolute times stay wrong after wall clocks were corrected.
+    ClockCorrectionsAreIgnored,
+    /// A transaction commits after a value that it saw has expired: a key that was reported as gone comes back.
+    ExpiredKeysAreRenewed,
+    /// A commit does not count as a read of the keys that it checked: a delayed write slips in below it.
+    CommitsAreNoReads,
 }
 
 #[cfg(feature = "planted")]

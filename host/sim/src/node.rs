@@ -24,6 +24,8 @@ pub(crate) struct Node {
     clock: Arc<ManualClock>,
     /// The wall clock is so much off.
     pub(crate) skew_ms: i64,
+    /// All wall clocks were set by so much.
+    pub(crate) step_ms: i64,
     pub(crate) store: Option<Store<MemFs>>,
     /// Counts its starts: what was sent to an earlier life is lost.
     pub(crate) life: u64,
@@ -66,6 +68,7 @@ impl Node {
             fs: MemFs::new(),
             clock,
             skew_ms: 0,
+            step_ms: 0,
             store: None,
             life: 0,
             inbox: VecDeque::new(),
@@ -80,7 +83,7 @@ impl Node {
 
     /// What this store takes for the time.
     pub(crate) fn now(&self, time: u64) -> Now {
-        let unix_ms = (super::world::EPOCH_MS + time).saturating_add_signed(self.skew_ms);
+        let unix_ms = (super::world::EPOCH_MS + time).saturating_add_signed(self.skew_ms + self.step_ms);
         if let passed @ 1.. = time - self.clock.monotonic_ns() / 1_000_000 {
             self.clock.advance_ms(passed);
         }

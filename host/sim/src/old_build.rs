@@ -1,4 +1,4 @@
-//! A store of an older build: the same code at level 1 or 2, which neither sends nor hears what that build does not know.
+//! A store of an older build: the same code at a lower level, which neither sends nor hears what that build does not know.
 
 use nokv_db::core::formats::cluster::{Change, decode_change};
 use nokv_proto::Message;
@@ -8,6 +8,10 @@ use nokv_proto::v1::{Beat, RaftBatch, RaftEntry, RegionReport, RegionStep};
 
 /// Drops the fields of a batch that the old build would drop.
 pub(crate) fn strip(batch: &mut RaftBatch, level: u32) {
+    batch.clock = None;
+    if level >= 3 {
+        return;
+    }
     (batch.from_mark, batch.to_mark) = (None, None);
     batch.messages.iter_mut().flat_map(|message| &mut message.message).for_each(|raft| raft.everywhere = 0);
     if level >= 2 {

@@ -51,6 +51,7 @@ const fn scenario_of(bug: Bug) -> Option<fn() -> cases::Outcome> {
         Bug::LogGoesBeforeFlush => cases::what_was_applied_late_outlives_its_log,
         Bug::StepsHideRegions | Bug::MovingLeadersAreMiscounted => cases::leaders_come_to_rest,
         Bug::LearnersDoNotCall => cases::a_learner_wakes_an_idle_group,
+        Bug::CommitsAreNoReads => cases::a_commit_counts_as_a_read,
         _ => return None,
     })
 }
@@ -69,6 +70,10 @@ const fn parts_for(bug: Bug) -> &'static [Part] {
         Bug::SnapshotsOverlap => &[Keys, LargeValues, Splits, ReplicaMoves, Partition, Delay, LostCalls],
         Bug::InstallsAreNotFlushed => &[Keys, PowerCut],
         Bug::SweepsTakeTheNewest | Bug::OldReadsAreServed => &[Transfers, ShortHistory, Backups],
+        Bug::TimestampsRunAhead => &[Leases, LeaderMoves],
+        Bug::NewLeadersFollowWallClocks => &[Leases, LeaderMoves, Kill, ClockStep],
+        Bug::ClockCorrectionsAreIgnored => &[Leases, ClockStep],
+        Bug::ExpiredKeysAreRenewed => &[Leases],
         _ => &[Keys, Feed, Delay],
     }
 }

@@ -8,6 +8,7 @@
 //! 2. What is acknowledged is on the disks of a majority. So there is nothing to sync.
 //! 3. A flush commits the first `PIECE_BYTES` of keys with everything else of its command. Other keys follow, and then what nobody
 //!    finds without them: a server that dies meanwhile leaves that to the next flush.
+//! 4. A transaction commits before the first key that it saw alive expires, or runs again.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -55,6 +56,9 @@ const PAGE_GROWTH: u32 = 8;
 /// After full disks refused a commit, no collection is moved to its key for so long.
 const FULL_MS: u64 = 60_000;
 
+/// The bits of a timestamp below its milliseconds.
+const COUNTER_MASK: u64 = (1 << 18) - 1;
+
 /// The store of a Redis server on a cluster.
 pub struct Gateway<N: Net = Wire> {
     client: Client<N>,
@@ -68,6 +72,10 @@ pub struct Gateway<N: Net = Wire> {
     expiries: Mutex<HashMap<(u64, Bytes), Option<u64>>>,
     /// The cluster's time less [`Net::now_ms`]. This machine's wall clock plays no part: it may jump.
     ahead_ms: AtomicI64,
+    /// Cluster time at the last `begin`.
+    snapshot_ms: AtomicU64,
+    /// The earliest expiry of the values that were read alive since then; `u64::MAX` if none expires.
+    deadline_ms: AtomicU64,
     outage: Outage,
     layout: Arc<Layout>,
     /// No collection is moved before this time.
@@ -127,6 +135,8 @@ impl<N: BlockingNet> Gateway<N> {
             at: AtomicU64::new(0),
             expiries: Mutex::default(),
             ahead_ms: AtomicI64::new(0),
+            snapshot_ms: AtomicU64::new(0),
+            deadline_ms: AtomicU64::new(u64::MAX),
             outage,
             metrics: Mutex::default(),
         }
@@ -160,8 +170,18 @@ impl<N: BlockingNet> Gateway<N> {
         Ok(txn)
     }
 
+    /// Cluster time, from the last timestamp and this machine's monotonic clock. It schedules work, and judges no expiry.
+    fn estimate_ms(&self) -> u64 {
+        self.steady_ms().saturating_add_signed(self.ahead_ms.load(Ordering::Relaxed))
+    }
+
     fn read(&self, keys: &[Bytes]) -> Result<Vec<Option<Value>>> {
-        read(&self.client, &self.outage, self.at()?, keys)
+        let values = read(&self.client, &self.outage, self.at()?, keys)?;
+        let now = self.snapshot_ms.load(Ordering::Relaxed);
+        for alive in values.iter().flatten().filter(|value| value.expires_at > now) {
+            self.deadline_ms.fetch_min(alive.expires_at, Ordering::Relaxed);
+        }
+        Ok(values)
     }
 
     /// Is each key, as of `at`, certain to be unwritten since its timestamp?
@@ -282,6 +302,7 @@ impl<N: BlockingNet> Gateway<N> {
             return Err(CommitError::Conflict);
         }
         mutations.into_iter().for_each(|mutation| txn.write(mutation));
+        txn.commit_before(self.deadline_ms.load(Ordering::Relaxed));
         self.wait(txn.commit()).map_err(|error| self.refused(error))
     }
 }
@@ -304,6 +325,9 @@ impl<N: BlockingNet> Backend for Gateway<N> {
     fn begin(&self) -> u64 {
         self.layout.begin();
         self.catch_up();
+        let now = self.at().map_or_else(|_| self.estimate_ms(), nokv_client::unix_ms);
+        self.snapshot_ms.store(now, Ordering::Relaxed);
+        self.deadline_ms.store(u64::MAX, Ordering::Relaxed);
         self.seq()
     }
 
@@ -347,7 +371,22 @@ impl<N: BlockingNet> Backend for Gateway<N> {
     }
 
     fn unix_ms(&self) -> Option<u64> {
-        Some(self.steady_ms().saturating_add_signed(self.ahead_ms.load(Ordering::Relaxed)))
+        Some(self.estimate_ms())
+    }
+
+    fn snapshot_ms(&self) -> Option<u64> {
+        Some(self.snapshot_ms.load(Ordering::Relaxed))
+    }
+
+    fn clock_offset_ms(&self) -> i64 {
+        self.client.cluster().clock_offset().0
+    }
+
+    fn wall_us(&self) -> Option<u64> {
+        // Cluster time has milliseconds only. The timestamp's counter orders the calls within one.
+        let at = self.at().ok()?;
+        let counter = (at & COUNTER_MASK).min(999);
+        Some(self.client.cluster().clock_offset().to_wall(self.estimate_ms()) * 1000 + counter)
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Stored>> {

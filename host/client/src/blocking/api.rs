@@ -8,7 +8,7 @@ use nokv_db::{BoxedIter, CoreApi, Entry, Error, Expiry, IterOptions, Seq, StatsS
 use nokv_proto::v1::{self, Mutation};
 
 use super::Client;
-use crate::cluster::{Hold, Page, Span};
+use crate::cluster::{ClockOffset, Hold, Page, Span};
 use crate::error::ClusterError;
 use crate::space::{cluster_key, family_span, user_key};
 use crate::{Wire, delete, put};
@@ -32,12 +32,12 @@ impl From<ClusterError> for Error {
     }
 }
 
-fn entry_of(found: v1::Value) -> Entry {
+fn entry_of(found: v1::Value, offset: ClockOffset) -> Entry {
     Entry {
         value: Value::owned(found.value.into()),
         version: Version(found.version),
         meta: found.meta as u8,
-        expires_at: (found.expires_at != 0).then_some(found.expires_at),
+        expires_at: (found.expires_at != 0).then(|| offset.to_wall(found.expires_at)),
         seq: Seq(found.version),
     }
 }
@@ -57,7 +57,7 @@ impl CoreApi for Client {
         let mut mutation = put(cluster_key(CfId::DEFAULT, key)?, value.to_vec());
         let write = self.cluster.write_with(|now| {
             mutation.expires_at = match expiry {
-                Expiry::At(unix_ms) => unix_ms,
+                Expiry::At(unix_ms) => self.cluster.clock_offset().to_cluster(unix_ms),
                 Expiry::In(time) => now.saturating_add(u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
             };
             vec![mutation]
@@ -78,7 +78,9 @@ impl CoreApi for Client {
     }
 
     fn get_cf(&self, cf: CfId, key: &[u8]) -> Result<Option<Entry>> {
-        Ok(self.wait(self.cluster.get(cluster_key(cf, key)?))?.map(entry_of))
+        Ok(self
+            .wait(self.cluster.get(cluster_key(cf, key)?))?
+            .map(|found| entry_of(found, self.cluster.clock_offset())))
     }
 
     fn del_cf(&self, cf: CfId, key: &[u8]) -> Result<()> {

@@ -6,7 +6,7 @@
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::txn_status::Status;
-use nokv_proto::v1::{Heard, Listen, Lock, Post, Region, Run};
+use nokv_proto::v1::{Heard, Listen, Lock, Post, Region, Request, Run};
 use nokv_proto::{Bytes, attached};
 
 use super::Cluster;
@@ -49,7 +49,11 @@ impl<N: Net> Cluster<N> {
     async fn repeat_run(&self, run: &mut Run, patience: &mut Patience) -> Result<Option<Bytes>> {
         loop {
             let route = self.locate(&run.key, patience).await?;
-            match self.try_at(&route, Command::Run(run.clone()), 0, patience).await {
+            let (command, clock_offset_ms) = (Some(Command::Run(run.clone())), self.clock_offset().0);
+            match self
+                .try_request(&route, Request { command, clock_offset_ms, ..Request::default() }, patience)
+                .await
+            {
                 Ok(answer) => {
                     // An error from here on does not mean that nothing was written.
                     run.repeated = run.writes;

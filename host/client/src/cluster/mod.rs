@@ -52,6 +52,7 @@ mod write;
 pub use feed::{Feed, Position};
 pub use holds::Hold;
 pub use scan::{Page, Span};
+pub use times::ClockOffset;
 pub use txn::Txn;
 
 use background::Background;

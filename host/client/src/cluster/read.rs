@@ -4,6 +4,7 @@
 //!    a living transaction is met, the read takes a timestamp and goes on as a snapshot.
 //! 2. What a snapshot saw stays: a transaction that is met on the way can no longer commit at or below its timestamp.
 //! 3. Expiry is judged by the milliseconds of a timestamp, never by a clock of this machine.
+//! 4. A newest value that has expired is read again at that timestamp: after that read, no renewal from before can commit.
 
 use nokv_percolator::unix_ms;
 use nokv_proto::Bytes;
@@ -72,8 +73,17 @@ impl<N: Net> Cluster<N> {
         reader: &mut Reader,
         patience: &mut Patience,
     ) -> Result<Vec<Option<Value>>> {
-        let found = self.find(keys, reader, patience).await?;
-        self.visible(found, reader.at, patience).await
+        let mut found = self.find(keys, reader, patience).await?;
+        let mut now = reader.at;
+        if now == 0 && found.values.iter().any(|value| value.expires_at != 0) {
+            now = self.time(1, found.pass, patience).await?;
+            if found.values.iter().any(|value| is_expired(value, now)) {
+                reader.at = now;
+                found = self.find(keys, reader, patience).await?;
+            }
+        }
+        self.pass(found.pass, patience).await?;
+        Ok(found.values.into_iter().map(|value| is_visible(&value, now).then_some(value)).collect())
     }
 
     async fn find(&self, keys: &[Bytes], reader: &mut Reader, patience: &mut Patience) -> Result<Found> {
@@ -163,22 +173,13 @@ impl<N: Net> Cluster<N> {
         });
         run_all(tries.collect()).await
     }
+}
 
-    /// What a reader at `at` may be shown, after the control region has passed what has to be passed.
-    async fn visible(&self, found: Found, at: u64, patience: &Patience) -> Result<Vec<Option<Value>>> {
-        let Found { values, pass } = found;
-        let now = if at == 0 && values.iter().any(|value| value.expires_at != 0) {
-            self.time(1, pass, patience).await?
-        } else {
-            self.pass(pass, patience).await?;
-            at
-        };
-        Ok(values.into_iter().map(|value| is_visible(&value, now).then_some(value)).collect())
-    }
+const fn is_expired(value: &Value, now: u64) -> bool {
+    value.expires_at != 0 && value.expires_at <= unix_ms(now)
 }
 
 /// Is the value there for a reader at `now`?
 pub(super) const fn is_visible(value: &Value, now: u64) -> bool {
-    let expired = value.expires_at != 0 && value.expires_at <= unix_ms(now);
-    value.version != 0 && !value.deleted && !expired
+    value.version != 0 && !value.deleted && !is_expired(value, now)
 }

@@ -131,13 +131,26 @@ impl<N: Net> Cluster<N> {
         time_token: u64,
         patience: &Patience,
     ) -> std::result::Result<Answer, Miss> {
+        self.try_request(
+            route,
+            Request { time_token, command: Some(command), ..Request::default() },
+            patience,
+        )
+        .await
+    }
+
+    /// The same for a command that comes with other fields of a request.
+    pub(super) async fn try_request(
+        &self,
+        route: &Route,
+        request: Request,
+        patience: &Patience,
+    ) -> std::result::Result<Answer, Miss> {
         let request = Request {
             cluster: self.inner.id.load(Ordering::Relaxed),
             region: route.region.id,
             region_version: route.region.version,
-            time_token,
-            command: Some(command),
-            ..Request::default()
+            ..request
         };
         if let Some(answer) = self.try_replica(route, &request, patience).await {
             return Ok(answer);

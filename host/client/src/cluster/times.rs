@@ -23,6 +23,24 @@ use crate::net::{Net, within};
 use crate::options::TIMES_MAX;
 use crate::patience::Patience;
 
+/// The wall time of most nodes minus cluster time, in milliseconds.
+///
+/// Cluster time is the milliseconds of a timestamp. It measures elapsed time, and stays behind when wall clocks are set.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ClockOffset(pub i64);
+
+impl ClockOffset {
+    /// The cluster time of a Unix time. 0, which as an expiry means never, stays 0; no other time becomes 0.
+    pub fn to_cluster(self, unix_ms: u64) -> u64 {
+        Self(self.0.saturating_neg()).to_wall(unix_ms)
+    }
+
+    /// The Unix time of a cluster time, with the same rule for 0.
+    pub fn to_wall(self, cluster_ms: u64) -> u64 {
+        if cluster_ms == 0 { 0 } else { cluster_ms.saturating_add_signed(self.0).max(1) }
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Times(Mutex<State>);
 
@@ -33,6 +51,8 @@ struct State {
     asking: bool,
     /// The highest timestamp that this client was given.
     last: u64,
+    /// The clock offset that came with it.
+    clock_offset_ms: i64,
     /// Why there is none, since the last one came.
     trouble: Option<ClusterError>,
 }
@@ -74,6 +94,12 @@ impl<N: Net> Cluster<N> {
                 Err(ClusterError::NoTime(Box::new(trouble.unwrap_or(ClusterError::NoLeader(1)))))
             }
         }
+    }
+
+    /// How cluster time relates to wall time, as of the last timestamp that this client was given. Expiries in [`Value`](crate::Value)
+    /// and [`Mutation`](crate::Mutation) are in cluster time.
+    pub fn clock_offset(&self) -> ClockOffset {
+        ClockOffset(self.inner.times.0.lock().clock_offset_ms)
     }
 
     /// Makes sure that every timestamp from now on is above `passed`, before anyone is told of it.
@@ -160,6 +186,7 @@ impl Times {
     fn hand_out(&self, batch: Vec<Waiter>, range: TimeRange) {
         let mut state = self.0.lock();
         let (mut next, end) = (range.first, range.first + u64::from(range.count));
+        (state.last, state.clock_offset_ms) = (end - 1, range.clock_offset_ms);
         let mut unserved = Vec::new();
         for waiter in batch {
             let after = next + u64::from(waiter.count);
@@ -171,7 +198,6 @@ impl Times {
             let _ = waiter.give.send(Ok(next));
             next = after;
         }
-        state.last = end - 1;
         state.trouble = None;
         state.waiting.splice(..0, unserved);
     }

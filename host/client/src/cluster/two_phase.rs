@@ -209,7 +209,7 @@ impl<N: Net> Cluster<N> {
             }
         }
         let command = Command::Commit(Commit { start, primary, keys, commit: *commit, at_least: true });
-        let at = match self.try_at(&route, command, 0, patience).await {
+        let at = match self.try_request(&route, plan.deciding(command), patience).await {
             Ok(Answer::Done(_)) => *commit,
             Ok(Answer::TxnStatus(TxnStatus { status: Some(Status::Committed(at)) })) => at,
             Ok(_) => {

@@ -4,10 +4,13 @@
 //! 2. Of two transactions that write the same key, the one that commits later fails. What a transaction only read may change
 //!    meanwhile, unless it is checked: see [`Txn::check`] and [`Txn::check_reads`].
 //! 3. Nothing is sent before the commit but reads. Dropping a transaction writes nothing.
+//! 4. If it read a value that expires, and writes or checks that key, it commits before the expiry or fails. Others may have seen
+//!    the key gone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+use nokv_percolator::unix_ms;
 use nokv_proto::Bytes;
 use nokv_proto::v1::{Mutation, MutationKind, Pair, Value};
 
@@ -16,6 +19,9 @@ use super::read::is_visible;
 use super::{Cluster, Hold, Page, Span};
 use crate::error::Result;
 use crate::net::Net;
+
+/// Keys whose expiry a transaction remembers. The expiries of further keys count even if it does not write them.
+const EXPIRING_MAX: usize = 65_536;
 
 /// A transaction.
 pub struct Txn<N: Net> {
@@ -26,6 +32,10 @@ pub struct Txn<N: Net> {
     writes: BTreeMap<Bytes, Mutation>,
     checks: BTreeSet<Bytes>,
     checks_reads: bool,
+    /// The expiries of the values that it has read.
+    expiring: BTreeMap<Bytes, u64>,
+    /// See [`Txn::commit_before`].
+    deadline_ms: Option<u64>,
 }
 
 impl<N: Net> Cluster<N> {
@@ -44,6 +54,8 @@ impl<N: Net> Cluster<N> {
             writes: BTreeMap::new(),
             checks: BTreeSet::new(),
             checks_reads: false,
+            expiring: BTreeMap::new(),
+            deadline_ms: None,
         })
     }
 }
@@ -65,6 +77,22 @@ impl<N: Net> Txn<N> {
         self.checks.insert(key);
     }
 
+    /// The commit fails unless its timestamp is before this cluster time. For an expiry that was read past the transaction.
+    pub fn commit_before(&mut self, deadline_ms: u64) {
+        self.deadline_ms = Some(self.deadline_ms.unwrap_or(u64::MAX).min(deadline_ms.max(1)));
+    }
+
+    fn note_expiry(&mut self, key: &Bytes, value: Option<&Value>) {
+        match value.map(|value| value.expires_at).filter(|at| *at > unix_ms(self.reader.at)) {
+            // The key may be a part of a large answer.
+            Some(at) if self.expiring.len() < EXPIRING_MAX => {
+                self.expiring.insert(Bytes::copy_from_slice(key), at);
+            }
+            Some(at) => self.commit_before(at),
+            None => {}
+        }
+    }
+
     /// The value of `key`, own writes included.
     ///
     /// # Errors
@@ -83,7 +111,9 @@ impl<N: Net> Txn<N> {
         }
         let others: Vec<Bytes> = keys.iter().filter(|key| !self.writes.contains_key(*key)).cloned().collect();
         let mut patience = self.cluster.patience();
-        let mut read = self.cluster.read(&others, &mut self.reader, &mut patience).await?.into_iter();
+        let read = self.cluster.read(&others, &mut self.reader, &mut patience).await?;
+        others.iter().zip(&read).for_each(|(key, value)| self.note_expiry(key, value.as_ref()));
+        let mut read = read.into_iter();
         let own_or_read = |key| match self.writes.get(key) {
             Some(own) => own_value(own, self.reader.at),
             None => read.next().flatten(),
@@ -97,6 +127,7 @@ impl<N: Net> Txn<N> {
     /// [`ClusterError`](crate::ClusterError).
     pub async fn scan(&mut self, span: &Span, limit: u32) -> Result<Page> {
         let mut page = self.cluster.scan_page(&mut self.reader, span, limit).await?;
+        page.pairs.iter().for_each(|pair| self.note_expiry(&pair.key, pair.value.as_ref()));
         // The part of the range that this page covers.
         let border = page.rest.as_ref().map(|rest| if span.reverse { &rest.end } else { &rest.start });
         let (start, end) = match (border, span.reverse) {
@@ -155,10 +186,13 @@ impl<N: Net> Txn<N> {
     /// [`ClusterError`](crate::ClusterError). If its [next step](crate::NextStep) is to try or begin again, nothing was written:
     /// begin a new transaction, and read again.
     pub async fn commit(self) -> Result<u64> {
-        let Self { cluster, reader, begun_ms, writes, mut checks, .. } = self;
+        let Self { cluster, reader, begun_ms, writes, mut checks, expiring, deadline_ms, .. } = self;
         if writes.is_empty() {
             return Ok(reader.at);
         }
+        let relied_on =
+            expiring.into_iter().filter(|(key, _)| writes.contains_key(key) || checks.contains(key));
+        let deadline_ms = relied_on.map(|(_, at)| at).chain(deadline_ms).min().unwrap_or(0);
         // A write checks its key by itself.
         checks.retain(|key| !writes.contains_key(key));
         let checks = checks.into_iter().map(|key| Mutation {
@@ -167,7 +201,7 @@ impl<N: Net> Txn<N> {
             ..Mutation::default()
         });
         let mutations = writes.into_values().chain(checks).collect();
-        cluster.write_after((reader.at, begun_ms), mutations).await
+        cluster.write_after((reader.at, begun_ms), mutations, deadline_ms).await
     }
 }
 

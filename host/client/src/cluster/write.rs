@@ -11,7 +11,7 @@ use nokv_proto::Bytes;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::txn_status::Status;
-use nokv_proto::v1::{Mutation, MutationKind, Write};
+use nokv_proto::v1::{Mutation, MutationKind, Request, Write};
 
 use super::Cluster;
 use super::group::{Item, check_key};
@@ -32,6 +32,8 @@ pub(super) struct Plan {
     /// In the order of their keys, each key once. Never empty.
     pub(super) mutations: Vec<Mutation>,
     bytes: usize,
+    /// It must commit before this cluster time; 0 = at any.
+    deadline_ms: u64,
     /// Does not mind what was written after the start.
     blind: bool,
     /// An answer was lost: it may be there as a whole, or still come.
@@ -66,12 +68,17 @@ impl Plan {
         if bytes > WRITE_BYTES_MAX {
             return Err(ClusterError::TooLarge(WRITE_BYTES_MAX as u64));
         }
-        Ok(Self { start, begun_ms, mutations, bytes, blind, lost: false })
+        Ok(Self { start, begun_ms, mutations, bytes, deadline_ms: 0, blind, lost: false })
     }
 
     /// The key that decides.
     pub(super) fn primary(&self) -> &Bytes {
         &self.mutations[0].key
+    }
+
+    /// The request for a command that decides it.
+    pub(super) fn deciding(&self, command: Command) -> Request {
+        Request { command: Some(command), commit_before_ms: self.deadline_ms, ..Request::default() }
     }
 
     fn fits_one_round(&self, route: &Route) -> bool {
@@ -90,7 +97,7 @@ impl<N: Net> Cluster<N> {
         self.write_with(|_| mutations).await
     }
 
-    /// The same, for values whose expiry counts from now: `make` is given the cluster's time, in Unix milliseconds.
+    /// The same, for values whose expiry counts from now: `make` is given cluster time, in milliseconds.
     ///
     /// # Errors
     /// [`ClusterError`].
@@ -115,8 +122,10 @@ impl<N: Net> Cluster<N> {
         &self,
         (start, begun_ms): (u64, u64),
         mutations: Vec<Mutation>,
+        deadline_ms: u64,
     ) -> Result<u64> {
-        self.carry_out(Plan::new((start, begun_ms), mutations, false)?, &mut self.patience()).await
+        let plan = Plan { deadline_ms, ..Plan::new((start, begun_ms), mutations, false)? };
+        self.carry_out(plan, &mut self.patience()).await
     }
 
     /// Writes it, or says why not.
@@ -164,7 +173,7 @@ impl<N: Net> Cluster<N> {
     async fn in_one_round(&self, plan: &mut Plan, route: &Route, patience: &mut Patience) -> Result<Step> {
         let &mut Plan { start, blind, .. } = plan;
         let write = Command::Write(Write { start, mutations: plan.mutations.clone(), blind });
-        match self.try_at(route, write, 0, patience).await {
+        match self.try_request(route, plan.deciding(write), patience).await {
             Ok(Answer::Written(written)) => {
                 // Until the control region has passed it, nobody may be told.
                 plan.lost = true;

@@ -62,6 +62,7 @@ pub struct StoreInfo {
     /// The newest features that it knows. None is used before all stores know it.
     /// 1: regions split and move. 2: they merge, rest and forget outcomes; followers serve reads; commands run at leaders.
     /// 3: elements and expiries of Redis keys are attached to these keys.
+    /// 4: cluster time may differ from wall time, by the clock offset.
     #[prost(uint32, tag = "4")]
     pub level: u32,
     /// It takes no replicas but one of the control region.
@@ -242,6 +243,21 @@ pub struct RaftBatch {
     pub from_mark: ::core::option::Option<Mark>,
     #[prost(message, optional, tag = "13")]
     pub to_mark: ::core::option::Option<Mark>,
+    /// Cluster time as the sender knows it; absent if it has heard none since its start.
+    #[prost(message, optional, tag = "14")]
+    pub clock: ::core::option::Option<ClockReading>,
+}
+/// A lower bound of the clock that a leader of the control region started.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClockReading {
+    /// The Raft term of that leader.
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    #[prost(uint64, tag = "2")]
+    pub time_ms: u64,
+    /// The sender is that leader.
+    #[prost(bool, tag = "3")]
+    pub is_source: bool,
 }
 /// How far the disk of a store has come.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -659,6 +675,28 @@ pub struct RaftRecord {
     #[prost(message, repeated, tag = "2")]
     pub entries: ::prost::alloc::vec::Vec<RaftEntry>,
 }
+/// A row of the control region: the timestamps that its leader has reserved, and the clocks at that moment.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TimeWindow {
+    /// No timestamp from here on was handed out.
+    #[prost(uint64, tag = "1")]
+    pub limit: u64,
+    /// The bound for earlier releases that was written with it. If the stored one differs, such a release has led since.
+    #[prost(uint64, tag = "2")]
+    pub bound: u64,
+    /// The Raft term of the leader.
+    #[prost(uint64, tag = "3")]
+    pub term: u64,
+    /// Cluster time.
+    #[prost(uint64, tag = "4")]
+    pub time_ms: u64,
+    /// The wall time of the majority of stores, in Unix milliseconds.
+    #[prost(uint64, tag = "5")]
+    pub wall_ms: u64,
+    /// See `TimeRange`.
+    #[prost(sint64, tag = "6")]
+    pub clock_offset_ms: i64,
+}
 /// A lock, in the family `lock` under its key.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StoredLock {
@@ -890,6 +928,13 @@ pub struct Request {
     /// For Get and Scan: a replica that does not lead may answer. It asks its leader first, so the answer is as fresh.
     #[prost(bool, tag = "7")]
     pub any_replica: bool,
+    /// For Write, and Commit with `at_least`: the earliest expiry of the values that the transaction relies on; 0 = none. If it cannot
+    /// commit before that time, it is rolled back.
+    #[prost(uint64, tag = "8")]
+    pub commit_before_ms: u64,
+    /// For Run: the clock offset that came with its start.
+    #[prost(sint64, tag = "9")]
+    pub clock_offset_ms: i64,
     #[prost(
         oneof = "request::Command",
         tags = "10, 11, 50, 12, 13, 14, 15, 16, 40, 20, 21, 41, 42, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31"
@@ -1121,7 +1166,7 @@ pub struct Value {
     /// The caller's byte.
     #[prost(uint32, tag = "3")]
     pub meta: u32,
-    /// Unix milliseconds; 0 = never.
+    /// Milliseconds of cluster time; 0 = never.
     #[prost(uint64, tag = "4")]
     pub expires_at: u64,
     #[prost(bool, tag = "5")]
@@ -1304,7 +1349,7 @@ pub mod txn_status {
 pub struct Time {
     #[prost(uint32, tag = "1")]
     pub count: u32,
-    /// Only timestamps above this one.
+    /// Only timestamps above this one. The answer waits until cluster time has reached it.
     #[prost(uint64, tag = "2")]
     pub above: u64,
 }
@@ -1315,6 +1360,9 @@ pub struct TimeRange {
     pub first: u64,
     #[prost(uint32, tag = "2")]
     pub count: u32,
+    /// Wall time minus cluster time, which is the milliseconds of a timestamp. It is 0 until the wall clocks of most stores are set.
+    #[prost(sint64, tag = "3")]
+    pub clock_offset_ms: i64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Ids {
@@ -1394,6 +1442,9 @@ pub struct StoreOverview {
     pub silent_ms: u64,
     #[prost(enumeration = "Sickness", tag = "9")]
     pub sick: i32,
+    /// Its wall clock minus that of the majority of stores; 0 if that is less than a second.
+    #[prost(sint64, tag = "10")]
+    pub clock_skew_ms: i64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RegionOverview {

@@ -17,6 +17,15 @@ use crate::planted::{self, Bug};
 use crate::refusal::{refusal_of, refused};
 use crate::region::covers;
 
+/// What a request says of time, beside its command.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Times {
+    /// Its transaction must commit before this cluster time; 0 = at any.
+    deadline_ms: u64,
+    /// Wall time minus cluster time.
+    clock_offset_ms: i64,
+}
+
 pub(super) fn mutations(list: &[v1::Mutation]) -> std::result::Result<Vec<Mutation<'_>>, &'static str> {
     let one = |m: &'_ v1::Mutation| -> std::result::Result<_, &'static str> {
         let kind = match v1::MutationKind::try_from(m.kind) {
@@ -126,6 +135,8 @@ impl Group {
     pub fn call(&mut self, ticket: Ticket, request: Request, around: &Around<'_>) -> Result<()> {
         self.watch_reign();
         let token = request.time_token;
+        let deadline_ms = if planted::is(Bug::ExpiredKeysAreRenewed) { 0 } else { request.commit_before_ms };
+        let times = Times { deadline_ms, clock_offset_ms: request.clock_offset_ms };
         let command = match self.check(&request, around) {
             Err(why) => {
                 self.replies.push((ticket, Reply::Answer(refused(why))));
@@ -134,7 +145,10 @@ impl Group {
             Ok(()) => request.command,
         };
         let Some(command) = command else { return Ok(()) };
-        self.handed = self.handed.max(timestamp_of(&command));
+        // Users choose the timestamps of reads freely.
+        if !matches!(command, Command::Get(_) | Command::Scan(_) | Command::Changes(_)) {
+            self.handed = self.handed.max(timestamp_of(&command));
+        }
         // A program counts when its rows are known.
         if !matches!(command, Command::Run(_)) {
             self.load.count(&keys_of(&command).collect::<Vec<_>>());
@@ -170,7 +184,7 @@ impl Group {
                 let refusal = self.board.listen(ticket, listen, self.reign.1, around.now.mono_ms);
                 self.replies.extend(refusal.map(|answer| (ticket, Reply::Answer(answer))));
             }
-            command => self.evaluate(ticket, &command, around)?,
+            command => self.evaluate(ticket, &command, times, around)?,
         }
         Ok(())
     }
@@ -243,12 +257,18 @@ impl Group {
         self.rounds.push(ticket, need, Rest::Read(read, version));
     }
 
-    pub(super) fn evaluate(&mut self, ticket: Ticket, command: &Command, around: &Around<'_>) -> Result<()> {
+    pub(super) fn evaluate(
+        &mut self,
+        ticket: Ticket,
+        command: &Command,
+        times: Times,
+        around: &Around<'_>,
+    ) -> Result<()> {
         self.begin();
         let before = self.change.len();
         let answer = match self.control_command(command, around)? {
             Some(answer) => answer,
-            None => self.data_command(command, around)?,
+            None => self.data_command(command, times, around)?,
         };
         if self.change.len() > before {
             self.staged.push((ticket, answer));
@@ -280,14 +300,14 @@ impl Group {
         control.operate(command, around, &mut self.change)
     }
 
-    fn data_command(&mut self, command: &Command, around: &Around<'_>) -> Result<Answer> {
+    fn data_command(&mut self, command: &Command, times: Times, around: &Around<'_>) -> Result<Answer> {
         if let Command::Run(run) = command {
-            return self.run(run, around);
+            return self.run(run, times.clock_offset_ms, around);
         }
         if let Some(why) = self.too_old(command, around)? {
             return Ok(refused(why));
         }
-        self.history.written = Some(around.time_limit);
+        self.history.written = self.history.written.max(Some(around.time_limit));
         let token = self.time_token();
         let index = self.next_index();
         let rows = &mut Evaluation {
@@ -310,11 +330,18 @@ impl Group {
                 self.fresh_token = token;
                 let served = if planted::is(Bug::CommitsBelowReads) { 0 } else { self.served };
                 let blind = write.blind || planted::is(Bug::ConflictsAreIgnored);
-                rules::write(rows, write.start, &list, blind, served).map(|written| {
-                    let is_new = written.commit > self.handed && !planted::is(Bug::NobodyPasses);
-                    let pass = if is_new { written.commit } else { 0 };
-                    Answer::Written(v1::Written { commit: written.commit, pass })
-                })
+                rules::write_before(rows, write.start, &list, blind, (served, times.deadline_ms)).and_then(
+                    |written| {
+                        let Some(rules::Written { commit, .. }) = written else {
+                            return expire(rows, write.start, list[0].key);
+                        };
+                        if !write.blind && list.iter().any(|m| m.kind == MutationKind::Check) {
+                            count_as_read(&mut self.served, commit);
+                        }
+                        let is_new = commit > self.handed && !planted::is(Bug::NobodyPasses);
+                        Ok(Answer::Written(v1::Written { commit, pass: if is_new { commit } else { 0 } }))
+                    },
+                )
             }
             Command::Prewrite(prewrite) => {
                 let list = match mutations(&prewrite.mutations) {
@@ -331,9 +358,14 @@ impl Group {
                 }
                 let (start, primary) = (commit.start, &commit.primary[..]);
                 if commit.at_least {
-                    rules::commit_first(rows, start, primary, &keys, commit.commit)
-                        .map(|at| txn_answer(txn_status::Status::Committed(at)))
+                    let bounds = (commit.commit, times.deadline_ms);
+                    rules::commit_first_before(rows, start, primary, &keys, bounds).and_then(|at| {
+                        let Some(at) = at else { return expire(rows, start, primary) };
+                        count_as_read(&mut self.served, at);
+                        Ok(txn_answer(txn_status::Status::Committed(at)))
+                    })
                 } else {
+                    count_as_read(&mut self.served, commit.commit);
                     rules::commit(rows, start, primary, &keys, commit.commit)
                         .map(|()| Answer::Done(v1::Done {}))
                 }
@@ -362,6 +394,23 @@ impl Group {
         }
         result.or_else(refusal_of)
     }
+}
+
+/// Later writes commit above `commit`. A key that was only checked gets no version that would see to that.
+pub(super) fn count_as_read(served: &mut u64, commit: u64) {
+    if !planted::is(Bug::CommitsAreNoReads) {
+        *served = commit.max(*served);
+    }
+}
+
+/// Rolls back a transaction that has missed its deadline, so that no other copy of its command can commit it.
+fn expire(
+    rows: &mut Evaluation<'_>,
+    start: u64,
+    primary: &[u8],
+) -> std::result::Result<Answer, rules::Refusal<nokv_db::Error>> {
+    rules::rollback(rows, start, &[primary])?;
+    Err(rules::Refusal::RolledBack)
 }
 
 /// Bytes of the values that a commit of these keys writes; not all of them if they are too many.

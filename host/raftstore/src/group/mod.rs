@@ -14,6 +14,7 @@
 //! 3. A leader evaluates and reads nothing before an entry of its own term is applied.
 //! 4. A write commits above all that the region served to readers, under any leader: a new one takes a timestamp first that was
 //!    asked for after it took office.
+//! 5. A commit that checked or read keys of the region counts as a read at its commit timestamp, and a program as one at its start.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -154,7 +155,7 @@ pub struct Group {
     reign: (bool, u64),
     /// A proposal was dropped: nothing is evaluated until all before it is applied.
     barrier: Option<u64>,
-    /// The highest timestamp that was served to a reader.
+    /// The highest timestamp that was served to a reader. It may be one that nobody was given yet.
     served: u64,
     /// The highest timestamp that is known to have been handed out.
     handed: u64,
@@ -356,7 +357,8 @@ impl Group {
 
     /// Callers that wait for an answer.
     fn waiting(&self) -> usize {
-        self.rounds.len() + self.readers.rounds.len() + self.proposed.len() + self.staged.len()
+        let timestamps = self.control.as_ref().map_or(0, |control| control.oracle.waiting());
+        self.rounds.len() + self.readers.rounds.len() + self.proposed.len() + self.staged.len() + timestamps
     }
 
     fn is_crowded(&self) -> bool {
@@ -445,6 +447,23 @@ impl Group {
         self.raft.last_index() + u64::from(!self.change.is_empty())
     }
 
+    /// The term in which it serves commands, if it does.
+    pub(crate) fn serving_term(&mut self) -> Option<u64> {
+        self.watch_reign();
+        self.serves().then_some(self.reign.1)
+    }
+
+    /// The leader of the control region begins its work, with `start.unix_ms` as cluster time.
+    pub(crate) fn take_control(&mut self, data: &dyn Data, start: Now) -> Result<()> {
+        self.control = Some(Control::new(data, start)?);
+        Ok(())
+    }
+
+    /// Cluster time plus the clock offset; `None` unless it works as the leader of the control region.
+    pub(crate) fn expected_wall_ms(&self, now: Now) -> Option<u64> {
+        self.control.as_ref().map(|control| control.oracle.expected_wall_ms(now))
+    }
+
     /// Proposes what was evaluated, and starts a round for those who wait for one.
     ///
     /// # Errors
@@ -452,11 +471,9 @@ impl Group {
     pub fn propose(&mut self, around: &Around<'_>) -> Result<()> {
         self.watch_reign();
         if self.serves() {
-            if self.region().id == control::REGION && self.control.is_none() {
-                self.control = Some(Control::new(around.data, around.now)?);
-            }
             if let Some(control) = &mut self.control {
                 let mut ops = Vec::new();
+                (control.oracle.term, control.oracle.level) = (self.reign.1, around.level);
                 control.renew(around.now, &mut ops);
                 if !ops.is_empty() {
                     self.begin();
@@ -568,6 +585,10 @@ impl Group {
 
     /// The replies that are due, each with its ticket.
     pub fn replies(&mut self, now: Now) -> Vec<(Ticket, Reply)> {
+        for (ticket, count, above) in self.control.iter().flat_map(|c| c.oracle.waiters()).collect::<Vec<_>>()
+        {
+            self.hand_out(ticket, (count, above), now);
+        }
         let readers = self.readers.rounds.ready(self.applied.index);
         if !readers.is_empty() {
             self.readers.ticks = 0;

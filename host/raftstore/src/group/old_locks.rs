@@ -11,6 +11,7 @@ use nokv_percolator::Outcome;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::{CheckTxn, Commit, OldLock, Rollback, Verdict};
 
+use super::call::Times;
 use super::{Around, Group, NOBODY};
 use crate::planted::{self, Bug};
 use crate::region::{covers, upper};
@@ -32,7 +33,7 @@ impl Group {
             None => {
                 let (primary, now) = (lock.primary.clone(), self.state.readable_from);
                 let check = CheckTxn { primary, start: lock.start, now, ..CheckTxn::default() };
-                return self.evaluate(NOBODY, &Command::CheckTxn(check), around);
+                return self.evaluate(NOBODY, &Command::CheckTxn(check), Times::default(), around);
             }
         };
         self.history.verdicts.push(Verdict { lock: Some(lock.clone()), commit });
@@ -52,7 +53,7 @@ impl Group {
                         Command::Commit(Commit { start, primary, keys: vec![key], commit, at_least: false })
                     }
                 };
-                self.evaluate(NOBODY, &command, around)?;
+                self.evaluate(NOBODY, &command, Times::default(), around)?;
             }
         }
         self.history.locks.extend(page.next.map(|next| OldLock { key: next.into(), ..lock }));

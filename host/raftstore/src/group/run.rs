@@ -8,6 +8,8 @@
 //! 3. A program without writes is a read: its answer waits for a confirmed leader.
 //! 4. Programs never conflict, so they could starve transactions. After a conflict they leave the key alone for a moment.
 //! 5. A lock or full disks stop only the command that meets them: see [`Obstacle`].
+//! 6. A writing program judges expiry at a timestamp above all that readers were served, and commits before the next value that
+//!    it saw expires. Its reply is shown only when cluster time has reached that timestamp.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,9 +21,10 @@ use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{Mutation, MutationKind, Ran, Run};
 
-use super::call::mutations;
+use self::rows::Used;
+use super::call::{count_as_read, mutations};
 use super::evaluate::Evaluation;
-use super::{Around, Group};
+use super::{Around, Group, control};
 use crate::refusal::{refusal_of, refused};
 
 mod applied;
@@ -98,7 +101,7 @@ impl<R: Rows<Error = nokv_db::Error>> Rows for Admitted<'_, R> {
 
 impl Group {
     /// Evaluates a program into the entry of this turn.
-    pub(super) fn run(&mut self, run: &Run, around: &Around<'_>) -> Result<Answer> {
+    pub(super) fn run(&mut self, run: &Run, clock_offset_ms: i64, around: &Around<'_>) -> Result<Answer> {
         if let Some(answer) = self.earlier_answer(run, around)? {
             return Ok(answer);
         }
@@ -111,13 +114,16 @@ impl Group {
         let declined = || Ok(refused(Why::Invalid("this store does not run this program".to_owned())));
         let Some(evaluator) = around.evaluator.filter(|_| around.level >= LEVEL) else { return declined() };
         let is_full = self.is_full(around);
+        // The timestamp behind the newest start is left for the commit of its command.
+        count_as_read(&mut self.served, self.handed.saturating_sub(1));
+        let at = if run.writes { self.served.max(self.handed) } else { self.handed };
         // The evaluator owns its rows while it runs, so the overlay is lent to them.
         let overlay = Arc::new(std::mem::take(&mut self.overlay));
         let rows = ProgramRows::new(
             around.data.applied(),
             overlay.clone(),
             self.region(),
-            unix_ms(self.handed),
+            (unix_ms(at), clock_offset_ms),
             is_full,
         );
         let ran = evaluator.run(&run.program, run.start, rows).map(|(rows, reply)| (rows.finish(), reply));
@@ -130,9 +136,10 @@ impl Group {
             return declined();
         }
         if used.writes.is_empty() && !(run.writes && run.repeated) {
-            return Ok(self.ran(reply, used.newest));
+            let is_ahead = unix_ms(at) > unix_ms(self.handed);
+            return Ok(self.ran(reply, used.newest.max(if is_ahead { at } else { 0 })));
         }
-        self.commit_program(run, used.writes, used.newest, reply, around)
+        self.commit_program(run, used, reply, around)
     }
 
     /// The answer of a program that has an outcome.
@@ -153,8 +160,7 @@ impl Group {
     fn commit_program(
         &mut self,
         run: &Run,
-        mut writes: Vec<Mutation>,
-        newest: u64,
+        Used { mut writes, newest, deadline_ms, .. }: Used,
         reply: Bytes,
         around: &Around<'_>,
     ) -> Result<Answer> {
@@ -170,16 +176,33 @@ impl Group {
         if !has_waited && self.contended.holds_up(&writes, rows, around.now.mono_ms)? {
             return Ok(refused(Why::Busy(2)));
         }
-        self.history.written = Some(around.time_limit);
+        self.history.written = self.history.written.max(Some(around.time_limit));
         // The first key of a write gets the outcome.
         writes.insert(
             0,
             Mutation { kind: MutationKind::Check.into(), key: run.key.clone(), ..Mutation::default() },
         );
         let written = mutations(&writes).map_err(rules::Refusal::Invalid).and_then(|list| {
-            rules::write(&mut Admitted(rows), run.start, &list, true, self.served.max(newest))
+            rules::write_before(
+                &mut Admitted(rows),
+                run.start,
+                &list,
+                true,
+                (self.served.max(newest), deadline_ms),
+            )
         });
-        written.map(|written| self.ran(reply, written.commit)).or_else(refusal_of)
+        match written {
+            Ok(Some(written)) => {
+                count_as_read(&mut self.served, written.commit);
+                Ok(self.ran(reply, written.commit))
+            }
+            // A value expires between its time and its commit. The next try finds that value expired.
+            Ok(None) => {
+                self.served = self.served.max(deadline_ms << control::COUNTER_BITS);
+                Ok(refused(Why::Busy(0)))
+            }
+            Err(refusal) => refusal_of(refusal),
+        }
     }
 
     /// The answer for a reply that shows versions up to `newest`.

@@ -19,6 +19,7 @@ pub(super) fn check(batch: &RaftBatch) -> Result<(), &'static str> {
     let parts = [
         (batch.from.as_ref().is_some_and(is_store), "the sender makes no sense"),
         (batch.time_limit <= NUMBER_MAX && batch.unix_ms <= AMOUNT_MAX, "the time makes no sense"),
+        (batch.clock.is_none_or(|clock| clock.time_ms <= AMOUNT_MAX), "the cluster time makes no sense"),
         (batch.messages.iter().all(is_message), "a message makes no sense"),
         (batch.orders.iter().all(is_order), "an order makes no sense"),
         (batch.beat.iter().all(is_beat), "the beat makes no sense"),

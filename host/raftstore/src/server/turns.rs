@@ -29,7 +29,7 @@ struct Turns<V: Vfs, I: MemIndex> {
     links: Links,
     /// Held while the space of a removed replica is freed.
     reclaiming: Arc<Mutex<()>>,
-    since: Instant,
+    since: Duration,
     /// Callers, and until when they wait.
     waiting: BTreeMap<Ticket, (Instant, ReplyTo, Rooms)>,
     /// Commands whose callers have given up, and until when they keep their room.
@@ -44,6 +44,19 @@ const LATE_ROOM: Duration = Duration::from_secs(2);
 /// How long the last answers have to leave.
 const LAST_WORDS: Duration = Duration::from_millis(100);
 
+/// A monotonic clock that goes on while the machine is suspended: keys expire meanwhile.
+#[cfg(target_os = "linux")]
+fn uptime() -> Duration {
+    Duration::try_from(rustix::time::clock_gettime(rustix::time::ClockId::Boottime)).unwrap_or_default()
+}
+
+/// A monotonic clock.
+#[cfg(not(target_os = "linux"))]
+fn uptime() -> Duration {
+    static START: std::sync::OnceLock<Instant> = std::sync::OnceLock::new();
+    START.get_or_init(Instant::now).elapsed()
+}
+
 /// Runs the store until it is told to stop, or meets an error.
 pub(super) async fn run<V: Vfs, I: MemIndex>(
     store: Store<V, I>,
@@ -57,7 +70,7 @@ pub(super) async fn run<V: Vfs, I: MemIndex>(
         inputs,
         links,
         reclaiming: Arc::default(),
-        since: Instant::now(),
+        since: uptime(),
         waiting: BTreeMap::new(),
         late: BTreeMap::new(),
         last: 0,
@@ -74,7 +87,10 @@ pub(super) async fn run<V: Vfs, I: MemIndex>(
 impl<V: Vfs, I: MemIndex> Turns<V, I> {
     fn now(&self) -> Now {
         let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Now { mono_ms: self.since.elapsed().as_millis() as u64, unix_ms: unix.as_millis() as u64 }
+        Now {
+            mono_ms: uptime().saturating_sub(self.since).as_millis() as u64,
+            unix_ms: unix.as_millis() as u64,
+        }
     }
 
     async fn run(&mut self, receiver: &mut UnboundedReceiver<Input>, tick: Duration) -> Result<()> {
@@ -109,6 +125,7 @@ impl<V: Vfs, I: MemIndex> Turns<V, I> {
                 inputs += 1;
                 next = if inputs < INPUTS_MAX { receiver.try_recv().ok() } else { None };
             }
+            let now = self.now();
             self.store.work(now, &mut out)?;
             self.give_out(now, out);
             if self.store.has_to_persist() {
@@ -146,7 +163,8 @@ impl<V: Vfs, I: MemIndex> Turns<V, I> {
     fn take(&mut self, now: Now, input: Input, out: &mut Outbox<V, I>) -> Result<bool> {
         match input {
             Input::Stop => return Ok(false),
-            Input::Event(event, _room) => self.store.step(now, event, out)?,
+            // It may have arrived after the turn began.
+            Input::Event(event, _room) => self.store.step(self.now(), event, out)?,
             Input::Call { to, deadline, .. } if deadline <= Instant::now() => {
                 to.send(Reply::Answer(refused(Why::Deadline(true))));
             }

@@ -12,7 +12,7 @@
 //!    flushed before anyone relies on them.
 //! 2. A vote or an entry is durable before anyone hears of it.
 //! 3. An error of a step is the end: the driver drops the store, and a later open recovers it. A full disk is none.
-//! 4. The time of the cluster is the middle one of the wall clocks that a store hears of: one alone moves nothing.
+//! 4. A Raft batch is stepped with a `now` that was read after it arrived: estimates of cluster time rest on that.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,6 +26,7 @@ use nokv_proto::v1::{
     StoreIdentity, StoreInfo,
 };
 
+use self::clock::Clock;
 use self::health::Health;
 use self::idle::Sleeper;
 use self::marks::Marks;
@@ -42,7 +43,7 @@ macro_rules! around {
     ($store:ident, $now:expr) => {
         $crate::group::Around {
             now: $now,
-            time_limit: $store.time_limit,
+            time_limit: $store.clock.timestamp_bound($now.mono_ms, $store.level).min($store.time_limit),
             level: $store.level,
             full: &$store.health.full,
             heard: &$store.clocks,
@@ -54,6 +55,7 @@ macro_rules! around {
 }
 
 mod beat;
+mod clock;
 mod counts;
 mod cut;
 mod health;
@@ -197,6 +199,7 @@ pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     /// The disks of other stores, and their clocks: when they were heard of, and what they said.
     disks: BTreeMap<u64, u64>,
     clocks: BTreeMap<u64, Now>,
+    clock: Clock,
     marks: Marks,
     /// Groups whose clock runs, with the tick of their last work; the others; and those of them that are about to wake.
     running: BTreeMap<u64, u64>,
@@ -296,6 +299,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             messages,
             time_limit: self.time_limit,
             unix_ms: now.unix_ms,
+            clock: self.clock.reading(now.mono_ms),
             level: self.level,
             beat: None,
             orders: Vec::new(),
@@ -361,12 +365,12 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     ) -> Result<()> {
         let region = request.region;
         let is_here = self.wake_all(region);
+        let around = around!(self, now);
         let Some(group) = self.groups.get_mut(&region).filter(|group| is_here && group.region().version > 0)
         else {
             out.replies.push((ticket, Reply::Answer(refused(Why::UnknownRegion(region)))));
             return Ok(());
         };
-        let around = around!(self, now);
         group.call(ticket, request, &around)
     }
 

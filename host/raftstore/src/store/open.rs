@@ -160,6 +160,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             identity,
             disks: disks.iter().map(|known| (known.store, known.disk)).collect(),
             clocks: BTreeMap::new(),
+            clock: Default::default(),
             marks: Marks::new(options.id, options.seed, marks),
             unused_files: Vec::new(),
             groups: BTreeMap::new(),

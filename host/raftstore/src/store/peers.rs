@@ -23,9 +23,6 @@ use crate::planted::{self, Bug};
 use crate::region::overlap;
 use crate::{rows, snapshot};
 
-/// A clock that was not heard of for so long says nothing.
-const CLOCK_MS: u64 = 10_000;
-
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     pub(super) fn receive(&mut self, now: Now, batch: RaftBatch, out: &mut Outbox<V, I>) -> Result<()> {
         if batch.cluster == 0 {
@@ -80,6 +77,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 return Ok(());
             }
             self.clocks.insert(from.id, Now { mono_ms: now.mono_ms, unix_ms: batch.unix_ms });
+            if let Some(reading) = batch.clock {
+                self.clock.hear(now.mono_ms, reading);
+            }
             if let Some(beat) = batch.beat {
                 for other in beat.stores.iter().filter(|other| other.id != self.options.id && other.id != 0) {
                     self.addresses.entry(other.id).or_insert_with(|| other.address.clone());
@@ -195,16 +195,6 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
         self.disks.insert(store, disk);
         Ok(true)
-    }
-
-    /// The time that most stores agree on: the lower middle one of all clocks that were heard of lately.
-    pub(super) fn agreed(&self, now: Now) -> Now {
-        let since = |heard: &Now| now.mono_ms.saturating_sub(heard.mono_ms);
-        let others = self.clocks.values().filter(|heard| since(heard) < CLOCK_MS);
-        let mut clocks: Vec<u64> = others.map(|heard| heard.unix_ms.saturating_add(since(heard))).collect();
-        clocks.push(now.unix_ms);
-        clocks.sort_unstable();
-        Now { unix_ms: clocks[(clocks.len() - 1) / 2], ..now }
     }
 
     /// Writes down whose disk this is, together with `batch`.

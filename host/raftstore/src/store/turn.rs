@@ -23,11 +23,11 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// # Errors
     /// The store cannot go on.
     pub fn work(&mut self, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
-        let now = self.agreed(now);
         for region in std::mem::take(&mut self.awake) {
             if self.installing.contains_key(&region) || self.storing.contains(&region) {
                 continue;
             }
+            let now = if region == control::REGION { self.keep_time(now)? } else { now };
             let Some(group) = self.groups.get_mut(&region) else { continue };
             group.propose(&around!(self, now))?;
             group.ask_leader(|| {
@@ -194,6 +194,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
             self.offer_snapshot(region)?;
         }
+        out.replies.iter_mut().for_each(|(_, reply)| self.report_skews(now, reply));
         Ok(())
     }
 

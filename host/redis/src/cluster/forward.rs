@@ -130,6 +130,7 @@ impl Server {
     ) -> (usize, bool) {
         self.state.counters.at_leaders += report.as_ref().map_or(0, |report| report.replies.len() as u64);
         let report = report.unwrap_or_else(|error| {
+            self.close_if_unknown(client, &error.clone().into());
             let mut report = Report::default();
             commands.iter().for_each(|_| report.fail_next(error.clone()));
             report

@@ -138,7 +138,8 @@ fn restore(call: &mut Call<'_>) -> Answer<Reply> {
     // All of it is looked at before anything changes.
     let kind = rdb::check(body, check_name)?;
     let now = call.keys.now();
-    let expires_at = if time == 0 || options.is_absolute { time } else { time.saturating_add(now) };
+    let expires_at =
+        if time == 0 || options.is_absolute { call.keys.store_time(time) } else { time.saturating_add(now) };
     let was_there = call.keys.remove(&slot)?;
     if expires_at != 0 && expires_at <= now {
         if was_there {

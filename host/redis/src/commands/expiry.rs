@@ -150,6 +150,7 @@ fn set(call: &mut Call<'_>, unit_ms: i64, is_relative: bool) -> Answer<Reply> {
         .checked_mul(unit_ms)
         .and_then(|at| at.checked_add(base))
         .ok_or_else(|| Fail::text(format!("ERR invalid expire time in '{}' command", call.command.name)))?;
+    let at = if is_relative { at } else { at.saturating_sub(call.keys.txn().backend().clock_offset_ms()) };
     let slot = call.keys.slot(call.db, key)?;
     if slot.found.is_none() || !condition.holds(slot.expires_at(), at) {
         return Ok(Reply::Int(0));
@@ -182,7 +183,9 @@ fn tell(call: &mut Call<'_>, of: fn(u64, u64) -> u64) -> Answer<Reply> {
     Ok(match call.read(call.args[1])? {
         None => Reply::Int(-2),
         Some(found) if found.expires_at == 0 => Reply::Int(-1),
-        Some(found) => Reply::count(of(found.expires_at, call.wall_ms())),
+        Some(found) => {
+            Reply::count(of(call.keys.wall_time(found.expires_at), call.keys.wall_time(call.wall_ms())))
+        }
     })
 }
 

@@ -39,7 +39,7 @@ pub(super) fn server(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("process_supervised:{supervised}"));
     line(out, format_args!("run_id:{}", state.run_id));
     line(out, format_args!("tcp_port:{}", state.tcp_port));
-    line(out, format_args!("server_time_usec:{}", call.keys.now() * 1000));
+    line(out, format_args!("server_time_usec:{}", call.keys.wall_time(call.keys.now()) * 1000));
     line(out, format_args!("uptime_in_seconds:{uptime}"));
     line(out, format_args!("uptime_in_days:{}", uptime / 86_400));
     // The server looks at its clients and keys so often, whatever `hz` says.

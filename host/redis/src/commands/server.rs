@@ -166,8 +166,9 @@ pub const COMMANDS: &[Command] = &[
     },
 ];
 
-fn time(_: &mut Call<'_>) -> Answer<Reply> {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+fn time(call: &mut Call<'_>) -> Answer<Reply> {
+    let of_store = call.keys.txn().backend().wall_us().map(std::time::Duration::from_micros);
+    let since = of_store.unwrap_or_else(|| SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
     Ok(Reply::Array(vec![
         Reply::bulk(since.as_secs().to_string()),
         Reply::bulk(since.subsec_micros().to_string()),
@@ -176,7 +177,8 @@ fn time(_: &mut Call<'_>) -> Answer<Reply> {
 
 fn lastsave(call: &mut Call<'_>) -> Answer<Reply> {
     let saved = call.state.saver.at_unix;
-    let started = (call.keys.now() / 1000).saturating_sub(call.state.started.elapsed().as_secs());
+    let started =
+        (call.keys.wall_time(call.keys.now()) / 1000).saturating_sub(call.state.started.elapsed().as_secs());
     Ok(Reply::count(if saved == 0 { started } else { saved }))
 }
 

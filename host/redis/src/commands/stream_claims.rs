@@ -63,7 +63,7 @@ struct Options {
 
 impl Options {
     /// `last` is the latest time that is taken as it is.
-    fn read(mut args: &[&[u8]], now: u64, last: u64) -> Answer<Self> {
+    fn read(mut args: &[&[u8]], (now, offset_ms): (u64, i64), last: u64) -> Answer<Self> {
         let mut of = Self::default();
         // What lies ahead, or before all time, is now.
         let time = |ms: i64| u64::try_from(ms).ok().filter(|ms| *ms <= last);
@@ -79,7 +79,9 @@ impl Options {
                 of.delivered = i64::try_from(now).ok().and_then(|now| now.checked_sub(idle)).and_then(time);
                 rest
             } else if let Some((ms, rest)) = option(args, "time") {
-                of.delivered = time(number(ms, "ERR Invalid TIME option argument for XCLAIM")?);
+                of.delivered = time(
+                    number(ms, "ERR Invalid TIME option argument for XCLAIM")?.saturating_sub(offset_ms),
+                );
                 rest
             } else if let Some((count, rest)) = option(args, "retrycount") {
                 let count = number(count, "ERR Invalid RETRYCOUNT option argument for XCLAIM")?;
@@ -106,7 +108,8 @@ fn xclaim(call: &mut Call<'_>) -> Answer<Reply> {
     let now = call.wall_ms();
     // A master says it by its own clock.
     let last = if call.client.borrow().is_master { u64::MAX } else { now };
-    let options = Options::read(&args[5 + wanted.len()..], now, last)?;
+    let offset_ms = call.keys.txn().backend().clock_offset_ms();
+    let options = Options::read(&args[5 + wanted.len()..], (now, offset_ms), last)?;
     super::args::check_name(args[3])?;
     group.row.last = group.row.last.max(options.last);
     let mut consumer = consumer_of(call, &of, &mut group, args[3])?;

@@ -147,7 +147,7 @@ fn whole_group(call: &mut Call<'_>, of: &Collection<'_>, group: Group, count: u6
         pending.push(Reply::Array(vec![
             ids::shown(entry.id),
             Reply::Bulk(entry.consumer),
-            Reply::count(entry.delivered),
+            Reply::count(call.keys.wall_time(entry.delivered)),
             Reply::count(entry.deliveries),
         ]));
     }
@@ -159,14 +159,18 @@ fn whole_group(call: &mut Call<'_>, of: &Collection<'_>, group: Group, count: u6
             && let Some(id) = walk.next_id()?
         {
             if let Some(entry) = groups::pending(call.keys, of, &group, id)? {
-                let times = [Reply::count(entry.delivered), Reply::count(entry.deliveries)];
+                let times =
+                    [Reply::count(call.keys.wall_time(entry.delivered)), Reply::count(entry.deliveries)];
                 owned.push(Reply::Array([ids::shown(id)].into_iter().chain(times).collect()));
             }
         }
         consumers.push(Reply::Map(vec![
             (Reply::Text("name"), Reply::Bulk(consumer.name)),
-            (Reply::Text("seen-time"), Reply::count(consumer.row.seen)),
-            (Reply::Text("active-time"), consumer.row.active.map_or(Reply::Int(-1), Reply::count)),
+            (Reply::Text("seen-time"), Reply::count(call.keys.wall_time(consumer.row.seen))),
+            (
+                Reply::Text("active-time"),
+                consumer.row.active.map_or(Reply::Int(-1), |at| Reply::count(call.keys.wall_time(at))),
+            ),
             (Reply::Text("pel-count"), Reply::count(consumer.row.pending)),
             (Reply::Text("pending"), Reply::Array(owned)),
         ]));

@@ -200,7 +200,7 @@ fn xadd(call: &mut Call<'_>) -> Answer<Reply> {
         None if options.must_exist => return Ok(Reply::Nil),
         None => call.keys.new_collection(call.db, key, Kind::Stream),
     };
-    let id = next_id(asked, of.stream.last, call.keys.now())?;
+    let id = next_id(asked, of.stream.last, call.keys.wall_time(call.keys.now()))?;
     stream::add(call.keys, &mut of, id, fields);
     let trimmed = match trim {
         Some(trim) => stream::trim(call.keys, &mut of, trim)?,

@@ -194,6 +194,12 @@ pub fn expiry(arg: &[u8], unit_ms: i64, is_relative: bool, now: u64, command: &s
     at.and_then(|at| u64::try_from(at).ok()).ok_or_else(wrong)
 }
 
+/// The time of an option of SET or GETEX, by the store's clock.
+fn deadline(call: &Call<'_>, (time, unit_ms, is_relative): (&[u8], i64, bool), command: &str) -> Answer<u64> {
+    let at = expiry(time, unit_ms, is_relative, call.keys.now(), command)?;
+    Ok(if is_relative { at } else { call.keys.store_time(at) })
+}
+
 /// Options of SET and GETEX.
 #[derive(Default)]
 struct Options<'a> {
@@ -243,9 +249,7 @@ impl<'a> Options<'a> {
 fn set(call: &mut Call<'_>) -> Answer<Reply> {
     let (key, value) = (call.args[1], call.args[2]);
     let options = Options::parse(&call.args[3..], true)?;
-    let now = call.keys.now();
-    let at =
-        options.expiry.map(|(time, unit, relative)| expiry(time, unit, relative, now, "set")).transpose()?;
+    let at = options.expiry.map(|option| deadline(call, option, "set")).transpose()?;
     let slot = call.keys.slot(call.db, key)?;
     let mut old = Reply::Nil;
     if options.get {
@@ -339,8 +343,8 @@ fn getex(call: &mut Call<'_>) -> Answer<Reply> {
     }
     let now = call.keys.now();
     match options.expiry {
-        Some((time, unit, relative)) => {
-            let at = expiry(time, unit, relative, now, "getex")?;
+        Some(option) => {
+            let at = deadline(call, option, "getex")?;
             if at <= now {
                 call.keys.remove(&slot)?;
                 call.event(Class::GENERIC, "del", key);

@@ -141,6 +141,7 @@ impl Loader<'_> {
         };
         let at = reader.offset();
         let keys = &mut *self.keys;
+        let expires_at = keys.store_time(key.expires_at);
         let slot = keys.slot(key.db, &key.name)?;
         if slot.found.is_some() {
             keys.remove(&slot)?;
@@ -148,7 +149,7 @@ impl Loader<'_> {
         if kind == Kind::String {
             let mut slot = Some(keys.slot(key.db, &key.name)?);
             rules::value(reader, key, &mut |element| match (element, slot.take()) {
-                (Element::Single(value), Some(slot)) => keys.put(slot, value.to_vec(), key.expires_at),
+                (Element::Single(value), Some(slot)) => keys.put(slot, value.to_vec(), expires_at),
                 _ => Ok(()),
             })?;
             self.pending += 1;
@@ -156,7 +157,7 @@ impl Loader<'_> {
         }
         let mut filling = Filling::new(keys, key.db, &key.name, kind);
         let count = rules::value(reader, key, &mut |element| filling.add(keys, element))?;
-        filling.finish(keys, key.expires_at)?;
+        filling.finish(keys, expires_at)?;
         if !matches!(kind, Kind::List | Kind::Stream) && count > NAMES_MAX && stored(keys, key)? != count {
             let slot = keys.slot(key.db, &key.name)?;
             keys.remove(&slot)?;

@@ -66,6 +66,7 @@ impl Server {
     pub(super) fn failed(&mut self, client: &ClientRef, fail: &Fail) -> Reply {
         let line = fail.line().into_owned();
         self.state.note_error(&line);
+        self.close_if_unknown(client, fail);
         // A command that could not be queued breaks its transaction.
         if let Some(queue) = &mut client.borrow_mut().queue
             && !matches!(fail, Fail::Said(text) if text.starts_with("ERR MULTI") || text.starts_with("ERR WATCH"))
@@ -73,6 +74,14 @@ impl Server {
             queue.is_broken = true;
         }
         Reply::Error(line.into())
+    }
+
+    /// On a cluster, a write whose outcome is unknown may still commit. It would land on top of the client's next write, so the
+    /// connection ends with the error.
+    pub(crate) fn close_if_unknown(&self, client: &ClientRef, fail: &Fail) {
+        if self.state.others.is_some() && matches!(fail, Fail::Store(nokv_core::Error::OutcomeUnknown(_))) {
+            client.borrow_mut().end(Close::AfterReplies);
+        }
     }
 
     /// Runs it, or queues it.

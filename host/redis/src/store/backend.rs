@@ -160,8 +160,23 @@ pub trait Backend: Send + Sync {
         true
     }
 
-    /// The time in Unix milliseconds, if it has a clock of its own. Right after [`Backend::begin`] it is that of the snapshot.
+    /// The time in milliseconds, if it has a clock of its own. Expiries are stored by that clock.
     fn unix_ms(&self) -> Option<u64> {
+        None
+    }
+
+    /// The time at the last [`Backend::begin`]. Its transaction judges expiry by exactly this time.
+    fn snapshot_ms(&self) -> Option<u64> {
+        self.unix_ms()
+    }
+
+    /// Wall time minus the time of its own clock.
+    fn clock_offset_ms(&self) -> i64 {
+        0
+    }
+
+    /// Wall time in Unix microseconds, if this machine's clock is not to be used.
+    fn wall_us(&self) -> Option<u64> {
         None
     }
 

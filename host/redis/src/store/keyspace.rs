@@ -40,6 +40,10 @@ pub(in crate::store) use held::{Elements, state_of, weight_of_head};
 /// Elements that are deleted one by one when their collection goes; more are a range.
 const SINGLE_DELETES_MAX: usize = 32;
 
+fn shifted(ms: u64, by_ms: i64) -> u64 {
+    if ms == 0 { 0 } else { ms.saturating_add_signed(by_ms).max(1) }
+}
+
 /// The keys of all databases, and the transaction on them that is under way.
 pub struct Keyspace {
     txn: Txn,
@@ -147,9 +151,19 @@ impl Keyspace {
         }
     }
 
-    /// The time of this transaction, in Unix milliseconds.
+    /// The time of this transaction, in milliseconds of the store's clock. That is Unix time, but for the offset of a cluster.
     pub const fn now(&self) -> u64 {
         self.now
+    }
+
+    /// A Unix time that a client gave, by the store's clock. 0 stays 0, and no other time becomes 0.
+    pub(crate) fn store_time(&self, unix_ms: u64) -> u64 {
+        shifted(unix_ms, self.txn.backend().clock_offset_ms().saturating_neg())
+    }
+
+    /// The Unix time of a time of the store's clock, to show it to a client.
+    pub(crate) fn wall_time(&self, store_ms: u64) -> u64 {
+        shifted(store_ms, self.txn.backend().clock_offset_ms())
     }
 
     /// The transaction.
@@ -234,7 +248,7 @@ impl Keyspace {
         let _ = self.builds.sweep(self.txn.backend().as_ref());
         self.ranks.begin();
         self.txn.begin();
-        self.now = self.txn.backend().unix_ms().unwrap_or(now);
+        self.now = self.txn.backend().snapshot_ms().unwrap_or(now);
         // Nothing was written under a number that is none.
         let _ = self.numbers.check();
     }

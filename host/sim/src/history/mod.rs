@@ -2,6 +2,7 @@
 //!
 //! Who may call it: tests. Times are any numbers from one clock. Operations that share a moment overlap.
 
+pub(crate) mod leases;
 pub mod lists;
 mod register;
 

@@ -12,6 +12,7 @@ use crate::dice::Dice;
 
 mod accounts;
 mod keys;
+mod leases;
 mod lists;
 mod operator;
 
@@ -88,6 +89,8 @@ impl Client {
             Part::Lists => self.use_lists().await,
             Part::Programs => self.append_at_leader().await,
             Part::Timestamps => self.take_timestamps().await,
+            Part::Leases if writes => self.take_lock().await,
+            Part::Leases => self.watch_lock().await,
             _ if writes => self.write_key().await,
             _ => self.read_any_key().await,
         }
@@ -122,6 +125,7 @@ impl Client {
     pub async fn read_all(mut self) -> Result<()> {
         self.read_keys().await?;
         self.read_lists().await?;
+        self.read_locks().await?;
         self.add_up().await?;
         self.count_transfers().await
     }

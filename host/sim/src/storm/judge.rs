@@ -8,6 +8,9 @@ use crate::replicas;
 /// After so long, all is tidy. An operator may have left a store that gives everything away.
 const TIDY_MS: u64 = 120_000;
 
+/// Absolute times are right so long after the wall clocks agree.
+const CORRECTION_MS: u64 = 10_000;
+
 impl Storm {
     /// What stores and clients have noticed by themselves.
     pub(super) fn check(&self) -> Result<(), Wrong> {
@@ -49,7 +52,29 @@ impl Storm {
         })?;
         self.compare()?;
         self.in_time(Client::read_all)?;
-        self.judge_histories()
+        self.judge_histories()?;
+        self.judge_time()
+    }
+
+    /// Expiry and absolute times, against true time. Older builds make no promise about either.
+    fn judge_time(&mut self) -> Result<(), Wrong> {
+        let keeps_time = !self.plan.has(Part::OldBuilds);
+        for lease in self.notes.seen().leases.values() {
+            lease.check_no_return()?;
+            if keeps_time {
+                lease.check_durations(self.clients.world.outages())?;
+            }
+        }
+        if !keeps_time || !self.plan.has(Part::ClockStep) {
+            return Ok(());
+        }
+        self.clients.run(CORRECTION_MS);
+        let before = self.clients.world.wall_ms();
+        let wall = self.in_time(Client::wall_ms)?;
+        if wall + 1_000 < before || wall > self.clients.world.wall_ms() + 1_000 {
+            return Err(("absolute times are wrong", format!("{wall} while all clocks show {before}")));
+        }
+        Ok(())
     }
 
     fn upgrade_all(&mut self) {

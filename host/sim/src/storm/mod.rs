@@ -5,6 +5,7 @@
 //! | each key is linearizable | histories of reads and writes of unique values |
 //! | strict snapshot isolation | the dependencies between appends to lists; the sum of all accounts |
 //! | nothing acknowledged is lost, nothing is done twice | everything is read at the end; each transfer is counted |
+//! | locks hold and keys expire on time | what clients saw, against true time |
 //! | a feed gives every change, in order | against the writes that were acknowledged |
 //! | replicas are equal at an equal index | their rows, during the storm and after it |
 //! | no lock, outcome, row, replica or snapshot file stays behind | the disks, once all is quiet |

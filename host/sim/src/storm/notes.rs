@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use nokv_client::Bytes;
 
 use super::{Tally, Wrong};
-use crate::history::{Op, lists};
+use crate::history::{Op, leases, lists};
 
 #[derive(Default)]
 pub(super) struct Seen {
@@ -14,6 +14,7 @@ pub(super) struct Seen {
     pub answered: u64,
     pub keys: BTreeMap<u64, Vec<Op>>,
     pub lists: Vec<lists::Txn>,
+    pub leases: BTreeMap<u64, leases::Lease>,
     /// Transfers of each client: acknowledged, and with unknown outcome.
     pub transfers: BTreeMap<u64, (u64, u64)>,
     /// The highest timestamp that was handed out.

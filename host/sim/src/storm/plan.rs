@@ -27,6 +27,8 @@ parts! {
         Programs,
         /// Requests for timestamps.
         Timestamps,
+        /// Locks with a time to live.
+        Leases,
     }
     ORDERS {
         /// An operator cuts regions,
@@ -71,6 +73,8 @@ parts! {
         OlderDisk,
         /// Its disk is full, or nearly.
         FullDisk,
+        /// All wall clocks are set forward or back, by seconds or by an hour, and stay so.
+        ClockStep,
     }
     CIRCUMSTANCES {
         /// Messages between stores are lost.

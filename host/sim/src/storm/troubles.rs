@@ -25,7 +25,7 @@ enum Kind {
 const fn kind_of(part: Part) -> Kind {
     match part {
         Part::OneWayCut | Part::Partition | Part::Bridge => Kind::Network,
-        Part::ClockJump => Kind::Clock,
+        Part::ClockJump | Part::ClockStep => Kind::Clock,
         Part::SlowDisk | Part::HungDisk | Part::StalledDisk | Part::FullDisk => Kind::Disk,
         _ => Kind::Process,
     }
@@ -125,6 +125,10 @@ impl<'a> Troubles<'a> {
                 world.skew(store, if dice.chance(500) { YEAR_MS } else { -YEAR_MS })
             }
             Part::ClockJump => world.skew(store, dice.below(8_000) as i64 - 4_000),
+            Part::ClockStep => {
+                let ms = if dice.chance(500) { 3_600_000 } else { dice.below(10_000) as i64 };
+                world.step_clocks(if dice.chance(500) { ms } else { -ms });
+            }
             Part::SlowDisk => world.set_disk(store, Disk::Slow(20 + dice.below(300))),
             Part::HungDisk => world.set_disk(store, Disk::Slow(1_000 + dice.below(5_000))),
             Part::StalledDisk => world.set_disk(store, Disk::Stalled),
@@ -142,6 +146,7 @@ impl<'a> Troubles<'a> {
             (Part::OlderDisk, store) => world.return_disk(store),
             (Part::Pause, store) => world.go_on(store),
             (Part::ClockJump, store) => world.skew(store, 0),
+            (Part::ClockStep, _) => {}
             (part, store) if kind_of(part) == Kind::Disk => world.set_disk(store, Disk::Well),
             (_, store) => {
                 world.upgrade(store);

@@ -18,6 +18,7 @@ use crate::faults::Faults;
 use crate::node::{Node, address};
 
 mod accidents;
+mod clocks;
 mod network;
 mod turns;
 
@@ -188,6 +189,7 @@ pub struct World {
     regions: BTreeMap<u64, Region>,
     /// The last delicate thing that a store has begun, and the store.
     stage: Option<(&'static str, u64)>,
+    control: clocks::ControlWatch,
 }
 
 impl World {
@@ -229,6 +231,7 @@ impl World {
             counts: Counts::default(),
             regions: BTreeMap::new(),
             stage: None,
+            control: Default::default(),
             options,
         };
         for id in 1..=world.options.stores {
@@ -371,6 +374,7 @@ impl World {
 
     /// The next event, unless it is later than `end`. Gives false if it was.
     pub fn step(&mut self, end: u64) -> bool {
+        self.watch_full_stop();
         let Some(mut entry) = self.due.first_entry().filter(|entry| *entry.key() <= end) else {
             self.time = end;
             return false;

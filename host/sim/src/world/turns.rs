@@ -3,6 +3,7 @@
 use nokv_db::Result;
 use nokv_proto::Bytes;
 use nokv_proto::v1::RaftBatch;
+use nokv_raftstore::group::control;
 use nokv_raftstore::read;
 use nokv_raftstore::snapshot::Receive;
 use nokv_raftstore::store::{Event, Outbox, Store};
@@ -86,6 +87,9 @@ impl World {
         for group in store.groups() {
             let Some(term) = group.reign() else { continue };
             let new = group.region();
+            if new.id == control::REGION && group.serves() {
+                self.control.led(self.time);
+            }
             let old = self.regions.entry(new.id).or_insert_with(|| new.clone());
             if (old.version, old.members_version) < (new.version, new.members_version) {
                 let growth = (new.end.is_empty(), &new.end).cmp(&(old.end.is_empty(), &old.end));

@@ -20,11 +20,14 @@ mod old_disks;
 mod regions;
 #[path = "snapshots.rs"]
 mod snapshots;
+#[path = "time.rs"]
+mod time;
 
 pub use self::leaders::*;
 pub use self::old_disks::*;
 pub use self::regions::*;
 pub use self::snapshots::*;
+pub use self::time::*;
 
 pub type Outcome = Result<(), String>;
 
@@ -206,19 +209,10 @@ impl Lab {
 /// Commit timestamps run ahead of the control region's. Whoever is told of the write must find it.
 pub fn an_acknowledged_write_is_found_at_the_next_timestamp() -> Outcome {
     let mut lab = Lab::new();
-    // The time of the next leader stands still for a while: it begins above what one with a fast clock handed out.
-    (1..=3).for_each(|id| lab.0.world.skew(id, 3_000));
-    let first = lab.leader(CONTROL);
-    lab.0.world.kill(first);
-    let second = lab.next_leader(CONTROL, first);
-    lab.0.world.start(first);
-    lab.0.run(3_000);
-    (1..=3).for_each(|id| lab.0.world.skew(id, 0));
-    lab.0.world.kill(second);
-    lab.next_leader(CONTROL, second);
-    lab.0.world.start(second);
-    lab.write("1");
     let starts: Vec<u64> = (0..4).map(|_| lab.times(2)).collect();
+    // A reader names a timestamp that lies ahead, and writes commit above it.
+    let leader = lab.leader(DATA);
+    lab.read(leader, starts[3] + (200 << 18));
     let mut last = 0;
     for start in starts.into_iter().rev() {
         let leader = lab.leader(DATA);

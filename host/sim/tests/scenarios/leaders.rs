@@ -38,17 +38,22 @@ pub fn a_new_leader_applies_before_it_evaluates() -> Outcome {
     }
 }
 
-/// Timestamps were handed out ahead of the clock. The next leader goes on above them.
+/// Timestamps were handed out above the time that the next leader starts from. It goes on above them.
 pub fn a_new_leader_hands_out_higher_timestamps() -> Outcome {
     let mut lab = Lab::new();
-    let (above, old) = (lab.times(1) + (2_500 << 18), lab.leader(CONTROL));
-    let Some(Answer::TimeRange(ahead)) = lab.ask(old, CONTROL, Command::Time(Time { count: 1, above }))
-    else {
-        return Err("no timestamp".to_owned());
-    };
-    lab.0.world.kill(old);
+    // A new window begins, and most of it is used. After a full stop with clocks that went back, time goes on from its start.
+    lab.0.run(500);
+    lab.times(1);
+    lab.0.run(80);
+    let last = lab.times(1);
+    (1..=3).for_each(|id| lab.0.world.power_cut(id));
+    lab.0.world.step_clocks(-3_600_000);
+    (1..=3).for_each(|id| lab.0.world.start(id));
+    while !(1..=3).any(|id| lab.group(id, CONTROL).is_some_and(Group::serves)) {
+        lab.0.run(1);
+    }
     let next = lab.times(1);
-    if next > ahead.first { Ok(()) } else { Err(format!("{next} came after {}", ahead.first)) }
+    if next > last { Ok(()) } else { Err(format!("{next} came after {last}")) }
 }
 
 /// The safe point moves with each beat, and a step takes so long that other stores beat meanwhile.

@@ -55,6 +55,13 @@ scenarios! {
     a_snapshot_that_nobody_installs_goes
     leaders_come_to_rest
     a_learner_wakes_an_idle_group
+    a_lock_outlasts_a_new_control_leader
+    corrected_clocks_move_absolute_times_and_no_expiry
+    one_wrong_clock_changes_nothing_and_is_reported
+    a_full_stop_is_measured_by_most_clocks
+    no_request_moves_the_time
+    an_expired_key_is_not_renewed
+    a_commit_counts_as_a_read
 }
 
 #[test]
@@ -70,4 +77,14 @@ fn storms_have_older_disks_refused() {
     let plan = Plan { seed: 1, operations: 400, parts: vec![Part::OlderDisk] };
     let report = plan.run().unwrap_or_else(|what| panic!("{what}"));
     assert!(report.tally.get("cluster: older disks refused") > 0);
+}
+
+#[test]
+fn locks_hold_through_new_leaders_restarts_and_clock_steps() {
+    use Part::{ClockJump, ClockStep, Delay, Kill, LeaderMoves, Leases, Pause};
+    for seed in 1..=4 {
+        let parts = vec![Leases, LeaderMoves, Kill, Pause, ClockJump, ClockStep, Delay];
+        let report = Plan { seed, operations: 600, parts }.run().unwrap_or_else(|what| panic!("{what}"));
+        assert!(report.tally.get("clients: locks taken or renewed") > 0);
+    }
 }

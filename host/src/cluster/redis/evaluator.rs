@@ -136,6 +136,10 @@ impl Backend for Region {
         true
     }
 
+    fn clock_offset_ms(&self) -> i64 {
+        self.lent.lock().rows.as_ref().map_or(0, ProgramRows::clock_offset_ms)
+    }
+
     fn has_range_deletes(&self) -> bool {
         false
     }

@@ -8,6 +8,7 @@ mod history;
 mod process;
 mod stop;
 mod storm;
+mod time;
 
 use std::fmt::Debug;
 

@@ -13,7 +13,8 @@ use std::task::{Context, Poll, Waker};
 use futures_util::future::{Either, select};
 use generator::Gn;
 use nokv_client::{BlockingNet, Client, Cluster, ClusterOptions, Job, Net, Unreachable};
-use nokv_proto::v1::{Request, Response};
+use nokv_proto::v1::request::Command;
+use nokv_proto::v1::{Request, Response, Run};
 use nokv_sim::SimNet;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
@@ -33,6 +34,8 @@ struct Life {
     died: Notify,
     /// Resumes its stack.
     waker: Mutex<Waker>,
+    /// While this is set, its writes stay in the network, and look lost.
+    delayed: Mutex<Option<Vec<(String, Request)>>>,
 }
 
 #[derive(Clone)]
@@ -66,7 +69,13 @@ impl Process {
         main: impl FnOnce(Client<Self>) -> T + Send + 'static,
     ) -> Option<T> {
         let (died, waker) = (Notify::new(), Mutex::new(Waker::noop().clone()));
-        let process = Self(Arc::new(Life { net: net.clone(), requests_left: requests.into(), died, waker }));
+        let process = Self(Arc::new(Life {
+            net: net.clone(),
+            requests_left: requests.into(),
+            died,
+            waker,
+            delayed: Mutex::default(),
+        }));
         let client = Client::on(Cluster::new(process.clone(), addresses, options()));
         let (give, mut given) = oneshot::channel();
         let mut stack = Stack::new(move || drop(give.send(main(client))));
@@ -78,6 +87,21 @@ impl Process {
         let result = process.while_alive(resumed).await;
         process.kill();
         result
+    }
+
+    pub fn delay_writes(&self) {
+        *self.0.delayed.lock() = Some(Vec::new());
+    }
+
+    /// Lets new writes pass. Gives the delivery of those that were delayed.
+    pub fn end_delay(&self) -> impl Future<Output = usize> + use<> {
+        let (delayed, net) = (self.0.delayed.lock().take().unwrap_or_default(), self.0.net.clone());
+        async move {
+            for (address, request) in &delayed {
+                net.call(address, request.clone()).await.expect("the store runs");
+            }
+            delayed.len()
+        }
     }
 
     fn kill(&self) {
@@ -104,6 +128,12 @@ impl Net for Process {
     async fn call(&self, address: &str, request: Request) -> Result<Response, Unreachable> {
         if self.is_dead() {
             return pending().await;
+        }
+        if matches!(request.command, Some(Command::Write(_) | Command::Run(Run { writes: true, .. })))
+            && let Some(delayed) = &mut *self.0.delayed.lock()
+        {
+            delayed.push((address.to_owned(), request));
+            return Err(Unreachable { sent: true, why: "no answer".to_owned() });
         }
         if self.0.requests_left.fetch_sub(1, Ordering::Relaxed) == 1 {
             self.kill();

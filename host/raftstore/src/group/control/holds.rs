@@ -1,7 +1,7 @@
 //! Open snapshots, which keep the safe point from passing them.
 //!
 //! ```text
-//! 00 "h" timestamp u64 BE  -> u64   until when it is held, in Unix milliseconds
+//! 00 "h" timestamp u64 BE  -> u64   until when it is held, in milliseconds of cluster time
 //! ```
 //! Young snapshots need no row, and those of about the same age share one.
 

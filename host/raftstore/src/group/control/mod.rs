@@ -3,16 +3,9 @@
 //! Who may call it: the group of region 1. Its rows are plain rows of the family `default`:
 //!
 //! ```text
-//! 00 "t"               -> u64         no timestamp from here on was handed out
 //! 00 "i"               -> u64         no id from here on was handed out
 //! ```
-//! and those of [`map`].
-//! 1. A timestamp is handed out only below the limit that is applied, and after a quorum confirmed the leader behind the
-//!    request. The next leader starts at that limit, so every timestamp is above all that were handed out before it was asked for.
-//! 2. Time follows the monotonic clock of the leader from the moment that it took office, and starts from what most stores
-//!    take for the time ([`crate::store`]): no wall clock moves it alone. Where that is behind the time of an earlier leader, it
-//!    goes on from there, at half the speed, until the two are one.
-//! 3. The limit follows that time alone. Whatever callers ask for, timestamps are at most `WINDOW_MS` and two `AHEAD` beyond it.
+//! and those of [`map`] and of the timestamp oracle.
 
 use std::collections::BTreeMap;
 
@@ -24,53 +17,36 @@ use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{self, Order, StoreInfo, TimeRange};
 
 use self::steer::{Asked, Steer};
+use self::tso::Oracle;
 use super::evaluate::push_op;
 use super::{Around, Now, Ticket};
 use crate::data::Data;
-use crate::planted::{self, Bug};
 use crate::refusal::refused;
 
 mod holds;
 pub mod map;
 mod plan;
 mod steer;
+pub(crate) mod tso;
 
 /// The id of the control region.
 pub const REGION: u64 = 1;
 /// The first byte of all keys of the control region.
 pub const CONTROL_BYTE: u8 = 0;
-const TIME: &[u8] = &[CONTROL_BYTE, b't'];
 const IDS: &[u8] = &[CONTROL_BYTE, b'i'];
 
 /// The first id that is handed out; those below are for what `init` makes.
 pub const FIRST_ID: u64 = 1000;
 /// A timestamp has so many bits of a counter below its milliseconds.
-const COUNTER_BITS: u32 = 18;
-/// How far ahead of the time the limit is set.
-const WINDOW_MS: u64 = 3000;
-/// So long before the limit a new one is proposed.
-const RENEW_MS: u64 = 1500;
+pub(crate) const COUNTER_BITS: u32 = 18;
 /// Most timestamps or ids of one request.
 const COUNT_MAX: u32 = 1 << 17;
-/// How far the limit stays above what was handed out, and above what a caller may ask for: commits follow the timestamps that
-/// were served to readers, which are below the limit. It is more than [`COUNT_MAX`].
-const AHEAD: u64 = 1 << COUNTER_BITS;
 
 /// The leader's part of the control region.
 #[derive(Debug)]
 pub struct Control {
-    /// The last timestamp that was handed out.
-    last: u64,
-    /// The limit that is applied, and the one that is proposed.
-    limit: u64,
-    proposed: u64,
+    pub(super) oracle: Oracle,
     next_id: u64,
-    /// When it took office, by both clocks.
-    since: Now,
-    /// The time that an earlier leader had reached, in milliseconds.
-    reached_ms: u64,
-    /// Requests that wait for a higher limit.
-    waiting: Vec<(Ticket, u32, u64)>,
     /// What it knows of stores and regions, and asks of them.
     steer: Steer,
     /// What each store said last, in a brief beat and in a full one, if the map agreed and has not changed since.
@@ -87,45 +63,29 @@ fn put(ops: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     push_op(ops, Kind::Put, (CfId::DEFAULT, key), Version::MAX, 0, value);
 }
 
-/// The limit of timestamps as it is stored: 0 before the first one.
+/// The bound of timestamps as it is stored: 0 before the first one.
 ///
 /// # Errors
 /// What the store met.
 pub fn time_limit(data: &dyn Data) -> Result<u64> {
-    number(data, TIME)
+    number(data, tso::BOUND)
 }
 
 impl Control {
-    /// A leader takes office: everything of its predecessors is applied.
+    /// A leader takes office: everything of its predecessors is applied. Cluster time goes on from `now.unix_ms`.
     ///
     /// # Errors
     /// What the store met.
     pub fn new(data: &dyn Data, now: Now) -> Result<Self> {
-        let limit = time_limit(data)?;
-        let next_id = number(data, IDS)?.max(FIRST_ID);
-        let reached_ms = (limit >> COUNTER_BITS).saturating_sub(WINDOW_MS);
         Ok(Self {
-            last: if planted::is(Bug::TimeLimitIsForgotten) { 0 } else { limit },
-            limit,
-            proposed: limit,
-            next_id,
-            since: now,
-            reached_ms,
-            waiting: Vec::new(),
+            oracle: Oracle::new(data, now)?,
+            next_id: number(data, IDS)?.max(FIRST_ID),
             steer: Steer::default(),
             mapped: BTreeMap::new(),
         })
     }
 
-    fn time(&self, now: Now) -> u64 {
-        if planted::is(Bug::TimeFollowsTheClock) {
-            return now.unix_ms << COUNTER_BITS;
-        }
-        let passed_ms = now.mono_ms.saturating_sub(self.since.mono_ms);
-        (self.since.unix_ms + passed_ms).max(self.reached_ms + passed_ms / 2) << COUNTER_BITS
-    }
-
-    /// Answers a request for timestamps whose round is confirmed, or keeps it until the limit has moved.
+    /// Answers a request for timestamps whose round is confirmed, or keeps it: then it is to be asked again under its ticket.
     ///
     /// # Errors
     /// A request that cannot be met, with the highest timestamp that one may ask for.
@@ -133,62 +93,42 @@ impl Control {
         &mut self,
         now: Now,
         ticket: Ticket,
-        (count, above): (u32, u64),
+        request: (u32, u64),
     ) -> std::result::Result<Option<TimeRange>, u64> {
-        let count = count.clamp(1, COUNT_MAX);
-        let time = self.time(now);
-        let highest = self.last.max(time + (WINDOW_MS << COUNTER_BITS)) + AHEAD;
-        if above > highest {
-            return Err(highest);
-        }
-        let first = (self.last + 1).max(time).max(above + 1);
-        if first + u64::from(count) > self.limit {
-            self.waiting.push((ticket, count, above));
-            return Ok(None);
-        }
-        self.last = first + u64::from(count) - 1;
-        Ok(Some(TimeRange { first, count }))
+        self.oracle.ask(now, ticket, request)
     }
 
-    /// Do requests wait for a higher limit?
+    /// Do requests wait for a higher limit that is not proposed yet?
     pub const fn has_waiters(&self) -> bool {
-        !self.waiting.is_empty()
+        self.oracle.is_due()
     }
 
-    /// Proposes a higher limit if it is time.
+    /// Proposes a higher limit if it is time. `now.unix_ms` is the wall time of the majority of stores.
     pub fn renew(&mut self, now: Now, ops: &mut Vec<u8>) {
-        let at = self.last.max(self.time(now));
-        let is_short = at + (RENEW_MS << COUNTER_BITS) > self.limit || !self.waiting.is_empty();
-        let next = self.time(now) + (WINDOW_MS << COUNTER_BITS) + 2 * AHEAD;
-        if is_short && self.proposed <= self.limit && next > self.limit {
-            self.proposed = next;
-            put(ops, TIME, &self.proposed.to_le_bytes());
-        }
+        self.oracle.renew(now, ops);
     }
 
-    /// Entries were applied: gives the requests that may go on.
+    /// Entries were applied: gives the requests that are to be asked again.
     ///
     /// # Errors
     /// What the store met.
     pub fn applied(&mut self, data: &dyn Data) -> Result<Vec<(Ticket, u32, u64)>> {
-        if self.proposed > self.limit {
-            self.limit = time_limit(data)?;
-        }
+        self.oracle.applied(data)?;
         if self.steer.waits_for_ids() {
             self.steer.ids_are_sure(number(data, IDS)?);
         }
-        Ok(if self.limit >= self.proposed { std::mem::take(&mut self.waiting) } else { Vec::new() })
+        Ok(self.oracle.waiters())
     }
 
     /// A proposal was dropped: what it held is proposed again when it is due.
     pub fn dropped(&mut self) {
-        self.proposed = self.limit;
+        self.oracle.dropped();
         self.steer.ids_are_dropped();
     }
 
-    /// Who waits for a higher limit, when the leader leaves.
+    /// Who waits for timestamps, when the leader leaves.
     pub fn leave(self) -> Vec<Ticket> {
-        self.waiting.into_iter().map(|(ticket, ..)| ticket).collect()
+        self.oracle.waiters().into_iter().map(|(ticket, ..)| ticket).collect()
     }
 
     /// Hands ids out. They count once the entry is applied.
@@ -245,7 +185,7 @@ impl Control {
             if self.steer.level() > around.level {
                 map::set_level(self.steer.level(), ops);
             }
-            let readable_from = holds::safe_point(self.time(around.now), around, ops)?;
+            let readable_from = holds::safe_point(self.oracle.durable_time(), around, ops)?;
             self.steer.forget_history(readable_from, around);
             if let Some(count) = self.steer.wants_ids() {
                 let ids = self.ids(count, ops);
@@ -279,7 +219,12 @@ impl Control {
                 Asked::Done
             }
             Command::Hold(hold) => {
-                return Ok(Some(Answer::Held(holds::hold(hold.at, self.time(around.now), around, ops))));
+                return Ok(Some(Answer::Held(holds::hold(
+                    hold.at,
+                    self.oracle.time(around.now),
+                    around,
+                    ops,
+                ))));
             }
             Command::Merge(merge) => self.steer.merge(merge.region, now_ms),
             Command::SplitAt(split) => self.steer.split_at(&split.key, now_ms),

@@ -293,6 +293,7 @@ impl Steer {
                 free_bytes: heard.map_or(0, |heard| heard.free_bytes),
                 silent_ms: now_ms
                     .saturating_sub(heard.map_or(self.since_ms.unwrap_or(now_ms), |heard| heard.at_ms)),
+                clock_skew_ms: 0,
             }
         };
         let region = |heard: &HeardRegion| RegionOverview {

@@ -55,6 +55,8 @@ pub(super) struct Used {
     pub(super) writes: Vec<Mutation>,
     /// The newest version that it saw.
     pub(super) newest: u64,
+    /// The earliest expiry of the values that it saw alive; 0 = none.
+    pub(super) deadline_ms: u64,
     /// The lowest and the highest key that it used.
     pub(super) touched: Option<(Vec<u8>, Vec<u8>)>,
 }
@@ -66,6 +68,8 @@ pub struct ProgramRows {
     start: Bytes,
     end: Bytes,
     unix_ms: u64,
+    clock_offset_ms: i64,
+    deadline_ms: Option<u64>,
     writes: BTreeMap<Bytes, Mutation>,
     spent: usize,
     newest: u64,
@@ -85,7 +89,7 @@ impl ProgramRows {
         applied: Arc<dyn Applied>,
         overlay: Arc<Overlay>,
         region: &Region,
-        unix_ms: u64,
+        (unix_ms, clock_offset_ms): (u64, i64),
         is_full: bool,
     ) -> Self {
         let (start, end) = (region.start.clone(), region.end.clone());
@@ -95,6 +99,8 @@ impl ProgramRows {
             start,
             end,
             unix_ms,
+            clock_offset_ms,
+            deadline_ms: None,
             writes: BTreeMap::new(),
             spent: 0,
             newest: 0,
@@ -105,7 +111,8 @@ impl ProgramRows {
     }
 
     pub(super) fn finish(self) -> Used {
-        Used { writes: self.writes.into_values().collect(), newest: self.newest, touched: self.touched }
+        let (writes, deadline_ms) = (self.writes.into_values().collect(), self.deadline_ms.unwrap_or(0));
+        Used { writes, newest: self.newest, deadline_ms, touched: self.touched }
     }
 
     /// What stood in the way since the last call.
@@ -129,6 +136,20 @@ impl ProgramRows {
     /// The cluster's time: that of the newest timestamp which the leader has seen.
     pub const fn unix_ms(&self) -> u64 {
         self.unix_ms
+    }
+
+    /// Wall time minus [`ProgramRows::unix_ms`].
+    pub const fn clock_offset_ms(&self) -> i64 {
+        self.clock_offset_ms
+    }
+
+    /// The program sees this value.
+    fn see(&mut self, value: &Value) {
+        self.newest = self.newest.max(value.version);
+        // Its own writes have no version yet.
+        if value.version != 0 && value.expires_at > self.unix_ms {
+            self.deadline_ms = Some(self.deadline_ms.unwrap_or(u64::MAX).min(value.expires_at));
+        }
     }
 
     /// Is half of the budget left? Otherwise further work belongs into another program.
@@ -174,7 +195,7 @@ impl ProgramRows {
             pending => pending,
         };
         self.spend(key.len() + value.as_ref().map_or(0, |value| value.value.len()))?;
-        self.newest = self.newest.max(value.as_ref().map_or(0, |value| value.version));
+        value.iter().for_each(|value| self.see(value));
         Ok(value.filter(|value| !value.deleted))
     }
 
@@ -228,7 +249,7 @@ impl ProgramRows {
         for (key, value) in &found {
             self.touch(key);
             self.spend(key.len() + value.value.len())?;
-            self.newest = self.newest.max(value.version);
+            self.see(value);
         }
         let mut rows: Vec<_> = found.into_iter().filter(|(_, value)| !value.deleted).collect();
         if reverse {

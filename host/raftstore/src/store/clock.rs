@@ -1,0 +1,254 @@
+//! What a store knows of cluster time and of the wall clocks of the others. A new leader of the control region starts from that.
+//!
+//! Every Raft batch carries the sender's wall clock and its *estimate* of cluster time: the last reading that it received, plus
+//! its monotonic time since. Each leader starts a clock of its own, named by its term.
+//!
+//! 1. An estimate is a lower bound of that clock: messages take time, and drift is subtracted. So a change of leader can lose some
+//!    milliseconds, and never gains any. A key with a time to live does not expire early.
+//! 2. A reading of a later term replaces any estimate, also a higher one.
+//! 3. Wall clocks count only where a majority agrees, and move cluster time only by the length of a full stop.
+//!
+//! | a new leader has | cluster time goes on from |
+//! |---|---|
+//! | an estimate of the clock that wrote the last window, or of a later one | that estimate |
+//! | an estimate of an earlier clock, which may be ahead | the last window |
+//! | none, nor have its voters: a full stop | the last window, plus the wall time since |
+//! | a last window of an earlier release, which has no offset | the same |
+
+use std::collections::BTreeMap;
+
+use nokv_db::{MemIndex, Result, Vfs};
+use nokv_proto::v1::response::Answer;
+use nokv_proto::v1::{ClockReading, TimeWindow};
+
+use super::Store;
+use crate::group::{Now, Reply, control};
+use crate::planted::{self, Bug};
+
+/// Monotonic clocks differ by less than one part in so many.
+const DRIFT: u64 = 1000;
+/// A lower reading from the leader is taken for a late message, unless the estimate is older than this.
+const ESTIMATE_MS: u64 = 1000;
+/// Estimates of other followers count once the leader has been silent for so long, which is less than an election takes.
+const SILENCE_MS: u64 = 250;
+/// The wall clock of a store counts for so long after its last message. Beats come more often.
+const WALL_MS: u64 = 3000;
+/// Wall clocks agree if they differ by less.
+const SKEW_MS: u64 = 1000;
+/// After a full stop, a leader waits so long for a missing voter if the wall clocks of the others disagree.
+const WITNESS_MS: u64 = 3000;
+/// A command may name a timestamp so far above the estimate. Writes would have to wait for the time of an invented one.
+const LEAD_MS: u64 = 500;
+/// The cluster level from which all leaders send readings.
+const LEVEL: u32 = 4;
+
+/// The estimate of cluster time.
+#[derive(Debug, Default)]
+pub(super) struct Clock {
+    /// The reading that it rests on, and the monotonic time of that. `is_source`: this store started that clock.
+    base: Option<(ClockReading, u64)>,
+    /// When the store that started it was last heard.
+    source_heard_ms: u64,
+    /// Since when this store leads without a clock, and in which term.
+    waits_since: Option<(u64, u64)>,
+}
+
+impl Clock {
+    pub fn reading(&self, mono_ms: u64) -> Option<ClockReading> {
+        let (base, since_ms) = self.base?;
+        let passed_ms = mono_ms.saturating_sub(since_ms);
+        let drift_ms = if base.is_source { 0 } else { passed_ms / DRIFT };
+        Some(ClockReading { time_ms: base.time_ms + passed_ms - drift_ms, ..base })
+    }
+
+    /// The highest timestamp that a command may name now, in a cluster of this level.
+    pub fn timestamp_bound(&self, mono_ms: u64, level: u32) -> u64 {
+        let estimate = self.reading(mono_ms).filter(|_| level >= LEVEL);
+        estimate.map_or(u64::MAX, |estimate| (estimate.time_ms + LEAD_MS) << control::COUNTER_BITS)
+    }
+
+    pub fn hear(&mut self, mono_ms: u64, heard: ClockReading) {
+        // Both sides round to milliseconds. Without the subtraction two stores could drive each other ahead.
+        let time_ms = heard.time_ms.saturating_sub(1);
+        let counts = match self.reading(mono_ms).zip(self.base) {
+            None => true,
+            Some((own, _)) if own.term != heard.term => own.term < heard.term,
+            Some((own, _)) if own.is_source => false,
+            Some((own, (_, since_ms))) if heard.is_source => {
+                self.source_heard_ms = mono_ms;
+                time_ms >= own.time_ms || mono_ms > since_ms + ESTIMATE_MS
+            }
+            Some((own, _)) => time_ms > own.time_ms && mono_ms > self.source_heard_ms + SILENCE_MS,
+        };
+        if counts {
+            self.base = Some((ClockReading { term: heard.term, time_ms, is_source: false }, mono_ms));
+        }
+    }
+
+    /// Starts the clock of `term`, and gives its time. `None`: not yet.
+    fn start(&mut self, mono_ms: u64, term: u64, last: &TimeWindow, walls: &Walls) -> Option<u64> {
+        let estimate =
+            self.reading(mono_ms).filter(|_| last.term != 0 && !planted::is(Bug::NewLeadersFollowWallClocks));
+        let time_ms = match estimate {
+            Some(estimate) if estimate.term >= last.term => estimate.time_ms.max(last.time_ms),
+            Some(_) => last.time_ms,
+            None => {
+                let since_ms = self.waits_since.filter(|(_, of)| *of == term).map_or(mono_ms, |(ms, _)| ms);
+                self.waits_since = Some((since_ms, term));
+                if walls.is_disputed() && mono_ms < since_ms + WITNESS_MS {
+                    return None;
+                }
+                // In doubt the stop was short: keys live longer then.
+                last.time_ms + walls.nearest_to(last.wall_ms).saturating_sub(last.wall_ms)
+            }
+        };
+        self.base = Some((ClockReading { term, time_ms, is_source: true }, mono_ms));
+        Some(time_ms)
+    }
+}
+
+/// The wall clocks of all stores that were heard lately, this one included.
+struct Walls {
+    by_store: BTreeMap<u64, u64>,
+    /// Voters of the control region that are not among them.
+    missing: usize,
+}
+
+impl Walls {
+    /// The lowest and the highest time that is possible if only a minority of all clocks is wrong. With all of an odd number heard,
+    /// both are the median.
+    fn range(&self) -> (u64, u64) {
+        let mut sorted: Vec<u64> = self.by_store.values().copied().collect();
+        sorted.sort_unstable();
+        let majority = (sorted.len() + self.missing) / 2 + 1;
+        match sorted.len().checked_sub(majority) {
+            Some(others) => (sorted[others], sorted[majority - 1]),
+            None => (0, u64::MAX),
+        }
+    }
+
+    /// The majority's time: `expected_ms`, unless a majority says that it is later, or that it is earlier.
+    fn nearest_to(&self, expected_ms: u64) -> u64 {
+        let (lowest, highest) = self.range();
+        expected_ms.clamp(lowest, highest)
+    }
+
+    /// Could a missing voter settle a disagreement?
+    fn is_disputed(&self) -> bool {
+        let (lowest, highest) = self.range();
+        self.missing > 0 && highest - lowest >= SKEW_MS
+    }
+}
+
+impl<V: Vfs, I: MemIndex> Store<V, I> {
+    /// Its estimate of cluster time, in milliseconds; `None` if it has heard none since its start.
+    pub fn cluster_time_ms(&self, now: Now) -> Option<u64> {
+        self.clock.reading(now.mono_ms).map(|reading| reading.time_ms)
+    }
+
+    fn walls(&self, now: Now) -> Walls {
+        let age = |heard: &Now| now.mono_ms.saturating_sub(heard.mono_ms);
+        let others = self.clocks.iter().filter(|(_, heard)| age(heard) < WALL_MS);
+        let others = others.map(|(store, heard)| (*store, heard.unix_ms.saturating_add(age(heard))));
+        let by_store: BTreeMap<u64, u64> = others.chain([(self.options.id, now.unix_ms)]).collect();
+        let missing = self.groups.get(&control::REGION).map_or(0, |group| {
+            let voters =
+                group.region().peers.iter().filter(|peer| group.raft().members().voters.contains(&peer.id));
+            voters.filter(|peer| !by_store.contains_key(&peer.store)).count()
+        });
+        Walls { by_store, missing }
+    }
+
+    /// Before each turn of the control region: a new leader here gets its clock. Gives `now` with the wall time of the majority.
+    pub(super) fn keep_time(&mut self, now: Now) -> Result<Now> {
+        let Some(term) = self.groups.get_mut(&control::REGION).and_then(|group| group.serving_term()) else {
+            return Ok(now);
+        };
+        let walls = self.walls(now);
+        let Some(group) = self.groups.get_mut(&control::REGION) else { return Ok(now) };
+        if group.expected_wall_ms(now).is_none()
+            && let Some(time_ms) =
+                self.clock.start(now.mono_ms, term, &control::tso::last_window(&self.db)?, &walls)
+        {
+            group.take_control(&self.db, Now { unix_ms: time_ms, ..now })?;
+        }
+        Ok(Now { unix_ms: walls.nearest_to(group.expected_wall_ms(now).unwrap_or(now.unix_ms)), ..now })
+    }
+
+    /// Adds to an overview of the cluster which wall clocks are wrong.
+    pub(super) fn report_skews(&self, now: Now, reply: &mut Reply) {
+        let Reply::Answer(Answer::OverviewAnswer(overview)) = reply else { return };
+        let expected = self.groups.get(&control::REGION).and_then(|group| group.expected_wall_ms(now));
+        let walls = self.walls(now);
+        let majority = walls.nearest_to(expected.unwrap_or(now.unix_ms));
+        for store in &mut overview.stores {
+            let wall = store.store.as_ref().and_then(|info| walls.by_store.get(&info.id));
+            let wrong = wall.filter(|wall| wall.abs_diff(majority) >= SKEW_MS);
+            store.clock_skew_ms = wrong.map_or(0, |wall| wall.wrapping_sub(majority).cast_signed());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const YEAR: u64 = 365 * 24 * 3_600_000;
+
+    fn walls(clocks: &[u64], missing: usize) -> Walls {
+        Walls { by_store: (1..).zip(clocks.iter().copied()).collect(), missing }
+    }
+
+    fn reading(term: u64, time_ms: u64, is_source: bool) -> ClockReading {
+        ClockReading { term, time_ms, is_source }
+    }
+
+    #[test]
+    fn only_a_majority_moves_the_wall_time() {
+        assert_eq!(walls(&[0, YEAR, 2 * YEAR], 0).nearest_to(7), YEAR);
+        for wrong in [0, 2 * YEAR] {
+            assert_eq!(walls(&[wrong, YEAR], 1).nearest_to(YEAR), YEAR);
+            assert_eq!(walls(&[wrong], 2).nearest_to(YEAR), YEAR);
+        }
+        assert_eq!(walls(&[5, 6], 1).nearest_to(YEAR), 6);
+    }
+
+    #[test]
+    fn estimates_that_pass_between_followers_do_not_run_ahead() {
+        let (mut a, mut b) = (Clock::default(), Clock::default());
+        a.hear(0, reading(3, YEAR, true));
+        // The monotonic clock of `b` is fast by the allowed drift.
+        for ms in (0..100_000).step_by(7) {
+            b.hear(ms + ms / DRIFT, a.reading(ms).expect("an estimate"));
+            a.hear(ms, b.reading(ms + ms / DRIFT).expect("an estimate"));
+            assert!(a.reading(ms).expect("an estimate").time_ms <= YEAR + ms);
+        }
+    }
+
+    #[test]
+    fn a_late_reading_is_ignored_and_a_later_term_is_not() {
+        let mut clock = Clock::default();
+        clock.hear(0, reading(3, 10_001, true));
+        clock.hear(100, reading(3, 9_000, true));
+        clock.hear(100, reading(2, 99_000, true));
+        assert_eq!(clock.reading(100), Some(reading(3, 10_100, false)));
+        clock.hear(100, reading(4, 9_001, false));
+        assert_eq!(clock.reading(100), Some(reading(4, 9_000, false)));
+    }
+
+    #[test]
+    fn a_new_leader_starts_as_the_table_says() {
+        let last = TimeWindow { term: 3, time_ms: 5_000, wall_ms: YEAR, ..TimeWindow::default() };
+        let start = |estimate: Option<ClockReading>, walls: Walls| {
+            let mut clock = Clock::default();
+            estimate.into_iter().for_each(|estimate| clock.hear(0, estimate));
+            [0, WITNESS_MS].map(|mono_ms| clock.start(mono_ms, 4, &last, &walls))
+        };
+        let later = || walls(&[YEAR + 60_000; 3], 0);
+        assert_eq!(start(Some(reading(3, 5_401, true)), later())[0], Some(5_400));
+        assert_eq!(start(Some(reading(2, 9_000, true)), later())[0], Some(5_000));
+        assert_eq!(start(None, later())[0], Some(65_000));
+        assert_eq!(start(None, walls(&[1; 3], 0))[0], Some(5_000));
+        assert_eq!(start(None, walls(&[YEAR + 60_000, 2 * YEAR], 1)), [None, Some(65_000)]);
+    }
+}

@@ -1,0 +1,85 @@
+//! Locks with a time to live: clients take them, renew them and watch them expire.
+
+use nokv_client::{Bytes, Mutation, Net, Result, Value, put, unix_ms};
+
+use super::{Client, bytes_of, is_open, key, number_in};
+use crate::history::leases::{Lease, Read, Write};
+
+/// The time to live of each lock.
+const TTL_MS: [u64; 4] = [60, 300, 1_200, 4_000];
+
+/// A key that holders write with their lock. It sorts before all others, so it is often in another region.
+fn guarded(lock: u64) -> Bytes {
+    key('A', lock)
+}
+
+impl Client {
+    fn now_ms(&self) -> u64 {
+        self.cluster.net().now_ms()
+    }
+
+    fn record(&self, lock: u64, note: impl FnOnce(&mut Lease)) {
+        let new = || Lease { ttl_ms: TTL_MS[lock as usize], ..Lease::default() };
+        note(self.notes.seen().leases.entry(lock).or_insert_with(new));
+    }
+
+    /// Notes what a read found, and gives the owner.
+    fn saw(&self, lock: u64, sent: u64, value: Option<Value>) -> Option<u64> {
+        let read = Read { owner: value.map(|value| number_in(&value.value)), sent, answered: self.now_ms() };
+        self.record(lock, |lease| lease.reads.push(read));
+        read.owner
+    }
+
+    pub(super) async fn watch_lock(&mut self) -> Result<()> {
+        let (lock, sent) = (self.dice.below(TTL_MS.len() as u64), self.now_ms());
+        let value = self.cluster.get(key('e', lock)).await?;
+        self.saw(lock, sent, value);
+        Ok(())
+    }
+
+    /// Takes a lock if it is free. Otherwise it sometimes acts for the owner, and renews it: rather when it is about to expire.
+    pub(super) async fn take_lock(&mut self) -> Result<()> {
+        let (lock, sent) = (self.dice.below(TTL_MS.len() as u64), self.now_ms());
+        let mut txn = self.cluster.begin().await?;
+        let (stamped, now) = (self.now_ms(), unix_ms(txn.start()));
+        let value = txn.get(key('e', lock)).await?;
+        let is_ending = value.as_ref().is_some_and(|value| value.expires_at < now + 50);
+        let owner = match self.saw(lock, sent, value) {
+            None => self.notes.seen().tick(),
+            Some(owner) if is_ending && self.dice.chance(700) => {
+                self.pause(150).await;
+                owner
+            }
+            Some(_) => return Ok(()),
+        };
+        txn.write(Mutation {
+            expires_at: now + TTL_MS[lock as usize],
+            ..put(key('e', lock), bytes_of(owner))
+        });
+        if self.dice.chance(400) {
+            txn.put(guarded(lock), bytes_of(owner));
+        }
+        let result = txn.commit().await;
+        if result.as_ref().err().is_none_or(is_open) {
+            let committed = result.as_ref().ok().map(|commit| (self.now_ms(), *commit));
+            self.record(lock, |lease| lease.writes.push(Write { owner, sent, stamped, committed }));
+        }
+        result.map(|_| self.notes.count("clients: locks taken or renewed"))
+    }
+
+    pub(super) async fn read_locks(&mut self) -> Result<()> {
+        let used: Vec<u64> = self.notes.seen().leases.keys().copied().collect();
+        for lock in used {
+            let sent = self.now_ms();
+            let mut values = self.cluster.get_many(&[key('e', lock), guarded(lock)]).await?;
+            self.saw(lock, sent, values.remove(0));
+        }
+        Ok(())
+    }
+
+    /// What the cluster takes for the wall time.
+    pub async fn wall_ms(self) -> Result<u64> {
+        let now = self.cluster.timestamps(1).await?;
+        Ok(self.cluster.clock_offset().to_wall(unix_ms(now)))
+    }
+}

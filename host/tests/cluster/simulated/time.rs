@@ -1,0 +1,164 @@
+//! Redis commands against true time, and writes that arrive late.
+
+use std::sync::Arc;
+
+use nokv::cluster::redis::Commands;
+use nokv_client::{Cluster, ClusterOptions};
+use nokv_sim::{Clients, SimNet, World, WorldOptions};
+use tokio::sync::mpsc::unbounded_channel;
+use tokio::sync::{Mutex, oneshot};
+
+use super::gateway::{Answer, Connection, Failed, Port, Reply, serve};
+use super::process::{IMMORTAL, Process};
+use super::storm::key;
+
+const HOUR_MS: i64 = 3_600_000;
+
+type Shared = Arc<Mutex<Connection>>;
+
+/// A cluster without faults.
+struct Lab {
+    clients: Clients,
+    cluster: Cluster<SimNet>,
+    ports: Vec<Port>,
+}
+
+impl Lab {
+    fn new() -> Self {
+        let options = WorldOptions { evaluator: Some(Arc::new(Commands)), ..WorldOptions::default() };
+        let mut clients = Clients::new(World::new(options));
+        clients.run(9_000);
+        Self { cluster: clients.client(ClusterOptions::default()), clients, ports: Vec::new() }
+    }
+
+    fn wait<T: Send + 'static>(&mut self, work: impl Future<Output = T> + Send + 'static) -> T {
+        self.clients.wait(60_000, work).expect("an end within a minute")
+    }
+
+    /// Starts a gateway, and connects to it.
+    fn gateway(&mut self) -> (Process, Shared) {
+        let addresses: Vec<String> =
+            self.clients.world.stores().into_iter().map(|store| store.address).collect();
+        let (net, (port, listener), (give, given)) =
+            (self.cluster.net().clone(), unbounded_channel(), oneshot::channel());
+        self.clients.spawn(async move {
+            Process::run(&net, &addresses, IMMORTAL, move |client| {
+                drop(give.send(client.cluster().net().clone()));
+                serve(&client, listener, drop);
+            })
+            .await;
+        });
+        let connection = Arc::new(Mutex::new(Connection::to(&port).expect("it listens")));
+        self.ports.push(port);
+        let process = self.wait(given).expect("it has started");
+        self.ask(&connection, "SET first 1").expect("a write");
+        (process, connection)
+    }
+
+    fn ask(&mut self, connection: &Shared, command: &str) -> Answer {
+        self.wait(send(connection, command))
+    }
+
+    fn number(&mut self, connection: &Shared, command: &str) -> u64 {
+        self.ask(connection, command).unwrap_or_else(|failed| panic!("{command}: {failed:?}")).number()
+    }
+
+    fn version(&mut self, name: &str) -> u64 {
+        let (cluster, key) = (self.cluster.clone(), key(name));
+        self.wait(async move { cluster.get(key).await }).expect("a read").expect("a value").version
+    }
+}
+
+fn send(connection: &Shared, command: &str) -> impl Future<Output = Answer> + use<> {
+    let (connection, command) = (connection.clone(), command.to_owned());
+    async move { connection.lock().await.ask(command).await }
+}
+
+/// The same as a transaction of the gateway, where the plain command runs at the leader.
+fn in_script(command: &str) -> String {
+    format!("EVAL 'return redis.call(unpack(ARGV))' 0 {command}")
+}
+
+#[test]
+fn absolute_times_follow_corrected_clocks_and_expiries_do_not() {
+    let mut lab = Lab::new();
+    let (_, redis) = lab.gateway();
+    for step_ms in [HOUR_MS, -2 * HOUR_MS] {
+        lab.ask(&redis, "SET session 1 EX 1800").expect("a write");
+        lab.clients.world.step_clocks(step_ms);
+        lab.clients.run(10_000);
+        assert_eq!(lab.number(&redis, "TTL session"), 1790);
+        for way in [str::to_owned, in_script] {
+            let at = lab.clients.world.wall_ms() + 60_000;
+            let (seconds, near) =
+                (at / 1000, |ms: u64, to: u64| assert!(ms.abs_diff(to) <= 1_500, "{ms}, not {to}"));
+            for (command, expected) in [
+                (format!("SET k 1 PXAT {at}"), at),
+                (format!("EXPIREAT k {seconds}"), seconds * 1000),
+                (format!("GETEX k PXAT {}", at + 1), at + 1),
+                (format!("PEXPIREAT k {} GT", at + 2), at + 2),
+            ] {
+                lab.ask(&redis, &way(&command)).expect("a write");
+                assert_eq!(lab.number(&redis, &way("PEXPIRETIME k")), expected, "{command}");
+                near(lab.number(&redis, &way("PTTL k")), 60_000);
+            }
+            assert_eq!(lab.number(&redis, &way(&format!("PEXPIREAT k {}", at - 62_000))), 1);
+            assert_eq!(lab.number(&redis, "EXISTS k"), 0);
+            let time = lab.ask(&redis, &way("TIME")).expect("the time");
+            near(time.parts()[0].number() * 1000, at - 60_000);
+            let Ok(Reply::Word(id)) = lab.ask(&redis, &way(&format!("XADD s{step_ms} * f v"))) else {
+                panic!("no id")
+            };
+            near(id.split('-').next().expect("an id").parse().expect("a number"), at - 60_000);
+        }
+    }
+}
+
+#[test]
+fn a_late_renewal_does_not_bring_a_key_back() {
+    let mut lab = Lab::new();
+    let ((slow, holder), (_, reader)) = (lab.gateway(), lab.gateway());
+    for way in [str::to_owned, in_script] {
+        lab.ask(&reader, "SET lease 1 PX 300").expect("a write");
+        slow.delay_writes();
+        let (give, renewed) = oneshot::channel();
+        let renewal = send(&holder, &way("PEXPIRE lease 60000"));
+        lab.clients.spawn(async move { drop(give.send(renewal.await)) });
+        while lab.ask(&reader, "GET lease") != Ok(Reply::Nil) {}
+        assert!(lab.wait(slow.end_delay()) > 0);
+        assert_eq!(lab.wait(renewed), Ok(Ok(Reply::Word("0".to_owned()))));
+        assert_eq!(lab.ask(&reader, "GET lease"), Ok(Reply::Nil));
+    }
+}
+
+#[test]
+fn a_late_write_commits_above_a_script_that_read_the_old_value() {
+    let mut lab = Lab::new();
+    let ((slow, writer), (_, other)) = (lab.gateway(), lab.gateway());
+    slow.delay_writes();
+    let write = send(&writer, "SET x new");
+    lab.clients.spawn(async move { drop(write.await) });
+    lab.clients.run(50);
+    let script = "EVAL \"return redis.call('SET', 'y', redis.call('GET', 'x') or 0)\" 0";
+    lab.ask(&other, script).expect("a write");
+    assert!(lab.wait(slow.end_delay()) > 0);
+    assert_eq!(lab.number(&other, "GET y"), 0);
+    assert!(lab.version("x") > lab.version("y"));
+}
+
+#[test]
+fn a_write_with_an_unknown_outcome_does_not_land_on_the_next_one() {
+    let mut lab = Lab::new();
+    let (_, reader) = lab.gateway();
+    for way in [str::to_owned, in_script] {
+        let (slow, writer) = lab.gateway();
+        slow.delay_writes();
+        assert_eq!(lab.ask(&writer, &way("SET k 1")), Err(Failed::Unknown));
+        let late = slow.end_delay();
+        lab.clients.run(1_000);
+        let second = lab.ask(&writer, "SET k 2");
+        assert!(lab.wait(late) > 0);
+        assert!(second.is_err(), "the connection is closed, but {second:?}");
+        assert_eq!(lab.number(&reader, "GET k"), 1);
+    }
+}
