@@ -34,6 +34,9 @@ pub(crate) struct Node {
     pub(crate) syncing: bool,
     /// The process stands still.
     pub(crate) paused: bool,
+    /// Since when its monotonic clock stands still, and how much it has lost before.
+    pub(crate) frozen_since: Option<u64>,
+    pub(crate) lost_ms: u64,
     /// The level of its build.
     pub(crate) level: u32,
     /// What is wrong with its disk.
@@ -74,6 +77,8 @@ impl Node {
             inbox: VecDeque::new(),
             syncing: false,
             paused: false,
+            frozen_since: None,
+            lost_ms: 0,
             level: LEVEL,
             disk: Disk::Well,
             set_aside: None,
@@ -90,7 +95,7 @@ impl Node {
         if self.clock.unix_ms() != unix_ms {
             self.clock.set_unix_ms(unix_ms);
         }
-        Now { mono_ms: time, unix_ms }
+        Now { mono_ms: self.frozen_since.unwrap_or(time) - self.lost_ms, unix_ms }
     }
 
     /// Starts it, on what its disk holds.
@@ -141,7 +146,7 @@ impl Node {
         self.fs = fs;
         self.inbox.clear();
         self.syncing = false;
-        self.paused = false;
+        (self.paused, self.frozen_since) = (false, None);
     }
 
     /// The process ends at once. What it wrote is there.

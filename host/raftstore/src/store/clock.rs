@@ -87,9 +87,8 @@ impl Clock {
 
     /// Starts the clock of `term`, and gives its time. `None`: not yet.
     fn start(&mut self, mono_ms: u64, term: u64, last: &TimeWindow, walls: &Walls) -> Option<u64> {
-        let estimate =
-            self.reading(mono_ms).filter(|_| last.term != 0 && !planted::is(Bug::NewLeadersFollowWallClocks));
-        let time_ms = match estimate {
+        let time_ms = match self.reading(mono_ms).filter(|_| last.term != 0) {
+            _ if planted::is(Bug::NewLeadersFollowWallClocks) => walls.nearest_to(0),
             Some(estimate) if estimate.term >= last.term => estimate.time_ms.max(last.time_ms),
             Some(_) => last.time_ms,
             None => {

@@ -127,11 +127,18 @@ impl World {
         }
     }
 
+    /// As [`World::pause`], and its monotonic clock stops too, as in a virtual machine that is paused.
+    pub fn freeze(&mut self, id: u64) {
+        self.pause(id);
+        self.nodes.entry(id).and_modify(|node| node.frozen_since = node.frozen_since.or(Some(self.time)));
+    }
+
     /// The process of a store goes on, as if no time had passed.
     pub fn go_on(&mut self, id: u64) {
         self.note(format!("store {id} goes on"));
         if let Some(node) = self.nodes.get_mut(&id) {
             node.paused = false;
+            node.lost_ms += node.frozen_since.take().map_or(0, |since| self.time - since);
         }
     }
 

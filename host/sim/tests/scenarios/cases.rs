@@ -182,8 +182,10 @@ pub fn a_vote_outlives_a_loss_of_power() -> Outcome {
 pub fn an_old_leader_hands_out_no_timestamps() -> Outcome {
     let mut lab = Lab::new();
     let old = lab.leader(CONTROL);
+    // By its own clock, its window is still open when it wakes.
+    lab.times(1);
     lab.cut_off(old);
-    lab.0.world.pause(old);
+    lab.0.world.freeze(old);
     lab.next_leader(CONTROL, old);
     lab.write("1");
     let now = lab.times_of_others(old);
