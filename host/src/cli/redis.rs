@@ -2,6 +2,7 @@
 //!
 //! Settings come from the defaults, then the file of `--config`, then arguments like `--port 7000`, then the flags.
 
+use std::net::Ipv6Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -180,6 +181,10 @@ fn set_address(config: &mut Config, addr: &str) -> Result<()> {
     let (host, port) = addr.rsplit_once(':').ok_or_else(|| wrong("the port is missing"))?;
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
     config.bind = vec![if host.is_empty() { "0.0.0.0" } else { host }.to_owned()];
+    if host.parse() == Ok(Ipv6Addr::UNSPECIFIED) {
+        // As for every flag that takes an address, `[::]` is dual-stack. The setting `bind ::` is IPv6 only.
+        config.bind.push("-0.0.0.0".to_owned());
+    }
     config.port = port.parse().map_err(|_| wrong("the port is not a number up to 65535"))?;
     config.takes_free_port = true;
     Ok(())
@@ -359,6 +364,15 @@ impl<B: Backend> Session<'_, B> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_ipv6_wildcard_of_addr_is_dual_stack() {
+        for (addr, bind) in [("[::]:1", ":: -0.0.0.0"), ("[::1]:1", "::1"), (":1", "0.0.0.0")] {
+            let mut config = Config::default();
+            assert!(set_address(&mut config, addr).is_ok(), "{addr}");
+            assert_eq!(config.bind.join(" "), bind);
+        }
+    }
 
     /// As in Redis, an argument says where the files of the settings are, whatever stands before it.
     #[test]

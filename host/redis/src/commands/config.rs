@@ -142,6 +142,9 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
 /// A setting's name, and why that cannot be. Then nothing has changed.
 fn ask_system(state: &mut State, old: &Config) -> Result<(), (&'static str, String)> {
     let config = &state.config;
+    if config.bind != old.bind && config.tls.port != 0 {
+        return Err(("bind", "tls-port keeps its addresses until a restart".to_owned()));
+    }
     let is_changed = |name: &&str| config.noted.get(name) != old.noted.get(name);
     let has_score = ["oom-score-adj", "oom-score-adj-values"].iter().any(is_changed);
     if has_score {

@@ -52,15 +52,13 @@ pub(super) fn hosts(config: &Config) -> io::Result<Vec<Host>> {
 /// # Errors
 /// What the system says.
 pub(super) fn listen(hosts: &[Host], port: u16, backlog: i32) -> io::Result<Vec<std::net::TcpListener>> {
-    // An IPv6 socket for all addresses takes IPv4 clients as well, unless there are sockets for these.
-    let only_v6 = hosts.iter().flat_map(|host| &host.addresses).any(SocketAddr::is_ipv4);
     let mut listeners: Vec<std::net::TcpListener> = Vec::new();
     for Host { addresses, is_optional } in hosts {
         // A free port is the same one for all, if it can be.
         let first = listeners.first().and_then(|first| first.local_addr().ok()).map_or(port, |at| at.port());
-        let mut opened = listen_at(addresses, first, backlog, only_v6);
+        let mut opened = listen_at(addresses, first, backlog);
         if opened.is_err() && port == 0 && first != 0 {
-            opened = listen_at(addresses, 0, backlog, only_v6);
+            opened = listen_at(addresses, 0, backlog);
         }
         match opened {
             Err(error) if *is_optional && error.kind() != io::ErrorKind::AddrInUse => {}
@@ -75,12 +73,7 @@ pub(super) fn listen(hosts: &[Host], port: u16, backlog: i32) -> io::Result<Vec<
     }
 }
 
-fn listen_at(
-    addresses: &[SocketAddr],
-    port: u16,
-    backlog: i32,
-    only_v6: bool,
-) -> io::Result<std::net::TcpListener> {
+fn listen_at(addresses: &[SocketAddr], port: u16, backlog: i32) -> io::Result<std::net::TcpListener> {
     let mut last = io::Error::new(io::ErrorKind::AddrNotAvailable, "the name has no address");
     for address in addresses {
         let at = SocketAddr::new(address.ip(), port);
@@ -90,7 +83,8 @@ fn listen_at(
             #[cfg(not(windows))]
             socket.set_reuse_address(true)?;
             if at.is_ipv6() {
-                socket.set_only_v6(only_v6)?;
+                // As in Redis, `::` does not open IPv4. An IPv4-mapped address names IPv4 explicitly.
+                socket.set_only_v6(at.ip().to_canonical().is_ipv6())?;
             }
             socket.bind(&at.into())?;
             socket.listen(backlog)?;
@@ -222,6 +216,32 @@ mod tests {
         let listeners = listen(&hosts(&config).expect("hosts"), 0, 8).expect("sockets");
         let ports: Vec<u16> = listeners.iter().map(|l| l.local_addr().expect("an address").port()).collect();
         assert!(ports.iter().all(|port| *port == ports[0]), "{ports:?}");
+    }
+
+    #[test]
+    fn the_ipv6_wildcard_does_not_open_ipv4() {
+        if std::net::TcpListener::bind("[::1]:0").is_err() {
+            return eprintln!("NOT run: this machine has no IPv6");
+        }
+        for (bind, has_ipv4) in
+            [("::", false), ("::*", false), ("* -::*", true), ("0.0.0.0 ::", true), (":: *", true)]
+        {
+            let config = Config { bind: bind.split(' ').map(str::to_owned).collect(), ..Config::default() };
+            let listeners = listen(&hosts(&config).expect("hosts"), 0, 8).expect("sockets");
+            let (v4, v6): (Vec<_>, Vec<_>) =
+                listeners.iter().partition(|l| l.local_addr().expect("an address").is_ipv4());
+            assert_eq!((v4.len(), v6.len()), (usize::from(has_ipv4), 1), "{bind}");
+            assert!(socket2::SockRef::from(v6[0]).only_v6().expect("an option"), "{bind}");
+        }
+    }
+
+    #[test]
+    fn bind_does_not_change_under_a_tls_port() {
+        let mut bench = crate::testing::Bench::new();
+        bench.server.state.config.tls.port = 6381;
+        let reply = bench.run("CONFIG SET bind ::1");
+        assert!(reply.ends_with("tls-port keeps its addresses until a restart"), "{reply}");
+        assert_eq!(bench.run("CONFIG GET bind"), "[bind 127.0.0.1]");
     }
 
     #[test]
