@@ -117,12 +117,12 @@ fn migrate(call: &mut Call<'_>) -> Answer<Reply> {
     if parcel.keys.is_empty() {
         return Ok(Reply::Status("NOKEY".into()));
     }
-    let (own_db, since) = (call.db, call.keys.txn().since());
+    let (source, since) = ((call.db, call.keys.space(call.db)), call.keys.txn().since());
     let connections = call.state.migrations.clone();
     call.work(move || {
         let (sent, result) = send(&parcel, &connections);
         Box::new(move |server| {
-            let kept = if options.copies { Vec::new() } else { server.drop_migrated(own_db, sent, since)? };
+            let kept = if options.copies { Vec::new() } else { server.drop_migrated(source, sent, since)? };
             result?;
             match kept.first() {
                 None => Ok(Reply::Ok),
@@ -200,20 +200,34 @@ fn reply(from: &mut impl BufRead) -> Answer<()> {
             let error = String::from_utf8_lossy(error);
             Err(Fail::text(format!("ERR Target instance replied with error: {error}")))
         }
-        _ => Ok(()),
+        [b'+', ..] => Ok(()),
+        // Whatever answered has not stored the key.
+        _ => Err(Fail::of("IOERR the target instance did not reply as a Redis server")),
     }
 }
 
 impl Server {
     /// Deletes keys that another server has now; gives those that were written since they were read.
-    fn drop_migrated(&mut self, db: u8, keys: Vec<Vec<u8>>, since: u64) -> Answer<Vec<Vec<u8>>> {
+    fn drop_migrated(
+        &mut self,
+        (db, space): (u8, u8),
+        keys: Vec<Vec<u8>>,
+        since: u64,
+    ) -> Answer<Vec<Vec<u8>>> {
+        // After REPLICAOF the keys are the master's.
+        if self.state.loading.is_some()
+            || (self.state.is_replica() && self.state.config.replicated.is_read_only)
+        {
+            return Ok(keys);
+        }
         let mut kept = Vec::new();
         for key in keys {
             self.begin();
             self.keys.starts(true);
             let table = Table::Keys(self.keys.space(db));
             let condition = Unchanged { table, key: key.clone(), since };
-            if !self.keys.txn().backend().is_unchanged(&condition)? {
+            // After SWAPDB the name is that of another key.
+            if table != Table::Keys(space) || !self.keys.txn().backend().is_unchanged(&condition)? {
                 kept.push(key);
                 continue;
             }
@@ -230,5 +244,31 @@ impl Server {
             }
         }
         Ok(kept)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Bench;
+
+    #[test]
+    fn only_a_status_reply_confirms_a_key() {
+        assert!(reply(&mut &b"+OK\r\n"[..]).is_ok());
+        let fail = reply(&mut &b"HTTP/1.1 400 Bad Request\r\n"[..]).expect_err("no Redis server");
+        assert!(fail.line().starts_with("IOERR"), "{}", fail.line());
+    }
+
+    #[test]
+    fn a_key_that_is_no_longer_the_migrated_one_stays() {
+        for meanwhile in ["SWAPDB 0 1", "REPLICAOF master 1"] {
+            let mut bench = Bench::new();
+            bench.script("> SELECT 1\n+OK\n> SET k 1\n+OK\n> SELECT 0\n+OK\n> SET k 0\n+OK");
+            bench.server.begin();
+            let (space, since) = (bench.server.keys.space(0), bench.server.keys.txn().since());
+            assert_eq!(bench.run(meanwhile), "+OK");
+            let kept = bench.server.drop_migrated((0, space), vec![b"k".to_vec()], since).expect("a store");
+            assert_eq!((kept.len(), bench.run("EXISTS k").as_str()), (1, ":1"), "{meanwhile}");
+        }
     }
 }
