@@ -187,3 +187,17 @@ fn a_wrong_rule_of_a_user_is_named_with_file_and_line() {
     assert!(said.contains(": r.conf line 2: "), "{said}");
     assert!(!dir.path().join("db").exists());
 }
+
+#[test]
+fn commands_refuse_a_database_that_is_loaded_in_part() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = dir.path();
+    fs::create_dir(dir.join("db")).expect("a writable directory");
+    fs::write(dir.join("db/dump.rdb"), b"REDIS0009\x00\x01k\x01v").expect("a writable directory");
+    let served = nokv(dir, &["redis", "--workdir", "db", "--addr", "127.0.0.1:0"]);
+    assert!(text(&served.stderr).contains("the file ends early"), "{served:?}");
+    for command in [&["get", "k"][..], &["set", "k", "w"], &["scan"], &["export"]] {
+        let said = refused(dir, &[command, &["--workdir", "db"]].concat());
+        assert!(said.contains("has loaded only a part of dump.rdb"), "{said}");
+    }
+}

@@ -324,6 +324,11 @@ impl<B: Backend> Session<'_, B> {
             Access::Read => self.backend.open(dir, access)?,
             _ => self.open(dir, access)?,
         };
+        if access != Access::Serve
+            && let Err(failure) = store.check_loaded()
+        {
+            return store.close().and(Err(failure));
+        }
         match store.is_cluster_node() {
             true => store.close().and(Err(db::node_failure(dir))),
             false => Ok(store),

@@ -331,6 +331,14 @@ pub trait Store {
     #[cfg(feature = "redis")]
     fn redis(&self) -> Result<std::sync::Arc<dyn crate::redis::store::backend::Backend>>;
 
+    /// Checks that the Redis server did not stop in the middle of loading a file.
+    ///
+    /// # Errors
+    /// It did: the keys are incomplete, and its next start replaces them.
+    fn check_loaded(&self) -> Result<()> {
+        Ok(())
+    }
+
     /// Flushes and merges everything into as few levels as possible; gives a summary.
     ///
     /// # Errors

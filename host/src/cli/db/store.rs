@@ -134,6 +134,19 @@ impl Store for FileStore {
         Ok(())
     }
 
+    fn check_loaded(&self) -> Result<()> {
+        use nokv_core::formats::redis::{FAMILY_SYSTEM, SYSTEM_LOAD};
+        let Some(system) = self.db.cf(FAMILY_SYSTEM) else { return Ok(()) };
+        let Some(file) = self.db.get_entry(system, SYSTEM_LOAD).map_err(|e| self.fail(&e))? else {
+            return Ok(());
+        };
+        Err(Failure::new(
+            format!("the Redis server has loaded only a part of {}", file.value.escape_ascii()),
+            self.dir.clone(),
+            "run nokv redis on this directory: it loads the file again, or says what to do",
+        ))
+    }
+
     fn mark(&self) -> Result<u64> {
         Ok(self.db.published_seq().0)
     }
