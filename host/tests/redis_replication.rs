@@ -494,3 +494,121 @@ fn a_paused_replica_reads_on_and_changes_nothing() {
     assert_eq!(here.ask("CLIENT UNPAUSE"), ["+OK"]);
     here.until("GET k", "behind");
 }
+
+/// Accepts a replica as a scripted master; gives the connection and the replica's PSYNC request.
+fn accept_replica(listener: &TcpListener) -> (Client, String) {
+    let mut replica = Client(BufReader::new(listener.accept().expect("a replica").0));
+    loop {
+        let asked = replica.reply().join(" ");
+        if asked.starts_with("PSYNC") {
+            return (replica, asked);
+        }
+        replica.0.get_mut().write_all(b"+OK\r\n").expect("an answer");
+    }
+}
+
+const HISTORY: &str = "0123456789012345678901234567890123456789";
+
+/// The answer to PSYNC with a snapshot of these records.
+fn full_sync(records: &[u8]) -> Vec<u8> {
+    let file = [b"REDIS0011", records, b"\xff", &[0; 8]].concat();
+    [format!("+FULLRESYNC {HISTORY} 0\r\n${}\r\n", file.len()).as_bytes(), &file].concat()
+}
+
+/// Sends `bytes`, and gives what the replica sends until it closes the connection.
+fn send_until_closed(mut replica: Client, bytes: &[u8]) -> String {
+    replica.0.get_mut().write_all(bytes).expect("a stream");
+    let mut answered = String::new();
+    replica.0.read_to_string(&mut answered).expect("a closed connection");
+    answered
+}
+
+#[test]
+fn a_command_that_cannot_be_applied_is_never_acknowledged_or_skipped() {
+    const GOOD: &str = "SET a 1\r\n";
+    const BAD: &str = "MULTI\r\nSET half 1\r\nSET a 2 IFEQ 1\r\nEXEC\r\nSET after 1\r\nREPLCONF GETACK *\r\n";
+    let dir = tempfile::tempdir().expect("a directory");
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let conf = format!("replicaof 127.0.0.1 {}", listener.local_addr().expect("an address").port());
+    let check = |ours: &Ours, answered: &str| {
+        let mut offsets = answered.lines().filter_map(|line| line.parse::<usize>().ok());
+        assert!(offsets.all(|offset| offset <= GOOD.len()), "{answered}");
+        let mut client = Client::new(ours.at);
+        let info = client.ask("INFO replication").concat();
+        let why = "cannot apply the master's EXEC after offset 9: ERR syntax error (in SET a)";
+        assert!(info.contains("master_link_status:down") && info.contains(why), "{info}");
+        assert_eq!(client.ask("MGET a half after"), ["1", "nil", "nil"]);
+    };
+    let mut ours = Ours::start(dir.path(), &conf);
+    let stream = [&full_sync(b""), GOOD.as_bytes(), BAD.as_bytes()].concat();
+    check(&ours, &send_until_closed(accept_replica(&listener).0, &stream));
+
+    // It asks for a full sync, and takes no stream in its place.
+    let (replica, asked) = accept_replica(&listener);
+    assert_eq!(asked, "PSYNC ? -1");
+    check(&ours, &send_until_closed(replica, b"+CONTINUE\r\nSET after 1\r\n"));
+
+    // After a restart it resumes before the command, and stops there again.
+    let (held, _) = accept_replica(&listener);
+    ours.end();
+    drop(held);
+    let ours = Ours::start(dir.path(), &conf);
+    let (replica, asked) = accept_replica(&listener);
+    assert_eq!(asked, format!("PSYNC {HISTORY} {}", GOOD.len() + 1));
+    check(&ours, &send_until_closed(replica, format!("+CONTINUE\r\n{BAD}").as_bytes()));
+
+    // A full sync brings the command's effect, and invalidates client-side caches.
+    let (mut replica, _) = accept_replica(&listener);
+    let (mut client, mut cache) = (Client::new(ours.at), Client::new(ours.at));
+    let id = cache.ask("CLIENT ID").concat();
+    cache.ask("SUBSCRIBE __redis__:invalidate");
+    assert_eq!(client.ask(&format!("CLIENT TRACKING ON REDIRECT {}", &id[1..])), ["+OK"]);
+    assert_eq!(client.ask("GET a"), ["1"]);
+    replica.0.get_mut().write_all(&full_sync(b"\x00\x01a\x012")).expect("a snapshot");
+    assert_eq!(cache.reply(), ["message", "__redis__:invalidate", "nil"]);
+    client.until("INFO replication", "master_link_status:up");
+    assert_eq!(client.ask("GET a"), ["2"]);
+    assert!(!client.ask("INFO replication").concat().contains("nokv_master_link_error"));
+}
+
+#[test]
+fn a_snapshot_that_would_be_applied_in_part_is_refused() {
+    let library = b"#!lua name=l\nserver.register_function('f',function() end)";
+    for (records, why) in [
+        ([&[0xf5, library.len() as u8][..], library].concat(), "function library \"#!lua name=l\""),
+        (b"\xfa\x0erepl-stream-db\x0216".to_vec(), "a database above 15"),
+    ] {
+        let dir = tempfile::tempdir().expect("a directory");
+        let ours = Ours::start(dir.path(), "");
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let mut client = Client::new(ours.at);
+        client.ask("SET before 1");
+        client.ask(&format!("REPLICAOF 127.0.0.1 {}", listener.local_addr().expect("an address").port()));
+        let (mut replica, _) = accept_replica(&listener);
+        replica.0.get_mut().write_all(&full_sync(&records)).expect("a snapshot");
+        client.until("INFO replication", why);
+        assert_eq!(client.ask("GET before"), ["1"]);
+    }
+}
+
+#[test]
+fn after_a_failed_load_clients_get_loading_until_the_server_ends() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let records = (0..30_000).map(|key| format!("\0\x06k{key:05}\x01v"));
+    let cut = format!("REDIS0009{}", records.collect::<String>());
+    std::fs::write(dir.path().join("dump.rdb"), cut).expect("a file");
+    let mut ours = Ours::start(dir.path(), "");
+    if let Ok(stream) = TcpStream::connect(ours.at) {
+        let mut stream = BufReader::new(stream);
+        let mut line = String::new();
+        while stream.get_mut().write_all(b"INCR n\r\n").is_ok()
+            && matches!(stream.read_line(&mut line), Ok(1..))
+        {
+            assert!(std::mem::take(&mut line).starts_with("-LOADING"));
+        }
+    }
+    let ended = ours.thread.take().expect("a thread").join().expect("no panic");
+    let Err(ServeError::Store(why)) = ended else { panic!("{ended:?}") };
+    assert!(why.contains("the file ends early"), "{why}");
+    ours.db.close().expect("a good end");
+}

@@ -143,8 +143,8 @@ impl Options {
         Ok((of, args))
     }
 
-    /// The trim that they ask for. `node` is how many entries make a node; 0: as many as usual.
-    fn trim(&self, node: u64, adds: bool) -> Answer<Option<Trim>> {
+    /// The trim that they ask for.
+    fn trim(&self, call: &Call<'_>, adds: bool) -> Answer<Option<Trim>> {
         let Some(leave) = self.leave else {
             return match self.limit {
                 Some(1..) => Err(LIMIT_ALONE),
@@ -155,8 +155,11 @@ impl Options {
         };
         if !self.is_approximate {
             let trim = Trim { leave, nodes: None, limit: 0 };
-            return if self.limit.is_some() { Err(LIMIT_EXACT) } else { Ok(Some(trim)) };
+            // A master rewrites `~` to the exact threshold that it reached, and leaves LIMIT in the command.
+            let is_wrong = self.limit.is_some() && !call.client.borrow().is_master;
+            return if is_wrong { Err(LIMIT_EXACT) } else { Ok(Some(trim)) };
         }
+        let node = call.state.config.stream_node_entries;
         let node = if node == 0 { NODE_USUAL } else { node };
         let limit = self.limit.unwrap_or(node.saturating_mul(NODES_MAX).min(TRIMMED_MAX));
         Ok(Some(Trim { leave, nodes: Some(node), limit }))
@@ -188,7 +191,7 @@ fn xadd(call: &mut Call<'_>) -> Answer<Reply> {
     let (options, rest) = Options::read(&call.args[2..], true)?;
     let [id, fields @ ..] = rest else { return Err(Fail::arity("xadd")) };
     let asked = ids::new_id(id)?;
-    let trim = options.trim(call.state.config.stream_node_entries, true)?;
+    let trim = options.trim(call, true)?;
     if fields.is_empty() || fields.len() % 2 == 1 {
         return Err(Fail::arity("xadd"));
     }
@@ -220,7 +223,7 @@ fn xtrim(call: &mut Call<'_>) -> Answer<Reply> {
     if !rest.is_empty() {
         return Err(Fail::SYNTAX);
     }
-    let trim = options.trim(call.state.config.stream_node_entries, false)?.ok_or(NO_STRATEGY)?;
+    let trim = options.trim(call, false)?.ok_or(NO_STRATEGY)?;
     let Some(mut of) = call.keys.collection(call.db, key, Kind::Stream)? else { return Ok(Reply::Int(0)) };
     let trimmed = stream::trim(call.keys, &mut of, trim)?;
     if trimmed > 0 {

@@ -18,7 +18,7 @@ use crate::store::backend::{Stored, Table, View};
 use crate::store::keyspace::{Keyspace, part_of};
 
 /// What says of a copy for replicas which database the stream behind it has selected.
-pub(super) const ABOUT_STREAM_DB: &[u8] = b"repl-stream-db";
+pub(crate) const ABOUT_STREAM_DB: &[u8] = b"repl-stream-db";
 
 /// The keys of all databases at one moment.
 pub struct Source {
@@ -113,7 +113,8 @@ pub fn write(source: &Source, to: &mut dyn Write, stop: &AtomicBool) -> Answer<W
                 return Err(Fail::of("ERR the dump was stopped"));
             }
             let expires_at = cursor.expires_at()?;
-            if expires_at != 0 && expires_at <= source.now {
+            // A replica passes expired keys on to its own replicas: the master may still write to them.
+            if expires_at != 0 && expires_at <= source.now && source.stream_db.is_none() {
                 continue;
             }
             let stored = cursor.entry()?;

@@ -140,6 +140,12 @@ impl<R: Read> FileReader<R> {
         let version = std::str::from_utf8(digits).ok().and_then(|digits| digits.parse::<u32>().ok());
         match version {
             Some(version @ 1..) if magic == MAGIC => reader.version = version,
+            _ if first.starts_with(b"VALKEY") => {
+                let what = format!(
+                    "the file has the format of Valkey 9 or later: RDB versions up to {VERSION_MAX} are read"
+                );
+                return Err(wrong(what.into()));
+            }
             _ => return Err(wrong("this is no RDB file: it does not begin with REDIS and a version".into())),
         }
         if reader.version > u32::from(VERSION_MAX) {
@@ -469,9 +475,18 @@ pub struct Checked {
 /// # Errors
 /// As [`FileReader`]; a key that cannot be stored, with its name.
 pub fn check(input: impl Read) -> Outcome<Checked> {
+    check_with(input, &mut |_| Ok(()))
+}
+
+/// As [`check`]; `accept` sees each record, and may refuse it.
+pub(crate) fn check_with(
+    input: impl Read,
+    accept: &mut dyn FnMut(&Record) -> Answer<()>,
+) -> Outcome<Checked> {
     let mut reader = FileReader::new(input)?;
     let mut checked = Checked::default();
     while let Some(record) = reader.next_record()? {
+        accept(&record)?;
         if let Record::Key(key) = record {
             if key.kind.is_some() {
                 rules::value(&mut reader, &key, &mut |_| Ok(())).map_err(|trouble| about(&key, trouble))?;

@@ -73,6 +73,11 @@ pub fn load(
     result.and(committed)
 }
 
+/// The database that the value of `repl-stream-db` names, if this server has it.
+pub(crate) fn stream_db(value: &[u8]) -> Option<u8> {
+    std::str::from_utf8(value).ok()?.parse().ok().filter(|db| usize::from(*db) < SPACES)
+}
+
 struct Loader<'l> {
     keys: &'l mut Keyspace,
     now: u64,
@@ -91,8 +96,8 @@ impl Loader<'_> {
         while let Some(record) = reader.next_record()? {
             match record {
                 Record::About(name, value) if name == ABOUT_STREAM_DB => {
-                    let db = std::str::from_utf8(&value).ok().and_then(|db| db.parse::<u8>().ok());
-                    self.loaded.stream_db = db.filter(|db| usize::from(*db) < SPACES).unwrap_or(0);
+                    // Only a replica uses it, and has checked it.
+                    self.loaded.stream_db = stream_db(&value).unwrap_or(0);
                 }
                 Record::About(..) => {}
                 Record::Module => self.loaded.modules += 1,

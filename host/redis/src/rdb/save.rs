@@ -240,7 +240,9 @@ impl Server {
                 }
             }
         }
-        if self.state.saver.running.is_none() && std::mem::take(&mut self.state.saver.is_wanted) {
+        // A dump of a half-loaded database must not replace the last good one.
+        let may_start = self.state.saver.running.is_none() && self.state.loading.is_none();
+        if may_start && std::mem::take(&mut self.state.saver.is_wanted) {
             self.begin();
             let started = start(&mut self.keys, &mut self.state).and_then(|_| self.took_out());
             if let Err(fail) = started {

@@ -14,7 +14,7 @@
 //! A file that is damaged or gone between b and d is given up ([`give_up`]) where there is another way to the keys.
 
 use std::fs::File;
-use std::io::BufReader;
+use std::io::{BufReader, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -79,15 +79,28 @@ pub fn note_started(keys: &mut Keyspace) -> Answer<()> {
 /// # Errors
 /// What the store met; a stored name makes no sense.
 pub fn wanted(backend: &dyn Backend, dir: &Path, dump_file: &str) -> Answer<Option<String>> {
-    if dir.as_os_str().is_empty() {
+    let has_dir = !dir.as_os_str().is_empty();
+    if let Some(row) = backend.get(Table::System, SYSTEM_LOAD)? {
+        let name = String::from_utf8(row.value.into_vec())
+            .map_err(|_| Fail::of("ERR storage: the name of a file to load is damaged"))?;
+        if !has_dir {
+            return Err(Fail::text(format!("ERR {name} is loaded only in part: set dir to its directory")));
+        }
+        return Ok(Some(name));
+    }
+    if !has_dir {
         return Ok(None);
     }
-    if let Some(row) = backend.get(Table::System, SYSTEM_LOAD)? {
-        let name = String::from_utf8(row.value.into_vec());
-        return name.map(Some).map_err(|_| Fail::of("ERR storage: the name of a file to load is damaged"));
-    }
-    let is_there = dir.join(dump_file).is_file();
-    Ok((is_there && is_new(backend)?).then(|| dump_file.to_owned()))
+    let path = dir.join(dump_file);
+    // Starting empty is final: after the first write the file is ignored. So only a missing file is no error.
+    let problem = match std::fs::metadata(&path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        _ if !is_new(backend)? => return Ok(None),
+        Ok(found) if found.is_file() => return Ok(Some(dump_file.to_owned())),
+        Ok(_) => "it is not a regular file".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    Err(Fail::text(format!("ERR {} cannot be read: {problem}", path.display())))
 }
 
 /// Is the database one that may be filled from a `dump.rdb`: it has no keys, and never had a history of its own?
@@ -122,13 +135,7 @@ pub fn fill(
     let path = dir.join(name);
     let mut keys = Keyspace::open(backend, now)?;
     keys.begin(now);
-    keys.flush_all();
-    keys.txn().delete(Table::System, SYSTEM_MASTER);
-    let mut libraries = keys.txn().backend().scan(Table::System, SYSTEM_FUNCTION, None, false)?;
-    while libraries.advance()? && libraries.key().starts_with(SYSTEM_FUNCTION) {
-        keys.txn().delete(Table::System, libraries.key());
-    }
-    drop(libraries);
+    clear(&mut keys)?;
     keys.txn().set(Table::System, SYSTEM_LOAD, name.as_bytes().to_vec());
     committed(keys.commit())?;
     let mut loaded = Loaded::default();
@@ -153,6 +160,17 @@ pub fn fill(
     Ok((keys, loaded))
 }
 
+/// Deletes all keys and functions, and the replication offset that they belong to.
+fn clear(keys: &mut Keyspace) -> Answer<()> {
+    keys.flush_all();
+    keys.txn().delete(Table::System, SYSTEM_MASTER);
+    let mut libraries = keys.txn().backend().scan(Table::System, SYSTEM_FUNCTION, None, false)?;
+    while libraries.advance()? && libraries.key().starts_with(SYSTEM_FUNCTION) {
+        keys.txn().delete(Table::System, libraries.key());
+    }
+    Ok(())
+}
+
 /// Removes what a file left that was stored in part, so that the database is empty and no start looks for the file again.
 ///
 /// # Errors
@@ -160,8 +178,7 @@ pub fn fill(
 pub fn give_up(backend: Arc<dyn Backend>, now: u64) -> Answer<Keyspace> {
     let mut keys = Keyspace::open(backend, now)?;
     keys.begin(now);
-    keys.flush_all();
-    keys.txn().delete(Table::System, SYSTEM_MASTER);
+    clear(&mut keys)?;
     keys.txn().delete(Table::System, SYSTEM_LOAD);
     keys.txn().set(Table::System, SYSTEM_STARTED, Vec::new());
     committed(keys.commit())?;

@@ -4,18 +4,22 @@
 //!    a row. What a connection that ends left of a transaction is asked for again.
 //! 2. No key expires by itself: the master says when it goes. So its commands run at a time before all expiries. Those that say
 //!    how long from now, as masters before Redis 7 send them, are told when: see `times.rs`.
-//! 3. A command that this server does not have ends the connection: the data would be other than the master's. So does one that
-//!    may not run now; it comes again. Only what the command itself refuses, as it did at the master, is passed over.
+//! 3. A master sends only commands that succeeded there. Any error here, also inside a transaction or script, therefore stops
+//!    the stream before that command or transaction: nothing of it is stored, and the offset does not move.
+//!    After a transient error the replica asks for the same command again. After any other it asks for a full sync.
 //! 4. While a script keeps the server busy nothing is taken.
 
 use std::rc::Rc;
 
+use nokv_core::Error;
 use nokv_core::formats::redis::Followed;
 
 use super::times::absolute;
 use crate::acl::User;
+use crate::commands::Call;
 use crate::commands::args::is;
-use crate::fail::Fail;
+use crate::fail::{Answer, Fail};
+use crate::resp::reply::Reply;
 use crate::resp::request::{Limits, Parser};
 use crate::server::client::{Client, ClientRef};
 use crate::server::exec::{Clock, Server, now_ms};
@@ -23,6 +27,9 @@ use crate::server::pipeline::{Apart, Pipeline};
 
 /// Commands run one after another before clients get their turn.
 const AT_ONCE: usize = 256;
+
+/// Bytes of a command's name, and of its first argument, that an error shows.
+const SHOWN_BYTES: usize = 64;
 
 /// Codes of errors that say that a command may not run here or now.
 const REFUSALS: &[&str] = &[
@@ -96,7 +103,8 @@ impl Master {
                     continue;
                 }
                 if let Err(error) = request {
-                    result = Err(format!("the master sent what is no command: {}", error.0));
+                    let fail = Fail::text(format!("ERR Protocol error: {}", error.0));
+                    result = Err(reject(server, "next command", &fail));
                 }
                 of.is_more = is_enough;
                 break;
@@ -184,9 +192,6 @@ impl Master {
             self.wants_ack |= args.get(1).is_some_and(|word| is(word, "getack"));
             return Ok(());
         }
-        let entry = server.state.table.resolve(args).map_err(|fail| {
-            format!("the master sent a command that this server does not have: {}", fail.line())
-        })?;
         let offset = server.state.replication.offset + bytes;
         server.keys.follow(place(&server.state.replication.id, offset, self.db_after()));
         // A script that ended at the master ends here, too, and nothing comes between.
@@ -194,15 +199,7 @@ impl Master {
         let answer = server.admit(&self.client, args);
         server.state.config.busy_after_ms = busy_after_ms;
         server.keys.follow(None);
-        match answer {
-            Ok(_) => Ok(()),
-            // The master said the same, and sends it all the same if it is part of a transaction.
-            Err(fail) if fail.is_of_command() && !is_refusal(&fail) => {
-                tracing::warn!(command = entry.full, error = %fail.line(), "a command of the master fails here");
-                Ok(())
-            }
-            Err(fail) => Err(fail.line().into_owned()),
-        }
+        answer.map(drop).map_err(|fail| reject(server, &shown(args), &fail))
     }
 
     /// The database that is selected when the command, or the transaction that it ends, is done.
@@ -219,6 +216,49 @@ impl Master {
 pub fn place(history: &str, offset: u64, db: u8) -> Option<Vec<u8>> {
     let history = history.as_bytes().try_into().ok()?;
     Some(Followed { offset, db, history }.to_bytes())
+}
+
+/// Runs the handler of a command that the master sent, directly or inside a transaction or script.
+///
+/// # Errors
+/// Every error of the command, including those that it reports inside its reply.
+pub(super) fn run_strictly(call: &mut Call<'_>) -> Answer<Reply> {
+    let result = (call.command.handler)(call).and_then(|reply| match first_error(&reply) {
+        Some(line) => Err(Fail::text(line.to_owned())),
+        None => Ok(reply),
+    });
+    result.map_err(|fail| match call.in_exec && fail.is_of_command() {
+        true => Fail::text(format!("{} (in {})", fail.line(), shown(call.args))),
+        false => fail,
+    })
+}
+
+fn first_error(reply: &Reply) -> Option<&str> {
+    match reply {
+        Reply::Error(line) => Some(line),
+        Reply::Array(items) => items.iter().find_map(first_error),
+        _ => None,
+    }
+}
+
+/// Says why the stream stops at `command`. If a retry would fail again, the next connection asks for a full sync.
+fn reject(server: &mut Server, command: &str, fail: &Fail) -> String {
+    let replication = &mut server.state.replication;
+    let is_permanent = match fail {
+        Fail::Store(Error::BatchTooLarge { .. }) => true,
+        fail => fail.is_of_command() && !is_refusal(fail),
+    };
+    if is_permanent {
+        replication.is_anchored = false;
+    }
+    format!("cannot apply the master's {command} after offset {}: {}", replication.offset, fail.line())
+}
+
+/// The name of a command and its first argument, which is usually the key.
+fn shown(args: &[&[u8]]) -> String {
+    let words =
+        args.iter().take(2).map(|word| word[..word.len().min(SHOWN_BYTES)].escape_ascii().to_string());
+    words.collect::<Vec<_>>().join(" ")
 }
 
 /// Did the command not run at all?

@@ -33,6 +33,10 @@ const ALWAYS: &[&str] = &["flushall", "flushdb", "publish", "spublish", "swapdb"
 /// # Errors
 /// As the command.
 pub fn run(call: &mut Call<'_>) -> Answer<Reply> {
+    if call.client.borrow().is_master {
+        // A replica forwards its master's stream as it is.
+        return super::apply::run_strictly(call);
+    }
     let stream = &mut call.keys.effects().stream;
     if !stream.is_on {
         return (call.command.handler)(call);
@@ -91,9 +95,10 @@ fn told(call: &mut Call<'_>, reply: &Reply) -> Answer<Vec<Args>> {
     let args = call.args;
     let key = args.get(1).copied().unwrap_or_default();
     let del = |key: &[u8]| vec![words(&[b"DEL", key])];
-    // A subcommand may have the name of a command.
+    // A subcommand may have the name of a command, and `rename-command` may have given a command another one.
     let name = call.command.name;
-    Ok(match if is(args[0], name) { name } else { "" } {
+    let is_command = is(args[0], name) || call.state.table.resolve(args)?.parent.is_none();
+    Ok(match if is_command { name } else { "" } {
         "set" | "setex" | "psetex" => return set(call),
         "expire" | "pexpire" | "expireat" | "pexpireat" => match call.keys.expiry_of(call.db, key)? {
             Some(unix_ms) => vec![words(&[b"PEXPIREAT", key, &number(unix_ms)])],

@@ -15,32 +15,25 @@
 //! While c goes on the server answers `LOADING`. It goes on, too, when the server is told to follow another master, or none:
 //! half of the data is no use to anybody.
 
+use std::convert::Infallible;
 use std::fs::File;
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::rc::Rc;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use nokv_core::formats::redis::SYSTEM_MASTER;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::LinkState;
-use super::apply::{Applied, Master, place};
+use super::apply::{Applied, Master};
 use super::backlog::Backlog;
+use super::load::{fill_from, keep};
 use super::pause::Pause;
 use super::replicas::push_command;
-use crate::config::{LOADED, SyncPolicy};
-use crate::rdb::load::{Expired, Loaded};
-use crate::rdb::save::sync_dir;
-use crate::rdb::start::{Progress, check_file, fill, give_up};
+use crate::config::SyncPolicy;
 use crate::server::connection::Shared;
-use crate::server::exec::{Server, now_ms};
-use crate::server::room;
-use crate::store::backend::Table;
-use crate::store::keyspace::Keyspace;
+use crate::server::exec::Server;
 
 /// Bytes of the stream that are read while CLIENT PAUSE holds, and wait for its end.
 const PAUSED_BYTES_MAX: usize = 64 << 20;
@@ -55,26 +48,36 @@ const AHEAD_BYTES: usize = 128 << 20;
 /// A buffer that was larger once is let go when it is empty.
 const KEPT_BYTES_MAX: usize = 1 << 20;
 /// How long the stream waits before it looks again whether a script still runs.
-const BUSY_PAUSE: Duration = Duration::from_millis(10);
+pub(super) const BUSY_PAUSE: Duration = Duration::from_millis(10);
 const LINE_BYTES_MAX: usize = 4096;
 /// Bytes that end a dump whose length was not known.
 const MARK_BYTES: usize = 40;
-
-/// What is to be done when a file could not be stored.
-const WAY_OF_COPY: &str = "the next start tries again with this file; without the file, a start with replicaof gets the data from \
-                           the master anew";
-const WAY_OF_DUMP: &str =
-    "the next start tries again with this file; without the file, it begins with no keys";
 
 /// How the errors of a login begin: a wrong `masterauth`, or none.
 const LOGIN_ERRORS: [&str; 2] = ["the master refuses masterauth: ", "the master refuses: NOAUTH"];
 
 type Followed<T> = Result<T, String>;
 
+/// Why a connection to the master ended.
+enum Ended {
+    /// The network, the handshake or a full sync failed.
+    Link(String),
+    /// A command of the stream could not be applied.
+    Rejected(String),
+}
+
+impl From<String> for Ended {
+    fn from(error: String) -> Self {
+        Self::Link(error)
+    }
+}
+
 /// Follows whichever master the server has, as long as it runs.
 pub(crate) async fn run(shared: Rc<Shared>) {
     let changed = shared.server.borrow().state.replication.changed.clone();
     let mut pause = Pause::NONE;
+    // The command at which the stream stopped. INFO shows it until the replica follows again.
+    let mut rejected = None::<String>;
     loop {
         if shared.server.borrow().state.loading.is_some() {
             tokio::time::sleep(LOOK_EVERY).await;
@@ -86,29 +89,49 @@ pub(crate) async fn run(shared: Rc<Shared>) {
             continue;
         };
         let ended = tokio::select! {
-            ended = follow(&shared, &host, port) => ended.err(),
-            () = changed.notified() => continue,
+            Err(ended) = follow(&shared, &host, port) => ended,
+            () = changed.notified() => {
+                rejected = None;
+                continue;
+            }
         };
         let wait = {
             let link = &mut shared.server.borrow_mut().state.replication.link;
-            let wait = pause.after(link.state, link.copied.take().map(|at| at.elapsed()));
+            let copied = link.copied.take().map(|at| at.elapsed());
+            let (wait, error) = match ended {
+                Ended::Rejected(error) => {
+                    let wait = pause.grow();
+                    let wait_seconds = wait.as_secs();
+                    tracing::error!(
+                        host,
+                        port,
+                        error,
+                        wait_seconds,
+                        "this replica stops following its master"
+                    );
+                    (wait, rejected.insert(error).clone())
+                }
+                Ended::Link(error) => {
+                    let wait = pause.after(link.state, copied);
+                    rejected.take_if(|_| link.state == LinkState::Up);
+                    let error =
+                        rejected.as_ref().map_or(error.clone(), |first| format!("{first}; then: {error}"));
+                    if link.failure.as_ref() != Some(&error) {
+                        let wait_seconds = wait.as_secs();
+                        let said = "the connection to the master ended; it is tried again";
+                        tracing::warn!(host, port, error, wait_seconds, "{said}");
+                    }
+                    (wait, error)
+                }
+            };
             link.state = LinkState::Down;
             link.down_since.get_or_insert_with(Instant::now);
-            if ended != link.failure {
-                tracing::warn!(
-                    host,
-                    port,
-                    error = ended,
-                    wait_seconds = wait.as_secs(),
-                    "the connection to the master ended; it is tried again"
-                );
-            }
-            link.failure = ended;
+            link.failure = Some(error);
             wait
         };
         tokio::select! {
             () = tokio::time::sleep(wait) => {}
-            () = changed.notified() => pause = Pause::NONE,
+            () = changed.notified() => (pause, rejected) = (Pause::NONE, None),
         }
     }
 }
@@ -182,7 +205,13 @@ impl Wire {
     }
 }
 
-async fn follow(shared: &Rc<Shared>, host: &str, port: u16) -> Followed<()> {
+async fn follow(shared: &Rc<Shared>, host: &str, port: u16) -> Result<Infallible, Ended> {
+    let mut wire = connect(shared, host, port).await?;
+    take_stream(shared, &mut wire).await
+}
+
+/// Logs in and synchronises: the stream of commands comes next.
+async fn connect(shared: &Rc<Shared>, host: &str, port: u16) -> Followed<Wire> {
     let (timeout, own_port, user, password) = {
         let state = &mut shared.server.borrow_mut().state;
         state.replication.link.state = LinkState::Connecting;
@@ -228,6 +257,9 @@ async fn follow(shared: &Rc<Shared>, host: &str, port: u16) -> Followed<()> {
     let said = wire.ask(&[b"PSYNC", id.as_bytes(), from.as_bytes()]).await?;
     let words: Vec<&str> = said.split_whitespace().collect();
     match words[..] {
+        ["+CONTINUE", ..] if id == "?" => {
+            return Err("the master answered a request for a full sync with CONTINUE".to_owned());
+        }
         ["+CONTINUE"] => {}
         ["+CONTINUE", id] if id.len() == MARK_BYTES => {
             let of = &mut shared.server.borrow_mut().state.replication;
@@ -242,7 +274,7 @@ async fn follow(shared: &Rc<Shared>, host: &str, port: u16) -> Followed<()> {
         }
         _ => return Err(format!("the master refuses: {}", said.trim_start_matches('-'))),
     }
-    take_stream(shared, &mut wire).await
+    Ok(wire)
 }
 
 /// How much of the stream is durable here.
@@ -278,7 +310,7 @@ impl Synced {
 }
 
 /// Runs the master's commands as they come; after CLIENT PAUSE, where that holds.
-async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Followed<()> {
+async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible, Ended> {
     let mut master = {
         let server = &mut *shared.server.borrow_mut();
         let of = &mut server.state.replication;
@@ -303,7 +335,7 @@ async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Followed<()> {
         let is_paused = shared.server.borrow().state.pause.is_some();
         let applied = match is_paused {
             true => Applied { taken: 0, is_more: false },
-            false => master.apply(&mut shared.server.borrow_mut(), bytes)?,
+            false => master.apply(&mut shared.server.borrow_mut(), bytes).map_err(Ended::Rejected)?,
         };
         taken += applied.taken;
         {
@@ -339,17 +371,17 @@ async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Followed<()> {
         wire.input.reserve(READ_BYTES);
         tokio::select! {
             read = wire.stream.read_buf(&mut wire.input), if has_room => match read {
-                Ok(0) => return Err("the master ended the connection".to_owned()),
+                Ok(0) => return Err("the master ended the connection".to_owned().into()),
                 Ok(_) => {
                     heard = Instant::now();
                     let link = &mut shared.server.borrow_mut().state.replication.link;
                     link.heard = Some(heard);
                 }
-                Err(error) => return Err(error.to_string()),
+                Err(error) => return Err(error.to_string().into()),
             },
             () = tokio::time::sleep(ACK_EVERY) => {
                 if heard.elapsed() > wire.timeout {
-                    return Err("the master is silent".to_owned());
+                    return Err("the master is silent".to_owned().into());
                 }
             }
         }
@@ -410,138 +442,4 @@ async fn receive(shared: &Rc<Shared>, wire: &mut Wire, path: &Path) -> Followed<
         wire.input.drain(..piece);
     }
     Ok(())
-}
-
-/// Reads a dump to its end, and gives it its name.
-fn keep(arrived: &Path, path: &Path) -> Followed<()> {
-    let checked = check_file(arrived).map_err(|fail| fail.line().into_owned())?;
-    if checked.unknown > 0 {
-        return Err(format!(
-            "the master has {} keys of types that this server does not have, such as those of modules",
-            checked.unknown
-        ));
-    }
-    let kept = File::open(arrived).and_then(|file| {
-        file.sync_all()?;
-        // ORDER: the bytes before the name.
-        std::fs::rename(arrived, path)?;
-        sync_dir(path.parent())
-    });
-    kept.map_err(|error| format!("{} cannot be kept: {error}", path.display()))
-}
-
-/// Stores a dump that is whole. Nothing ends this but the end of the server.
-async fn fill_from(shared: Rc<Shared>, dir: PathBuf, id: String, offset: u64) -> Followed<()> {
-    shared.server.borrow_mut().state.drop_replicas();
-    let history = id.clone();
-    let note = move |keys: &mut Keyspace, loaded: &Loaded| {
-        if let Some(place) = place(&history, offset, loaded.stream_db) {
-            keys.txn().set(Table::System, SYSTEM_MASTER, place);
-        }
-    };
-    let filled = fill_server(&shared, dir.clone(), SYNC_FILE.to_owned(), Expired::Kept, note).await;
-    let loaded = filled.inspect_err(|error| {
-        shared.server.borrow_mut().end_for(format!("{error}; {WAY_OF_COPY}"));
-    })?;
-    // It is stored, and synced.
-    let _ = std::fs::remove_file(dir.join(SYNC_FILE));
-    let server = &mut *shared.server.borrow_mut();
-    let of = &mut server.state.replication;
-    (of.id, of.offset, of.before, of.backlog) = (id, offset, None, None);
-    of.db = Some(loaded.stream_db);
-    of.is_anchored = true;
-    if !server.state.is_replica() {
-        // It was told so meanwhile.
-        server.promote();
-    }
-    Ok(())
-}
-
-/// Fills the database from a file beside it: a new one, or one whose filling was cut short.
-pub(crate) async fn load_at_start(shared: Rc<Shared>, name: String) {
-    let (dir, is_replica) = {
-        let state = &mut shared.server.borrow_mut().state;
-        // What is stored is of no history that a master knows.
-        state.replication.is_anchored = false;
-        (state.config.dir.clone(), state.is_replica())
-    };
-    let path = dir.join(&name);
-    let is_copy = name == SYNC_FILE;
-    let expired = if is_copy { Expired::Kept } else { Expired::LeftOut };
-    tracing::info!(file = name, "the database is filled from a file");
-    let filled = fill_server(&shared, dir, name, expired, |_, _| {}).await;
-    let Err(error) = filled else {
-        if is_copy {
-            let _ = std::fs::remove_file(path);
-        }
-        return;
-    };
-    let file = path.clone();
-    let is_sound = tokio::task::spawn_blocking(move || check_file(&file).is_ok()).await.unwrap_or(true);
-    let has_other_way = if is_copy { is_replica } else { !path.exists() };
-    let server = &mut *shared.server.borrow_mut();
-    let is_stopped = server.state.loading.as_ref().is_none_or(|loading| loading.stop.load(Ordering::Relaxed));
-    if is_stopped || is_sound || !has_other_way {
-        let way = if is_copy { WAY_OF_COPY } else { WAY_OF_DUMP };
-        return server.end_for(format!("{error}; {way}"));
-    }
-    match give_up(server.keys.txn().backend().clone(), now_ms()) {
-        Ok(keys) => {
-            server.keys = keys;
-            server.state.loading = None;
-            let next =
-                if is_copy { "the master is asked for its data anew" } else { "the database is empty" };
-            tracing::warn!(error, "a file that was stored in part is given up: {next}");
-        }
-        Err(fail) => server.end_for(fail.line().into_owned()),
-    }
-}
-
-impl Server {
-    /// What is there is not whole: nobody is served before it is.
-    fn end_for(&mut self, failure: String) {
-        self.state.loading = None;
-        self.state.failure = Some(failure);
-        self.state.shutdown = true;
-    }
-}
-
-/// Fills the database from a file on a thread of its own, while clients are told that it is loading; they still are after an
-/// error.
-async fn fill_server(
-    shared: &Rc<Shared>,
-    dir: PathBuf,
-    name: String,
-    expired: Expired,
-    note: impl FnOnce(&mut Keyspace, &Loaded) + Send + 'static,
-) -> Followed<Loaded> {
-    let progress = Arc::new(Progress::default());
-    let file = name.clone();
-    let backend = {
-        let server = &mut *shared.server.borrow_mut();
-        server.state.loading = Some(progress.clone());
-        server.keys.txn().backend().clone()
-    };
-    let work = move || fill(backend, (&dir, &name), now_ms(), expired, &progress, note);
-    let filled = tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?;
-    let (keys, loaded) = filled.map_err(|fail| fail.line().into_owned())?;
-    let server = &mut *shared.server.borrow_mut();
-    server.keys = keys;
-    if let Err(fail) = room::follow(&mut server.keys, &server.state.config.eviction) {
-        tracing::warn!(error = %fail.line(), "the size of the data is not known: maxmemory has no effect");
-    }
-    let backend = server.keys.txn().backend().clone();
-    if let Err(fail) = server.state.scripts.libraries.restore(&*backend) {
-        tracing::warn!(error = %fail.line(), "functions cannot be read");
-    }
-    server.state.loading = None;
-    tracing::info!(target: LOADED, keys = loaded.keys, expired = loaded.expired, "{file} is loaded");
-    if loaded.unknown + loaded.modules > 0 {
-        tracing::warn!(
-            keys = loaded.unknown,
-            modules = loaded.modules,
-            "what this server does not have was left out"
-        );
-    }
-    Ok(loaded)
 }

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! follow    a replica's connection to its master: hello, full or partial sync, the stream of commands
+//!   load      fills the database from a full sync, or from a file at the start
 //!   apply     runs that stream
 //!     times     of keys, as old masters send them
 //! effects   what a command did, as commands that do the same everywhere
@@ -18,6 +19,7 @@ pub mod apply;
 pub mod backlog;
 pub mod effects;
 pub mod follow;
+pub(crate) mod load;
 pub mod master;
 mod pause;
 pub mod replicas;
@@ -143,6 +145,7 @@ impl Replication {
 }
 
 const READ_ONLY: &str = "READONLY You can't write against a read only replica.";
+const LOADING: &str = "LOADING Redis is loading the dataset in memory";
 const TOO_FEW: &str = "NOREPLICAS Not enough good replicas to write.";
 const STALE: &str = "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.";
 
@@ -182,16 +185,17 @@ impl State {
         let queue = client.queue.iter().filter(|_| is_exec).flat_map(|queue| &queue.commands);
         let queued = queue.filter_map(|args| Some(self.flags_of(self.table.find(args.first()?)?, args)));
         let flags: Vec<Flags> = queued.chain([own]).collect();
-        if self.loading.is_some() && !own.has(Flags::LOADING) {
-            return Err(Fail::of("LOADING Redis is loading the dataset in memory"));
-        }
-        if client.is_master {
-            return Ok(());
-        }
+        // Commands that were queued before the load began count, too.
+        let needs_data = flags.iter().any(|flags| !flags.has(Flags::LOADING));
         let writes = flags.iter().any(|flags| flags.has(Flags::WRITE));
         let needs_master = flags.iter().any(|flags| !flags.has(Flags::STALE));
-        let why = self.denies_writes().filter(|_| writes);
-        let Some(why) = why.or((needs_master && self.is_stale()).then_some(STALE)) else { return Ok(()) };
+        let why = match self.denies_writes().filter(|_| writes) {
+            _ if needs_data && self.loading.is_some() => LOADING,
+            _ if client.is_master => return Ok(()),
+            Some(why) => why,
+            None if needs_master && self.is_stale() => STALE,
+            None => return Ok(()),
+        };
         if is_exec {
             client.queue = None;
             client.watched.clear();

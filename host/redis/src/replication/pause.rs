@@ -1,7 +1,7 @@
 //! How long a replica waits before it connects to its master again.
 //!
 //! A second, as a rule. A first copy that did not help costs the master a dump of all its data, and the next one may help as
-//! little: the pause after it grows.
+//! little: the pause after it grows. So does the pause after a command that could not be applied.
 
 use std::time::Duration;
 
@@ -23,7 +23,15 @@ impl Pause {
     /// The one after a connection that ended in this state, so long after it began to receive a first copy.
     pub fn after(&mut self, state: LinkState, copied: Option<Duration>) -> Duration {
         let in_vain = copied.is_some_and(|since| state != LinkState::Up || since < LONGEST);
-        self.0 = if in_vain { (self.0 * 2).clamp(FIRST, LONGEST) } else { FIRST };
+        if !in_vain {
+            *self = Self::NONE;
+        }
+        self.grow()
+    }
+
+    /// Twice the last pause.
+    pub fn grow(&mut self) -> Duration {
+        self.0 = (self.0 * 2).clamp(FIRST, LONGEST);
         self.0
     }
 }

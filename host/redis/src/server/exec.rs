@@ -338,7 +338,8 @@ impl Call<'_> {
             }
             replies.push(match result {
                 Ok(reply) => reply,
-                Err(fail) if !fail.is_of_command() => return Err(fail),
+                // A replica applies its master's transaction completely or not at all.
+                Err(fail) if !fail.is_of_command() || self.client.borrow().is_master => return Err(fail),
                 Err(fail) => {
                     let line = fail.line().into_owned();
                     self.state.note_error(&line);

@@ -28,8 +28,8 @@ use crate::cluster::others;
 use crate::config::{Config, TlsClients};
 use crate::fail::Fail;
 use crate::rdb::{start, unread};
-use crate::replication::follow;
 use crate::replication::replicas::Replica;
+use crate::replication::{follow, load};
 use crate::store::backend::Backend;
 use crate::store::keyspace::Keyspace;
 
@@ -189,6 +189,7 @@ impl Bound {
         let mut keys = Keyspace::open(backend.clone(), now_ms())?;
         let syncer = Syncer::start(backend.clone(), self.config.sync)?;
         let mut state = State::new(self.config).map_err(ServeError::Store)?;
+        state.loading = to_load.is_some().then(Arc::default);
         state.config.tell_noted();
         super::oom::follow_role(&state.config);
         room::check(&*backend, &state.config.eviction)?;
@@ -214,7 +215,7 @@ impl Bound {
             .await;
         }
         if let Some(name) = to_load {
-            tokio::task::spawn_local(follow::load_at_start(shared.clone(), name));
+            tokio::task::spawn_local(load::load_at_start(shared.clone(), name));
         }
         let following = tokio::task::spawn_local(follow::run(shared.clone()));
         let mut accepting = Vec::new();
@@ -252,9 +253,10 @@ impl Bound {
         while Instant::now() < until && !shared.server.borrow().state.clients.is_empty() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        let is_loading = shared.server.borrow().state.loading.is_some();
+        let load_runs = |state: &State| state.loading.is_some() && state.failure.is_none();
+        let is_loading = load_runs(&shared.server.borrow().state);
         shared.server.borrow_mut().stop_threads();
-        while shared.server.borrow().state.loading.is_some() {
+        while load_runs(&shared.server.borrow().state) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         let server = &mut *shared.server.borrow_mut();

@@ -96,3 +96,27 @@ fn no_part_of_a_copy_has_the_place_of_another() {
     give_up(backend.clone(), 1_000).expect("a database");
     assert_eq!(wanted(&*backend, dir.path(), "dump.rdb").expect("an answer"), None);
 }
+
+#[test]
+fn a_partial_load_is_not_served_without_its_directory_and_leaves_no_functions() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let backend: Arc<dyn Backend> = Arc::new(Embedded::new(database(&MemFs::new())).expect("families"));
+    std::fs::write(dir.path().join("dump.rdb"), b"REDIS0010\xf5\x0d#!lua name=l\n").expect("a file");
+    let name = (dir.path(), "dump.rdb");
+    assert!(fill(backend.clone(), name, 1_000, Expired::LeftOut, &Progress::default(), |_, _| {}).is_err());
+    let fail = wanted(&*backend, Path::new(""), "dump.rdb").expect_err("partial data");
+    assert!(fail.line().contains("dump.rdb is loaded only in part"), "{}", fail.line());
+    let library = crate::scripts::libraries::row_of("l");
+    assert!(backend.get(Table::System, &library).expect("an answer").is_some());
+    give_up(backend.clone(), 1_000).expect("a database");
+    assert!(backend.get(Table::System, &library).expect("an answer").is_none());
+}
+
+#[test]
+fn a_dump_that_is_no_regular_file_is_an_error() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let backend = Embedded::new(database(&MemFs::new())).expect("families");
+    std::fs::create_dir(dir.path().join("dump.rdb")).expect("a directory");
+    let fail = wanted(&backend, dir.path(), "dump.rdb").expect_err("a directory");
+    assert!(fail.line().ends_with("dump.rdb cannot be read: it is not a regular file"), "{}", fail.line());
+}

@@ -168,21 +168,87 @@ fn times_to_live_count_from_now_in_scripts_too() {
     assert!(bench.run("GET left").parse::<u64>().expect("seconds") <= 100);
 }
 
-/// What may not run now stays in the stream; what fails at every server is passed over.
 #[test]
-fn refusals_are_no_reason_to_go_on() {
+fn a_transient_error_keeps_the_offset_for_a_partial_resync() {
     let (mut bench, mut master) = replica();
-    let bytes = stream(&["SET k v", "LPUSH k x", "INCR n"]);
+    bench.server.state.replication.is_anchored = true;
+    let bytes = stream(&["XADD s 1-1 f v"]);
     bench.server.state.loading = Some(std::sync::Arc::default());
-    let error = master.apply(&mut bench.server, &stream(&["ZADD z 1 a", "XADD s 1-1 f v"])).err();
+    let error = master.apply(&mut bench.server, &bytes).err().expect("a refusal");
     bench.server.state.loading = None;
-    assert!(error.is_some_and(|error| error.starts_with("LOADING")));
-    let before = bench.server.state.replication.offset;
-    let mut master = Master::new(&mut bench.server, 0);
-    master.apply(&mut bench.server, &bytes).expect("a good stream");
-    assert_eq!(bench.server.state.replication.offset, before + bytes.len() as u64);
-    assert_eq!(bench.run("GET n"), "1");
+    assert!(error.starts_with("cannot apply the master's XADD s after offset 0: LOADING"), "{error}");
+    assert!(bench.server.state.replication.is_anchored);
+    Master::new(&mut bench.server, 0).apply(&mut bench.server, &bytes).expect("a good stream");
+    assert_eq!(bench.server.state.replication.offset, bytes.len() as u64);
+    assert_eq!(bench.run("XLEN s"), ":1");
     assert!(is_refusal(&Fail::of("BUSY Redis is busy")) && !is_refusal(&Fail::of("BUSYGROUP name exists")));
+}
+
+/// Alone, in a transaction or in a script: nothing of it is stored, and neither is anything after it.
+#[test]
+fn a_command_that_fails_stops_the_stream_before_it() {
+    let long = format!("SADD s short {}", "m".repeat(70_000));
+    for (command, why) in [
+        (long.as_str(), "longer than 65500 bytes"),
+        ("SET before 2 IFEQ 1", "syntax error"),
+        ("LPUSH before x", "WRONGTYPE"),
+        ("SELECT 16", "out of range"),
+        ("MOVE before 16", "out of range"),
+        ("SWAPDB 0 16", "out of range"),
+        ("HPEXPIREAT h 1 FIELDS 1 f", "nknown"),
+        (r#"RESTORE r 0 "\x00\x01v\x50\x00\x00\x00\x00\x00\x00\x00\x00\x00""#, "version or checksum"),
+        (r##"FUNCTION LOAD "#!lua name=l\x0aserver.register_function('f', function() end)""##, "ERR"),
+        ("BF.INSERT b CAPACITY 1 NONSCALING ITEMS a b c", "full"),
+        ("EVAL 'return nosuch()' 0", "ERR"),
+        ("EVALSHA ffffffffffffffffffffffffffffffffffffffff 0", "ERR|NOSCRIPT"),
+    ] {
+        let script =
+            format!("EVAL \"redis.call('SET', 'half', 1) pcall(redis.pcall, unpack(ARGV))\" 0 {command}");
+        for failing in [&[command][..], &["MULTI", "SET half 1", command, "SET half 2", "EXEC"], &[&script]] {
+            let (mut bench, mut master) = replica();
+            bench.server.state.replication.is_anchored = true;
+            let good = stream(&["SET before 1"]);
+            let bytes = [good.clone(), stream(failing), stream(&["SET after 1"])].concat();
+            let error = master.apply(&mut bench.server, &bytes).err().unwrap_or_default();
+            assert!(why.split('|').any(|why| error.contains(why)), "{command:.30}: {error:.300}");
+            let of = &bench.server.state.replication;
+            assert_eq!((of.offset, of.is_anchored), (good.len() as u64, false), "{command:.30}");
+            assert_eq!(noted(&mut bench), Some((good.len() as u64, 0)), "{command:.30}");
+            assert_eq!([bench.run("KEYS *"), bench.run("GET before")], ["[before]", "1"], "{command:.30}");
+        }
+    }
+}
+
+#[test]
+fn a_failed_transaction_leaves_no_functions_and_names_its_command() {
+    let (mut bench, mut master) = replica();
+    let load = r##"FUNCTION LOAD "#!lua name=l\x0aredis.register_function('f', function() end)""##;
+    let bytes = stream(&["MULTI", load, "SET k v IFEQ w", "EXEC"]);
+    let error = master.apply(&mut bench.server, &bytes).err();
+    let expected = "cannot apply the master's EXEC after offset 0: ERR syntax error (in SET k)";
+    assert_eq!(error.as_deref(), Some(expected));
+    assert_eq!(bench.run("FUNCTION LIST"), "[]");
+}
+
+/// Redis rewrites an approximate trim to an exact one, and keeps its LIMIT.
+#[test]
+fn the_limit_of_a_rewritten_trim_is_ignored() {
+    let (mut bench, mut master) = replica();
+    let adds = ["XADD s 1-1 f v", "XADD s 2-1 f v", "XADD s 3-1 f v", "XADD s MAXLEN = 2 LIMIT 1 4-1 f v"];
+    master.apply(&mut bench.server, &stream(&adds)).expect("a good stream");
+    assert_eq!(bench.run("XLEN s"), ":2");
+    master.apply(&mut bench.server, &stream(&["XTRIM s MINID = 5-0 LIMIT 1"])).expect("a good stream");
+    assert_eq!(bench.run("XLEN s"), ":0");
+}
+
+#[test]
+fn a_transaction_queued_before_a_load_does_not_run_during_it() {
+    let (mut bench, _) = replica();
+    bench.script("> MULTI\n+OK\n> GET k\n+QUEUED");
+    bench.server.state.loading = Some(std::sync::Arc::default());
+    let reply = bench.run("EXEC");
+    assert!(reply.starts_with("-EXECABORT Transaction discarded because of: LOADING"), "{reply}");
+    assert_eq!(bench.run("EXEC"), "-ERR EXEC without MULTI");
 }
 
 #[test]

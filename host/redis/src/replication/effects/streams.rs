@@ -133,6 +133,7 @@ fn read(call: &Call<'_>, reply: &Reply) -> Vec<Args> {
             continue;
         };
         if !is_owned {
+            out.push(consumer(key, group, name));
             out.push(words(&[b"XGROUP", b"SETID", key, group, &last]));
             continue;
         }

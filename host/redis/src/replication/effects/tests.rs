@@ -173,3 +173,10 @@ fn streams_say_which_ids_and_owners() {
         ],
     );
 }
+
+#[test]
+fn a_renamed_command_is_rewritten_like_the_original() {
+    let mut bench = master();
+    bench.server.state.table = crate::commands::Table::renamed(&[("spop".to_owned(), "take".to_owned())]);
+    check(&mut bench, &[("SADD s m", "[SELECT 0] [SADD s m]"), ("TAKE s", "[SREM s m]")]);
+}

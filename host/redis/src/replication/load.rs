@@ -1,0 +1,199 @@
+//! Fills the running server's database from a file: the snapshot of a full sync, or `dump.rdb` at the start.
+//!
+//! 1. `State::loading` is set before the first write and cleared only when the data is complete, so clients get `LOADING` and
+//!    never partial data. After a failed load it stays set until the process ends.
+//! 2. A master's snapshot replaces the data only if this server can store and use every key and function in it.
+
+use std::fs::File;
+use std::io::BufReader;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+
+use nokv_core::formats::redis::{SPACES, SYSTEM_MASTER};
+
+use super::apply::place;
+use super::follow::{BUSY_PAUSE, SYNC_FILE};
+use crate::config::LOADED;
+use crate::fail::{Answer, Fail};
+use crate::rdb::dump::ABOUT_STREAM_DB;
+use crate::rdb::file::{Record, check_with};
+use crate::rdb::load::{Expired, Loaded, stream_db};
+use crate::rdb::save::sync_dir;
+use crate::rdb::start::{check_file, fill, give_up};
+use crate::scripts::libraries::Libraries;
+use crate::server::connection::Shared;
+use crate::server::exec::{Server, now_ms};
+use crate::server::room;
+use crate::store::backend::Table;
+use crate::store::keyspace::Keyspace;
+
+/// What is to be done when a file could not be stored.
+const WAY_OF_COPY: &str = "the next start tries again with this file; without the file, a start with replicaof gets the data from \
+                           the master anew";
+const WAY_OF_DUMP: &str =
+    "the next start tries again with this file; without the file, it begins with no keys";
+
+/// Refuses a record of a master's snapshot that would be stored but not have the effect that it has on the master.
+fn check_record(record: &Record, libraries: &mut Libraries) -> Answer<()> {
+    match record {
+        Record::Function(code) => libraries.load(code, false).map(drop).map_err(|fail| {
+            let first_line = code.iter().take(100).copied().take_while(|byte| *byte != b'\n');
+            let first_line: Vec<u8> = first_line.collect();
+            Fail::text(format!("{} (function library \"{}\")", fail.line(), first_line.escape_ascii()))
+        }),
+        Record::About(name, db) if name == ABOUT_STREAM_DB && stream_db(db).is_none() => {
+            Err(Fail::of("ERR the master writes to a database above 15: this server has databases 0 to 15"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Reads a dump to its end, and gives it its name.
+pub(super) fn keep(arrived: &Path, path: &Path) -> Result<(), String> {
+    let file =
+        File::open(arrived).map_err(|error| format!("{} cannot be read: {error}", arrived.display()))?;
+    let mut libraries = Libraries::default();
+    let checked = check_with(BufReader::new(file), &mut |record| check_record(record, &mut libraries))
+        .map_err(|trouble| format!("cannot load the master's snapshot: {trouble}"))?;
+    if checked.unknown > 0 {
+        return Err(format!(
+            "the master has {} keys of types that this server does not have, such as those of modules",
+            checked.unknown
+        ));
+    }
+    let kept = File::open(arrived).and_then(|file| {
+        file.sync_all()?;
+        // ORDER: the bytes before the name.
+        std::fs::rename(arrived, path)?;
+        sync_dir(path.parent())
+    });
+    kept.map_err(|error| format!("{} cannot be kept: {error}", path.display()))
+}
+
+/// Stores a dump that is whole. Nothing ends this but the end of the server.
+pub(super) async fn fill_from(
+    shared: Rc<Shared>,
+    dir: PathBuf,
+    id: String,
+    offset: u64,
+) -> Result<(), String> {
+    // A running script would go on to read partial data.
+    while shared.server.borrow().is_busy() {
+        tokio::time::sleep(BUSY_PAUSE).await;
+    }
+    shared.server.borrow_mut().state.drop_replicas();
+    let history = id.clone();
+    let note = move |keys: &mut Keyspace, loaded: &Loaded| {
+        if let Some(place) = place(&history, offset, loaded.stream_db) {
+            keys.txn().set(Table::System, SYSTEM_MASTER, place);
+        }
+    };
+    let filled = fill_server(&shared, dir.clone(), SYNC_FILE.to_owned(), Expired::Kept, note).await;
+    let loaded = filled.inspect_err(|error| {
+        shared.server.borrow_mut().end_for(format!("{error}; {WAY_OF_COPY}"));
+    })?;
+    // It is stored, and synced.
+    let _ = std::fs::remove_file(dir.join(SYNC_FILE));
+    let server = &mut *shared.server.borrow_mut();
+    let of = &mut server.state.replication;
+    (of.id, of.offset, of.before, of.backlog) = (id, offset, None, None);
+    of.db = Some(loaded.stream_db);
+    of.is_anchored = true;
+    if !server.state.is_replica() {
+        // It was told so meanwhile.
+        server.promote();
+    }
+    Ok(())
+}
+
+/// Fills the database from a file beside it: a new one, or one whose filling was cut short.
+pub(crate) async fn load_at_start(shared: Rc<Shared>, name: String) {
+    let (dir, is_replica) = {
+        let state = &mut shared.server.borrow_mut().state;
+        // What is stored is of no history that a master knows.
+        state.replication.is_anchored = false;
+        (state.config.dir.clone(), state.is_replica())
+    };
+    let path = dir.join(&name);
+    let is_copy = name == SYNC_FILE;
+    let expired = if is_copy { Expired::Kept } else { Expired::LeftOut };
+    tracing::info!(file = name, "the database is filled from a file");
+    let filled = fill_server(&shared, dir, name, expired, |_, _| {}).await;
+    let Err(error) = filled else {
+        if is_copy {
+            let _ = std::fs::remove_file(path);
+        }
+        return;
+    };
+    let file = path.clone();
+    let is_sound = tokio::task::spawn_blocking(move || check_file(&file).is_ok()).await.unwrap_or(true);
+    let has_other_way = if is_copy { is_replica } else { matches!(path.try_exists(), Ok(false)) };
+    let server = &mut *shared.server.borrow_mut();
+    let is_stopped = server.state.loading.as_ref().is_none_or(|loading| loading.stop.load(Ordering::Relaxed));
+    if is_stopped || is_sound || !has_other_way {
+        let way = if is_copy { WAY_OF_COPY } else { WAY_OF_DUMP };
+        return server.end_for(format!("{error}; {way}"));
+    }
+    let emptied = give_up(server.keys.txn().backend().clone(), now_ms());
+    match emptied.and_then(|keys| server.finish_loading(keys)) {
+        Ok(()) => {
+            let next =
+                if is_copy { "the master is asked for its data anew" } else { "the database is empty" };
+            tracing::warn!(error, "a file that was stored in part is given up: {next}");
+        }
+        Err(fail) => server.end_for(fail.line().into_owned()),
+    }
+}
+
+impl Server {
+    /// Ends the server after a failed load. `loading` stays set: the data is incomplete.
+    fn end_for(&mut self, failure: String) {
+        self.state.failure = Some(failure);
+        self.state.shutdown = true;
+        self.state.jobs.done.notify_one();
+    }
+
+    /// Serves `keys`, which replaced all data.
+    fn finish_loading(&mut self, keys: Keyspace) -> Answer<()> {
+        self.keys = keys;
+        room::follow(&mut self.keys, &self.state.config.eviction)?;
+        let backend = self.keys.txn().backend().clone();
+        self.state.scripts.libraries.restore(&*backend)?;
+        // As after SWAPDB of every database: client-side caches are invalid, and blocked clients look again.
+        self.begin();
+        self.keys.effects().swapped.extend((0..SPACES as u8).map(|db| (db, db)));
+        self.took_out()?;
+        self.state.loading = None;
+        Ok(())
+    }
+}
+
+/// Fills the database from a file on a thread of its own, while clients are told that it is loading; they still are after an
+/// error.
+async fn fill_server(
+    shared: &Rc<Shared>,
+    dir: PathBuf,
+    name: String,
+    expired: Expired,
+    note: impl FnOnce(&mut Keyspace, &Loaded) + Send + 'static,
+) -> Result<Loaded, String> {
+    let file = name.clone();
+    let (progress, backend) = {
+        let server = &mut *shared.server.borrow_mut();
+        (server.state.loading.get_or_insert_default().clone(), server.keys.txn().backend().clone())
+    };
+    let work = move || fill(backend, (&dir, &name), now_ms(), expired, &progress, note);
+    let filled = tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?;
+    let (keys, loaded) = filled.map_err(|fail| fail.line().into_owned())?;
+    shared.server.borrow_mut().finish_loading(keys).map_err(|fail| fail.line().into_owned())?;
+    tracing::info!(target: LOADED, keys = loaded.keys, expired = loaded.expired, "{file} is loaded");
+    if loaded.unknown + loaded.modules > 0 {
+        tracing::warn!(
+            keys = loaded.unknown,
+            modules = loaded.modules,
+            "what this server does not have was left out"
+        );
+    }
+    Ok(loaded)
+}
