@@ -196,7 +196,7 @@ fn commands_refuse_a_database_that_is_loaded_in_part() {
     fs::write(dir.join("db/dump.rdb"), b"REDIS0009\x00\x01k\x01v").expect("a writable directory");
     let served = nokv(dir, &["redis", "--workdir", "db", "--addr", "127.0.0.1:0"]);
     assert!(text(&served.stderr).contains("the file ends early"), "{served:?}");
-    for command in [&["get", "k"][..], &["set", "k", "w"], &["scan"], &["export"]] {
+    for command in [&["get", "k"][..], &["set", "k", "w"], &["scan"], &["export", "--format", "tsv"]] {
         let said = refused(dir, &[command, &["--workdir", "db"]].concat());
         assert!(said.contains("has loaded only a part of dump.rdb"), "{said}");
     }
