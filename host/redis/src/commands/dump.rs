@@ -252,7 +252,7 @@ mod tests {
         assert!((90_000..92_000).contains(&many.len()), "{}", many.len());
         assert_eq!(
             restore(&mut bench, &many),
-            "-ERR Bad data format: the payload has more elements than its size may hold"
+            "-ERR Bad data format: the payload has more elements than its size may hold (1048576, plus 8 for each byte)"
         );
         assert_eq!(bench.run("DBSIZE"), ":0");
         assert_eq!(restore(&mut bench, &zeros(100_000)), "+OK");

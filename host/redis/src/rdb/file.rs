@@ -12,7 +12,7 @@
 //! Lengths, strings and values are those of [`super`].
 //!
 //! 1. Memory holds one element, or one packed block of them, at a time; of a stream, a block of entries or a group. It grows
-//!    with the bytes that arrive, never by what a length claims.
+//!    with the bytes that arrive, never by what a length claims, and only up to `ELEMENT_BYTES_MAX`.
 //! 2. An error names the offset of the record or element that is damaged, or where the file ends early.
 //! 3. What is given before the end is not yet covered by the checksum: [`check`] reads a file that is to be trusted first.
 
@@ -22,7 +22,7 @@ use std::io::Read;
 use nokv_core::formats::redis::{Kind, SPACES};
 
 use super::reader::Reader;
-use super::value::{Element, kind_of, one};
+use super::value::{Element, TOO_MANY, elements_max, exceeded_limit, kind_of, one};
 use super::*;
 use crate::commands::args::STRING_BYTES_MAX;
 use crate::fail::{Answer, Fail};
@@ -51,6 +51,25 @@ const TYPE_MODULE: u8 = 7;
 const SHOWN_BYTES: usize = 64;
 /// Bytes that are read at once.
 const PIECE_BYTES: usize = 64 << 10;
+/// Capacity for the lengths that follow a string, so that they do not double a large buffer.
+const SPARE_BYTES: usize = 128;
+
+/// Bytes of one element, or of one consumer group, as they stand in the file: the longest string, and a name beside it.
+const ELEMENT_BYTES_MAX: usize = STRING_BYTES_MAX + (32 << 20);
+
+/// The most bytes that a string may declare, compressed or not, and what is said of a longer one.
+#[derive(Clone, Copy)]
+struct Bound(u64, &'static str);
+
+impl Bound {
+    const VALUE: Self = Self(STRING_BYTES_MAX as u64, "a string is longer than 512 MiB");
+    /// Names up to this size are read: their keys may have expired, and an error can name the key.
+    const NAME: Self = Self(16 << 20, "a key, member or field is longer than 65500 bytes");
+    const METADATA: Self = Self(
+        functions::CODE_BYTES_MAX as u64,
+        "a function library or an auxiliary field is longer than 64 MiB",
+    );
+}
 
 /// Why reading stopped.
 #[derive(Debug)]
@@ -206,16 +225,19 @@ impl<R: Read> FileReader<R> {
 
     /// Adds so many bytes to the element at hand.
     fn copy(&mut self, len: u64) -> Outcome<()> {
-        let mut left = usize::try_from(len).ok().filter(|len| *len <= STRING_BYTES_MAX);
-        let left =
-            left.as_mut().ok_or_else(|| self.damaged(self.offset, "a string is longer than 512 MiB"))?;
+        let end = usize::try_from(len).ok().and_then(|len| self.raw.len().checked_add(len));
+        let end = end.filter(|end| *end <= ELEMENT_BYTES_MAX);
+        let end = end.ok_or_else(|| {
+            self.damaged(self.offset, "an element or a consumer group is longer than 544 MiB")
+        })?;
         let mut raw = std::mem::take(&mut self.raw);
-        while *left > 0 {
-            let piece = (*left).min(PIECE_BYTES);
-            let from = raw.len();
-            raw.resize(from + piece, 0);
+        while raw.len() < end {
+            let (from, to) = (raw.len(), end.min(raw.len() + PIECE_BYTES));
+            if to + SPARE_BYTES > raw.capacity() {
+                raw.reserve_exact((2 * to).min(ELEMENT_BYTES_MAX) + SPARE_BYTES - from);
+            }
+            raw.resize(to, 0);
             self.fill(&mut raw[from..])?;
-            *left -= piece;
         }
         self.raw = raw;
         Ok(())
@@ -258,17 +280,21 @@ impl<R: Read> FileReader<R> {
     }
 
     fn copy_string(&mut self) -> Outcome<()> {
+        self.copy_within(Bound::VALUE)
+    }
+
+    fn copy_within(&mut self, Bound(bytes_max, too_long): Bound) -> Outcome<()> {
         let at = self.offset;
-        match self.copy_length_or_form()? {
-            Length::Bytes(len) => self.copy(len),
-            Length::Form(form @ 0..=2) => self.copy(1 << form),
-            Length::Form(3) => {
-                let packed = self.copy_length()?;
-                self.copy_length()?;
-                self.copy(packed)
-            }
-            Length::Form(_) => Err(self.damaged(at, "the form of a string is not known")),
+        let (stored, len) = match self.copy_length_or_form()? {
+            Length::Bytes(len) => (len, len),
+            Length::Form(form @ 0..=2) => (1 << form, 0),
+            Length::Form(3) => (self.copy_length()?, self.copy_length()?),
+            Length::Form(_) => return Err(self.damaged(at, "the form of a string is not known")),
+        };
+        if stored.max(len) > bytes_max {
+            return Err(self.damaged(at, too_long));
         }
+        self.copy(stored)
     }
 
     fn length(&mut self) -> Outcome<u64> {
@@ -276,10 +302,10 @@ impl<R: Read> FileReader<R> {
         self.copy_length()
     }
 
-    fn string(&mut self) -> Outcome<Vec<u8>> {
+    fn string(&mut self, bound: Bound) -> Outcome<Vec<u8>> {
         let at = self.offset;
         self.raw.clear();
-        self.copy_string()?;
+        self.copy_within(bound)?;
         let string = Reader::new(&self.raw).string().map(Cow::into_owned);
         string.ok_or_else(|| self.damaged(at, "a string is damaged"))
     }
@@ -315,8 +341,13 @@ impl<R: Read> FileReader<R> {
                 OP_EXPIRY_MS => expires_at = expiry(i64::from_le_bytes(self.array()?)),
                 OP_FREQUENCY => drop(self.byte()?),
                 OP_IDLE => drop(self.length()?),
-                OP_ABOUT => return Ok(Some(Record::About(self.string()?, self.string()?))),
-                OP_FUNCTION => return self.string().map(|code| Some(Record::Function(code))),
+                OP_ABOUT => {
+                    return Ok(Some(Record::About(
+                        self.string(Bound::METADATA)?,
+                        self.string(Bound::METADATA)?,
+                    )));
+                }
+                OP_FUNCTION => return self.string(Bound::METADATA).map(|code| Some(Record::Function(code))),
                 OP_MODULE => {
                     self.length()?;
                     self.skip_module()?;
@@ -328,7 +359,7 @@ impl<R: Read> FileReader<R> {
                     );
                 }
                 of => {
-                    let name = self.string()?;
+                    let name = self.string(Bound::NAME)?;
                     let key = Key { db: self.db, name, expires_at, kind: kind_of(of), of };
                     if key.kind.is_none() && of != TYPE_MODULE {
                         let what = format!("type {of} of a key is not known").into();
@@ -398,16 +429,17 @@ impl<R: Read> FileReader<R> {
             let at = self.offset;
             self.raw.clear();
             match key.of {
+                TYPE_SET => self.copy_within(Bound::NAME)?,
                 TYPE_HASH => {
-                    self.copy_string()?;
+                    self.copy_within(Bound::NAME)?;
                     self.copy_string()?;
                 }
                 TYPE_SORTED_SET => {
-                    self.copy_string()?;
+                    self.copy_within(Bound::NAME)?;
                     self.copy(8)?;
                 }
                 TYPE_SORTED_SET_TEXT => {
-                    self.copy_string()?;
+                    self.copy_within(Bound::NAME)?;
                     let len = self.copy_byte()?;
                     if len < 253 {
                         self.copy(u64::from(len))?;
@@ -436,11 +468,21 @@ impl<R: Read> FileReader<R> {
     ) -> Outcome<T> {
         let mut failed = false;
         let mut reader = Reader::new(&self.raw);
-        let given = read(&mut reader, &mut |element| take(element).inspect_err(|_| failed = true));
+        let mut left = elements_max(self.raw.len());
+        let given = read(&mut reader, &mut |element| {
+            left = left.checked_sub(1).ok_or(TOO_MANY)?;
+            take(element).inspect_err(|_| failed = true)
+        });
         match given {
             Ok(found) if reader.is_at_end() => Ok(found),
             Err(fail) if failed => Err(Trouble::Taker(fail)),
-            _ => Err(self.damaged(at, "an element is damaged")),
+            given => {
+                let limit = given.err().and_then(|fail| exceeded_limit(&fail));
+                Err(Trouble::File {
+                    offset: at,
+                    what: limit.map_or("an element is damaged".into(), Cow::Owned),
+                })
+            }
         }
     }
 }

@@ -12,6 +12,8 @@ use crate::fail::{Answer, Fail};
 const LIBRARY: u8 = 245;
 /// The first version with functions.
 const VERSION: u16 = 10;
+/// Bytes of one library in a file, and of all compressed ones in a payload.
+pub(super) const CODE_BYTES_MAX: usize = 64 << 20;
 
 /// A payload of these libraries.
 pub fn write<'l>(libraries: impl Iterator<Item = &'l [u8]>) -> Vec<u8> {
@@ -32,13 +34,17 @@ pub fn write<'l>(libraries: impl Iterator<Item = &'l [u8]>) -> Vec<u8> {
 /// What Redis says of a wrong one.
 pub fn read(payload: &[u8]) -> Answer<Vec<Vec<u8>>> {
     let body = super::body(payload).ok_or(Fail::of("ERR DUMP payload version or checksum are wrong"))?;
-    let mut reader = Reader::new(body);
+    let mut reader = Reader::unpacking_up_to(body, CODE_BYTES_MAX);
     let mut libraries = Vec::new();
     while !reader.is_at_end() {
         if reader.byte() != Some(LIBRARY) {
             return Err(Fail::of("ERR given type is not a function"));
         }
-        let code = reader.string().ok_or(Fail::of("ERR failed loading the given functions payload"))?;
+        let code = reader.string();
+        let code = code.ok_or(Fail::of(match reader.is_over_limit() {
+            true => "ERR failed loading the given functions payload: it expands to more than 64 MiB",
+            false => "ERR failed loading the given functions payload",
+        }))?;
         libraries.push(code.into_owned());
     }
     Ok(libraries)

@@ -13,6 +13,9 @@ pub(super) fn unpack(mut packed: &[u8], len: usize) -> Option<Vec<u8>> {
         let control = usize::from(*control);
         if control < 32 {
             let (run, rest) = rest.split_at_checked(control + 1)?;
+            if out.len() + run.len() > len {
+                return None;
+            }
             out.extend_from_slice(run);
             packed = rest;
         } else {
@@ -26,6 +29,10 @@ pub(super) fn unpack(mut packed: &[u8], len: usize) -> Option<Vec<u8>> {
             let back = ((control & 0x1f) << 8 | usize::from(*low)) + 1;
             let from = out.len().checked_sub(back)?;
             let mut left = (control >> 5) + more + 2;
+            // Before the copy: one byte too many would double the buffer.
+            if out.len() + left > len {
+                return None;
+            }
             // What is copied may reach into what it makes: that repeats.
             while left > 0 {
                 let there = left.min(out.len() - from);
@@ -33,9 +40,6 @@ pub(super) fn unpack(mut packed: &[u8], len: usize) -> Option<Vec<u8>> {
                 left -= there;
             }
             packed = rest;
-        }
-        if out.len() > len {
-            return None;
         }
     }
     (out.len() == len).then_some(out)

@@ -15,6 +15,7 @@ const LZF_RATIO_MAX: u64 = 88;
 pub(super) struct Reader<'p> {
     rest: &'p [u8],
     unpacked_left: usize,
+    is_over_limit: bool,
 }
 
 /// A length, or the form of a string that has none.
@@ -25,7 +26,17 @@ enum Length {
 
 impl<'p> Reader<'p> {
     pub(super) const fn new(payload: &'p [u8]) -> Self {
-        Self { rest: payload, unpacked_left: UNPACKED_BYTES_MAX }
+        Self::unpacking_up_to(payload, UNPACKED_BYTES_MAX)
+    }
+
+    /// A reader whose LZF strings may unpack to `bytes_max` in all.
+    pub(super) const fn unpacking_up_to(payload: &'p [u8], bytes_max: usize) -> Self {
+        Self { rest: payload, unpacked_left: bytes_max, is_over_limit: false }
+    }
+
+    /// Was the last compressed string refused for its size, and not for damage?
+    pub(super) const fn is_over_limit(&self) -> bool {
+        self.is_over_limit
     }
 
     pub(super) const fn is_at_end(&self) -> bool {
@@ -81,6 +92,7 @@ impl<'p> Reader<'p> {
                     return None;
                 }
                 let len = usize::try_from(len).ok()?;
+                self.is_over_limit = len > self.unpacked_left;
                 self.unpacked_left = self.unpacked_left.checked_sub(len)?;
                 lzf::unpack(packed, len).map(Cow::Owned)
             }

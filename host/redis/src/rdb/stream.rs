@@ -29,9 +29,9 @@ use nokv_core::formats::redis::stream::{
 
 use super::packed::{Form, Item, Packed};
 use super::reader::{Reader, UNPACKED_BYTES_MAX};
-use super::value::{DAMAGED, Element, Names, TOO_MANY, string};
+use super::value::{DAMAGED, Element, Names, string};
 use super::{TYPE_STREAM, TYPE_STREAM_3};
-use crate::fail::Answer;
+use crate::fail::{Answer, Fail};
 
 /// An entry was deleted.
 pub(super) const DELETED: i64 = 1;
@@ -40,6 +40,14 @@ pub(super) const SAME_FIELDS: i64 = 2;
 
 /// Bytes of entries for each byte of the payload, beside those that any may have: names of fields are there once for all.
 const BYTES_PER_BYTE: usize = 64;
+const TOO_LARGE: Fail =
+    Fail::of("ERR Bad data format: a stream expands to more than 512 MiB plus 64 times its size");
+
+/// Fields of an entry, and bytes of the names that the entries of a node share.
+const FIELDS_MAX: i64 = 1 << 20;
+const NAMES_BYTES_MAX: usize = 64 << 20;
+const TOO_WIDE: Fail =
+    Fail::of("ERR Bad data format: a stream entry has more than 1048576 fields, or 64 MiB of field names");
 
 /// Reads a stream; gives its parts to `take`.
 pub(super) fn read(
@@ -106,7 +114,7 @@ impl Pieces {
             }
             self.bytes += entry.len();
             if self.bytes > self.bytes_max {
-                return Err(TOO_MANY);
+                return Err(TOO_LARGE);
             }
             if self.count == 0 {
                 self.first = id;
@@ -232,6 +240,10 @@ fn number(packed: &mut Packed<'_>) -> Answer<i64> {
     }
 }
 
+fn field_count(packed: &mut Packed<'_>) -> Answer<i64> {
+    Some(number(packed)?).filter(|count| *count <= FIELDS_MAX).ok_or(TOO_WIDE)
+}
+
 /// Gives the entries of a node that were not deleted, in their stored form.
 fn read_node(
     packed: &mut Packed<'_>,
@@ -241,9 +253,12 @@ fn read_node(
     let (there, deleted) = (number(packed)?, number(packed)?);
     let mut text = Vec::new();
     let mut fields = Vec::new();
-    for _ in 0..number(packed)? {
+    let mut names_left = NAMES_BYTES_MAX;
+    for _ in 0..field_count(packed)? {
+        let name = next(packed)?.text(&mut text);
+        names_left = names_left.checked_sub(name.len()).ok_or(TOO_WIDE)?;
         let mut field = Vec::new();
-        push_field(&mut field, next(packed)?.text(&mut text));
+        push_field(&mut field, name);
         fields.push(field);
     }
     if number(packed)? != 0 || there < 1 || deleted < 0 {
@@ -267,7 +282,7 @@ fn read_node(
             }
             fields.len() as i64 + 3
         } else {
-            let count = number(packed)?;
+            let count = field_count(packed)?;
             let both = count.checked_mul(2).filter(|both| *both >= 0).ok_or(DAMAGED)?;
             for _ in 0..both {
                 push_field(&mut entry, next(packed)?.text(&mut text));

@@ -44,8 +44,20 @@ const ELEMENTS_FREE: u64 = 1 << 20;
 const ELEMENTS_PER_BYTE: u64 = 8;
 
 pub(super) const DAMAGED: Fail = Fail::of("ERR Bad data format");
-pub(super) const TOO_MANY: Fail =
-    Fail::of("ERR Bad data format: the payload has more elements than its size may hold");
+pub(super) const TOO_MANY: Fail = Fail::of(
+    "ERR Bad data format: the payload has more elements than its size may hold (1048576, plus 8 for each byte)",
+);
+const TOO_LARGE: Fail = Fail::of("ERR Bad data format: compressed strings expand to more than 512 MiB");
+
+/// The limit that an error of this module names; `None` for damage.
+pub(super) fn exceeded_limit(fail: &Fail) -> Option<String> {
+    fail.line().strip_prefix("ERR Bad data format: ").map(str::to_owned)
+}
+
+/// Elements that a payload, or a packed block of a file, of so many bytes may have.
+pub(super) const fn elements_max(bytes: usize) -> u64 {
+    ELEMENTS_FREE + ELEMENTS_PER_BYTE * bytes as u64
+}
 
 /// The type of a payload, if it is one that is known here.
 pub(super) fn kind_of(of: u8) -> Option<Kind> {
@@ -108,7 +120,7 @@ impl Names {
 pub fn each(body: &[u8], mut take: impl FnMut(Element<'_>) -> Answer<()>) -> Answer<()> {
     let mut reader = Reader::new(body);
     let of = reader.byte().ok_or(DAMAGED)?;
-    let mut left = ELEMENTS_FREE + ELEMENTS_PER_BYTE * body.len() as u64;
+    let mut left = elements_max(body.len());
     let take = &mut |element: Element<'_>| {
         left = left.checked_sub(1).ok_or(TOO_MANY)?;
         take(element)
@@ -167,7 +179,8 @@ pub(super) fn one(
 }
 
 pub(super) fn string<'p>(reader: &mut Reader<'p>) -> Answer<Cow<'p, [u8]>> {
-    reader.string().ok_or(DAMAGED)
+    let string = reader.string();
+    string.ok_or(if reader.is_over_limit() { TOO_LARGE } else { DAMAGED })
 }
 
 fn singles(bytes: &[u8], form: Form, take: &mut impl FnMut(Element<'_>) -> Answer<()>) -> Answer<()> {

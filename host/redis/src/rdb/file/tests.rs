@@ -243,3 +243,56 @@ fn other_files_are_refused() {
         assert_eq!(said, what);
     }
 }
+
+fn long(len: usize) -> Vec<u8> {
+    [&[0x80], &(len as u32).to_be_bytes()[..]].concat()
+}
+
+/// An LZF string: `start`, which has two bytes at least, its last two bytes `132 * runs` times more, and the end of a listpack.
+fn lzf(start: &[u8], runs: usize) -> Vec<u8> {
+    let packed = [&[start.len() as u8 - 1], start, &[0xe0, 255, 1].repeat(runs), &[0, 0xff]].concat();
+    [&[0xc3], &long(packed.len())[..], &long(start.len() + 264 * runs + 1), &packed].concat()
+}
+
+/// A compressed listpack of `items` and a long run of zeros.
+fn zeros_after(items: &[u8], runs: usize) -> Vec<u8> {
+    let bytes = (6 + items.len() + 2 + 264 * runs + 1) as u32;
+    lzf(&[&bytes.to_le_bytes()[..], &[0xff, 0xff], items, &[0, 1]].concat(), runs)
+}
+
+#[test]
+fn what_would_expand_too_much_is_refused_with_its_limit() {
+    let declares = |len: usize| [&[0xc3], &long(len / 80)[..], &long(len)].concat();
+    let wide = zeros_after(&[1, 1, 0, 1, 0xf3, 0, 0, 0, 0x10, 5], 10);
+    for (records, limit) in [
+        ([b"\x00\x01k", &declares(513 << 20)[..]].concat(), "a string is longer than 512 MiB"),
+        ([b"\x00", &declares(500 << 20)[..]].concat(), "longer than 65500 bytes"),
+        ([b"\x02\x01k\x01", &declares(500 << 20)[..]].concat(), "longer than 65500 bytes"),
+        ([b"\xf5", &declares(65 << 20)[..]].concat(), "longer than 64 MiB"),
+        ([b"\xfa", &long(65 << 20)[..]].concat(), "longer than 64 MiB"),
+        ([b"\x12\x01k\x01\x02", &zeros_after(&[], 30_000)[..]].concat(), "(1048576, plus 8 for each byte)"),
+        ([b"\x13\x01k\x01\x10", &[0; 16][..], &wide].concat(), "more than 1048576 fields"),
+    ] {
+        let error = check(&[b"REDIS0011", &records[..]].concat()[..]).expect_err(limit).to_string();
+        assert!(error.contains(limit), "{limit}: {error}");
+    }
+}
+
+/// Redis compresses a list of equal elements to a byte for 30 of them, in blocks of 8 KiB.
+#[test]
+fn many_ordinary_blocks_have_no_limit() {
+    let block = [&[2], &zeros_after(&[], 30)[..]].concat();
+    let file = [b"REDIS0011\x12\x01k", &long(500)[..], &block.repeat(500), &[0xff], &[0; 8]].concat();
+    assert!(500 * 30 * 132 > elements_max(file.len()));
+    assert_eq!(check(&file[..]).expect("a sound file").keys, 1);
+}
+
+#[test]
+fn payloads_name_the_limit_of_their_compressed_strings() {
+    let string = [&[0], &lzf(b"ab", (512 << 20) / 264 + 1)[..]].concat();
+    let fail = crate::rdb::check(&string, |_| Ok(())).expect_err("too large");
+    assert_eq!(fail.line(), "ERR Bad data format: compressed strings expand to more than 512 MiB");
+    let library = crate::rdb::payload([&[0xf5], &lzf(b"ab", (64 << 20) / 264 + 1)[..]].concat());
+    let fail = functions::read(&library).expect_err("too large");
+    assert!(fail.line().ends_with("it expands to more than 64 MiB"), "{}", fail.line());
+}
