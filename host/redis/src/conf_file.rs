@@ -6,8 +6,11 @@
 //!    What it writes reads back as the same settings and users, byte by byte.
 //! 3. The file is replaced as a whole, by one that is durable: a crash leaves the old or the new one. It keeps its mode; a
 //!    new one is for its owner alone, since it may hold passwords.
+//! 4. Reading is bounded: the bytes of all files together, of a line, the files and directory entries of `include`, and the
+//!    errors that are collected.
 
 use std::fs;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use super::acl::{Acl, lacking};
@@ -21,6 +24,34 @@ mod include;
 mod rewrite;
 
 pub use rewrite::{quoted, replace, rewritten};
+
+/// Bytes of a file together with all that it includes. The `redis.conf` of Redis, with its comments, has 110 KiB.
+const BYTES_MAX: usize = 16 << 20;
+const LINE_BYTES_MAX: usize = 1 << 20;
+/// Bytes of all `save` lines together: each one parses those before it again.
+const SAVE_BYTES_MAX: usize = 1024;
+/// Reading stops after so many wrong lines.
+pub(crate) const ERRORS_MAX: usize = 100;
+
+/// Reads a file of settings or users after `bytes_before` bytes of others.
+pub(crate) fn read_bounded(path: &Path, bytes_before: usize) -> io::Result<Vec<u8>> {
+    let left = BYTES_MAX.saturating_sub(bytes_before);
+    let mut bytes = Vec::new();
+    fs::File::open(path)?.take(left as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > left {
+        let what = format!("the configuration is larger than {} MiB", BYTES_MAX >> 20);
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, what));
+    }
+    Ok(bytes)
+}
+
+/// Refuses a line of settings or users that is too long to be split into words.
+pub(crate) fn check_line(line: &[u8]) -> Result<(), String> {
+    match line.len() > LINE_BYTES_MAX {
+        true => Err(format!("the line is longer than {} MiB", LINE_BYTES_MAX >> 20)),
+        false => Ok(()),
+    }
+}
 
 /// What is wrong with a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,7 +87,7 @@ pub fn load(path: &Path, config: &mut Config) -> Result<(), ConfError> {
 /// # Errors
 /// [`ConfError`].
 pub fn load_first(path: &Path, config: &mut Config) -> Result<(), ConfError> {
-    let bytes = fs::read(path).map_err(ConfError::whole)?;
+    let bytes = read_bounded(path, 0).map_err(ConfError::whole)?;
     config.file = Some(std::path::absolute(path).map_err(ConfError::whole)?);
     let mut reader = Reader::new(config)?;
     reader.files.push(fs::canonicalize(path).unwrap_or_else(|_| path.to_owned()));
@@ -85,22 +116,29 @@ struct Reader<'c> {
     files: Vec<PathBuf>,
     /// So many were included.
     included: usize,
+    /// Bytes that were read, and paths that patterns have looked at.
+    bytes: usize,
+    paths: usize,
     wrong: Vec<ConfError>,
 }
 
 impl<'c> Reader<'c> {
     fn new(config: &'c mut Config) -> Result<Self, ConfError> {
         let acl = Acl::of_lines(config).map_err(ConfError::whole)?;
-        Ok(Self { config, acl, files: Vec::new(), included: 0, wrong: Vec::new() })
+        Ok(Self { config, acl, files: Vec::new(), included: 0, bytes: 0, paths: 0, wrong: Vec::new() })
     }
 
     fn text(&mut self, bytes: &[u8]) {
+        self.bytes += bytes.len();
         let text = match text::settings(bytes) {
             Ok(text) => text,
             Err(what) => return self.note(0, what.to_string()),
         };
         for (line, number) in text::lines(&text).zip(1..) {
-            if let Err(what) = self.line(line) {
+            if self.wrong.len() >= ERRORS_MAX {
+                return;
+            }
+            if let Err(what) = check_line(line).and_then(|()| self.line(line)) {
                 self.note(number, what);
             }
         }
@@ -145,6 +183,9 @@ impl<'c> Reader<'c> {
             // The first line takes the place of what holds without any; each other one adds to those before.
             if std::mem::replace(&mut self.config.has_save, true) && !value.is_empty() {
                 value = format!("{} {value}", setting.get(self.config));
+            }
+            if value.len() > SAVE_BYTES_MAX {
+                return Err(format!("save: all lines together are longer than {SAVE_BYTES_MAX} bytes"));
             }
         }
         setting.set(self.config, &value).map_err(|what| format!("{name}: {what}"))

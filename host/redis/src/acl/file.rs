@@ -3,7 +3,6 @@
 //! 1. It is taken as a whole or not at all.
 //! 2. It is replaced as a whole, by one that is durable ([`conf_file::replace`]).
 
-use std::fs;
 use std::path::Path;
 
 use super::Acl;
@@ -17,7 +16,7 @@ impl Acl {
     /// What is wrong, each mistake with its line; then nothing has changed.
     pub fn load(&mut self, file: &Path) -> Result<(), String> {
         let name = file.display();
-        let bytes = fs::read(file).map_err(|error| format!("aclfile {name}: {error}"))?;
+        let bytes = conf_file::read_bounded(file, 0).map_err(|error| format!("aclfile {name}: {error}"))?;
         let text = text::settings(&bytes).map_err(|what| format!("aclfile {name}: {what}"))?;
         let mut new = Self::empty(self.all_channels);
         if let Some(default) = self.users.get(super::DEFAULT) {
@@ -25,6 +24,10 @@ impl Acl {
         }
         let mut wrong = Vec::new();
         for (line, number) in text::lines(&text).zip(1..) {
+            if wrong.len() >= conf_file::ERRORS_MAX {
+                break;
+            }
+            conf_file::check_line(line).map_err(|what| format!("{name}:{number}: {what}"))?;
             let mut words = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
             let result = match words.next() {
                 None => continue,
@@ -55,6 +58,8 @@ impl Acl {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
     use crate::config::Config;
 

@@ -3,21 +3,28 @@
 use std::fs;
 use std::path::{Component, Path, PathBuf};
 
-use super::Reader;
+use super::{Reader, read_bounded};
 use crate::glob;
 
 /// Files that are included, all in all: a few that include each other twice would be read without end.
 const FILES_MAX: usize = 1000;
+/// Paths that are looked at, all in all: each `*/..` multiplies them.
+const PATHS_MAX: usize = 100_000;
+/// Bytes of a pattern, as of a path on Linux.
+const PATTERN_BYTES_MAX: usize = 4096;
 
 impl Reader<'_> {
     /// Reads the files of a pattern. One that names no file is an error, unless it is a pattern.
     pub(super) fn include(&mut self, pattern: &str) -> Result<(), String> {
-        let mut found = matching(Path::new(pattern));
+        if pattern.len() > PATTERN_BYTES_MAX {
+            return Err(format!("include: the path is longer than {PATTERN_BYTES_MAX} bytes"));
+        }
+        let mut found = matching(Path::new(pattern), &mut self.paths)?;
         if found.is_empty()
             && Path::new(pattern).is_relative()
             && let Some(beside) = self.files.last().and_then(|file| file.parent())
         {
-            found = matching(&beside.join(pattern));
+            found = matching(&beside.join(pattern), &mut self.paths)?;
         }
         if found.is_empty() && !is_pattern(pattern.as_ref()) {
             return Err(format!("include: there is no file {pattern}"));
@@ -38,7 +45,7 @@ impl Reader<'_> {
         if self.included > FILES_MAX {
             return Err(format!("include: these are more than {FILES_MAX} files"));
         }
-        let bytes = fs::read(file).map_err(wrong)?;
+        let bytes = read_bounded(file, self.bytes).map_err(wrong)?;
         if self.files.is_empty() {
             // The text that includes it has no file.
             self.files.push(PathBuf::new());
@@ -54,29 +61,47 @@ fn is_pattern(part: &std::ffi::OsStr) -> bool {
     part.as_encoded_bytes().iter().any(|b| b"*?[".contains(b))
 }
 
-/// The files that a path with patterns names, by name.
-fn matching(path: &Path) -> Vec<PathBuf> {
+/// Counts one more path that is looked at.
+fn count(paths: &mut usize) -> Result<(), String> {
+    *paths += 1;
+    match *paths > PATHS_MAX {
+        true => Err(format!("include: the patterns look at more than {PATHS_MAX} paths")),
+        false => Ok(()),
+    }
+}
+
+/// The files that a path with patterns names, by name. `paths` counts the work.
+fn matching(path: &Path, paths: &mut usize) -> Result<Vec<PathBuf>, String> {
     let mut found = vec![PathBuf::new()];
     for part in path.components() {
-        found = match part {
-            Component::Normal(name) if is_pattern(name) => {
-                found.iter().flat_map(|dir| entries(dir, name.as_encoded_bytes())).collect()
+        for dir in std::mem::take(&mut found) {
+            count(paths)?;
+            match part {
+                Component::Normal(name) if is_pattern(name) => {
+                    found.extend(entries(&dir, name.as_encoded_bytes(), paths)?);
+                }
+                part => found.push(dir.join(part)),
             }
-            part => found.into_iter().map(|dir| dir.join(part)).collect(),
-        };
+        }
     }
     found.retain(|file| file.exists());
     found.sort();
-    found
+    Ok(found)
 }
 
-fn entries(dir: &Path, pattern: &[u8]) -> Vec<PathBuf> {
+fn entries(dir: &Path, pattern: &[u8], paths: &mut usize) -> Result<Vec<PathBuf>, String> {
     let place = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
-    let Ok(entries) = fs::read_dir(place) else { return Vec::new() };
-    let names = entries.filter_map(|entry| Some(entry.ok()?.file_name()));
+    let Ok(entries) = fs::read_dir(place) else { return Ok(Vec::new()) };
     let is_meant = |name: &std::ffi::OsString| {
         let name = name.as_encoded_bytes();
         glob::matches(pattern, name, false) && (pattern.starts_with(b".") || !name.starts_with(b"."))
     };
-    names.filter(is_meant).map(|name| dir.join(name)).collect()
+    let mut found = Vec::new();
+    for name in entries.filter_map(|entry| Some(entry.ok()?.file_name())) {
+        count(paths)?;
+        if is_meant(&name) {
+            found.push(dir.join(name));
+        }
+    }
+    Ok(found)
 }

@@ -252,3 +252,29 @@ fn commands_get_other_names_or_none() {
     let rewritten = rewritten(text.as_bytes(), &config, &[]);
     assert!(String::from_utf8_lossy(&rewritten).starts_with(text));
 }
+
+#[test]
+fn reading_is_bounded() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let at = dir.path().display();
+    for name in 0..10 {
+        fs::create_dir(dir.path().join(name.to_string())).expect("a directory");
+    }
+    fs::write(dir.path().join("large"), format!("#{}\n", "x".repeat(1022)).repeat(6 << 10)).expect("a file");
+    let large = format!("include {at}/large\n");
+    assert_eq!(read(large.repeat(2), &mut Config::default()), Ok(()));
+    for (text, limit) in [
+        (large.repeat(3), "the configuration is larger than 16 MiB"),
+        (format!("user a{}", " on".repeat(1 << 19)), "the line is longer than 1 MiB"),
+        ("save 1 1\n".repeat(1000), "longer than 1024 bytes"),
+        (format!("include {at}/{}x", "*/../".repeat(20)), "more than 100000 paths"),
+        (format!("include {}", "a/".repeat(3000)), "longer than 4096 bytes"),
+    ] {
+        let error = read(text, &mut Config::default()).expect_err(limit);
+        assert!(error.what.contains(limit), "{limit}: {}", error.what);
+    }
+    let error = read("wrong\n".repeat(1000), &mut Config::default()).expect_err("wrong lines");
+    assert_eq!(1 + error.others.len(), ERRORS_MAX);
+    let endless = load(Path::new("/dev/zero"), &mut Config::default()).expect_err("no end");
+    assert_eq!(endless.what, "the configuration is larger than 16 MiB");
+}
