@@ -370,6 +370,17 @@ pub struct Import {
     #[arg(long, value_enum)]
     pub escapes: Option<Escapes>,
 
+    /// Refuse a line, row, object or stanza of more bytes
+    ///
+    /// A record takes several times its size in memory. The limit does not apply to rdb.
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = super::records::limits::RECORD_BYTES_DEFAULT,
+        value_parser = clap::value_parser!(u64).range(1..)
+    )]
+    pub max_record_bytes: u64,
+
     /// Input file, which may be packed with gzip, bzip2, xz, zstd or lz4; - for standard input
     #[arg(default_value = "-", value_hint = ValueHint::FilePath)]
     pub file: PathBuf,

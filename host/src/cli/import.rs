@@ -10,13 +10,15 @@
 //! is full) are looked up: in the batch, then in the database, which knows whether the key was written since the import
 //! began. Memory stays below one batch, its index and the set (about 38 MiB).
 
+use std::cell::Cell;
 use std::collections::HashSet;
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher, BuildHasherDefault, Hasher};
+use std::rc::Rc;
 use std::time::Instant;
 
 use super::records::source::Source;
-use super::records::{ReadError, Record, RecordReader, csv, deb822, detect, json, jsonl, tsv};
+use super::records::{ReadError, Record, RecordReader, csv, deb822, detect, json, jsonl, limits, tsv};
 use super::store::{Failure, Result, Store};
 use super::{args, progress::Progress};
 
@@ -47,6 +49,7 @@ pub struct Report {
 /// # Errors
 /// A combination of flags that makes no sense, an unclear format, or a wrong first record.
 pub fn reader(args: &args::Import, source: Source) -> Result<Box<dyn RecordReader>> {
+    let (input_bytes, max) = (source.bytes_read(), args.max_record_bytes);
     let Source { reader: input, head, name, .. } = source;
     let field = args.key.as_deref();
     let format = args.format.or_else(|| detect::format_of(&head, field)).ok_or_else(|| {
@@ -65,15 +68,19 @@ pub fn reader(args: &args::Import, source: Source) -> Result<Box<dyn RecordReade
         return Err(Failure::new("there are no escapes to choose", "--escapes", next));
     }
     let mut reader: Box<dyn RecordReader> = match (format, field) {
-        (args::InputFormat::Jsonl, field) => Box::new(jsonl::Reader::new(input, field)),
-        (args::InputFormat::Json, field) => Box::new(json::Reader::new(input, field)),
+        (args::InputFormat::Jsonl, field) => Box::new(jsonl::Reader::new(input, field).limited(max)),
+        (args::InputFormat::Json, field) => Box::new(json::Reader::new(input, field).limited(max)),
         (args::InputFormat::Csv, field) => {
             let separator = csv::find_separator(&head, field).unwrap_or_else(|| csv::usual_separator(&head));
-            Box::new(csv::Reader::new(input, separator, field))
+            Box::new(csv::Reader::new(input, separator, field).limited(max))
         }
-        (args::InputFormat::Tsv, None) => Box::new(tsv::Reader::new(input, args.escapes, head.had_mark)),
-        (args::InputFormat::Tsv, Some(field)) => Box::new(csv::Reader::new(input, b'\t', Some(field))),
-        (args::InputFormat::Deb822, Some(field)) => Box::new(deb822::Reader::new(input, field)),
+        (args::InputFormat::Tsv, None) => {
+            Box::new(tsv::Reader::new(input, args.escapes, head.had_mark).limited(max))
+        }
+        (args::InputFormat::Tsv, Some(field)) => {
+            Box::new(csv::Reader::new(input, b'\t', Some(field)).limited(max))
+        }
+        (args::InputFormat::Deb822, Some(field)) => Box::new(deb822::Reader::new(input, field).limited(max)),
         #[cfg(feature = "redis")]
         (args::InputFormat::Rdb, _) => {
             return Err(Failure::new("a dump.rdb has no records", "--format rdb", "leave out --key"));
@@ -90,24 +97,32 @@ pub fn reader(args: &args::Import, source: Source) -> Result<Box<dyn RecordReade
             return Err(Failure::new(what, format!("{name} line {line}"), next));
         }
     };
-    Ok(Box::new(FirstRead { first, given: None, reader }))
+    Ok(Box::new(FirstRead { first, given: None, reader, records: 0, input_bytes }))
 }
 
-/// A reader whose first record was read before.
+/// A reader whose first record was read before. It refuses more records than the size of the input explains.
 struct FirstRead {
     first: Option<(Vec<u8>, Vec<u8>, u64)>,
     /// The first one, once it was asked for: it is lent out.
     given: Option<(Vec<u8>, Vec<u8>, u64)>,
     reader: Box<dyn RecordReader>,
+    records: u64,
+    /// Bytes of the input that were consumed, as they are stored.
+    input_bytes: Rc<Cell<u64>>,
 }
 
 impl RecordReader for FirstRead {
     fn next(&mut self) -> std::result::Result<Option<Record<'_>>, ReadError> {
         self.given = self.first.take();
-        match &self.given {
-            Some((key, value, line)) => Ok(Some(Record { key, value, line: *line })),
-            None => self.reader.next(),
+        let record = match &self.given {
+            Some((key, value, line)) => Some(Record { key, value, line: *line }),
+            None => self.reader.next()?,
+        };
+        if let Some(record) = &record {
+            self.records += 1;
+            limits::check_records(self.records, self.input_bytes.get(), record.line)?;
         }
+        Ok(record)
     }
 }
 

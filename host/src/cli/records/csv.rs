@@ -11,18 +11,22 @@
 //! Rows without any text are passed over, and so is what stands above the names, such as a title: rows in which
 //! fewer cells have text than in that of the names.
 
+use std::collections::HashSet;
 use std::io::BufRead;
 
 use csv_core::{ReadRecordResult, ReaderBuilder};
 
+use super::limits::{self, BlankRun, RECORD_BYTES_DEFAULT};
 use super::text::Head;
 use super::{ReadError, Record, RecordReader, check_limits, fill};
 
 /// The separators that are looked for, the most usual first.
 const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
 
-/// Text of a row. With a quote that is never closed, everything behind it is one cell.
-const ROW_BYTES_MAX: usize = 256 << 20;
+/// The names of all columns. Each record repeats them.
+const NAMES_BYTES_MAX: usize = 1 << 20;
+/// Bytes of a cell that are escaped, or shown in a message, at once.
+const PIECE_BYTES: usize = 4096;
 /// Cells of a row: what the largest spreadsheets have.
 const CELLS_MAX: usize = 16 << 10;
 /// The names of the columns stand in one of the first rows.
@@ -38,6 +42,9 @@ pub struct Reader<R> {
     input: R,
     parser: csv_core::Reader,
     line: u64,
+    /// Of the text of a row, and of its JSON object. With a quote that is never closed, everything behind it is one cell.
+    bytes_max: u64,
+    blank: BlankRun,
     /// Cells of the last row, one behind the other, and where each ends.
     text: Vec<u8>,
     ends: Vec<usize>,
@@ -65,6 +72,8 @@ impl<R: BufRead> Reader<R> {
             input,
             parser: ReaderBuilder::new().delimiter(separator).build(),
             line: 1,
+            bytes_max: RECORD_BYTES_DEFAULT,
+            blank: BlankRun::default(),
             text: Vec::new(),
             ends: Vec::new(),
             cells: 0,
@@ -75,19 +84,29 @@ impl<R: BufRead> Reader<R> {
         }
     }
 
+    /// Refuses records of more than `bytes_max` bytes.
+    pub(in crate::cli) const fn limited(mut self, bytes_max: u64) -> Self {
+        self.bytes_max = bytes_max;
+        self
+    }
+
     /// Reads the next row that has any text; gives its first line, or `None` at the end.
     fn row(&mut self) -> Result<Option<u64>, ReadError> {
         loop {
             let row = self.any_row()?;
             if row.is_none() || self.filled() > 0 {
+                self.blank.end();
                 return Ok(row);
             }
+            let text = self.cells.checked_sub(1).map_or(0, |last| self.ends[last]);
+            self.blank.add((text + self.cells) as u64, self.line)?;
         }
     }
 
     fn any_row(&mut self) -> Result<Option<u64>, ReadError> {
         // The parser passes over empty lines, too, but does not say where the row begins.
         while let Some(end @ (b'\n' | b'\r')) = fill(&mut self.input, self.line)?.first().copied() {
+            self.blank.add(1, self.line)?;
             self.line += u64::from(end == b'\n');
             self.input.consume(1);
         }
@@ -107,13 +126,9 @@ impl<R: BufRead> Reader<R> {
             self.cells += cells;
             match result {
                 ReadRecordResult::InputEmpty => {}
-                ReadRecordResult::OutputFull if self.text.len() >= ROW_BYTES_MAX => {
-                    let what = format!("the row has more than {} MiB", ROW_BYTES_MAX >> 20);
-                    return Err(ReadError::new(first, what, "look for a quote that is not closed"));
-                }
                 ReadRecordResult::OutputFull => {
-                    let len = (self.text.len() * 2).clamp(1 << 10, ROW_BYTES_MAX);
-                    self.text.resize(len, 0);
+                    limits::reserve(&mut self.text, 1, self.bytes_max, first)?;
+                    self.text.resize(self.text.capacity(), 0);
                 }
                 ReadRecordResult::OutputEndsFull if self.ends.len() >= CELLS_MAX => {
                     let what = format!("the row has more than {CELLS_MAX} cells");
@@ -164,8 +179,8 @@ impl<R: BufRead> Reader<R> {
                 return self.name_columns(line, key, value);
             }
             if filled > most.0 {
-                let cells =
-                    (0..self.cells.min(20)).map(|at| String::from_utf8_lossy(self.cell(at).trim_ascii()));
+                let cells = (0..self.cells.min(20)).map(|at| self.cell(at).trim_ascii());
+                let cells = cells.map(|cell| String::from_utf8_lossy(&cell[..cell.len().min(PIECE_BYTES)]));
                 most = (filled, line, cells.collect::<Vec<_>>().join(", ").chars().take(200).collect());
             }
         }
@@ -179,13 +194,17 @@ impl<R: BufRead> Reader<R> {
     }
 
     fn name_columns(&self, line: u64, key: usize, value: Option<usize>) -> Result<Columns, ReadError> {
-        let mut names: Vec<String> = Vec::with_capacity(self.cells);
+        if (0..self.cells).map(|at| self.cell(at).trim_ascii().len()).sum::<usize>() > NAMES_BYTES_MAX {
+            let what = format!("the names of the columns have more than {} MiB", NAMES_BYTES_MAX >> 20);
+            return Err(ReadError::new(line, what, "shorten them, or check --format"));
+        }
+        let (mut names, mut seen) = (Vec::with_capacity(self.cells), HashSet::new());
         for at in 0..self.cells {
             let Ok(name) = std::str::from_utf8(self.cell(at).trim_ascii()) else {
                 return Err(ReadError::new(line, "the text is not UTF-8", CONVERT));
             };
             let text = if name.is_empty() { String::new() } else { format!("{}:", serde_json::json!(name)) };
-            if !name.is_empty() && names.contains(&text) {
+            if !name.is_empty() && !seen.insert(name) {
                 let what = format!("the column {name} appears twice");
                 return Err(ReadError::new(line, what, "give each column a name of its own"));
             }
@@ -215,9 +234,9 @@ impl<R: BufRead> Reader<R> {
                 "" => value.extend_from_slice(format!("\"column {}\":", at + 1).as_bytes()),
                 name => value.extend_from_slice(name.as_bytes()),
             }
-            serde_json::to_writer(&mut value, cell)
-                .map_err(|e| ReadError::new(line, format!("the row is no JSON ({e})"), "check --format"))?;
+            push_string(&mut value, cell, self.bytes_max, line)?;
         }
+        limits::reserve(&mut value, 1, self.bytes_max, line)?;
         value.push(b'}');
         self.value = value;
         Ok(())
@@ -246,6 +265,27 @@ impl<R: BufRead> Reader<R> {
             }
         }
     }
+}
+
+/// Appends `text` as a JSON string. Escapes make it up to six times as long, so a long one is checked piece by piece.
+fn push_string(to: &mut Vec<u8>, mut text: &str, bytes_max: u64, line: u64) -> Result<(), ReadError> {
+    let not_json = |e| ReadError::new(line, format!("the row is no JSON ({e})"), "check --format");
+    if text.len() <= PIECE_BYTES {
+        serde_json::to_writer(&mut *to, text).map_err(not_json)?;
+        return limits::reserve(to, 0, bytes_max, line);
+    }
+    to.push(b'"');
+    while !text.is_empty() {
+        let end = (PIECE_BYTES..text.len()).find(|at| text.is_char_boundary(*at));
+        let (piece, rest) = text.split_at(end.unwrap_or(text.len()));
+        let quoted = serde_json::to_vec(piece).map_err(not_json)?;
+        let escaped = &quoted[1..quoted.len() - 1];
+        limits::reserve(to, escaped.len() + 1, bytes_max, line)?;
+        to.extend_from_slice(escaped);
+        text = rest;
+    }
+    to.push(b'"');
+    Ok(())
 }
 
 fn cell_of<'a>(text: &'a [u8], ends: &[usize], at: usize) -> &'a [u8] {

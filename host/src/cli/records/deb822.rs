@@ -29,6 +29,12 @@ impl<R: BufRead> Reader<R> {
         Self { lines: Lines::new(input), field: field.to_owned(), stanza: Vec::new(), key: Vec::new() }
     }
 
+    /// Refuses records of more than `bytes_max` bytes.
+    pub(in crate::cli) const fn limited(mut self, bytes_max: u64) -> Self {
+        self.lines.bytes_max = bytes_max;
+        self
+    }
+
     /// Collects the next stanza; gives its first line, or `None` at the end.
     fn collect(&mut self) -> Result<Option<u64>, ReadError> {
         self.stanza.clear();

@@ -8,6 +8,7 @@
 
 use std::io::BufRead;
 
+use super::limits::{self, BlankRun};
 use super::{RECORD_BYTES_MAX, ReadError, Record, RecordReader, check_limits, fill, jsonl};
 
 /// Where the reader stands between two objects.
@@ -33,6 +34,7 @@ pub struct Reader<R> {
     field: Option<String>,
     place: Place,
     line: u64,
+    bytes_max: u64,
     text: Vec<u8>,
     key: Vec<u8>,
     value: Vec<u8>,
@@ -44,11 +46,27 @@ impl<R: BufRead> Reader<R> {
     /// Reads from `input`: pairs, or with `field` any objects.
     pub fn new(input: R, field: Option<&str>) -> Self {
         let (text, key, value) = (Vec::new(), Vec::new(), Vec::new());
-        Self { input, field: field.map(str::to_owned), place: Place::Start, line: 1, text, key, value }
+        Self {
+            input,
+            field: field.map(str::to_owned),
+            place: Place::Start,
+            line: 1,
+            bytes_max: RECORD_BYTES_MAX,
+            text,
+            key,
+            value,
+        }
+    }
+
+    /// Refuses records of more than `bytes_max` bytes.
+    pub(in crate::cli) const fn limited(mut self, bytes_max: u64) -> Self {
+        self.bytes_max = bytes_max;
+        self
     }
 
     /// Goes to the opening brace of the next object; false at the end.
     fn find_object(&mut self) -> Result<bool, ReadError> {
+        let mut blank = BlankRun::default();
         loop {
             let Some(byte) = fill(&mut self.input, self.line)?.first().copied() else {
                 return match self.place {
@@ -81,6 +99,7 @@ impl<R: BufRead> Reader<R> {
                 }
                 _ => return Err(ReadError::new(self.line, "this is not a JSON object", NEXT)),
             };
+            blank.add(1, self.line)?;
             self.line += u64::from(byte == b'\n');
             self.input.consume(1);
         }
@@ -90,7 +109,8 @@ impl<R: BufRead> Reader<R> {
     fn collect(&mut self) -> Result<(), ReadError> {
         self.text.clear();
         self.text.shrink_to(1 << 20);
-        let (first, mut depth) = (self.line, 0u64);
+        // White space counts against the limit, although it is not kept.
+        let (first, mut depth, mut left) = (self.line, 0u64, self.bytes_max);
         let (mut in_string, mut escaped, mut gap) = (false, false, false);
         loop {
             let there = fill(&mut self.input, self.line)?;
@@ -98,10 +118,11 @@ impl<R: BufRead> Reader<R> {
                 let next = "check that the input is complete";
                 return Err(ReadError::new(first, "the object is not closed", next));
             }
-            if self.text.len() as u64 + there.len() as u64 > RECORD_BYTES_MAX {
-                let what = format!("the object is longer than {RECORD_BYTES_MAX} bytes");
-                return Err(ReadError::new(first, what, NEXT));
+            if left == 0 {
+                return Err(limits::too_long(first, self.bytes_max));
             }
+            let there = &there[..usize::try_from(left).map_or(there.len(), |left| left.min(there.len()))];
+            limits::reserve(&mut self.text, there.len(), self.bytes_max, first)?;
             let mut taken = 0;
             for byte in there {
                 taken += 1;
@@ -132,6 +153,7 @@ impl<R: BufRead> Reader<R> {
                 }
             }
             self.input.consume(taken);
+            left -= taken as u64;
             if depth == 0 {
                 return Ok(());
             }

@@ -25,17 +25,44 @@ use super::{Lines, ReadError, Record, RecordReader, RecordWriter, check_limits, 
 struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 
 /// A line that `export` printed.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Default)]
 struct Pair<'a> {
-    #[serde(borrow)]
     key: Option<Text<'a>>,
-    #[serde(borrow)]
     key_hex: Option<Text<'a>>,
-    #[serde(borrow)]
     value: Option<Text<'a>>,
-    #[serde(borrow)]
     value_hex: Option<Text<'a>>,
+}
+
+/// Characters of an unknown field's name that an error shows. A derived parser would copy all of it, several times.
+const NAME_CHARS_SHOWN: usize = 100;
+
+impl<'de> Visitor<'de> for Pair<'de> {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object with key and value")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
+        let mut seen = [false; 4];
+        while let Some(Text(name)) = map.next_key()? {
+            let (at, field) = match &*name {
+                "key" => (0, &mut self.key),
+                "key_hex" => (1, &mut self.key_hex),
+                "value" => (2, &mut self.value),
+                "value_hex" => (3, &mut self.value_hex),
+                _ => {
+                    let what = format!("the field {name:.NAME_CHARS_SHOWN$} does not belong here");
+                    return Err(A::Error::custom(what));
+                }
+            };
+            if std::mem::replace(&mut seen[at], true) {
+                return Err(A::Error::custom(format!("the field {name} appears twice")));
+            }
+            *field = map.next_value()?;
+        }
+        Ok(self)
+    }
 }
 
 /// Reads pairs, or keyed lines.
@@ -52,6 +79,12 @@ impl<R: BufRead> Reader<R> {
     pub fn new(input: R, field: Option<&str>) -> Self {
         let field = field.map(str::to_owned);
         Self { lines: Lines::new(input), field, line: Vec::new(), key: Vec::new(), value: Vec::new() }
+    }
+
+    /// Refuses records of more than `bytes_max` bytes.
+    pub(in crate::cli) const fn limited(mut self, bytes_max: u64) -> Self {
+        self.lines.bytes_max = bytes_max;
+        self
     }
 }
 
@@ -98,8 +131,9 @@ pub(super) fn read_object(
     }
     let next = "write {\"key\": ..., \"value\": ...} with strings (key_hex and value_hex for other bytes), \
                 or name the field of the key with --key to store whole lines";
-    let pair: Pair<'_> =
-        serde_json::from_slice(text).map_err(|e| ReadError::new(line, describe(&e), next))?;
+    let mut parser = serde_json::Deserializer::from_slice(text);
+    let pair = parser.deserialize_map(Pair::default()).and_then(|pair| parser.end().map(|()| pair));
+    let pair = pair.map_err(|e| ReadError::new(line, describe(&e), next))?;
     for (name, text, hex, to) in
         [("key", pair.key, pair.key_hex, key), ("value", pair.value, pair.value_hex, value)]
     {
@@ -177,17 +211,7 @@ fn data_in_words(what: &str) -> String {
         };
         return format!("expected {wanted}, found {found}");
     }
-    let name_of = |start: &str| {
-        let rest = what.strip_prefix(start)?.strip_prefix('`')?;
-        rest.split_once('`').map(|(name, _)| name)
-    };
-    if let Some(name) = name_of("unknown field ") {
-        return format!("the field {name} does not belong here");
-    }
-    match name_of("duplicate field ") {
-        Some(name) => format!("the field {name} appears twice"),
-        None => what.to_owned(),
-    }
+    what.to_owned()
 }
 
 /// Puts the key of a keyed line into `key`.

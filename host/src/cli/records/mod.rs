@@ -2,6 +2,7 @@
 //!
 //! - Readers stream: they hold one record at a time, and memory grows with the bytes that arrive, never with
 //!   a declared size.
+//! - `limits` bounds what one record, and a compressed input, may cost.
 //! - A line ends with LF or CR LF, which belong to no value. Empty lines between records are passed over.
 //! - Every complaint names the line, counted from 1, where the record starts or where it is wrong.
 
@@ -10,6 +11,7 @@ pub mod deb822;
 pub mod detect;
 pub mod json;
 pub mod jsonl;
+pub(super) mod limits;
 pub mod source;
 pub mod text;
 pub mod tsv;
@@ -19,6 +21,8 @@ use std::fmt;
 use std::io::{self, BufRead, Write};
 
 use nokv_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+
+use self::limits::BlankRun;
 
 /// The longest line or stanza, in bytes: the largest key and value with every byte as a six-byte JSON escape.
 pub const RECORD_BYTES_MAX: u64 = 6 * (KEY_BYTES_MAX as u64 + VALUE_BYTES_MAX as u64) + 1024;
@@ -116,11 +120,12 @@ struct Lines<R> {
     /// Number of the last line given, from 1.
     number: u64,
     bytes_max: u64,
+    blank: BlankRun,
 }
 
 impl<R: BufRead> Lines<R> {
     fn new(input: R) -> Self {
-        Self { input, number: 0, bytes_max: RECORD_BYTES_MAX }
+        Self { input, number: 0, bytes_max: RECORD_BYTES_MAX, blank: BlankRun::default() }
     }
 
     /// Appends the next line to `to`, its line feed included, without carriage returns before it: a file that was converted
@@ -133,11 +138,7 @@ impl<R: BufRead> Lines<R> {
             let available = fill(&mut self.input, line)?;
             let end = available.iter().position(|b| *b == b'\n').map(|at| at + 1);
             let take = end.unwrap_or(available.len());
-            if to.len() as u64 + take as u64 > self.bytes_max {
-                let what = format!("the record is longer than {} bytes", self.bytes_max);
-                let next = "check --format; no record can be that long";
-                return Err(ReadError::new(line, what, next));
-            }
+            limits::reserve(to, take, self.bytes_max, line)?;
             to.extend_from_slice(&available[..take]);
             self.input.consume(take);
             if take == 0 || end.is_some() {
@@ -145,6 +146,10 @@ impl<R: BufRead> Lines<R> {
             }
         }
         let any = to.len() > start;
+        match to[start..].iter().all(u8::is_ascii_whitespace) {
+            true => self.blank.add((to.len() - start) as u64, line)?,
+            false => self.blank.end(),
+        }
         let feed = to.pop_if(|b| *b == b'\n');
         while to.len() > start && to.pop_if(|b| *b == b'\r').is_some() {}
         to.extend(feed);

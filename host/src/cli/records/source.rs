@@ -8,6 +8,7 @@ use std::rc::Rc;
 
 use nokv_db::text::Unreadable;
 
+use super::limits::{Expansion, RDB_BYTES_FREE, TEXT_BYTES_FREE};
 use super::text::{self, Head};
 use super::unpack::{MAGIC_BYTES, unpack};
 use crate::cli::store::{Failure, Result};
@@ -55,9 +56,8 @@ impl Source {
     ///
     /// # Errors
     /// As [`Source::open`].
-    pub fn new(input: impl Read + 'static, name: String, bytes_total: Option<u64>) -> Result<Self> {
+    pub fn new(mut input: impl Read + 'static, name: String, bytes_total: Option<u64>) -> Result<Self> {
         let bytes_read = Rc::new(Cell::new(0));
-        let mut input = Counted { input, bytes_read: Rc::clone(&bytes_read) };
         let unreadable = |error: io::Error| {
             let next = "check that the input is complete and readable";
             Failure::new(format!("the input cannot be read ({error})"), name.clone(), next)
@@ -73,9 +73,9 @@ impl Source {
             }
         }
         let magic = start[..start.len().min(MAGIC_BYTES)].to_vec();
-        let raw = Cursor::new(start).chain(input);
-        let unpacked = unpack(&magic, BufReader::with_capacity(BUFFER_BYTES, raw));
-        let (head, reader) = text::open(unpacked).map_err(unreadable)?.map_err(|cause| {
+        let input = BufReader::with_capacity(BUFFER_BYTES, Cursor::new(start).chain(input));
+        let (unpacked, is_packed) = unpack(&magic, Counted { input, bytes_read: Rc::clone(&bytes_read) });
+        let (head, mut reader) = text::open(unpacked).map_err(unreadable)?.map_err(|cause| {
             let (what, next) = match cause {
                 Unreadable::Utf32 => (
                     "the text is in UTF-32".to_owned(),
@@ -85,6 +85,11 @@ impl Source {
             };
             Failure::new(what, name.clone(), next)
         })?;
+        if is_packed {
+            let bytes_free = if head.is_rdb() { RDB_BYTES_FREE } else { TEXT_BYTES_FREE };
+            let bounded = Expansion::new(reader, Rc::clone(&bytes_read), bytes_free);
+            reader = Box::new(BufReader::with_capacity(BUFFER_BYTES, bounded));
+        }
         Ok(Self { reader, head, name, bytes_total, bytes_read })
     }
 
@@ -94,7 +99,7 @@ impl Source {
     }
 }
 
-/// Counts what is read through it.
+/// Counts the bytes that are consumed, not those that are buffered.
 struct Counted<R> {
     input: R,
     bytes_read: Rc<Cell<u64>>,
@@ -105,5 +110,16 @@ impl<R: Read> Read for Counted<R> {
         let n = self.input.read(buf)?;
         self.bytes_read.set(self.bytes_read.get() + n as u64);
         Ok(n)
+    }
+}
+
+impl<R: BufRead> BufRead for Counted<R> {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        self.input.fill_buf()
+    }
+
+    fn consume(&mut self, bytes: usize) {
+        self.input.consume(bytes);
+        self.bytes_read.set(self.bytes_read.get() + bytes as u64);
     }
 }

@@ -246,5 +246,6 @@ fn short_input_is_no_magic() {
 
 mod backslashes;
 mod encodings;
+mod limits;
 mod packed;
 mod tables;

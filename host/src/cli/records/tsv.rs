@@ -45,6 +45,12 @@ impl<R: BufRead> Reader<R> {
         let (line, key, value) = (Vec::new(), Vec::new(), Vec::new());
         Self { lines: Lines::new(input), escapes, had_mark, line, key, value }
     }
+
+    /// Refuses records of more than `bytes_max` bytes.
+    pub(in crate::cli) const fn limited(mut self, bytes_max: u64) -> Self {
+        self.lines.bytes_max = bytes_max;
+        self
+    }
 }
 
 impl<R: BufRead> RecordReader for Reader<R> {

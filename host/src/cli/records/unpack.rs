@@ -23,8 +23,8 @@ const WINDOW_BYTES_MAX: u64 = 128 << 20;
 const ZSTD: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 const LZ4: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 
-/// The text in `packed`, whose first bytes are `magic`.
-pub fn unpack(magic: &[u8], packed: impl BufRead + 'static) -> Box<dyn BufRead> {
+/// The text in `packed`, whose first bytes are `magic`, and whether it was compressed.
+pub fn unpack(magic: &[u8], packed: impl BufRead + 'static) -> (Box<dyn BufRead>, bool) {
     let unpacked: Box<dyn Read> = if magic.starts_with(&[0x1f, 0x8b]) {
         Box::new(MultiGzDecoder::new(packed))
     } else if magic.starts_with(b"BZh") {
@@ -37,9 +37,9 @@ pub fn unpack(magic: &[u8], packed: impl BufRead + 'static) -> Box<dyn BufRead> 
     } else if magic.starts_with(&LZ4) {
         Box::new(Lz4::new(packed))
     } else {
-        return Box::new(packed);
+        return (Box::new(packed), false);
     };
-    Box::new(BufReader::with_capacity(BUFFER_BYTES, unpacked))
+    (Box::new(BufReader::with_capacity(BUFFER_BYTES, unpacked)), true)
 }
 
 /// zstd and lz4 share frames that a reader passes over: four bytes of magic, a length, and as many bytes.

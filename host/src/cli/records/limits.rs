@@ -1,0 +1,108 @@
+//! Limits on the memory and work that an input can cause. Each is checked while the input is read.
+//!
+//! Plain input costs time in proportion to its size. Compressed input can be a million times smaller than its content, so its
+//! content is bounded by the compressed bytes that were consumed. Decompressing it with another program lifts those bounds.
+
+use std::cell::Cell;
+use std::io::{self, Read};
+use std::rc::Rc;
+
+use super::ReadError;
+
+/// Default of `--max-record-bytes`.
+pub const RECORD_BYTES_DEFAULT: u64 = 256 << 20;
+/// Blank lines or empty rows in a row. A spreadsheet may save a million empty rows of a hundred columns.
+const BLANK_BYTES_MAX: u64 = 128 << 20;
+/// Bytes of content for each compressed byte. Logs reach about 100, and gzip at most 1,032.
+const RATIO_MAX: u64 = 500;
+/// Text that any compressed input may hold in addition.
+pub const TEXT_BYTES_FREE: u64 = 1 << 30;
+/// The same for an RDB file, whose long strings Redis has compressed already.
+pub const RDB_BYTES_FREE: u64 = 64 << 20;
+/// Records for each byte of input, and those that any input may hold in addition. Only repeated records compress so well.
+const RECORDS_PER_BYTE_MAX: u64 = 100;
+const RECORDS_FREE: u64 = 1 << 20;
+
+const DECOMPRESS: &str = "if you trust the file, decompress it first and import the result";
+
+/// The record that starts at `line` is above the limit.
+pub fn too_long(line: u64, bytes_max: u64) -> ReadError {
+    let next = "check --format and look for a quote that is not closed, or raise --max-record-bytes";
+    ReadError::new(line, format!("the record is longer than {bytes_max} bytes"), next)
+}
+
+/// Makes space for `more` bytes in `record`, whose capacity never grows above `bytes_max`.
+pub fn reserve(record: &mut Vec<u8>, more: usize, bytes_max: u64, line: u64) -> Result<(), ReadError> {
+    let (needed, most) =
+        (record.len().saturating_add(more), usize::try_from(bytes_max).unwrap_or(usize::MAX));
+    if needed > most {
+        return Err(too_long(line, bytes_max));
+    }
+    if needed > record.capacity() {
+        record.reserve_exact(record.capacity().saturating_mul(2).clamp(needed, most) - record.len());
+    }
+    Ok(())
+}
+
+/// Counts the bytes that were skipped since the last text.
+#[derive(Debug, Default)]
+pub struct BlankRun(u64);
+
+impl BlankRun {
+    /// More blank bytes at `line`.
+    pub fn add(&mut self, bytes: u64, line: u64) -> Result<(), ReadError> {
+        self.0 += bytes;
+        if self.0 <= BLANK_BYTES_MAX {
+            return Ok(());
+        }
+        let what = format!("there are more than {} MiB of blank lines in a row", BLANK_BYTES_MAX >> 20);
+        Err(ReadError::new(line, what, "remove them, or check the input"))
+    }
+
+    /// There was text.
+    pub const fn end(&mut self) {
+        self.0 = 0;
+    }
+}
+
+/// Refuses the record at `line` if it makes `records` too many for `input_bytes`.
+pub fn check_records(records: u64, input_bytes: u64, line: u64) -> Result<(), ReadError> {
+    if records <= input_bytes.saturating_mul(RECORDS_PER_BYTE_MAX).saturating_add(RECORDS_FREE) {
+        return Ok(());
+    }
+    let what = format!(
+        "the input has more than {RECORDS_FREE} records plus {RECORDS_PER_BYTE_MAX} for each compressed byte"
+    );
+    Err(ReadError::new(line, what, DECOMPRESS))
+}
+
+/// The content of a compressed input, which fails when it has expanded too much.
+pub struct Expansion<R> {
+    content: R,
+    content_bytes: u64,
+    compressed_bytes: Rc<Cell<u64>>,
+    bytes_free: u64,
+}
+
+impl<R> Expansion<R> {
+    /// `compressed_bytes` counts what the decompressor has consumed.
+    pub const fn new(content: R, compressed_bytes: Rc<Cell<u64>>, bytes_free: u64) -> Self {
+        Self { content, content_bytes: 0, compressed_bytes, bytes_free }
+    }
+}
+
+impl<R: Read> Read for Expansion<R> {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        let read = self.content.read(buf)?;
+        self.content_bytes += read as u64;
+        let most = self.compressed_bytes.get().saturating_mul(RATIO_MAX).saturating_add(self.bytes_free);
+        if self.content_bytes <= most {
+            return Ok(read);
+        }
+        let free = self.bytes_free >> 20;
+        let what = format!(
+            "it expands to more than {free} MiB plus {RATIO_MAX} times its compressed size; {DECOMPRESS}"
+        );
+        Err(io::Error::new(io::ErrorKind::InvalidData, what))
+    }
+}
