@@ -196,7 +196,7 @@ pub const SETTINGS: &[Setting] = &[
         is_list: true,
         ..live(
             "bind",
-            "Addresses to listen on; `*` and `::*` are all of IPv4 and IPv6",
+            "Addresses to listen on; `*` is all of IPv4, and `::*` or `::` all of IPv6",
             |c| c.bind.join(" "),
             |c, v| {
                 let bind: Vec<String> = v.split_whitespace().map(str::to_owned).collect();
