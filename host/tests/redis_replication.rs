@@ -612,3 +612,27 @@ fn after_a_failed_load_clients_get_loading_until_the_server_ends() {
     assert!(why.contains("the file ends early"), "{why}");
     ours.db.close().expect("a good end");
 }
+
+/// A script sees one version of the data from its start to its end.
+#[test]
+fn a_snapshot_waits_for_a_running_script() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let ours = Ours::start(dir.path(), "busy-reply-threshold 1");
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let (mut client, mut script) = (Client::new(ours.at), Client::new(ours.at));
+    client.ask("SET before 1");
+    client.ask(&format!("REPLICAOF 127.0.0.1 {}", listener.local_addr().expect("an address").port()));
+    let (mut replica, _) = accept_replica(&listener);
+    let reads = b"EVAL \"while redis.call('GET', 'before') do end\" 0\r\n";
+    script.0.get_mut().write_all(reads).expect("a request");
+    client.until("GET before", "-BUSY");
+    replica.0.get_mut().write_all(&full_sync(b"")).expect("a snapshot");
+    // A replica that holds a snapshot sends empty lines, and no acknowledgement.
+    for _ in 0..3 {
+        assert_eq!(replica.line(), "");
+    }
+    assert_eq!(client.ask("SCRIPT KILL"), ["+OK"]);
+    assert!(script.line().contains("Script killed"));
+    client.until("INFO replication", "master_link_status:up");
+    assert_eq!(client.ask("GET before"), ["nil"]);
+}

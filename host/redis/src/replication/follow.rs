@@ -48,7 +48,7 @@ const AHEAD_BYTES: usize = 128 << 20;
 /// A buffer that was larger once is let go when it is empty.
 const KEPT_BYTES_MAX: usize = 1 << 20;
 /// How long the stream waits before it looks again whether a script still runs.
-pub(super) const BUSY_PAUSE: Duration = Duration::from_millis(10);
+const BUSY_PAUSE: Duration = Duration::from_millis(10);
 const LINE_BYTES_MAX: usize = 4096;
 /// Bytes that end a dump whose length was not known.
 const MARK_BYTES: usize = 40;
@@ -405,6 +405,15 @@ async fn first_copy(shared: &Rc<Shared>, wire: &mut Wire, id: &str, offset: u64)
     let path = dir.join(SYNC_FILE);
     let checked = tokio::task::spawn_blocking(move || keep(&arriving, &path));
     wire.meanwhile(checked).await?.map_err(|error| error.to_string())??;
+    // A running script would go on to read partial data.
+    let script_ends = async {
+        while shared.server.borrow().is_busy() {
+            tokio::time::sleep(BUSY_PAUSE).await;
+        }
+    };
+    wire.meanwhile(script_ends).await?;
+    // ORDER: before the task runs, so that no client and no other connection comes between.
+    shared.server.borrow_mut().state.loading.get_or_insert_default();
     let filled = tokio::task::spawn_local(fill_from(shared.clone(), dir, id.to_owned(), offset));
     wire.meanwhile(filled).await?.map_err(|error| error.to_string())?
 }

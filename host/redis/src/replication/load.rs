@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 use nokv_core::formats::redis::{SPACES, SYSTEM_MASTER};
 
 use super::apply::place;
-use super::follow::{BUSY_PAUSE, SYNC_FILE};
+use super::follow::SYNC_FILE;
 use crate::config::LOADED;
 use crate::fail::{Answer, Fail};
 use crate::rdb::dump::ABOUT_STREAM_DB;
@@ -78,10 +78,6 @@ pub(super) async fn fill_from(
     id: String,
     offset: u64,
 ) -> Result<(), String> {
-    // A running script would go on to read partial data.
-    while shared.server.borrow().is_busy() {
-        tokio::time::sleep(BUSY_PAUSE).await;
-    }
     shared.server.borrow_mut().state.drop_replicas();
     let history = id.clone();
     let note = move |keys: &mut Keyspace, loaded: &Loaded| {
