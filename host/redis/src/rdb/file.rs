@@ -59,9 +59,9 @@ const ELEMENT_BYTES_MAX: usize = STRING_BYTES_MAX + (32 << 20);
 
 /// The most bytes that a string may declare, compressed or not, and what is said of a longer one.
 #[derive(Clone, Copy)]
-struct Bound(u64, &'static str);
+struct Limit(u64, &'static str);
 
-impl Bound {
+impl Limit {
     const VALUE: Self = Self(STRING_BYTES_MAX as u64, "a string is longer than 512 MiB");
     /// Names up to this size are read: their keys may have expired, and an error can name the key.
     const NAME: Self = Self(16 << 20, "a key, member or field is longer than 65500 bytes");
@@ -280,10 +280,10 @@ impl<R: Read> FileReader<R> {
     }
 
     fn copy_string(&mut self) -> Outcome<()> {
-        self.copy_within(Bound::VALUE)
+        self.copy_limited(Limit::VALUE)
     }
 
-    fn copy_within(&mut self, Bound(bytes_max, too_long): Bound) -> Outcome<()> {
+    fn copy_limited(&mut self, Limit(bytes_max, too_long): Limit) -> Outcome<()> {
         let at = self.offset;
         let (stored, len) = match self.copy_length_or_form()? {
             Length::Bytes(len) => (len, len),
@@ -302,10 +302,10 @@ impl<R: Read> FileReader<R> {
         self.copy_length()
     }
 
-    fn string(&mut self, bound: Bound) -> Outcome<Vec<u8>> {
+    fn string(&mut self, limit: Limit) -> Outcome<Vec<u8>> {
         let at = self.offset;
         self.raw.clear();
-        self.copy_within(bound)?;
+        self.copy_limited(limit)?;
         let string = Reader::new(&self.raw).string().map(Cow::into_owned);
         string.ok_or_else(|| self.damaged(at, "a string is damaged"))
     }
@@ -343,11 +343,11 @@ impl<R: Read> FileReader<R> {
                 OP_IDLE => drop(self.length()?),
                 OP_ABOUT => {
                     return Ok(Some(Record::About(
-                        self.string(Bound::METADATA)?,
-                        self.string(Bound::METADATA)?,
+                        self.string(Limit::METADATA)?,
+                        self.string(Limit::METADATA)?,
                     )));
                 }
-                OP_FUNCTION => return self.string(Bound::METADATA).map(|code| Some(Record::Function(code))),
+                OP_FUNCTION => return self.string(Limit::METADATA).map(|code| Some(Record::Function(code))),
                 OP_MODULE => {
                     self.length()?;
                     self.skip_module()?;
@@ -359,7 +359,7 @@ impl<R: Read> FileReader<R> {
                     );
                 }
                 of => {
-                    let name = self.string(Bound::NAME)?;
+                    let name = self.string(Limit::NAME)?;
                     let key = Key { db: self.db, name, expires_at, kind: kind_of(of), of };
                     if key.kind.is_none() && of != TYPE_MODULE {
                         let what = format!("type {of} of a key is not known").into();
@@ -429,17 +429,17 @@ impl<R: Read> FileReader<R> {
             let at = self.offset;
             self.raw.clear();
             match key.of {
-                TYPE_SET => self.copy_within(Bound::NAME)?,
+                TYPE_SET => self.copy_limited(Limit::NAME)?,
                 TYPE_HASH => {
-                    self.copy_within(Bound::NAME)?;
+                    self.copy_limited(Limit::NAME)?;
                     self.copy_string()?;
                 }
                 TYPE_SORTED_SET => {
-                    self.copy_within(Bound::NAME)?;
+                    self.copy_limited(Limit::NAME)?;
                     self.copy(8)?;
                 }
                 TYPE_SORTED_SET_TEXT => {
-                    self.copy_within(Bound::NAME)?;
+                    self.copy_limited(Limit::NAME)?;
                     let len = self.copy_byte()?;
                     if len < 253 {
                         self.copy(u64::from(len))?;

@@ -13,6 +13,7 @@ use super::ReadError;
 pub const RECORD_BYTES_DEFAULT: u64 = 256 << 20;
 /// Blank lines or empty rows in a row. A spreadsheet may save a million empty rows of a hundred columns.
 const BLANK_BYTES_MAX: u64 = 128 << 20;
+const BLANK_LINES_MAX: u64 = 4 << 20;
 /// Bytes of content for each compressed byte. Logs reach about 100, and gzip at most 1,032.
 const RATIO_MAX: u64 = 500;
 /// Text that any compressed input may hold in addition.
@@ -44,24 +45,30 @@ pub fn reserve(record: &mut Vec<u8>, more: usize, bytes_max: u64, line: u64) -> 
     Ok(())
 }
 
-/// Counts the bytes that were skipped since the last text.
+/// Counts what was skipped since the last text.
 #[derive(Debug, Default)]
-pub struct BlankRun(u64);
+pub struct BlankRun {
+    bytes: u64,
+    first_line: Option<u64>,
+}
 
 impl BlankRun {
     /// More blank bytes at `line`.
     pub fn add(&mut self, bytes: u64, line: u64) -> Result<(), ReadError> {
-        self.0 += bytes;
-        if self.0 <= BLANK_BYTES_MAX {
+        self.bytes += bytes;
+        let what = if self.bytes > BLANK_BYTES_MAX {
+            format!("there are more than {} MiB of blank lines in a row", BLANK_BYTES_MAX >> 20)
+        } else if line - *self.first_line.get_or_insert(line) > BLANK_LINES_MAX {
+            format!("there are more than {BLANK_LINES_MAX} blank lines in a row")
+        } else {
             return Ok(());
-        }
-        let what = format!("there are more than {} MiB of blank lines in a row", BLANK_BYTES_MAX >> 20);
+        };
         Err(ReadError::new(line, what, "remove them, or check the input"))
     }
 
     /// There was text.
-    pub const fn end(&mut self) {
-        self.0 = 0;
+    pub fn end(&mut self) {
+        *self = Self::default();
     }
 }
 

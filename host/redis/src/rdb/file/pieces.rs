@@ -4,7 +4,7 @@ use std::io::Read;
 
 use super::super::stream::Pieces;
 use super::super::{TYPE_STREAM, TYPE_STREAM_3};
-use super::{Bound, FileReader, Outcome, PIECE_BYTES, Taker};
+use super::{FileReader, Limit, Outcome, PIECE_BYTES, Taker};
 
 impl<R: Read> FileReader<R> {
     /// Gives a stream of this type to `take`.
@@ -12,7 +12,7 @@ impl<R: Read> FileReader<R> {
         let mut pieces = Pieces::new(of);
         for _ in 0..self.length()? {
             let at = self.begin_piece();
-            self.copy_within(Bound::NAME)?;
+            self.copy_limited(Limit::NAME)?;
             self.copy_string()?;
             self.give(at, take, |reader, mut take| pieces.node(reader, &mut take))?;
         }
@@ -39,7 +39,7 @@ impl<R: Read> FileReader<R> {
     }
 
     fn copy_group(&mut self, of: u8) -> Outcome<()> {
-        self.copy_within(Bound::NAME)?;
+        self.copy_limited(Limit::NAME)?;
         let numbers = if of == TYPE_STREAM { 2 } else { 3 };
         for _ in 0..numbers {
             self.copy_length()?;
@@ -49,7 +49,7 @@ impl<R: Read> FileReader<R> {
             self.copy_length()?;
         }
         for _ in 0..self.copy_length()? {
-            self.copy_within(Bound::NAME)?;
+            self.copy_limited(Limit::NAME)?;
             self.copy(if of == TYPE_STREAM_3 { 16 } else { 8 })?;
             for _ in 0..self.copy_length()? {
                 self.copy(16)?;

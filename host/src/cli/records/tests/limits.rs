@@ -93,6 +93,14 @@ fn blank_lines_are_bounded_between_two_records() {
 }
 
 #[test]
+fn endless_blank_lines_stop_in_every_format() {
+    for (format, start) in [("tsv", "k\tv"), ("csv", "key,value\nk,v"), ("json", "[")] {
+        let read = count(&format!("--format {format}"), start.as_bytes().chain(repeat(b'\n')));
+        assert_eq!(read, Err("there are more than 4194304 blank lines in a row".to_owned()), "{format}");
+    }
+}
+
+#[test]
 fn a_compressed_input_is_bounded_by_its_size() {
     let mut packer = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::best());
     packer.write_all(&b"a\tb\n".repeat(1 << 18)).unwrap();
