@@ -84,7 +84,8 @@ pub enum ClusterError {
         /// Why no answer came.
         why: Box<ClusterError>,
     },
-    /// A change feed is behind the history that the cluster keeps. Start again from a snapshot.
+    /// The position of a change feed is not in the cluster's history: it is too old, belongs to another cluster, or precedes a
+    /// restore. Start again from a snapshot.
     #[error("the cluster no longer has all changes since timestamp {0}")]
     HistoryGone(u64),
     /// The command is larger than the cluster takes. Cut it.

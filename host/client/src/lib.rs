@@ -18,6 +18,8 @@ mod wire;
 
 #[cfg(feature = "wire")]
 pub use blocking::{BlockingNet, Client};
+#[doc(hidden)]
+pub use cluster::Decision;
 pub use cluster::{Cluster, Feed, Hold, Page, Position, Span, Txn};
 pub use error::{ClusterError, NextStep, Result};
 pub use net::{Job, Net, Unreachable};

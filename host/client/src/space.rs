@@ -13,7 +13,9 @@
 
 use nokv_formats::CfId;
 use nokv_formats::key::KEY_BYTES_MAX;
+use nokv_formats::redis::{Head, Kind};
 use nokv_formats::shown::Shown;
+use nokv_proto::v1::Value;
 use nokv_proto::{Bytes, attached};
 
 use crate::cluster::Span;
@@ -29,7 +31,7 @@ pub const USER_KEY_BYTES_MAX: usize = KEY_BYTES_MAX - 1;
 pub const FIRST_KEY: Bytes = Bytes::from_static(&[1]);
 
 /// This key exists while a backup is being restored.
-pub const RESTORE_MARK: Bytes = Bytes::from_static(b"\xffrestore");
+pub const RESTORE_MARK: Bytes = Bytes::from_static(nokv_proto::RESTORE_MARK);
 
 /// A part of the key space that belongs to somebody.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -125,6 +127,23 @@ pub fn user_key(key: &Bytes) -> Bytes {
 /// The user's key in a cluster key of the family `default`; `None` for any other key.
 pub fn default_key(key: &[u8]) -> Option<&[u8]> {
     key.split_first().filter(|(space, _)| **space == 1 && attached::split(key).is_none()).map(|(_, key)| key)
+}
+
+/// The type of the Redis collection that a cluster key holds, such as "a hash"; `None` for a plain value. The stored value of a
+/// collection is an internal header, which only the Redis server can use.
+pub fn redis_collection(key: &[u8], value: &Value) -> Option<&'static str> {
+    let (kind, head) = attached::without_home(key, value.meta as u8, &value.value)?;
+    let name = match Kind::from_byte(kind)? {
+        Kind::String | Kind::Json => return None,
+        Kind::List => "a list",
+        Kind::Set => "a set",
+        Kind::SortedSet => "a sorted set",
+        Kind::Hash => "a hash",
+        Kind::Bloom => "a Bloom filter",
+        Kind::Stream => "a stream",
+    };
+    // Other programs may use the same meta byte for their own values.
+    Head::decode(head).is_ok().then_some(name)
 }
 
 /// A border of a region, for people: `user:1`, `family 3: a`. Bytes that are no text read `\xff`.

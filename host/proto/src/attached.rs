@@ -31,6 +31,9 @@ pub const SCORE: u8 = b's';
 /// That of an expiry.
 pub const EXPIRY: u8 = b'x';
 
+/// Bits in the kind byte of a homed head. Earlier releases do not know that kind, so they refuse a command before it changes anything.
+pub const HOMED_KIND: u8 = 0xd0;
+
 /// The spaces of Redis keys, and that of the order of expiry.
 const KEY_SPACES: [u8; 2] = [1, 201];
 const EXPIRY_SPACE: u8 = 204;
@@ -100,4 +103,14 @@ pub fn split_home(bytes: &[u8]) -> Option<(Option<&[u8]>, &[u8])> {
         }
         _ => None,
     }
+}
+
+/// The kind byte and value of a Redis key, without the home if it has one. `None` for a string, and for a row that is no
+/// Redis key.
+pub fn without_home<'a>(key: &[u8], meta: u8, value: &'a [u8]) -> Option<(u8, &'a [u8])> {
+    let plain = match split_home(value) {
+        Some((_, plain)) => (meta ^ HOMED_KIND, plain),
+        None => (meta, value),
+    };
+    (meta != 0 && KEY_SPACES.contains(key.first()?) && split(key).is_none()).then_some(plain)
 }

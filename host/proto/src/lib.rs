@@ -26,3 +26,6 @@ pub mod v1 {
 pub mod pb {
     include!("generated/pb.rs");
 }
+
+/// This key exists while a backup is being restored. Its delete marks the end of the restore.
+pub const RESTORE_MARK: &[u8] = b"\xffrestore";

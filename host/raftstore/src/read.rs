@@ -21,6 +21,7 @@ use crate::refusal::{lock_of, refused};
 use crate::rows;
 
 mod changes;
+mod origin;
 
 /// After so many attached rows in a row, a seek past the others is cheaper than more steps.
 const ATTACHED_STEPS: usize = 4;
@@ -51,6 +52,9 @@ pub fn run<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Result<Answer
         None => return Ok(refused(Why::UnknownRegion(permit.region.0))),
     };
     let look = Look { db, snapshot: &snapshot, handed: permit.handed };
+    if look.is_foreign(&permit.read)? {
+        return Ok(refused(Why::RolledBack(true)));
+    }
     match &permit.read {
         Read::Get(get) => look.get(get),
         Read::Scan(scan) => look.scan(scan, &region),

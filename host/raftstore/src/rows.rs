@@ -2,6 +2,7 @@
 //!
 //! They stand in the family `nokv.peers` and are written in the batch that they tell of. Their forms are in `state.proto`.
 
+use nokv_db::core::formats::{KeyRef, Version};
 use nokv_db::{CfId, Db, Error, MemIndex, Result, Vfs, WriteBatch};
 use nokv_proto::Message;
 use nokv_proto::v1::{AppliedState, KnownDisk, PeerState, RemovedPeer, StoreIdentity};
@@ -83,6 +84,18 @@ pub struct Stored {
 
 fn decode<M: Message + Default>(row: &[u8]) -> Result<M> {
     M::decode(row).map_err(|_| Error::corrupt(format!("family {FAMILY_NAME}"), 0, "a row of the store"))
+}
+
+/// The identity of the store, with its cluster and level. `None`: it belongs to no cluster yet.
+///
+/// # Errors
+/// Returns the engine's error if the read fails.
+pub fn identity<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<Option<StoreIdentity>> {
+    // Through the engine, so that it does not count as a hot key.
+    db.engine()
+        .get(KeyRef::new(FAMILY, IDENTITY), Version::MAX)?
+        .map(|entry| decode(&entry.value))
+        .transpose()
 }
 
 /// Reads all rows; makes the family if this is a new database.

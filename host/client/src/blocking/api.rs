@@ -2,6 +2,7 @@
 //!
 //! 1. An entry's version and its place in commit order are its commit timestamp.
 //! 2. A write is on the disks of a majority when it returns.
+//! 3. A Redis collection is no value: reading its key is an error, and iterators with values skip it.
 
 use nokv_db::core::formats::CfId;
 use nokv_db::{BoxedIter, CoreApi, Entry, Error, Expiry, IterOptions, Seq, StatsSnapshot, Value, Version};
@@ -10,7 +11,7 @@ use nokv_proto::v1::{self, Mutation};
 use super::Client;
 use crate::cluster::{Hold, Page, Span};
 use crate::error::ClusterError;
-use crate::space::{cluster_key, family_span, user_key};
+use crate::space::{cluster_key, family_span, redis_collection, user_key};
 use crate::{Wire, delete, put};
 
 type Result<T> = nokv_db::Result<T>;
@@ -43,6 +44,15 @@ fn entry_of(found: v1::Value) -> Entry {
 }
 
 impl Client {
+    /// The stored form of an expiry, for a write at the cluster time `now_ms`. For mutations of transactions.
+    #[doc(hidden)]
+    pub fn expires_at(&self, expiry: Expiry, now_ms: u64) -> u64 {
+        match expiry {
+            Expiry::At(unix_ms) => unix_ms,
+            Expiry::In(time) => now_ms.saturating_add(u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
+        }
+    }
+
     fn write_one(&self, mutation: Mutation) -> Result<()> {
         Ok(self.wait(self.cluster.write(vec![mutation])).map(|_| ())?)
     }
@@ -56,10 +66,7 @@ impl CoreApi for Client {
     fn set_with_ttl(&self, key: &[u8], value: &[u8], expiry: Expiry) -> Result<()> {
         let mut mutation = put(cluster_key(CfId::DEFAULT, key)?, value.to_vec());
         let write = self.cluster.write_with(|now| {
-            mutation.expires_at = match expiry {
-                Expiry::At(unix_ms) => unix_ms,
-                Expiry::In(time) => now.saturating_add(u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
-            };
+            mutation.expires_at = self.expires_at(expiry, now);
             vec![mutation]
         });
         Ok(self.wait(write).map(|_| ())?)
@@ -78,7 +85,12 @@ impl CoreApi for Client {
     }
 
     fn get_cf(&self, cf: CfId, key: &[u8]) -> Result<Option<Entry>> {
-        Ok(self.wait(self.cluster.get(cluster_key(cf, key)?))?.map(entry_of))
+        let key = cluster_key(cf, key)?;
+        let Some(found) = self.wait(self.cluster.get(key.clone()))? else { return Ok(None) };
+        match redis_collection(&key, &found) {
+            Some(name) => Err(Error::InvalidArgument(format!("the key holds {name} of the Redis server"))),
+            None => Ok(Some(entry_of(found))),
+        }
     }
 
     fn del_cf(&self, cf: CfId, key: &[u8]) -> Result<()> {
@@ -127,6 +139,9 @@ impl Iterator for Pages {
         loop {
             if let Some(pair) = self.page.next() {
                 let value = pair.value.unwrap_or_default();
+                if redis_collection(&pair.key, &value).is_some() {
+                    continue;
+                }
                 return Some(Ok((user_key(&pair.key).into(), Value::owned(value.value.into()))));
             }
             let span = self.rest.take()?;

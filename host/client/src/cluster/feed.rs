@@ -6,10 +6,10 @@
 //! 1. A change is given out when no part is behind it.
 //! 2. Once a part was read at a timestamp, nothing commits there at or below it. So no change appears behind a position.
 //! 3. An error or a dropped future loses nothing: the next call goes on at the same position.
+//! 4. Positions that a feed gives out name its cluster. A feed from a position without a cluster never crosses a restore: that
+//!    position may come from the cluster that was backed up.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::str::FromStr;
 
 use nokv_proto::Bytes;
 use nokv_proto::v1::request::Command;
@@ -19,10 +19,10 @@ use nokv_proto::v1::{Change, ChangeList, Changes, FeedHint, FeedPosition};
 use super::group::check_key;
 use super::locks::Reader;
 use super::send::{Miss, Refused, protocol, run_all};
-use super::{Cluster, Hold, Span};
+use super::{Cluster, Hold, Position, Span};
 use crate::error::{ClusterError, Result};
 use crate::net::Net;
-use crate::space::FIRST_KEY;
+use crate::space::{FIRST_KEY, RESTORE_MARK};
 
 /// The first page of each part in a round.
 const FIRST_PAGE_BYTES: usize = 64 << 10;
@@ -30,57 +30,6 @@ const FIRST_PAGE_BYTES: usize = 64 << 10;
 const PAGE_BYTES_MAX: usize = 4 << 20;
 /// Later pages of all parts together.
 const PAGES_BYTES: usize = 64 << 20;
-
-/// A place between two changes. As text it is a timestamp, with `.` and a key in hexadecimal if it lies inside a commit.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Position {
-    /// All commits up to this timestamp are before it,
-    after: u64,
-    /// and the keys below this one of the next timestamp.
-    key: Bytes,
-}
-
-impl Position {
-    /// Behind all that a snapshot at `timestamp` shows.
-    pub const fn after(timestamp: u64) -> Self {
-        Self { after: timestamp, key: Bytes::new() }
-    }
-
-    /// Right behind a change.
-    pub fn behind(change: &Change) -> Self {
-        Self { key: [&change.key[..], &[0]].concat().into(), ..Self::before(change) }
-    }
-
-    fn before(change: &Change) -> Self {
-        Self { after: change.commit.saturating_sub(1), key: change.key.clone() }
-    }
-
-    /// All transactions up to this timestamp lie wholly before the position.
-    pub const fn timestamp(&self) -> u64 {
-        self.after
-    }
-}
-
-impl fmt::Display for Position {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", self.after, if self.key.is_empty() { "" } else { "." })?;
-        self.key.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
-    }
-}
-
-impl FromStr for Position {
-    type Err = ClusterError;
-
-    fn from_str(text: &str) -> Result<Self> {
-        let (after, key) = text.split_once('.').unwrap_or((text, ""));
-        let digit = |pair: &[u8], at: usize| char::from(*pair.get(at)?).to_digit(16);
-        let byte = |pair: &[u8]| Some((digit(pair, 0)? << 4 | digit(pair, 1)?) as u8);
-        match (after.parse(), key.as_bytes().chunks(2).map(byte).collect()) {
-            (Ok(after), Some(key)) => Ok(Self { after, key }),
-            _ => Err(ClusterError::Invalid(format!("{text:?} is neither a timestamp nor a position"))),
-        }
-    }
-}
 
 /// Keys that are asked for together.
 #[derive(Debug, Clone)]
@@ -93,6 +42,8 @@ struct Part {
     /// It has answered in this round.
     has_answered: bool,
     with_attached: bool,
+    /// The cluster of the position that the feed was opened with; 0 if unknown.
+    origin: u64,
     /// How often the time for a try was doubled in this round.
     stretches: u32,
 }
@@ -100,7 +51,8 @@ struct Part {
 impl Part {
     /// Where the part goes on after an answer. `None` if that does not fit the question.
     fn next_after(&self, list: &ChangeList, at: u64) -> Option<Position> {
-        let next = list.next.clone().map(|FeedPosition { after, key }| Position { after, key })?;
+        let next =
+            list.next.clone().map(|FeedPosition { after, key, cluster }| Position { after, key, cluster })?;
         let is_below = |key: &Bytes, end: &Bytes| end.is_empty() || key < end;
         let ends_within = list.end == self.end || (list.end > self.start && is_below(&list.end, &self.end));
         let is_within = |change: &Change| {
@@ -130,9 +82,11 @@ impl<N: Net> Cluster<N> {
     /// history back to the feed's position, as for [`Cluster::hold`].
     ///
     /// # Errors
-    /// [`ClusterError::Invalid`] for a position in the future. One that is too old fails in [`Feed::next`].
+    /// [`ClusterError::Invalid`] for a position in the future. [`ClusterError::HistoryGone`] for one of another cluster, and for
+    /// one without a cluster from before a restore. One that is too old fails in [`Feed::next`].
     pub async fn changes_since(&self, span: &Span, from: Position) -> Result<Feed<N>> {
         let at = self.timestamps(1).await?;
+        let origin = self.origin_of(&from).await?;
         if from.after >= at {
             return Err(ClusterError::Invalid(format!("position {from} is ahead of this cluster's time")));
         }
@@ -145,11 +99,28 @@ impl<N: Net> Cluster<N> {
             hint: FeedHint::default(),
             has_answered: false,
             with_attached: span.shows_attached(),
+            origin,
             stretches: 0,
         };
         let parts = if all.end.is_empty() || all.start < all.end { vec![all] } else { Vec::new() };
         let hold = self.hold(from.after);
         Ok(Feed { cluster: self.clone(), position: from, at, parts, waiting: BTreeMap::new(), hold })
+    }
+
+    /// Checks that a position can belong to this cluster. Gives the cluster's id if it is known to, else 0.
+    async fn origin_of(&self, position: &Position) -> Result<u64> {
+        let is_foreign = match position.cluster() {
+            Some(cluster) => cluster != self.id(),
+            // An empty copy fits every cluster.
+            None if *position == Position::after(0) => return Ok(self.id()),
+            None => match self.stored(0, &[RESTORE_MARK]).await {
+                Ok(marks) => marks.iter().any(|mark| position.after < mark.version),
+                // A token for a key range cannot read the mark. The stores check it, too.
+                Err(ClusterError::Denied { .. }) => false,
+                Err(error) => return Err(error),
+            },
+        };
+        if is_foreign { Err(ClusterError::HistoryGone(position.after)) } else { Ok(position.cluster) }
     }
 
     /// A page, and the part that it covers as that is afterwards.
@@ -163,7 +134,11 @@ impl<N: Net> Cluster<N> {
             let changes = Command::Changes(Changes {
                 start: part.start.clone(),
                 end: part.end.clone(),
-                from: Some(FeedPosition { after: part.next.after, key: part.next.key.clone() }),
+                from: Some(FeedPosition {
+                    after: part.next.after,
+                    key: part.next.key.clone(),
+                    cluster: part.origin,
+                }),
                 at,
                 pushed: reader.passed(),
                 bytes: bytes as u32,
@@ -208,6 +183,11 @@ impl<N: Net> Feed<N> {
         &self.position
     }
 
+    /// Right behind a change that this feed gave out.
+    pub fn position_behind(&self, change: &Change) -> Position {
+        Position::behind(change).in_cluster(self.cluster.id())
+    }
+
     /// Has it given out all changes of its round? The next call starts another round: pause before it.
     pub const fn is_caught_up(&self) -> bool {
         self.position.after >= self.at
@@ -227,7 +207,8 @@ impl<N: Net> Feed<N> {
         loop {
             self.read_hindmost().await?;
             let hindmost = self.parts.iter().map(|part| &part.next).min();
-            self.position = hindmost.cloned().unwrap_or(Position::after(self.at));
+            self.position =
+                hindmost.cloned().unwrap_or(Position::after(self.at)).in_cluster(self.cluster.id());
             let later = self.waiting.split_off(&self.position);
             let ready = std::mem::replace(&mut self.waiting, later);
             if !ready.is_empty() || self.is_caught_up() {

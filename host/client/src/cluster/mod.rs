@@ -5,9 +5,10 @@
 //!
 //! ```text
 //! read, scan, txn    what programs call
-//! feed               the changes of a range, in commit order
+//! feed, position     the changes of a range, in commit order
 //! write              a write or commit: in one round if one region has all its keys, else by `two_phase`
 //! locks              what others left behind, or are busy with
+//! primary            single steps at the first key, for callers that run the two phases themselves
 //! gateway            programs that run at a leader; the board
 //! admin              one store's state, and a new cluster
 //! times              timestamps, one request for all who wait
@@ -39,6 +40,8 @@ mod group;
 mod holds;
 mod locate;
 mod locks;
+mod position;
+mod primary;
 mod read;
 mod replicas;
 mod routes;
@@ -49,8 +52,10 @@ mod two_phase;
 mod txn;
 mod write;
 
-pub use feed::{Feed, Position};
+pub use feed::Feed;
 pub use holds::Hold;
+pub use position::Position;
+pub use primary::Decision;
 pub use scan::{Page, Span};
 pub use txn::Txn;
 

@@ -793,6 +793,7 @@ pub struct Heard {
 }
 /// Asks the leader of a region for the first changes of a key range, ordered by commit timestamp and then by key.
 /// It is refused as `rolled_back` if the region's history does not reach back to `from`.
+/// The same goes for a position of another cluster, and for one without a cluster from before a restore.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Changes {
     #[prost(bytes = "bytes", tag = "1")]
@@ -857,6 +858,9 @@ pub struct FeedPosition {
     pub after: u64,
     #[prost(bytes = "bytes", tag = "2")]
     pub key: ::prost::bytes::Bytes,
+    /// The cluster that issued the position; 0 = unknown. Store it with the other fields.
+    #[prost(uint64, tag = "50")]
+    pub cluster: u64,
 }
 /// While `peer` leads in `term`, all further changes have a sequence number above `seq` in its database.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -6,10 +6,12 @@
 //! 1. A table is left out if its versions are too old, or if the caller's hint says that its entries are.
 //! 2. A hint counts only for the leader and term that gave it. A store uses sequence numbers again after a crash, but it never
 //!    leads in the same term again.
+//! 3. A range without the elements of Redis collections shows a write to a collection as a delete: the key has no plain value.
 
 use std::collections::BTreeMap;
 
 use nokv_db::core::engine::Entries;
+use nokv_db::core::formats::redis::{self, Head};
 use nokv_db::core::formats::{EntryRef, KeyRef, NEVER, ValuePtr};
 use nokv_db::core::read::merge::MergeCursor;
 use nokv_db::core::read::scan::SourceCursor;
@@ -17,10 +19,10 @@ use nokv_db::core::read::view::View;
 use nokv_db::core::table::CursorOptions;
 use nokv_db::{CfId, IterOptions, Kind, MemIndex, Result, Seq, Version, Vfs};
 use nokv_percolator::Reader;
-use nokv_proto::Bytes;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{self, Change, ChangeList, Changes, FeedHint, FeedPosition, Region};
+use nokv_proto::{Bytes, attached};
 
 use super::{Look, is_hidden, value_of};
 use crate::refusal::refused;
@@ -101,6 +103,19 @@ fn sources<V: Vfs, I: MemIndex>(
     memtables.chain(tables.map(|table| SourceCursor::Table(table.cursor(options)))).collect()
 }
 
+/// Turns the head of a Redis collection into a delete. Any other change stays as it is.
+fn without_head(change: Change) -> Change {
+    let is_head =
+        attached::without_home(&change.key, change.meta as u8, &change.value).is_some_and(|(kind, head)| {
+            redis::Kind::from_byte(kind).is_some_and(|kind| !kind.is_single()) && Head::decode(head).is_ok()
+        });
+    if is_head {
+        Change { key: change.key, commit: change.commit, deleted: true, ..Change::default() }
+    } else {
+        change
+    }
+}
+
 impl<V: Vfs, I: MemIndex> Look<'_, V, I> {
     pub(super) fn changes(&self, asked: &Changes, region: &Region, peer: u64) -> Result<Answer> {
         let from = asked.from.clone().unwrap_or_default();
@@ -135,11 +150,15 @@ impl<V: Vfs, I: MemIndex> Look<'_, V, I> {
         if rows::applied_seq_at(self.db, self.snapshot, peer)? > seen {
             end = self.walk(&view, (&asked.start, &end), seen, &mut page)?.unwrap_or(end);
         }
-        let changes = page.versions.into_iter().map(|(place, stored)| self.change(place, &stored));
+        let is_plain = !asked.with_attached() && !asked.end.is_empty();
+        let changes = page.versions.into_iter().map(|(place, stored)| {
+            self.change(place, &stored).map(|change| if is_plain { without_head(change) } else { change })
+        });
+        let cluster = self.cluster()?;
         Ok(Answer::ChangeList(ChangeList {
             changes: changes.collect::<Result<_>>()?,
             end,
-            next: Some(FeedPosition { after: page.next.0 - 1, key: page.next.1.into() }),
+            next: Some(FeedPosition { after: page.next.0 - 1, key: page.next.1.into(), cluster }),
             hint: Some(FeedHint { peer, term, seq: page.seq }),
         }))
     }

@@ -13,7 +13,7 @@ use super::Store;
 use crate::rows;
 
 /// The highest level that this build knows. `region.proto` says what each one brings.
-pub const LEVEL: u32 = 3;
+pub const LEVEL: u32 = 4;
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// The level that all stores know, as far as this one has heard.

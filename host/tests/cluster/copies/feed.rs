@@ -8,12 +8,12 @@ use nokv_client::{Change, ClusterError, Feed, Mutation, MutationKind, Position, 
 use super::{World, key, mutations};
 
 impl World {
-    fn feed(&self, span: &Span, from: Position) -> Feed<Wire> {
+    pub(super) fn feed(&self, span: &Span, from: Position) -> Feed<Wire> {
         self.client.wait(self.client.cluster().changes_since(span, from)).unwrap()
     }
 
     /// The rest of the feed's round, or one more round.
-    fn drain(&self, feed: &mut Feed<Wire>) -> Vec<Change> {
+    pub(super) fn drain(&self, feed: &mut Feed<Wire>) -> Vec<Change> {
         let mut changes = self.client.wait(feed.next()).unwrap();
         while !feed.is_caught_up() {
             changes.extend(self.client.wait(feed.next()).unwrap());

@@ -14,6 +14,7 @@ use crate::process::{nokv, ok};
 mod backup;
 mod embedded;
 mod feed;
+mod restored;
 
 /// Value, meta and expiry of each key.
 type Content = BTreeMap<Bytes, (Bytes, u32, u64)>;

@@ -31,8 +31,8 @@ fn insert(line: &mut Json, name: &str, bytes: &[u8]) {
     }
 }
 
-fn print(out: &mut dyn Write, change: &Change, json: bool) -> io::Result<()> {
-    let (position, key) = (Position::behind(change).to_string(), user_key(&change.key));
+fn print(out: &mut dyn Write, change: &Change, position: &Position, json: bool) -> io::Result<()> {
+    let (position, key) = (position.to_string(), user_key(&change.key));
     let op = if change.deleted { "delete" } else { "put" };
     if json {
         let mut line = json!({"position": position, "op": op, "commit": change.commit.to_string()});
@@ -53,25 +53,36 @@ fn print(out: &mut dyn Write, change: &Change, json: bool) -> io::Result<()> {
     writeln!(out)
 }
 
-fn failure(asked: &Asked, error: &ClusterError) -> Failure {
-    let next = match error {
-        ClusterError::HistoryGone(_) => {
-            "start again from a new copy: nokv cluster export prints its timestamp"
+fn failure(asked: &Asked, error: &ClusterError, origin: Option<u64>) -> Failure {
+    let (own, new_copy) = (
+        asked.client.cluster().id(),
+        "start again from a new copy: nokv cluster export prints its timestamp",
+    );
+    let (what, next) = match (error, origin) {
+        (ClusterError::HistoryGone(_), Some(other)) if other != own => {
+            (format!("the position belongs to another cluster: {other}, not {own}"), new_copy)
         }
-        ClusterError::Invalid(_) => "check --since, and that all nodes run a release with change feeds",
+        (ClusterError::HistoryGone(_), Some(_)) => (error.to_string(), new_copy),
+        (ClusterError::HistoryGone(_), None) => (format!("{error}, or was restored after it"), new_copy),
+        (ClusterError::Invalid(_), _) => {
+            (error.to_string(), "check --since, and that all nodes run a release with change feeds")
+        }
         _ => return asked.fail(error),
     };
-    Failure::new(error.to_string(), asked.addresses.join(","), next)
+    Failure::new(what, asked.addresses.join(","), next)
 }
 
 impl<B: Backend> Session<'_, B> {
     pub(super) fn changes(&mut self, asked: &Asked, args: &ChangesArgs) -> Result<()> {
         let (client, span) = (&asked.client, args.range.span()?);
-        let fail = |error| failure(asked, &error);
-        let from = match &args.since {
-            Some(text) => text.parse().map_err(fail)?,
-            None => Position::after(asked.wait(client.cluster().timestamps(1))?),
+        let from: Position = match &args.since {
+            Some(text) => text.parse().map_err(|error| failure(asked, &error, None))?,
+            None => {
+                Position::after(asked.wait(client.cluster().timestamps(1))?).in_cluster(client.cluster().id())
+            }
         };
+        let origin = from.cluster();
+        let fail = |error| failure(asked, &error, origin);
         let mut feed = client.wait(client.cluster().changes_since(&span, from)).map_err(fail)?;
         let mut resolved_due = Instant::now();
         loop {
@@ -84,7 +95,8 @@ impl<B: Backend> Session<'_, B> {
                 changes => changes.map_err(fail)?,
             };
             for change in &changes {
-                print(self.out, change, self.json).map_err(|error| Failure::output(&error))?;
+                print(self.out, change, &feed.position_behind(change), self.json)
+                    .map_err(|error| Failure::output(&error))?;
                 resolved_due = Instant::now();
             }
             if feed.is_caught_up() && Instant::now() >= resolved_due {

@@ -1,0 +1,47 @@
+//! Detects timestamps and feed positions that do not belong to this cluster's history.
+//!
+//! A restore writes old data at new timestamps. An earlier timestamp may come from the cluster that was backed up, and would see
+//! nothing here.
+//!
+//! 1. The newest version of [`RESTORE_MARK`] is the start of a running restore, or the end of a finished one.
+//! 2. Garbage collection removes that version only below the safe point, where reads are refused anyway.
+//! 3. Only stores with a replica of the last region have the mark. The Rust client also reads it when it opens a feed.
+
+use nokv_db::core::formats::KeyRef;
+use nokv_db::{CfId, Entry, MemIndex, Result, Version, Vfs};
+use nokv_proto::RESTORE_MARK;
+use nokv_proto::v1::{Changes, FeedPosition, Get, Scan, Value};
+
+use super::{Look, value_of};
+use crate::group::Read;
+use crate::rows;
+
+impl<V: Vfs, I: MemIndex> Look<'_, V, I> {
+    /// Does the read start in another cluster's history, or before a restore?
+    pub(super) fn is_foreign(&self, read: &Read) -> Result<bool> {
+        Ok(match read {
+            Read::Get(Get { at, .. }) | Read::Scan(Scan { at, .. }) => {
+                // A running restore reads its own mark.
+                *at != 0 && self.restore_mark()?.is_some_and(|mark| mark.deleted && *at < mark.version)
+            }
+            Read::Changes(Changes { from: None, .. }) => false,
+            // Position 0 stands for an empty copy, which fits every cluster.
+            Read::Changes(Changes { from: Some(FeedPosition { cluster: 0, after, .. }), .. }) => {
+                *after != 0 && self.restore_mark()?.is_some_and(|mark| *after < mark.version)
+            }
+            Read::Changes(Changes { from: Some(from), .. }) => from.cluster != self.cluster()?,
+        })
+    }
+
+    /// The id of this store's cluster.
+    pub(super) fn cluster(&self) -> Result<u64> {
+        Ok(rows::identity(self.db)?.map_or(0, |identity| identity.cluster))
+    }
+
+    fn restore_mark(&self) -> Result<Option<Value>> {
+        // Through the engine, so that it does not count as a hot key.
+        let entry =
+            self.db.engine().get(KeyRef::new(CfId::DEFAULT, RESTORE_MARK), Version::MAX)?.map(Entry::from);
+        entry.map(|entry| value_of(&entry.value, entry.version.0, entry.meta)).transpose()
+    }
+}
