@@ -159,6 +159,12 @@ pub struct Account {
 }
 
 impl Account {
+    /// The number of the connection. A server never uses one twice.
+    #[doc(hidden)]
+    pub const fn connection(&self) -> u64 {
+        self.id
+    }
+
     /// Counts so many bytes until the result is dropped. That may close this connection, or another one.
     pub fn hold(&self, bytes: usize) -> Held {
         let mut held = Held { account: self.clone(), bytes: 0 };

@@ -98,7 +98,7 @@ impl<V: Vfs> Backups<V> {
             if value.version > since {
                 tables.add(&key, Some(&value))?;
             } else if old_version < Some(value.version) {
-                // A client of NoKV 0.7 committed below the last backup after that had read the key. The scan left the value out.
+                // Below level 4, a client of NoKV 0.7 can commit under the last backup. The scan left the value out.
                 let stored = client.wait(client.cluster().stored(at, std::slice::from_ref(&key)))?.pop();
                 let Some(stored) = stored.filter(|stored| !stored.deleted) else {
                     return tables.add(&key, None);

@@ -1,8 +1,10 @@
 //! KvCommit, KvBatchRollback and KvResolveLock.
 //!
-//! 1. The first key of the transaction is committed before the others of a request: readers may have pushed it, and then none of
-//!    them may be committed at this timestamp.
-//! 2. Each key is committed as if it were the first one, so that it has an outcome of its own.
+//! 1. The primary key decides, and every other key commits at its timestamp: see [`super::decide`].
+//! 2. Each key is committed as if it were the primary, so that it has an outcome of its own.
+//! 3. No key of a committed transaction is rolled back.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use nokv_proto::Bytes;
@@ -11,19 +13,35 @@ use nokv_proto::pb::{
     ResolveLockResponse,
 };
 use nokv_proto::v1::request::Command;
-use nokv_proto::v1::response::Answer;
-use nokv_proto::v1::{Commit, Get, Rollback};
+use nokv_proto::v1::txn_status::Status;
+use nokv_proto::v1::{Commit, Rollback};
 
-use super::errors::{Answered, Refused, abort, commit_expired};
+use super::decide::not_locked;
+use super::errors::{Answered, Refused, abort};
 use super::here::Visit;
-use super::reads::{nonsense, too_old};
-use super::{AT_ONCE, keys};
+use super::{AT_ONCE, KEYS_MAX, keys};
 
-/// Keys in one command.
-const KEYS_MAX: usize = 1024;
+/// The distinct keys of a request, by whether its transaction has locked them.
+#[derive(Default)]
+struct Keys {
+    /// By the primary that their locks name.
+    locked: BTreeMap<Bytes, Vec<Bytes>>,
+    unlocked: Vec<Bytes>,
+}
 
-fn all_inward(keys: &[Bytes]) -> Answered<Vec<Bytes>> {
-    Ok(keys.iter().map(|key| keys::inward(key)).collect::<Result<_, _>>()?)
+/// The first error of a step that runs for each key.
+async fn first_error<'a, F: Future<Output = Answered<Option<KeyError>>>>(
+    keys: &'a [Bytes],
+    step: impl Fn(&'a Bytes) -> F,
+) -> Answered<Option<KeyError>> {
+    for some in keys.chunks(AT_ONCE) {
+        for error in join_all(some.iter().map(&step)).await {
+            if let Some(error) = error? {
+                return Ok(Some(error));
+            }
+        }
+    }
+    Ok(None)
 }
 
 /// What is wrong with the timestamps of a transaction?
@@ -38,56 +56,88 @@ fn flaw(start: u64, commit: u64) -> Option<KeyError> {
 }
 
 impl Visit<'_> {
-    /// Commits one key; gives what speaks against it.
-    async fn commit_key(&self, key: &Bytes, start: u64, commit: u64) -> Answered<Option<KeyError>> {
-        let (primary, keys) = (key.clone(), vec![key.clone()]);
-        let command = Command::Commit(Commit { start, primary, keys, commit, at_least: false });
-        Ok(match self.ask(&command).await? {
-            // A repetition finds it committed.
+    fn classify(&self, own_keys: &[Bytes], start: u64) -> Answered<Keys> {
+        let mut sorted = Keys::default();
+        for key in own_keys.iter().filter(|key| !key.is_empty()).collect::<BTreeSet<_>>() {
+            let key = keys::inward(key)?;
+            match self.rows().lock_of(&key, start)? {
+                Some(lock) => sorted.locked.entry(lock.primary.into()).or_default().push(key),
+                None => sorted.unlocked.push(key),
+            }
+        }
+        Ok(sorted)
+    }
+
+    /// Commits one key of a transaction whose primary has committed at `commit`.
+    async fn commit_key(
+        &self,
+        key: &Bytes,
+        primary: &Bytes,
+        start: u64,
+        commit: u64,
+    ) -> Answered<Option<KeyError>> {
+        if key == primary {
+            return Ok(None);
+        }
+        let command = |primary: &Bytes| {
+            let (primary, keys) = (primary.clone(), vec![key.clone()]);
+            Command::Commit(Commit { start, primary, keys, commit, at_least: false })
+        };
+        let mut answer = self.ask(&command(key)).await?;
+        if matches!(answer, Err(Refused::CommitTooLow(_))) {
+            // Only the primary's minimum counts.
+            answer = self.ask(&command(primary)).await?;
+        }
+        Ok(match answer {
             Ok(_) | Err(Refused::Committed(_)) => None,
-            Err(Refused::CommitTooLow(least)) => Some(commit_expired(keys::outward(key), commit, least)),
-            Err(Refused::Locked(lock)) => Some(self.rows().locked(&lock)?),
-            Err(Refused::RolledBack | Refused::Conflict(_)) => self.no_lock(key, start, commit).await?,
+            // Without an outcome, another client has resolved the lock meanwhile.
+            Err(_) => self.rows().is_rolled_back(key, start)?.then(not_locked),
         })
     }
 
-    /// A key without a lock or an outcome of the transaction: a client of this release may have committed it.
-    async fn no_lock(&self, key: &Bytes, start: u64, commit: u64) -> Answered<Option<KeyError>> {
-        let get = Get { keys: vec![key.clone()], at: commit, pushed: vec![start] };
-        match self.ask(&Command::Get(get)).await? {
-            Ok(Answer::Values(found)) if found.values.iter().any(|value| value.version == commit) => Ok(None),
-            Ok(_) => Ok(Some(abort("the transaction holds no lock on the key: it was rolled back"))),
-            Err(Refused::Locked(lock)) => Ok(Some(self.rows().locked(&lock)?)),
-            Err(Refused::RolledBack) => Err(too_old()),
-            Err(_) => Err(nonsense()),
+    /// Commits the locks that name one primary, at `least` or later.
+    async fn commit_locks(
+        &self,
+        primary: &Bytes,
+        keys: &[Bytes],
+        start: u64,
+        least: u64,
+    ) -> Answered<Option<KeyError>> {
+        match self.decide(primary, keys, start, least).await? {
+            Ok(at) => first_error(keys, |key| self.commit_key(key, primary, start, at)).await,
+            Err(error) => Ok(Some(error)),
         }
+    }
+
+    /// A key without a lock of the transaction is an error, unless it is committed already.
+    async fn check_committed(&self, key: &Bytes, start: u64, least: u64) -> Answered<Option<KeyError>> {
+        Ok(match self.look_up(key, start).await? {
+            Status::Committed(_) => None,
+            Status::RolledBack(_) | Status::AliveMs(_) => Some(not_locked()),
+            Status::NotLockedYet(_) if self.rows().was_resolved(key, start, least)? => None,
+            Status::NotLockedYet(_) => {
+                Some(self.rows().met_at(self.caller(), key.clone(), u64::MAX)?.unwrap_or_else(not_locked))
+            }
+        })
     }
 
     /// KvCommit.
     pub async fn commit(&self, request: &CommitRequest) -> Answered<CommitResponse> {
-        let CommitRequest { keys, start_version: start, commit_version: commit } = request;
+        let &CommitRequest { ref keys, start_version: start, commit_version: least } = request;
         let answer = |error| Ok(CommitResponse { error });
-        if let Some(error) = flaw(*start, *commit) {
+        if let Some(error) = flaw(start, least) {
             return answer(Some(error));
         }
         // Those before an empty key are committed.
         let named = keys.iter().position(Bytes::is_empty).unwrap_or(keys.len());
-        let mut open = all_inward(keys.get(..named).unwrap_or_default())?;
-        if !open.is_empty() {
-            let lock =
-                open.iter().find_map(|key| self.rows().lock_of(key, *start).transpose()).transpose()?;
-            let first = lock.and_then(|lock| open.iter().position(|key| *key == lock.primary)).unwrap_or(0);
-            let first = open.remove(first);
-            if let Some(error) = self.commit_key(&first, *start, *commit).await? {
-                return answer(Some(error));
-            }
+        let Keys { locked, unlocked } = self.classify(keys.get(..named).unwrap_or_default(), start)?;
+        // ORDER: a key that was rolled back must stop the commit before the primary decides it.
+        if let Some(error) = first_error(&unlocked, |key| self.check_committed(key, start, least)).await? {
+            return answer(Some(error));
         }
-        for some in open.chunks(AT_ONCE) {
-            let ended = join_all(some.iter().map(|key| self.commit_key(key, *start, *commit))).await;
-            for error in ended {
-                if let Some(error) = error? {
-                    return answer(Some(error));
-                }
+        for (primary, keys) in &locked {
+            if let Some(error) = self.commit_locks(primary, keys, start, least).await? {
+                return answer(Some(error));
             }
         }
         answer((named < keys.len()).then(|| abort("an empty key")))
@@ -114,44 +164,55 @@ impl Visit<'_> {
         Ok(())
     }
 
-    /// KvBatchRollback.
-    pub async fn rollback(&self, request: &BatchRollbackRequest) -> Answered<BatchRollbackResponse> {
-        if request.start_version == 0 {
-            return Ok(BatchRollbackResponse { error: Some(abort("0 is no start")) });
+    /// Rolls back the locks that name one primary. If that has committed, they are committed instead.
+    async fn roll_back_locks(
+        &self,
+        primary: &Bytes,
+        keys: &[Bytes],
+        start: u64,
+    ) -> Answered<Option<KeyError>> {
+        if keys.contains(primary) {
+            self.give_up(std::slice::from_ref(primary), start).await?;
         }
-        let named = request.keys.iter().position(Bytes::is_empty).unwrap_or(request.keys.len());
-        let keys = all_inward(request.keys.get(..named).unwrap_or_default())?;
-        self.give_up(&keys, request.start_version).await?;
-        Ok(BatchRollbackResponse { error: (named < request.keys.len()).then(|| abort("an empty key")) })
+        match self.committed_at(primary, start).await? {
+            Some(at) => first_error(keys, |key| self.commit_key(key, primary, start, at)).await,
+            None => self.give_up(keys, start).await.map(|()| None),
+        }
     }
 
-    /// Ends the transaction at one key: whether it had a lock there, or what speaks against it.
-    async fn resolve_key(&self, key: &Bytes, start: u64, commit: u64) -> Answered<Result<bool, KeyError>> {
-        if self.rows().lock_of(key, start)?.is_none() {
-            return Ok(Ok(false));
+    /// KvBatchRollback.
+    pub async fn rollback(&self, request: &BatchRollbackRequest) -> Answered<BatchRollbackResponse> {
+        let &BatchRollbackRequest { ref keys, start_version: start } = request;
+        if start == 0 {
+            return Ok(BatchRollbackResponse { error: Some(abort("0 is no start")) });
         }
-        if commit == 0 {
-            self.give_up(std::slice::from_ref(key), start).await?;
-            return Ok(Ok(true));
+        let named = keys.iter().position(Bytes::is_empty).unwrap_or(keys.len());
+        let Keys { locked, unlocked } = self.classify(keys.get(..named).unwrap_or_default(), start)?;
+        for (primary, keys) in &locked {
+            if let Some(error) = self.roll_back_locks(primary, keys, start).await? {
+                return Ok(BatchRollbackResponse { error: Some(error) });
+            }
         }
-        Ok(self.commit_key(key, start, commit).await?.map_or(Ok(true), Err))
+        self.give_up(&unlocked, start).await?;
+        Ok(BatchRollbackResponse { error: (named < keys.len()).then(|| abort("an empty key")) })
     }
 
     /// KvResolveLock.
     pub async fn resolve(&self, request: &ResolveLockRequest) -> Answered<ResolveLockResponse> {
-        let ResolveLockRequest { start_version: start, commit_version: commit, keys } = request;
+        let &ResolveLockRequest { start_version: start, commit_version: least, ref keys } = request;
         let mut resolved_locks = 0;
-        if let Some(error) = flaw(*start, if *commit == 0 { u64::MAX } else { *commit }) {
+        if let Some(error) = flaw(start, if least == 0 { u64::MAX } else { least }) {
             return Ok(ResolveLockResponse { error: Some(error), resolved_locks });
         }
-        let named: Vec<Bytes> = keys.iter().filter(|key| !key.is_empty()).cloned().collect();
-        for some in all_inward(&named)?.chunks(AT_ONCE) {
-            for ended in join_all(some.iter().map(|key| self.resolve_key(key, *start, *commit))).await {
-                match ended? {
-                    Ok(is_locked) => resolved_locks += u64::from(is_locked),
-                    Err(error) => return Ok(ResolveLockResponse { error: Some(error), resolved_locks }),
-                }
+        for (primary, keys) in &self.classify(keys, start)?.locked {
+            let error = match least {
+                0 => self.roll_back_locks(primary, keys, start).await?,
+                _ => self.commit_locks(primary, keys, start, least).await?,
+            };
+            if error.is_some() {
+                return Ok(ResolveLockResponse { error, resolved_locks });
             }
+            resolved_locks += keys.len() as u64;
         }
         Ok(ResolveLockResponse { error: None, resolved_locks })
     }

@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 
 use super::errors::{self, Answered, Refused, Stop};
 use super::keys;
+use super::recent::Recent;
 use super::rows::Rows;
 
 /// How long a request may take.
@@ -31,7 +32,7 @@ pub const PATIENCE_MS: u64 = 3_000;
 pub const ELECTION_MS: u64 = 1_000;
 /// How long the list of regions is good for, unless something speaks against it.
 const MAP_MS: u64 = 1_000;
-/// A request that has no more time than this tells of a lock instead of waiting for it.
+/// A request that has no more time than this no longer waits for a lock.
 const LOCK_LEFT_MS: u64 = 1_000;
 /// Between two tries.
 const PAUSE_MS: u64 = 5;
@@ -51,6 +52,7 @@ pub struct Here {
     address: String,
     rows: Rows,
     map: Mutex<Option<Arc<Map>>>,
+    recent: Mutex<Recent>,
 }
 
 /// A request that was let in: its region, and how long it may take.
@@ -69,7 +71,7 @@ fn age_of(epoch: RegionEpoch) -> (u64, u64) {
 impl Here {
     /// The store at `address`, which is one of `cluster`.
     pub fn new(cluster: Cluster<Wire>, address: String, rows: Rows) -> Self {
-        Self { cluster, address, rows, map: Mutex::default() }
+        Self { cluster, address, rows, map: Mutex::default(), recent: Mutex::default() }
     }
 
     /// The regions as they were at most so long ago.
@@ -219,6 +221,21 @@ impl Visit<'_> {
         &self.here.rows
     }
 
+    /// A client with the node's own rights, for keys in other regions.
+    pub const fn client(&self) -> &Cluster<Wire> {
+        &self.here.cluster
+    }
+
+    /// See [`Recent::note_read`].
+    pub fn note_read(&self, key: &[u8], at: u64) {
+        self.here.recent.lock().note_read(key, super::unary::connection(), at, self.client().net().now_ms());
+    }
+
+    /// See [`Recent::note_lock`].
+    pub fn note_lock(&self, key: &[u8]) -> Option<u64> {
+        self.here.recent.lock().note_lock(key, super::unary::connection(), self.client().net().now_ms())
+    }
+
     /// Who asks.
     pub const fn caller(&self) -> &Caller {
         &self.caller
@@ -240,8 +257,8 @@ impl Visit<'_> {
     }
 
     /// Waits until the transaction of a lock is over, and removes the lock. False: the time is up.
-    /// The transaction is not pushed: the commit of a Go client would fail.
-    pub async fn outwait(&self, lock: &Lock) -> bool {
+    /// The transaction is not pushed: at a node of an earlier release, the commit of a Go client would fail.
+    async fn outwait(&self, lock: &Lock) -> bool {
         let cluster = &self.here.cluster;
         let mut pause_ms = PAUSE_MS;
         // `ask` has waited for a lock whose first key it hides.
@@ -253,6 +270,19 @@ impl Visit<'_> {
             pause_ms += PAUSE_MS;
         }
         false
+    }
+
+    /// Gets a lock out of the way of a reader at `at`: waits for it, and then pushes its transaction above the reader.
+    pub async fn read_past(&self, lock: Lock, at: u64, pushed: &mut Vec<u64>) -> Answered<()> {
+        if self.outwait(&lock).await {
+            return Ok(());
+        }
+        // `ask` may have hidden the primary.
+        let Some(row) = self.rows().lock_of(&lock.key, lock.start)? else { return Ok(()) };
+        if self.client().push_lock(Lock { primary: row.primary.into(), ..lock }, at).await? {
+            pushed.push(row.start);
+        }
+        Ok(())
     }
 
     /// Sends a command, which may be carried out twice, until it is answered or refused by the rules of transactions.

@@ -10,6 +10,8 @@
 //! rows        locks and outcomes, read from the store's database
 //! reads       KvGet, KvBatchGet, KvScan
 //! prewrite    KvPrewrite
+//! recent      reads of each connection, to detect lost updates
+//! decide      the commit timestamp of a transaction
 //! ends        KvCommit, KvBatchRollback, KvResolveLock
 //! status      KvCheckTxnStatus
 //! service     the service of them
@@ -26,6 +28,7 @@ use nokv_client::{Cluster, ClusterOptions, Wire};
 use nokv_net::Service;
 
 mod control;
+mod decide;
 mod ends;
 mod errors;
 mod here;
@@ -33,6 +36,7 @@ pub(crate) mod keys;
 mod pd;
 mod prewrite;
 mod reads;
+mod recent;
 mod rows;
 mod service;
 mod status;
@@ -43,6 +47,8 @@ use here::{Here, PATIENCE_MS};
 
 /// Requests of one caller's request that are under way at the same time.
 const AT_ONCE: usize = 64;
+/// Keys in one command.
+const KEYS_MAX: usize = 1024;
 /// The largest answer: these clients take 4 MiB unless they are told otherwise.
 const ANSWER_BYTES_MAX: usize = 32 << 20;
 

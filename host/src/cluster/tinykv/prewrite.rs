@@ -3,26 +3,41 @@
 //! The store locks all keys of a command or none. So a command that is refused is sent again without the key that was in the way;
 //! if the refusal names none, in two halves.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
-use nokv_proto::Bytes;
 use nokv_proto::pb::mutation::Op;
 use nokv_proto::pb::{KeyError, Mutation, PrewriteRequest, PrewriteResponse};
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::{self, CheckTxn, MutationKind, Prewrite};
+use nokv_proto::{Bytes, Message};
 use nokv_raftstore::limits::LOCK_MS_MAX;
 
 use super::errors::{self, Answered, Refused, abort};
 use super::here::Visit;
-use super::{AT_ONCE, keys};
+use super::unary::AnswerSize;
+use super::{AT_ONCE, KEYS_MAX, keys};
 
-/// Keys, and bytes of them and their values, in one command.
-const KEYS_MAX: usize = 1024;
+/// Bytes of keys and values in one command.
 const BYTES_MAX: usize = 1 << 20;
 
 /// A mutation that is to be locked, by its place in the request.
 type Open = (usize, v1::Mutation);
+
+/// The errors of a request, by the place of their mutations. Each may repeat a long primary key.
+#[derive(Default)]
+struct Errors {
+    by_place: BTreeMap<usize, KeyError>,
+    size: AnswerSize,
+}
+
+impl Errors {
+    fn insert(&mut self, at: usize, error: KeyError) -> Answered<()> {
+        self.size.add(error.encoded_len())?;
+        self.by_place.insert(at, error);
+        Ok(())
+    }
+}
 
 /// What the store is to do for a mutation.
 fn translate(mutation: &Mutation) -> Result<MutationKind, &'static str> {
@@ -78,19 +93,18 @@ impl Visit<'_> {
     /// KvPrewrite.
     pub async fn prewrite(&self, request: &PrewriteRequest) -> Answered<PrewriteResponse> {
         let start = request.start_version;
-        let mut errors = BTreeMap::new();
+        let mut errors = Errors::default();
         let mut open = Vec::with_capacity(request.mutations.len());
-        for (some, first) in request.mutations.chunks(AT_ONCE).zip((0..).step_by(AT_ONCE)) {
-            let kinds = join_all(some.iter().map(|mutation| self.kind(mutation, start))).await;
-            for ((mutation, kind), at) in some.iter().zip(kinds).zip(first..) {
-                match kind? {
-                    Ok(kind) => {
-                        let value =
-                            if kind == MutationKind::Put { mutation.value.clone() } else { Bytes::new() };
-                        let key = keys::inward(&mutation.key)?;
-                        open.push((at, v1::Mutation { kind: kind.into(), key, value, ..Default::default() }));
-                    }
-                    Err(error) => drop(errors.insert(at, error)),
+        let existing = self.failed_assertions(request).await?;
+        for (at, mutation) in request.mutations.iter().enumerate() {
+            match (translate(mutation), existing.get(&mutation.key)) {
+                (Err(why), _) => errors.insert(at, abort(why))?,
+                _ if start == 0 => errors.insert(at, abort("0 is no start"))?,
+                (_, Some(error)) if mutation.assertion_not_exist => errors.insert(at, error.clone())?,
+                (Ok(kind), _) => {
+                    let value = if kind == MutationKind::Put { mutation.value.clone() } else { Bytes::new() };
+                    let key = keys::inward(&mutation.key)?;
+                    open.push((at, v1::Mutation { kind: kind.into(), key, value, ..Default::default() }));
                 }
             }
         }
@@ -109,32 +123,46 @@ impl Visit<'_> {
             if let Err(refused) = self.ask(&Command::Prewrite(prewrite)).await? {
                 let (rest, failed) = without(&refused, command);
                 commands.extend(rest);
-                for (at, mutation) in failed {
-                    let key = keys::outward(&mutation.key);
+                // A request may repeat a key, and its lock may hold a large value.
+                for same in failed.chunk_by(|a, b| a.1.key == b.1.key) {
+                    let key = keys::outward(&same[0].1.key);
                     let error = self.not_prewritten(&refused, key, request.primary_lock.clone(), start)?;
-                    errors.insert(at, error);
+                    same.iter().try_for_each(|(at, _)| errors.insert(*at, error.clone()))?;
                 }
             }
         }
-        let locked: Vec<_> =
-            request.mutations.iter().enumerate().filter(|(at, _)| !errors.contains_key(at)).collect();
+        let locked: Vec<_> = request
+            .mutations
+            .iter()
+            .enumerate()
+            .filter(|(at, _)| !errors.by_place.contains_key(at))
+            .collect();
         for some in locked.chunks(AT_ONCE) {
             let settled =
                 join_all(some.iter().map(|(_, mutation)| self.settle(&mutation.key, request))).await;
             for ((at, _), error) in some.iter().zip(settled) {
-                errors.extend(error?.map(|error| (*at, error)));
+                if let Some(error) = error? {
+                    errors.insert(*at, error)?;
+                }
             }
         }
-        Ok(PrewriteResponse { errors: errors.into_values().collect() })
+        if errors.by_place.len() < request.mutations.len() {
+            // ORDER: after the locks, before the answer.
+            self.raise_min_commit(&primary, start, request.min_commit_ts).await?;
+        }
+        Ok(PrewriteResponse { errors: errors.by_place.into_values().collect() })
     }
 
     /// What is left to do for a key that the store has locked.
     async fn settle(&self, own_key: &Bytes, request: &PrewriteRequest) -> Answered<Option<KeyError>> {
         let (key, start) = (keys::inward(own_key)?, request.start_version);
         // A committed `Lock` leaves no version, so the store saw no conflict. None can commit behind the lock that is there now.
-        if let Some((_, version)) =
-            self.rows().last_commit(&key)?.filter(|(of, at)| *of != start && *at > start)
-        {
+        let last = self.rows().last_commit(&key, u64::MAX)?;
+        let mut conflict = last.filter(|(of, at)| *of != start && *at > start).map(|(_, at)| at);
+        if let Some(read_at) = self.note_lock(&key) {
+            conflict = conflict.or(Some(self.rows().newest(&key)?).filter(|newest| *newest > read_at));
+        }
+        if let Some(version) = conflict {
             self.give_up(std::slice::from_ref(&key), start).await?;
             let refused = Refused::Conflict(v1::Conflict { key, version });
             return self
@@ -162,7 +190,8 @@ impl Visit<'_> {
         match (refused, &mut error.write_conflict) {
             (Refused::Locked(lock), _) => return self.rows().locked(lock),
             (Refused::Conflict(found), Some(conflict)) => {
-                let last = self.rows().last_commit(&found.key)?.filter(|(_, at)| *at == found.version);
+                let last =
+                    self.rows().last_commit(&found.key, u64::MAX)?.filter(|(_, at)| *at == found.version);
                 conflict.start_ts = last.map_or(0, |(start, _)| start);
             }
             _ => {}
@@ -170,20 +199,27 @@ impl Visit<'_> {
         Ok(error)
     }
 
-    /// What the store is to do for a mutation, unless something speaks against it by itself. A key that must have no value is
-    /// looked at as of the start: the prewrite refuses what was written after it.
-    async fn kind(&self, mutation: &Mutation, start: u64) -> Answered<Result<MutationKind, KeyError>> {
-        let kind = match translate(mutation) {
-            Ok(_) if start == 0 => return Ok(Err(abort("0 is no start"))),
-            Ok(kind) if mutation.assertion_not_exist => kind,
-            Ok(kind) => return Ok(Ok(kind)),
-            Err(why) => return Ok(Err(abort(why))),
-        };
-        Ok(match self.value(keys::inward(&mutation.key)?, start).await? {
-            Ok(None) => Ok(kind),
-            Ok(Some(_)) => Err(errors::already_exists(mutation.key.clone())),
-            Err(refused) => Err(self.not_prewritten(&refused, mutation.key.clone(), Bytes::new(), start)?),
-        })
+    /// The errors of keys that must have no value. They are looked at as of the start: the prewrite refuses what was written after it.
+    async fn failed_assertions(&self, request: &PrewriteRequest) -> Answered<BTreeMap<Bytes, KeyError>> {
+        let start = request.start_version;
+        let asserted =
+            request.mutations.iter().filter(|m| m.assertion_not_exist && start != 0 && translate(m).is_ok());
+        let own_keys = Vec::from_iter(asserted.map(|mutation| mutation.key.clone()).collect::<BTreeSet<_>>());
+        let (mut failed, mut size) = (BTreeMap::new(), AnswerSize::default());
+        for some in own_keys.chunks(AT_ONCE) {
+            let keys = some.iter().map(|key| keys::inward(key)).collect::<Result<Vec<_>, _>>()?;
+            let found = join_all(keys.into_iter().map(|key| self.exists(key, start))).await;
+            for (key, found) in some.iter().zip(found) {
+                let error = match found? {
+                    Ok(false) => continue,
+                    Ok(true) => errors::already_exists(key.clone()),
+                    Err(refused) => self.not_prewritten(&refused, key.clone(), Bytes::new(), start)?,
+                };
+                size.add(error.encoded_len())?;
+                failed.insert(key.clone(), error);
+            }
+        }
+        Ok(failed)
     }
 }
 

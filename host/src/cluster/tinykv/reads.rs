@@ -1,13 +1,16 @@
 //! KvGet, KvBatchGet and KvScan.
 //!
-//! 1. A locked key is neither found nor missing: the answer has the lock.
-//! 2. A scan gives as many pairs as were asked for, or all to the end of the region or to a lock: the client goes on behind the
-//!    last pair in a way that passes over its neighbours.
-//! 3. The Go client ignores the error of a scan. So a scan ends only at a lock that may hide a value, and after waiting for it.
+//! 1. A get of a locked key is neither found nor missing: the answer has the lock. That includes a lock that goes while the read
+//!    waits: its commit lies above the reader, and a client that reads before it starts a write must not build on the old value.
+//! 2. A scan gives as many pairs as were asked for, or all to the end of the region: the client goes on behind the last pair
+//!    in a way that passes over its neighbours.
+//! 3. A scan never reports a lock: it waits for it, then reads past it. The Go client would skip the rest of the region.
+//! 4. A Redis collection is no value: a scan skips it, and a get reports an error.
 
-use futures_util::future::join_all;
+use std::collections::{BTreeMap, VecDeque};
+
+use nokv_client::space::redis_collection;
 use nokv_client::unix_ms;
-use nokv_proto::Bytes;
 use nokv_proto::pb::{
     BatchGetRequest, BatchGetResponse, GetRequest, GetResponse, Kv, ScanRequest, ScanResponse,
 };
@@ -15,13 +18,17 @@ use nokv_proto::tonic::Status;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{Get, Scan, Value};
+use nokv_proto::{Bytes, Message};
 
 use super::errors::{self, Answered, Stop};
 use super::here::Visit;
-use super::{ANSWER_BYTES_MAX, AT_ONCE, keys, unary};
+use super::unary::{self, AnswerSize};
+use super::{KEYS_MAX, keys};
 
 /// As a version: the newest value.
 const NEWEST: u64 = u64::MAX;
+/// Pairs in the answer to one scan. In memory, a small pair takes many times its bytes.
+const PAIRS_MAX: usize = 1_000_000;
 
 /// Is there a value for a reader at this timestamp?
 const fn is_there(value: &Value, at: u64) -> bool {
@@ -31,7 +38,7 @@ const fn is_there(value: &Value, at: u64) -> bool {
 
 /// How the store's `RolledBack` to a read is told.
 pub fn too_old() -> Stop {
-    Status::out_of_range("the version is older than the cluster's history").into()
+    Status::out_of_range("the version is older than the cluster's history or its restore").into()
 }
 
 /// The store answered another question.
@@ -39,60 +46,115 @@ pub fn nonsense() -> Stop {
     Status::internal("the store gave an answer without sense").into()
 }
 
+/// The response for a key that has this value at `at`.
+fn response(key: &[u8], value: Value, at: u64) -> GetResponse {
+    if !is_there(&value, at) {
+        return GetResponse { not_found: true, ..GetResponse::default() };
+    }
+    match redis_collection(key, &value) {
+        Some(name) => {
+            let error = Some(errors::abort(&format!("the key holds {name} of the Redis server")));
+            GetResponse { error, ..GetResponse::default() }
+        }
+        None => GetResponse { value: value.value, ..GetResponse::default() },
+    }
+}
+
 impl Visit<'_> {
-    /// The value of a key at `at`, unless it has none; or the lock in the way.
-    pub async fn value(&self, key: Bytes, at: u64) -> Answered<Result<Option<Value>, errors::Refused>> {
-        let get = Get { keys: vec![key], at, pushed: Vec::new() };
-        match self.ask(&Command::Get(get)).await? {
-            Ok(Answer::Values(mut values)) => Ok(Ok(values.values.pop().filter(|value| is_there(value, at)))),
+    /// Whether a key has a value at `at`; or the lock in the way. A scan, unlike a get, can leave out the value.
+    pub async fn exists(&self, key: Bytes, at: u64) -> Answered<Result<bool, errors::Refused>> {
+        let end = [&key[..], &[0]].concat().into();
+        let scan = Scan { start: key, end, limit: 1, at, keys_only: true, ..Scan::default() };
+        match self.ask(&Command::Scan(scan)).await? {
+            Ok(Answer::Pairs(page)) => Ok(Ok(page
+                .pairs
+                .iter()
+                .filter_map(|pair| pair.value.as_ref())
+                .any(|value| is_there(value, at)))),
             Ok(_) => Err(nonsense()),
             Err(refused) => Ok(Err(refused)),
         }
     }
 
+    /// Reads distinct keys at `at`, one answer of the store at a time. `give` takes each response, in any order.
+    async fn get_each(
+        &self,
+        keys: Vec<Bytes>,
+        at: u64,
+        mut give: impl FnMut(&Bytes, GetResponse) -> Answered<()>,
+    ) -> Answered<()> {
+        let failed = |error| GetResponse { error: Some(error), ..GetResponse::default() };
+        let met = |key: &Bytes| self.rows().met_at(self.caller(), key.clone(), at);
+        let mut open = VecDeque::new();
+        for key in keys {
+            match met(&key)? {
+                Some(locked) => give(&key, failed(locked))?,
+                None => open.push_back(key),
+            }
+        }
+        // Also without keys: only the leader may answer.
+        loop {
+            let keys: Vec<Bytes> = open.iter().take(KEYS_MAX).cloned().collect();
+            let expected = keys.len().min(1)..=keys.len();
+            match self.ask(&Command::Get(Get { keys, at, pushed: Vec::new() })).await? {
+                Ok(Answer::Values(found)) if expected.contains(&found.values.len()) => {
+                    for (key, value) in open.drain(..found.values.len()).zip(found.values) {
+                        give(&key, met(&key)?.map_or_else(|| response(&key, value, at), failed))?;
+                    }
+                }
+                Err(errors::Refused::Locked(lock)) => {
+                    open.remove(open.iter().position(|key| *key == lock.key).ok_or_else(nonsense)?);
+                    give(&lock.key, failed(self.rows().locked(&lock)?))?;
+                }
+                Err(errors::Refused::RolledBack) => return Err(too_old()),
+                _ => return Err(nonsense()),
+            }
+            if open.is_empty() {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn get_all(&self, requests: &[GetRequest]) -> Answered<Vec<GetResponse>> {
+        // The places in the request, by version and key.
+        let mut places = BTreeMap::<u64, BTreeMap<Bytes, Vec<usize>>>::new();
+        for (place, get) in requests.iter().enumerate() {
+            if get.key.is_empty() {
+                return Err(Status::internal("an empty key").into());
+            }
+            places.entry(get.version).or_default().entry(keys::inward(&get.key)?).or_default().push(place);
+        }
+        // Nothing is as old as version 0.
+        if places.remove(&0).is_some() {
+            self.confirm().await?;
+        }
+        let missing = GetResponse { not_found: true, ..GetResponse::default() };
+        let (mut responses, mut size) = (vec![missing; requests.len()], AnswerSize::default());
+        for (version, places) in places {
+            let at = if version == NEWEST { self.now().await? } else { version };
+            let give = |key: &Bytes, response: GetResponse| {
+                if response.error.is_none() {
+                    self.note_read(key, at);
+                }
+                for place in &places[key] {
+                    size.add(response.value.len() + response.error.as_ref().map_or(0, Message::encoded_len))?;
+                    responses[*place] = response.clone();
+                }
+                Ok(())
+            };
+            self.get_each(places.keys().cloned().collect(), at, give).await?;
+        }
+        Ok(responses)
+    }
+
     /// KvGet.
     pub async fn get(&self, request: &GetRequest) -> Answered<GetResponse> {
-        if request.key.is_empty() {
-            return Err(Status::internal("an empty key").into());
-        }
-        let at = match request.version {
-            NEWEST => self.now().await?,
-            // Nothing is as old as that.
-            0 => {
-                self.confirm().await?;
-                return Ok(GetResponse { not_found: true, ..GetResponse::default() });
-            }
-            version => version,
-        };
-        let key = keys::inward(&request.key)?;
-        let (value, error) = match self.value(key.clone(), at).await? {
-            Ok(value) => (value, self.rows().met_at(self.caller(), key, at)?),
-            Err(errors::Refused::Locked(lock)) => (None, Some(self.rows().locked(&lock)?)),
-            Err(errors::Refused::RolledBack) => return Err(too_old()),
-            Err(_) => return Err(nonsense()),
-        };
-        Ok(match value {
-            _ if error.is_some() => GetResponse { error, ..GetResponse::default() },
-            Some(value) => GetResponse { value: value.value, ..GetResponse::default() },
-            None => GetResponse { not_found: true, ..GetResponse::default() },
-        })
+        self.get_all(std::slice::from_ref(request)).await?.pop().ok_or_else(nonsense)
     }
 
     /// KvBatchGet.
     pub async fn batch_get(&self, request: &BatchGetRequest) -> Answered<BatchGetResponse> {
-        let mut responses = Vec::new();
-        let mut bytes = 0;
-        for some in request.requests.chunks(AT_ONCE) {
-            for response in join_all(some.iter().map(|request| self.get(request))).await {
-                let response = response?;
-                bytes += response.value.len();
-                if bytes > ANSWER_BYTES_MAX {
-                    return Err(unary::too_much().into());
-                }
-                responses.push(response);
-            }
-        }
-        Ok(BatchGetResponse { responses })
+        Ok(BatchGetResponse { responses: self.get_all(&request.requests).await? })
     }
 
     /// KvScan.
@@ -113,27 +175,36 @@ impl Visit<'_> {
         }
         start = start.max(first);
         let limit = request.limit.max(1) as usize;
-        let (mut kvs, mut bytes) = (Vec::new(), 0);
+        let (mut kvs, mut size, mut pushed) = (Vec::new(), AnswerSize::default(), Vec::new());
         while kvs.len() < limit && start < end {
             let left = u32::try_from(limit - kvs.len()).unwrap_or(u32::MAX);
-            let scan = Scan { start: start.clone(), end: end.clone(), limit: left, at, ..Scan::default() };
+            let scan = Scan {
+                start: start.clone(),
+                end: end.clone(),
+                limit: left,
+                at,
+                pushed: pushed.clone(),
+                ..Scan::default()
+            };
             let page = match self.ask(&Command::Scan(scan)).await? {
                 Ok(Answer::Pairs(page)) => page,
                 Err(errors::Refused::Locked(lock)) => {
-                    if self.outwait(&lock).await {
-                        continue;
-                    }
-                    return Ok(ScanResponse { kvs, error: Some(self.rows().locked(&lock)?) });
+                    self.read_past(lock, at, &mut pushed).await?;
+                    continue;
                 }
                 Err(errors::Refused::RolledBack) => return Err(too_old()),
                 _ => return Err(nonsense()),
             };
             for pair in page.pairs {
                 let Some(value) = pair.value.filter(|value| is_there(value, at)) else { continue };
+                if redis_collection(&pair.key, &value).is_some() {
+                    continue;
+                }
                 unary::count(2 * size_of::<Kv>());
-                bytes += pair.key.len() + value.value.len();
-                if bytes > ANSWER_BYTES_MAX {
-                    return Err(unary::too_much().into());
+                size.add(pair.key.len() + value.value.len())?;
+                if kvs.len() == PAIRS_MAX {
+                    let what = format!("the answer is above the limit of {PAIRS_MAX} pairs: ask for less");
+                    return Err(Status::resource_exhausted(what).into());
                 }
                 let (key, value) = (keys::outward(&pair.key), value.value);
                 kvs.push(Kv { key, value, version, ..Kv::default() });

@@ -8,14 +8,15 @@ use nokv_net::Caller;
 use nokv_percolator::{Lock, Outcome};
 use nokv_proto::Bytes;
 use nokv_proto::pb::KeyError;
+use nokv_proto::tonic::Status;
 use nokv_proto::v1;
 use nokv_raftstore::data::Data;
 
-use super::errors::{self, Answered};
+use super::errors::{self, Answered, Stop};
 use crate::{CfId, Db, Version};
 
-/// Rollbacks that are passed over on the way to the last commit of a key.
-const ROLLBACKS_MAX: usize = 4096;
+/// Outcomes or versions of one key that a search may step over.
+const STEPS_MAX: usize = 65_536;
 
 /// The rows of the node's own store.
 pub struct Rows(pub Db);
@@ -27,7 +28,44 @@ fn met(caller: &Caller, key: Bytes, lock: &Lock, at: u64) -> Option<KeyError> {
     (lock.start <= at && can_ask).then(|| errors::locked(&told, Some(lock)))
 }
 
+fn too_many_steps() -> Stop {
+    Status::resource_exhausted(format!(
+        "a key has more than {STEPS_MAX} recent writes or rollbacks to look through"
+    ))
+    .into()
+}
+
 impl Rows {
+    /// The cluster's level, as far as this store knows.
+    pub fn level(&self) -> Answered<u32> {
+        Ok(nokv_raftstore::rows::identity(&self.0)?.map_or(0, |identity| identity.form))
+    }
+
+    /// The newest commit timestamp of a key; 0 if it has none.
+    pub fn newest(&self, key: &[u8]) -> Answered<u64> {
+        Ok(Data::newest(&self.0, key)?)
+    }
+
+    /// Was the transaction rolled back at this key?
+    pub fn is_rolled_back(&self, key: &[u8], start: u64) -> Answered<bool> {
+        Ok(self.0.outcome(key, start)? == Some(Outcome::RolledBack))
+    }
+
+    /// For a key without a lock or an outcome of the transaction: did a native client commit its lock, at `least` or later? That
+    /// leaves only a version, which is the first one after the start. A rollback would have left an outcome.
+    pub fn was_resolved(&self, key: &[u8], start: u64, least: u64) -> Answered<bool> {
+        let (mut first, mut below) = (0, Version::MAX);
+        for _ in 0..STEPS_MAX {
+            match self.0.get_versioned_entry(CfId::DEFAULT, key, below)? {
+                Some(entry) if entry.version.0 > start => first = entry.version.0,
+                _ if first < least => return Ok(false),
+                _ => return Ok(self.last_commit(key, first - 1)?.is_none_or(|(_, at)| at != first)),
+            }
+            below = Version(first - 1);
+        }
+        Err(too_many_steps())
+    }
+
     /// The lock that a transaction has on a key.
     pub fn lock_of(&self, key: &[u8], start: u64) -> Answered<Option<Lock>> {
         Ok(self.0.lock(key)?.filter(|lock| lock.start == start))
@@ -43,18 +81,19 @@ impl Rows {
         Ok(self.0.lock(&key)?.and_then(|lock| met(caller, key, &lock, at)))
     }
 
-    /// Start and commit of the last transaction that committed at this key and left its outcome there. Other clients leave one only
-    /// under their first key.
-    pub fn last_commit(&self, key: &[u8]) -> Answered<Option<(u64, u64)>> {
-        let mut below = Version::MAX;
-        for _ in 0..ROLLBACKS_MAX {
-            let Some(entry) = self.0.get_versioned_entry(CfId::WRITE, key, below)? else { break };
+    /// Start and commit of the last transaction up to `start_max` that committed at this key and left its outcome there. Native
+    /// clients leave one only under their first key.
+    pub fn last_commit(&self, key: &[u8], start_max: u64) -> Answered<Option<(u64, u64)>> {
+        let mut below = Version(start_max);
+        for _ in 0..STEPS_MAX {
+            let Some(entry) = self.0.get_versioned_entry(CfId::WRITE, key, below)? else { return Ok(None) };
             let start = entry.version.0;
             if let Some(Outcome::Committed(commit)) = self.0.outcome(key, start)? {
                 return Ok(Some((start, commit)));
             }
-            below = Version(start.saturating_sub(1));
+            let Some(earlier) = start.checked_sub(1) else { return Ok(None) };
+            below = Version(earlier);
         }
-        Ok(None)
+        Err(too_many_steps())
     }
 }

@@ -4,6 +4,7 @@
 //! nothing has expired yet, then with the time of now.
 
 use nokv_client::unix_ms;
+use nokv_proto::Bytes;
 use nokv_proto::pb::{CheckTxnStatusAction as Action, CheckTxnStatusRequest, CheckTxnStatusResponse};
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
@@ -36,6 +37,11 @@ impl Visit<'_> {
             Ok(Answer::TxnStatus(TxnStatus { status: Some(status) })) => Ok(status),
             _ => Err(nonsense()),
         }
+    }
+
+    /// The lock or outcome that a transaction has at one key. It changes nothing.
+    pub async fn look_up(&self, key: &Bytes, start: u64) -> Answered<Status> {
+        self.status(CheckTxn { primary: key.clone(), start, now: start, push: 0, ttl_ms: FOR_EVER }).await
     }
 
     /// KvCheckTxnStatus.

@@ -17,6 +17,12 @@ const WORK_PER_ELEMENT: usize = 6;
 
 tokio::task_local! {
     static HELD: RefCell<Held>;
+    static CONNECTION: u64;
+}
+
+/// The connection of the running call.
+pub fn connection() -> u64 {
+    CONNECTION.get()
 }
 
 /// Counts bytes against the caller of the running call, until that ends.
@@ -27,8 +33,21 @@ pub fn count(bytes: usize) {
     });
 }
 
-pub fn too_much() -> Status {
-    Status::resource_exhausted("the answer is too large: ask for less")
+/// The size of an answer that is being built.
+#[derive(Default)]
+pub struct AnswerSize(usize);
+
+impl AnswerSize {
+    /// Counts a part of the answer. Fails above [`ANSWER_BYTES_MAX`].
+    pub fn add(&mut self, bytes: usize) -> Result<(), Status> {
+        self.0 += bytes;
+        if self.0 > ANSWER_BYTES_MAX { Err(too_much()) } else { Ok(()) }
+    }
+}
+
+fn too_much() -> Status {
+    let mib = ANSWER_BYTES_MAX >> 20;
+    Status::resource_exhausted(format!("the answer is above the limit of {mib} MiB: ask for less"))
 }
 
 /// Answers the request of `call`.
@@ -42,8 +61,9 @@ pub async fn serve<Q: Message + Default, A: Message, F: Future<Output = Result<A
     };
     let _work = call.account().hold(WORK_PER_ELEMENT * arrived.lists());
     let (request, held) = arrived.decode()?;
-    let response = HELD.scope(RefCell::new(held), answer(request)).await?;
-    // Each of many errors may repeat a long key.
+    let work = HELD.scope(RefCell::new(held), answer(request));
+    let response = CONNECTION.scope(call.account().connection(), work).await?;
+    // `AnswerSize` does not count the framing of values.
     if response.encoded_len() > 2 * ANSWER_BYTES_MAX {
         return Err(too_much());
     }

@@ -36,7 +36,7 @@ fn a_read_below_the_history_is_out_of_range_but_version_0_finds_nothing() {
 
 #[test]
 fn a_commit_below_a_backup_is_in_the_next_one() {
-    let (world, backups) = (World::start(1), Backups::on(MemFs::new(), "backups"));
+    let (world, backups) = (World::at_level_3(), Backups::on(MemFs::new(), "backups"));
     let (mut start, mut commit) = (0, 0);
     world.run(async |old| {
         old.write(vec![put("a", "old")], &["a"]).await;

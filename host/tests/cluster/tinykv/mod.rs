@@ -11,6 +11,8 @@ use nokv_proto::pb::{
 use nokv_proto::v1;
 
 mod history;
+mod isolation;
+mod limits;
 mod regions;
 pub mod world;
 
@@ -153,7 +155,7 @@ fn values_are_read_as_of_a_version() {
 }
 
 #[test]
-fn a_scan_ends_at_its_limit_the_end_of_the_region_or_a_lock() {
+fn a_scan_ends_at_its_limit_or_the_end_of_the_region_and_reads_past_locks() {
     World::start(1).run(async |old| {
         old.write(["a", "b", "c", "d"].map(|key| put(key, "v")).into(), &["a", "b", "c", "d"]).await;
         old.write(vec![mutation(Op::Delete, "b", "")], &["b"]).await;
@@ -170,13 +172,14 @@ fn a_scan_ends_at_its_limit_the_end_of_the_region_or_a_lock() {
         assert_eq!(keys_of(&old.scan(from("a", 0, true)).await), [b"a"]);
         assert_eq!(keys_of(&old.scan(from("a", 2, false)).await), [b"c", b"d"]);
         assert_eq!(keys_of(&old.scan(from("m", 9, true)).await), [b"m", b"n"]);
-        // A key that was never written counts, too.
+        // A scan reads past a live lock. A get reports it.
         let start = old.ts().await;
         assert_eq!(old.prewrite_for(60_000, start, "bb", vec![put("bb", "v")]).await, []);
-        let cut = old.scan(from("", 100, true)).await;
-        assert_eq!(keys_of(&cut), [b"a"]);
-        let locked = cut.error.and_then(|error| error.locked).expect("a lock");
-        assert_eq!((&locked.key[..], locked.lock_version), (&b"bb"[..], start));
+        let past = old.scan(from("", 100, true)).await;
+        assert_eq!((keys_of(&past), &past.error), (keys_of(&all), &None));
+        let requests = ["bb", "a"].map(|key| GetRequest { key: key.into(), version: u64::MAX }).into();
+        let found = ask!(old, b"a", kv_batch_get, KvBatchGetRequest, BatchGetRequest { requests }).responses;
+        assert!(!found[0].not_found && found[0].error.is_some() && found[1].value == "v", "{found:?}");
         let before = old.scan(ScanRequest { version: start - 1, ..from("", 100, true) }).await;
         assert_eq!((before.kvs.len(), before.error), (3, None), "a reader from before the lock");
         assert!(before.kvs.iter().all(|kv| kv.version == start - 1));
@@ -254,11 +257,8 @@ fn the_status_of_a_transaction_is_told_as_it_was() {
         let reader = old.ts().await;
         let pushed = old.check(start, reader, true, "a").await;
         assert_eq!(seen(&pushed), (Action::CheckTxnStatusMinCommitTsPushed, 60_000, 0));
-        // The first key refuses, so the other one is not committed either.
-        let expired = old.commit(start, start + 1, &["b", "a"]).await.error.expect("too low");
-        let expired = expired.commit_ts_expired.expect("too low");
-        assert_eq!((&expired.key[..], expired.min_commit_ts), (&b"a"[..], reader + 1));
-        assert_eq!(old.resolve(start, reader + 1, &["a", "b", "c"]).await, 2);
+        assert_eq!(old.resolve(start, start + 1, &["b", "a", "c"]).await, 2);
+        assert!(old.check(start, 0, true, "a").await.commit_version > reader);
         assert_eq!(old.resolve(start, reader + 1, &["a", "b", "c"]).await, 0);
         assert_eq!(old.get("b").await.as_deref(), Some(&b"2"[..]));
 
@@ -346,27 +346,23 @@ fn locks_of_all_kinds_are_told_with_their_lowest_commit() {
         };
         assert_eq!(ask!(old, b"b", kv_prewrite, KvPrewriteRequest, request).errors, []);
         let told = |error: Option<KeyError>| error?.locked.map(|lock| (lock.lock_type(), lock.min_commit_ts));
+        // The primary's minimum is a timestamp from after the prewrite.
+        let (kind, minimum) = told(old.get_at(least, "b").await.error).expect("a lock");
+        assert!(kind == Op::Lock && minimum > least && minimum <= old.ts().await);
         for version in [reader, least] {
-            assert_eq!(told(old.get_at(version, "b").await.error), Some((Op::Lock, least)));
+            assert_eq!(told(old.get_at(version, "b").await.error), Some((Op::Lock, minimum)));
             assert_eq!(told(old.get_at(version, "c").await.error), Some((Op::Delete, least)));
             let found = old.scan(ScanRequest { limit: 9, version, ..ScanRequest::default() }).await;
-            let in_the_way = (version == least).then_some((Op::Delete, least));
-            assert_eq!((found.kvs.len(), told(found.error)), (2, in_the_way));
+            assert_eq!((found.kvs.len(), found.error), (2, None));
         }
-        assert_eq!(old.scan(ScanRequest::default()).await.error, None, "the limit comes before the lock");
         assert_eq!(old.check(start, reader, true, "b").await.action(), Action::CheckTxnStatusNoAction);
-        assert!(
-            old.commit(start, reader, &["c"])
-                .await
-                .error
-                .is_some_and(|error| error.commit_ts_expired.is_some())
-        );
-        assert_eq!(old.resolve(start, least, &["b", "c"]).await, 2);
+        let commit = old.ts().await;
+        assert_eq!(old.resolve(start, commit, &["b", "c"]).await, 2);
 
         // Two transactions that overlap cannot both lock a key, although neither writes it.
         assert_eq!(
             pair(old.prewrite(reader, "b", vec![mutation(Op::Lock, "b", "")]).await),
-            Some((start, least))
+            Some((start, commit))
         );
         assert_eq!(old.get("b").await.as_deref(), Some(&b"1"[..]));
         assert_eq!(old.resolve(reader, 0, &["d"]).await, 0);

@@ -25,6 +25,13 @@ impl World {
         Self::start_with(count, |node| node)
     }
 
+    /// One node that behaves as in a cluster with nodes of an earlier release.
+    pub fn at_level_3() -> Self {
+        let world = Self::start_with(1, |node| NodeOptions { level: Some(3), ..node });
+        world.native.wait(world.native.cluster().allow_attached()).expect("level 3");
+        world
+    }
+
     pub fn start_with(count: u64, change: impl Fn(NodeOptions) -> NodeOptions) -> Self {
         let dirs: Vec<TempDir> = (0..count).map(|_| tempfile::tempdir().expect("a directory")).collect();
         let mut others: Vec<StoreInfo> = Vec::new();
