@@ -439,12 +439,10 @@ impl<B: Backend> Session<'_, B> {
         mut writer: Box<dyn RecordWriter>,
     ) -> Result<()> {
         let store = self.open_records(dir, Access::Read)?;
-        let others = if what == "export" { store.other_families() } else { Vec::new() };
-        if !others.is_empty() {
-            self.note(&format!(
-                "only the column family default is exported, not {}: use nokv checkpoint to copy everything",
-                others.join(", ")
-            ))?;
+        if what == "export"
+            && let Some(note) = store.export_note()?
+        {
+            self.note(&note)?;
         }
         // A bar between records on the same terminal would garble both.
         let progress = if self.draw { Progress::on_stderr(what, Unit::Records) } else { Progress::hidden() };

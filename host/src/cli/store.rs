@@ -216,6 +216,14 @@ pub trait Store {
     /// As [`Store::set`].
     fn del(&self, key: &[u8]) -> Result<()>;
 
+    /// Sets a key of `nokv workload`, unsynced as [`Store::write`], without looking at its old value.
+    ///
+    /// # Errors
+    /// As [`Store::set`].
+    fn put(&self, key: &[u8], value: &[u8]) -> Result<()> {
+        self.write(&mut std::iter::once((key, value)))
+    }
+
     /// Deletes `key`, unsynced as [`Store::write`].
     ///
     /// # Errors
@@ -258,6 +266,17 @@ pub trait Store {
     /// The column families that a program made: a scan shows nothing of them.
     fn other_families(&self) -> Vec<String> {
         Vec::new()
+    }
+
+    /// What `nokv export` leaves out, if anything.
+    ///
+    /// # Errors
+    /// Damage or I/O.
+    fn export_note(&self) -> Result<Option<String>> {
+        let others = self.other_families().join(", ");
+        Ok((!others.is_empty()).then(|| {
+            format!("only the column family default is exported, not {others}: use nokv checkpoint to copy everything")
+        }))
     }
 
     /// Roughly how many pairs a scan of everything shows, for the progress bar.

@@ -211,7 +211,7 @@ fn run(store: &impl Store, args: &WorkloadArgs, progress: &Progress, interrupt: 
                 chunk.iter_mut().zip(bytes).for_each(|(to, from)| *to = from);
             }
             done.writes += 1;
-            store.write(&mut std::iter::once((key.as_bytes(), &value[..])))?;
+            store.put(key.as_bytes(), &value)?;
         } else if kind < read + write + delete {
             done.deletes += 1;
             store.remove(key.as_bytes())?;

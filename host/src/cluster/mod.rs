@@ -6,12 +6,16 @@ pub mod backup;
 mod join;
 pub mod local;
 mod node;
+#[cfg(feature = "cli")]
+pub(crate) mod overwrite;
 #[cfg(feature = "redis")]
 pub mod redis;
 mod redis_rows;
 mod resolver;
 pub(crate) mod tinykv;
 pub mod tokens;
+#[cfg(feature = "cli")]
+pub(crate) mod ttl_keys;
 
 pub use node::{Node, NodeError, NodeOptions};
 pub use nokv_client::{Change, Client, ClusterError, ClusterOptions, Feed, Position, ReadFrom, Span, space};

@@ -1,20 +1,19 @@
-//! The rows of Redis keys in a cluster, as far as both the Redis server and an export need them. [`attached`] has the bytes.
+//! The rows of Redis keys in a cluster, as far as other programs than the Redis server need them. [`attached`] has the bytes.
 //!
 //! Elements, scores and expiries are *attached* to a key, or lie *apart* in the spaces of their tables. The rows of a collection
 //! whose number has [`ATTACHED`] lie behind its *home*: the key for which it was made. Each value that names such a collection names
 //! the home, too. Such a head also has [`HOMED_KIND`] in its kind byte.
 
 use nokv_client::space::{cluster_key, default_key, front};
-use nokv_client::{Bytes, Value};
+use nokv_client::{Bytes, Span, Value};
 use nokv_core::formats::redis::{self, Head, Kind};
+pub(super) use nokv_proto::attached::HOMED_KIND;
 use nokv_proto::attached::{self, HOME_BYTES_MAX};
 
 use crate::{CfId, Error, Result};
 
 /// The bit in the number of a collection whose rows are attached. Timestamps, which serve as numbers, reach it in 500 years.
 pub(super) const ATTACHED: u64 = 1 << 62;
-/// Bits in the kind byte of a homed head. Earlier releases do not know that kind, so they refuse a command before it changes anything.
-pub(super) const HOMED_KIND: u8 = 0xd0;
 
 /// The plain kind byte, if this is that of a homed head.
 pub(super) fn homed_kind(value: &Value) -> Option<u8> {
@@ -78,6 +77,36 @@ impl<'a> Naming<'a> {
         let home = home.or_else(|| self.own_key()).filter(|home| home.len() <= HOME_BYTES_MAX)?;
         Some((number, home, value.value.slice_ref(plain)))
     }
+}
+
+/// Where the elements of a collection lie.
+pub(super) struct Elements<'a> {
+    pub number: u64,
+    /// `None` if they lie apart.
+    pub home: Option<&'a [u8]>,
+    /// The elements, and their scores.
+    pub spans: [Span; 2],
+}
+
+/// The elements of the Redis key `name`, if its stored `value` is the head of a collection.
+pub(super) fn elements_of<'a>(space: u8, name: &'a [u8], value: &'a Value) -> Result<Option<Elements<'a>>> {
+    if let Some((number, home, _)) = Naming::Head(name).homed(value) {
+        let owner = owner_of(space, home)?;
+        let at = |tag, number| attached::key(&owner, tag, &redis::collection_prefix(space, number)).into();
+        let spans = [attached::ELEMENT, attached::SCORE].map(|tag| Span {
+            start: at(tag, number),
+            end: at(tag, number.saturating_add(1)),
+            with_attached: true,
+            ..Span::default()
+        });
+        return Ok(Some(Elements { number, home: Some(home), spans }));
+    }
+    let is_collection = Kind::from_byte(value.meta as u8).is_some_and(|kind| !kind.is_single());
+    Ok(Head::decode(&value.value).ok().filter(|_| is_collection).map(|head| {
+        let prefix = redis::collection_prefix(space, head.collection);
+        let spans = [front::ELEMENTS, front::SCORES].map(|table| table.span(&prefix, b"", None));
+        Elements { number: head.collection, home: None, spans }
+    }))
 }
 
 /// The two places in the cluster for a row in the order of expiry.

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use nokv_proto::attached::FENCE;
 use serde_json::Value as Json;
 
 use super::page;
@@ -16,7 +17,7 @@ use crate::cli::service::not_served;
 use crate::cli::store::{
     Access, Backend, CheckReport, Failure, RepairReport, Result, Store, Visit, WalEnd, WalRecord, Walk,
 };
-use crate::cluster::{Client, ClusterError, ClusterOptions};
+use crate::cluster::{Client, ClusterError, ClusterOptions, Span, overwrite, space};
 use crate::metrics::{Listener, MetricsOptions, MetricsServer};
 use crate::{CfId, CoreApi, IterOptions};
 
@@ -163,14 +164,22 @@ impl ClusterStore {
     }
 
     fn key(&self, key: &[u8]) -> Result<nokv_client::Bytes> {
-        nokv_client::space::cluster_key(CfId::DEFAULT, key).map_err(|error| self.fail(error))
+        space::cluster_key(CfId::DEFAULT, key).map_err(|error| self.fail(error))
     }
 }
 
 impl Store for ClusterStore {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>> {
-        let found = self.wait(self.client.cluster().get(self.key(key)?))?;
-        Ok(found.map(|value| value.value.into()))
+        let stored_key = self.key(key)?;
+        let Some(found) = self.wait(self.client.cluster().get(stored_key.clone()))? else { return Ok(None) };
+        if let Some(name) = space::redis_collection(&stored_key, &found) {
+            return Err(Failure::new(
+                format!("the key holds {name} of the Redis server"),
+                format!("key {} in {}", key.escape_ascii(), self.addresses),
+                "run nokv redis on this cluster and read it with redis-cli",
+            ));
+        }
+        Ok(Some(found.value.into()))
     }
 
     fn set(&self, key: &[u8], value: &[u8]) -> Result<()> {
@@ -179,11 +188,17 @@ impl Store for ClusterStore {
 
     fn del(&self, key: &[u8]) -> Result<()> {
         let delete = vec![nokv_client::delete(self.key(key)?)];
-        self.wait(self.client.cluster().write(delete)).map(drop)
+        self.wait(overwrite::write(self.client.cluster(), delete))
+    }
+
+    fn put(&self, key: &[u8], value: &[u8]) -> Result<()> {
+        let put = vec![nokv_client::put(self.key(key)?, value.to_vec())];
+        self.wait(self.client.cluster().write(put)).map(drop)
     }
 
     fn remove(&self, key: &[u8]) -> Result<()> {
-        self.del(key)
+        let delete = vec![nokv_client::delete(self.key(key)?)];
+        self.wait(self.client.cluster().write(delete)).map(drop)
     }
 
     fn write(&self, pairs: &mut dyn Iterator<Item = (&[u8], &[u8])>) -> Result<()> {
@@ -191,7 +206,7 @@ impl Store for ClusterStore {
         for (key, value) in pairs {
             mutations.push(nokv_client::put(self.key(key)?, value.to_vec()));
         }
-        self.wait(self.client.cluster().write(mutations)).map(drop)
+        self.wait(overwrite::write(self.client.cluster(), mutations))
     }
 
     fn mark(&self) -> Result<u64> {
@@ -222,6 +237,26 @@ impl Store for ClusterStore {
             }
         }
         Ok(())
+    }
+
+    fn export_note(&self) -> Result<Option<String>> {
+        // Any key behind the family default, or the fence: it is written before the first attached row.
+        let start = space::cluster_key(CfId(1), b"").map_err(|error| self.fail(error))?;
+        let mut rest = Some(Span { start, keys_only: true, ..Span::default() });
+        while let Some(span) = rest {
+            let page = match self.client.wait(self.client.cluster().scan(0, &span, 1)) {
+                // The caller cannot copy what it may not read.
+                Err(ClusterError::Denied { .. }) => return Ok(None),
+                page => page.map_err(|error| self.fail(error))?,
+            };
+            if !page.pairs.is_empty() || self.wait(self.client.cluster().get(FENCE.into()))?.is_some() {
+                let note = "only the plain values of the column family default are exported, not other families or Redis \
+                            collections and databases: use nokv cluster export to copy everything";
+                return Ok(Some(note.to_owned()));
+            }
+            rest = page.rest;
+        }
+        Ok(None)
     }
 
     /// A write that returned is on the disks of a majority.

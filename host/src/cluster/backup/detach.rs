@@ -2,11 +2,11 @@
 
 use nokv_client::space::front::{ELEMENTS, EXPIRIES, SCORES, SYSTEM};
 use nokv_client::{BlockingNet, Bytes, Client, Pair, Span};
-use nokv_core::formats::redis::{self, Head, Kind, SYSTEM_BUILDING};
+use nokv_core::formats::redis::{self, SYSTEM_BUILDING};
 use nokv_proto::attached;
 
 use crate::Result;
-use crate::cluster::redis_rows::{ATTACHED, Expiry, Naming, homed_kind, name_of, number_of_row, owner_of};
+use crate::cluster::redis_rows::{ATTACHED, Expiry, Naming, elements_of, homed_kind, name_of, number_of_row};
 
 /// Where the number of the collection stands in a head, and in the value of an expiry.
 const NUMBER_IN_HEAD: usize = 8;
@@ -27,18 +27,7 @@ pub(super) fn rows_of(pair: &Pair) -> Result<Vec<Span>> {
         let Expiry { attached, apart } = Expiry::of(&redis::expiry_key(space, value.expires_at, key))?;
         rows.extend([attached, apart].map(|row| span(row.clone(), [&row[..], &[0]].concat().into())));
     }
-    let is_collection = Kind::from_byte(value.meta as u8).is_some_and(|kind| !kind.is_single());
-    if let Some((number, home, _)) = Naming::Head(key).homed(value) {
-        let home = owner_of(space, home)?;
-        let at = |tag, number| attached::key(&home, tag, &redis::collection_prefix(space, number)).into();
-        rows.extend(
-            [attached::ELEMENT, attached::SCORE]
-                .map(|tag| span(at(tag, number), at(tag, number.saturating_add(1)))),
-        );
-    } else if is_collection && let Ok(head) = Head::decode(&value.value) {
-        let prefix = redis::collection_prefix(space, head.collection);
-        rows.extend([ELEMENTS, SCORES].map(|table| table.span(&prefix, b"", None)));
-    }
+    rows.extend(elements_of(space, key, value)?.into_iter().flat_map(|elements| elements.spans));
     Ok(rows)
 }
 

@@ -12,7 +12,7 @@ use nokv_proto::v1::request::Command;
 use super::programs::{call, program};
 use super::world::{Redis, Server, World, key, until};
 
-fn numbers(count: usize) -> String {
+pub(super) fn numbers(count: usize) -> String {
     (0..count).map(|nth| format!(" {nth}")).collect()
 }
 
@@ -33,7 +33,7 @@ impl Redis {
         (self.all(commands), count(self) - before)
     }
 
-    fn all(&mut self, commands: &str) -> String {
+    pub(super) fn all(&mut self, commands: &str) -> String {
         let replies: Vec<String> = commands.split(';').map(|command| self.ask(command)).collect();
         assert!(!replies.iter().any(|reply| reply.starts_with('-')), "{replies:?}");
         replies.join(" ")
@@ -72,7 +72,7 @@ impl World {
     }
 
     /// All rows but the counter of collections.
-    fn rows(&self) -> Vec<Bytes> {
+    pub(super) fn rows(&self) -> Vec<Bytes> {
         let all = self.keys(Span { start: key(""), ..Span::default() });
         all.into_iter().filter(|key| key[..] != *b"\xcdnext").collect()
     }

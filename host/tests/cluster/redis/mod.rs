@@ -2,6 +2,7 @@
 
 mod attached;
 mod commands;
+mod plain;
 mod programs;
 mod servers;
 mod world;

@@ -79,6 +79,12 @@ Example:
   nokv cluster promote --workdir data
   nokv serve --workdir data --store-id 1 --addr 127.0.0.1:20161")]
     Promote,
+
+    /// Turn the !redis:ttl! keys of NoKV 0.7's Redis gateway into expiry times
+    ///
+    /// Stop that gateway first. Each key gets the expiry in its TTL key, which is deleted; a key whose time has passed is deleted,
+    /// too. If the command is interrupted, run it again.
+    ConvertTtl,
 }
 
 /// `nokv cluster changes`.

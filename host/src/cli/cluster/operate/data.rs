@@ -1,4 +1,4 @@
-//! `nokv cluster backup`, `backups`, `restore`, `export` and `promote`.
+//! `nokv cluster backup`, `backups`, `restore`, `export`, `promote` and `convert-ttl`.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -16,6 +16,7 @@ use crate::cli::store::{Backend, Exit, Failure, Result};
 use crate::cli::units::whole_seconds;
 use crate::cli::{Session, bytes_of, output};
 use crate::cluster::backup::{self, Backup, BackupError, Backups, EMBEDDED_DIR, PROMOTED_STORE};
+use crate::cluster::ttl_keys;
 use crate::{CfId, Options};
 
 /// For each request. A command takes as long as its data needs.
@@ -114,6 +115,7 @@ impl<B: Backend> Session<'_, B> {
             }
             DataCommand::Changes(args) => self.changes(&open()?, args),
             DataCommand::Export { dir, region, range } => self.export_range(&open()?, dir, *region, range),
+            DataCommand::ConvertTtl => self.convert_ttl(&open()?),
             DataCommand::Promote => {
                 let next = "name the database with --workdir instead";
                 Err(Failure::new("this command works on files, not on a cluster", "--pd-addr", next))
@@ -170,6 +172,24 @@ impl<B: Backend> Session<'_, B> {
         let (at, keys) = counted(dir, |progress| backup::export(&asked.client, &span, dir, progress))?;
         let text = format!("exported {} to {} at timestamp {at}", output::things(keys, "key"), dir.display());
         self.done(text, json!({"keys": keys, "timestamp": at.to_string()}))
+    }
+
+    fn convert_ttl(&mut self, asked: &Asked) -> Result<()> {
+        let bar = Progress::on_stderr("keys", Unit::Records);
+        let report = ttl_keys::convert(&asked.client, &mut |done| bar.at(done, None));
+        drop(bar);
+        asked.client.close();
+        let ttl_keys::Report { converted, expired, unused, malformed } = report.map_err(|error| {
+            Failure::new(
+                error.to_string(),
+                asked.addresses.join(","),
+                "run the command again: it goes on where it stopped",
+            )
+        })?;
+        self.done(
+            format!("TTL keys: {converted} converted, {expired} expired, {unused} unused, {malformed} malformed and kept"),
+            json!({"converted": converted, "expired": expired, "unused": unused, "malformed": malformed}),
+        )
     }
 
     fn promote(&mut self, dir: &Path) -> Result<()> {
