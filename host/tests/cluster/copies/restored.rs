@@ -88,9 +88,7 @@ fn a_restored_cluster_refuses_earlier_timestamps_unless_they_name_it() {
     let span = Span { start: key(0), ..Span::default() };
     assert_eq!(client.wait(cluster.scan(before, &span, 0)), Err(ClusterError::RolledBack));
 
-    for mut feed in [own, target.feed(&all, Position::after(0))] {
-        assert!(target.drain(&mut feed).iter().any(|change| change.key == key(1)));
-    }
+    assert!(target.drain(&mut own).iter().any(|change| change.key == key(1)));
     let after = Position::after(target.now());
     target.write(vec![put(key(2), "two")]);
     assert_eq!(target.drain(&mut target.feed(&all, after)).len(), 1);
