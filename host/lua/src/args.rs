@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use crate::heap::Heap;
+use crate::heap::{Heap, STEP_BYTES};
 use crate::numbers::{parse_number, show_number};
 use crate::value::{TableId, Value};
 
@@ -27,6 +27,14 @@ impl From<String> for Error {
     fn from(message: String) -> Self {
         Self::Message(message.into_bytes())
     }
+}
+
+/// Results of one call of a native function.
+pub(crate) const RESULTS_MAX: usize = 1_000_000;
+
+/// The error of a function that would return more than [`RESULTS_MAX`] values.
+pub(crate) fn too_many_results() -> Error {
+    format!("too many results to unpack (limit is {RESULTS_MAX})").into()
 }
 
 /// The end of a program that takes too much memory.
@@ -153,7 +161,10 @@ impl Args<'_> {
 pub(crate) fn to_number(heap: &Heap, value: Value) -> Option<f64> {
     match value {
         Value::Number(number) => Some(number),
-        Value::Text(text) => parse_number(heap.bytes(text)),
+        Value::Text(text) => {
+            heap.spend(heap.bytes(text).len() / STEP_BYTES);
+            parse_number(heap.bytes(text))
+        }
         _ => None,
     }
 }
@@ -161,7 +172,11 @@ pub(crate) fn to_number(heap: &Heap, value: Value) -> Option<f64> {
 /// A value as a text, as `..` takes it.
 pub(crate) fn to_text(heap: &Heap, value: Value) -> Option<Rc<[u8]>> {
     match value {
-        Value::Text(text) => Some(heap.shared(text)),
+        Value::Text(text) => {
+            // Callers may read all of it.
+            heap.spend(heap.bytes(text).len() / STEP_BYTES);
+            Some(heap.shared(text))
+        }
         Value::Number(number) => {
             let mut text = Vec::new();
             show_number(number, &mut text);

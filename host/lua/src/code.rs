@@ -210,6 +210,17 @@ pub(crate) struct Proto {
     pub(crate) source: Rc<str>,
 }
 
+impl Proto {
+    /// Its memory, without that of the functions within it.
+    pub(crate) fn bytes(&self) -> usize {
+        size_of::<Self>()
+            + self.code.capacity() * size_of::<Op>()
+            + self.lines.capacity() * size_of::<u32>()
+            + self.constants.capacity() * size_of::<Value>()
+            + self.names.iter().map(|name| size_of::<Name>() + name.name.len()).sum::<usize>()
+    }
+}
+
 /// Where a new function finds a variable that it captures.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Source {

@@ -4,6 +4,7 @@
 //! 2. Memory is freed between instructions only, never inside a native function: what one holds stays good.
 //! 3. `bytes` counts what is reachable and what is not freed yet. Over `limit` a program ends.
 
+use std::cell::Cell;
 use std::rc::Rc;
 
 use hashbrown::HashTable;
@@ -19,6 +20,8 @@ mod collect;
 const COLLECT_FROM: usize = 4 << 20;
 /// What a text takes beside its bytes.
 const TEXT_OVERHEAD: usize = 56;
+/// Bytes of native work that count as one step of a program.
+pub(crate) const STEP_BYTES: usize = 256;
 
 #[derive(Debug, Default)]
 struct Slot<T> {
@@ -86,6 +89,10 @@ pub struct Heap {
     bytes: usize,
     collect_at: usize,
     limit: usize,
+    /// Stacks of the threads that wait for a coroutine. They are part of `bytes`, but in no arena.
+    waiting_bytes: usize,
+    /// Steps that native code has used since [`Heap::take_steps`].
+    steps: Cell<usize>,
     /// The metatable of all texts.
     pub(crate) text_meta: Option<TableId>,
     /// The names of the events in metatables, in their order.
@@ -123,6 +130,8 @@ impl Heap {
             bytes: 0,
             collect_at: COLLECT_FROM,
             limit,
+            waiting_bytes: 0,
+            steps: Cell::new(0),
             text_meta: None,
             events: Vec::new(),
             iterators: [Value::Nil; 2],
@@ -142,6 +151,52 @@ impl Heap {
         self.bytes.saturating_add(bytes) <= self.limit
     }
 
+    /// Changes how many bytes may be in use.
+    pub fn set_limit(&mut self, bytes_max: usize) {
+        self.limit = bytes_max;
+        self.collect_at = self.collect_at.min(bytes_max);
+    }
+
+    pub(crate) const fn limit(&self) -> usize {
+        self.limit
+    }
+
+    /// Counts native work as steps, so that a loop over expensive calls is paused as often as any other.
+    pub(crate) fn spend(&self, steps: usize) {
+        self.steps.set(self.steps.get().saturating_add(steps));
+    }
+
+    pub(crate) fn take_steps(&self) -> u32 {
+        u32::try_from(self.steps.take()).unwrap_or(u32::MAX)
+    }
+
+    /// Counts newly compiled code.
+    pub(crate) fn add_code(&mut self, proto: &Proto) {
+        self.bytes += proto.bytes();
+        proto.protos.iter().for_each(|inner| self.add_code(inner));
+    }
+
+    /// Takes a coroutine out to run it. The thread that resumes it is counted in its place.
+    pub(crate) fn resume(&mut self, id: ThreadId, parent: &Thread) -> Thread {
+        let thread = std::mem::take(self.thread_mut(id));
+        self.bytes = self.bytes.saturating_sub(thread.bytes()) + parent.bytes();
+        self.waiting_bytes += parent.bytes();
+        thread
+    }
+
+    /// Reverses [`Heap::resume`]; the stack of the coroutine may have grown.
+    pub(crate) fn suspend(&mut self, id: ThreadId, thread: Thread, parent: &Thread) {
+        self.bytes = self.bytes.saturating_sub(parent.bytes()) + thread.bytes();
+        self.waiting_bytes = self.waiting_bytes.saturating_sub(parent.bytes());
+        *self.thread_mut(id) = thread;
+    }
+
+    /// No thread waits for a coroutine any more.
+    pub(crate) const fn end_waiting(&mut self) {
+        self.bytes = self.bytes.saturating_sub(self.waiting_bytes);
+        self.waiting_bytes = 0;
+    }
+
     pub(crate) const fn is_due(&self) -> bool {
         self.bytes > self.collect_at
     }
@@ -152,6 +207,7 @@ impl Heap {
 
     /// A text as a value.
     pub fn text(&mut self, bytes: &[u8]) -> Value {
+        self.spend(bytes.len() / STEP_BYTES);
         let hash = hash(bytes);
         let texts = &self.texts;
         let same = |at: &u32| {
@@ -238,15 +294,22 @@ impl Heap {
     /// Makes room at a place of a list; false if the table has no plain one.
     pub(crate) fn shift_up(&mut self, table: TableId, at: usize, value: Value) -> bool {
         let table = &mut self.tables.slots[table.0 as usize].item;
+        let moved = table.len().saturating_sub(at);
         let before = table.bytes();
         let is_done = table.shift_up(at, value);
         self.bytes += table.bytes().saturating_sub(before);
+        self.spend(moved * size_of::<Value>() / STEP_BYTES);
         is_done
     }
 
     /// The length of a table, as `#` says it.
     pub fn len(&self, table: TableId) -> usize {
         self.at(table).len()
+    }
+
+    /// The slots that a traversal of a table passes, those of removed keys included.
+    pub fn slots(&self, table: TableId) -> usize {
+        self.at(table).slots()
     }
 
     /// The entry after a key; `nil` begins and ends. `None` if there is no such key.

@@ -7,6 +7,7 @@ use crate::value::{TableId, Value};
 
 mod base;
 mod bits;
+mod encoding;
 mod format;
 mod json;
 mod math;

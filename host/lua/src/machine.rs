@@ -26,6 +26,13 @@ const FRAMES_MAX: usize = 20_000;
 const REGISTERS_MAX: usize = 1_200_000;
 /// Registers that a function finds after its own ones, for calls that the machine makes.
 const SPARE: usize = 8;
+/// Functions of the machine that call one another without Lua code between them, as in `pcall(pcall, pcall, ...)`. Each takes
+/// stack of the process.
+const NESTED_SPECIALS_MAX: u32 = 200;
+/// Steps that a call of the host counts: the machine cannot see how long it takes.
+const HOST_CALL_STEPS: usize = 1000;
+/// Memory that the parser needs for a token, about.
+const TOKEN_BYTES: usize = 128;
 
 /// A function of Rust that programs call.
 pub type Function = fn(&mut Args<'_>) -> Result<(), Error>;
@@ -87,6 +94,8 @@ pub struct Lua {
     done: Option<Vec<Value>>,
     /// Calls and turns of loops until a pause.
     steps: u32,
+    nested_specials: u32,
+    was_stopped: bool,
 }
 
 impl Lua {
@@ -105,6 +114,8 @@ impl Lua {
             parents: Vec::new(),
             done: None,
             steps: 0,
+            nested_specials: 0,
+            was_stopped: false,
         };
         crate::library::open(&mut lua);
         lua
@@ -154,9 +165,16 @@ impl Lua {
     pub fn start(&mut self, function: Value, args: &[Value]) {
         self.end();
         self.thread.status = Status::Running;
+        self.was_stopped = false;
+        self.heap.take_steps();
         self.thread.put(0, &[function]);
         self.thread.put(1, args);
         self.thread.waits = Some((args.len() as u32, Then::Finish));
+    }
+
+    /// Did the last program end with [`Error::Stop`]: at a limit of the interpreter, or by the host's decision?
+    pub const fn was_stopped(&self) -> bool {
+        self.was_stopped
     }
 
     /// Forgets the program that runs.
@@ -165,6 +183,7 @@ impl Lua {
         if let Some(first) = self.parents.drain(..).next() {
             self.thread = first.thread;
         }
+        self.heap.end_waiting();
         self.current = None;
         self.done = None;
         self.thread.frames.clear();
@@ -274,18 +293,36 @@ impl Lua {
     ) -> Result<(), Error> {
         let native = self.natives[id.0 as usize].1;
         if let Native::Special(special) = native {
-            return self.call_special(host, special, at, count, then);
+            if self.nested_specials >= NESTED_SPECIALS_MAX {
+                return Err(format!("C stack overflow (limit is {NESTED_SPECIALS_MAX} nested calls)").into());
+            }
+            self.nested_specials += 1;
+            let result = self.call_special(host, special, at, count, then);
+            self.nested_specials -= 1;
+            self.count_native_steps(count);
+            return result;
         }
         let Self { heap, natives, thread, .. } = self;
         let name = &natives[id.0 as usize].0;
         let mut args = Args { heap, stack: &mut thread.stack, from: at + 1, count, given: 0, name };
-        match native {
-            Native::Plain(function) => function(&mut args)?,
-            Native::Host(number) => host.call(number, &mut args)?,
-            Native::Special(_) => {}
-        }
+        let result = match native {
+            Native::Plain(function) => function(&mut args),
+            Native::Host(number) => {
+                args.heap.spend(HOST_CALL_STEPS);
+                host.call(number, &mut args)
+            }
+            Native::Special(_) => Ok(()),
+        };
         let given = args.given;
+        self.count_native_steps(count + given);
+        result?;
         self.deliver(host, then, at + 1 + count, given)
+    }
+
+    /// Brings the next pause nearer by the work of a native call with so many arguments and results.
+    fn count_native_steps(&mut self, values: usize) {
+        self.heap.spend(values / 16);
+        self.steps = self.steps.saturating_sub(self.heap.take_steps());
     }
 
     /// Calls a function with these arguments, after everything that the frame uses.
@@ -387,6 +424,7 @@ impl Lua {
                     self.call(host, at, 1, Then::Guard)
                 }
                 None if is_final || self.parents.is_empty() => {
+                    self.was_stopped = is_final;
                     self.end();
                     return Err(Failure { value, place });
                 }
@@ -417,7 +455,8 @@ pub(crate) fn load(
     name: &str,
     globals: TableId,
 ) -> Result<Value, SyntaxError> {
-    let body = crate::parser::parse(source)?;
+    let body = crate::parser::parse(source, heap.limit() / TOKEN_BYTES)?;
     let proto = crate::compile::compile(heap, &body, &Rc::from(name))?;
+    heap.add_code(&proto);
     Ok(heap.function(Closure { proto, cells: Box::default(), globals }))
 }

@@ -37,15 +37,18 @@ pub(crate) struct Parser<'s> {
     ahead: Option<(Token, u32)>,
     scopes: Vec<Scope>,
     depth: u32,
+    tokens: usize,
+    tokens_max: usize,
 }
 
 type Parsed<T> = Result<T, SyntaxError>;
 
 /// Reads a program: the body of a function that takes any arguments.
-pub(crate) fn parse(source: &[u8]) -> Parsed<Body> {
+pub(crate) fn parse(source: &[u8], tokens_max: usize) -> Parsed<Body> {
     let mut lexer = Lexer::new(source);
     let token = lexer.token()?;
-    let mut parser = Parser { lexer, token, line: 1, ahead: None, scopes: Vec::new(), depth: 0 };
+    let mut parser =
+        Parser { lexer, token, line: 1, ahead: None, scopes: Vec::new(), depth: 0, tokens: 0, tokens_max };
     parser.scopes.push(Scope::default());
     let block = parser.block()?;
     if parser.token != Token::End {
@@ -61,6 +64,12 @@ pub(crate) fn parse(source: &[u8]) -> Parsed<Body> {
 
 impl Parser<'_> {
     fn advance(&mut self) -> Parsed<Token> {
+        self.tokens += 1;
+        if self.tokens > self.tokens_max {
+            return Err(self
+                .lexer
+                .error_near(&format!("chunk exceeds the limit of {} tokens", self.tokens_max)));
+        }
         self.line = self.lexer.line;
         let next = match self.ahead.take() {
             Some((token, _)) => token,

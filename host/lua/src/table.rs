@@ -61,6 +61,11 @@ impl Table {
         size_of::<Self>() + self.list.capacity() * size_of::<Value>() + self.entries.capacity() * ENTRY_BYTES
     }
 
+    /// Slots that a traversal passes, empty ones included.
+    pub(crate) const fn slots(&self) -> usize {
+        self.list.len() + self.entries.len()
+    }
+
     fn find(&self, key: Value) -> Option<usize> {
         if self.index.is_empty() {
             return self.entries.iter().position(|(this, _)| *this == key);

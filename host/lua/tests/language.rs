@@ -340,3 +340,91 @@ fn hostile_programs_are_errors() {
     assert_eq!(run(&mut lua, "table.sort({3, 2, 1}, function() while true do end end)"), "endless");
     assert_eq!(run(&mut lua, "return 'still there'"), "still there");
 }
+
+/// Each of these would take gigabytes within one call if the limit were checked only after it.
+#[test]
+fn the_libraries_check_memory_while_they_build() {
+    let mut lua = Lua::new(8 << 20);
+    let shared = "local s, t = ('x'):rep(1e6), {} for i = 1, 1e5 do t[i] = s end";
+    for source in [
+        "return cjson.encode(t)",
+        "local o = {} for i = 1, 1e4 do o[i] = {[s] = 1} end return cjson.encode(o)",
+        "return cjson.encode(('\\0'):rep(2e6))",
+        "return cmsgpack.pack(t)",
+        "return cmsgpack.pack(unpack(t))",
+        "return table.concat(t)",
+        "return s:gsub('.+', ('%0'):rep(1e5))",
+        "return ('%q'):format(('\\0'):rep(2e6))",
+        "return struct.pack(('s'):rep(1e5), unpack(t))",
+        "return s:match(('(.'):rep(30) .. '.*' .. (')'):rep(30))",
+        "return cjson.decode('[' .. ('0,'):rep(7e5) .. '0]')",
+        "return cmsgpack.unpack('\\221\\0\\16\\0\\0' .. ('\\1'):rep(2^20))",
+        "local code = ('x=1 '):rep(1e4) for i = 1, 1e5 do t[i] = loadstring(code) end",
+        "local function f(...) coroutine.yield() end
+         for i = 1, 1e4 do s = {s, coroutine.create(f)}
+         coroutine.resume(s[2], unpack(t)) end",
+        "local function f(...) return (coroutine.wrap(f)(...)) end f(unpack(t))",
+    ] {
+        lua.collect_now();
+        assert_eq!(run(&mut lua, &format!("{shared} {source}")), "error: not enough memory", "{source}");
+        assert!(lua.was_stopped());
+    }
+}
+
+#[test]
+fn encoders_end_on_shared_and_sparse_tables() {
+    let mut lua = Lua::new(8 << 20);
+    for source in [
+        "local t = {} for i = 1, 60 do t = {t, t} end return pcall(cjson.encode, t)",
+        "local t = {} for i = 1, 15 do t = {t, t, t, t, t, t, t, t} end return pcall(cmsgpack.pack, t)",
+        "cjson.encode_sparse_array(false, 0) return cjson.encode({[2^50] = 1})",
+    ] {
+        let error = "error: shared or sparse tables exceed the encoder's limit of 524288 values";
+        assert_eq!(run(&mut lua, source), error, "{source}");
+    }
+    assert_eq!(run(&mut lua, "local t = {1} return cjson.encode({t, t})"), "[[1],[1]]");
+    assert!(!lua.was_stopped());
+}
+
+#[test]
+fn limits_of_calls_are_errors() {
+    let mut lua = Lua::new(64 << 20);
+    for (source, error) in [
+        ("return tostring(setmetatable({}, {__tostring = tostring}))", "limit is 200 nested calls"),
+        (
+            "local t = {} for i = 1, 1e5 do t[i] = pcall end return pcall(unpack(t))",
+            "limit is 200 nested calls",
+        ),
+        ("return setmetatable({}, {__call = pcall})()", "limit is 200 nested calls"),
+        ("return cmsgpack.unpack(('\\1'):rep(2e6))", "limit is 1000000"),
+        ("return struct.unpack(('b'):rep(2e6), ('x'):rep(2e6))", "limit is 1000000"),
+        ("return loadstring(('x=1 '):rep(2e5))", "limit of 524288 tokens"),
+        ("return ('('):rep(1e5):find('%b()')", "pattern too complex"),
+        ("return ('a'):rep(1e5):find('[' .. ('b'):rep(1e5) .. ']')", "pattern too complex"),
+        ("return ('a'):rep(1e6):find(('a'):rep(5e5) .. 'b', 1, true)", "pattern too complex"),
+        ("return ('a'):rep(1e5):gsub('()', '%1'):gsub('(x?)', ('%1'):rep(1e5))", "pattern too complex"),
+    ] {
+        let said = run(&mut lua, source);
+        assert!(said.contains(error), "{source}: {said:.200}");
+    }
+}
+
+/// The host gets its turn after each expensive call, and not after thousands of them.
+#[test]
+fn native_work_counts_as_steps() {
+    let mut lua = Lua::new(64 << 20);
+    for work in
+        ["s:upper()", "s:find('.-b$', 999000)", "local _ = s .. 'x'", "local _ = s < s", "cjson.encode(t)"]
+    {
+        let source = format!(
+            "local s, t = ('a'):rep(1e6), {{('a'):rep(2000):byte(1, -1)}} for i = 1, 20 do {work} end"
+        );
+        let program = lua.load(source.as_bytes(), "script").expect("a program");
+        lua.start(program, &[]);
+        let mut pauses = 0;
+        while lua.run(&mut Nothing, 1000).expect("no error") == Step::Paused {
+            pauses += 1;
+        }
+        assert!(pauses >= 20, "{work}: {pauses}");
+    }
+}

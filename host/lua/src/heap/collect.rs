@@ -1,10 +1,21 @@
 //! Frees what no program can reach any more: marks from the roots, then looks through everything.
 
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
 use super::{COLLECT_FROM, Closure, Heap, Slot, TEXT_OVERHEAD};
+use crate::code::Proto;
 use crate::value::{CellId, FunctionId, TableId, Text, ThreadId, Value};
 
 /// What is marked, but not looked into yet.
 type Open = Vec<Value>;
+
+/// The compiled functions that were reached, each counted once.
+#[derive(Default)]
+struct Code {
+    seen: BTreeSet<*const Proto>,
+    bytes: usize,
+}
 
 fn mark<T>(slots: &mut [Slot<T>], at: u32) -> bool {
     let Some(slot) = slots.get_mut(at as usize) else { return false };
@@ -22,13 +33,16 @@ impl Heap {
         if let Some(meta) = self.text_meta {
             self.reach(Value::Table(meta), &mut open);
         }
-        let mut inside = Vec::new();
+        let (mut inside, mut code) = (Vec::new(), Code::default());
         while let Some(value) = open.pop() {
-            self.look_into(value, &mut inside);
+            self.look_into(value, &mut inside, &mut code);
             inside.drain(..).for_each(|value| self.reach(value, &mut open));
         }
         self.sweep();
-        self.collect_at = (self.bytes * 2).max(COLLECT_FROM).min(self.limit.max(COLLECT_FROM));
+        self.bytes += code.bytes + self.waiting_bytes;
+        // Garbage counts against the limit, so it may take only half of the room that is left.
+        let garbage = self.bytes.min(self.limit.saturating_sub(self.bytes) / 2).max(self.bytes / 16);
+        self.collect_at = (self.bytes + garbage).min(self.limit).max(COLLECT_FROM);
     }
 
     fn reach(&mut self, value: Value, open: &mut Open) {
@@ -49,11 +63,15 @@ impl Heap {
         }
     }
 
-    fn look_into(&self, value: Value, inside: &mut Vec<Value>) {
+    fn look_into(&self, value: Value, inside: &mut Vec<Value>, code: &mut Code) {
         match value {
             Value::Table(id) => {
                 let table = self.at(id);
-                inside.extend(table.values());
+                inside.extend(
+                    table
+                        .values()
+                        .filter(|value| !matches!(value, Value::Nil | Value::Bool(_) | Value::Number(_))),
+                );
                 inside.extend(table.meta.map(Value::Table));
             }
             Value::Function(id) => {
@@ -63,6 +81,10 @@ impl Heap {
                 // Functions within it are in the program's text; they can be made any time.
                 let mut protos = vec![proto];
                 while let Some(proto) = protos.pop() {
+                    if !code.seen.insert(Rc::as_ptr(proto)) {
+                        continue;
+                    }
+                    code.bytes += proto.bytes();
                     inside.extend_from_slice(&proto.constants);
                     protos.extend(&proto.protos);
                 }

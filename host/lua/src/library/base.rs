@@ -1,11 +1,8 @@
 //! The functions that have no library's name.
 
-use crate::args::{Args, Error, to_number};
+use crate::args::{Args, Error, RESULTS_MAX, to_number, too_many_results};
 use crate::machine::Function;
 use crate::value::Value;
-
-/// Values that `unpack` gives at once.
-const UNPACKED_MAX: usize = 1_000_000;
 
 pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     ("assert", assert),
@@ -198,8 +195,8 @@ fn unpack(args: &mut Args<'_>) -> Result<(), Error> {
     let table = args.table(0)?;
     let from = args.integer_or(1, 1)?;
     let to = args.integer_or(2, args.heap.len(table) as i64)?;
-    if to.saturating_sub(from) >= UNPACKED_MAX as i64 {
-        return Err("too many results to unpack".into());
+    if to.saturating_sub(from) >= RESULTS_MAX as i64 {
+        return Err(too_many_results());
     }
     for at in from..=to {
         args.give(args.heap.get(table, Value::Number(at as f64)));

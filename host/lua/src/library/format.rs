@@ -61,10 +61,20 @@ pub(super) fn format(args: &mut Args<'_>) -> Result<(), Error> {
                 let is_negative = number.is_sign_negative() && !number.is_nan();
                 spec.pad(&mut result, spec.sign(is_negative), text.as_bytes(), number.is_finite());
             }
-            b'q' => quote(&mut result, &args.text(next)?),
+            b'q' => {
+                let text = args.text(next)?;
+                let escapes = text.iter().map(|byte| match byte {
+                    0 => 3,
+                    b'"' | b'\\' | b'\n' | b'\r' => 1,
+                    _ => 0,
+                });
+                args.has_room(result.len() + text.len() + escapes.sum::<usize>())?;
+                quote(&mut result, &text);
+            }
             b's' => {
                 let text = args.text(next)?;
                 let shown = spec.precision.map_or(text.len(), |max| max.min(text.len()));
+                args.has_room(result.len() + shown)?;
                 spec.pad(&mut result, b"", &text[..shown], false);
             }
             other => {

@@ -1,5 +1,6 @@
 //! `cjson`: values as JSON, and back. `null` stands for what `nil` cannot in a table.
 
+use super::encoding::Output;
 use crate::args::{Args, Error};
 use crate::heap::Heap;
 use crate::machine::Function;
@@ -150,8 +151,9 @@ fn encode(args: &mut Args<'_>) -> Result<(), Error> {
     if args.len() != 1 {
         return Err(args.bad(0, "expected 1 argument"));
     }
-    let mut text = Vec::new();
-    value(args.heap, args.get(0), 0, &mut text)?;
+    let mut out = Output::new(args.heap);
+    value(args.get(0), 0, &mut out)?;
+    let text = out.bytes;
     args.give_text(&text);
     Ok(())
 }
@@ -160,23 +162,27 @@ fn refused(value: Value, why: &str) -> Error {
     format!("Cannot serialise {}: {why}", value.type_name()).into()
 }
 
-fn value(heap: &Heap, of: Value, depth: usize, into: &mut Vec<u8>) -> Result<(), Error> {
+fn value(of: Value, depth: usize, out: &mut Output<'_>) -> Result<(), Error> {
+    out.reserve(0)?;
+    let (heap, into) = (out.heap, &mut out.bytes);
     match of {
         Value::Nil | Value::Null => into.extend_from_slice(b"null"),
         Value::Bool(is) => into.extend_from_slice(if is { b"true" } else { b"false" }),
         Value::Number(_) => number(heap, of, into)?,
-        Value::Text(text) => quoted(heap.bytes(text), into),
+        Value::Text(text) => quoted(heap.bytes(text), out)?,
         Value::Table(id) => {
             let depth = depth + 1;
             if depth > heap.json.encode_depth.min(DEPTH_MAX) {
                 return Err(format!("Cannot serialise, excessive nesting ({depth})").into());
             }
-            if !heap.has_room(into.len()) {
-                return Err(crate::args::no_memory());
-            }
+            let slots = heap.at(id).slots();
+            out.visit(1 + slots)?;
             match list_len(heap, id)? {
-                Some(len) if len > 0 => list(heap, id, len, depth, into)?,
-                _ => object(heap, id, depth, into)?,
+                Some(len) if len > 0 => {
+                    out.visit(len.saturating_sub(slots))?;
+                    list(id, len, depth, out)?;
+                }
+                _ => object(id, depth, out)?,
             }
         }
         _ => return Err(refused(of, "type not supported")),
@@ -209,41 +215,43 @@ fn list_len(heap: &Heap, table: TableId) -> Result<Option<usize>, Error> {
     Ok(Some(max))
 }
 
-fn list(heap: &Heap, table: TableId, len: usize, depth: usize, into: &mut Vec<u8>) -> Result<(), Error> {
-    into.push(b'[');
+fn list(table: TableId, len: usize, depth: usize, out: &mut Output<'_>) -> Result<(), Error> {
+    let heap = out.heap;
+    out.bytes.push(b'[');
     for at in 1..=len {
         if at > 1 {
-            into.push(b',');
+            out.bytes.push(b',');
         }
-        value(heap, heap.get(table, Value::Number(at as f64)), depth, into)?;
+        value(heap.get(table, Value::Number(at as f64)), depth, out)?;
     }
-    into.push(b']');
+    out.bytes.push(b']');
     Ok(())
 }
 
-fn object(heap: &Heap, table: TableId, depth: usize, into: &mut Vec<u8>) -> Result<(), Error> {
-    into.push(b'{');
+fn object(table: TableId, depth: usize, out: &mut Output<'_>) -> Result<(), Error> {
+    let heap = out.heap;
+    out.bytes.push(b'{');
     let mut key = Value::Nil;
     while let Some((next, item)) = heap.next(table, key)
         && !next.is_nil()
     {
         if !key.is_nil() {
-            into.push(b',');
+            out.bytes.push(b',');
         }
         match next {
-            Value::Text(text) => quoted(heap.bytes(text), into),
+            Value::Text(text) => quoted(heap.bytes(text), out)?,
             Value::Number(_) => {
-                into.push(b'"');
-                number(heap, next, into)?;
-                into.push(b'"');
+                out.bytes.push(b'"');
+                number(heap, next, &mut out.bytes)?;
+                out.bytes.push(b'"');
             }
             _ => return Err(refused(next, "table key must be a number or string")),
         }
-        into.push(b':');
-        value(heap, item, depth, into)?;
+        out.bytes.push(b':');
+        value(item, depth, out)?;
         key = next;
     }
-    into.push(b'}');
+    out.bytes.push(b'}');
     Ok(())
 }
 
@@ -261,8 +269,20 @@ fn number(heap: &Heap, of: Value, into: &mut Vec<u8>) -> Result<(), Error> {
     Ok(())
 }
 
-fn quoted(text: &[u8], into: &mut Vec<u8>) {
-    into.push(b'"');
+fn quoted(text: &[u8], out: &mut Output<'_>) -> Result<(), Error> {
+    /// Escapes make a piece up to six times as long.
+    const PIECE_BYTES: usize = 4096;
+    out.bytes.push(b'"');
+    for piece in text.chunks(PIECE_BYTES) {
+        out.reserve(piece.len())?;
+        escape(piece, &mut out.bytes);
+    }
+    out.bytes.push(b'"');
+    Ok(())
+}
+
+fn escape(text: &[u8], into: &mut Vec<u8>) {
+    const HEX: &[u8; 16] = b"0123456789abcdef";
     for byte in text {
         match byte {
             b'"' | b'\\' | b'/' => into.extend_from_slice(&[b'\\', *byte]),
@@ -271,11 +291,17 @@ fn quoted(text: &[u8], into: &mut Vec<u8>) {
             b'\n' => into.extend_from_slice(b"\\n"),
             12 => into.extend_from_slice(b"\\f"),
             b'\r' => into.extend_from_slice(b"\\r"),
-            0..=31 | 127 => into.extend_from_slice(format!("\\u{byte:04x}").as_bytes()),
+            0..=31 | 127 => into.extend_from_slice(&[
+                b'\\',
+                b'u',
+                b'0',
+                b'0',
+                HEX[usize::from(byte >> 4)],
+                HEX[usize::from(byte & 15)],
+            ]),
             _ => into.push(*byte),
         }
     }
-    into.push(b'"');
 }
 
 /// A number as JSON has it, or as C reads it.

@@ -1,6 +1,7 @@
 //! `cmsgpack`: values as MessagePack, and back.
 
-use crate::args::{Args, Error};
+use super::encoding::Output;
+use crate::args::{Args, Error, RESULTS_MAX, no_memory, too_many_results};
 use crate::heap::Heap;
 use crate::machine::Function;
 use crate::value::{TableId, Value};
@@ -17,10 +18,11 @@ fn pack(args: &mut Args<'_>) -> Result<(), Error> {
     if args.is_empty() {
         return Err("bad argument #0 to 'pack' (MessagePack pack needs input.)".into());
     }
-    let mut packed = Vec::new();
+    let mut out = Output::new(args.heap);
     for at in 0..args.len() {
-        write(args.heap, args.get(at), 0, &mut packed)?;
+        write(args.get(at), 0, &mut out)?;
     }
+    let packed = out.bytes;
     args.give_text(&packed);
     Ok(())
 }
@@ -40,22 +42,19 @@ fn head(into: &mut Vec<u8>, len: usize, (small, small_max): (u8, usize), tags: [
     }
 }
 
-fn write(heap: &Heap, value: Value, depth: usize, into: &mut Vec<u8>) -> Result<(), Error> {
+fn write(value: Value, depth: usize, out: &mut Output<'_>) -> Result<(), Error> {
+    out.reserve(0)?;
     match value {
         Value::Text(text) => {
-            let bytes = heap.bytes(text);
-            head(into, bytes.len(), (0xa0, 31), [0xd9, 0xda, 0xdb]);
-            into.extend_from_slice(bytes);
+            let bytes = out.heap.bytes(text);
+            out.reserve(bytes.len())?;
+            head(&mut out.bytes, bytes.len(), (0xa0, 31), [0xd9, 0xda, 0xdb]);
+            out.bytes.extend_from_slice(bytes);
         }
-        Value::Bool(is) => into.push(if is { 0xc3 } else { 0xc2 }),
-        Value::Number(number) => write_number(number, into),
-        Value::Table(table) if depth < WRITTEN_DEPTH => {
-            if !heap.has_room(into.len()) {
-                return Err(crate::args::no_memory());
-            }
-            write_table(heap, table, depth, into)?;
-        }
-        _ => into.push(0xc0),
+        Value::Bool(is) => out.bytes.push(if is { 0xc3 } else { 0xc2 }),
+        Value::Number(number) => write_number(number, &mut out.bytes),
+        Value::Table(table) if depth < WRITTEN_DEPTH => write_table(table, depth, out)?,
+        _ => out.bytes.push(0xc0),
     }
     Ok(())
 }
@@ -89,27 +88,22 @@ fn write_number(number: f64, into: &mut Vec<u8>) {
     into.extend_from_slice(&bytes[8 - size..]);
 }
 
-fn write_table(heap: &Heap, table: TableId, depth: usize, into: &mut Vec<u8>) -> Result<(), Error> {
-    let mut entries = Vec::new();
-    let mut key = Value::Nil;
-    while let Some((next, value)) = heap.next(table, key)
-        && !next.is_nil()
-    {
-        entries.push((next, value));
-        key = next;
+fn write_table(table: TableId, depth: usize, out: &mut Output<'_>) -> Result<(), Error> {
+    let heap = out.heap;
+    out.visit(1 + heap.at(table).slots())?;
+    let after = |key| heap.next(table, key).filter(|(key, _)| !key.is_nil());
+    let entries = || std::iter::successors(after(Value::Nil), |(key, _)| after(*key));
+    let len = entries().count();
+    let is_index =
+        |key| matches!(key, Value::Number(at) if at >= 1.0 && at.trunc() == at && at <= len as f64);
+    if entries().all(|(key, _)| is_index(key)) {
+        head(&mut out.bytes, len, (0x90, 15), [0, 0xdc, 0xdd]);
+        return (1..=len).try_for_each(|at| write(heap.get(table, Value::Number(at as f64)), depth + 1, out));
     }
-    let is_place = |(key, _): &(Value, Value)| matches!(key, Value::Number(at) if *at >= 1.0 && at.trunc() == *at && *at <= entries.len() as f64);
-    if entries.iter().all(is_place) {
-        head(into, entries.len(), (0x90, 15), [0, 0xdc, 0xdd]);
-        for at in 1..=entries.len() {
-            write(heap, heap.get(table, Value::Number(at as f64)), depth + 1, into)?;
-        }
-        return Ok(());
-    }
-    head(into, entries.len(), (0x80, 15), [0, 0xde, 0xdf]);
-    for (key, value) in entries {
-        write(heap, key, depth + 1, into)?;
-        write(heap, value, depth + 1, into)?;
+    head(&mut out.bytes, len, (0x80, 15), [0, 0xde, 0xdf]);
+    for (key, value) in entries() {
+        write(key, depth + 1, out)?;
+        write(value, depth + 1, out)?;
     }
     Ok(())
 }
@@ -147,6 +141,9 @@ fn read_all(args: &mut Args<'_>, limit: usize, from: i64, has_place: bool) -> Re
     let mut values = Vec::new();
     // A limit of 0 means all.
     while !reader.rest.is_empty() && (limit == 0 || values.len() < limit) {
+        if values.len() == RESULTS_MAX {
+            return Err(too_many_results());
+        }
         values.push(reader.value(0)?);
     }
     let left = reader.rest.len();
@@ -175,6 +172,10 @@ impl<'a> Reader<'a> {
     }
 
     fn value(&mut self, depth: usize) -> Result<Value, Error> {
+        if !self.heap.has_room(0) {
+            return Err(no_memory());
+        }
+        self.heap.spend(1);
         let tag = self.take(1)?[0];
         let signed = |bits: u64, size: usize| {
             Value::Number(((bits << (64 - 8 * size)) as i64 >> (64 - 8 * size)) as f64)
@@ -216,15 +217,15 @@ impl<'a> Reader<'a> {
         Ok(self.heap.text(bytes))
     }
 
-    fn enter(&self, depth: usize) -> Result<(), Error> {
+    fn enter(depth: usize) -> Result<(), Error> {
         if depth >= READ_DEPTH {
             return Err("Bad data format in input.".into());
         }
-        if self.heap.has_room(0) { Ok(()) } else { Err(crate::args::no_memory()) }
+        Ok(())
     }
 
     fn list(&mut self, len: usize, depth: usize) -> Result<Value, Error> {
-        self.enter(depth)?;
+        Self::enter(depth)?;
         let table = self.heap.table();
         for at in 1..=len {
             let value = self.value(depth + 1)?;
@@ -234,7 +235,7 @@ impl<'a> Reader<'a> {
     }
 
     fn map(&mut self, len: usize, depth: usize) -> Result<Value, Error> {
-        self.enter(depth)?;
+        Self::enter(depth)?;
         let table = self.heap.table();
         for _ in 0..len {
             let key = self.value(depth + 1)?;

@@ -5,8 +5,12 @@ use crate::args::Error;
 const CAPTURES_MAX: usize = 32;
 /// Parts of a pattern that wait for one another.
 const DEPTH_MAX: u32 = 200;
-/// Looks at characters, so that no pattern holds up the server for long.
-const STEPS_MAX: u32 = 20_000_000;
+/// Steps of one call, so that no pattern holds up the server for long, and what each byte of the subject adds to them.
+const STEPS_MAX: usize = 20_000_000;
+const STEPS_PER_BYTE: usize = 8;
+/// Bytes of a set that are read in one step, and bytes that are compared in one.
+const SET_STEP_BYTES: usize = 16;
+const COMPARE_STEP_BYTES: usize = 64;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Capture {
@@ -21,7 +25,7 @@ pub(super) struct Matcher<'a> {
     pattern: &'a [u8],
     pub(super) captures: Vec<Capture>,
     depth: u32,
-    steps: u32,
+    steps: usize,
 }
 
 type Match = Result<Option<usize>, Error>;
@@ -49,9 +53,42 @@ impl<'a> Matcher<'a> {
         Ok(None)
     }
 
-    fn step(&mut self) -> Result<(), Error> {
-        self.steps += 1;
-        if self.steps > STEPS_MAX { Err("pattern too complex".into()) } else { Ok(()) }
+    /// The first place from `from` on where the pattern stands as it is, without special characters.
+    pub(super) fn find_plain(&mut self, mut from: usize) -> Match {
+        let Some(first) = self.pattern.first() else { return Ok(Some(from)) };
+        while let Some(skipped) = self.text[from..].iter().position(|byte| byte == first) {
+            if self.has_at(from + skipped, self.pattern)? {
+                return Ok(Some(from + skipped));
+            }
+            from += skipped + 1;
+        }
+        Ok(None)
+    }
+
+    /// The steps that it has taken.
+    pub(super) const fn steps(&self) -> usize {
+        self.steps
+    }
+
+    pub(super) fn spend(&mut self, steps: usize) -> Result<(), Error> {
+        self.steps += steps;
+        if self.steps > STEPS_MAX + STEPS_PER_BYTE * self.text.len() {
+            Err("pattern too complex".into())
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Does the text go on with `wanted` at `s`?
+    fn has_at(&mut self, s: usize, wanted: &[u8]) -> Result<bool, Error> {
+        let Some(here) = self.text.get(s..s + wanted.len()) else { return Ok(false) };
+        for (here, wanted) in here.chunks(COMPARE_STEP_BYTES).zip(wanted.chunks(COMPARE_STEP_BYTES)) {
+            self.spend(1)?;
+            if here != wanted {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Matches the pattern from `p` on with the text from `s` on.
@@ -67,7 +104,7 @@ impl<'a> Matcher<'a> {
 
     fn sequence(&mut self, mut s: usize, mut p: usize) -> Match {
         loop {
-            self.step()?;
+            self.spend(1)?;
             let Some(&first) = self.pattern.get(p) else { return Ok(Some(s)) };
             match (first, self.pattern.get(p + 1)) {
                 (b'(', Some(b')')) => return self.capture(Capture::Place(s + 1), s, p + 2),
@@ -83,6 +120,7 @@ impl<'a> Matcher<'a> {
                         return Err("missing '[' after '%f' in pattern".into());
                     }
                     let end = self.class_end(p + 2)?;
+                    self.spend((end - p) / SET_STEP_BYTES)?;
                     let before = if s == 0 { 0 } else { self.text[s - 1] };
                     let here = self.text.get(s).copied().unwrap_or(0);
                     if self.is_in_set(before, p + 2, end) || !self.is_in_set(here, p + 2, end) {
@@ -96,6 +134,7 @@ impl<'a> Matcher<'a> {
                 },
                 _ => {
                     let end = self.class_end(p)?;
+                    self.spend((end - p) / SET_STEP_BYTES)?;
                     let fits = self.fits(s, p, end);
                     match self.pattern.get(end) {
                         Some(b'?') => {
@@ -118,7 +157,7 @@ impl<'a> Matcher<'a> {
     fn most(&mut self, s: usize, p: usize, end: usize) -> Match {
         let mut count = 0;
         while self.fits(s + count, p, end) {
-            self.step()?;
+            self.spend(1 + (end - p) / SET_STEP_BYTES)?;
             count += 1;
         }
         loop {
@@ -137,6 +176,7 @@ impl<'a> Matcher<'a> {
             if let Some(found) = self.at(s, end + 1)? {
                 return Ok(Some(found));
             }
+            self.spend((end - p) / SET_STEP_BYTES)?;
             if !self.fits(s, p, end) {
                 return Ok(None);
             }
@@ -170,12 +210,12 @@ impl<'a> Matcher<'a> {
     }
 
     /// `%1`: what was captured, once more.
-    fn again(&self, s: usize, digit: u8) -> Match {
+    fn again(&mut self, s: usize, digit: u8) -> Match {
         let index = usize::from(digit).checked_sub(usize::from(b'1'));
         match index.and_then(|index| self.captures.get(index)) {
             Some(Capture::Text(from, to)) => {
                 let same = &self.text[*from..*to];
-                Ok(self.text[s..].starts_with(same).then(|| s + same.len()))
+                Ok(self.has_at(s, same)?.then(|| s + same.len()))
             }
             _ => Err("invalid capture index".into()),
         }
@@ -190,6 +230,7 @@ impl<'a> Matcher<'a> {
         }
         let mut depth = 1;
         for (at, byte) in self.text.iter().enumerate().skip(s + 1) {
+            self.spend(1)?;
             if *byte == close {
                 depth -= 1;
                 if depth == 0 {
@@ -199,7 +240,6 @@ impl<'a> Matcher<'a> {
                 depth += 1;
             }
         }
-        self.step()?;
         Ok(None)
     }
 

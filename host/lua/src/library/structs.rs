@@ -1,6 +1,6 @@
 //! `struct`: values in bytes, by a format.
 
-use crate::args::{Args, Error};
+use crate::args::{Args, Error, RESULTS_MAX, too_many_results};
 use crate::machine::Function;
 use crate::value::Value;
 
@@ -99,6 +99,7 @@ fn pack(args: &mut Args<'_>) -> Result<(), Error> {
             b'c' | b's' => {
                 let text = args.text(next)?;
                 let size = if size == 0 { text.len() } else { size };
+                args.has_room(packed.len() + size)?;
                 packed.extend_from_slice(text.get(..size).ok_or_else(|| args.bad(next, "string too short"))?);
                 if option == b's' {
                     packed.push(0);
@@ -129,6 +130,10 @@ fn unpack(args: &mut Args<'_>) -> Result<(), Error> {
     };
     let mut found: Vec<Value> = Vec::new();
     while let Some((option, mut size, before)) = format.next(args, at)? {
+        if found.len() == RESULTS_MAX {
+            return Err(too_many_results());
+        }
+        args.has_room(0)?;
         at += before;
         let too_short = || args.bad(1, "data string too short");
         let mut bytes = data.get(at..).and_then(|rest| rest.get(..size)).ok_or_else(too_short)?;

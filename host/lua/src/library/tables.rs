@@ -1,11 +1,14 @@
 //! `table`, without what calls functions of the program: that is in the prelude.
 
 use crate::args::{Args, Error, to_text};
+use crate::heap::STEP_BYTES;
 use crate::machine::Function;
 use crate::value::{TableId, Value};
 
 /// How far below the list something may be put in.
 const PLACES_MAX: i64 = 1_000_000;
+/// Bytes of strings that are sorted natively. More are sorted by the prelude, which can be paused.
+const SORTED_BYTES_MAX: usize = 64 << 20;
 
 pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     ("concat", concat),
@@ -34,8 +37,12 @@ fn concat(args: &mut Args<'_>) -> Result<(), Error> {
     let (from, to) = (args.integer_or(2, 1)?, args.integer_or(3, args.heap.len(table) as i64)?);
     let mut joined = Vec::new();
     for at in from..=to {
+        args.heap.spend(1);
         match args.heap.get(table, Value::Number(at as f64)) {
-            Value::Text(text) => joined.extend_from_slice(args.heap.bytes(text)),
+            Value::Text(text) => {
+                args.has_room(joined.len() + args.heap.bytes(text).len())?;
+                joined.extend_from_slice(args.heap.bytes(text));
+            }
             value => match to_text(args.heap, value) {
                 Some(text) => joined.extend_from_slice(&text),
                 None => {
@@ -61,6 +68,7 @@ fn getn(args: &mut Args<'_>) -> Result<(), Error> {
 
 fn maxn(args: &mut Args<'_>) -> Result<(), Error> {
     let table = args.table(0)?;
+    args.heap.spend(args.heap.at(table).slots());
     let (mut key, mut max) = (Value::Nil, 0.0f64);
     while let Some((next, _)) = args.heap.next(table, key)
         && !next.is_nil()
@@ -90,6 +98,7 @@ fn insert(args: &mut Args<'_>) -> Result<(), Error> {
             }
             let end = (len as i64 + 1).max(at);
             for place in (at + 1..=end).rev() {
+                args.heap.spend(1);
                 let moved = args.heap.get(table, Value::Number((place - 1) as f64));
                 args.heap.set(table, Value::Number(place as f64), moved);
             }
@@ -108,6 +117,7 @@ fn remove(args: &mut Args<'_>) -> Result<(), Error> {
         return Ok(());
     }
     let at = at as usize;
+    args.heap.spend((len - at) / 16);
     if let Some(taken) = args.heap.at_mut(table).shift_down(at - 1) {
         args.give(taken);
         return Ok(());
@@ -134,7 +144,12 @@ pub(super) fn sort_plain(args: &mut Args<'_>) -> Result<(), Error> {
     }
     let mut values = args.heap.at_mut(table).list_mut().to_vec();
     let are_numbers = values.iter().all(|value| matches!(value, Value::Number(number) if !number.is_nan()));
-    let are_texts = values.iter().all(|value| matches!(value, Value::Text(_)));
+    let text_bytes = values.iter().try_fold(0, |sum, value| match value {
+        Value::Text(text) => Some(sum + args.heap.bytes(*text).len()),
+        _ => None,
+    });
+    let are_texts = text_bytes.is_some_and(|bytes| bytes <= SORTED_BYTES_MAX);
+    args.heap.spend(values.len() + text_bytes.unwrap_or(0) / STEP_BYTES);
     let is_whole = values.len() == args.heap.len(table);
     let is_plain = is_whole && (are_numbers || are_texts);
     if is_plain {

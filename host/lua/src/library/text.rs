@@ -1,12 +1,9 @@
 //! `string`, without what calls functions of the program: that is in the prelude.
 
 use super::pattern::{Capture, Matcher};
-use crate::args::{Args, Error, no_memory};
+use crate::args::{Args, Error, RESULTS_MAX, no_memory};
 use crate::machine::Function;
 use crate::value::Value;
-
-/// Results of one call of `string.byte`.
-const BYTES_MAX: usize = 1_000_000;
 
 pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     ("byte", byte),
@@ -59,8 +56,8 @@ fn byte(args: &mut Args<'_>) -> Result<(), Error> {
     let text = args.text(0)?;
     let from = args.integer_or(1, 1)?;
     let range = range(text.len(), from, args.integer_or(2, from)?);
-    if range.len() > BYTES_MAX {
-        return Err("string slice too long".into());
+    if range.len() > RESULTS_MAX {
+        return Err(format!("string slice too long (limit is {RESULTS_MAX})").into());
     }
     text[range].iter().for_each(|byte| args.give(f64::from(*byte)));
     Ok(())
@@ -82,12 +79,26 @@ fn rep(args: &mut Args<'_>) -> Result<(), Error> {
     Ok(())
 }
 
-fn give_capture(args: &mut Args<'_>, text: &[u8], capture: Capture) {
-    match capture {
-        Capture::Place(at) => args.give(at as f64),
-        Capture::Text(from, to) => args.give_text(&text[from..to]),
-        Capture::Open(_) => args.give(Value::Nil),
+fn give_captures(args: &mut Args<'_>, text: &[u8], captures: &[Capture]) -> Result<(), Error> {
+    for capture in captures {
+        match *capture {
+            Capture::Place(at) => args.give(at as f64),
+            Capture::Text(from, to) => {
+                args.has_room(0)?;
+                args.give_text(&text[from..to]);
+            }
+            Capture::Open(_) => args.give(Value::Nil),
+        }
     }
+    Ok(())
+}
+
+/// Runs a search, and counts its steps as those of the program even if it fails.
+fn search<'a, T>(args: &Args<'_>, matcher: &mut Matcher<'a>, how: impl FnOnce(&mut Matcher<'a>) -> T) -> T {
+    let before = matcher.steps();
+    let found = how(matcher);
+    args.heap.spend((matcher.steps() - before) / 4);
+    found
 }
 
 fn find(args: &mut Args<'_>, is_find: bool) -> Result<(), Error> {
@@ -97,18 +108,18 @@ fn find(args: &mut Args<'_>, is_find: bool) -> Result<(), Error> {
     let from = from.min(text.len());
     let is_plain =
         is_find && (args.get(3).is_true() || !pattern.iter().any(|byte| b"^$*+?.([%-".contains(byte)));
+    let mut matcher = Matcher::new(&text, &pattern);
     if is_plain {
-        match find_plain(&text[from..], &pattern) {
+        match search(args, &mut matcher, |matcher| matcher.find_plain(from))? {
             Some(at) => {
-                args.give((from + at + 1) as f64);
-                args.give((from + at + pattern.len()) as f64);
+                args.give((at + 1) as f64);
+                args.give((at + pattern.len()) as f64);
             }
             None => args.give(Value::Nil),
         }
         return Ok(());
     }
-    let mut matcher = Matcher::new(&text, &pattern);
-    let Some((start, end)) = matcher.find(from, true)? else {
+    let Some((start, end)) = search(args, &mut matcher, |matcher| matcher.find(from, true))? else {
         args.give(Value::Nil);
         return Ok(());
     };
@@ -118,22 +129,7 @@ fn find(args: &mut Args<'_>, is_find: bool) -> Result<(), Error> {
     } else if matcher.captures.is_empty() {
         args.give_text(&text[start..end]);
     }
-    for capture in matcher.captures {
-        give_capture(args, &text, capture);
-    }
-    Ok(())
-}
-
-fn find_plain(text: &[u8], wanted: &[u8]) -> Option<usize> {
-    let Some((first, rest)) = wanted.split_first() else { return Some(0) };
-    let mut from = 0;
-    loop {
-        let at = from + text.get(from..)?.iter().position(|byte| byte == first)?;
-        if text[at + 1..].starts_with(rest) {
-            return Some(at);
-        }
-        from = at + 1;
-    }
+    give_captures(args, &text, &matcher.captures)
 }
 
 /// `(text, pattern, place, is_literal_start)`: where the next match begins and ends, its text, and its captures.
@@ -141,17 +137,17 @@ pub(super) fn match_at(args: &mut Args<'_>) -> Result<(), Error> {
     let (text, pattern) = (args.text(0)?, args.text(1)?);
     let from = args.integer(2)? as usize - 1;
     let mut matcher = Matcher::new(&text, &pattern);
-    let Some((start, end)) = matcher.find(from, !args.get(3).is_true())? else { return Ok(()) };
+    let may_anchor = !args.get(3).is_true();
+    let Some((start, end)) = search(args, &mut matcher, |matcher| matcher.find(from, may_anchor))? else {
+        return Ok(());
+    };
     args.give((start + 1) as f64);
     args.give(end as f64);
     args.give_text(&text[start..end]);
     if matcher.captures.is_empty() {
         args.give_text(&text[start..end]);
     }
-    for capture in matcher.captures {
-        give_capture(args, &text, capture);
-    }
-    Ok(())
+    give_captures(args, &text, &matcher.captures)
 }
 
 /// `gsub` with a text: `%0` to `%9` in it are captures.
@@ -166,10 +162,15 @@ pub(super) fn replace_plain(args: &mut Args<'_>) -> Result<(), Error> {
     let mut matcher = Matcher::new(&text, &pattern);
     let (mut result, mut at, mut count) = (Vec::new(), 0, 0i64);
     while count < limit {
-        let Some((start, end)) = matcher.find(at, true)? else { break };
+        let Some((start, end)) = search(args, &mut matcher, |matcher| matcher.find(at, true))? else { break };
         count += 1;
         result.extend_from_slice(&text[at..start]);
-        expand(&mut result, &by, &text, &text[start..end], &matcher.captures)?;
+        let before = result.len();
+
+        expand(args, &mut result, &by, &text, &text[start..end], &matcher.captures)?;
+        // References to empty captures are work that no output accounts for.
+        let unseen = by.len().saturating_sub(2 * (result.len() - before));
+        search(args, &mut matcher, |matcher| matcher.spend(unseen / 2))?;
         args.has_room(result.len())?;
         at = end;
         if end == start {
@@ -188,6 +189,7 @@ pub(super) fn replace_plain(args: &mut Args<'_>) -> Result<(), Error> {
 }
 
 fn expand(
+    args: &Args<'_>,
     result: &mut Vec<u8>,
     by: &[u8],
     text: &[u8],
@@ -200,6 +202,7 @@ fn expand(
             result.push(byte);
             continue;
         }
+        args.has_room(result.len())?;
         match bytes.next() {
             Some(b'0') => result.extend_from_slice(whole),
             Some(b'1') if captures.is_empty() => result.extend_from_slice(whole),

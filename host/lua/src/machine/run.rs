@@ -6,8 +6,8 @@ use super::events::{Event, Found, calculate, calculate_values, cannot};
 use super::{Call, Frame, Host, Lua, Then};
 use crate::args::{Error, to_number};
 use crate::code::{CONSTANT, Compare, OPEN, Op, Proto, Source};
-use crate::heap::{Closure, Heap};
-use crate::value::{FunctionId, Value};
+use crate::heap::{Closure, Heap, STEP_BYTES};
+use crate::value::{FunctionId, Text, Value};
 
 /// Why the loop was left. Registers are counted from the function's first one.
 enum Leave {
@@ -127,6 +127,14 @@ impl Work<'_> {
         } else {
             self.proto.constants[usize::from(at - CONSTANT)]
         }
+    }
+
+    /// Compares two strings; long ones count as many steps.
+    fn order(&mut self, a: Text, b: Text) -> std::cmp::Ordering {
+        let (a, b) = (self.heap.bytes(a), self.heap.bytes(b));
+        self.heap.spend(a.len().min(b.len()) / STEP_BYTES);
+        *self.steps = self.steps.saturating_sub(self.heap.take_steps());
+        a.cmp(b)
     }
 
     const fn result(&self, to: u8) -> Then {
@@ -334,7 +342,10 @@ impl Work<'_> {
                     }
                     let parts = &self.registers[usize::from(from)..usize::from(from) + usize::from(count)];
                     match attempt!(self.heap.join(parts)) {
-                        Some(joined) => self.registers[usize::from(to)] = joined,
+                        Some(joined) => {
+                            self.registers[usize::from(to)] = joined;
+                            *self.steps = self.steps.saturating_sub(self.heap.take_steps());
+                        }
                         None => leave!(Concat { to, from, count }),
                     }
                 }
@@ -375,12 +386,8 @@ impl Work<'_> {
                         }
                         (Compare::Less, Value::Number(a), Value::Number(b)) => a < b,
                         (Compare::LessEqual, Value::Number(a), Value::Number(b)) => a <= b,
-                        (Compare::Less, Value::Text(a), Value::Text(b)) => {
-                            self.heap.bytes(a) < self.heap.bytes(b)
-                        }
-                        (Compare::LessEqual, Value::Text(a), Value::Text(b)) => {
-                            self.heap.bytes(a) <= self.heap.bytes(b)
-                        }
+                        (Compare::Less, Value::Text(a), Value::Text(b)) => self.order(a, b).is_lt(),
+                        (Compare::LessEqual, Value::Text(a), Value::Text(b)) => self.order(a, b).is_le(),
                         _ => {
                             let (function, args, is) = attempt!(self.compared_by(how, a, b, is));
                             leave!(Ask { function, args, count: 2, then: Then::Compare { is } })

@@ -140,6 +140,7 @@ impl Lua {
             }
             Special::Load => {
                 let source = args.text(0)?;
+                args.heap.spend(source.len() / 4);
                 let name = if args.get(1).is_nil() { source.clone() } else { args.text(1)? };
                 match super::load(&mut self.heap, &source, &shown_source(&name), self.globals) {
                     Ok(function) => vec![function],
@@ -198,7 +199,7 @@ impl Lua {
             return self.deliver(host, then, at, 2);
         }
         let values = self.thread.stack[at + 2..=at + count].to_vec();
-        let mut thread = std::mem::take(self.heap.thread_mut(id));
+        let mut thread = self.heap.resume(id, &self.thread);
         self.heap.thread_mut(id).status = Status::Running;
         thread.status = Status::Running;
         let waiting = std::mem::replace(&mut self.thread, thread);
@@ -230,7 +231,7 @@ impl Lua {
         }
         thread.status = status;
         if let Some(id) = std::mem::replace(&mut self.current, parent.id) {
-            *self.heap.thread_mut(id) = thread;
+            self.heap.suspend(id, thread, &self.thread);
         }
         let at = parent.at as usize;
         self.thread.put(at, &[Value::Bool(is_good)]);

@@ -74,6 +74,10 @@ impl Reader<'_> {
     }
 
     fn value(&mut self, token: Token) -> Result<Value, Error> {
+        if !self.heap.has_room(0) {
+            return Err(crate::args::no_memory());
+        }
+        self.heap.spend(1);
         Ok(match token {
             Token::Text(text) => self.heap.text(&text),
             Token::Number(number) => Value::Number(number),
@@ -87,9 +91,7 @@ impl Reader<'_> {
                         format!("Found too many nested data structures ({depth}) at character {place}");
                     return Err(message.into());
                 }
-                if !self.heap.has_room(0) {
-                    return Err(crate::args::no_memory());
-                }
+
                 let value = if token == Token::ListBegin { self.list()? } else { self.object()? };
                 self.depth -= 1;
                 value
