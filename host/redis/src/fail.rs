@@ -66,10 +66,16 @@ impl Fail {
                     format!("ERR key, member or field is longer than {NAME_BYTES_MAX} bytes")
                 }
                 Error::ValueTooLarge(_) => "ERR string exceeds maximum allowed size".to_owned(),
-                Error::BatchTooLarge { .. } => {
-                    "ERR the changes of this command, or transaction, are more than one batch of the database takes \
-                     (mem_table_bytes): nothing was changed"
-                        .to_owned()
+                Error::BatchTooLarge { count, limit, .. } => {
+                    let which = if count > limit {
+                        "writes: max_batch_count"
+                    } else {
+                        "bytes: mem_table_bytes or max_batch_bytes"
+                    };
+                    format!(
+                        "ERR the changes of this command, or transaction, are more than one batch of the database takes \
+                     ({limit} {which}): nothing was changed"
+                    )
                 }
                 Error::ReadOnly(cause) => format!("MISCONF the database takes no writes: {cause}"),
                 Error::OutcomeUnknown(cause) => {

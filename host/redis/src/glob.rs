@@ -2,26 +2,70 @@
 //!
 //! Iterative: a `*` that does not match as short as it is tries one byte more, and only the last `*` is ever tried again.
 
-/// Steps after which a match is given up, so that no pattern holds the server up.
-const STEPS_MAX: usize = 1 << 20;
+use crate::fail::{Answer, Fail};
 
-/// Does `text` match `pattern`, whole?
+/// Steps that one command has for all its matches, beyond what each name brings. A step reads one byte of the pattern.
+const STEPS_MAX: usize = 1 << 25;
+/// What a name brings: enough for any ordinary pattern, so the number of names is not limited.
+const STEPS_PER_BYTE: usize = 8;
+const STEPS_PER_SHORT_BYTE: usize = 128;
+const SHORT_BYTES: usize = 256;
+
+/// Does `text` match `pattern`, whole? False also if that takes too many steps to decide: this is for rules that grant something, and
+/// so fail closed. Commands that list what matches report an error instead.
 pub fn matches(pattern: &[u8], text: &[u8], ignores_case: bool) -> bool {
+    Matcher::new().matches(pattern, text, ignores_case).unwrap_or(false)
+}
+
+/// Matches patterns for one command, within a budget of steps.
+pub(crate) struct Matcher {
+    steps_left: usize,
+}
+
+impl Matcher {
+    pub(crate) const fn new() -> Self {
+        Self { steps_left: STEPS_MAX }
+    }
+
+    /// For many patterns and one name: see [`Matcher::matches_again`].
+    pub(crate) const fn for_name(name: &[u8]) -> Self {
+        Self { steps_left: STEPS_MAX.saturating_add(name.len().saturating_mul(STEPS_PER_BYTE)) }
+    }
+
+    /// Does `text` match `pattern`, whole? Fails when the steps are used up.
+    pub(crate) fn matches(&mut self, pattern: &[u8], text: &[u8], ignores_case: bool) -> Answer<bool> {
+        self.steps_left = self.steps_left.saturating_add(text.len().saturating_mul(STEPS_PER_BYTE));
+        self.matches_again(pattern, text, ignores_case)
+    }
+
+    /// As [`Matcher::matches`], for a name whose length has been credited already.
+    pub(crate) fn matches_again(&mut self, pattern: &[u8], text: &[u8], ignores_case: bool) -> Answer<bool> {
+        self.steps_left =
+            self.steps_left.saturating_add((16 + text.len().min(SHORT_BYTES)) * STEPS_PER_SHORT_BYTE);
+        decide(pattern, text, ignores_case, &mut self.steps_left).ok_or_else(|| {
+            Fail::text(format!("ERR glob pattern exceeds the limit of {STEPS_MAX} matching steps"))
+        })
+    }
+}
+
+/// `None` if the steps are used up first.
+fn decide(pattern: &[u8], text: &[u8], ignores_case: bool, steps_left: &mut usize) -> Option<bool> {
     let (mut p, mut t) = (0, 0);
     let mut star: Option<(usize, usize)> = None;
-    for _ in 0..STEPS_MAX {
+    while *steps_left > 0 {
+        *steps_left -= 1;
         if p < pattern.len() && pattern[p] == b'*' {
             p += 1;
             star = Some((p, t));
             if p == pattern.len() {
-                return true;
+                return Some(true);
             }
             continue;
         }
         if t == text.len() && p == pattern.len() {
-            return true;
+            return Some(true);
         }
-        let step = if t < text.len() { one(&pattern[p..], text[t], ignores_case) } else { None };
+        let step = if t < text.len() { one(&pattern[p..], text[t], ignores_case, steps_left) } else { None };
         match (step, star) {
             (Some(len), _) => {
                 p += len;
@@ -32,14 +76,14 @@ pub fn matches(pattern: &[u8], text: &[u8], ignores_case: bool) -> bool {
                 t = from + 1;
                 star = Some((after, t));
             }
-            (None, _) => return false,
+            (None, _) => return Some(false),
         }
     }
-    false
+    None
 }
 
 /// The length of the pattern's first item, if it matches `byte`.
-fn one(pattern: &[u8], byte: u8, ignores_case: bool) -> Option<usize> {
+fn one(pattern: &[u8], byte: u8, ignores_case: bool, steps_left: &mut usize) -> Option<usize> {
     let fold = |b: u8| if ignores_case { b.to_ascii_lowercase() } else { b };
     let byte = fold(byte);
     match pattern {
@@ -71,6 +115,7 @@ fn one(pattern: &[u8], byte: u8, ignores_case: bool) -> Option<usize> {
                     }
                 }
             }
+            *steps_left = steps_left.saturating_sub(at);
             (is_in != is_not).then_some(1 + at)
         }
         [b'\\', b, ..] => (fold(*b) == byte).then_some(2),
@@ -80,7 +125,7 @@ fn one(pattern: &[u8], byte: u8, ignores_case: bool) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use super::matches;
+    use super::{Matcher, matches};
 
     #[test]
     fn patterns_match_as_in_redis() {
@@ -101,6 +146,21 @@ mod tests {
             assert_eq!(matches(pattern.as_bytes(), text.as_bytes(), false), is_match, "{pattern} {text}");
         }
         assert!(matches(b"H[A-Z]", b"hx", true));
+    }
+
+    #[test]
+    fn a_long_text_is_decided() {
+        let text = [&b"a".repeat(1 << 21)[..], b"b"].concat();
+        assert!(matches(b"*ab", &text, false));
+    }
+
+    #[test]
+    fn giving_up_is_an_error() {
+        let pattern = [b"*[", &b"a".repeat(100)[..], b"]b"].concat();
+        let text = [&b"a".repeat(1000)[..], b"b"].concat();
+        assert!(matches(&pattern, &text, false));
+        let refused = Matcher { steps_left: 0 }.matches(&pattern, &text, false).expect_err("too many steps");
+        assert_eq!(refused.line(), "ERR glob pattern exceeds the limit of 33554432 matching steps");
     }
 
     #[test]

@@ -19,6 +19,7 @@
 
 #[doc(hidden)]
 pub mod acl;
+mod budget;
 #[doc(hidden)]
 pub mod cluster;
 #[doc(hidden)]

@@ -424,6 +424,10 @@ impl<N: BlockingNet> Backend for Gateway<N> {
         None
     }
 
+    fn value_bytes_max(&self) -> Option<usize> {
+        Some(nokv_client::PAIR_BYTES_MAX)
+    }
+
     fn batch_limit(&self) -> BatchLimit {
         BatchLimit { bytes: COMMIT_BYTES_MAX, writes: u64::MAX }
     }

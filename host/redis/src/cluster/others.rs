@@ -136,7 +136,7 @@ impl State {
         if let Some(others) = &self.others {
             others.cluster.tell(News::Message(to, channel.to_vec(), message.to_vec()));
         }
-        self.pubsub.publish(&self.clients, to, channel, message)
+        self.deliver(to, channel, message)
     }
 
     /// Keys were written: clients of all servers that wait for them try again.
@@ -152,7 +152,12 @@ impl State {
 
 impl Server {
     fn hear(&mut self, heard: Heard) {
-        let State { others: Some(others), pubsub, clients, common, .. } = &mut self.state else { return };
+        for news in &heard.news {
+            if let News::Message(to, channel, message) = news {
+                self.state.deliver(*to, channel, message);
+            }
+        }
+        let State { others: Some(others), common, .. } = &mut self.state else { return };
         let stays = |old: &Card| heard.cards.iter().flatten().any(|card| card.run_id == old.run_id);
         if !others.cards().iter().all(stays) {
             others.expiries_asked = None;
@@ -161,9 +166,8 @@ impl Server {
         let mut written = Vec::new();
         for news in heard.news {
             match news {
-                News::Message(to, channel, message) => drop(pubsub.publish(clients, to, &channel, &message)),
                 News::Written(db, key) if common.waiting.is_for(db, &key) => written.push((db, key)),
-                News::Written(..) => {}
+                News::Written(..) | News::Message(..) => {}
                 News::Swapped => (others.spaces_asked, others.waiting_asked) = (None, None),
             }
         }

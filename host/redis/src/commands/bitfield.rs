@@ -207,7 +207,7 @@ fn bitfield(call: &mut Call<'_>) -> Answer<Reply> {
     };
     let key = call.args[1];
     let mut slot = call.keys.string(call.db, key)?;
-    let (mut bytes, grows) = grown(&mut slot, last)?;
+    let (mut bytes, grows) = grown(call, &mut slot, last)?;
     let mut replies = Vec::with_capacity(steps.len());
     let mut has_changed = false;
     for Step { of, at, action, overflow } in steps {

@@ -1,7 +1,7 @@
 //! Commands of strings as rows of bits. Bit 0 is the highest of the first byte.
 
 use super::args::{STRING_BYTES_MAX, check_name, integer, is, parse_integer};
-use super::strings::take_string;
+use super::strings::{pad, take_string};
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
 use crate::store::effects::Class;
 use crate::store::keyspace::Slot;
@@ -78,13 +78,14 @@ pub fn offset(arg: &[u8], width: Option<u32>) -> Answer<u64> {
 }
 
 /// The string of a slot with room for the bit `last`, and whether it had to grow.
-pub(super) fn grown(slot: &mut Slot<'_>, last: u64) -> Answer<(Vec<u8>, bool)> {
+pub(super) fn grown(call: &Call<'_>, slot: &mut Slot<'_>, last: u64) -> Answer<(Vec<u8>, bool)> {
     let bytes = usize::try_from(last / 8 + 1).map_err(|_| Fail::STRING_TOO_LONG)?;
     let is_new = slot.found.is_none();
     let mut value = take_string(slot);
     let grows = value.len() < bytes;
     if grows {
-        value.resize(bytes, 0);
+        call.check_string_length(bytes)?;
+        pad(&mut value, bytes);
     }
     Ok((value, grows || is_new))
 }
@@ -98,7 +99,7 @@ fn setbit(call: &mut Call<'_>) -> Answer<Reply> {
     };
     let key = call.args[1];
     let mut slot = call.keys.string(call.db, key)?;
-    let (mut value, grows) = grown(&mut slot, at)?;
+    let (mut value, grows) = grown(call, &mut slot, at)?;
     let (byte, mask) = (&mut value[(at / 8) as usize], 0x80u8 >> (at % 8));
     let old = *byte & mask != 0;
     if grows || old != on {
@@ -217,27 +218,31 @@ fn bitop(call: &mut Call<'_>) -> Answer<Reply> {
         return Err(Fail::of("ERR BITOP NOT must be called with a single source key."));
     }
     check_name(to)?;
-    let mut sources = Vec::with_capacity(from.len());
-    for key in from {
-        sources.push(call.read_string(key)?);
-    }
-    let len = sources.iter().flatten().map(|source| source.len()).max().unwrap_or(0);
-    let mut result = vec![0; len];
-    for (at, source) in sources.iter().enumerate() {
+    // One source at a time: a command may name a large one many times.
+    let mut result = Vec::new();
+    // Behind so many bytes the result of AND is zero already.
+    let mut live = 0;
+    for (at, key) in from.iter().enumerate() {
+        let source = call.read_string(key)?;
         let source: &[u8] = source.as_deref().unwrap_or_default();
+        pad(&mut result, source.len());
+        if at == 0 {
+            live = source.len();
+        }
         let (shared, behind) = result.split_at_mut(source.len());
         let pairs = shared.iter_mut().zip(source);
         match op {
             "not" => pairs.for_each(|(to, from)| *to = !from),
             "and" if at > 0 => {
                 pairs.for_each(|(to, from)| *to &= from);
-                behind.fill(0);
+                behind[..live.saturating_sub(source.len())].fill(0);
+                live = live.min(source.len());
             }
             "xor" => pairs.for_each(|(to, from)| *to ^= from),
             _ => pairs.for_each(|(to, from)| *to |= from),
         }
     }
-    drop(sources);
+    let len = result.len();
     let slot = call.keys.slot(call.db, to)?;
     if result.is_empty() {
         if call.keys.remove(&slot)? {

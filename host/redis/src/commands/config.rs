@@ -1,12 +1,13 @@
 //! CONFIG: settings by their names, counters, the file.
 
 use super::{Answer, Call, Command, Fail, Flags, HELP, Reply};
+use crate::conf_file;
 use crate::config::{Config, DebugAccess};
+use crate::glob::Matcher;
 use crate::server::state::{CommandCounters, State};
 use crate::server::{descriptors, oom, room};
 use crate::settings::noted::HIDDEN;
 use crate::settings::{self, Setting};
-use crate::{conf_file, glob};
 
 const ADMIN: Flags = Flags::ADMIN.and(Flags::NO_SCRIPT).and(Flags::LOADING).and(Flags::STALE);
 const SUB: Command = Command { group: "server", flags: ADMIN, since: "2.0.0", ..Command::NEW };
@@ -56,17 +57,23 @@ pub const COMMANDS: &[Command] = &[Command {
 }];
 
 fn get(call: &mut Call<'_>) -> Answer<Reply> {
-    let is_meant = |name: &str| {
-        let is_hidden = HIDDEN.contains(&name);
-        call.args[2..].iter().any(|pattern| match is_hidden {
-            true => pattern.eq_ignore_ascii_case(name.as_bytes()),
-            false => glob::matches(pattern, name.as_bytes(), true),
-        })
-    };
-    let names = |setting: &'static Setting| setting.names().map(move |name| (name, setting));
-    let found = settings::all().flat_map(names).filter(|(name, _)| is_meant(name));
-    let pairs = found.map(|(name, s)| (Reply::Text(name), Reply::bulk(s.get(&call.state.config))));
-    Ok(Reply::Map(pairs.collect()))
+    let mut matcher = Matcher::new();
+    let mut pairs = Vec::new();
+    for (name, setting) in
+        settings::all().flat_map(|setting: &'static Setting| setting.names().map(move |name| (name, setting)))
+    {
+        for pattern in &call.args[2..] {
+            let is_meant = match HIDDEN.contains(&name) {
+                true => pattern.eq_ignore_ascii_case(name.as_bytes()),
+                false => matcher.matches(pattern, name.as_bytes(), true)?,
+            };
+            if is_meant {
+                pairs.push((Reply::Text(name), Reply::bulk(setting.get(&call.state.config))));
+                break;
+            }
+        }
+    }
+    Ok(Reply::Map(pairs))
 }
 
 fn set(call: &mut Call<'_>) -> Answer<Reply> {
@@ -169,6 +176,7 @@ fn apply(state: &mut State, old: &Config) {
     state.common.output.set(config.output_limits());
     state.slow.commands.truncate(config.slow_kept);
     state.acl.log.truncate(config.acl_log_kept);
+    state.recheck_clients_limit();
     state.acl.all_channels = config.all_channels;
     if config.sync != old.sync
         && let Some(sync) = &state.sync

@@ -3,7 +3,7 @@
 use super::args::is;
 use super::scripts::{kill, lists};
 use super::{Answer, Call, Command, Fail, Flags, HELP, Keys, Reply};
-use crate::glob;
+use crate::glob::Matcher;
 use crate::rdb;
 use crate::scripts::Request;
 use crate::scripts::libraries::{Library, row_of};
@@ -225,10 +225,13 @@ fn list(call: &mut Call<'_>) -> Answer<Reply> {
             return Err(Fail::text(format!("ERR Unknown argument {}", String::from_utf8_lossy(option))));
         }
     }
-    let libraries = call.state.scripts.libraries.all().iter();
-    let wanted =
-        libraries.filter(|(name, _)| pattern.is_none_or(|p| glob::matches(p, name.as_bytes(), true)));
-    Ok(Reply::Array(wanted.map(|(name, library)| describe(name, library, has_code)).collect()))
+    let (mut matcher, mut found) = (Matcher::new(), Vec::new());
+    for (name, library) in call.state.scripts.libraries.all() {
+        if pattern.map_or(Ok(true), |pattern| matcher.matches(pattern, name.as_bytes(), true))? {
+            found.push(call.keys.budget().reply(describe(name, library, has_code))?);
+        }
+    }
+    Ok(Reply::Array(found))
 }
 
 fn describe(name: &str, library: &Library, has_code: bool) -> Reply {

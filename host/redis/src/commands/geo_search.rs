@@ -329,6 +329,7 @@ fn search(call: &mut Call<'_>, source: usize, form: Form) -> Answer<Reply> {
 
 fn answer(call: &mut Call<'_>, of: Option<Collection<'_>>, query: &Query<'_>, form: Form) -> Answer<Reply> {
     let area = query.area(call, form)?;
+    let before = call.keys.budget().usage();
     let mut hits = match &of {
         Some(of) => find(call, of, &area, if query.is_any { query.count } else { usize::MAX })?,
         None => Vec::new(),
@@ -344,7 +345,10 @@ fn answer(call: &mut Call<'_>, of: Option<Collection<'_>>, query: &Query<'_>, fo
         hits.truncate(query.count);
     }
     let Some(to) = query.store else {
-        return Ok(Reply::Array(hits.into_iter().map(|hit| shown(hit, query)).collect()));
+        // The hits move into the reply.
+        call.keys.budget().release(before);
+        let shown = hits.into_iter().map(|hit| call.keys.budget().reply(shown(hit, query)));
+        return shown.collect::<Answer<_>>().map(Reply::Array);
     };
     let mut build = call.keys.build(call.db, to, Kind::SortedSet);
     for hit in hits {
@@ -384,6 +388,7 @@ fn find(call: &mut Call<'_>, of: &Collection<'_>, area: &Area, limit: usize) -> 
             let (member, score) = walk.member()?;
             let place = Place::from_score(score);
             if let Some(distance) = area.distance(place) {
+                call.keys.budget().work_item(member.len())?;
                 hits.push(Hit { member: member.to_vec(), score, place, distance });
             }
         }

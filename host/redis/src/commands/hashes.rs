@@ -271,7 +271,10 @@ fn hmget(call: &mut Call<'_>) -> Answer<Reply> {
     let mut values = Vec::with_capacity(call.args.len() - 2);
     for field in &call.args[2..] {
         values.push(match &of {
-            Some(of) => Reply::value_or_nil(hash::get(call.keys, of, field)?),
+            Some(of) => {
+                let value = hash::get(call.keys, of, field)?;
+                call.keys.budget().reply(Reply::value_or_nil(value))?
+            }
             None => Reply::Nil,
         });
     }
@@ -325,8 +328,9 @@ fn for_all(call: &mut Call<'_>, mut each: impl FnMut(Reply, Option<Reply>), with
     let Some(of) = read(call, call.args[1], Kind::Hash)? else { return Ok(()) };
     let mut cursor = walk(call.keys, &of, &[])?;
     while cursor.advance()? {
-        let value = if with_values { Some(Reply::Value(cursor.entry()?.value)) } else { None };
-        each(Reply::bulk(part_of(cursor.key())), value);
+        let budget = call.keys.budget();
+        let value = if with_values { Some(budget.reply(Reply::Value(cursor.entry()?.value))?) } else { None };
+        each(budget.reply(Reply::bulk(part_of(cursor.key())))?, value);
     }
     Ok(())
 }
@@ -416,8 +420,8 @@ fn hrandfield(call: &mut Call<'_>) -> Answer<Reply> {
     let picks = picks(count)?;
     let Some(of) = read(call, key, Kind::Hash)? else { return Ok(Reply::Array(Vec::new())) };
     let picked = match picks {
-        Picks::Distinct(count) => elements::pick_distinct(call.keys, &of, count)?,
-        Picks::Any(count) => elements::pick_any(call.keys, &of, count)?,
+        Picks::Distinct(count) => elements::pick_distinct_with(call.keys, &of, count, with_values)?,
+        Picks::Any(count) => elements::pick_any_with(call.keys, &of, count, with_values)?,
     };
     let in_pairs = takes_pairs(call);
     let mut replies = Vec::with_capacity(picked.len());

@@ -5,7 +5,7 @@ use super::key_access::{self, Access};
 use super::{Answer, Call, Command, Entry, Fail, Flags, HELP, Keys, Reply, Table};
 use super::{tips, usage};
 use crate::acl::categories::Categories;
-use crate::glob;
+use crate::glob::Matcher;
 
 const FLAGS: Flags = Flags::LOADING.and(Flags::STALE);
 const SUB: Command = Command { group: "server", flags: FLAGS, since: "2.8.13", ..Command::NEW };
@@ -98,8 +98,10 @@ fn infos(call: &mut Call<'_>) -> Answer<Reply> {
     let replies = match &call.args[2..] {
         [] => tops(table).map(|entry| info(table, entry)).collect(),
         names => {
-            let each = names.iter();
-            each.map(|name| named(table, name).map_or(Reply::NilArray, |entry| info(table, entry))).collect()
+            let each = names
+                .iter()
+                .map(|name| named(table, name).map_or(Reply::NilArray, |entry| info(table, entry)));
+            each.map(|info| call.keys.budget().reply(info)).collect::<Answer<_>>()?
         }
     };
     Ok(Reply::Array(replies))
@@ -223,7 +225,15 @@ fn list(call: &mut Call<'_>) -> Answer<Reply> {
                 Some(category) => all.filter(|entry| entry.categories.meets(category)).collect(),
                 None => Vec::new(),
             },
-            b"pattern" => all.filter(|entry| glob::matches(name, entry.full.as_bytes(), true)).collect(),
+            b"pattern" => {
+                let (mut matcher, mut found) = (Matcher::new(), Vec::new());
+                for entry in all {
+                    if matcher.matches(name, entry.full.as_bytes(), true)? {
+                        found.push(entry);
+                    }
+                }
+                found
+            }
             _ => return Err(Fail::SYNTAX),
         },
         _ => return Err(Fail::SYNTAX),
@@ -237,7 +247,10 @@ fn docs(call: &mut Call<'_>) -> Answer<Reply> {
         [] => tops(table).collect(),
         names => names.iter().filter_map(|name| named(table, name)).collect(),
     };
-    Ok(Reply::Map(found.into_iter().map(|entry| (Reply::bulk(&entry.full), doc(table, entry))).collect()))
+    let pairs = found
+        .into_iter()
+        .map(|entry| Ok((Reply::bulk(&entry.full), call.keys.budget().reply(doc(table, entry))?)));
+    pairs.collect::<Answer<_>>().map(Reply::Map)
 }
 
 fn doc(table: &'static Table, entry: &'static Entry) -> Reply {

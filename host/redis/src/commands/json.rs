@@ -1,10 +1,15 @@
 //! Commands of JSON documents, as the module of Redis has them: whole documents and parts of them.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::args::is;
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
+use crate::budget::Budget;
 use crate::store::effects::Class;
 use crate::store::keyspace::Slot;
-use crate::types::json::{self, DEPTH_MAX, Map, Path, Style, Value, at_mut, is_too_deep, type_name};
+use crate::types::json::{
+    self, DEPTH_MAX, Path, Printer, Style, Value, Work, at_mut, is_too_deep, parsed_bytes, type_name,
+};
 use nokv_core::formats::redis::Kind;
 
 pub(super) const GROWS: Flags = Flags::WRITE.and(Flags::GROWS);
@@ -92,6 +97,8 @@ pub const COMMANDS: &[Command] = &[
 
 /// The key holds nothing.
 pub(super) const NO_KEY: Fail = Fail::of("ERR could not perform this operation on a key that doesn't exist");
+/// What a parsed path takes for each byte of its text, at most.
+const PARSED_PATH_BYTES: usize = 100;
 const ONLY_ROOT: Fail = Fail::of("ERR new objects must be created at the root");
 
 /// The path of an argument, or the whole document in the old syntax.
@@ -102,21 +109,49 @@ pub(super) fn path(arg: Option<&&[u8]>) -> Answer<Path> {
     json::parse(arg.copied().unwrap_or(b"."))
 }
 
-/// A value that a client wrote.
-///
-/// # Errors
-/// It is no JSON.
-pub(super) fn value(arg: &[u8]) -> Answer<Value> {
-    serde_json::from_slice(arg).map_err(|error| Fail::text(format!("ERR {error}")))
+/// One of many paths of a command.
+fn charged_path(call: &mut Call<'_>, arg: &[u8]) -> Answer<Path> {
+    let path = json::parse(arg)?;
+    call.keys.budget().work(arg.len() * PARSED_PATH_BYTES)?;
+    Ok(path)
 }
 
-/// The document of a key.
+/// A value that a client wrote.
+pub(super) struct Given {
+    pub(super) value: Value,
+    /// What each copy of it takes.
+    pub(super) bytes: usize,
+}
+
+/// Parses an argument.
+///
+/// # Errors
+/// It is no JSON, or takes too much memory.
+pub(super) fn value(call: &mut Call<'_>, arg: &[u8]) -> Answer<Given> {
+    let bytes = parsed_bytes(arg);
+    // Its text was sent; what parsing adds was not.
+    call.keys.budget().work(bytes - arg.len())?;
+    let value = serde_json::from_slice(arg).map_err(|error| Fail::text(format!("ERR {error}")))?;
+    Ok(Given { value, bytes })
+}
+
+/// The document of a key, and the length of its text.
 ///
 /// # Errors
 /// What the store met; the key holds something else.
-pub(super) fn document(call: &mut Call<'_>, key: &[u8]) -> Answer<Option<Value>> {
-    let found = call.read(key)?;
-    found.map(|found| stored(found.kind, &found.value)).transpose()
+pub(super) fn document(call: &mut Call<'_>, key: &[u8]) -> Answer<Option<(Value, usize)>> {
+    let Some(found) = call.read(key)? else { return Ok(None) };
+    call.keys.budget().note_value(found.value.len());
+    Ok(Some((stored(found.kind, &found.value)?, found.value.len())))
+}
+
+/// The limits for changing the document in a slot.
+pub(super) fn work_on<'b>(call: &'b mut Call<'_>, slot: &Slot<'_>) -> Work<'b> {
+    Work::new(call.keys.budget(), text_len(slot))
+}
+
+fn text_len(slot: &Slot<'_>) -> usize {
+    slot.found.as_ref().map_or(0, |found| found.value.len())
 }
 
 fn stored(kind: Kind, text: &[u8]) -> Answer<Value> {
@@ -141,18 +176,36 @@ pub(super) fn to_change<'k>(call: &mut Call<'_>, key: &'k [u8]) -> Answer<(Slot<
 /// # Errors
 /// What the store met; it is deeper than documents may be.
 pub(super) fn save(call: &mut Call<'_>, slot: Slot<'_>, root: &Value, event: &'static str) -> Answer<()> {
-    if is_too_deep(root, DEPTH_MAX) {
-        return Err(Fail::of("ERR the document would have too many levels"));
-    }
+    let text = text_to_store(call, &slot, root)?;
     let (key, expires_at) = (slot.key, slot.expires_at());
-    let mut text = Vec::new();
-    json::print(root, &Style::default(), &mut text);
-    if text.len() > super::args::STRING_BYTES_MAX {
-        return Err(Fail::STRING_TOO_LONG);
-    }
     call.keys.put_as(slot, Kind::Json, text, expires_at)?;
     call.event(Class::MODULE, event, key);
     Ok(())
+}
+
+const TOO_DEEP: Fail = Fail::of("ERR the document would have too many levels");
+
+/// The text of a document, if later commands will be able to parse it.
+fn text_to_store(call: &mut Call<'_>, slot: &Slot<'_>, root: &Value) -> Answer<Vec<u8>> {
+    /// No text takes more than this many times its length when it is parsed.
+    const PARSED_FACTOR_MAX: usize = 512;
+    if is_too_deep(root, DEPTH_MAX) {
+        return Err(TOO_DEEP);
+    }
+    let mut text = Vec::new();
+    json::print(root, &Style::default(), &mut text);
+    // A document that is above a limit already may still shrink.
+    if text.len() > text_len(slot) {
+        call.check_string_length(text.len())?;
+        let most = call.state.request_bytes_max();
+        if text.len() > most / PARSED_FACTOR_MAX
+            && parsed_bytes(&text) - text.len() > most
+            && !call.client.borrow().is_master
+        {
+            return Err(call.keys.budget().refuse_memory("the parsed document"));
+        }
+    }
+    Ok(text)
 }
 
 /// An old path that selects nothing.
@@ -162,23 +215,44 @@ pub(super) fn missing(path: &Path) -> Fail {
 }
 
 /// Changes what a path selects, and adds what it names; false if that is nothing.
-fn put(root: &mut Value, path: &Path, new: &Value, (adds, replaces): (bool, bool)) -> Answer<bool> {
-    let places = path.places(root);
+fn put(
+    root: &mut Value,
+    path: &Path,
+    new: &Given,
+    (adds, replaces): (bool, bool),
+    work: &mut Work<'_>,
+) -> Answer<bool> {
+    let places = path.places_within(root, work)?;
     if !places.is_empty() {
+        if replaces {
+            charge_copies(new, places.len(), work)?;
+        }
         for place in places.iter().filter(|_| replaces) {
+            // JSON.MSET checks the depth at its end, and must not stack values without bound until then.
+            if place.len() > DEPTH_MAX {
+                return Err(TOO_DEEP);
+            }
             if let Some(old) = at_mut(root, place) {
-                *old = new.clone();
+                *old = new.value.clone();
             }
         }
         return Ok(replaces);
     }
     let places = if adds { path.places_to_add(root)? } else { Vec::new() };
     for (place, name) in &places {
+        if place.len() > DEPTH_MAX {
+            return Err(TOO_DEEP);
+        }
         if let Some(Value::Object(members)) = at_mut(root, place) {
-            members.insert(name.clone(), new.clone());
+            members.insert(name.clone(), new.value.clone());
         }
     }
     Ok(!places.is_empty())
+}
+
+/// Charges the copies of an argument, before they are made. The first was charged when it was parsed.
+fn charge_copies(of: &Given, copies: usize, work: &mut Work<'_>) -> Answer<()> {
+    work.budget.work(of.bytes.saturating_mul(copies.saturating_sub(1)))
 }
 
 fn set(call: &mut Call<'_>) -> Answer<Reply> {
@@ -189,14 +263,14 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
         [word] if is(word, "xx") => (false, true),
         _ => return Err(Fail::SYNTAX),
     };
-    let (path, new) = (json::parse(args[2])?, value(args[3])?);
+    let (path, new) = (json::parse(args[2])?, value(call, args[3])?);
     let (slot, root) = to_change(call, args[1])?;
     let root = match root {
         None if !adds => return Ok(Reply::Nil),
         None if !path.is_root() => return Err(ONLY_ROOT),
-        None => new,
+        None => new.value,
         Some(mut root) => {
-            if !put(&mut root, &path, &new, (adds, replaces))? {
+            if !put(&mut root, &path, &new, (adds, replaces), &mut work_on(call, &slot))? {
                 return Ok(Reply::Nil);
             }
             root
@@ -211,43 +285,62 @@ fn mset(call: &mut Call<'_>) -> Answer<Reply> {
     if !rest.is_empty() {
         return Err(Fail::arity(call.command.name));
     }
-    let mut all = Vec::with_capacity(threes.len());
-    for [key, path, text] in threes {
+    let mut by_key: BTreeMap<&[u8], Vec<(usize, Path, Given)>> = BTreeMap::new();
+    for (nth, [key, path, text]) in threes.iter().enumerate() {
         super::args::check_name(key)?;
-        all.push((*key, json::parse(path)?, value(text)?));
+        by_key.entry(key).or_default().push((nth, charged_path(call, path)?, value(call, text)?));
     }
-    // All of it is looked at before anything changes.
-    for (key, path, _) in &all {
-        let is_made = all.iter().any(|(other, path, _)| other == key && path.is_root());
-        if to_change(call, key)?.1.is_none() && !path.is_root() && !is_made {
+    // Each document is parsed once, and all are finished before the first is stored: an error changes nothing.
+    let (mut texts, mut has_changed) = (BTreeMap::new(), vec![false; threes.len()]);
+    for (key, changes) in by_key {
+        let (slot, root) = to_change(call, key)?;
+        if root.is_none() && !changes.iter().any(|(_, path, _)| path.is_root()) {
             return Err(ONLY_ROOT);
         }
-    }
-    for (key, path, new) in all {
-        let (slot, root) = to_change(call, key)?;
         let mut root = root.unwrap_or(Value::Null);
-        if put(&mut root, &path, &new, (true, true))? {
-            save(call, slot, &root, "json.mset")?;
+        let sent: usize = changes.iter().map(|(nth, ..)| threes[*nth][2].len()).sum();
+        let mut work = Work::new(call.keys.budget(), text_len(&slot) + sent);
+        for (nth, path, new) in &changes {
+            has_changed[*nth] = put(&mut root, path, new, (true, true), &mut work)?;
         }
+        if changes.iter().any(|(nth, ..)| has_changed[*nth]) {
+            let text = text_to_store(call, &slot, &root)?;
+            call.keys.budget().work_item(text.len().saturating_sub(sent))?;
+            texts.insert(key, text);
+        }
+    }
+    for ([key, ..], _) in threes.iter().zip(has_changed).filter(|(_, has_changed)| *has_changed) {
+        if let Some(text) = texts.remove(key) {
+            let slot = call.keys.slot(call.db, key)?;
+            let expires_at = slot.expires_at();
+            call.keys.put_as(slot, Kind::Json, text, expires_at)?;
+        }
+        call.event(Class::MODULE, "json.mset", key);
     }
     Ok(Reply::Ok)
 }
 
 fn merge(call: &mut Call<'_>) -> Answer<Reply> {
     let args = call.args;
-    let (path, patch) = (json::parse(args[2])?, value(args[3])?);
+    let (path, patch) = (json::parse(args[2])?, value(call, args[3])?);
     let (slot, root) = to_change(call, args[1])?;
     if root.is_none() && !path.is_root() {
         return Err(ONLY_ROOT);
     }
     let mut root = root.unwrap_or(Value::Null);
-    let places = path.places(&root);
+    let mut work = work_on(call, &slot);
+    let places = path.places_within(&root, &mut work)?;
+    charge_copies(&patch, places.len(), &mut work)?;
     for place in &places {
         if let Some(old) = at_mut(&mut root, place) {
-            json::merge(old, patch.clone());
+            // Removing a member is a pass over all.
+            if patch.value.is_object() {
+                work.spend(old.as_object().map_or(0, json::Map::len))?;
+            }
+            json::merge(old, patch.value.clone());
         }
     }
-    if places.is_empty() && !put(&mut root, &path, &patch, (true, false))? {
+    if places.is_empty() && !put(&mut root, &path, &patch, (true, false), &mut work)? {
         return Ok(Reply::Nil);
     }
     save(call, slot, &root, "json.merge")?;
@@ -259,7 +352,7 @@ fn del(call: &mut Call<'_>) -> Answer<Reply> {
     let (slot, root) = to_change(call, call.args[1])?;
     let Some(mut root) = root else { return Ok(Reply::Int(0)) };
     let key = slot.key;
-    let places = path.places(&root);
+    let places = path.places_within(&root, &mut work_on(call, &slot))?;
     if places.iter().any(Vec::is_empty) {
         call.keys.remove(&slot)?;
         call.event(Class::MODULE, "json.del", key);
@@ -272,19 +365,28 @@ fn del(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::count(removed))
 }
 
-/// What a path selects, as text: an array, or one value for an old path.
-fn text(root: &Value, path: &Path, style: &Style<'_>) -> Answer<Vec<u8>> {
-    let mut out = Vec::new();
-    json::print(&selected(root, path)?, style, &mut out);
-    Ok(out)
+/// Prints what a path selects: an array, or one value for an old path. False if an old path selects nothing.
+fn print_selected(root: &Value, path: &Path, printer: &mut Printer<'_>, work: &mut Work<'_>) -> Answer<bool> {
+    let found = path.select_within(root, work)?;
+    match found.values().next() {
+        _ if !path.is_old => printer.array(found.values(), work.budget)?,
+        Some(first) => printer.value(first, work.budget)?,
+        None => return Ok(false),
+    }
+    found.release(work);
+    Ok(true)
 }
 
-fn selected(root: &Value, path: &Path) -> Answer<Value> {
-    let mut found = path.select(root).into_iter().map(|(_, value)| value.clone());
-    if path.is_old {
-        return found.next().ok_or_else(|| missing(path));
-    }
-    Ok(Value::Array(found.collect()))
+/// What a path selects, as text.
+fn text(
+    (root, len): &(Value, usize),
+    path: &Path,
+    style: Style<'_>,
+    budget: &mut Budget,
+) -> Answer<Option<Vec<u8>>> {
+    let mut printer = Printer::new(style);
+    let is_found = print_selected(root, path, &mut printer, &mut Work::new(budget, *len))?;
+    is_found.then(|| printer.finish(budget)).transpose()
 }
 
 fn get(call: &mut Call<'_>) -> Answer<Reply> {
@@ -307,44 +409,66 @@ fn get(call: &mut Call<'_>) -> Answer<Reply> {
             _ => break,
         };
     }
-    let mut paths = rest.iter().map(|path| json::parse(path)).collect::<Answer<Vec<_>>>()?;
-    let Some(root) = document(call, call.args[1])? else { return Ok(Reply::Nil) };
+    let mut paths = rest.iter().map(|path| charged_path(call, path)).collect::<Answer<Vec<_>>>()?;
+    let Some(document) = document(call, call.args[1])? else { return Ok(Reply::Nil) };
     if paths.len() <= 1 {
         let path = paths.pop().map_or_else(|| path(None), Ok)?;
-        return Ok(Reply::Bulk(text(&root, &path, &style)?));
+        return text(&document, &path, style, call.keys.budget())?
+            .map(Reply::Bulk)
+            .ok_or_else(|| missing(&path));
     }
     // One path of the new syntax makes all of them new.
     let are_old = paths.iter().all(|path| path.is_old);
-    let mut all = Map::new();
-    for path in &mut paths {
-        path.is_old = are_old;
-        all.insert(path.text.clone(), selected(&root, path)?);
+    paths.iter_mut().for_each(|path| path.is_old = are_old);
+    let (mut printer, mut work) = (Printer::new(style), Work::new(call.keys.budget(), document.1));
+    let mut seen = BTreeSet::new();
+    for (at, path) in paths.iter().filter(|path| seen.insert(&path.text)).enumerate() {
+        printer.element(b'{', at == 0, work.budget)?;
+        printer.name(&path.text);
+        if !print_selected(&document.0, path, &mut printer, &mut work)? {
+            return Err(missing(path));
+        }
     }
-    let mut out = Vec::new();
-    json::print(&Value::Object(all), &style, &mut out);
-    Ok(Reply::Bulk(out))
+    printer.close(b'}', work.budget)?;
+    printer.finish(work.budget).map(Reply::Bulk)
 }
 
 fn mget(call: &mut Call<'_>) -> Answer<Reply> {
     let Some((last, keys)) = call.args[1..].split_last() else { return Err(Fail::SYNTAX) };
     let path = json::parse(last)?;
-    let mut replies = Vec::with_capacity(keys.len());
+    let mut replies: Vec<Reply> = Vec::with_capacity(keys.len());
+    // A key that is named again is not parsed again: where its reply is, and whether it exists.
+    let mut first: BTreeMap<&[u8], (usize, bool)> = BTreeMap::new();
     for key in keys {
-        let root = match document(call, key) {
-            Err(fail) if fail.line() == Fail::WRONG_TYPE.line() => None,
-            root => root?,
+        if let Some((at, exists)) = first.get(key) {
+            call.note_read(key, *exists);
+            replies.push(call.keys.budget().reply(replies[*at].clone())?);
+            continue;
+        }
+        let (document, exists) = match document(call, key) {
+            Err(fail) if fail.line() == Fail::WRONG_TYPE.line() => (None, true),
+            Err(fail) => return Err(fail),
+            Ok(None) => (None, false),
+            Ok(document) => (document, true),
         };
-        let found = root.and_then(|root| text(&root, &path, &Style::default()).ok());
-        replies.push(Reply::bulk_or_nil(found));
+        first.insert(key, (replies.len(), exists));
+        let found = document.map(|document| text(&document, &path, Style::default(), call.keys.budget()));
+        replies.push(Reply::bulk_or_nil(found.transpose()?.flatten()));
     }
     Ok(Reply::Array(replies))
 }
 
 fn type_of(call: &mut Call<'_>) -> Answer<Reply> {
     let path = path(call.args.get(2))?;
-    let Some(root) = document(call, call.args[1])? else { return Ok(Reply::Nil) };
-    let mut names = path.select(&root).into_iter().map(|(_, value)| Reply::Text(type_name(value)));
-    Ok(if path.is_old { names.next().unwrap_or(Reply::Nil) } else { Reply::Array(names.collect()) })
+    let Some((root, len)) = document(call, call.args[1])? else { return Ok(Reply::Nil) };
+    let budget = call.keys.budget();
+    let found = path.select_within(&root, &mut Work::new(budget, len))?;
+    let mut names = found.values().map(|value| budget.reply(Reply::Text(type_name(value))));
+    if path.is_old {
+        names.next().unwrap_or(Ok(Reply::Nil))
+    } else {
+        names.collect::<Answer<_>>().map(Reply::Array)
+    }
 }
 
 #[cfg(test)]

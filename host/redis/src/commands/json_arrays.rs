@@ -4,7 +4,7 @@ use super::args::integer;
 use super::json::{GROWS, JSON, path, value};
 use super::json_values::{each, look};
 use super::{Answer, Call, Command, Fail, Flags, Reply};
-use crate::types::json::{self, Value};
+use crate::types::json::{self, Value, Work};
 
 /// The commands.
 pub const COMMANDS: &[Command] = &[
@@ -66,8 +66,36 @@ pub const COMMANDS: &[Command] = &[
 
 const ARRAY: &str = "an array";
 
-fn values(args: &[&[u8]]) -> Answer<Vec<Value>> {
-    args.iter().map(|arg| value(arg)).collect()
+/// Values that a command adds to each array.
+struct Added {
+    values: Vec<Value>,
+    /// What a copy of them takes. The first copy was charged when they were parsed.
+    bytes: usize,
+    has_copy: bool,
+}
+
+impl Added {
+    fn parse(call: &mut Call<'_>, args: &[&[u8]]) -> Answer<Self> {
+        let mut added = Self { values: Vec::new(), bytes: 0, has_copy: false };
+        for arg in args {
+            let given = value(call, arg)?;
+            added.values.push(given.value);
+            added.bytes += given.bytes;
+        }
+        Ok(added)
+    }
+
+    fn copy(&mut self, work: &mut Work<'_>) -> Answer<Vec<Value>> {
+        if std::mem::replace(&mut self.has_copy, true) {
+            work.budget.work(self.bytes)?;
+        }
+        Ok(self.values.clone())
+    }
+}
+
+/// Spends the steps of moving the elements from an index on.
+fn spend_on_shift(items: &[Value], from: usize, work: &mut Work<'_>) -> Answer<()> {
+    work.spend_on_bytes(size_of_val(&items[from..]))
 }
 
 /// From the end if it is negative; within `0..=len`.
@@ -77,48 +105,57 @@ fn place(index: i64, len: usize) -> usize {
 }
 
 fn arrappend(call: &mut Call<'_>) -> Answer<Reply> {
-    let (path, more) = (path(call.args.get(2))?, values(&call.args[3..])?);
-    each(call, &path, (ARRAY, "json.arrappend"), |value| {
+    let (path, mut more) = (path(call.args.get(2))?, Added::parse(call, &call.args[3..])?);
+    each(call, &path, (ARRAY, "json.arrappend"), |value, work| {
         let Value::Array(items) = value else { return Ok(None) };
-        items.extend(more.iter().cloned());
+        items.extend(more.copy(work)?);
         Ok(Some((Reply::count(items.len()), true)))
     })
 }
 
 fn arrinsert(call: &mut Call<'_>) -> Answer<Reply> {
-    let (path, index, more) = (path(call.args.get(2))?, integer(call.args[3])?, values(&call.args[4..])?);
-    each(call, &path, (ARRAY, "json.arrinsert"), |value| {
+    let (path, index, mut more) =
+        (path(call.args.get(2))?, integer(call.args[3])?, Added::parse(call, &call.args[4..])?);
+    each(call, &path, (ARRAY, "json.arrinsert"), |value, work| {
         let Value::Array(items) = value else { return Ok(None) };
         if index.unsigned_abs() > items.len() as u64 {
             return Err(Fail::of("ERR index out of bounds"));
         }
         let at = place(index, items.len());
-        items.splice(at..at, more.iter().cloned());
+        spend_on_shift(items, at, work)?;
+        items.splice(at..at, more.copy(work)?);
         Ok(Some((Reply::count(items.len()), true)))
     })
 }
 
 fn arrindex(call: &mut Call<'_>) -> Answer<Reply> {
-    let (path, wanted) = (path(call.args.get(2))?, value(call.args[3])?);
+    let (path, wanted) = (path(call.args.get(2))?, value(call, call.args[3])?.value);
     let (start, stop) = match call.args[4..] {
         [] => (0, 0),
         [start] => (integer(start)?, 0),
         [start, stop] => (integer(start)?, integer(stop)?),
         _ => return Err(Fail::arity(call.command.name)),
     };
-    look(call, (call.args[1], &path), ARRAY, |value| {
-        let items = value.as_array()?;
+    look(call, (call.args[1], &path), ARRAY, |value, work| {
+        let Some(items) = value.as_array() else { return Ok(None) };
         let start = place(start, items.len());
         // 0 is the end, as it always was.
         let stop = if stop == 0 { items.len() } else { place(stop, items.len()) };
-        let found = items.get(start..stop).and_then(|items| items.iter().position(|item| *item == wanted));
-        Some(found.map_or(Reply::Int(-1), |at| Reply::count(start + at)))
+        for (at, item) in items.iter().enumerate().take(stop).skip(start) {
+            work.spend_on(item)?;
+            if *item == wanted {
+                return Ok(Some(Reply::count(at)));
+            }
+        }
+        Ok(Some(Reply::Int(-1)))
     })
 }
 
 fn arrlen(call: &mut Call<'_>) -> Answer<Reply> {
     let path = path(call.args.get(2))?;
-    look(call, (call.args[1], &path), ARRAY, |value| Some(Reply::count(value.as_array()?.len())))
+    look(call, (call.args[1], &path), ARRAY, |value, _| {
+        Ok(value.as_array().map(|items| Reply::count(items.len())))
+    })
 }
 
 fn arrpop(call: &mut Call<'_>) -> Answer<Reply> {
@@ -128,23 +165,28 @@ fn arrpop(call: &mut Call<'_>) -> Answer<Reply> {
         [index] => integer(index)?,
         _ => return Err(Fail::arity(call.command.name)),
     };
-    each(call, &path, (ARRAY, "json.arrpop"), |value| {
+    each(call, &path, (ARRAY, "json.arrpop"), |value, work| {
         let Value::Array(items) = value else { return Ok(None) };
         let Some(last) = items.len().checked_sub(1) else { return Ok(Some((Reply::Nil, false))) };
-        let mut text = Vec::new();
-        json::print(&items.remove(place(index, items.len()).min(last)), &json::Style::default(), &mut text);
+        let (at, mut text) = (place(index, items.len()).min(last), Vec::new());
+        spend_on_shift(items, at, work)?;
+        json::print(&items.remove(at), &json::Style::default(), &mut text);
         Ok(Some((Reply::Bulk(text), true)))
     })
 }
 
 fn arrtrim(call: &mut Call<'_>) -> Answer<Reply> {
     let (path, start, stop) = (path(call.args.get(2))?, integer(call.args[3])?, integer(call.args[4])?);
-    each(call, &path, (ARRAY, "json.arrtrim"), |value| {
+    each(call, &path, (ARRAY, "json.arrtrim"), |value, work| {
         let Value::Array(items) = value else { return Ok(None) };
         let len = items.len();
         let behind = if stop < 0 && stop.unsigned_abs() > len as u64 { 0 } else { place(stop, len) + 1 };
         items.truncate(behind);
-        items.drain(..place(start, len).min(items.len()));
+        let dropped = place(start, len).min(items.len());
+        if dropped > 0 {
+            spend_on_shift(items, dropped, work)?;
+        }
+        items.drain(..dropped);
         Ok(Some((Reply::count(items.len()), items.len() != len)))
     })
 }

@@ -1,8 +1,8 @@
 //! Commands of the values within JSON documents: numbers, strings, truths, objects.
 
-use super::json::{GROWS, JSON, NO_KEY, document, missing, path, save, to_change, value};
+use super::json::{GROWS, JSON, NO_KEY, document, missing, path, save, to_change, value, work_on};
 use super::{Answer, Call, Command, Fail, Flags, HELP, Keys, Reply};
-use crate::types::json::{self, Number, Path, Style, Value, at_mut, type_name};
+use crate::types::json::{self, Number, Path, Style, Value, Work, at_mut, type_name};
 
 /// The commands.
 pub const COMMANDS: &[Command] = &[
@@ -129,16 +129,17 @@ pub(super) fn each(
     call: &mut Call<'_>,
     path: &Path,
     (expected, event): (&str, &'static str),
-    mut change: impl FnMut(&mut Value) -> Answer<Option<(Reply, bool)>>,
+    mut change: impl FnMut(&mut Value, &mut Work<'_>) -> Answer<Option<(Reply, bool)>>,
 ) -> Answer<Reply> {
     let (slot, root) = to_change(call, call.args[1])?;
     let mut root = root.ok_or(NO_KEY)?;
-    let places = path.places(&root);
+    let mut work = work_on(call, &slot);
+    let places = path.places_within(&root, &mut work)?;
     let (mut replies, mut has_changed) = (Vec::with_capacity(places.len()), false);
     for place in &places {
-        let changed = at_mut(&mut root, place).map(&mut change).transpose()?.flatten();
+        let changed = at_mut(&mut root, place).map(|value| change(value, &mut work)).transpose()?.flatten();
         has_changed |= changed.as_ref().is_some_and(|(_, changed)| *changed);
-        replies.push(changed.map(|(reply, _)| reply));
+        replies.push(changed.map(|(reply, _)| work.budget.reply(reply)).transpose()?);
     }
     let reply = if path.is_old {
         let found = places.first().and_then(|place| at_mut(&mut root, place));
@@ -164,17 +165,23 @@ pub(super) fn look(
     call: &mut Call<'_>,
     (key, path): (&[u8], &Path),
     expected: &str,
-    look: impl Fn(&Value) -> Option<Reply>,
+    look: impl Fn(&Value, &mut Work<'_>) -> Answer<Option<Reply>>,
 ) -> Answer<Reply> {
-    let Some(root) = document(call, key)? else {
+    let Some((root, len)) = document(call, key)? else {
         return if path.is_old { Ok(Reply::Nil) } else { Err(NO_KEY) };
     };
-    let found = path.select(&root);
+    let mut work = Work::new(call.keys.budget(), len);
+    let found = path.select_within(&root, &mut work)?;
     if path.is_old {
-        let found = found.first().map(|(_, value)| *value);
-        return found.and_then(look).ok_or_else(|| unexpected(path, found, expected));
+        let found = found.values().next();
+        let reply = found.map(|value| look(value, &mut work)).transpose()?.flatten();
+        return reply.ok_or_else(|| unexpected(path, found, expected));
     }
-    Ok(Reply::Array(found.into_iter().map(|(_, value)| look(value).unwrap_or(Reply::Nil)).collect()))
+    let replies = found.values().map(|value| {
+        let reply = look(value, &mut work)?.unwrap_or(Reply::Nil);
+        work.budget.reply(reply)
+    });
+    replies.collect::<Answer<_>>().map(Reply::Array)
 }
 
 fn calculate(
@@ -183,10 +190,13 @@ fn calculate(
     other: fn(f64, f64) -> f64,
 ) -> Answer<Reply> {
     let path = path(call.args.get(2))?;
-    let Value::Number(by) = value(call.args[3])? else { return Err(Fail::of("ERR expected a number")) };
+    let Value::Number(by) = value(call, call.args[3])?.value else {
+        return Err(Fail::of("ERR expected a number"));
+    };
     let event = if call.command.name == "json.numincrby" { "json.numincrby" } else { "json.nummultby" };
     let mut results = Vec::new();
-    let reply = each(call, &path, ("a number", event), |value| {
+    let reply = each(call, &path, ("a number", event), |value, work| {
+        work.budget.work(size_of::<Value>())?;
         let Value::Number(number) = value else {
             results.push(Value::Null);
             return Ok(None);
@@ -210,9 +220,12 @@ fn strappend(call: &mut Call<'_>) -> Answer<Reply> {
         [path, more] => (json::parse(path)?, more),
         _ => return Err(Fail::arity(call.command.name)),
     };
-    let Value::String(more) = value(more)? else { return Err(Fail::of("ERR expected a string")) };
-    each(call, &path, ("a string", "json.strappend"), |value| {
+    // Stored, each copy is as long as the argument with its escapes.
+    let copy_bytes = more.len();
+    let Value::String(more) = value(call, more)?.value else { return Err(Fail::of("ERR expected a string")) };
+    each(call, &path, ("a string", "json.strappend"), |value, work| {
         let Value::String(text) = value else { return Ok(None) };
+        work.budget.work_item(copy_bytes)?;
         text.push_str(&more);
         Ok(Some((Reply::count(text.len()), true)))
     })
@@ -220,12 +233,14 @@ fn strappend(call: &mut Call<'_>) -> Answer<Reply> {
 
 fn strlen(call: &mut Call<'_>) -> Answer<Reply> {
     let path = path(call.args.get(2))?;
-    look(call, (call.args[1], &path), "a string", |value| value.as_str().map(|text| Reply::count(text.len())))
+    look(call, (call.args[1], &path), "a string", |value, _| {
+        Ok(value.as_str().map(|text| Reply::count(text.len())))
+    })
 }
 
 fn toggle(call: &mut Call<'_>) -> Answer<Reply> {
     let path = path(call.args.get(2))?;
-    each(call, &path, ("a boolean", "json.toggle"), |value| {
+    each(call, &path, ("a boolean", "json.toggle"), |value, _| {
         let Value::Bool(truth) = value else { return Ok(None) };
         *truth = !*truth;
         let reply = match (path.is_old, *truth) {
@@ -241,7 +256,7 @@ fn clear(call: &mut Call<'_>) -> Answer<Reply> {
     let mut path = path(call.args.get(2))?;
     path.is_old = false;
     let mut cleared = 0;
-    each(call, &path, ("a container", "json.clear"), |value| {
+    each(call, &path, ("a container", "json.clear"), |value, _| {
         let has_changed = match value {
             Value::Array(items) => !std::mem::take(items).is_empty(),
             Value::Object(members) => !std::mem::take(members).is_empty(),
@@ -260,14 +275,16 @@ fn clear(call: &mut Call<'_>) -> Answer<Reply> {
 
 fn objkeys(call: &mut Call<'_>) -> Answer<Reply> {
     let path = path(call.args.get(2))?;
-    look(call, (call.args[1], &path), "an object", |value| {
-        Some(Reply::Array(value.as_object()?.keys().map(Reply::bulk).collect()))
+    look(call, (call.args[1], &path), "an object", |value, _| {
+        Ok(value.as_object().map(|members| Reply::Array(members.keys().map(Reply::bulk).collect())))
     })
 }
 
 fn objlen(call: &mut Call<'_>) -> Answer<Reply> {
     let path = path(call.args.get(2))?;
-    look(call, (call.args[1], &path), "an object", |value| Some(Reply::count(value.as_object()?.len())))
+    look(call, (call.args[1], &path), "an object", |value, _| {
+        Ok(value.as_object().map(|members| Reply::count(members.len())))
+    })
 }
 
 fn as_reply(value: &Value) -> Reply {
@@ -289,15 +306,17 @@ fn as_reply(value: &Value) -> Reply {
 
 fn resp(call: &mut Call<'_>) -> Answer<Reply> {
     let path = path(call.args.get(2))?;
-    look(call, (call.args[1], &path), "a value", |value| Some(as_reply(value)))
+    look(call, (call.args[1], &path), "a value", |value, _| Ok(Some(as_reply(value))))
 }
 
 fn memory(call: &mut Call<'_>) -> Answer<Reply> {
     let path = path(call.args.get(3))?;
-    look(call, (call.args[2], &path), "a value", |value| {
+    look(call, (call.args[2], &path), "a value", |value, work| {
+        work.spend_on(value)?;
         let mut text = Vec::new();
         json::print(value, &Style::default(), &mut text);
-        Some(Reply::count(text.len()))
+        work.spend(text.len() / 8)?;
+        Ok(Some(Reply::count(text.len())))
     })
 }
 

@@ -3,7 +3,7 @@
 //! Lengths take two rows; the way back through the table takes one bit for each pair of bytes. The bound on the table
 //! is the one of Redis, which takes 32 bits for each pair.
 
-use super::args::{STRING_BYTES_MAX, integer, is};
+use super::args::{integer, is};
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
 use nokv_core::formats::redis::Kind;
 
@@ -54,7 +54,9 @@ fn lcs(call: &mut Call<'_>) -> Answer<Reply> {
         return Err(Fail::of("ERR If you want both the length and indexes, please just use IDX."));
     }
     let [a, b] = &texts;
-    if (a.len() + 1).saturating_mul(b.len() + 1).saturating_mul(size_of::<u32>()) > STRING_BYTES_MAX {
+    if (a.len() + 1).saturating_mul(b.len() + 1).saturating_mul(size_of::<u32>())
+        > call.state.config.bulk_bytes_max
+    {
         return Err(Fail::of("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len"));
     }
     let table = Table::new(a, b);
@@ -99,7 +101,7 @@ struct Table {
 
 impl Table {
     fn new(a: &[u8], b: &[u8]) -> Self {
-        let width = b.len();
+        let width = if a.is_empty() { 0 } else { b.len() };
         let mut drops_a = vec![0u64; (a.len() * width).div_ceil(64)];
         // lens[j]: of the first i bytes of `a`, then i + 1, and the first j bytes of `b`.
         let mut lens = vec![0u32; width + 1];

@@ -428,6 +428,7 @@ fn lpos(call: &mut Call<'_>) -> Answer<Reply> {
                 skips -= 1;
                 continue;
             }
+            call.keys.budget().reply_item(0)?;
             found.push(Reply::count(if rank < 0 { of.head.count - looked } else { looked - 1 }));
         }
     }

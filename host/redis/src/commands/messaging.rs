@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Answer, Call, Command, Flags, HELP, Reply};
-use crate::glob;
+use super::{Answer, Call, Command, Fail, Flags, HELP, Reply};
+use crate::glob::Matcher;
 use crate::server::client::Client;
 use crate::server::held::Names;
 use crate::server::pubsub::{self, PubSub};
@@ -77,7 +77,7 @@ pub const COMMANDS: &[Command] = &[
         name: "publish",
         arity: 3,
         flags: PUBLISH,
-        handler: |call| Ok(publish(call, Listeners::Channels)),
+        handler: |call| publish(call, Listeners::Channels),
         summary: "Posts a message to a channel.",
         usage: "channel message",
         ..PUBSUB
@@ -86,7 +86,7 @@ pub const COMMANDS: &[Command] = &[
         name: "spublish",
         arity: 3,
         flags: PUBLISH,
-        handler: |call| Ok(publish(call, Listeners::Shards)),
+        handler: |call| publish(call, Listeners::Shards),
         since: "7.0.0",
         summary: "Posts a message to a shard channel.",
         usage: "shardchannel message",
@@ -225,16 +225,38 @@ fn unsubscribe(call: &mut Call<'_>, side: &Side) -> Answer<Reply> {
 }
 
 /// A message of a transaction is one of its effects: told in its place among the events when it is committed.
-fn publish(call: &mut Call<'_>, to: Listeners) -> Reply {
+fn publish(call: &mut Call<'_>, to: Listeners) -> Answer<Reply> {
     let (channel, message) = (call.args[1], call.args[2]);
+    check_fan_out(call, to, channel, message)?;
     if !call.in_exec {
-        return Reply::count(call.state.publish(to, channel, message));
+        return Ok(Reply::count(call.state.publish(to, channel, message)));
     }
     let count = call.state.pubsub.count(to, channel);
     if count > 0 || call.state.others.is_some() {
         call.keys.effects().message(to, channel, message);
     }
-    Reply::count(count)
+    Ok(Reply::count(count))
+}
+
+/// Refuses a message, before anybody gets it, if its copies take too much memory or a pattern is too expensive for its channel.
+fn check_fan_out(call: &Call<'_>, to: Listeners, channel: &[u8], message: &[u8]) -> Answer<()> {
+    /// Only an absurd pattern is too expensive for a channel of this length, and then its subscriber gets the error.
+    const SHORT_CHANNEL_BYTES: usize = 256;
+    let (state, bytes) = (&*call.state, channel.len() + message.len());
+    let most = state.request_bytes_max().max(bytes);
+    let fits = |copies: usize| bytes.saturating_mul(copies) <= most;
+    if (channel.len() <= SHORT_CHANNEL_BYTES && fits(state.clients.len())) || call.client.borrow().is_master {
+        return Ok(());
+    }
+    // A client with many matching patterns is bounded by its own output limit.
+    let copies = state.pubsub.checked_count(to, channel)?.min(state.clients.len());
+    if fits(copies) {
+        return Ok(());
+    }
+    Err(Fail::text(format!(
+        "ERR {copies} copies of the message would exceed the memory limit of one request ({} bytes); it was not sent",
+        state.request_bytes_max()
+    )))
 }
 
 fn channels(call: &mut Call<'_>, of: fn(&PubSub) -> &ByName) -> Answer<Reply> {
@@ -242,8 +264,13 @@ fn channels(call: &mut Call<'_>, of: fn(&PubSub) -> &ByName) -> Answer<Reply> {
         return super::unknown_subcommand(call);
     }
     let pattern = call.args.get(2).copied().unwrap_or(b"*");
-    let names = of(&call.state.pubsub).keys().filter(|name| glob::matches(pattern, name, false));
-    Ok(Reply::Array(names.map(Reply::bulk).collect()))
+    let (mut matcher, mut names) = (Matcher::new(), Vec::new());
+    for name in of(&call.state.pubsub).keys() {
+        if matcher.matches(pattern, name, false)? {
+            names.push(call.keys.budget().reply(Reply::bulk(name))?);
+        }
+    }
+    Ok(Reply::Array(names))
 }
 
 fn listeners(call: &Call<'_>, of: fn(&PubSub) -> &ByName) -> Reply {

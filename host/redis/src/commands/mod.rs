@@ -321,6 +321,9 @@ impl Call<'_> {
     pub fn read(&mut self, key: &[u8]) -> Answer<Option<Found>> {
         let found = self.keys.find(self.db, key)?;
         self.note_read(key, found.is_some());
+        if let Some(found) = &found {
+            self.keys.budget().note_read(key, found.value.len())?;
+        }
         Ok(found)
     }
 
@@ -332,6 +335,22 @@ impl Call<'_> {
         match self.read(key)? {
             Some(found) if found.kind != Kind::String => Err(Fail::WRONG_TYPE),
             found => Ok(found.map(|found| found.value)),
+        }
+    }
+
+    /// Refuses to make a string grow to this length, before any memory is taken for it.
+    pub(crate) fn check_string_length(&self, bytes: usize) -> Answer<()> {
+        let client_max = if self.client.borrow().is_master {
+            args::STRING_BYTES_MAX
+        } else {
+            self.state.config.bulk_bytes_max
+        };
+        match self.keys.txn_ref().backend().value_bytes_max() {
+            Some(most) if bytes > most && most < client_max => Err(Fail::text(format!(
+                "ERR string exceeds maximum allowed size (the cluster's limit of {most} bytes)"
+            ))),
+            _ if bytes > client_max => Err(Fail::STRING_TOO_LONG),
+            _ => Ok(()),
         }
     }
 

@@ -9,7 +9,7 @@ use super::args::{integer, is};
 use super::databases;
 use super::keys::kind_name;
 use super::{Answer, Call, Command, Fail, Flags, Reply};
-use crate::glob;
+use crate::glob::{self, Matcher};
 use crate::resp::reply::bulk;
 use crate::server::cursors::{Scope, parse};
 use crate::server::steps;
@@ -92,7 +92,7 @@ impl<'a> Wanted<'a> {
         }
     }
 
-    /// Does the name match?
+    /// Does the name match? False also if that takes too many steps to decide.
     pub fn takes(&self, name: &[u8]) -> bool {
         self.pattern.is_none_or(|pattern| glob::matches(pattern, name, false))
     }
@@ -113,7 +113,7 @@ fn scan(call: &mut Call<'_>) -> Answer<Reply> {
     let prefix = wanted.pattern.map_or(&b""[..], literal);
     let mut cursor = call.keys.all_keys(call.db, prefix.max(&from))?;
     let (mut given, mut bytes, mut looked_at) = (Vec::new(), 0, 0);
-    let mut last = Vec::new();
+    let (mut last, mut matcher) = (Vec::new(), Matcher::new());
     let next = loop {
         if !call.keys.next_live(call.db, &mut *cursor)? || !cursor.key().starts_with(prefix) {
             call.state.cursors.end(number);
@@ -125,7 +125,7 @@ fn scan(call: &mut Call<'_>) -> Answer<Reply> {
         looked_at += 1;
         let key = cursor.key();
         key.clone_into(&mut last);
-        let is_wanted = wanted.takes(key)
+        let is_wanted = wanted.pattern.map_or(Ok(true), |pattern| matcher.matches(pattern, key, false))?
             && match wanted.kind {
                 Some(name) => {
                     Kind::from_byte(cursor.entry()?.kind).is_some_and(|kind| is(name, kind_name(kind)))
@@ -134,7 +134,7 @@ fn scan(call: &mut Call<'_>) -> Answer<Reply> {
             };
         if is_wanted {
             bytes += key.len();
-            given.push(Reply::bulk(key));
+            given.push(call.keys.budget().reply(Reply::bulk(key))?);
         }
     };
     Ok(Reply::Array(vec![Reply::bulk(next.to_string()), Reply::Array(given)]))
@@ -150,6 +150,7 @@ fn keys(call: &mut Call<'_>) -> Answer<Reply> {
     let pattern = call.args[1];
     let prefix = literal(pattern);
     let mut cursor = call.keys.keys(call.db, prefix)?;
+    let mut matcher = Matcher::new();
     // How many there are to look at is not known.
     if call.may_step(steps::FROM) {
         let (prefix, pattern) = (prefix.to_vec(), pattern.to_vec());
@@ -157,7 +158,7 @@ fn keys(call: &mut Call<'_>) -> Answer<Reply> {
             if !cursor.advance()? || !cursor.key().starts_with(&prefix) {
                 return Ok(None);
             }
-            let is_meant = glob::matches(&pattern, cursor.key(), false);
+            let is_meant = matcher.matches(&pattern, cursor.key(), false)?;
             if is_meant {
                 bulk(out, cursor.key());
             }
@@ -166,8 +167,8 @@ fn keys(call: &mut Call<'_>) -> Answer<Reply> {
     }
     let mut given = Vec::new();
     while cursor.advance()? && cursor.key().starts_with(prefix) {
-        if glob::matches(pattern, cursor.key(), false) {
-            given.push(Reply::bulk(cursor.key()));
+        if matcher.matches(pattern, cursor.key(), false)? {
+            given.push(call.keys.budget().reply(Reply::bulk(cursor.key()))?);
         }
     }
     Ok(Reply::Array(given))

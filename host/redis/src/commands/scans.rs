@@ -4,7 +4,7 @@
 
 use super::args::{integer, is};
 use super::{Answer, Call, Fail, Reply};
-use crate::glob;
+use crate::glob::Matcher;
 use crate::resp::reply::{double, push_integer};
 use crate::server::cursors::{self, Scope};
 use crate::store::keyspace::{Collection, part_of};
@@ -78,7 +78,7 @@ fn piece(
     limit: u64,
     options: &Options<'_>,
 ) -> Answer<(Vec<Reply>, Option<Vec<u8>>)> {
-    let mut found = Vec::new();
+    let (mut found, mut matcher) = (Vec::new(), Matcher::new());
     let mut cursor = walk(call.keys, of, from)?;
     let mut looked = 0;
     while cursor.advance()? {
@@ -87,11 +87,14 @@ fn piece(
             return Ok((found, Some(part.to_vec())));
         }
         looked += 1;
-        if options.pattern.is_none_or(|pattern| glob::matches(pattern, part, false)) {
-            found.push(Reply::bulk(part));
+        if options.pattern.map_or(Ok(true), |pattern| matcher.matches(pattern, part, false))? {
+            let budget = call.keys.budget();
+            found.push(budget.reply(Reply::bulk(part))?);
             match of.kind {
-                Kind::Hash => found.push(Reply::Value(cursor.entry()?.value)),
-                Kind::SortedSet => found.push(Reply::bulk(double(zset::decode(&cursor.entry()?.value)?))),
+                Kind::Hash => found.push(budget.reply(Reply::Value(cursor.entry()?.value))?),
+                Kind::SortedSet => {
+                    found.push(budget.reply(Reply::bulk(double(zset::decode(&cursor.entry()?.value)?)))?)
+                }
                 _ => {}
             }
         }
@@ -101,11 +104,11 @@ fn piece(
 
 /// A small sorted set comes in the order of its scores.
 fn whole_by_score(call: &mut Call<'_>, of: &Collection<'_>, options: &Options<'_>) -> Answer<Vec<Reply>> {
-    let mut found = Vec::new();
+    let (mut found, mut matcher) = (Vec::new(), Matcher::new());
     let mut walk = Members::of(call.keys, of, Which::Ranks(0, -1), false, (0, u64::MAX))?;
     while walk.advance()? {
         let (member, score) = walk.member()?;
-        if options.pattern.is_none_or(|pattern| glob::matches(pattern, member, false)) {
+        if options.pattern.map_or(Ok(true), |pattern| matcher.matches(pattern, member, false))? {
             found.extend([Reply::bulk(member), Reply::bulk(double(score))]);
         }
     }

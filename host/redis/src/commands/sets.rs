@@ -298,7 +298,7 @@ fn smembers(call: &mut Call<'_>) -> Answer<Reply> {
     }
     let mut members = Vec::new();
     while cursor.advance()? {
-        members.push(Reply::bulk(part_of(cursor.key())));
+        members.push(call.keys.budget().reply(Reply::bulk(part_of(cursor.key())))?);
     }
     Ok(Reply::Set(members))
 }
@@ -358,8 +358,8 @@ fn sets<'k>(call: &mut Call<'_>, keys: &'k [&'k [u8]]) -> Answer<Vec<Option<Coll
 fn combined(call: &mut Call<'_>, how: Combine) -> Answer<Reply> {
     let sets = sets(call, &call.args[1..])?;
     let mut members = Vec::new();
-    set::combine(call.keys, how, &sets, |_, member| {
-        members.push(Reply::bulk(member));
+    set::combine(call.keys, how, &sets, |keys, member| {
+        members.push(keys.budget().reply(Reply::bulk(member))?);
         Ok(true)
     })?;
     Ok(Reply::Set(members))

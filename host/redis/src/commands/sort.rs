@@ -149,14 +149,16 @@ fn sort(call: &mut Call<'_>) -> Answer<Reply> {
         let len = usize::try_from(collection.head.count).unwrap_or(usize::MAX);
         let wanted = if is_sorted { len } else { options.part(len).end };
         while elements.len() < wanted && cursor.advance()? {
-            elements.push(match kind {
+            let element = match kind {
                 Kind::List => cursor.entry()?.value.into_vec(),
                 Kind::SortedSet => {
                     let key = cursor.key();
                     key.get(COLLECTION_PREFIX_BYTES + SCORE_BYTES..).unwrap_or_default().to_vec()
                 }
                 _ => part_of(cursor.key()).to_vec(),
-            });
+            };
+            call.keys.budget().work_item(element.len())?;
+            elements.push(element);
         }
     }
     let part = options.part(elements.len());
@@ -166,11 +168,18 @@ fn sort(call: &mut Call<'_>) -> Answer<Reply> {
     let mut given = Vec::new();
     for element in elements.drain(part) {
         if options.get.is_empty() {
+            // Its memory has been charged.
+            if options.store.is_none() {
+                call.keys.budget().reply_bytes(0, element.len())?;
+            }
             given.push(Some(element));
             continue;
         }
         for pattern in &options.get {
-            given.push(look_up(call, pattern, &element)?);
+            let found = look_up(call, pattern, &element)?;
+            let (bytes, budget) = (found.as_ref().map_or(0, Vec::len), call.keys.budget());
+            if options.store.is_some() { budget.work_item(bytes) } else { budget.reply_item(bytes) }?;
+            given.push(found);
         }
     }
     match options.store {
@@ -211,6 +220,7 @@ fn in_order(call: &mut Call<'_>, elements: Vec<Vec<u8>>, options: &Options<'_>) 
             Some(by) => look_up(call, by, &element)?,
         };
         let weight = if options.is_alpha {
+            call.keys.budget().work(by.as_ref().map_or(0, Vec::len))?;
             Weight::Text(by)
         } else {
             Weight::Number(by.as_deref().map_or(Ok(0.0), number)?)
@@ -262,7 +272,9 @@ fn look_up(call: &mut Call<'_>, pattern: &[u8], element: &[u8]) -> Answer<Option
         (Some(field), Kind::Hash) => {
             check_name(field)?;
             let hash = call.keys.collection_of(call.db, &key, &found)?;
-            let stored = call.keys.txn().get(Table::Elements, &hash.element(field))?;
+            let element = hash.element(field);
+            let stored = call.keys.txn().get(Table::Elements, &element)?;
+            call.keys.budget().note_read(&element, stored.as_ref().map_or(0, |stored| stored.value.len()))?;
             Ok(stored.map(|stored| stored.value.into_vec()))
         }
         _ => Ok(None),

@@ -148,10 +148,14 @@ fn shown(
     id: Id,
     only_id: bool,
 ) -> Answer<Reply> {
-    if only_id {
-        return Ok(ids::shown(id));
-    }
-    Ok(stream::get(call.keys, of, id)?.map_or(Reply::Nil, |fields| ids::entry(id, fields)))
+    // Each claimed entry repeats the name of its consumer.
+    call.keys.charge_pending()?;
+    let reply = if only_id {
+        ids::shown(id)
+    } else {
+        stream::get(call.keys, of, id)?.map_or(Reply::Nil, |fields| ids::entry(id, fields))
+    };
+    call.keys.budget().reply(reply)
 }
 
 fn xautoclaim(call: &mut Call<'_>) -> Answer<Reply> {

@@ -4,6 +4,7 @@ use super::args::{integer, is};
 use super::stream_ids::{self as ids, no_group, no_such_group, option, with_group};
 use super::streams::STREAM;
 use super::{Answer, Call, Command, Fail, Flags, HELP, Keys, Reply, unknown_subcommand};
+use crate::budget::Budget;
 use crate::store::effects::Class;
 use crate::types::stream::Id;
 use crate::types::stream::groups::{self, Group, Pending, Walk};
@@ -272,17 +273,17 @@ fn xpending(call: &mut Call<'_>) -> Answer<Reply> {
     let Some(range) = range else { return summary(call, &of, &group) };
     let now = call.keys.now();
     let mut found = Vec::new();
-    let mut take = |pending: Pending| {
+    let mut take = |budget: &mut Budget, pending: Pending| -> Answer<bool> {
         let idle = now.saturating_sub(pending.delivered);
         if idle >= range.idle {
-            found.push(Reply::Array(vec![
+            found.push(budget.reply(Reply::Array(vec![
                 ids::shown(pending.id),
                 Reply::Bulk(pending.consumer),
                 Reply::count(idle),
                 Reply::count(pending.deliveries),
-            ]));
+            ]))?);
         }
-        (found.len() as u64) < range.count
+        Ok((found.len() as u64) < range.count)
     };
     if range.count == 0 {
         return Ok(Reply::Array(Vec::new()));
@@ -293,14 +294,16 @@ fn xpending(call: &mut Call<'_>) -> Answer<Reply> {
         };
         let mut walk = Walk::owned(call.keys, &of, &group, &consumer, range.first)?;
         while let Some(id) = walk.next_id()?.filter(|id| *id <= range.last) {
-            if groups::pending(call.keys, &of, &group, id)?.is_some_and(|pending| !take(pending)) {
+            if let Some(pending) = groups::pending(call.keys, &of, &group, id)?
+                && !take(call.keys.budget(), pending)?
+            {
                 break;
             }
         }
     } else {
         let mut walk = Walk::all(call.keys, &of, &group, range.first)?;
         while let Some(pending) = walk.next()?.filter(|pending| pending.id <= range.last) {
-            if !take(pending) {
+            if !take(call.keys.budget(), pending)? {
                 break;
             }
         }

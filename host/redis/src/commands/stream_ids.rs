@@ -2,6 +2,7 @@
 
 use super::args::is;
 use super::{Answer, Call, Fail, Reply};
+use crate::budget::Budget;
 use crate::resp::reply::Bulks;
 use crate::store::keyspace::Collection;
 use crate::types::stream::groups::{self, Group};
@@ -132,11 +133,16 @@ pub fn entry(id: Id, fields: Bulks) -> Reply {
 /// # Errors
 /// What the store met.
 pub fn entries(walk: &mut Entries, count: u64) -> Answer<Vec<Reply>> {
+    entries_within(walk, count, &mut Budget::unlimited())
+}
+
+/// As [`entries`], charged as a part of the reply.
+pub(super) fn entries_within(walk: &mut Entries, count: u64, budget: &mut Budget) -> Answer<Vec<Reply>> {
     let mut found = Vec::new();
     while (count == 0 || (found.len() as u64) < count)
         && let Some(id) = walk.next()?
     {
-        found.push(entry(id, walk.fields()?));
+        found.push(budget.reply(entry(id, walk.fields()?))?);
     }
     Ok(found)
 }

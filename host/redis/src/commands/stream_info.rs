@@ -119,7 +119,10 @@ fn stream(call: &mut Call<'_>) -> Answer<Reply> {
     let all = (Id::MIN, Id::MAX);
     if let Some(count) = full {
         let mut walk = Entries::of(call.keys, &of, all, false)?;
-        pairs.push((Reply::Text("entries"), Reply::Array(ids::entries(&mut walk, count)?)));
+        pairs.push((
+            Reply::Text("entries"),
+            Reply::Array(ids::entries_within(&mut walk, count, call.keys.budget())?),
+        ));
         let mut shown = Vec::new();
         for group in groups::all(call.keys, &of)? {
             shown.push(whole_group(call, &of, group, count)?);
@@ -144,12 +147,12 @@ fn whole_group(call: &mut Call<'_>, of: &Collection<'_>, group: Group, count: u6
     while !is_full(&pending)
         && let Some(entry) = walk.next()?
     {
-        pending.push(Reply::Array(vec![
+        pending.push(call.keys.budget().reply(Reply::Array(vec![
             ids::shown(entry.id),
             Reply::Bulk(entry.consumer),
             Reply::count(entry.delivered),
             Reply::count(entry.deliveries),
-        ]));
+        ]))?);
     }
     let mut consumers = Vec::new();
     for consumer in groups::consumers(call.keys, of, &group)? {
@@ -160,7 +163,11 @@ fn whole_group(call: &mut Call<'_>, of: &Collection<'_>, group: Group, count: u6
         {
             if let Some(entry) = groups::pending(call.keys, of, &group, id)? {
                 let times = [Reply::count(entry.delivered), Reply::count(entry.deliveries)];
-                owned.push(Reply::Array([ids::shown(id)].into_iter().chain(times).collect()));
+                owned.push(
+                    call.keys
+                        .budget()
+                        .reply(Reply::Array([ids::shown(id)].into_iter().chain(times).collect()))?,
+                );
             }
         }
         consumers.push(Reply::Map(vec![

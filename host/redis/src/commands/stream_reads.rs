@@ -157,7 +157,7 @@ fn xread(call: &mut Call<'_>) -> Answer<Reply> {
     for (key, of, after) in &streams {
         if let (Some(of), Some(first)) = (of, after.next()) {
             let mut walk = Entries::of(call.keys, of, (first, Id::MAX), false)?;
-            let entries = ids::entries(&mut walk, request.count)?;
+            let entries = ids::entries_within(&mut walk, request.count, call.keys.budget())?;
             if !entries.is_empty() {
                 found.push((*key, entries));
             }
@@ -199,15 +199,15 @@ fn xreadgroup(call: &mut Call<'_>) -> Answer<Reply> {
     }
     super::args::check_name(consumer)?;
     let mut found = Vec::new();
-    let mut seen: Vec<&[u8]> = Vec::new();
+    let mut seen = std::collections::BTreeSet::new();
     for (of, group, after) in &mut streams {
-        if seen.contains(&of.key) {
+        if !seen.insert(of.key) {
             // It was changed a moment ago.
             let name = std::mem::take(&mut group.name);
             let Some(again) = ids::with_group(call, of.key, &name)? else { continue };
             (*of, *group) = again;
         }
-        seen.push(of.key);
+
         let entries = match after {
             Some(after) => Some(history(call, (of, group, consumer), *after, request.count)?),
             None => news(call, (of, group, consumer), request.count, request.is_done)?,
@@ -275,13 +275,14 @@ fn history(
         && let Some(id) = walk.next_id()?
     {
         let Some(fields) = stream::get(call.keys, of, id)? else {
-            found.push(Reply::Array(vec![ids::shown(id), Reply::NilArray]));
+            found.push(call.keys.budget().reply(Reply::Array(vec![ids::shown(id), Reply::NilArray]))?);
             continue;
         };
         if let Some(pending) = groups::pending(call.keys, of, group, id)? {
             groups::give_again(call.keys, of, group, &pending, now);
         }
-        found.push(ids::entry(id, fields));
+        found.push(call.keys.budget().reply(ids::entry(id, fields))?);
+        call.keys.charge_pending()?;
     }
     save(call, of, group, &consumer)?;
     Ok(found)
@@ -302,7 +303,7 @@ fn news(
         while (count == 0 || (found.len() as u64) < count)
             && let Some(id) = walk.next()?
         {
-            found.push(ids::entry(id, walk.fields()?));
+            found.push(call.keys.budget().reply(ids::entry(id, walk.fields()?))?);
             given.push(id);
         }
     }
@@ -320,6 +321,8 @@ fn news(
         let before = groups::pending(call.keys, of, group, id)?;
         groups::give(call.keys, of, group, (before.as_ref(), &mut consumer), (id, now, 1))?;
         consumer.row.active = Some(now);
+        // Each pending entry repeats the name of its consumer.
+        call.keys.charge_pending()?;
     }
     save(call, of, group, &consumer)?;
     Ok((!found.is_empty()).then_some(found))

@@ -268,7 +268,7 @@ fn range(call: &mut Call<'_>, (first, last): (&[u8], &[u8]), reverse: bool) -> A
         return Ok(Reply::NilArray);
     }
     let mut walk = Entries::of(call.keys, &of, range, reverse)?;
-    Ok(Reply::Array(ids::entries(&mut walk, count.unwrap_or(0))?))
+    Ok(Reply::Array(ids::entries_within(&mut walk, count.unwrap_or(0), call.keys.budget())?))
 }
 
 fn xsetid(call: &mut Call<'_>) -> Answer<Reply> {

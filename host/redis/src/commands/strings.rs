@@ -1,6 +1,6 @@
 //! Commands of strings: whole values and parts of them.
 
-use super::args::{STRING_BYTES_MAX, check_name, integer, is};
+use super::args::{check_name, integer, is};
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
 use crate::store::effects::Class;
 use crate::store::keyspace::Slot;
@@ -362,7 +362,7 @@ fn mget(call: &mut Call<'_>) -> Answer<Reply> {
     let mut values = Vec::with_capacity(call.args.len() - 1);
     for key in &call.args[1..] {
         let found = call.read(key)?.filter(|found| found.kind == Kind::String);
-        values.push(Reply::value_or_nil(found.map(|found| found.value)));
+        values.push(call.keys.budget().reply(Reply::value_or_nil(found.map(|found| found.value)))?);
     }
     Ok(Reply::Array(values))
 }
@@ -405,14 +405,23 @@ pub(super) fn take_string(slot: &mut Slot<'_>) -> Vec<u8> {
     slot.found.as_mut().map_or_else(Vec::new, |found| std::mem::replace(&mut found.value, empty()).into_vec())
 }
 
+/// Appends zeros up to a length. A long run is allocated zeroed and not written, so it takes no memory of its own.
+pub(super) fn pad(value: &mut Vec<u8>, len: usize) {
+    if len / 2 > value.len() {
+        let mut padded = vec![0; len];
+        padded[..value.len()].copy_from_slice(value);
+        *value = padded;
+    } else if len > value.len() {
+        value.resize(len, 0);
+    }
+}
+
 fn append(call: &mut Call<'_>) -> Answer<Reply> {
     let (key, more) = (call.args[1], call.args[2]);
     let mut slot = call.keys.string(call.db, key)?;
     let is_new = slot.found.is_none();
     let mut value = take_string(&mut slot);
-    if value.len() + more.len() > STRING_BYTES_MAX {
-        return Err(Fail::STRING_TOO_LONG);
-    }
+    call.check_string_length(value.len() + more.len())?;
     value.extend_from_slice(more);
     let (len, at) = (value.len(), slot.expires_at());
     if is_new {
@@ -454,13 +463,9 @@ fn setrange(call: &mut Call<'_>) -> Answer<Reply> {
         return Ok(Reply::count(slot.found.map_or(0, |found| found.value.len())));
     }
     let end = offset.saturating_add(part.len());
-    if end > STRING_BYTES_MAX {
-        return Err(Fail::STRING_TOO_LONG);
-    }
+    call.check_string_length(end)?;
     let mut value = take_string(&mut slot);
-    if value.len() < end {
-        value.resize(end, 0);
-    }
+    pad(&mut value, end);
     value[offset..end].copy_from_slice(part);
     let (len, at) = (value.len(), slot.expires_at());
     call.keys.put_in_place(slot, value, at)?;

@@ -3,6 +3,8 @@
 //! What EXEC runs is one transaction of the store. A watched key is a precondition of it: that nobody wrote it since, and
 //! that it has not expired since.
 
+use std::collections::BTreeSet;
+
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
 use crate::server::client::Queue;
 use crate::server::held::Watched;
@@ -97,6 +99,9 @@ fn exec(call: &mut Call<'_>) -> Answer<Reply> {
     if queue.is_broken {
         return Err(Fail::of("EXECABORT Transaction discarded because of previous errors."));
     }
+    if replies.is_none() {
+        call.keys.budget().allow(queue.bytes);
+    }
     for watched in watched.into_iter().filter(|_| replies.is_none()) {
         // Another space under the same number is another key.
         let is_there = watched.condition.table == Table::Keys(call.keys.space(watched.db));
@@ -123,9 +128,12 @@ fn watch(call: &mut Call<'_>) -> Answer<Reply> {
     let table = Table::Keys(call.keys.space(call.db));
     let since = call.keys.txn().since();
     let mut client = call.client.borrow_mut();
+    let mut new: BTreeSet<&[u8]> = call.args[1..].iter().copied().collect();
+    for watched in client.watched.iter().filter(|watched| watched.db == call.db) {
+        new.remove(&watched.condition.key[..]);
+    }
     for key in &call.args[1..] {
-        let is_new = !client.watched.iter().any(|w| w.db == call.db && w.condition.key == *key);
-        if is_new {
+        if new.remove(key) {
             let existed = call.keys.holds(call.db, key)?;
             let condition = Unchanged { table, key: key.to_vec(), since };
             client.watched.push(Watched { db: call.db, condition, existed, is_dirty: false });

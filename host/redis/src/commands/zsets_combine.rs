@@ -173,7 +173,8 @@ fn reply(call: &mut Call<'_>, how: Combine) -> Answer<Reply> {
     let args = call.args;
     let query = Query::read(call, &args[1..], how, Use::Reply)?;
     let mut found = Vec::new();
-    combine(call.keys, how, query.aggregate, query.sources, |_, member, score| {
+    combine(call.keys, how, query.aggregate, query.sources, |keys, member, score| {
+        keys.budget().reply_item(member.len())?;
         found.push((member.to_vec(), score));
         Ok(true)
     })?;

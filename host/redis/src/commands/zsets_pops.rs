@@ -5,8 +5,8 @@ use super::collections::{Picks, at_least, opposable, picks, positive, read, time
 use super::zsets::{ZSET, tell_removed, to_change};
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
 use crate::store::keyspace::Collection;
-use crate::types::random;
 use crate::types::zset::{self, Members, Scored, Which};
+use crate::types::{elements, random};
 use nokv_core::formats::redis::Kind;
 
 const POP: Flags = Flags::WRITE.and(Flags::FAST);
@@ -116,6 +116,7 @@ fn pop(call: &mut Call<'_>, of: &mut Collection<'_>, end: End, count: u64) -> An
     let mut popped = Vec::new();
     while walk.advance()? {
         let (member, score) = walk.member()?;
+        call.keys.budget().reply_item(member.len())?;
         popped.push((member.to_vec(), score));
     }
     if let Some((_, score)) = popped.first() {
@@ -278,11 +279,15 @@ fn zrandmember(call: &mut Call<'_>) -> Answer<Reply> {
             let mut all = Vec::new();
             while walk.advance()? {
                 let (member, score) = walk.member()?;
+                call.keys.budget().reply_item(member.len())?;
                 all.push((member.to_vec(), score));
             }
             all
         }
-        Picks::Distinct(count) => zset::pick(call.keys, &of, &random::distinct(count, of.head.count))?,
+        Picks::Distinct(count) => {
+            let ranks = elements::distinct_ranks(call.keys, &of, count)?;
+            zset::pick(call.keys, &of, &ranks)?
+        }
         Picks::Any(count) => {
             let drawn: Vec<u64> = (0..count).map(|_| random::below(of.head.count)).collect();
             let mut order: Vec<usize> = (0..drawn.len()).collect();

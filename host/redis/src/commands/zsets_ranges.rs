@@ -268,6 +268,7 @@ fn range(call: &mut Call<'_>, form: Option<(By, bool)>) -> Answer<Reply> {
         }
         while walk.advance()? {
             let (member, score) = walk.member()?;
+            call.keys.budget().reply_item(member.len())?;
             found.push((member.to_vec(), score));
         }
     }

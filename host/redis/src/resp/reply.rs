@@ -28,6 +28,11 @@ impl Bulks {
         bulk(&mut self.written, bytes);
     }
 
+    /// Bytes of all, as they are written.
+    pub(crate) const fn bytes(&self) -> usize {
+        self.written.len()
+    }
+
     /// Each of them.
     pub fn each(&self, mut take: impl FnMut(&[u8])) {
         let mut rest = &self.written[..];

@@ -261,6 +261,8 @@ fn log(args: &mut Args<'_>) -> Result<(), Error> {
         return Err(error(args.heap, "First argument must be a number (log level)."));
     };
     let parts: Vec<_> = (1..args.len()).filter_map(|at| args.text(at).ok()).collect();
+    // Joined, then copied with up to three bytes for each.
+    args.has_room(parts.iter().map(|part| 4 * part.len()).sum())?;
     let text = String::from_utf8_lossy(&parts.join(&b' ')).into_owned();
     match level as i64 {
         0 => tracing::debug!("{text}"),

@@ -32,7 +32,7 @@ pub struct Context {
     pub has_read: bool,
     /// A command that writes has run.
     pub has_written: bool,
-    /// What the store met: nothing of the script is to stay.
+    /// An error of the store, or a limit of the request: nothing of the script is to stay.
     pub failure: Option<Fail>,
 }
 
@@ -137,12 +137,15 @@ impl Bridge<'_, '_> {
             let is_master = self.call.client.borrow().is_master;
             let timed = if is_master { absolute(&words, now_ms) } else { None };
             let words = timed.as_ref().map_or(words, |timed| timed.iter().map(Vec::as_slice).collect());
-            match self.run(&words) {
+            self.call.share_budget(args.heap);
+            let result = self.run_within_budget(&words);
+            self.call.share_budget(args.heap);
+            match result {
                 Ok(reply) => {
                     let protocol = self.context.client.borrow().protocol;
                     Ok(to_value(args.heap, reply, protocol))
                 }
-                Err(fail) if !fail.is_of_command() => {
+                Err(fail) if !fail.is_of_command() || self.call.keys.budget().check().is_err() => {
                     let line = fail.line().into_owned();
                     self.context.failure = Some(fail);
                     Err(Error::Stop(line.into_bytes()))
@@ -160,6 +163,25 @@ impl Bridge<'_, '_> {
             Err(error) => return Err(error),
         }
         Ok(())
+    }
+
+    /// Runs a command. Its reply goes to the script, so the client's output limits do not apply to it.
+    fn run_within_budget(&mut self, args: &[&[u8]]) -> Answer<Reply> {
+        let budget = self.call.keys.budget();
+        // A script can pass one string many times, and the command may copy each.
+        let lens = args.iter().map(|arg| arg.len());
+        if lens.clone().sum::<usize>() - lens.max().unwrap_or(0) > budget.room() {
+            return Err(budget.refuse_memory("the arguments of a script's command"));
+        }
+        let (before, bound) = (budget.usage(), budget.replace_output_bound(None));
+        let result = self.run(args);
+        let budget = self.call.keys.budget();
+        budget.release(before);
+        if let Ok(Reply::Value(value)) = &result {
+            budget.note_value(value.len());
+        }
+        budget.replace_output_bound(bound);
+        self.call.keys.charge_pending().and(result)
     }
 
     fn run(&mut self, args: &[&[u8]]) -> Answer<Reply> {

@@ -12,12 +12,14 @@
 
 use nokv_lua::{Heap, TableId, Value};
 
+use crate::budget::{Budget, REQUEST_BYTES};
+use crate::fail::Answer;
 use crate::resp::reply::{Protocol, Reply, double};
 
 /// Tables in one another that a reply may have.
 const DEPTH_MAX: usize = 500;
-/// Values of one reply.
-const ITEMS_MAX: usize = 10_000_000;
+/// Elements of an array for which memory is taken before they are charged.
+const RESERVED_MAX: usize = 64;
 
 /// A table with one text: `{err='...'}`.
 pub fn tagged(heap: &mut Heap, tag: &str, text: &[u8]) -> Value {
@@ -114,30 +116,46 @@ fn verbatim(heap: &mut Heap, format: &[u8], text: &[u8], is_v3: bool) -> Value {
     Value::Table(table)
 }
 
-/// The result of a script as a reply. `protocol` is the one that the script has chosen.
+/// The result of a script as a reply, or an error reply if it is too large. `protocol` is the one that the script has chosen.
 pub fn to_reply(heap: &mut Heap, value: Value, protocol: Protocol) -> Reply {
-    Results { heap, is_v3: protocol == Protocol::V3, left: ITEMS_MAX }.reply(value, 0)
+    to_reply_within(heap, value, protocol, &mut Budget::new(REQUEST_BYTES, None))
+        .unwrap_or_else(|fail| Reply::Error(fail.line().into_owned().into()))
+}
+
+/// As [`to_reply`], charged piece by piece: a script may return the same string or table any number of times.
+pub(super) fn to_reply_within(
+    heap: &mut Heap,
+    value: Value,
+    protocol: Protocol,
+    budget: &mut Budget,
+) -> Answer<Reply> {
+    Results { heap, is_v3: protocol == Protocol::V3, budget }.reply(value, 0)
 }
 
 struct Results<'a> {
     heap: &'a mut Heap,
     is_v3: bool,
-    left: usize,
+    budget: &'a mut Budget,
 }
 
 impl Results<'_> {
-    fn reply(&mut self, value: Value, depth: usize) -> Reply {
-        self.left = self.left.saturating_sub(1);
-        match value {
+    fn reply(&mut self, value: Value, depth: usize) -> Answer<Reply> {
+        let reply = match value {
             _ if depth > DEPTH_MAX => Reply::Error("ERR reached lua stack limit".into()),
-            _ if self.left == 0 => Reply::Error("ERR the reply of the script is too long".into()),
-            Value::Text(text) => Reply::bulk(self.heap.bytes(text)),
+            Value::Text(text) => {
+                self.budget.reply_item(self.heap.bytes(text).len())?;
+                return Ok(Reply::bulk(self.heap.bytes(text)));
+            }
             Value::Number(number) => Reply::Int(number as i64),
             Value::Bool(is) if self.is_v3 => Reply::Bool(is),
             Value::Bool(true) => Reply::Int(1),
-            Value::Table(table) => self.table(table, depth + 1),
+            Value::Table(table) => match self.tagged(table) {
+                Some(reply) => reply,
+                None => return self.collection(table, depth + 1),
+            },
             _ => Reply::Nil,
-        }
+        };
+        self.budget.reply(reply)
     }
 
     /// A text, or a number as one, under a name.
@@ -148,18 +166,19 @@ impl Results<'_> {
         }
     }
 
-    fn table(&mut self, table: TableId, depth: usize) -> Reply {
+    /// The single value that a table such as `{ok='OK'}` stands for.
+    fn tagged(&mut self, table: TableId) -> Option<Reply> {
         if let Some(text) = self.text(table, "err") {
-            return Reply::Error(text.into());
+            return Some(Reply::Error(text.into()));
         }
         if let Some(text) = self.text(table, "ok") {
-            return Reply::Status(text.into());
+            return Some(Reply::Status(text.into()));
         }
         if let Value::Number(number) = self.heap.field(table, "double") {
-            return Reply::Double(number);
+            return Some(Reply::Double(number));
         }
         if let Some(digits) = self.text(table, "big_number") {
-            return Reply::BigNumber(digits.replace(['\r', '\n'], " "));
+            return Some(Reply::BigNumber(digits.replace(['\r', '\n'], " ")));
         }
         if let Value::Table(parts) = self.heap.field(table, "verbatim_string")
             && let (Value::Text(format), Value::Text(text)) =
@@ -167,38 +186,47 @@ impl Results<'_> {
         {
             let mut three = *b"   ";
             self.heap.bytes(format).iter().zip(&mut three).for_each(|(from, to)| *to = *from);
-            return Reply::VerbatimBytes(three, self.heap.bytes(text).to_vec());
+            return Some(Reply::VerbatimBytes(three, self.heap.bytes(text).to_vec()));
         }
+        None
+    }
+
+    fn collection(&mut self, table: TableId, depth: usize) -> Answer<Reply> {
+        self.budget.reply_item(0)?;
         if let Value::Table(map) = self.heap.field(table, "map") {
-            let pairs = self.entries(map).into_iter();
-            return Reply::Map(
-                pairs.map(|(key, value)| (self.reply(key, depth), self.reply(value, depth))).collect(),
-            );
+            let pair = |this: &mut Self, key, value| Ok((this.reply(key, depth)?, this.reply(value, depth)?));
+            return self.entries(map, pair).map(Reply::Map);
         }
         if let Value::Table(set) = self.heap.field(table, "set") {
-            return Reply::Set(
-                self.entries(set).into_iter().map(|(key, _)| self.reply(key, depth)).collect(),
-            );
+            return self.entries(set, |this, key, _| this.reply(key, depth)).map(Reply::Set);
         }
-        let mut items = Vec::new();
+        let mut items = Vec::with_capacity(self.heap.len(table).min(RESERVED_MAX));
         loop {
             let item = self.heap.get(table, Value::Number(items.len() as f64 + 1.0));
-            if item.is_nil() || self.left == 0 {
-                return Reply::Array(items);
+            if item.is_nil() {
+                items.shrink_to_fit();
+                return Ok(Reply::Array(items));
             }
-            items.push(self.reply(item, depth));
+            items.push(self.reply(item, depth)?);
         }
     }
 
-    fn entries(&self, table: TableId) -> Vec<(Value, Value)> {
+    fn entries<T>(
+        &mut self,
+        table: TableId,
+        convert: impl Fn(&mut Self, Value, Value) -> Answer<T>,
+    ) -> Answer<Vec<T>> {
+        // A traversal also passes the slots of removed keys, which make no reply.
+        self.budget.work(self.heap.slots(table))?;
         let mut entries = Vec::new();
         let mut key = Value::Nil;
         while let Some((next, value)) = self.heap.next(table, key)
             && !next.is_nil()
         {
-            entries.push((next, value));
+            entries.push(convert(self, next, value)?);
             key = next;
         }
-        entries
+        entries.shrink_to_fit();
+        Ok(entries)
     }
 }

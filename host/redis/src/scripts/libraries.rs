@@ -185,16 +185,26 @@ impl Libraries {
         globals.choose(&mut lua.heap, true);
         let started = Instant::now();
         lua.start(program, &[]);
-        let mut loader = Loader { functions: BTreeMap::new() };
+        let mut loader = Loader { functions: BTreeMap::new(), bytes: 0 };
         let result = loop {
             match lua.run(&mut loader, STEPS) {
                 Ok(Step::Done(_)) => break Ok(()),
                 Ok(Step::Paused) if started.elapsed() < LOAD_TIME => {}
                 Ok(Step::Paused) => break Err("FUNCTION LOAD timeout".to_owned()),
+                Err(failure) if lua.was_stopped() => {
+                    break Err(format!(
+                        "{} (the memory limit of a library is {} bytes)",
+                        message(lua, failure.value),
+                        super::SCRIPT_BYTES_MAX
+                    ));
+                }
                 Err(failure) => break Err(message(lua, failure.value)),
             }
         };
         lua.end();
+        if result.is_err() {
+            lua.collect_now();
+        }
         globals.choose(&mut lua.heap, false);
         match result {
             Ok(()) => Ok(loader.functions),
@@ -220,6 +230,8 @@ fn message(lua: &mut Lua, value: Value) -> String {
 /// What a library may call while it is loaded.
 struct Loader {
     functions: BTreeMap<String, Function>,
+    /// Of names and descriptions, which are copied out of the interpreter.
+    bytes: usize,
 }
 
 /// Arguments of `redis.register_function`.
@@ -244,6 +256,8 @@ impl Host for Loader {
         if let Err(fail) = flags::check_name(&name) {
             return Err(api::error(args.heap, fail.line().trim_start_matches("ERR ")));
         }
+        self.bytes += 2 * name.len() + given.description.as_ref().map_or(0, Vec::len);
+        args.has_room(self.bytes)?;
         let key = name.to_ascii_lowercase();
         if self.functions.contains_key(&key) {
             return Err(api::error(args.heap, "Function already exists in the library"));

@@ -9,15 +9,16 @@
 //!   api         what it finds under `redis`
 //! ```
 //! 1. A script is part of the transaction of the command that runs it. What it did stays when it ends with an error, but for
-//!    an error of the store: then nothing of it was ever there.
+//!    an error of the store or a limit of the request: then nothing of it was ever there.
 //! 2. One script runs at a time. While it takes long nothing else touches the keys.
 //! 3. Interpreters are kept between scripts; no script can change what the next one finds.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use nokv_lua::{Kept, Lua, Value};
+use nokv_lua::{Heap, Kept, Lua, Value};
 
+use crate::budget::ITEM_BYTES;
 use crate::commands::Call;
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::{Protocol, Reply};
@@ -36,8 +37,10 @@ use flags::ScriptFlags;
 use libraries::Libraries;
 use run::Run;
 
-/// Bytes that the values of a script may take.
-const SCRIPT_BYTES_MAX: usize = 1 << 30;
+/// Bytes that an interpreter may hold while it loads code. A running script has the budget of its request instead.
+const SCRIPT_BYTES_MAX: usize = crate::budget::REQUEST_BYTES;
+/// A script that leaves this much more in its interpreter is followed by a garbage collection.
+const GARBAGE_BYTES_MAX: usize = 16 << 20;
 /// Scripts that are kept: one that is sent anew each time must not fill the memory.
 const CACHE_BYTES_MAX: usize = 256 << 20;
 /// What a script takes beside its text, about.
@@ -70,6 +73,8 @@ pub struct Scripts {
     pub lacks_room: bool,
     /// Who runs the commands of scripts.
     client: Option<ClientRef>,
+    /// What the interpreter of the running script held before that started: cached code, which is not the script's to pay for.
+    bytes_before: usize,
 }
 
 /// What the commands that run scripts have in common.
@@ -159,7 +164,11 @@ impl Scripts {
     }
 
     /// A script has ended.
-    fn put_back(&mut self, run: Run) {
+    fn put_back(&mut self, mut run: Run) {
+        if run.lua.heap.bytes_used() > self.bytes_before + GARBAGE_BYTES_MAX {
+            run.lua.collect_now();
+        }
+        run.lua.heap.set_limit(SCRIPT_BYTES_MAX);
         if run.is_function {
             self.libraries.put_back(run.lua);
         } else {
@@ -191,6 +200,11 @@ impl Call<'_> {
         let scripts = &mut self.state.scripts;
         let lua = if is_function { scripts.libraries.take() } else { scripts.lua.take() };
         let Some(mut lua) = lua else { return Err(Fail::of("ERR another script is running")) };
+        scripts.bytes_before = lua.heap.bytes_used();
+        // EXEC has done this for all its commands.
+        if !self.in_exec {
+            self.keys.budget().allow(self.args.iter().map(|arg| arg.len() + ITEM_BYTES).sum());
+        }
         let lists = lists.map(|items| {
             let list = lua.heap.table();
             for (at, item) in items.iter().enumerate() {
@@ -213,6 +227,14 @@ impl Call<'_> {
             Context { client, is_read_only, lacks_room, has_read: false, has_written: false, failure: None };
         let started = std::time::Instant::now();
         self.run_script(Run { lua, context, name, is_function, started, is_killed: false })
+    }
+
+    /// Charges the values of the running script, and lets them grow by what is left of the request's budget.
+    fn share_budget(&mut self, heap: &mut Heap) {
+        let (before, budget) = (self.state.scripts.bytes_before, self.keys.budget());
+        budget.set_script_values(0);
+        heap.set_limit(before + budget.room());
+        budget.set_script_values(heap.bytes_used().saturating_sub(before));
     }
 
     /// Who runs the commands of a script: as the caller, but without its connection.

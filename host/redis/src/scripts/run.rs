@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use nokv_lua::{Failure, Lua, Step, Value};
 
 use super::bridge::{Bridge, Context};
-use super::convert::to_reply;
+use super::convert::to_reply_within;
 use crate::commands::Call;
 use crate::fail::Answer;
 use crate::resp::reply::Reply;
@@ -39,10 +39,11 @@ impl Call<'_> {
     /// Runs a script to its end. If that takes long, [`super::Scripts::paused`] has it, and this command runs again later.
     ///
     /// # Errors
-    /// What the store met.
+    /// What the store met, or a limit of the request.
     pub fn run_script(&mut self, mut run: Run) -> Answer<Reply> {
         let turn = Instant::now();
         let threshold = self.state.config.busy_after_ms;
+        self.share_budget(&mut run.lua.heap);
         let result = loop {
             if run.is_killed {
                 break Err(None);
@@ -59,12 +60,23 @@ impl Call<'_> {
                 return Ok(Reply::None);
             }
         };
-        let failure = run.context.failure.take();
-        let reply = match result {
+        self.keys.budget().set_script_values(0);
+        let reply = match run.context.failure.take() {
+            Some(fail) => Err(fail),
+            None => self.reply_of(&mut run, result),
+        };
+        run.lua.end();
+        self.state.scripts.put_back(run);
+        reply
+    }
+
+    /// The reply of a script that has returned, failed, or was killed (`Err(None)`).
+    fn reply_of(&mut self, run: &mut Run, result: Result<Value, Option<Failure>>) -> Answer<Reply> {
+        Ok(match result {
             Ok(value) => {
                 let protocol = run.context.client.borrow().protocol;
                 let is_counted = is_counted(&mut run.lua, value);
-                let reply = to_reply(&mut run.lua.heap, value, protocol);
+                let reply = to_reply_within(&mut run.lua.heap, value, protocol, self.keys.budget())?;
                 if let Reply::Error(line) = &reply
                     && !is_counted
                 {
@@ -80,14 +92,15 @@ impl Call<'_> {
                 self.state.note_error(&line);
                 Reply::Error(line.into())
             }
-            Err(Some(failure)) => self.failed(&mut run, &failure),
-        };
-        run.lua.end();
-        self.state.scripts.put_back(run);
-        match failure {
-            Some(fail) => Err(fail),
-            None => Ok(reply),
-        }
+            Err(Some(Failure { value: Value::Text(why), .. })) if run.lua.was_stopped() => {
+                let budget = self.keys.budget();
+                return Err(match run.lua.heap.bytes(why) {
+                    b"not enough memory" => budget.refuse_memory("not enough memory: the script"),
+                    why => budget.refuse(&String::from_utf8_lossy(why)),
+                });
+            }
+            Err(Some(failure)) => self.failed(run, &failure),
+        })
     }
 
     /// The error line of a script that did not catch an error.

@@ -12,7 +12,7 @@ use super::steps::Rest;
 use super::tracking::{Mode, Tracks};
 use super::waiting::Waiting;
 use crate::acl::User;
-use crate::config::OutputLimits;
+use crate::config::{OutputLimit, OutputLimits};
 use crate::replication::replicas::Feed;
 use crate::resp::reply::{Protocol, Reply};
 
@@ -374,6 +374,7 @@ impl Client {
         }
         if self.is_asking {
             message.write(self.protocol, &mut self.told);
+            self.hold_to_limits();
         } else {
             self.write(message);
             self.wake.notify_one();
@@ -390,14 +391,19 @@ impl Client {
         }
     }
 
-    /// Lets it go if it has more to read than `client-output-buffer-limit` allows.
-    pub fn hold_to_limits(&mut self) {
+    /// The `client-output-buffer-limit` of its class.
+    pub(super) fn output_limit(&self) -> OutputLimit {
         let limits = self.common.output.get();
-        let limit = match &self.feed {
+        match &self.feed {
             Some(_) => limits.replica,
             None if self.is_listener() => limits.pubsub,
             None => limits.normal,
-        };
+        }
+    }
+
+    /// Lets it go if it has more to read than `client-output-buffer-limit` allows.
+    pub fn hold_to_limits(&mut self) {
+        let limit = self.output_limit();
         let waiting = self.waiting_bytes();
         let is_over = limit.hard != 0 && waiting > limit.hard;
         let is_over_soft = limit.soft != 0 && waiting > limit.soft;
@@ -428,6 +434,7 @@ impl Client {
     /// Ends its connection with what it has not read.
     pub fn drop_now(&mut self) {
         self.out = Vec::new();
+        self.told = Vec::new();
         self.rest = None;
         self.end(Close::Now);
     }
@@ -454,7 +461,7 @@ impl Client {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Config, OutputLimit};
+    use crate::config::Config;
 
     #[test]
     fn a_client_goes_one_byte_over_its_limit() {

@@ -19,6 +19,7 @@ use self::forwarding::Forwarding;
 use super::client::{ClientRef, Close};
 use super::exec::Server;
 use super::pipeline::Pipeline;
+use super::steps::UNREAD_BYTES_MAX;
 use super::syncer::{Durable, SyncHandle};
 use crate::cluster::Later;
 use crate::resp::request::Parser;
@@ -320,7 +321,7 @@ impl<'s> Link<'s> {
                 if client.close == Some(Close::Now) {
                     return false;
                 }
-                client.rest.is_some()
+                (client.rest.is_some() && client.waiting_bytes() <= UNREAD_BYTES_MAX)
                     || (client.close.is_none() && self.may_run(&self.shared.server.borrow()))
             };
             let room = if self.is_at_end { 0 } else { self.room() };

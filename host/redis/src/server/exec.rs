@@ -9,6 +9,8 @@
 use std::rc::Rc;
 use std::time::Instant;
 
+use nokv_core::Error;
+
 use super::access::{is_of_multi, is_of_web_page};
 use super::busy::Busy;
 use super::client::{Client, ClientRef, Close};
@@ -183,6 +185,7 @@ impl Server {
         let db = client.borrow().db;
         for _ in 0..TRIES {
             self.begin();
+            self.keys.set_budget(self.state.budget_for(&client.borrow()));
             self.keys.starts(command.flags.has(Flags::WRITE));
             room::look_at_uses(&mut self.keys, command, client);
             // A try before may have selected another one.
@@ -213,7 +216,8 @@ impl Server {
             in_exec: false,
             ready,
         };
-        let reply = match effects::run(&mut call) {
+        let result = effects::run(&mut call);
+        let reply = match self.keys.budget().check().and(result) {
             Ok(reply) => reply,
             Err(fail) => {
                 self.libraries_as_stored();
@@ -243,6 +247,13 @@ impl Server {
                 self.libraries_as_stored();
                 match error {
                     CommitError::Conflict => None,
+                    CommitError::Store(Error::BatchTooLarge { limit, .. })
+                        if self.keys.txn().backend().is_shared() =>
+                    {
+                        Some(Err(Fail::text(format!(
+                            "ERR a value or the changes of this command, or transaction, exceed the cluster's limit of {limit} bytes: nothing was changed"
+                        ))))
+                    }
                     CommitError::Store(error) => Some(Err(error.into())),
                 }
             }
@@ -291,7 +302,7 @@ impl Call<'_> {
     /// script among them takes long, [`crate::scripts::Scripts::replies`] has what there is so far.
     ///
     /// # Errors
-    /// What the store met: nothing was written then.
+    /// What the store met, or a limit of the request: nothing was written then.
     pub fn run_queue(&mut self, queue: &[Vec<Vec<u8>>], mut replies: Vec<Reply>) -> Answer<Vec<Reply>> {
         for args in queue.iter().skip(replies.len()) {
             // Then it was let in before.
@@ -299,6 +310,7 @@ impl Call<'_> {
             let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
             let entry = self.state.table.resolve(&args);
             let db = self.client.borrow().db;
+            let before = self.keys.budget().usage();
             let result = entry.and_then(|entry| {
                 let command = entry.command;
                 // The user may have changed since it was queued.
@@ -332,11 +344,12 @@ impl Call<'_> {
                 }
                 result
             });
+            self.keys.budget().check()?;
             if self.state.scripts.paused.is_some() {
                 self.state.scripts.replies = Some(replies);
                 return Ok(Vec::new());
             }
-            replies.push(match result {
+            let reply = match result {
                 Ok(reply) => reply,
                 Err(fail) if !fail.is_of_command() => return Err(fail),
                 Err(fail) => {
@@ -344,7 +357,11 @@ impl Call<'_> {
                     self.state.note_error(&line);
                     Reply::Error(line.into())
                 }
-            });
+            };
+            // Of all that the command has built, its reply and its writes remain.
+            self.keys.budget().release(before);
+            self.keys.charge_pending()?;
+            replies.push(self.keys.budget().reply(reply)?);
         }
         Ok(replies)
     }

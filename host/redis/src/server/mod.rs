@@ -26,6 +26,7 @@ pub mod exec;
 mod expiring;
 pub mod held;
 pub mod jobs;
+mod limits;
 pub mod listen;
 pub mod listeners;
 pub mod monitor;

@@ -75,7 +75,7 @@ impl State {
         }
         let line = Reply::Status(line(self.table, &client.borrow(), args).into());
         for other in self.clients.values().filter(|c| c.borrow().is_monitor) {
-            other.borrow_mut().push_at_once(&line);
+            self.push(other, &line, Client::push_at_once);
         }
     }
 }

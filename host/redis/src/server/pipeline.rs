@@ -147,6 +147,7 @@ impl Server {
             self.begin();
         }
         let command = entry.command;
+        self.keys.set_budget(self.state.budget_for(&client.borrow()));
         self.keys.starts_at(self.clock.unix_ms(), command.flags.has(Flags::WRITE));
         room::look_at_uses(&mut self.keys, command, client);
         let reply = effects::run(&mut Call {

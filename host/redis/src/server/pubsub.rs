@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::client::{Client, ClientRef};
-use crate::glob;
+use super::client::{Client, ClientRef, Close};
+use crate::fail::Answer;
+use crate::glob::Matcher;
 use crate::resp::reply::Reply;
 use crate::store::effects::Listeners;
 
@@ -27,46 +28,69 @@ impl PubSub {
         channel: &[u8],
         message: &[u8],
     ) -> usize {
+        self.publish_by(clients, (to, channel, message), |client, reply| client.borrow_mut().push(reply))
+    }
+
+    /// As [`PubSub::publish`], through `push`. A subscriber whose pattern is too expensive for this channel may miss the message, so it
+    /// gets an error and is disconnected.
+    pub(super) fn publish_by(
+        &self,
+        clients: &BTreeMap<u64, ClientRef>,
+        (to, channel, message): (Listeners, &[u8], &[u8]),
+        push: impl Fn(&ClientRef, &Reply),
+    ) -> usize {
         let mut told = 0;
-        self.each(to, channel, |pattern, ids| {
-            let (channel, message) = (Reply::bulk(channel), Reply::bulk(message));
-            let parts = match (to, pattern) {
-                (_, Some(pattern)) => vec![Reply::Text("pmessage"), Reply::bulk(pattern), channel, message],
-                (Listeners::Channels, None) => vec![Reply::Text("message"), channel, message],
-                (Listeners::Shards, None) => vec![Reply::Text("smessage"), channel, message],
+        for (pattern, ids) in self.subscribers(to, channel) {
+            let subscribers = ids.iter().filter_map(|id| clients.get(id));
+            let pattern = match pattern {
+                Ok(pattern) => pattern,
+                Err(fail) => {
+                    for client in subscribers {
+                        push(client, &Reply::Error(fail.line().into_owned().into()));
+                        client.borrow_mut().end(Close::AfterReplies);
+                    }
+                    continue;
+                }
             };
-            let reply = Reply::Push(parts);
-            for client in ids.iter().filter_map(|id| clients.get(id)) {
-                client.borrow_mut().push(&reply);
+            let mut reply = None;
+            for client in subscribers {
                 told += 1;
+                if client.borrow().close.is_none() {
+                    push(client, reply.get_or_insert_with(|| push_of(to, pattern, channel, message)));
+                }
             }
-        });
+        }
         told
     }
 
     /// How many a message would be sent to.
     pub fn count(&self, to: Listeners, channel: &[u8]) -> usize {
-        let mut count = 0;
-        self.each(to, channel, |_, ids| count += ids.len());
-        count
+        self.subscribers(to, channel).filter(|(pattern, _)| pattern.is_ok()).map(|(_, ids)| ids.len()).sum()
     }
 
-    /// Shows who listens to `channel`: first by its name, then by patterns.
-    fn each(&self, to: Listeners, channel: &[u8], mut look: impl FnMut(Option<&[u8]>, &BTreeSet<u64>)) {
-        let by_name = match to {
-            Listeners::Channels => &self.channels,
-            Listeners::Shards => &self.shard_channels,
+    /// As [`PubSub::count`], but fails if a pattern is too expensive for this channel.
+    pub(crate) fn checked_count(&self, to: Listeners, channel: &[u8]) -> Answer<usize> {
+        self.subscribers(to, channel).map(|(pattern, ids)| pattern.map(|_| ids.len())).sum()
+    }
+
+    /// Who listens to `channel`: first by its name, then by each pattern that matches or cannot be decided.
+    fn subscribers<'a>(
+        &'a self,
+        to: Listeners,
+        channel: &'a [u8],
+    ) -> impl Iterator<Item = (Answer<Option<&'a [u8]>>, &'a BTreeSet<u64>)> {
+        let (by_name, patterns) = match to {
+            Listeners::Channels => (&self.channels, Some(&self.patterns)),
+            Listeners::Shards => (&self.shard_channels, None),
         };
-        if let Some(ids) = by_name.get(channel) {
-            look(None, ids);
-        }
-        if to == Listeners::Channels {
-            for (pattern, ids) in &self.patterns {
-                if glob::matches(pattern, channel, false) {
-                    look(Some(pattern), ids);
-                }
+        let mut matcher = Matcher::for_name(channel);
+        let by_pattern = patterns.into_iter().flatten().filter_map(move |(pattern, ids)| {
+            match matcher.matches_again(pattern, channel, false) {
+                Ok(is_match) => is_match.then_some((Ok(Some(&pattern[..])), ids)),
+                Err(fail) => Some((Err(fail), ids)),
             }
-        }
+        });
+        by_name.get(channel).map(|ids| (Ok(None), ids)).into_iter().chain(by_pattern)
     }
 
     /// A client listens to nothing any more.
@@ -82,6 +106,15 @@ impl PubSub {
             }
         }
     }
+}
+
+fn push_of(to: Listeners, pattern: Option<&[u8]>, channel: &[u8], message: &[u8]) -> Reply {
+    let (channel, message) = (Reply::bulk(channel), Reply::bulk(message));
+    Reply::Push(match (to, pattern) {
+        (_, Some(pattern)) => vec![Reply::Text("pmessage"), Reply::bulk(pattern), channel, message],
+        (Listeners::Channels, None) => vec![Reply::Text("message"), channel, message],
+        (Listeners::Shards, None) => vec![Reply::Text("smessage"), channel, message],
+    })
 }
 
 /// A client does not listen to this name any more.

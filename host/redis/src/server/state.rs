@@ -1,5 +1,6 @@
 //! What all clients share beside the keys.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -127,6 +128,12 @@ pub struct State {
     /// When they were told last of the commands.
     published: Option<Instant>,
     next_client: u64,
+    /// The memory limit of a request where `maxmemory-clients` does not raise it.
+    pub(crate) request_bytes_min: usize,
+    /// Bytes that may be pushed to clients before `maxmemory-clients` is checked again.
+    pub(super) push_room: Cell<usize>,
+    /// Clients that this check has disconnected and `counters` does not show yet.
+    pub(super) shed_by_push: Cell<u64>,
 }
 
 /// Clients are not served for a time.
@@ -301,6 +308,9 @@ impl State {
             shared: Arc::default(),
             published: None,
             next_client: 0,
+            request_bytes_min: crate::budget::REQUEST_BYTES,
+            push_room: Cell::new(0),
+            shed_by_push: Cell::new(0),
         })
     }
 
@@ -366,11 +376,13 @@ impl State {
     pub fn note_error(&mut self, line: &str) {
         /// Codes that are counted one by one: a client could make up more of them.
         const CODES_MAX: usize = 128;
+        /// A script can return an error of any length, and codes are kept.
+        const CODE_BYTES_MAX: usize = 256;
         self.counters.errors += 1;
         let code = line.split(' ').next().unwrap_or_default();
         if let Some(count) = self.counters.by_error.get_mut(code) {
             *count += 1;
-        } else if self.counters.by_error.len() < CODES_MAX {
+        } else if self.counters.by_error.len() < CODES_MAX && code.len() <= CODE_BYTES_MAX {
             self.counters.by_error.insert(code.to_owned(), 1);
         }
     }
@@ -429,6 +441,7 @@ impl State {
 
     /// Lets the largest clients go while all together hold more than `maxmemory-clients`.
     pub fn shed_clients(&mut self) {
+        self.counters.evicted_clients += self.shed_by_push.take();
         let max = self.config.clients_limit();
         while max != 0 && self.clients_bytes > max {
             let may_go = |client: &&ClientRef| {

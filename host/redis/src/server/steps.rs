@@ -2,7 +2,8 @@
 //!
 //! 1. The cursor sees one moment, so the reply is the one that a single step would give.
 //! 2. Until it is whole the client's next requests wait, and so does what it is told.
-//! 3. Steps do not wait for the client to read: a cursor keeps old data from going.
+//! 3. A cursor keeps old data from going, so steps wait for the client only when [`UNREAD_BYTES_MAX`] are unread.
+//! 4. A reply that is sent only when it is whole has the limits of any other, and ends with their error.
 
 use nokv_core::Result;
 
@@ -17,6 +18,10 @@ use crate::store::keyspace::part_of;
 
 /// Elements that are looked at before others get their turn.
 const AT_ONCE: u64 = 1024;
+/// Bytes after which a step ends, however few elements they are.
+const STEP_BYTES: usize = 1 << 20;
+/// Bytes that a client may leave unread before the next step waits.
+pub(super) const UNREAD_BYTES_MAX: usize = 128 << 20;
 /// A reply of fewer elements is written at once.
 pub const FROM: u64 = 4 * AT_ONCE;
 
@@ -81,6 +86,7 @@ impl Rest {
                 if let Some(shape) = head.take() {
                     shape.write(*left, protocol, out);
                 }
+                let end = out.len() + STEP_BYTES;
                 for _ in 0..AT_ONCE.min(*left) {
                     if !cursor.advance()? {
                         return Err(Fail::of(
@@ -89,10 +95,14 @@ impl Rest {
                     }
                     write(&**cursor, out)?;
                     *left -= 1;
+                    if out.len() >= end {
+                        break;
+                    }
                 }
                 Ok(*left > 0)
             }
             Self::Found { next, count, written } => {
+                let end = written.len() + STEP_BYTES;
                 for _ in 0..AT_ONCE {
                     let Some(items) = next(protocol, written)? else {
                         Shape::Array.write(*count, protocol, out);
@@ -100,6 +110,9 @@ impl Rest {
                         return Ok(false);
                     };
                     *count += items;
+                    if written.len() >= end {
+                        break;
+                    }
                 }
                 Ok(true)
             }
@@ -139,15 +152,28 @@ impl Server {
         let mut client = client.borrow_mut();
         let Some(mut rest) = client.rest.take() else { return false };
         let protocol = client.protocol;
-        match rest.step(protocol, &mut client.out) {
+        let stepped = rest.step(protocol, &mut client.out).and_then(|is_more| match &*rest {
+            Rest::Found { written, .. } => {
+                self.state.budget_for(&client).reply_bytes(written.len(), written.len()).map(|()| is_more)
+            }
+            Rest::Elements { .. } => Ok(is_more),
+        });
+        match stepped {
             Ok(true) => {
                 client.rest = Some(rest);
                 client.hold_to_limits();
+                self.state.note_bytes(&mut client);
                 client.rest.is_some()
             }
             Ok(false) => {
                 client.hold_to_limits();
                 client.answer(&Reply::None);
+                false
+            }
+            Err(fail) if matches!(*rest, Rest::Found { .. }) => {
+                let line = fail.line().into_owned();
+                self.state.note_error(&line);
+                client.answer(&Reply::Error(line.into()));
                 false
             }
             Err(fail) => {

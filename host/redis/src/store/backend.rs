@@ -95,6 +95,11 @@ impl Conditions {
         })
     }
 
+    /// What they take in memory.
+    pub(super) const fn memory(&self) -> usize {
+        self.keys.len() + self.list.len() * size_of::<(Table, usize, u64)>()
+    }
+
     /// Forgets all, and keeps its memory.
     pub fn clear(&mut self) {
         self.list.clear();
@@ -253,6 +258,11 @@ pub trait Backend: Send + Sync {
     /// What one commit may write; more is [`Error::BatchTooLarge`], and nothing is written.
     fn batch_limit(&self) -> BatchLimit {
         BatchLimit::NONE
+    }
+
+    /// The longest value that it stores, if that is less than a Redis string may have.
+    fn value_bytes_max(&self) -> Option<usize> {
+        None
     }
 
     /// All tables as they are now, for as long as the view lives; it holds up nobody. `None` where the store has none.

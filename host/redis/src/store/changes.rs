@@ -40,6 +40,7 @@ pub struct Changes {
     tables: Vec<(Table, Writes)>,
     ranges: Vec<DeletedRange>,
     bytes: usize,
+    largest_value: usize,
 }
 
 impl Changes {
@@ -53,11 +54,23 @@ impl Changes {
         self.bytes
     }
 
+    /// What they take in memory, about; what was overwritten does not count.
+    pub(super) fn memory(&self) -> usize {
+        const RANGE_BYTES: usize = 128;
+        self.tables.iter().map(|(_, writes)| writes.memory()).sum::<usize>() + self.ranges.len() * RANGE_BYTES
+    }
+
+    /// Bytes of the largest value that was put.
+    pub(super) const fn largest_value(&self) -> usize {
+        self.largest_value
+    }
+
     /// Forgets everything.
     pub fn clear(&mut self) {
         // Their memory stays for the next command.
         self.tables.iter_mut().for_each(|(_, writes)| writes.clear());
         self.ranges.clear();
+        self.largest_value = 0;
         self.bytes = 0;
     }
 
@@ -91,6 +104,7 @@ impl Changes {
     /// Sets `key`.
     pub fn put(&mut self, table: Table, key: &[u8], put: Put) {
         self.bytes += key.len() + put.value.len();
+        self.largest_value = self.largest_value.max(put.value.len());
         self.of(table).insert(key, Some(put));
     }
 

@@ -14,6 +14,7 @@ use nokv_core::formats::redis::{self, Head, Kind, NAME_BYTES_MAX, SPACES};
 use nokv_core::read::point::Value;
 use nokv_core::{Error, Result};
 
+use self::charges::Counted;
 use self::expiry::{Due, Own};
 use self::held::collection_end;
 use self::room::Hand;
@@ -28,8 +29,10 @@ use super::ranks::Ranks;
 use super::sizes::{self, Sizes};
 use super::txn::Txn;
 use super::uses::Uses;
+use crate::budget::Budget;
 use crate::fail::{Answer, Fail};
 
+mod charges;
 mod expiry;
 mod held;
 mod room;
@@ -74,6 +77,9 @@ pub struct Keyspace {
     ranks: Ranks,
     /// Where in a master's history the next change is: it is written with it.
     followed: Option<Vec<u8>>,
+    /// What the request under way may take, and how much of `effects` it has been charged for.
+    budget: Budget,
+    counted: Counted,
 }
 
 impl Keyspace {
@@ -129,6 +135,8 @@ impl Keyspace {
             builds,
             ranks: Ranks::new(),
             followed: None,
+            budget: Budget::unlimited(),
+            counted: Counted::default(),
         }
     }
 
@@ -247,6 +255,7 @@ impl Keyspace {
     /// A command starts within the transaction.
     pub fn starts(&mut self, writes: bool) {
         self.takes_expired = writes;
+        self.budget.start_command();
         self.replaced = None;
         self.spares_uses = false;
     }

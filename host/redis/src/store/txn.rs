@@ -58,6 +58,11 @@ impl Txn {
         &self.changes
     }
 
+    /// What its writes and preconditions take in memory, about.
+    pub(super) fn memory(&self) -> usize {
+        self.changes.memory() + self.read.memory()
+    }
+
     /// Commits only if this holds, too.
     pub fn require(&mut self, condition: Unchanged) {
         self.read.push(condition.table, &condition.key, condition.since);

@@ -8,7 +8,14 @@ use super::changes::Put;
 /// So many stand in the list.
 const FEW: usize = 32;
 
+/// What a write takes in memory beside its key and value.
+const WRITE_BYTES: usize = 160;
+
 type Write = (Vec<u8>, Option<Put>);
+
+fn memory_of(key: &[u8], put: Option<&Put>) -> usize {
+    WRITE_BYTES + key.len() + put.map_or(0, |put| put.value.len())
+}
 
 /// Single writes of a table; `None` is a delete.
 #[derive(Debug, Default)]
@@ -16,6 +23,8 @@ pub struct Writes {
     few: Vec<Write>,
     /// All of them, once they were more.
     many: BTreeMap<Vec<u8>, Option<Put>>,
+    /// The sum of [`memory_of`] over all of them.
+    memory: usize,
 }
 
 impl Writes {
@@ -29,24 +38,36 @@ impl Writes {
         self.few.is_empty() && self.many.is_empty()
     }
 
+    /// What they take in memory, about.
+    pub(super) const fn memory(&self) -> usize {
+        self.memory
+    }
+
     fn place(&self, key: &[u8]) -> Result<usize, usize> {
         self.few.binary_search_by(|(other, _)| other.as_slice().cmp(key))
     }
 
     /// Adds a write, in place of an earlier one of the key.
     pub fn insert(&mut self, key: &[u8], put: Option<Put>) {
+        self.memory += memory_of(key, put.as_ref());
+        if let Some(old) = self.replace(key, put) {
+            self.memory -= memory_of(key, old.as_ref());
+        }
+    }
+
+    fn replace(&mut self, key: &[u8], put: Option<Put>) -> Option<Option<Put>> {
         if !self.many.is_empty() {
-            self.many.insert(key.to_vec(), put);
-            return;
+            return self.many.insert(key.to_vec(), put);
         }
         match self.place(key) {
-            Ok(at) => self.few[at].1 = put,
+            Ok(at) => return Some(std::mem::replace(&mut self.few[at].1, put)),
             Err(at) if self.few.len() < FEW => self.few.insert(at, (key.to_vec(), put)),
             Err(_) => {
                 self.many.extend(self.few.drain(..));
                 self.many.insert(key.to_vec(), put);
             }
         }
+        None
     }
 
     /// The write of a key.
@@ -59,22 +80,29 @@ impl Writes {
 
     /// Forgets the write of a key.
     pub fn remove(&mut self, key: &[u8]) {
-        if !self.many.is_empty() {
-            self.many.remove(key);
-        } else if let Ok(at) = self.place(key) {
-            self.few.remove(at);
-        }
+        let old = if self.many.is_empty() {
+            self.place(key).ok().map(|at| self.few.remove(at).1)
+        } else {
+            self.many.remove(key)
+        };
+        self.memory -= old.map_or(0, |old| memory_of(key, old.as_ref()));
     }
 
     /// Forgets those whose key is none to keep.
     pub fn retain(&mut self, keeps: impl Fn(&[u8]) -> bool) {
-        self.few.retain(|(key, _)| keeps(key));
-        self.many.retain(|key, _| keeps(key));
+        let mut keeps = |key: &[u8], put: &Option<Put>| {
+            let is_kept = keeps(key);
+            self.memory -= if is_kept { 0 } else { memory_of(key, put.as_ref()) };
+            is_kept
+        };
+        self.few.retain(|(key, put)| keeps(key, put));
+        self.many.retain(|key, put| keeps(key, put));
     }
 
     /// Forgets all; the list keeps its memory.
     pub fn clear(&mut self) {
         self.few.clear();
+        self.memory = 0;
         if !self.many.is_empty() {
             self.many = BTreeMap::new();
         }
@@ -88,6 +116,12 @@ impl Writes {
 
     /// Takes those in `lower..upper` out, in order.
     pub fn drain(&mut self, lower: &[u8], upper: &[u8]) -> Vec<Write> {
+        let taken = self.split_off(lower, upper);
+        self.memory -= taken.iter().map(|(key, put)| memory_of(key, put.as_ref())).sum::<usize>();
+        taken
+    }
+
+    fn split_off(&mut self, lower: &[u8], upper: &[u8]) -> Vec<Write> {
         if self.many.is_empty() {
             let from = self.few.partition_point(|(key, _)| key.as_slice() < lower);
             let to = self.few.partition_point(|(key, _)| key.as_slice() < upper).max(from);
@@ -177,6 +211,10 @@ mod tests {
             writes.retain(|key| key.len() == 1);
             tree.retain(|key, _| key.len() == 1);
             assert!(writes.iter().rev().eq(tree.iter().rev()));
+            assert_eq!(
+                writes.memory(),
+                tree.iter().map(|(key, put)| memory_of(key, put.as_ref())).sum::<usize>()
+            );
             assert!(writes.into_iter().eq(tree));
         }
     }

@@ -19,6 +19,8 @@ use crate::store::keyspace::{Collection, Keyspace, part_of};
 const BLOCK_BYTES: u64 = 256;
 /// The largest layer.
 const LAYER_BYTES_MAX: u64 = 1 << 40;
+/// The most hashes of a layer: what the smallest error rate above 0 needs.
+const HASHES_MAX: u32 = 1075;
 /// The share of false answers in each layer, of that in the one before.
 const TIGHTER: f64 = 0.5;
 /// The module's number, digit by digit: other digits would give other sizes.
@@ -105,6 +107,11 @@ impl<'k> Bloom<'k> {
         if filter.options & Filter::HASHES_64 == 0 || !filter.layers.iter().all(is_sound) {
             return Err(BAD_DATA);
         }
+        if filter.layers.iter().any(|layer| layer.hashes > HASHES_MAX) {
+            return Err(Fail::text(format!(
+                "ERR received bad data: a layer exceeds the limit of {HASHES_MAX} hashes"
+            )));
+        }
         Ok(Self { of, filter, blocks: BTreeMap::new() })
     }
 
@@ -113,6 +120,8 @@ impl<'k> Bloom<'k> {
         match self.blocks.entry(at) {
             Entry::Occupied(block) => Ok(block.into_mut()),
             Entry::Vacant(place) => {
+                // It is held here, and again as a pending write. An item touches up to a thousand blocks.
+                keys.budget().work(2 * BLOCK_BYTES as usize)?;
                 let stored = keys.txn().get(Table::Elements, &self.of.element(&name(at)))?;
                 let is_stored = stored.is_some();
                 let bytes =

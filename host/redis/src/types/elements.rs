@@ -54,6 +54,16 @@ pub fn walk(keys: &mut Keyspace, of: &Collection<'_>, from: &[u8]) -> Result<Box
 /// # Errors
 /// What the store met.
 pub fn pick(keys: &mut Keyspace, of: &Collection<'_>, ranks: &[u64]) -> Answer<Vec<(Vec<u8>, Value)>> {
+    pick_with(keys, of, ranks, true)
+}
+
+/// As [`pick`]; the values are empty unless they are wanted. All that is picked is charged as a part of the reply.
+fn pick_with(
+    keys: &mut Keyspace,
+    of: &Collection<'_>,
+    ranks: &[u64],
+    with_values: bool,
+) -> Answer<Vec<(Vec<u8>, Value)>> {
     let mut picked: Vec<(Vec<u8>, Value)> = Vec::with_capacity(ranks.len());
     // The rank of the element that the cursor comes to next.
     let (mut cursor, mut next) = match ranks.first() {
@@ -64,6 +74,7 @@ pub fn pick(keys: &mut Keyspace, of: &Collection<'_>, ranks: &[u64]) -> Answer<V
         if *rank + 1 == next
             && let Some(same) = picked.last().cloned()
         {
+            keys.budget().reply_item(same.0.len() + same.1.len())?;
             picked.push(same);
             continue;
         }
@@ -77,7 +88,10 @@ pub fn pick(keys: &mut Keyspace, of: &Collection<'_>, ranks: &[u64]) -> Answer<V
             }
             next += 1;
         }
-        picked.push((part_of(cursor.key()).to_vec(), cursor.entry()?.value));
+        let name = part_of(cursor.key());
+        let value = if with_values { cursor.entry()?.value } else { Value::owned(Vec::new()) };
+        keys.budget().reply_item(name.len() + value.len())?;
+        picked.push((name.to_vec(), value));
     }
     Ok(picked)
 }
@@ -87,12 +101,27 @@ pub fn pick(keys: &mut Keyspace, of: &Collection<'_>, ranks: &[u64]) -> Answer<V
 /// # Errors
 /// What the store met.
 pub fn pick_any(keys: &mut Keyspace, of: &Collection<'_>, count: u64) -> Answer<Vec<(Vec<u8>, Value)>> {
+    pick_any_with(keys, of, count, true)
+}
+
+/// As [`pick_any`]; the values are empty unless they are wanted.
+pub(crate) fn pick_any_with(
+    keys: &mut Keyspace,
+    of: &Collection<'_>,
+    count: u64,
+    with_values: bool,
+) -> Answer<Vec<(Vec<u8>, Value)>> {
     let drawn: Vec<u64> = (0..count).map(|_| super::random::below(of.head.count)).collect();
     let mut ranks = drawn.clone();
     ranks.sort_unstable();
     ranks.dedup();
-    let found: BTreeMap<u64, (Vec<u8>, Value)> = ranks.iter().copied().zip(pick(keys, of, &ranks)?).collect();
-    Ok(drawn.iter().filter_map(|rank| found.get(rank).cloned()).collect())
+    let before = keys.budget().usage();
+    let found: BTreeMap<u64, (Vec<u8>, Value)> =
+        ranks.iter().copied().zip(pick_with(keys, of, &ranks, with_values)?).collect();
+    keys.budget().release(before);
+    let picked = || drawn.iter().filter_map(|rank| found.get(rank));
+    picked().try_for_each(|(name, value)| keys.budget().reply_item(name.len() + value.len()))?;
+    Ok(picked().cloned().collect())
 }
 
 /// `count` different elements that chance picks, or all if there are no more.
@@ -100,5 +129,23 @@ pub fn pick_any(keys: &mut Keyspace, of: &Collection<'_>, count: u64) -> Answer<
 /// # Errors
 /// What the store met.
 pub fn pick_distinct(keys: &mut Keyspace, of: &Collection<'_>, count: u64) -> Answer<Vec<(Vec<u8>, Value)>> {
-    pick(keys, of, &super::random::distinct(count, of.head.count))
+    pick_distinct_with(keys, of, count, true)
+}
+
+/// As [`pick_distinct`]; the values are empty unless they are wanted.
+pub(crate) fn pick_distinct_with(
+    keys: &mut Keyspace,
+    of: &Collection<'_>,
+    count: u64,
+    with_values: bool,
+) -> Answer<Vec<(Vec<u8>, Value)>> {
+    let ranks = distinct_ranks(keys, of, count)?;
+    pick_with(keys, of, &ranks, with_values)
+}
+
+/// `count` different ranks in ascending order, or all if there are no more.
+pub(crate) fn distinct_ranks(keys: &mut Keyspace, of: &Collection<'_>, count: u64) -> Answer<Vec<u64>> {
+    let ranks = usize::try_from(count.min(of.head.count)).unwrap_or(usize::MAX);
+    keys.budget().work(ranks.saturating_mul(size_of::<u64>()))?;
+    Ok(super::random::distinct(count, of.head.count))
 }

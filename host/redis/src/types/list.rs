@@ -153,7 +153,14 @@ pub fn range(
         if !cursor.advance()? {
             return Err(MISSING);
         }
-        cursor.with_value(&mut each)?;
+        let mut charged = Ok(());
+        cursor.with_value(&mut |element| {
+            charged = keys.budget().reply_packed(element.len());
+            if charged.is_ok() {
+                each(element);
+            }
+        })?;
+        charged?;
     }
     Ok(())
 }
@@ -211,7 +218,9 @@ pub fn take(keys: &mut Keyspace, of: &mut Collection<'_>, side: Side, n: u64) ->
             if !cursor.advance()? {
                 return Err(MISSING);
             }
-            taken.push(cursor.entry()?.value);
+            let value = cursor.entry()?.value;
+            keys.budget().reply_item(value.len())?;
+            taken.push(value);
         }
     }
     cut(keys, of, side, n)?;

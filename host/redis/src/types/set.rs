@@ -90,6 +90,7 @@ pub fn combine(
     if how == Combine::Inter {
         there.sort_by_key(|set| set.head.count);
     }
+    keys.charge_walks(there.iter().copied())?;
     let Some((first, others)) = there.split_first() else { return Ok(()) };
     let total: u64 = there.iter().map(|set| set.head.count).sum();
     let looks = first.head.count.saturating_mul(others.len() as u64);

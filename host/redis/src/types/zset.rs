@@ -278,6 +278,7 @@ pub fn pick(keys: &mut Keyspace, of: &Collection<'_>, ranks: &[u64]) -> Answer<V
             && rank + 1 == *next
             && let Some(same) = picked.last().cloned()
         {
+            keys.budget().reply_item(same.0.len())?;
             picked.push(same);
             continue;
         }
@@ -295,6 +296,7 @@ pub fn pick(keys: &mut Keyspace, of: &Collection<'_>, ranks: &[u64]) -> Answer<V
             next += 1;
         }
         let (score, member) = split(cursor.key())?;
+        keys.budget().reply_item(member.len())?;
         picked.push((member.to_vec(), score));
         walk = Some((cursor, next));
     }

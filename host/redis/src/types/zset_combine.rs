@@ -151,6 +151,7 @@ pub fn combine(
         // In this order scores are added up.
         sources.sort_by_key(Source::count);
     }
+    keys.charge_walks(sources.iter().filter_map(|source| source.set.as_ref()))?;
     let Some((first, others)) = sources.split_first() else { return Ok(()) };
     let largest = others.iter().map(Source::count).max().unwrap_or(0);
     if how == Combine::Union {

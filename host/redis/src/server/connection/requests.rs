@@ -31,6 +31,7 @@ impl Link<'_> {
         let mut server = self.shared.server.borrow_mut();
         if self.client.borrow().rest.is_some() {
             server.go_on(self.client);
+            server.state.shed_clients();
             return true;
         }
         if self.taken < self.input.len() {

@@ -78,3 +78,21 @@ fn what_a_client_is_told_waits_for_its_reply() {
     assert!(told.starts_with("~[00000 00001 ") && told.ends_with(" 09999] >[message c m]"));
     assert_eq!(bench.run_as(&client, "ping"), "+PONG");
 }
+
+#[test]
+fn a_step_of_large_elements_is_short() {
+    let mut bench = Bench::new();
+    bench.run("eval \"for i = 1, 4096 do redis.call('rpush', 'l', ('x'):rep(4096)) end\" 0");
+    let client = bench.client.clone();
+    bench.server.request(&client, &[b"lrange", b"l", b"0", b"-1"]);
+    assert!(client.borrow().rest.is_some() && client.borrow().out.len() < super::STEP_BYTES + 8192);
+}
+
+#[test]
+fn a_reply_that_is_held_until_its_end_has_the_output_limits() {
+    let mut bench = Bench::new();
+    bench.run("eval \"for i = 1, 100 do redis.call('set', ('x'):rep(60000) .. i, 1) end\" 0");
+    bench.run("config set client-output-buffer-limit 'normal 2mb 0 0'");
+    assert!(bench.run("keys *").starts_with("-ERR the reply would exceed client-output-buffer-limit"));
+    assert_eq!(bench.run("ping"), "+PONG");
+}

@@ -2,7 +2,8 @@
 
 use std::cmp::Ordering;
 
-use super::{Segment, Value};
+use super::{Segment, Value, Work};
+use crate::fail::Answer;
 
 /// How two values are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,6 +47,15 @@ pub enum Filter {
 }
 
 impl Operand {
+    /// Spends the steps of finding its value.
+    fn spend(&self, work: &mut Work<'_>) -> Answer<()> {
+        let Self::Within(path) = self else { return Ok(()) };
+        path.iter().try_for_each(|segment| match segment {
+            Segment::Names(names) => work.spend_on_bytes(names.first().map_or(0, String::len)),
+            _ => work.spend(1),
+        })
+    }
+
     fn value<'v>(&'v self, of: &'v Value) -> Option<&'v Value> {
         match self {
             Self::Constant(value) => Some(value),
@@ -72,6 +82,30 @@ fn order(a: &Value, b: &Value) -> Option<Ordering> {
 }
 
 impl Filter {
+    /// Spends the steps that [`Filter::takes`] needs for a value, at most.
+    pub(super) fn spend(&self, value: &Value, work: &mut Work<'_>) -> Answer<()> {
+        work.spend(1)?;
+        match self {
+            Self::Any(filters) | Self::All(filters) => {
+                filters.iter().try_for_each(|filter| filter.spend(value, work))
+            }
+            Self::Not(filter) => filter.spend(value, work),
+            Self::Exists(operand) => operand.spend(work),
+            Self::Compares(left, _, right) => {
+                left.spend(work)?;
+                right.spend(work)?;
+                match (left.value(value), right.value(value)) {
+                    (Some(Value::String(a)), Some(Value::String(b))) => {
+                        work.spend_on_bytes(a.len().min(b.len()))
+                    }
+                    (Some(a @ Value::Array(_)), Some(Value::Array(_)))
+                    | (Some(a @ Value::Object(_)), Some(Value::Object(_))) => work.spend_on(a),
+                    _ => Ok(()),
+                }
+            }
+        }
+    }
+
     /// Does it hold for a value?
     pub fn takes(&self, value: &Value) -> bool {
         match self {

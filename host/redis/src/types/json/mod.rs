@@ -6,14 +6,20 @@
 mod filter;
 mod parse;
 mod print;
+mod select;
+mod work;
 
-use std::collections::HashSet;
+use std::collections::BTreeMap;
 
 pub use parse::parse;
 pub use print::{Style, print};
 pub use serde_json::{Map, Number, Value};
 
 use self::filter::Filter;
+pub(crate) use self::print::Printer;
+pub(crate) use self::select::Selection;
+pub(crate) use self::work::{Work, parsed_bytes};
+use crate::budget::Budget;
 use crate::fail::{Answer, Fail};
 
 /// Levels of a document.
@@ -64,68 +70,9 @@ fn index_in(index: i64, len: usize) -> Option<usize> {
     usize::try_from(index).ok().filter(|index| *index < len)
 }
 
-type Found<'v> = (Place, &'v Value);
-
-fn within<'v>((place, value): &Found<'v>) -> Vec<Found<'v>> {
-    let at = |step: Step| [&place[..], &[step]].concat();
-    match value {
-        Value::Array(items) => {
-            items.iter().enumerate().map(|(index, item)| (at(Step::Index(index)), item)).collect()
-        }
-        Value::Object(members) => {
-            members.iter().map(|(name, value)| (at(Step::Name(name.clone())), value)).collect()
-        }
-        _ => Vec::new(),
-    }
-}
-
-fn push_deep<'v>(found: Found<'v>, seen: &mut HashSet<*const Value>, out: &mut Vec<Found<'v>>) {
-    // What was found twice is looked through once.
-    if seen.insert(std::ptr::from_ref(found.1)) {
-        let inner = within(&found);
-        out.push(found);
-        inner.into_iter().for_each(|found| push_deep(found, seen, out));
-    }
-}
-
-impl Segment {
-    fn apply<'v>(&self, from: Vec<Found<'v>>) -> Vec<Found<'v>> {
-        let mut out = Vec::new();
-        let mut seen = HashSet::new();
-        for found in from {
-            let (place, value) = &found;
-            let at = |step: Step| [&place[..], &[step]].concat();
-            match (self, value) {
-                (Self::Deep, _) => push_deep(found, &mut seen, &mut out),
-                (Self::All, _) => out.extend(within(&found)),
-                (Self::Filter(filter), _) => {
-                    out.extend(within(&found).into_iter().filter(|(_, value)| filter.takes(value)));
-                }
-                (Self::Names(names), Value::Object(members)) => {
-                    let members = names.iter().filter_map(|name| members.get_key_value(name));
-                    out.extend(members.map(|(name, value)| (at(Step::Name(name.clone())), value)));
-                }
-                (Self::Indexes(indexes), Value::Array(items)) => {
-                    let indexes = indexes.iter().filter_map(|index| index_in(*index, items.len()));
-                    out.extend(indexes.map(|index| (at(Step::Index(index)), &items[index])));
-                }
-                (Self::Slice(from, to, step), Value::Array(items)) => {
-                    let bound = |bound: i64| match bound {
-                        0.. => usize::try_from(bound).unwrap_or(usize::MAX).min(items.len()),
-                        _ => items
-                            .len()
-                            .saturating_sub(usize::try_from(bound.unsigned_abs()).unwrap_or(usize::MAX)),
-                    };
-                    let (from, to) = (from.map_or(0, bound), to.map_or(items.len(), bound));
-                    out.extend(
-                        (from..to).step_by(*step).map(|index| (at(Step::Index(index)), &items[index])),
-                    );
-                }
-                _ => {}
-            }
-        }
-        out
-    }
+/// Runs an evaluation without limits.
+fn unlimited<T>(evaluate: impl FnOnce(&mut Work<'_>) -> Answer<T>) -> T {
+    evaluate(&mut Work::new(&mut Budget::unlimited(), usize::MAX)).expect("only limits fail an evaluation")
 }
 
 impl Path {
@@ -134,14 +81,27 @@ impl Path {
         self.segments.is_empty()
     }
 
-    /// Where the values stand that it selects.
+    /// Where the values stand that it selects. Without limits: not for the paths of clients.
     pub fn places(&self, root: &Value) -> Vec<Place> {
-        self.select(root).into_iter().map(|(place, _)| place).collect()
+        unlimited(|work| self.places_within(root, work))
     }
 
-    /// What it selects.
+    /// What it selects. Without limits: not for the paths of clients.
     pub fn select<'v>(&self, root: &'v Value) -> Vec<(Place, &'v Value)> {
-        self.segments.iter().fold(vec![(Vec::new(), root)], |found, segment| segment.apply(found))
+        unlimited(|work| {
+            let found = self.select_within(root, work)?;
+            Ok(found.places(work)?.into_iter().zip(found.values()).collect())
+        })
+    }
+
+    /// What it selects, within the limits of a command.
+    pub(crate) fn select_within<'v>(&self, root: &'v Value, work: &mut Work<'_>) -> Answer<Selection<'v>> {
+        Selection::new(root, &self.segments, work)
+    }
+
+    /// Where the values stand that it selects, within the limits of a command.
+    pub(crate) fn places_within(&self, root: &Value, work: &mut Work<'_>) -> Answer<Vec<Place>> {
+        self.select_within(root, work)?.places(work)
     }
 
     /// Where a member would be added that it names: object and name. For a path that selects nothing.
@@ -159,7 +119,8 @@ impl Path {
             return Err(Fail::of("ERR wrong static path"));
         };
         let Segment::Names(names) = last else { return Err(Fail::of("ERR array index out of range")) };
-        let parents = before.iter().fold(vec![(Vec::new(), root)], |found, segment| segment.apply(found));
+        // Each segment selects one value at most.
+        let parents = Self { text: String::new(), is_old: false, segments: before.to_vec() }.select(root);
         let objects = parents.into_iter().filter(|(_, parent)| parent.is_object());
         Ok(objects.map(|(place, _)| (place, names.concat())).collect())
     }
@@ -184,16 +145,20 @@ pub fn remove(root: &mut Value, mut places: Vec<Place>) -> usize {
             outer.push(place);
         }
     }
-    // From the end: so the others stay where they are.
-    for place in outer.iter().rev() {
-        let Some((last, parent)) = place.split_last() else { continue };
-        match (at_mut(root, parent), last) {
-            (Some(Value::Array(items)), Step::Index(index)) if *index < items.len() => {
-                items.remove(*index);
+    // From the end, so the others stay where they are; neighbours in one pass over their parent.
+    let parent = |place: &Place| place.len().saturating_sub(1);
+    let mut by_parent: BTreeMap<&[Step], Vec<&Step>> = BTreeMap::new();
+    for place in &outer {
+        by_parent.entry(&place[..parent(place)]).or_default().extend(place.last());
+    }
+    for (parent, steps) in by_parent.into_iter().rev() {
+        let stays = |step: Step| steps.binary_search(&&step).is_err();
+        match at_mut(root, parent) {
+            Some(Value::Array(items)) => {
+                let mut indexes = 0..;
+                items.retain(|_| indexes.next().map(Step::Index).is_some_and(stays));
             }
-            (Some(Value::Object(members)), Step::Name(name)) => {
-                members.shift_remove(name);
-            }
+            Some(Value::Object(members)) => members.retain(|name, _| stays(Step::Name(name.clone()))),
             _ => {}
         }
     }
@@ -210,20 +175,21 @@ pub fn merge(value: &mut Value, patch: Value) {
         *value = Value::Object(Map::new());
     }
     if let Value::Object(members) = value {
-        for (name, patch) in patch {
-            if patch.is_null() {
-                members.shift_remove(&name);
-            } else {
-                merge(members.entry(name).or_insert(Value::Null), patch);
-            }
+        // In one pass: removing a single member moves all behind it.
+        if patch.iter().any(|(name, patch)| patch.is_null() && members.contains_key(name)) {
+            members.retain(|name, _| !patch.get(name).is_some_and(Value::is_null));
+        }
+        for (name, patch) in patch.into_iter().filter(|(_, patch)| !patch.is_null()) {
+            merge(members.entry(name).or_insert(Value::Null), patch);
         }
     }
 }
 
 /// Is it deeper than documents may be?
 pub fn is_too_deep(value: &Value, levels: usize) -> bool {
-    let within = |value: &Value| levels == 0 || is_too_deep(value, levels - 1);
+    let within = |value: &Value| is_too_deep(value, levels - 1);
     match value {
+        Value::Array(_) | Value::Object(_) if levels == 0 => true,
         Value::Array(items) => items.iter().any(within),
         Value::Object(members) => members.values().any(within),
         _ => false,

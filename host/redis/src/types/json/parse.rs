@@ -15,6 +15,8 @@ use crate::fail::{Answer, Fail};
 
 /// Parentheses within parentheses.
 const NESTED_MAX: usize = 32;
+/// Bytes of a path. Parsed, it takes up to a hundred times as much.
+const PATH_BYTES_MAX: usize = 1 << 20;
 
 struct Parser<'t> {
     text: &'t str,
@@ -26,6 +28,9 @@ struct Parser<'t> {
 /// # Errors
 /// Where it makes no sense.
 pub fn parse(text: &[u8]) -> Answer<Path> {
+    if text.len() > PATH_BYTES_MAX {
+        return Err(Fail::text(format!("ERR JSON path exceeds the limit of {PATH_BYTES_MAX} bytes")));
+    }
     let text = std::str::from_utf8(text).map_err(|_| Fail::of("ERR a path is no UTF-8"))?;
     let is_old = !(text == "$" || text.starts_with("$.") || text.starts_with("$["));
     let mut parser = Parser { text, at: usize::from(!is_old) };

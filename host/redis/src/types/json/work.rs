@@ -1,0 +1,81 @@
+//! What one command may spend on a document: steps of its paths, and memory of the request.
+//!
+//! A path can select the same value any number of times, so neither follows from the size of the document.
+
+use super::Value;
+use crate::budget::Budget;
+use crate::fail::{Answer, Fail};
+
+/// Steps of one command on one document, and what each byte of the document adds. A step visits one value.
+const STEPS_MAX: usize = 1 << 21;
+const STEPS_PER_BYTE: usize = 32;
+/// Bytes that are compared or moved in one step.
+const STEP_BYTES: usize = 256;
+/// What a parsed value takes beside its text, with the spare capacity of its container.
+const VALUE_BYTES: usize = size_of::<Value>() * 3 / 2;
+/// The smallest allocation of an array or object has room for four values.
+const CONTAINER_BYTES: usize = 4 * size_of::<Value>();
+
+/// See the module.
+pub(crate) struct Work<'b> {
+    pub(crate) budget: &'b mut Budget,
+    steps: usize,
+    steps_max: usize,
+}
+
+impl<'b> Work<'b> {
+    /// For a document whose text has this length.
+    pub(crate) const fn new(budget: &'b mut Budget, document_bytes: usize) -> Self {
+        Self {
+            budget,
+            steps: 0,
+            steps_max: STEPS_MAX.saturating_add(document_bytes.saturating_mul(STEPS_PER_BYTE)),
+        }
+    }
+
+    pub(crate) fn spend(&mut self, steps: usize) -> Answer<()> {
+        self.steps = self.steps.saturating_add(steps);
+        if self.steps > self.steps_max {
+            let most = self.steps_max;
+            return Err(Fail::text(format!(
+                "ERR JSON path exceeds the limit of {most} steps for this document"
+            )));
+        }
+        Ok(())
+    }
+
+    /// One step, and more for so many bytes that are compared, hashed or moved.
+    pub(crate) fn spend_on_bytes(&mut self, bytes: usize) -> Answer<()> {
+        self.spend(1 + bytes / STEP_BYTES)
+    }
+
+    /// The steps of visiting all of a value.
+    pub(crate) fn spend_on(&mut self, value: &Value) -> Answer<()> {
+        self.spend_on_bytes(value.as_str().map_or(0, str::len))?;
+        match value {
+            Value::Array(items) => items.iter().try_for_each(|item| self.spend_on(item)),
+            Value::Object(members) => members.iter().try_for_each(|(name, value)| {
+                self.spend_on_bytes(name.len()).and_then(|()| self.spend_on(value))
+            }),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The memory that a JSON text takes when it is parsed, about.
+pub(crate) fn parsed_bytes(text: &[u8]) -> usize {
+    let (mut bytes, mut in_string, mut is_escaped) = (text.len() + VALUE_BYTES, false, false);
+    for byte in text {
+        match byte {
+            _ if is_escaped => is_escaped = false,
+            b'"' => in_string = !in_string,
+            b'\\' => is_escaped = true,
+            _ if in_string => {}
+            b',' => bytes += VALUE_BYTES,
+            b':' => bytes += size_of::<Value>(),
+            b'[' | b'{' => bytes += CONTAINER_BYTES,
+            _ => {}
+        }
+    }
+    bytes
+}
