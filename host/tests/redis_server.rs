@@ -242,6 +242,24 @@ fn a_client_that_does_not_read_its_replies_waits_with_bounded_memory() {
 }
 
 #[test]
+fn a_streamed_reply_waits_for_its_reader_and_arrives_whole() {
+    let server = server("");
+    let mut client = server.client();
+    let fill = "eval \"for i = 1, 1024 do redis.call('rpush', 'l', ('x'):rep(40000)) end return 1\" 0";
+    (0..4).for_each(|_| assert_eq!(client.ask(fill), "1"));
+    client.send("lrange l 0 -1\r\n");
+    server.until("info clients", |info| {
+        let line = info.lines().find_map(|line| line.strip_prefix("client_recent_max_output_buffer:"));
+        let unread: usize = line.and_then(|bytes| bytes.trim().parse().ok()).expect("a number");
+        assert!(unread < 130 << 20, "{unread}");
+        unread > 128 << 20
+    });
+    assert_eq!(client.line(), "*4096");
+    (0..4096).for_each(|_| assert_eq!(client.reply().len(), 40_000));
+    assert_eq!(client.ask("ping"), "PONG");
+}
+
+#[test]
 fn a_client_may_send_all_of_its_requests_before_it_reads() {
     let server = server("");
     let mut client = server.client();

@@ -54,12 +54,28 @@ impl<T: Default> Arena<T> {
 }
 
 /// A function with what it has captured.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Closure {
     pub(crate) proto: Rc<Proto>,
     pub(crate) cells: Box<[CellId]>,
     /// Its global variables.
     pub(crate) globals: TableId,
+}
+
+impl Closure {
+    /// What it takes, with its slot and the allocation of its cells.
+    fn bytes(&self) -> usize {
+        const ALLOCATION_BYTES: usize = 16;
+        size_of::<Slot<Self>>() + ALLOCATION_BYTES + size_of_val(&*self.cells)
+    }
+}
+
+/// What a free slot holds. All share one empty function: freeing must not take memory.
+impl Default for Closure {
+    fn default() -> Self {
+        thread_local!(static EMPTY: Rc<Proto> = Rc::default());
+        Self { proto: EMPTY.with(Rc::clone), cells: Box::default(), globals: TableId::default() }
+    }
 }
 
 #[derive(Debug)]
@@ -343,7 +359,7 @@ impl Heap {
     }
 
     pub(crate) fn function(&mut self, closure: Closure) -> Value {
-        self.bytes += size_of::<Closure>() + closure.cells.len() * 4;
+        self.bytes += closure.bytes();
         Value::Function(FunctionId(self.functions.add(closure)))
     }
 

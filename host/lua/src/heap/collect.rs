@@ -101,8 +101,8 @@ impl Heap {
         self.interned.retain(|at| texts.slots[*at as usize].is_marked);
         free(&mut self.texts, |text| text.data.len() + TEXT_OVERHEAD, &mut self.bytes);
         free(&mut self.tables, crate::table::Table::bytes, &mut self.bytes);
-        let closure = |closure: &Closure| size_of::<Closure>() + closure.cells.len() * 4;
-        free(&mut self.functions, closure, &mut self.bytes);
+
+        free(&mut self.functions, Closure::bytes, &mut self.bytes);
         free(&mut self.cells, |_| size_of::<Slot<Value>>(), &mut self.bytes);
         free(&mut self.threads, crate::machine::thread::Thread::bytes, &mut self.bytes);
     }

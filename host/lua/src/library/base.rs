@@ -4,6 +4,9 @@ use crate::args::{Args, Error, RESULTS_MAX, to_number, too_many_results};
 use crate::machine::Function;
 use crate::value::Value;
 
+/// Bytes that are not UTF-8 become three each, and the result is copied.
+const LOSSY_FACTOR: usize = 6;
+
 pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     ("assert", assert),
     ("collectgarbage", collectgarbage),
@@ -39,7 +42,10 @@ fn collectgarbage(args: &mut Args<'_>) -> Result<(), Error> {
     let answer = match &*what {
         b"count" => args.heap.bytes_used() as f64 / 1024.0,
         b"collect" | b"stop" | b"restart" | b"step" | b"setpause" | b"setstepmul" => 0.0,
-        other => return Err(args.bad(0, &format!("invalid option '{}'", String::from_utf8_lossy(other)))),
+        other => {
+            args.has_room(LOSSY_FACTOR * other.len())?;
+            return Err(args.bad(0, &format!("invalid option '{}'", String::from_utf8_lossy(other))));
+        }
     };
     args.give(answer);
     Ok(())
@@ -173,6 +179,7 @@ fn tonumber(args: &mut Args<'_>) -> Result<(), Error> {
         return Err(args.bad(1, "base out of range"));
     };
     let text = args.text(0)?;
+    args.has_room(LOSSY_FACTOR * text.len())?;
     let text = String::from_utf8_lossy(&text).trim().to_ascii_lowercase();
     let (sign, digits) = text.strip_prefix('-').map_or((1.0, text.as_str()), |rest| (-1.0, rest));
     let digits = if base == 16 { digits.strip_prefix("0x").unwrap_or(digits) } else { digits };

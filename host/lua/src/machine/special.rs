@@ -3,7 +3,7 @@
 use super::events::Event;
 use super::thread::{Frame, Status, Then, Thread};
 use super::{Host, Lua, Parent};
-use crate::args::{Args, Error};
+use crate::args::{Args, Error, no_memory};
 use crate::numbers::show_number;
 use crate::value::{NativeId, Value};
 
@@ -78,6 +78,9 @@ impl Lua {
                 let (value, level) = (args.get(0), args.integer_or(1, 1)?);
                 let place = usize::try_from(level - 1).ok().and_then(|up| self.thread.place(up));
                 if let (Value::Text(text), Some((source, line))) = (value, place) {
+                    if !self.heap.has_room(self.heap.bytes(text).len()) {
+                        return Err(no_memory());
+                    }
                     let mut message = format!("{source}:{line}: ").into_bytes();
                     message.extend_from_slice(self.heap.bytes(text));
                     return Err(Error::Value(self.heap.text(&message)));

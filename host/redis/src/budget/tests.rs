@@ -109,6 +109,8 @@ fn whole_collections_count_too() {
         refused(&mut bench, command, MEMORY);
     }
     assert_eq!((bench.run("LLEN L"), bench.run("SCARD S")), (":200".to_owned(), ":200".to_owned()));
+    bench.run("CONFIG SET maxmemory-clients 2mb");
+    refused(&mut bench, "DUMP S", "the reply would exceed maxmemory-clients");
     // More memory for all clients is more for one request.
     bench.run("CONFIG SET maxmemory-clients 256mb");
     assert!(bench.run("LRANGE L 0 -1").len() > 12_000_000);
@@ -150,6 +152,8 @@ fn a_refused_script_changes_nothing_whatever_it_catches() {
         ("local t = {} for i = 1, 60 do t = {t, t} end return t", "reply"),
         ("local t = {} t[1], t[2] = t, t return t", "reply"),
         ("pcall(function() while true do s = s .. s end end)", "not enough memory"),
+        ("error(('\\\\255'):rep(2e6), 0)", "reply"),
+        ("return {ok = ('\\\\255'):rep(2e6)}", "reply"),
     ] {
         let said = bench.run(&eval(&format!("redis.call('set', 'marker', 1) {script}")));
         assert!(said.contains(MEMORY) && said.contains(what), "{script}: {said:.200}");
@@ -196,6 +200,7 @@ fn naming_a_key_many_times_is_bounded() {
         refused(&mut bench, &command, if command.starts_with("SORT") { MEMORY } else { again });
     }
     refused(&mut bench, &format!("SUNIONSTORE to {}", many("s")), again);
+    refused(&mut bench, &format!("SORT ones GET {}*", "p".repeat(60_000)), MEMORY);
     bench.run("ZADD small 1 a");
     refused(&mut bench, &format!("ZUNIONSTORE to 4000 {}", many("small").repeat(10)), MEMORY);
     refused(&mut bench, &format!("COMMAND DOCS {}", many("client").repeat(10)), MEMORY);
@@ -322,4 +327,15 @@ fn fan_out_is_bounded_while_it_happens() {
     bench.run("CONFIG SET maxmemory-clients 2mb");
     assert_eq!(bench.run(&format!("PUBLISH c {}", "m".repeat(60_000))), ":100");
     assert!((1..=2 << 20).contains(&waiting()), "{}", waiting());
+}
+
+#[test]
+fn one_write_that_answers_many_blocked_clients_is_bounded() {
+    let mut bench = bench();
+    bench.run("CONFIG SET maxmemory-clients 2mb");
+    let readers: Vec<_> = (0..100).map(|_| bench.connect()).collect();
+    readers.iter().for_each(|reader| drop(bench.run_as(reader, "XREAD BLOCK 0 STREAMS x $")));
+    assert_eq!(bench.run(&format!("XADD x 2-1 f {}", "v".repeat(60_000))), "2-1");
+    let waiting: usize = readers.iter().map(|reader| reader.borrow().waiting_bytes()).sum();
+    assert!((1..=2 << 20).contains(&waiting), "{waiting}");
 }

@@ -3,6 +3,7 @@
 use super::args::{STRING_BYTES_MAX, check_name, integer, is};
 use super::transfer::{Filling, score};
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
+use crate::budget::Budget;
 use crate::rdb::{self, Element, Writer};
 use crate::store::backend::Table;
 use crate::store::effects::Class;
@@ -50,6 +51,17 @@ pub fn payload(call: &mut Call<'_>, key: &[u8]) -> Answer<Option<Vec<u8>>> {
         Kind::Json => return Err(Fail::of("ERR DUMP has no form for this type: use JSON.GET")),
         _ => {}
     }
+    // The payload is one value. Only that of DUMP goes to the client.
+    let is_reply = call.command.name == "dump";
+    let grown = |budget: &mut Budget, total: usize, more: usize| {
+        if total > STRING_BYTES_MAX {
+            return Err(Fail::text(format!(
+                "ERR string exceeds maximum allowed size (a payload has at most {STRING_BYTES_MAX} bytes)"
+            )));
+        }
+        budget.note_value(total);
+        if is_reply { budget.reply_bytes(more, more) } else { Ok(()) }
+    };
     let mut payload = Writer::new(found.kind);
     if found.kind == Kind::String {
         payload.single(&found.value);
@@ -58,28 +70,28 @@ pub fn payload(call: &mut Call<'_>, key: &[u8]) -> Answer<Option<Vec<u8>>> {
     let collection = call.keys.collection_of(call.db, key, &found)?;
     if found.kind == Kind::Stream {
         let mut value = vec![rdb::TYPE_OF_STREAMS];
+        let (txn, budget) = call.keys.txn_and_budget();
         let mut scan = |lower: &[u8], upper: &[u8]| {
             let (lower, upper) = (collection.element(lower), collection.element(upper));
-            call.keys.txn().scan(Table::Elements, &lower, Some(&upper), false)
+            txn.scan(Table::Elements, &lower, Some(&upper), false)
         };
         rdb::write_stream(&collection.head, &collection.stream, &mut scan, &mut |bytes| {
             value.extend_from_slice(bytes);
-            if value.len() > STRING_BYTES_MAX { Err(Fail::STRING_TOO_LONG) } else { Ok(()) }
+            grown(budget, value.len(), bytes.len())
         })?;
         return Ok(Some(rdb::payload(value)));
     }
     let lower = collection.element(b"");
     let mut cursor = call.keys.txn().scan(Table::Elements, &lower, Some(&collection.end()), false)?;
     while cursor.advance()? {
+        let before = payload.bytes();
         match found.kind {
             Kind::Set => payload.single(part_of(cursor.key())),
             Kind::Hash => payload.pair(part_of(cursor.key()), &cursor.entry()?.value),
             Kind::SortedSet => payload.scored(part_of(cursor.key()), score(&cursor.entry()?.value)?),
             _ => payload.single(&cursor.entry()?.value),
         }
-        if payload.bytes() > STRING_BYTES_MAX {
-            return Err(Fail::STRING_TOO_LONG);
-        }
+        grown(call.keys.budget(), payload.bytes(), payload.bytes() - before)?;
     }
     Ok(Some(payload.finish()))
 }

@@ -333,10 +333,6 @@ fn merge(call: &mut Call<'_>) -> Answer<Reply> {
     charge_copies(&patch, places.len(), &mut work)?;
     for place in &places {
         if let Some(old) = at_mut(&mut root, place) {
-            // Removing a member is a pass over all.
-            if patch.value.is_object() {
-                work.spend(old.as_object().map_or(0, json::Map::len))?;
-            }
             json::merge(old, patch.value.clone());
         }
     }

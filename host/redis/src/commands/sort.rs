@@ -258,6 +258,7 @@ fn look_up(call: &mut Call<'_>, pattern: &[u8], element: &[u8]) -> Answer<Option
     if pattern == b"#" {
         return Ok(Some(element.to_vec()));
     }
+    call.keys.budget().read_again(pattern.len())?;
     let Some(star) = pattern.iter().position(|b| *b == b'*') else { return Ok(None) };
     let (before, behind) = (&pattern[..star], &pattern[star + 1..]);
     let arrow = behind.windows(2).position(|pair| pair == b"->").filter(|at| at + 2 < behind.len());
@@ -266,6 +267,8 @@ fn look_up(call: &mut Call<'_>, pattern: &[u8], element: &[u8]) -> Answer<Option
         None => (behind, None),
     };
     let key = [before, element, behind].concat();
+    // Each key that is read stays as a precondition of the commit.
+    call.keys.charge_pending()?;
     let Some(found) = call.read(&key)? else { return Ok(None) };
     match (field, found.kind) {
         (None, Kind::String) => Ok(Some(found.value.into_vec())),

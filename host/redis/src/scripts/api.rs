@@ -2,7 +2,7 @@
 
 use nokv_lua::{Args, Error, Heap, Lua, TableId, Value};
 
-use super::convert::tagged;
+use super::convert::{LINE_FACTOR, tagged};
 use super::sha1;
 
 /// The version that scripts see.
@@ -172,6 +172,7 @@ fn constants(lua: &mut Lua, redis: TableId) {
 fn guard(lua: &mut Lua, table: TableId) {
     let missing = lua.function("__index", |args| {
         let name = args.text(1).unwrap_or_else(|_| b"?"[..].into());
+        args.has_room(LINE_FACTOR * name.len())?;
         let name = String::from_utf8_lossy(&name).into_owned();
         Err(Error::from(format!("Script attempted to access nonexistent global variable '{name}'")))
     });
@@ -234,6 +235,7 @@ fn reply(args: &mut Args<'_>, tag: &str) -> Result<(), Error> {
         return Err(error(args.heap, "wrong number or type of arguments"));
     }
     let text = args.heap.shared(text);
+    args.has_room(LINE_FACTOR * text.len())?;
     let value = if tag == "err" {
         let text = text.strip_prefix(b"-").unwrap_or(&text);
         error_table(args.heap, &[b"-", text].concat())
@@ -261,8 +263,8 @@ fn log(args: &mut Args<'_>) -> Result<(), Error> {
         return Err(error(args.heap, "First argument must be a number (log level)."));
     };
     let parts: Vec<_> = (1..args.len()).filter_map(|at| args.text(at).ok()).collect();
-    // Joined, then copied with up to three bytes for each.
-    args.has_room(parts.iter().map(|part| 4 * part.len()).sum())?;
+
+    args.has_room(parts.iter().map(|part| LINE_FACTOR * part.len()).sum())?;
     let text = String::from_utf8_lossy(&parts.join(&b' ')).into_owned();
     match level as i64 {
         0 => tracing::debug!("{text}"),

@@ -21,6 +21,17 @@ const DEPTH_MAX: usize = 500;
 /// Elements of an array for which memory is taken before they are charged.
 const RESERVED_MAX: usize = 64;
 
+/// Bytes that are not UTF-8 become three each in a line, and the line is copied.
+pub(super) const LINE_FACTOR: usize = 8;
+
+/// A string of a script as a status or error line.
+pub(super) fn line_of(bytes: &[u8], budget: &mut Budget) -> Answer<String> {
+    if bytes.len() > budget.room() / LINE_FACTOR {
+        return Err(budget.refuse_memory("the reply"));
+    }
+    Ok(String::from_utf8_lossy(bytes).into_owned())
+}
+
 /// A table with one text: `{err='...'}`.
 pub fn tagged(heap: &mut Heap, tag: &str, text: &[u8]) -> Value {
     let table = heap.table();
@@ -149,7 +160,7 @@ impl Results<'_> {
             Value::Number(number) => Reply::Int(number as i64),
             Value::Bool(is) if self.is_v3 => Reply::Bool(is),
             Value::Bool(true) => Reply::Int(1),
-            Value::Table(table) => match self.tagged(table) {
+            Value::Table(table) => match self.tagged(table)? {
                 Some(reply) => reply,
                 None => return self.collection(table, depth + 1),
             },
@@ -159,26 +170,26 @@ impl Results<'_> {
     }
 
     /// A text, or a number as one, under a name.
-    fn text(&mut self, table: TableId, name: &str) -> Option<String> {
+    fn text(&mut self, table: TableId, name: &str) -> Answer<Option<String>> {
         match self.heap.field(table, name) {
-            Value::Text(text) => Some(String::from_utf8_lossy(self.heap.bytes(text)).into_owned()),
-            _ => None,
+            Value::Text(text) => line_of(self.heap.bytes(text), self.budget).map(Some),
+            _ => Ok(None),
         }
     }
 
     /// The single value that a table such as `{ok='OK'}` stands for.
-    fn tagged(&mut self, table: TableId) -> Option<Reply> {
-        if let Some(text) = self.text(table, "err") {
-            return Some(Reply::Error(text.into()));
+    fn tagged(&mut self, table: TableId) -> Answer<Option<Reply>> {
+        if let Some(text) = self.text(table, "err")? {
+            return Ok(Some(Reply::Error(text.into())));
         }
-        if let Some(text) = self.text(table, "ok") {
-            return Some(Reply::Status(text.into()));
+        if let Some(text) = self.text(table, "ok")? {
+            return Ok(Some(Reply::Status(text.into())));
         }
         if let Value::Number(number) = self.heap.field(table, "double") {
-            return Some(Reply::Double(number));
+            return Ok(Some(Reply::Double(number)));
         }
-        if let Some(digits) = self.text(table, "big_number") {
-            return Some(Reply::BigNumber(digits.replace(['\r', '\n'], " ")));
+        if let Some(digits) = self.text(table, "big_number")? {
+            return Ok(Some(Reply::BigNumber(digits.replace(['\r', '\n'], " "))));
         }
         if let Value::Table(parts) = self.heap.field(table, "verbatim_string")
             && let (Value::Text(format), Value::Text(text)) =
@@ -186,9 +197,9 @@ impl Results<'_> {
         {
             let mut three = *b"   ";
             self.heap.bytes(format).iter().zip(&mut three).for_each(|(from, to)| *to = *from);
-            return Some(Reply::VerbatimBytes(three, self.heap.bytes(text).to_vec()));
+            return Ok(Some(Reply::VerbatimBytes(three, self.heap.bytes(text).to_vec())));
         }
-        None
+        Ok(None)
     }
 
     fn collection(&mut self, table: TableId, depth: usize) -> Answer<Reply> {

@@ -10,6 +10,7 @@ use nokv_core::formats::redis::SYSTEM_FUNCTION;
 use nokv_lua::{Args, Error, Host, Kept, Lua, Step, TableId, Value};
 
 use super::api::{self, Function as Api, Globals};
+use super::convert::LINE_FACTOR;
 use super::flags::{self, ScriptFlags};
 use crate::fail::{Answer, Fail};
 use crate::store::backend::{Backend, Table};
@@ -222,6 +223,11 @@ fn message(lua: &mut Lua, value: Value) -> String {
         other => other,
     };
     match text {
+        Value::Text(text)
+            if !lua.heap.has_room(LINE_FACTOR * lua.heap.bytes(text).len()) && !lua.was_stopped() =>
+        {
+            "the error message is too long for the memory limit of a library".to_owned()
+        }
         Value::Text(text) => String::from_utf8_lossy(lua.heap.bytes(text)).into_owned(),
         other => other.type_name().to_owned(),
     }
@@ -252,6 +258,7 @@ impl Host for Loader {
             ));
         }
         let given = read(args).map_err(|message| api::error(args.heap, message))?;
+        args.has_room(LINE_FACTOR * given.name.as_ref().map_or(0, Vec::len))?;
         let name = String::from_utf8_lossy(&given.name.unwrap_or_default()).into_owned();
         if let Err(fail) = flags::check_name(&name) {
             return Err(api::error(args.heap, fail.line().trim_start_matches("ERR ")));

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use nokv_lua::{Failure, Lua, Step, Value};
 
 use super::bridge::{Bridge, Context};
-use super::convert::to_reply_within;
+use super::convert::{line_of, to_reply_within};
 use crate::commands::Call;
 use crate::fail::Answer;
 use crate::resp::reply::Reply;
@@ -99,19 +99,19 @@ impl Call<'_> {
                     why => budget.refuse(&String::from_utf8_lossy(why)),
                 });
             }
-            Err(Some(failure)) => self.failed(run, &failure),
+            Err(Some(failure)) => self.failed(run, &failure)?,
         })
     }
 
     /// The error line of a script that did not catch an error.
-    fn failed(&mut self, run: &mut Run, failure: &Failure) -> Reply {
+    fn failed(&mut self, run: &mut Run, failure: &Failure) -> Answer<Reply> {
         let heap = &mut run.lua.heap;
         let text = match failure.value {
             Value::Table(table) => match heap.field(table, "err") {
-                Value::Text(text) => String::from_utf8_lossy(heap.bytes(text)).into_owned(),
+                Value::Text(text) => line_of(heap.bytes(text), self.keys.budget())?,
                 _ => "ERR unknown error".to_owned(),
             },
-            Value::Text(text) => format!("ERR {}", String::from_utf8_lossy(heap.bytes(text))),
+            Value::Text(text) => format!("ERR {}", line_of(heap.bytes(text), self.keys.budget())?),
             Value::Number(number) => format!("ERR {}", nokv_lua::number_text(number, 14)),
             other => format!("ERR {}", other.type_name()),
         };
@@ -123,7 +123,7 @@ impl Call<'_> {
         if !is_counted(&mut run.lua, failure.value) {
             self.state.note_error(&line);
         }
-        Reply::Error(line.into())
+        Ok(Reply::Error(line.into()))
     }
 }
 

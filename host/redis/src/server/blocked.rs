@@ -89,6 +89,10 @@ impl Server {
         let mut client = client.borrow_mut();
         client.answer(&reply);
         client.wake.notify_one();
+        // One write can answer many clients before any of their connections runs.
+        self.state.note_bytes(&mut client);
+        drop(client);
+        self.state.shed_clients();
     }
 }
 

@@ -62,7 +62,11 @@ impl State {
         if max == 0 {
             return PUSHED_BYTES_MAX;
         }
-        let open = || self.clients.values().filter(|client| client.borrow().close != Some(Close::Now));
+        // The client whose command is running may be borrowed; its connection checks it right after.
+        let is_open = |client: &&ClientRef| {
+            client.try_borrow_mut().is_ok_and(|client| client.close != Some(Close::Now))
+        };
+        let open = || self.clients.values().filter(is_open);
         let mut total: usize = open().map(|client| client.borrow().bytes()).sum();
         while total > max {
             let largest = open()

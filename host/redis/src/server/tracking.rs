@@ -281,20 +281,18 @@ impl State {
         let redirect = client.borrow().tracks.as_ref().map_or(0, |tracks| tracks.redirect);
         let push = |kind: &'static str, what: Reply| Reply::Push(vec![Reply::Text(kind), what]);
         if redirect == 0 {
-            let mut client = client.borrow_mut();
-            if client.protocol == Protocol::V3 {
-                client.push(&push("invalidate", keys.clone()));
+            if client.borrow().protocol == Protocol::V3 {
+                self.push(client, &push("invalidate", keys.clone()), Client::push);
             }
             return;
         }
         match self.clients.get(&redirect).filter(|other| other.borrow().close.is_none()) {
             Some(other) => {
-                let mut other = other.borrow_mut();
-                if other.protocol == Protocol::V3 {
-                    other.push(&push("invalidate", keys.clone()));
-                } else if other.subscriptions() > 0 {
+                if other.borrow().protocol == Protocol::V3 {
+                    self.push(other, &push("invalidate", keys.clone()), Client::push);
+                } else if other.borrow().subscriptions() > 0 {
                     let parts = vec![Reply::Text("message"), Reply::Text(CHANNEL), keys.clone()];
-                    other.push(&Reply::Push(parts));
+                    self.push(other, &Reply::Push(parts), Client::push);
                 }
             }
             None => {

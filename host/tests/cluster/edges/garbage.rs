@@ -88,6 +88,15 @@ fn so_does_a_gateway() {
     for absurd in ["*99999999999999999999", "*1\r\n$99999999999", "*1\r\n$-5"] {
         assert!(ask(absurd).starts_with("-ERR Protocol error"), "{absurd}");
     }
+    // Errors name the limits of the cluster, not those of an embedded database.
+    for large in [
+        "SETRANGE r 500000000 x",
+        "SETBIT r 4000000000 1",
+        "EVAL \"redis.call('set', 'r', ('x'):rep(9e6))\" 0",
+    ] {
+        let said = ask(large);
+        assert!(said.starts_with("-ERR") && said.contains("the cluster's limit of 8126464 bytes"), "{said}");
+    }
     // A value without an end, and replies that nobody reads.
     rest(send(
         &address,

@@ -54,6 +54,7 @@ pub(super) fn decode(args: &mut Args<'_>) -> Result<(), Error> {
         return Err(args.bad(0, "expected 1 argument"));
     }
     let text = args.text(0)?;
+    args.has_room(text.len())?;
     if text.len() > 1 && (text[0] == 0 || text[1] == 0) {
         return Err("JSON parser does not support UTF-16 or UTF-32".into());
     }

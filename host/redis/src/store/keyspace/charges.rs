@@ -7,6 +7,7 @@ use crate::budget::{Budget, ITEM_BYTES};
 use crate::fail::Answer;
 use crate::store::backend::Table;
 use crate::store::effects::{Effects, Notice};
+use crate::store::txn::Txn;
 
 /// What an open cursor takes, about.
 const CURSOR_BYTES: usize = 4 << 10;
@@ -50,6 +51,10 @@ impl Keyspace {
 
     pub(crate) const fn budget(&mut self) -> &mut Budget {
         &mut self.budget
+    }
+
+    pub(crate) const fn txn_and_budget(&mut self) -> (&Txn, &mut Budget) {
+        (&self.txn, &mut self.budget)
     }
 
     /// Charges all that waits for the commit: writes, preconditions, messages, and commands for replicas. Scripts and `EXEC` call
