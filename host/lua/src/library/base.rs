@@ -1,11 +1,11 @@
 //! The functions that have no library's name.
 
-use crate::args::{Args, Error, to_number};
+use crate::args::{Args, Error, RESULTS_MAX, to_number, too_many_results};
 use crate::machine::Function;
 use crate::value::Value;
 
-/// Values that `unpack` gives at once.
-const UNPACKED_MAX: usize = 1_000_000;
+/// Bytes that are not UTF-8 become three each, and the result is copied.
+const LOSSY_FACTOR: usize = 6;
 
 pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     ("assert", assert),
@@ -42,7 +42,10 @@ fn collectgarbage(args: &mut Args<'_>) -> Result<(), Error> {
     let answer = match &*what {
         b"count" => args.heap.bytes_used() as f64 / 1024.0,
         b"collect" | b"stop" | b"restart" | b"step" | b"setpause" | b"setstepmul" => 0.0,
-        other => return Err(args.bad(0, &format!("invalid option '{}'", String::from_utf8_lossy(other)))),
+        other => {
+            args.has_room(LOSSY_FACTOR * other.len())?;
+            return Err(args.bad(0, &format!("invalid option '{}'", String::from_utf8_lossy(other))));
+        }
     };
     args.give(answer);
     Ok(())
@@ -176,6 +179,7 @@ fn tonumber(args: &mut Args<'_>) -> Result<(), Error> {
         return Err(args.bad(1, "base out of range"));
     };
     let text = args.text(0)?;
+    args.has_room(LOSSY_FACTOR * text.len())?;
     let text = String::from_utf8_lossy(&text).trim().to_ascii_lowercase();
     let (sign, digits) = text.strip_prefix('-').map_or((1.0, text.as_str()), |rest| (-1.0, rest));
     let digits = if base == 16 { digits.strip_prefix("0x").unwrap_or(digits) } else { digits };
@@ -198,8 +202,8 @@ fn unpack(args: &mut Args<'_>) -> Result<(), Error> {
     let table = args.table(0)?;
     let from = args.integer_or(1, 1)?;
     let to = args.integer_or(2, args.heap.len(table) as i64)?;
-    if to.saturating_sub(from) >= UNPACKED_MAX as i64 {
-        return Err("too many results to unpack".into());
+    if to.saturating_sub(from) >= RESULTS_MAX as i64 {
+        return Err(too_many_results());
     }
     for at in from..=to {
         args.give(args.heap.get(table, Value::Number(at as f64)));

@@ -3,7 +3,7 @@
 use super::events::Event;
 use super::thread::{Frame, Status, Then, Thread};
 use super::{Host, Lua, Parent};
-use crate::args::{Args, Error};
+use crate::args::{Args, Error, no_memory};
 use crate::numbers::show_number;
 use crate::value::{NativeId, Value};
 
@@ -78,6 +78,9 @@ impl Lua {
                 let (value, level) = (args.get(0), args.integer_or(1, 1)?);
                 let place = usize::try_from(level - 1).ok().and_then(|up| self.thread.place(up));
                 if let (Value::Text(text), Some((source, line))) = (value, place) {
+                    if !self.heap.has_room(self.heap.bytes(text).len()) {
+                        return Err(no_memory());
+                    }
                     let mut message = format!("{source}:{line}: ").into_bytes();
                     message.extend_from_slice(self.heap.bytes(text));
                     return Err(Error::Value(self.heap.text(&message)));
@@ -140,6 +143,7 @@ impl Lua {
             }
             Special::Load => {
                 let source = args.text(0)?;
+                args.heap.spend(source.len() / 4);
                 let name = if args.get(1).is_nil() { source.clone() } else { args.text(1)? };
                 match super::load(&mut self.heap, &source, &shown_source(&name), self.globals) {
                     Ok(function) => vec![function],
@@ -198,7 +202,7 @@ impl Lua {
             return self.deliver(host, then, at, 2);
         }
         let values = self.thread.stack[at + 2..=at + count].to_vec();
-        let mut thread = std::mem::take(self.heap.thread_mut(id));
+        let mut thread = self.heap.resume(id, &self.thread);
         self.heap.thread_mut(id).status = Status::Running;
         thread.status = Status::Running;
         let waiting = std::mem::replace(&mut self.thread, thread);
@@ -230,7 +234,7 @@ impl Lua {
         }
         thread.status = status;
         if let Some(id) = std::mem::replace(&mut self.current, parent.id) {
-            *self.heap.thread_mut(id) = thread;
+            self.heap.suspend(id, thread, &self.thread);
         }
         let at = parent.at as usize;
         self.thread.put(at, &[Value::Bool(is_good)]);

@@ -10,6 +10,7 @@ use nokv_core::formats::redis::SYSTEM_FUNCTION;
 use nokv_lua::{Args, Error, Host, Kept, Lua, Step, TableId, Value};
 
 use super::api::{self, Function as Api, Globals};
+use super::convert::LINE_FACTOR;
 use super::flags::{self, ScriptFlags};
 use crate::fail::{Answer, Fail};
 use crate::store::backend::{Backend, Table};
@@ -185,16 +186,26 @@ impl Libraries {
         globals.choose(&mut lua.heap, true);
         let started = Instant::now();
         lua.start(program, &[]);
-        let mut loader = Loader { functions: BTreeMap::new() };
+        let mut loader = Loader { functions: BTreeMap::new(), bytes: 0 };
         let result = loop {
             match lua.run(&mut loader, STEPS) {
                 Ok(Step::Done(_)) => break Ok(()),
                 Ok(Step::Paused) if started.elapsed() < LOAD_TIME => {}
                 Ok(Step::Paused) => break Err("FUNCTION LOAD timeout".to_owned()),
+                Err(failure) if lua.was_stopped() => {
+                    break Err(format!(
+                        "{} (the memory limit of a library is {} bytes)",
+                        message(lua, failure.value),
+                        super::SCRIPT_BYTES_MAX
+                    ));
+                }
                 Err(failure) => break Err(message(lua, failure.value)),
             }
         };
         lua.end();
+        if result.is_err() {
+            lua.collect_now();
+        }
         globals.choose(&mut lua.heap, false);
         match result {
             Ok(()) => Ok(loader.functions),
@@ -212,6 +223,11 @@ fn message(lua: &mut Lua, value: Value) -> String {
         other => other,
     };
     match text {
+        Value::Text(text)
+            if !lua.heap.has_room(LINE_FACTOR * lua.heap.bytes(text).len()) && !lua.was_stopped() =>
+        {
+            "the error message is too long for the memory limit of a library".to_owned()
+        }
         Value::Text(text) => String::from_utf8_lossy(lua.heap.bytes(text)).into_owned(),
         other => other.type_name().to_owned(),
     }
@@ -220,6 +236,8 @@ fn message(lua: &mut Lua, value: Value) -> String {
 /// What a library may call while it is loaded.
 struct Loader {
     functions: BTreeMap<String, Function>,
+    /// Of names and descriptions, which are copied out of the interpreter.
+    bytes: usize,
 }
 
 /// Arguments of `redis.register_function`.
@@ -240,10 +258,13 @@ impl Host for Loader {
             ));
         }
         let given = read(args).map_err(|message| api::error(args.heap, message))?;
+        args.has_room(LINE_FACTOR * given.name.as_ref().map_or(0, Vec::len))?;
         let name = String::from_utf8_lossy(&given.name.unwrap_or_default()).into_owned();
         if let Err(fail) = flags::check_name(&name) {
             return Err(api::error(args.heap, fail.line().trim_start_matches("ERR ")));
         }
+        self.bytes += 2 * name.len() + given.description.as_ref().map_or(0, Vec::len);
+        args.has_room(self.bytes)?;
         let key = name.to_ascii_lowercase();
         if self.functions.contains_key(&key) {
             return Err(api::error(args.heap, "Function already exists in the library"));

@@ -54,6 +54,7 @@ pub(super) fn decode(args: &mut Args<'_>) -> Result<(), Error> {
         return Err(args.bad(0, "expected 1 argument"));
     }
     let text = args.text(0)?;
+    args.has_room(text.len())?;
     if text.len() > 1 && (text[0] == 0 || text[1] == 0) {
         return Err("JSON parser does not support UTF-16 or UTF-32".into());
     }
@@ -74,6 +75,10 @@ impl Reader<'_> {
     }
 
     fn value(&mut self, token: Token) -> Result<Value, Error> {
+        if !self.heap.has_room(0) {
+            return Err(crate::args::no_memory());
+        }
+        self.heap.spend(1);
         Ok(match token {
             Token::Text(text) => self.heap.text(&text),
             Token::Number(number) => Value::Number(number),
@@ -87,9 +92,7 @@ impl Reader<'_> {
                         format!("Found too many nested data structures ({depth}) at character {place}");
                     return Err(message.into());
                 }
-                if !self.heap.has_room(0) {
-                    return Err(crate::args::no_memory());
-                }
+
                 let value = if token == Token::ListBegin { self.list()? } else { self.object()? };
                 self.depth -= 1;
                 value
