@@ -2,9 +2,13 @@
 //!
 //! They stand in the family `nokv.peers` and are written in the batch that they tell of. Their forms are in `state.proto`.
 
+use std::collections::BTreeMap;
+
 use nokv_db::{CfId, Db, Error, MemIndex, Result, Vfs, WriteBatch};
 use nokv_proto::Message;
-use nokv_proto::v1::{AppliedState, KnownDisk, PeerState, RemovedPeer, StoreIdentity};
+use nokv_proto::v1::{
+    AppliedState, FounderVote, KnownDisk, KnownStore, PeerState, RemovedPeer, StoreIdentity,
+};
 
 /// The form of what a new store keeps. It rises with the level of the cluster.
 pub const FORM: u32 = nokv_db::core::formats::versions::CLUSTER_CHANGE as u32;
@@ -13,6 +17,7 @@ pub const FAMILY_NAME: &str = "nokv.peers";
 /// Its number: the first one that a database gives.
 pub const FAMILY: CfId = CfId(CfId::WRITE.0 + 1);
 const IDENTITY: &[u8] = b"store";
+const FOUNDER: &[u8] = b"founder";
 
 fn key(tag: u8, id: u64) -> [u8; 9] {
     let mut key = [tag; 9];
@@ -56,6 +61,40 @@ pub fn put_identity(batch: &mut WriteBatch, identity: &StoreIdentity) -> Result<
 /// As [`put_state`].
 pub fn put_disk(batch: &mut WriteBatch, known: KnownDisk) -> Result<()> {
     batch.put(FAMILY, &key(b'd', known.store), &known.encode_to_vec())
+}
+
+/// Adds the disk and the address of a store.
+pub(crate) fn put_store(batch: &mut WriteBatch, known: &KnownStore) -> Result<()> {
+    batch.put(FAMILY, &key(b'd', known.store), &known.encode_to_vec())
+}
+
+/// Adds the vote for the founder of the cluster; 0 removes it.
+pub(crate) fn put_founder(batch: &mut WriteBatch, founder: u64) -> Result<()> {
+    match founder {
+        0 => batch.delete(FAMILY, FOUNDER),
+        _ => batch.put(FAMILY, FOUNDER, &FounderVote { founder }.encode_to_vec()),
+    }
+}
+
+/// The vote for the founder of the cluster; 0 if there is none.
+pub(crate) fn founder<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<u64> {
+    let row = db.get_at(&db.snapshot()?, FAMILY, FOUNDER, nokv_db::Version::MAX)?;
+    row.map_or(Ok(0), |row| Ok(decode::<FounderVote>(&row.value)?.founder))
+}
+
+/// The last known address of each store that this one has heard, and its own. Earlier releases stored none.
+///
+/// # Errors
+/// Returns the engine's error if the read fails.
+pub fn addresses<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<BTreeMap<u64, String>> {
+    let mut addresses = BTreeMap::new();
+    for row in db.iter(nokv_db::IterOptions { cf: FAMILY, prefix: Some(vec![b'd']), ..Default::default() })? {
+        let known: KnownStore = decode(&row?.1)?;
+        if !known.address.is_empty() {
+            addresses.insert(known.store, known.address);
+        }
+    }
+    Ok(addresses)
 }
 
 /// Replaces a replica's rows by the one that says that it was removed.
@@ -105,6 +144,7 @@ pub fn load<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<Stored> {
         let (key, row) = row?;
         match key.first() {
             _ if key == IDENTITY => stored.identity = Some(decode(&row)?),
+            _ if key == FOUNDER => {}
             Some(b'a') => applied.push(decode::<AppliedState>(&row)?),
             Some(b'd') => stored.disks.push(decode(&row)?),
             Some(b'r') => stored.removed.push(decode(&row)?),

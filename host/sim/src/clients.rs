@@ -80,9 +80,7 @@ impl Net for SimNet {
             left.fetch_sub(1, Ordering::Relaxed);
         }
         let (give, given) = oneshot::channel();
-        let store =
-            self.shared().addresses.iter().position(|known| known == address).map_or(0, |at| at as u64 + 1);
-        self.shared().calls.push((store, request, give));
+        self.shared().calls.push((crate::node::store_at(address), request, give));
         given.await.unwrap_or_else(|_| Err(Unreachable { sent: true, why: "the world has ended".to_owned() }))
     }
 

@@ -20,6 +20,8 @@ const RESERVE_BYTES: u64 = 16 << 20;
 /// See the module.
 pub(crate) struct Node {
     pub(crate) id: u64,
+    /// Changes when it moves.
+    pub(crate) port: u64,
     pub(crate) fs: MemFs,
     clock: Arc<ManualClock>,
     /// The wall clock is so much off.
@@ -63,6 +65,7 @@ impl Node {
         let clock = Arc::new(ManualClock::new(0));
         Self {
             id,
+            port: 1,
             fs: MemFs::new(),
             clock,
             skew_ms: 0,
@@ -101,7 +104,7 @@ impl Node {
         // So little that those who were away need snapshots.
         let raft = RaftOptions { log_bytes_kept: 16 << 10, ..RaftOptions::of_node() };
         let (address, zone) =
-            (address(self.id), world.zones.get(self.id as usize - 1).cloned().unwrap_or_default());
+            (self.address(), world.zones.get(self.id as usize - 1).cloned().unwrap_or_default());
         let options = StoreOptions {
             id: self.id,
             address,
@@ -119,6 +122,11 @@ impl Node {
         };
         self.store = Some(Store::open(db, options)?);
         Ok(())
+    }
+
+    /// Where it is reached.
+    pub(crate) fn address(&self) -> String {
+        format!("store-{}:{}", self.id, self.port)
     }
 
     pub(crate) fn set_disk(&mut self, disk: Disk) {
@@ -178,7 +186,8 @@ impl Node {
     }
 }
 
-/// Where a store is reached.
-pub(crate) fn address(id: u64) -> String {
-    format!("store-{id}:1")
+/// The store that has or had an address; 0 if none does.
+pub(crate) fn store_at(address: &str) -> u64 {
+    let id = address.strip_prefix("store-").and_then(|rest| rest.split_once(':')?.0.parse().ok());
+    id.unwrap_or(0)
 }

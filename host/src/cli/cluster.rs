@@ -80,10 +80,10 @@ pub struct ClusterArgs {
 /// `nokv serve`.
 #[derive(Debug, Args)]
 pub struct ServeArgs {
-    /// Number of this node in its cluster
+    /// Number of this node in its cluster [default: that of the directory]
     ///
-    /// The directory keeps this number for good.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    /// A new directory needs one, and keeps it for good. Without this flag and --addr, the node also takes its last address.
+    #[arg(long, value_name = "N", default_value = "", hide_default_value = true, value_parser = store_id)]
     pub store_id: u64,
 
     /// Address where clients and the other nodes reach this node [default: 127.0.0.1:20160]
@@ -92,7 +92,7 @@ pub struct ServeArgs {
 
     /// Number and address of another node; can be repeated
     ///
-    /// With --pd-addr, N may be the number of a replica on that node.
+    /// A member uses it only to find a node that has moved. With --pd-addr, N may be the number of a replica on that node.
     #[arg(long, value_name = "N=HOST:PORT")]
     pub peer: Vec<String>,
 
@@ -127,7 +127,7 @@ pub struct NodeArgs {
     /// Join the running cluster that has a node at this address
     ///
     /// Separate several addresses with commas: one that answers is enough. The node learns all others from it, so --peer is
-    /// not needed. Keep the flag for later starts.
+    /// not needed. A member starts without the flag, and uses it only to find nodes that have moved.
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     pub join: Vec<String>,
 
@@ -184,6 +184,14 @@ pub struct NodeArgs {
     /// Metrics and log.
     #[command(flatten)]
     pub service: ServiceArgs,
+}
+
+/// 0 stands for a flag that was not given.
+fn store_id(text: &str) -> std::result::Result<u64, &'static str> {
+    if text.is_empty() {
+        return Ok(0);
+    }
+    text.parse().ok().filter(|id| *id != 0).ok_or("it must be a number from 1 on")
 }
 
 fn history(text: &str) -> std::result::Result<Duration, String> {

@@ -1,14 +1,15 @@
-//! How a node comes into a cluster that runs.
+//! How a node with a new directory comes into a cluster.
 //!
-//! Who may call it: [`super::Node`], before and after it starts its store.
+//! Who may call it: [`super::Node`], once its store listens. A member needs none of this: its directory names the others.
 //!
-//! 1. A store with a new directory says hello to those that it was told of, and belongs to the cluster that first writes to it.
-//! 2. What was asked before the start counts only if the directory is new.
+//! 1. The store says hello to the nodes that were found, and belongs to the cluster that first writes to it.
+//! 2. If all of those nodes are new as well, it waits with them for `init`.
 
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
 use nokv_proto::v1::StatusAnswer;
+use nokv_raftstore::server::Server;
 
 use super::{Client, ClusterError, ClusterOptions, Credentials, NodeError, StoreInfo};
 
@@ -21,119 +22,132 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// A store that was heard of so lately runs.
 const ALIVE_MS: u64 = 5_000;
 
-/// The cluster that is to be joined.
-pub(super) struct Found {
-    cluster: u64,
-    /// Its other stores, as far as they are known.
-    pub(super) others: Vec<StoreInfo>,
-    /// Where a store with the number of the new one runs.
-    namesake: Option<String>,
-    addresses: String,
-    credentials: Credentials,
+/// A node that is about to join.
+struct Joiner<'a> {
+    id: u64,
+    server: &'a Server,
+    /// Where it reaches itself.
+    own: String,
+    addresses: &'a [String],
+    credentials: &'a Credentials,
 }
 
-fn refused(addresses: &str, why: impl ToString) -> NodeError {
-    NodeError::Join { addresses: addresses.to_owned(), why: why.to_string() }
+/// Makes the store `id` of `server` part of the cluster of the nodes at `addresses`.
+pub(super) fn join(
+    server: &Server,
+    id: u64,
+    addresses: &[String],
+    credentials: &Credentials,
+) -> Result<(), NodeError> {
+    let joiner =
+        Joiner { id, server, own: super::node::from_inside(server.address()), addresses, credentials };
+    let client = joiner.client(addresses)?;
+    let joined = joiner.run(&client);
+    client.close();
+    joined
 }
 
-fn client(addresses: &[impl AsRef<str>], credentials: &Credentials) -> Result<Client, ClusterError> {
-    let options = ClusterOptions { deadline_ms: OVERVIEW_MS, ..ClusterOptions::default() };
-    Client::with_credentials(addresses, options, credentials.clone())
-}
+impl Joiner<'_> {
+    fn refused(&self, why: impl ToString) -> NodeError {
+        NodeError::Join { addresses: self.addresses.join(","), why: why.to_string() }
+    }
 
-/// Asks until a store answers that belongs to a cluster.
-fn any_status(client: &Client, addresses: &[String]) -> Result<Vec<StatusAnswer>, ClusterError> {
-    let end = Instant::now() + PATIENCE;
-    loop {
-        let mut error = ClusterError::NoCluster(addresses.join(","));
-        let mut answers = Vec::new();
-        let mut denials = 0;
-        for address in addresses {
-            match client.wait(client.cluster().status(address)) {
-                Ok(status) if status.cluster != 0 => answers.push(status),
-                Ok(_) => {}
-                Err(other) => {
-                    denials += usize::from(matches!(other, ClusterError::Denied { .. }));
-                    error = other;
-                }
+    fn client(&self, addresses: &[String]) -> Result<Client, NodeError> {
+        let options = ClusterOptions { deadline_ms: OVERVIEW_MS, ..ClusterOptions::default() };
+        Client::with_credentials(addresses, options, self.credentials.clone())
+            .map_err(|error| self.refused(error))
+    }
+
+    /// The cluster of this store; 0 while it has none.
+    fn own_cluster(&self, client: &Client) -> Result<u64, NodeError> {
+        let status = client.wait(client.cluster().status(&self.own));
+        Ok(status.map_err(|error| self.refused(error))?.cluster)
+    }
+
+    fn run(&self, client: &Client) -> Result<(), NodeError> {
+        let members = self.find_members(client)?;
+        if members.is_empty() {
+            return Ok(());
+        }
+        let addresses: Vec<String> = members.iter().map(|member| member.address.clone()).collect();
+        let cluster = self.client(&addresses)?;
+        let entered = self.enter(&cluster, members);
+        cluster.close();
+        entered
+    }
+
+    /// Asks until a node answers that belongs to a cluster. Returns none if there is nothing to join: all nodes are new, or this
+    /// one has become a member meanwhile.
+    fn find_members(&self, client: &Client) -> Result<Vec<StoreInfo>, NodeError> {
+        let end = Instant::now() + PATIENCE;
+        loop {
+            let asked = self.addresses.iter().map(|address| async {
+                let StatusAnswer { cluster, store, .. } = client.cluster().status(address).await?;
+                Ok((cluster, StoreInfo { address: address.clone(), ..store.unwrap_or_default() }))
+            });
+            let answers = client.wait(async { Ok(join_all(asked).await) });
+            let answers: Vec<Result<_, ClusterError>> = answers.map_err(|error| self.refused(error))?;
+            let of_cluster = |wanted: u64| -> Vec<StoreInfo> {
+                let nodes = answers.iter().flatten().filter(|(cluster, _)| *cluster == wanted);
+                nodes.map(|(_, store)| store.clone()).collect()
+            };
+            if let Some((cluster, _)) = answers.iter().flatten().find(|(cluster, _)| *cluster != 0) {
+                return Ok(of_cluster(*cluster));
             }
-        }
-        if !answers.is_empty() {
-            return Ok(answers);
-        }
-        if Instant::now() >= end || denials == addresses.len() {
-            return Err(error);
-        }
-        std::thread::sleep(LOOK_EVERY);
-    }
-}
-
-/// Looks for the cluster of the nodes at `addresses`, for store `own`.
-pub(super) fn find(addresses: &[String], own: u64, credentials: &Credentials) -> Result<Found, NodeError> {
-    let names = addresses.join(",");
-    let client = client(addresses, credentials).map_err(|error| refused(&names, error))?;
-    let answers = any_status(&client, addresses).map_err(|error| refused(&names, error))?;
-    let cluster = answers.first().map_or(0, |status| status.cluster);
-    let mut others: Vec<StoreInfo> = answers.into_iter().filter_map(|status| status.store).collect();
-    let mut namesake = None;
-    // Without a majority nobody can tell: this node may be what is missing.
-    match client.wait(client.cluster().overview()) {
-        Ok(overview) => {
-            for store in overview.stores {
-                let Some(info) = store.store else { continue };
-                if info.id == own && store.silent_ms < ALIVE_MS {
-                    namesake = Some(info.address.clone());
-                }
-                if others.iter().all(|known| known.id != info.id) {
-                    others.push(info);
-                }
+            self.server.add_hints(of_cluster(0).into_iter().filter(|store| store.id != self.id).collect());
+            let errors: Vec<&ClusterError> =
+                answers.iter().filter_map(|answer| answer.as_ref().err()).collect();
+            let Some(error) = errors.last() else {
+                tracing::warn!("the nodes to join belong to no cluster yet: form one with nokv cluster init");
+                return Ok(Vec::new());
+            };
+            if self.own_cluster(client)? != 0 {
+                return Ok(Vec::new());
             }
+            let denials = errors.iter().filter(|error| matches!(error, ClusterError::Denied { .. })).count();
+            if Instant::now() >= end || denials == answers.len() {
+                return Err(self.refused(error));
+            }
+            std::thread::sleep(LOOK_EVERY);
         }
-        Err(error) => tracing::warn!(%error, "the cluster does not say which nodes it has"),
     }
-    others.retain(|store| store.id != own);
-    client.close();
-    Ok(Found { cluster, others, namesake, addresses: names, credentials: credentials.clone() })
-}
 
-/// Makes the store at `address`, which is this process's own, part of the cluster, unless it belongs to one.
-pub(super) fn enter(found: &Found, id: u64, address: SocketAddr) -> Result<(), NodeError> {
-    let address = super::node::from_inside(address);
-    let failed = |error: ClusterError| refused(&found.addresses, error);
-    let client = client(&[&address], &found.credentials).map_err(failed)?;
-    let status = || client.wait(client.cluster().status(&address));
-    let own = status().map_err(failed)?;
-    if own.cluster == found.cluster {
-        return Ok(());
-    }
-    if !own.empty {
-        return Err(refused(&found.addresses, "this directory belongs to another cluster"));
-    }
-    if let Some(namesake) = &found.namesake {
-        return Err(NodeError::Taken { id, address: namesake.clone() });
-    }
-    let end = Instant::now() + PATIENCE;
-    while status().map_err(failed)?.cluster != found.cluster {
-        if Instant::now() >= end {
-            return Err(refused(&found.addresses, "its nodes do not answer the new one"));
+    /// Says hello to the cluster, and waits until this store is one of its members.
+    fn enter(&self, client: &Client, mut members: Vec<StoreInfo>) -> Result<(), NodeError> {
+        // Without a majority nobody can tell: this node may be what is missing.
+        let overview = client.wait(client.cluster().overview()).unwrap_or_else(|error| {
+            tracing::warn!(%error, "the cluster does not say which nodes it has");
+            Default::default()
+        });
+        for store in overview.stores {
+            let Some(info) = store.store else { continue };
+            // A cluster that names this store may have written to it already.
+            if info.id == self.id && store.silent_ms < ALIVE_MS && self.own_cluster(client)? == 0 {
+                return Err(NodeError::Taken { id: self.id, address: info.address });
+            }
+            members.push(info);
         }
-        std::thread::sleep(LOOK_EVERY);
-    }
-    client.close();
-    wait_for_others(found, id, end);
-    Ok(())
-}
-
-/// Waits until the cluster counts with the new store. Without a majority that takes longer than anybody should wait here.
-fn wait_for_others(found: &Found, id: u64, end: Instant) {
-    let addresses: Vec<&str> = found.others.iter().map(|store| &store.address[..]).collect();
-    let Ok(client) = client(&addresses, &found.credentials) else { return };
-    while let Ok(overview) = client.wait(client.cluster().overview()) {
-        let is_known = overview.stores.iter().any(|s| s.store.as_ref().is_some_and(|info| info.id == id));
-        if is_known || Instant::now() >= end {
-            break;
+        members.retain(|member| member.id != self.id);
+        self.server.add_hints(members);
+        let end = Instant::now() + PATIENCE;
+        let cluster = loop {
+            match self.own_cluster(client)? {
+                0 if Instant::now() >= end => return Err(self.refused("its nodes do not answer the new one")),
+                0 => std::thread::sleep(LOOK_EVERY),
+                cluster => break cluster,
+            }
+        };
+        if ![0, cluster].contains(&client.cluster().id()) {
+            return Err(self.refused("this directory belongs to another cluster"));
         }
-        std::thread::sleep(LOOK_EVERY);
+        // Without a majority the map does not change, and nobody should wait for that here.
+        while let Ok(overview) = client.wait(client.cluster().overview()) {
+            let mut stores = overview.stores.iter().flat_map(|store| &store.store);
+            if stores.any(|store| store.id == self.id) || Instant::now() >= end {
+                break;
+            }
+            std::thread::sleep(LOOK_EVERY);
+        }
+        Ok(())
     }
-    client.close();
 }

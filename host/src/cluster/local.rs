@@ -139,7 +139,10 @@ impl Local {
                 _ => io::Error::other(error.to_string()),
             })?;
         let before = addresses(&dir);
-        let nodes = match (nodes, before.len() as u64) {
+        // A power failure can leave the file empty. The directories of the nodes say how many there are.
+        let on_disk = (1..).take_while(|id| dir.join(format!("node-{id}")).is_dir()).count();
+        let there = if before.is_empty() && !on_disk.is_multiple_of(2) { on_disk } else { before.len() };
+        let nodes = match (nodes, there as u64) {
             (Some(nodes), 0) if nodes.is_multiple_of(2) => {
                 return Err(wrong(format!(
                     "{nodes} nodes survive no more failures than {}: take an odd number",
@@ -174,6 +177,8 @@ impl Local {
             redis: None,
             _lock: lock,
         };
+        // ORDER: before the first directory of a node, so that an interrupted start leaves the number of nodes.
+        local.write()?;
         for at in 0..local.nodes.len() {
             local.spawn(at)?;
         }

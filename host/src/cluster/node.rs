@@ -8,6 +8,7 @@ use std::time::Duration;
 use nokv_client::{Cluster, Wire};
 use nokv_net::{Gate, TokenFile};
 use nokv_raftstore::limits::SNAPSHOT_RATE;
+use nokv_raftstore::rows;
 use nokv_raftstore::server::{Server, ServerOptions, StartError};
 
 use super::{
@@ -24,9 +25,10 @@ pub struct NodeOptions {
     pub listen: SocketAddr,
     /// Where they reach it, `HOST:PORT`; empty: where it listens.
     pub address: String,
-    /// The others, as far as they are known. They need not run yet.
+    /// The others, as far as they are known. They need not run yet. A member needs them only to find nodes that have moved.
     pub others: Vec<StoreInfo>,
     /// Addresses of nodes of a cluster that runs: a new directory joins it. One that answers is enough, and tells the others.
+    /// A member needs them only to find nodes that have moved.
     pub join: Vec<String>,
     /// Where it stands, such as a rack: the replicas of a region are spread over zones. May be empty.
     pub zone: String,
@@ -164,6 +166,7 @@ pub struct Node {
 
 impl Node {
     /// Starts it. A new directory belongs to no cluster until one is made of it, the others write to it, or it joins one.
+    /// A member waits for no other node.
     ///
     /// # Errors
     /// [`NodeError`].
@@ -171,12 +174,14 @@ impl Node {
         let gate = options.gate()?;
         let credentials = gate.credentials().clone();
         let (resolver, locks) = tokio::sync::mpsc::channel(resolver::LOCKS_MAX);
-        let found = match options.join.is_empty() {
-            true => None,
-            false => Some(join::find(&options.join, options.id, &credentials)?),
-        };
-        let known = found.iter().flat_map(|found| found.others.clone());
         let db = Db::open(database(options.database))?;
+        let is_member = rows::load(&db)?.identity.is_some();
+        // The clients inside of a member must not follow a hint into another cluster.
+        let seeds: Vec<String> = match is_member {
+            true => Vec::new(),
+            false => options.others.iter().map(|store| store.address.clone()).collect(),
+        };
+        let hints = options.join.iter().map(|at| StoreInfo { address: at.clone(), ..StoreInfo::default() });
         if options.trust_disks {
             nokv_raftstore::store::trust_disks(&db)?;
             tracing::warn!(
@@ -189,8 +194,7 @@ impl Node {
             gate,
             resolver: Some(resolver),
             snapshot_rate: options.snapshot_rate.unwrap_or(SNAPSHOT_RATE),
-            // Of two addresses the later one counts.
-            others: options.others.into_iter().chain(known).collect(),
+            others: options.others.into_iter().chain(hints).collect(),
             zone: options.zone,
             #[cfg(feature = "redis")]
             evaluator: Some(std::sync::Arc::new(super::redis::Commands)),
@@ -208,18 +212,17 @@ impl Node {
             raft: options.raft.unwrap_or(server.raft),
             ..server
         };
-        let others = server.others.clone();
         let server = Server::start_with(db.clone(), server, |runtime, address| {
             let wire = || Wire::with_credentials(runtime.clone(), credentials.clone());
             let own = from_inside(address);
-            let all: Vec<String> =
-                [own.clone()].into_iter().chain(others.into_iter().map(|store| store.address)).collect();
+            let all: Vec<String> = [own.clone()].into_iter().chain(seeds).collect();
             runtime.spawn(resolver::run(Cluster::new(wire(), &all, ClusterOptions::default()), locks));
             super::tinykv::serve(wire(), own, all, (db.clone(), options.first_id))
         })?;
         let node = Self { server, db };
-        if let Some(found) = found
-            && let Err(error) = join::enter(&found, options.id, node.address())
+        if !is_member
+            && !options.join.is_empty()
+            && let Err(error) = join::join(&node.server, options.id, &options.join, &credentials)
         {
             node.stop()?;
             return Err(error);

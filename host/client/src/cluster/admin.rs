@@ -5,7 +5,7 @@ use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{
-    Init, Merge, MoveLeader, MoveReplica, Overview, OverviewAnswer, Request, SetStore, SplitAt, Status,
+    Merge, MoveLeader, MoveReplica, Overview, OverviewAnswer, Request, SetStore, SplitAt, Status,
     StatusAnswer, StoreInfo, StoreState,
 };
 
@@ -31,8 +31,11 @@ impl<N: Net> Cluster<N> {
     /// Makes a cluster of `stores`, none of which has been part of one, by way of the first of them. The others join as soon as
     /// they are reached. `cuts` are keys at which the data is cut into regions from the start.
     ///
+    /// Stores that name each other form one cluster, however often this is called: a majority of them must answer.
+    ///
     /// # Errors
-    /// [`ClusterError::OtherCluster`] if the first store has been part of a cluster; [`ClusterError::Invalid`] for what cannot be.
+    /// [`ClusterError::OtherCluster`] if one of these stores is part of a cluster; [`ClusterError::Unreachable`] without that
+    /// majority; [`ClusterError::Invalid`] for what cannot be.
     pub async fn init(&self, stores: Vec<StoreInfo>, cuts: Vec<Bytes>) -> Result<()> {
         self.init_with(stores, cuts, 0).await
     }
@@ -42,17 +45,7 @@ impl<N: Net> Cluster<N> {
     /// # Errors
     /// As [`Cluster::init`].
     pub async fn init_with(&self, stores: Vec<StoreInfo>, cuts: Vec<Bytes>, replicas: u32) -> Result<()> {
-        let Some(address) = stores.first().map(|store| store.address.clone()) else {
-            return Err(ClusterError::Invalid("a cluster without stores".to_owned()));
-        };
-        // 0 stands for none.
-        let cluster = self.inner.net.random().max(1);
-        // It is not repeated, and waits for several syncs.
-        let patience = self.patience().for_one_try();
-        match self.ask(&address, Command::Init(Init { cluster, stores, cuts, replicas }), &patience).await? {
-            Answer::Done(_) => Ok(()),
-            _ => Err(protocol(&address, "no word on a new cluster")),
-        }
+        self.form_from(stores, cuts, replicas).await
     }
 
     /// What the leader of the control region knows of stores and regions. It may be some seconds old.
@@ -112,7 +105,7 @@ impl<N: Net> Cluster<N> {
         answer.map_err(Refused::into_error)
     }
 
-    async fn ask(&self, address: &str, command: Command, patience: &Patience) -> Result<Answer> {
+    pub(super) async fn ask(&self, address: &str, command: Command, patience: &Patience) -> Result<Answer> {
         let request = Request { command: Some(command), ..Request::default() };
         match self.call(address, request, patience).await.map_err(|(error, _)| error)? {
             Answer::Refusal(refusal) => Err(match refusal.why {

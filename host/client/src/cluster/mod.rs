@@ -9,7 +9,8 @@
 //! write              a write or commit: in one round if one region has all its keys, else by `two_phase`
 //! locks              what others left behind, or are busy with
 //! gateway            programs that run at a leader; the board
-//! admin              one store's state, and a new cluster
+//! admin              one store's state, and changes of the cluster's shape
+//! form               a new cluster
 //! times              timestamps, one request for all who wait
 //! holds              open snapshots, of which the control region is told
 //! background         what goes on after the answer
@@ -34,6 +35,7 @@ use crate::patience::Patience;
 mod admin;
 mod background;
 mod feed;
+mod form;
 mod gateway;
 mod group;
 mod holds;

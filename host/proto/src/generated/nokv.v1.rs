@@ -537,6 +537,22 @@ pub struct KnownDisk {
     #[prost(uint64, tag = "2")]
     pub disk: u64,
 }
+/// The same row with the address that the store had last. This store has such a row, too. Earlier builds read it as `KnownDisk`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KnownStore {
+    #[prost(uint64, tag = "1")]
+    pub store: u64,
+    #[prost(uint64, tag = "2")]
+    pub disk: u64,
+    #[prost(string, tag = "40")]
+    pub address: ::prost::alloc::string::String,
+}
+/// Row "founder": the vote of a store that belongs to no cluster yet. It is deleted when the store joins one.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FounderVote {
+    #[prost(uint64, tag = "1")]
+    pub founder: u64,
+}
 /// Row "p" + peer id: a replica.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PeerState {
@@ -873,7 +889,7 @@ pub struct Request {
     /// The caller's number, which the answer repeats.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// 0 for the commands that every store takes: Status and Init.
+    /// 0 for the commands that every store takes: Status, Form and Init.
     #[prost(uint64, tag = "2")]
     pub cluster: u64,
     /// The caller gives up after so long.
@@ -892,7 +908,7 @@ pub struct Request {
     pub any_replica: bool,
     #[prost(
         oneof = "request::Command",
-        tags = "10, 11, 50, 12, 13, 14, 15, 16, 40, 20, 21, 41, 42, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31"
+        tags = "10, 11, 50, 12, 13, 14, 15, 16, 40, 20, 21, 41, 42, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 45"
     )]
     pub command: ::core::option::Option<request::Command>,
 }
@@ -951,6 +967,8 @@ pub mod request {
         Status(super::Status),
         #[prost(message, tag = "31")]
         Init(super::Init),
+        #[prost(message, tag = "45")]
+        Form(super::Form),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -959,7 +977,7 @@ pub struct Response {
     pub id: u64,
     #[prost(
         oneof = "response::Answer",
-        tags = "2, 10, 11, 50, 12, 13, 16, 40, 41, 20, 21, 22, 23, 24, 30, 31"
+        tags = "2, 10, 11, 50, 12, 13, 16, 40, 41, 20, 21, 22, 23, 24, 30, 31, 45"
     )]
     pub answer: ::core::option::Option<response::Answer>,
 }
@@ -999,6 +1017,8 @@ pub mod response {
         StatusAnswer(super::StatusAnswer),
         #[prost(message, tag = "31")]
         Done(super::Done),
+        #[prost(message, tag = "45")]
+        FormAnswer(super::FormAnswer),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1458,6 +1478,28 @@ pub struct StatusAnswer {
     /// Regions that this store leads, and can serve.
     #[prost(uint64, repeated, tag = "5")]
     pub led: ::prost::alloc::vec::Vec<u64>,
+    /// Peers of these regions that have no vote.
+    #[prost(uint64, repeated, tag = "40")]
+    pub learners: ::prost::alloc::vec::Vec<u64>,
+}
+/// Asks a store that belongs to no cluster to vote for the founder: the only store that may take Init. The vote is durable.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Form {
+    /// 0 = change nothing, only answer.
+    #[prost(uint64, tag = "1")]
+    pub founder: u64,
+    /// The vote changes only if it is this one now; 0 = none.
+    #[prost(uint64, tag = "2")]
+    pub previous: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FormAnswer {
+    /// Its vote after the request; 0 = none.
+    #[prost(uint64, tag = "1")]
+    pub founder: u64,
+    /// The stores that it names, and those that name it. One store may come with several addresses; id 0 = unknown.
+    #[prost(message, repeated, tag = "2")]
+    pub peers: ::prost::alloc::vec::Vec<StoreInfo>,
 }
 /// Makes a cluster. Sent to one store, once; the others join by the messages that it sends them.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -217,8 +217,9 @@ impl Group {
 
     /// Is there no majority of replicas with room for more data?
     pub(super) fn is_full(&self, around: &Around<'_>) -> bool {
-        let peers = &self.region().peers;
-        peers.iter().filter(|peer| around.full.contains(&peer.store)).count() * 2 >= peers.len()
+        let learners = &self.raft.members().learners;
+        let voters = || self.region().peers.iter().filter(|peer| !learners.contains(&peer.id));
+        voters().filter(|peer| around.full.contains(&peer.store)).count() * 2 >= voters().count()
     }
 
     fn read(&mut self, ticket: Ticket, at: u64, read: Read) {

@@ -51,6 +51,7 @@ pub(super) fn check(caller: &Caller, command: &Command) -> Result<(), String> {
         | Command::MoveReplica(_)
         | Command::MoveLeader(_)
         | Command::SetStore(_)
+        | Command::Form(_)
         | Command::Init(_) => caller.require_all(Admin),
     }
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use nokv_net::Held;
-use nokv_proto::v1::Request;
+use nokv_proto::v1::{Request, StoreInfo};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use super::calls::ReplyTo;
@@ -42,6 +42,7 @@ impl Pool {
 pub(super) enum Input {
     Call { request: Request, to: ReplyTo, rooms: Rooms, deadline: Instant },
     Event(Event, Option<(Room, Held)>),
+    Hints(Vec<StoreInfo>),
     Stop,
 }
 

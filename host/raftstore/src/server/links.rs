@@ -28,6 +28,8 @@ const PAUSE: Duration = Duration::from_millis(20);
 const DENIED_PAUSE: Duration = Duration::from_secs(1);
 /// A store that is silent for so long is pinged.
 const KEEP_ALIVE: Duration = Duration::from_secs(2);
+/// A probe that is not delivered by then is given up.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct Link {
     address: String,
@@ -99,6 +101,22 @@ impl Links {
                 self.inputs.send(Input::Event(Event::Unreachable(to), None));
                 broken = Some(to);
             }
+        }
+    }
+
+    /// Sends each of [`Store::probes`] on a connection of its own.
+    pub fn probe(&self, probes: Vec<(String, RaftBatch)>) {
+        for (address, batch) in probes {
+            let (credentials, store) = (self.credentials.clone(), batch.to_store);
+            tokio::spawn(async move {
+                let send = async {
+                    let mut client = connect(&credentials, &address).await?;
+                    client.raft(tokio_stream::once(batch)).await.map(drop).map_err(ConnectError::from)
+                };
+                // Most probes are refused: the store is at one address at most.
+                let result = tokio::time::timeout(PROBE_TIMEOUT, send).await;
+                tracing::debug!(store, address, ?result, "a silent store was probed");
+            });
         }
     }
 

@@ -69,7 +69,7 @@ pub struct ServerOptions {
     pub listen: SocketAddr,
     /// Where others reach it, `HOST:PORT`; empty: where it listens.
     pub address: String,
-    /// Other stores, as far as they are known.
+    /// See [`StoreOptions::others`].
     pub others: Vec<StoreInfo>,
     /// Any number that no other start of a store has.
     pub seed: u64,
@@ -238,6 +238,13 @@ impl Server {
     /// Where it listens.
     pub const fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// Tells the store where others may be, in addition to [`ServerOptions::others`]. Their ids must be known.
+    pub fn add_hints(&self, mut hints: Vec<StoreInfo>) {
+        hints.retain(|hint| hint.id != 0 && !hint.address.is_empty());
+        // A store that has ended needs none.
+        self.inputs.send(input::Input::Hints(hints));
     }
 
     /// What its snapshots have moved.

@@ -98,6 +98,7 @@ impl<V: Vfs, I: MemIndex> Turns<V, I> {
                 // Time that a turn took too long is not made up for: nobody had the chance to hear the others meanwhile.
                 next_tick = Instant::now() + tick;
                 self.store.step(now, Event::Tick, &mut out)?;
+                self.links.probe(self.store.probes(now));
                 self.refuse_late();
                 census.look(&self.store);
             }
@@ -146,6 +147,7 @@ impl<V: Vfs, I: MemIndex> Turns<V, I> {
     fn take(&mut self, now: Now, input: Input, out: &mut Outbox<V, I>) -> Result<bool> {
         match input {
             Input::Stop => return Ok(false),
+            Input::Hints(hints) => self.store.add_hints(hints),
             Input::Event(event, _room) => self.store.step(now, event, out)?,
             Input::Call { to, deadline, .. } if deadline <= Instant::now() => {
                 to.send(Reply::Answer(refused(Why::Deadline(true))));

@@ -44,6 +44,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.give_up_empty();
             self.age_sizes();
             self.leave_leaders();
+            self.save_addresses()?;
         }
         if self.has_news || is_due {
             self.beat(now, out)?;

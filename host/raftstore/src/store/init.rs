@@ -1,16 +1,20 @@
 //! The one act that makes a cluster. It is sent to one store; the others get their replicas as anyone who lags does.
 //!
+//! That store is the *founder*. The client has it elected first (`nokv_client`'s `form.rs` has the protocol), so that stores
+//! which name each other never form two clusters.
+//!
 //! | step | crash after it leaves |
 //! |---|---|
-//! | a. all rows of the first replicas, the map and the store's identity, in one batch, flushed | before: an empty store; after: a cluster |
-//! | b. the replicas start | the same, at the next open |
+//! | a. each store's vote for the founder, flushed | empty stores; the next `init` elects the same founder |
+//! | b. all rows of the first replicas, the map and the store's identity, in one batch, flushed | a cluster |
+//! | c. the replicas start | the same, at the next open |
 
 use nokv_db::core::formats::key::KEY_BYTES_MAX;
 use nokv_db::{MemIndex, Result, Vfs, WriteBatch};
 use nokv_proto::Bytes;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::response::Answer;
-use nokv_proto::v1::{self, AppliedState, Peer, PeerState, RaftMembers, RaftVote, Region};
+use nokv_proto::v1::{self, AppliedState, Peer, PeerState, RaftMembers, RaftVote, Region, StoreInfo};
 
 use super::Store;
 use crate::group::control::{self, CONTROL_BYTE, FIRST_ID};
@@ -53,8 +57,19 @@ fn check(init: &v1::Init, own: u64) -> Option<&'static str> {
 fn replicas(init: &v1::Init) -> usize {
     let stores = init.stores.iter().filter(|store| !store.no_data).count();
     let wanted = if init.replicas == 0 { stores } else { init.replicas as usize };
-    let count = REPLICAS_MAX.min(wanted).max(1);
-    count - usize::from(count.is_multiple_of(2))
+    odd(REPLICAS_MAX.min(wanted).max(1))
+}
+
+/// The largest odd number up to `count`, which is at least 1.
+const fn odd(count: usize) -> usize {
+    (count - 1) | 1
+}
+
+/// The roles of the first replicas. The last of an even number is a learner: its vote would only add a store that must not fail.
+fn roles(peers: &[Peer]) -> RaftMembers {
+    let mut voters: Vec<u64> = peers.iter().map(|peer| peer.id).collect();
+    let learners = voters.split_off(odd(voters.len()));
+    RaftMembers { voters, learners, ..RaftMembers::default() }
 }
 
 /// As many stores as there are replicas, `own` first. Stores without data come next for the control region, and take no other.
@@ -74,6 +89,47 @@ fn members(init: &v1::Init, region: u64, own: u64, next: &mut u64) -> Vec<Peer> 
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
+    /// Answers with this store's vote for the founder, after changing it as asked.
+    pub(super) fn form(&mut self, form: v1::Form) -> Result<Answer> {
+        if self.identity.is_some() {
+            return Ok(refused(Why::OtherCluster(self.cluster())));
+        }
+        let mut founder = rows::founder(&self.db)?;
+        // Others may have moved their votes because this store gave way.
+        let stands_again = form.founder == self.options.id && founder != 0;
+        if form.founder != 0 && form.previous == founder && !stands_again {
+            let mut batch = WriteBatch::new();
+            rows::put_founder(&mut batch, form.founder)?;
+            self.db.apply(batch)?;
+            // ORDER: durable before anyone counts it.
+            self.db.flush()?;
+            founder = form.founder;
+        }
+        let peer = |(id, address): (u64, &str)| StoreInfo {
+            id,
+            address: address.to_owned(),
+            ..StoreInfo::default()
+        };
+        Ok(Answer::FormAnswer(v1::FormAnswer {
+            founder,
+            peers: self.all_addresses().into_iter().map(peer).collect(),
+        }))
+    }
+
+    /// Why this store must not found the cluster, if there is a reason.
+    fn check_vote(&self, init: &v1::Init) -> Result<Option<Why>> {
+        let left_out =
+            self.others().filter(|(id, _)| init.stores.iter().all(|store| store.id != *id)).count();
+        Ok(match rows::founder(&self.db)? {
+            // Clients of earlier releases hold no election.
+            0 if left_out >= init.stores.len() => {
+                Some(Why::Invalid("this store names others that are not listed: list all of them".to_owned()))
+            }
+            founder if founder == 0 || founder == self.options.id => None,
+            _ => Some(Why::Busy(100)),
+        })
+    }
+
     /// Makes a cluster of this store and the others that are named.
     pub(super) fn init(&mut self, init: &v1::Init) -> Result<Answer> {
         let own = self.options.id;
@@ -82,6 +138,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
         if let Some(what) = check(init, own) {
             return Ok(refused(Why::Invalid(what.to_owned())));
+        }
+        if let Some(why) = self.check_vote(init)? {
+            return Ok(refused(why));
         }
         let mut peer = 0;
         let mut regions = Vec::new();
@@ -109,8 +168,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let mut states = Vec::with_capacity(regions.len());
         for region in regions {
             let Some(peer) = region.peers.first().copied() else { continue };
-            let voters = region.peers.iter().map(|peer| peer.id).collect();
-            let members = Some(RaftMembers { voters, ..RaftMembers::default() });
+            let members = Some(roles(&region.peers));
             let state = PeerState { region: Some(region), peer: Some(peer), members, ..PeerState::default() };
             rows::put_state(&mut batch, &state)?;
             rows::put_applied(&mut batch, peer.id, &applied)?;
@@ -120,7 +178,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         for (state, peer) in states {
             let members = state.members.clone().unwrap_or_default();
             let options = self.options.raft.clone();
-            let start = Start { options, ..Start::of_new_group(peer, &members.voters, self.options.seed) };
+            let start = Start { options, members, ..Start::of_new_group(peer, &[], self.options.seed) };
             let region = state.region.as_ref().map_or(0, |region| region.id);
             self.start_group(state, BEFORE, start)?;
             if let Some(group) = self.groups.get_mut(&region) {

@@ -26,6 +26,7 @@ use nokv_proto::v1::{
     StoreIdentity, StoreInfo,
 };
 
+use self::addresses::AddressBook;
 use self::health::Health;
 use self::idle::Sleeper;
 use self::marks::Marks;
@@ -53,6 +54,7 @@ macro_rules! around {
     };
 }
 
+mod addresses;
 mod beat;
 mod counts;
 mod cut;
@@ -80,7 +82,7 @@ pub struct StoreOptions {
     pub id: u64,
     /// Where others reach it: `HOST:PORT`.
     pub address: String,
-    /// Other stores, as far as they are known. What they say of themselves counts more.
+    /// Hints to where other stores are; id 0 if only the address is known. The addresses on the disk take precedence.
     pub others: Vec<StoreInfo>,
     /// Any number that no other start of a store has. Election timeouts follow from it, and the names of files.
     pub seed: u64,
@@ -194,6 +196,7 @@ pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     /// On which store a peer is, and where stores are.
     places: BTreeMap<u64, u64>,
     addresses: BTreeMap<u64, String>,
+    book: AddressBook,
     /// The disks of other stores, and their clocks: when they were heard of, and what they said.
     disks: BTreeMap<u64, u64>,
     clocks: BTreeMap<u64, Now>,
@@ -342,6 +345,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let answer = match &request.command {
             Some(Command::Status(_)) => Answer::StatusAnswer(self.status()),
             Some(Command::Init(init)) => self.init(init)?,
+            Some(Command::Form(form)) => self.form(*form)?,
             _ if request.cluster != self.cluster() || self.cluster() == 0 => {
                 refused(Why::OtherCluster(self.cluster()))
             }
@@ -377,6 +381,11 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             empty: self.identity.is_none(),
             regions: self.groups.values().map(|group| group.region().clone()).collect(),
             led: self.groups.values().filter(|group| group.serves()).map(|group| group.region().id).collect(),
+            learners: self
+                .groups
+                .values()
+                .flat_map(|group| group.raft().members().learners.clone())
+                .collect(),
         }
     }
 

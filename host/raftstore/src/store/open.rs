@@ -14,6 +14,7 @@ use nokv_db::{Db, Error, MemIndex, RecordKind, Result, Seq, Vfs};
 use nokv_proto::Message;
 use nokv_proto::v1::{AppliedState, PeerState, RaftEntry, RaftRecord, RaftVote, StoredMarks};
 
+use super::addresses::AddressBook;
 use super::marks::{self, Marks};
 use super::removal::last_known;
 use super::{LEVEL, Store, StoreOptions};
@@ -155,8 +156,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             (*state, *applied) = Install::new(db.clone(), state.clone(), state.installing, vote).run()?;
         }
         snapshot::sweep(&db)?;
+        let (book, addresses) = AddressBook::open(&db, &options)?;
         let mut store = Self {
-            addresses: options.others.iter().map(|store| (store.id, store.address.clone())).collect(),
+            addresses,
+            book,
             identity,
             disks: disks.iter().map(|known| (known.store, known.disk)).collect(),
             clocks: BTreeMap::new(),

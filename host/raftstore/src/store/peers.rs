@@ -12,8 +12,8 @@
 use nokv_db::{Error, MemIndex, Result, Vfs, WriteBatch};
 use nokv_proto::v1::group_message::Note;
 use nokv_proto::v1::{
-    GroupMessage, KnownDisk, Peer, PeerState, RaftBatch, RaftMembers, RaftVote, Region, StoreIdentity,
-    StoredMarks,
+    GroupMessage, KnownStore, Peer, PeerState, RaftBatch, RaftMembers, RaftVote, Region, StoreIdentity,
+    StoreInfo, StoredMarks,
 };
 
 use super::{Outbox, Store, marks};
@@ -29,10 +29,9 @@ const CLOCK_MS: u64 = 10_000;
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     pub(super) fn receive(&mut self, now: Now, batch: RaftBatch, out: &mut Outbox<V, I>) -> Result<()> {
         if batch.cluster == 0 {
-            // It is told of this cluster with the next beat.
-            let is_meant = batch.to_store == self.options.id && self.cluster() != 0;
-            if let Some(new) = batch.from.filter(|new| is_meant && new.id != 0) {
-                self.addresses.entry(new.id).or_insert(new.address);
+            // It is told of this cluster with the next beat, or the first one after `init`.
+            if let Some(new) = batch.from.filter(|_| batch.to_store == self.options.id) {
+                self.hear_of_address(new.id, &new.address);
             }
             return Ok(());
         }
@@ -50,7 +49,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             marks::write(&self.db, &StoredMarks { lost, ..self.marks.next(self.db.engine().flushed_seq()) })?;
             return Err(marks::refusal(self.options.id, lost));
         }
-        if !is_ours || !self.joins(batch.cluster)? {
+        if !is_ours || !self.joins(&batch)? {
             tracing::warn!(
                 cluster = batch.cluster,
                 store = batch.to_store,
@@ -69,7 +68,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 }
                 return Ok(());
             }
-            if !self.knows(from.id, batch.from_disk)? {
+            if !self.knows(&from, batch.from_disk)? {
                 tracing::warn!(store = from.id, "a store with another disk than before is not heard");
                 return Ok(());
             }
@@ -81,9 +80,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
             self.clocks.insert(from.id, Now { mono_ms: now.mono_ms, unix_ms: batch.unix_ms });
             if let Some(beat) = batch.beat {
-                for other in beat.stores.iter().filter(|other| other.id != self.options.id && other.id != 0) {
-                    self.addresses.entry(other.id).or_insert_with(|| other.address.clone());
-                }
+                beat.stores.iter().for_each(|other| self.hear_of_address(other.id, &other.address));
                 self.hear(now, &from, &beat)?;
             }
             self.addresses.insert(from.id, from.address);
@@ -168,12 +165,24 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         })
     }
 
-    /// Does this store belong to `cluster`? One that belongs to none does from now on.
-    fn joins(&mut self, cluster: u64) -> Result<bool> {
-        if self.identity.is_none() && cluster != 0 {
-            self.belong_to(cluster, WriteBatch::new())?;
+    /// Does this store belong to the cluster of the sender? One that belongs to none does from now on.
+    fn joins(&mut self, from: &RaftBatch) -> Result<bool> {
+        if self.identity.is_none() {
+            let sender = from.from.clone().map(|StoreInfo { id, address, .. }| KnownStore {
+                store: id,
+                disk: from.from_disk,
+                address,
+            });
+            let mut batch = WriteBatch::new();
+            // ORDER: in one batch with the identity, so that every member knows where another one is.
+            sender.iter().try_for_each(|sender| rows::put_store(&mut batch, sender))?;
+            self.belong_to(from.cluster, batch)?;
+            if let Some(sender) = sender {
+                self.disks.insert(sender.store, sender.disk);
+                self.address_is_stored(sender);
+            }
         }
-        Ok(cluster != 0 && self.cluster() == cluster)
+        Ok(self.cluster() == from.cluster)
     }
 
     /// The number of this store's disk.
@@ -182,18 +191,21 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 
     /// Is this the disk that another store always had?
-    fn knows(&mut self, store: u64, disk: u64) -> Result<bool> {
+    fn knows(&mut self, from: &StoreInfo, disk: u64) -> Result<bool> {
+        let store = from.id;
         if let Some(known) = self.disks.get(&store) {
             return Ok(*known == disk || planted::is(Bug::EmptyDisksMayVote));
         }
         let mut batch = WriteBatch::new();
-        rows::put_disk(&mut batch, KnownDisk { store, disk })?;
+        let row = KnownStore { store, disk, address: from.address.clone() };
+        rows::put_store(&mut batch, &row)?;
         // ORDER: what it says counts only once this store will know it again after a crash.
         match self.db.apply(batch).and_then(|_| self.db.flush()) {
             Err(error) if error.is_no_space() => return Ok(false),
             known => known?,
         }
         self.disks.insert(store, disk);
+        self.address_is_stored(row);
         Ok(true)
     }
 
@@ -211,10 +223,18 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     pub(super) fn belong_to(&mut self, cluster: u64, mut batch: WriteBatch) -> Result<()> {
         let identity = StoreIdentity { form: rows::FORM, cluster, store: self.options.id, disk: self.disk() };
         rows::put_identity(&mut batch, &identity)?;
+        let own =
+            KnownStore { store: identity.store, disk: identity.disk, address: self.options.address.clone() };
+        rows::put_store(&mut batch, &own)?;
+        // Earlier releases refuse a directory with this row.
+        if rows::founder(&self.db)? != 0 {
+            rows::put_founder(&mut batch, 0)?;
+        }
         self.db.apply(batch)?;
         // ORDER: nobody may hear of this store before its disk says whose it is.
         self.db.flush()?;
         self.identity = Some(identity);
+        self.address_is_stored(own);
         Ok(())
     }
 

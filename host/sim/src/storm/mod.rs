@@ -26,6 +26,7 @@ use crate::replicas;
 use crate::world::{World, WorldOptions};
 
 mod client;
+mod cold_start;
 mod failure;
 mod guests;
 mod judge;

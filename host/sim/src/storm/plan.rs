@@ -71,6 +71,8 @@ parts! {
         OlderDisk,
         /// Its disk is full, or nearly.
         FullDisk,
+        /// All lose their power, and come back in any order, with any hints, some at new addresses.
+        ColdStart,
     }
     CIRCUMSTANCES {
         /// Messages between stores are lost.

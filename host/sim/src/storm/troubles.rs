@@ -2,6 +2,7 @@
 
 use nokv_vfs_mem::MemFs;
 
+use super::cold_start::ColdStart;
 use super::notes::Notes;
 use super::plan::{Part, Plan, TROUBLES};
 use crate::clients::Clients;
@@ -12,6 +13,8 @@ use crate::world::World;
 const YEAR_MS: i64 = 365 * 24 * 3600 * 1000;
 /// Within this time a store has synced again, and all others have noted that on their disks.
 const NOTED_MS: u64 = 7_500;
+/// Within this time all stores of a new cluster have heard each other.
+const MET_MS: u64 = 2_000;
 
 /// What a trouble hits. A store has one of each kind at a time.
 #[derive(PartialEq, Eq)]
@@ -41,6 +44,7 @@ pub(super) struct Troubles<'a> {
     active: Vec<(Part, u64)>,
     /// The disks of all stores before the storm.
     older: Vec<MemFs>,
+    cold_start: ColdStart,
 }
 
 impl<'a> Troubles<'a> {
@@ -53,11 +57,15 @@ impl<'a> Troubles<'a> {
             stores,
             active: Vec::new(),
             older: Vec::new(),
+            cold_start: ColdStart::default(),
         }
     }
 
     /// Takes the copies for [`Part::OlderDisk`], and lets them age.
     pub fn copy_disks(&mut self, clients: &mut Clients) {
+        if self.plan.has(Part::ColdStart) {
+            clients.run(MET_MS);
+        }
         if self.plan.has(Part::OlderDisk) && !self.plan.has(Part::OldBuilds) {
             self.older = (1..=self.stores).map(|id| clients.world.copy_disk(id)).collect();
             clients.run(NOTED_MS);
@@ -66,6 +74,7 @@ impl<'a> Troubles<'a> {
 
     /// One trouble begins or ends. `stage`: what a store has just begun.
     pub fn step(&mut self, world: &mut World, stage: Option<(&str, u64)>) {
+        self.cold_start.start_one(world, &mut self.dice);
         let is_full = self.active.len() >= self.at_once;
         if is_full || stage.is_none() && !self.active.is_empty() && self.dice.chance(550) {
             let at = self.dice.below(self.active.len() as u64);
@@ -108,6 +117,7 @@ impl<'a> Troubles<'a> {
                 running.iter().for_each(|id| world.power_cut(*id));
                 running.iter().for_each(|id| world.start(*id));
             }
+            Part::ColdStart => self.cold_start.begin(world, dice, self.stores),
             Part::OlderDisk => world.set_disk_back(store, self.older[store as usize - 1].kill_clone()),
             Part::Pause => world.pause(store),
             Part::OneWayCut => world.cut(store, next(1 + dice.below(self.stores - 1))),
@@ -140,6 +150,7 @@ impl<'a> Troubles<'a> {
                 self.active.retain(|(part, _)| !is_cut(*part));
             }
             (Part::OlderDisk, store) => world.return_disk(store),
+            (Part::ColdStart, _) => self.cold_start.start_all(world, &mut self.dice),
             (Part::Pause, store) => world.go_on(store),
             (Part::ClockJump, store) => world.skew(store, 0),
             (part, store) if kind_of(part) == Kind::Disk => world.set_disk(store, Disk::Well),

@@ -1,6 +1,7 @@
 //! What a test does to stores, disks, clocks and links.
 
 use nokv_db::Result;
+use nokv_proto::v1::StoreInfo;
 use nokv_raftstore::store::LEVEL;
 use nokv_vfs_mem::MemFs;
 
@@ -27,7 +28,11 @@ impl World {
     }
 
     fn open(&mut self, id: u64) -> Result<()> {
-        let (others, seed) = (self.stores(), self.dice.next());
+        self.open_with(id, self.stores())
+    }
+
+    pub(super) fn open_with(&mut self, id: u64, others: Vec<StoreInfo>) -> Result<()> {
+        let seed = self.dice.next();
         let Some(node) = self.nodes.get_mut(&id).filter(|node| node.store.is_none()) else { return Ok(()) };
         node.now(self.time);
         node.level = if self.options.old_builds.contains(&id) { self.options.old_level } else { LEVEL };

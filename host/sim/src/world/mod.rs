@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
-use nokv_proto::v1::{Init, RaftBatch, Region, Request, StoreInfo};
+use nokv_proto::v1::{Form, Init, RaftBatch, Region, Request, StoreInfo};
 use nokv_proto::{Bytes, Message};
 use nokv_raftstore::group::run::Evaluator;
 use nokv_raftstore::group::{Permit, Ticket};
@@ -15,9 +15,10 @@ use nokv_vfs_mem::MemFs;
 
 use crate::dice::Dice;
 use crate::faults::Faults;
-use crate::node::{Node, address};
+use crate::node::Node;
 
 mod accidents;
+mod addresses;
 mod network;
 mod turns;
 
@@ -201,6 +202,12 @@ impl World {
         if world.options.founders > 0 {
             stores.truncate(world.options.founders as usize);
         }
+        if stores.len() * 2 <= world.nodes.len() {
+            // A minority founds a cluster only through an elected founder.
+            let vote = Command::Form(Form { founder: 1, previous: 0 });
+            let call = world.call(1, Request { command: Some(vote), ..Request::default() });
+            world.wait(call, 60_000).expect("the first store answers");
+        }
         let cuts = world.options.cuts.iter().map(|cut| Bytes::copy_from_slice(cut)).collect();
         let init = Command::Init(Init { cluster: CLUSTER, stores, cuts, replicas: world.options.replicas });
         let call = world.call(1, Request { command: Some(init), ..Request::default() });
@@ -240,8 +247,8 @@ impl World {
     /// All stores.
     pub fn stores(&self) -> Vec<StoreInfo> {
         self.nodes
-            .keys()
-            .map(|id| StoreInfo { id: *id, address: address(*id), ..StoreInfo::default() })
+            .values()
+            .map(|node| StoreInfo { id: node.id, address: node.address(), ..StoreInfo::default() })
             .collect()
     }
 

@@ -67,7 +67,10 @@ impl World {
             self.push(after, from, Due::event(event));
         }
         for batch in letters {
-            self.send_batch(from, batch.to_store, batch);
+            match self.has_address(from, batch.to_store) {
+                true => self.send_batch(from, batch.to_store, batch),
+                false => self.push(1, from, Due::event(Event::Unreachable(batch.to_store))),
+            }
         }
         Ok(())
     }
@@ -77,7 +80,9 @@ impl World {
     }
 
     fn arrives(&mut self, from: u64, to: u64) -> bool {
-        !self.cuts.contains(&(from, to)) && !self.loses(self.options.faults.lost)
+        self.has_address(from, to)
+            && !self.cuts.contains(&(from, to))
+            && !self.loses(self.options.faults.lost)
     }
 
     fn loses(&mut self, thousandths: u64) -> bool {
@@ -101,7 +106,7 @@ impl World {
         })
     }
 
-    fn send_batch(&mut self, from: u64, to: u64, mut batch: RaftBatch) {
+    pub(super) fn send_batch(&mut self, from: u64, to: u64, mut batch: RaftBatch) {
         self.counts.messages += batch.messages.iter().filter(|message| message.region != 1).count() as u64;
         if [from, to].iter().any(|id| self.nodes.get(id).is_some_and(|node| node.level < LEVEL)) {
             if old_build::is_too_new(&batch, self.options.old_level) {

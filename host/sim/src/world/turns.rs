@@ -77,8 +77,13 @@ impl World {
         }
         let mut out = Outbox::default();
         let level = store.level();
+        let mut probes = Vec::new();
         for event in node.inbox.drain(..) {
+            let is_tick = matches!(*event, Event::Tick);
             store.step(now, *event, &mut out)?;
+            if is_tick {
+                probes = store.probes(now);
+            }
         }
         if store.level() > level {
             self.stage = Some(("an upgrade", id));
@@ -122,6 +127,7 @@ impl World {
             }
             _ => self.options.turn_ms,
         };
+        self.send_probes(id, probes);
         self.send(id, out)?;
         self.push(sync_ms, id, Due::Synced);
         Ok(())

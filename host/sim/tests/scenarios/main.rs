@@ -71,3 +71,12 @@ fn storms_have_older_disks_refused() {
     let report = plan.run().unwrap_or_else(|what| panic!("{what}"));
     assert!(report.tally.get("cluster: older disks refused") > 0);
 }
+
+#[test]
+fn storms_come_back_from_cold_starts() {
+    for seed in 1..=4 {
+        let plan = Plan { seed, operations: 400, parts: vec![Part::ColdStart, Part::ReplicaMoves] };
+        let report = plan.run().unwrap_or_else(|what| panic!("{what}"));
+        assert!(report.tally.get("fault: ColdStart") > 0);
+    }
+}

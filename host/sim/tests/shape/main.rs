@@ -10,9 +10,11 @@ use nokv_db::CfId;
 use nokv_sim::{Clients, Dice, SimNet, World, WorldOptions};
 
 mod disks;
+mod forming;
 mod idle;
 mod logs;
 mod rivals;
+mod voters;
 
 const ROWS: u64 = 3000;
 

@@ -37,8 +37,10 @@ Examples:
 
     /// Form a cluster from new nodes, once
     ///
-    /// --pd-addr names all of them. None may have been part of a cluster, and each must know the others by --peer of
-    /// `nokv serve`. `nokv cluster` without a command does this for its own nodes.
+    /// The cluster consists of the nodes at --pd-addr and of those that they name with --peer or --join of `nokv serve`. A
+    /// majority of them must run; the others join when they start. Nodes that name each other form one cluster, however
+    /// often and wherever the command runs: one run succeeds, and the others say that the cluster exists. `nokv cluster`
+    /// without a command does this for its own nodes.
     #[command(after_help = "\
 Example:
   nokv cluster init --pd-addr 10.0.0.1:20160,10.0.0.2:20160,10.0.0.3:20160")]
@@ -76,7 +78,7 @@ Example:
     /// Give up a store that is lost: its replicas are made again on others
     ///
     /// The cluster does this by itself when it has not heard of a store for a minute. Use `nokv cluster drain` for a store that
-    /// still works.
+    /// still works. If no other store can take its replicas, regions go on with the next lower odd number of voters.
     Remove(LeaveArgs),
 
     /// Take back a store that was drained or removed
@@ -114,7 +116,8 @@ pub struct StatusArgs {
 pub struct InitArgs {
     /// Replicas of each region: 1, 3 or 5 [default: 3; 5 with five nodes or more]
     ///
-    /// A cluster with fewer nodes gets the missing replicas when more join.
+    /// A cluster with fewer nodes gets the missing replicas when more join. The number of voters is always odd: a second or
+    /// fourth replica is a learner until another node joins.
     #[arg(long, value_name = "N", value_parser = replicas)]
     pub replicas: Option<u32>,
 

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use nokv_raftstore::group::control::{FIRST_ID, map};
+use nokv_raftstore::rows;
 
 use super::original::RaftArgs;
 use super::{PdArgs, ServeArgs, founder, timing};
@@ -49,6 +50,8 @@ struct Known {
     /// Its replicas, if it belongs to a cluster.
     replicas: Option<Vec<RegionMeta>>,
     stores: Vec<StoreInfo>,
+    /// Its id and last address, if it belongs to a cluster. The address may be empty.
+    own: Option<(u64, String)>,
 }
 
 impl Known {
@@ -60,12 +63,34 @@ impl Known {
         }
         let known = open_read_only(dir).and_then(|db| {
             let replicas = replicas(&db)?;
-            let stores = if replicas.is_some() { map::stores(&db)? } else { Vec::new() };
+            let (mut stores, mut own) = (Vec::new(), None);
+            if replicas.is_some() {
+                let mut addresses: BTreeMap<u64, String> =
+                    map::stores(&db)?.into_iter().map(|store| (store.id, store.address)).collect();
+                addresses.extend(rows::addresses(&db)?);
+                own = rows::load(&db)?
+                    .identity
+                    .map(|own| (own.store, addresses.remove(&own.store).unwrap_or_default()));
+                stores = others(addresses, 0);
+            }
             let seeds = db.regions().into_iter().filter(|region| region.state != RegionState::Tombstone);
-            Ok(Self { seeds: seeds.collect(), replicas, stores })
+            Ok(Self { seeds: seeds.collect(), replicas, stores, own })
         });
         known.map_err(|error| failure(dir, &error))
     }
+}
+
+/// The id of the node that `nokv serve` starts, and its last address if the id comes from its directory.
+pub(super) fn identity(dir: Option<&Path>, args: &ServeArgs) -> Result<(u64, Option<String>)> {
+    if args.store_id != 0 {
+        return Ok((args.store_id, None));
+    }
+    let own = dir.map(Known::read).transpose()?.and_then(|known| known.own);
+    own.map(|(id, address)| (id, given(address))).ok_or_else(|| {
+        let next =
+            "give a new node its number with --store-id, or name the directory of a member with --workdir";
+        Failure::new("the number of this node is unknown", "--store-id", next)
+    })
 }
 
 /// `HOST:PORT`, or `:PORT` for all addresses of this machine.
@@ -123,9 +148,14 @@ fn regions_lines(regions: &[RegionMeta], id: u64) -> Vec<String> {
 }
 
 impl Launch {
-    /// Of `nokv serve`.
-    pub(super) fn of_store(dir: Option<&Path>, pd: Option<&str>, args: &ServeArgs) -> Result<Self> {
-        let (id, scope, path) = (args.store_id, args.topology.scope, args.topology.raft_config.as_deref());
+    /// Of `nokv serve`, with what [`identity`] found.
+    pub(super) fn of_store(
+        (id, last): (u64, Option<String>),
+        dir: Option<&Path>,
+        pd: Option<&str>,
+        args: &ServeArgs,
+    ) -> Result<Self> {
+        let (scope, path) = (args.topology.scope, args.topology.raft_config.as_deref());
         let file = path.map(Topology::load).transpose()?.unwrap_or_default();
         let own = file.stores.iter().find(|store| store.store_id == id);
         if let (Some(path), None) = (path, own) {
@@ -141,11 +171,12 @@ impl Launch {
         let pd = pd.map(str::to_owned).or_else(|| given(file.pd_address(scope)));
         let is_original = pd.is_some() || path.is_some();
         let listen = args.addr.clone().or_else(|| given(own?.listen_address(scope)));
-        let listen = address(listen.as_deref().unwrap_or(ADDRESS))?;
+        let last = last.filter(|_| listen.is_none());
+        let listen = address(listen.as_deref().or(last.as_deref()).unwrap_or(ADDRESS))?;
         let is_as_in_file = args.addr.is_none() || listen.ip().is_unspecified();
         let options = NodeOptions {
             listen,
-            address: own.filter(|_| is_as_in_file).map(|own| own.address(scope)).unwrap_or_default(),
+            address: own.filter(|_| is_as_in_file).map(|own| own.address(scope)).or(last).unwrap_or_default(),
             others: others(args.peer.iter().map(|text| peer(text)).collect::<Result<Vec<_>>>()?, id),
             split_bytes: args.split_bytes,
             split_load: args.split_load,

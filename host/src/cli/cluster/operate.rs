@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use nokv_client::{StatusAnswer, StoreInfo, StoreState, space};
+use nokv_client::{StatusAnswer, StoreState, space};
 use serde_json::{Value as Json, json};
 
 use super::commands::{ClusterCommand, LeaveArgs, PatienceArgs, SplitArgs, StatusArgs};
@@ -181,7 +181,10 @@ impl<B: Backend> Session<'_, B> {
                 let asked = open(&args.patience)?;
                 let shape = asked.shape_with(args.store)?;
                 if shape.stuck(args.store).is_some() {
-                    self.note("no other store has room for its replicas: add a node with nokv serve --join")?;
+                    self.note(
+                        "no other store has room for its replicas: regions have fewer until you add a node with \
+                         nokv serve --join",
+                    )?;
                 }
                 self.leave(&asked, args, StoreState::Gone)
             }
@@ -239,19 +242,21 @@ impl<B: Backend> Session<'_, B> {
     }
 
     fn init(&mut self, asked: &Asked, replicas: Option<u32>) -> Result<()> {
-        let mut stores: Vec<StoreInfo> = Vec::new();
-        for address in &asked.addresses {
-            let status = asked.status(address, |_| true)?;
-            if !status.empty {
+        let slow = asked.waiting.begin();
+        let formed = asked.client.wait(asked.client.cluster().form(&asked.addresses, replicas.unwrap_or(0)));
+        drop(slow);
+        let ids = formed.map_err(|error| match error {
+            ClusterError::OtherCluster { address, .. } => {
                 let next = "a cluster is formed once; new nodes join it with nokv serve --join";
-                return Err(Failure::new("this node is part of a cluster already", address, next));
+                Failure::new("this node is part of a cluster already", address, next)
             }
-            stores.extend(status.store);
-        }
-        let ids: Vec<u64> = stores.iter().map(|store| store.id).collect();
-        // The first one makes the first replica of every region.
-        stores.sort_by_key(|store| store.no_data);
-        asked.wait(asked.client.cluster().init_with(stores, Vec::new(), replicas.unwrap_or(0)))?;
+            ClusterError::Unreachable { .. } => Failure::new(
+                error.to_string(),
+                asked.addresses.join(","),
+                "start that node, then run init again",
+            ),
+            error => asked.fail(&error),
+        })?;
         // Whichever is asked next knows it.
         for address in &asked.addresses {
             asked.status(address, |status| status.cluster != 0)?;

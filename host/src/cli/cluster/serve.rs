@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use super::founder::{self, Founder};
-use super::launch::Launch;
+use super::launch::{self, Launch};
 use super::run::{LOOK_EVERY, signals, split_list};
 use super::{NodeArgs, PdArgs, ServeArgs, page};
 use crate::cli::Session;
@@ -97,17 +97,17 @@ fn client(address: &str, launch: &Launch) -> std::result::Result<Client, Cluster
     Client::new(&[address], ClusterOptions { deadline_ms: ms, try_ms: ms, ..ClusterOptions::default() })
 }
 
-/// Adds PD to the nodes that this one knows. Only a new node needs it to answer.
+/// Adds PD to the nodes that this one knows. Only a new node asks it: for a member, the address is a hint.
 fn meet_pd(launch: &mut Launch, address: &str) -> std::result::Result<(), ClusterError> {
+    if !launch.is_new {
+        launch.options.join.push(address.to_owned());
+        return Ok(());
+    }
     let client = client(address, launch)?;
     let end = Instant::now() + PD_PATIENCE;
     let status = loop {
         match client.wait(client.cluster().status(address)) {
             Ok(status) => break status,
-            Err(error) if !launch.is_new => {
-                tracing::warn!(%error, "PD does not answer: the node starts without it");
-                return Ok(());
-            }
             Err(error) if Instant::now() >= end => return Err(error),
             Err(_) => std::thread::sleep(LOOK_EVERY),
         }
@@ -116,7 +116,7 @@ fn meet_pd(launch: &mut Launch, address: &str) -> std::result::Result<(), Cluste
     if pd.id == launch.options.id {
         return Err(ClusterError::Invalid(format!("PD has the number {}, too", pd.id)));
     }
-    if launch.is_new && launch.seeds.is_empty() && status.cluster != 0 {
+    if launch.seeds.is_empty() && status.cluster != 0 {
         launch.options.join.push(pd.address.clone());
     }
     launch.options.others.retain(|other| other.id != pd.id);
@@ -131,8 +131,9 @@ impl<B: Backend> Session<'_, B> {
         pd: Option<&str>,
         args: &ServeArgs,
     ) -> Result<()> {
-        args.node.service.start_log_of_node(args.store_id, args.raft.raft_debug_log)?;
-        self.run_node(Launch::of_store(dir, pd, args)?, &args.node)
+        let identity = launch::identity(dir, args)?;
+        args.node.service.start_log_of_node(identity.0, args.raft.raft_debug_log)?;
+        self.run_node(Launch::of_store(identity, dir, pd, args)?, &args.node)
     }
 
     pub(in crate::cli) fn serve_pd(&mut self, cli: &Cli, args: &PdArgs) -> Result<()> {

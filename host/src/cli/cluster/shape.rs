@@ -3,6 +3,7 @@
 //! Who may call it: the commands of operators and the metrics of a node, with what the leader of the control region told.
 //! Nothing is asked here.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 
 use nokv_client::{OverviewAnswer, StoreState, space};
@@ -94,6 +95,12 @@ fn stores_of(region: &RegionOverview) -> Vec<u64> {
 /// Replicas of a region that vote.
 fn voters(region: &RegionOverview) -> &[u64] {
     region.report.as_ref().and_then(|report| report.members.as_ref()).map_or(&[], |members| &members.voters)
+}
+
+/// The stores whose replica of a region has a vote, or has none.
+fn stores_by_role(region: &RegionOverview, with_vote: bool) -> Vec<u64> {
+    let peers = region.region.iter().flat_map(|region| &region.peers);
+    peers.filter(|peer| voters(region).contains(&peer.id) == with_vote).map(|peer| peer.store).collect()
 }
 
 pub(super) fn id_of(store: &StoreOverview) -> u64 {
@@ -232,6 +239,32 @@ impl Shape {
         troubles
     }
 
+    /// The fewest voters that a region has.
+    fn voters_min(&self) -> Option<usize> {
+        self.0.regions.iter().map(|region| voters(region).len()).min()
+    }
+
+    /// Where the cluster survives fewer failures than its number of stores suggests. None of it is a fault.
+    fn caveats(&self) -> Vec<String> {
+        let list = |ids: BTreeSet<u64>| ids.iter().map(u64::to_string).collect::<Vec<_>>().join(", ");
+        let mut caveats = Vec::new();
+        let alone = || self.0.regions.iter().filter(|region| voters(region).len() == 1);
+        let learners: BTreeSet<u64> = alone().flat_map(|region| stores_by_role(region, false)).collect();
+        if !learners.is_empty() {
+            caveats.push(format!(
+                "the cluster depends on store {}: the learners on store {} get a vote when three stores can hold a region",
+                list(alone().flat_map(|region| stores_by_role(region, true)).collect()),
+                list(learners),
+            ));
+        }
+        let pairs = self.0.regions.iter().filter(|region| voters(region).len() == 2).count();
+        if pairs > 0 {
+            let regions = crate::cli::output::things(pairs as u64, "region");
+            caveats.push(format!("{regions} with two voters: both must run"));
+        }
+        caveats
+    }
+
     /// Bytes of all regions, each counted once.
     fn bytes(&self) -> u64 {
         self.0.regions.iter().filter_map(|region| region.report.as_ref()).map(|report| report.bytes).sum()
@@ -245,6 +278,7 @@ impl Shape {
             "stores": self.0.stores.len(),
             "regions": self.0.regions.len(),
             "replicas": self.0.replicas,
+            "voters": self.voters_min(),
             "bytes": self.bytes(),
             "free_bytes_min": self.0.stores.iter().filter(|store| Self::is_good(store)).filter_map(free).min(),
             "sick": self.0.stores.iter().filter(|store| sickness(store).is_some()).map(id_of).collect::<Vec<_>>(),
@@ -254,10 +288,9 @@ impl Shape {
 
     pub(super) fn status(&self, out: &mut dyn Write) -> io::Result<()> {
         let (stores, regions) = (self.0.stores.len() as u64, self.0.regions.len() as u64);
-        // With too few stores, no region has as many as it is to have.
-        let most =
-            self.0.regions.iter().filter_map(|region| Some(region.region.as_ref()?.peers.len() as u64)).max();
-        let replicas = self.0.replicas.min(most.unwrap_or(u64::MAX));
+        // With too few stores, regions have fewer than they are to have. Learners do not count. Of the control region, stores
+        // without data may hold more.
+        let replicas = self.0.replicas.min(self.voters_min().map_or(u64::MAX, |voters| voters as u64));
         let things = crate::cli::output::things;
         writeln!(
             out,
@@ -267,6 +300,7 @@ impl Shape {
             things(replicas, "replica"),
             size(self.bytes())
         )?;
+        self.caveats().iter().try_for_each(|caveat| writeln!(out, "{caveat}"))?;
         let troubles = self.troubles();
         if troubles.is_empty() {
             return writeln!(out, "all is well");
@@ -338,14 +372,19 @@ impl Shape {
     pub(super) fn regions_json(&self) -> Json {
         let region = |overview: &RegionOverview| {
             let region = overview.region.clone().unwrap_or_default();
-            json!({
+            let mut shown = json!({
                 "id": region.id,
                 "start": border(&region.start),
                 "end": (!region.end.is_empty()).then(|| border(&region.end)),
                 "bytes": overview.report.as_ref().map_or(0, |report| report.bytes),
                 "leader": (overview.leader != 0).then_some(overview.leader),
                 "stores": stores_of(overview),
-            })
+            });
+            let learners = stores_by_role(overview, false);
+            if !learners.is_empty() {
+                shown["learners"] = learners.into();
+            }
+            shown
         };
         json!({ "regions": self.0.regions.iter().map(region).collect::<Vec<_>>() })
     }

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use nokv_client::NextStep;
 use serde_json::Value as Json;
 
 use super::page;
@@ -36,6 +37,8 @@ pub struct Clusters {
     refused_for: Duration,
     /// How long an operation is repeated.
     deadline_ms: u64,
+    /// [`Backend::open`] waits until the cluster serves, however long that takes.
+    is_server: bool,
 }
 
 /// One of them.
@@ -90,10 +93,7 @@ pub(super) const fn next_step(error: &ClusterError) -> &'static str {
 impl Clusters {
     /// For a command, which ends soon if there is no cluster, or for a server, which may start before the cluster.
     pub(super) const fn new(is_server: bool) -> Self {
-        Self {
-            refused_for: if is_server { Duration::from_millis(DEADLINE_MS) } else { REFUSED_FOR },
-            deadline_ms: DEADLINE_MS,
-        }
+        Self { refused_for: REFUSED_FOR, deadline_ms: DEADLINE_MS, is_server }
     }
 
     /// With `max_retries` of a topology file. An election takes any number of quick tries, so a try stands for a share of time.
@@ -120,8 +120,14 @@ impl Backend for Clusters {
         let client = Client::new(&list, options)
             .map_err(|error| Failure::new(error.to_string(), "--pd-addr", "use HOST:PORT of a node"))?;
         let waiting = Waiting::new(addresses.clone());
-        wait_for_listener(&list, self.refused_for, &waiting)?;
-        Ok(ClusterStore { client, addresses, waiting, counters: Arc::default() })
+        if !self.is_server {
+            wait_for_listener(&list, self.refused_for, &waiting)?;
+        }
+        let store = ClusterStore { client, addresses: addresses.clone(), waiting, counters: Arc::default() };
+        if self.is_server {
+            store.wait_until_served()?;
+        }
+        Ok(store)
     }
 
     fn check(&self, dir: &Path, _: &Progress) -> Result<CheckReport> {
@@ -147,6 +153,23 @@ impl ClusterStore {
     fn wait<T>(&self, operation: impl Future<Output = nokv_client::Result<T>>) -> Result<T> {
         let _slow = self.waiting.begin();
         self.client.wait(operation).map_err(|error| self.fail(error))
+    }
+
+    /// Waits until the cluster hands out timestamps. After a power failure, its nodes may start long after this process.
+    fn wait_until_served(&self) -> Result<()> {
+        let _slow = self.waiting.begin();
+        loop {
+            let Err(error) = self.client.wait(self.client.cluster().timestamps(1)) else { return Ok(()) };
+            let cause = match &error {
+                ClusterError::NoTime(cause) => cause,
+                error => error,
+            };
+            if cause.next_step() != NextStep::TryAgain && !matches!(cause, ClusterError::NoCluster(_)) {
+                return Err(self.fail(cause.clone()));
+            }
+            tracing::warn!(%error, "the server starts when the cluster answers");
+            std::thread::sleep(TRY_EVERY);
+        }
     }
 
     fn fail(&self, error: ClusterError) -> Failure {

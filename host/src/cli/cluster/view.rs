@@ -3,7 +3,7 @@
 //! Who may call it: [`super::page`]. Nothing is asked before somebody looks. All nodes are
 //! asked at once, and one that does not answer within [`WITHIN_MS`] is down.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use nokv_client::{Cluster, StatusAnswer, StoreState, Wire, space};
@@ -164,7 +164,7 @@ impl View {
             let cause = health["cause"].as_str().or_else(|| health["hindrance"].as_str())?;
             Some(format!("node {}: {cause}", node.id()))
         });
-        (halted(&regions(&nodes), &down, nodes.len()), names(&down).or(own))
+        (halted(&nodes, &down), names(&down).or(own))
     }
 }
 
@@ -199,16 +199,19 @@ fn regions(nodes: &[Node]) -> BTreeMap<u64, (Region, Option<u64>)> {
 }
 
 /// Why some keys cannot be written.
-fn halted(regions: &BTreeMap<u64, (Region, Option<u64>)>, down: &[u64], nodes: usize) -> Option<String> {
-    if down.len() == nodes {
+fn halted(nodes: &[Node], down: &[u64]) -> Option<String> {
+    if down.len() == nodes.len() {
         return Some("no node answers".to_owned());
     }
-    regions.values().find_map(|(region, leader)| {
-        let lost = region.peers.iter().filter(|peer| down.contains(&peer.store)).count();
+    let statuses = nodes.iter().filter_map(|node| node.status.as_ref().ok());
+    let learners: BTreeSet<u64> = statuses.flat_map(|status| status.learners.iter().copied()).collect();
+    regions(nodes).values().find_map(|(region, leader)| {
+        let voters = || region.peers.iter().filter(|peer| !learners.contains(&peer.id));
+        let lost = voters().filter(|peer| down.contains(&peer.store)).count();
         let what =
             if region.id == 1 { "the control region".to_owned() } else { format!("region {}", region.id) };
         match leader {
-            _ if lost * 2 >= region.peers.len() => {
+            _ if lost * 2 >= voters().count() => {
                 Some(format!("{what} has no majority: {}", names(down).unwrap_or_default()))
             }
             None => Some(format!("{what} has no leader")),
@@ -246,6 +249,14 @@ mod tests {
         let keys = [key("p\0", 9), key("\u{1}a", 5), key("\u{1}a", 5), key("\u{1}b", 2)];
         let shown = hot(&json!({"hot": {"read_keys": keys, "read_ring": {"nodes": 3}}}));
         assert_eq!(shown, json!({"read_keys": [key("a", 5), key("b", 2)], "read_ring": {"nodes": 3}}));
+    }
+
+    #[test]
+    fn a_learner_that_is_down_halts_nothing() {
+        let mut first = node(1, Some(&[1, 2]));
+        first.status.iter_mut().for_each(|status| status.learners = vec![2, 3]);
+        let found = trouble([first, node(2, None), node(3, None)]);
+        assert_eq!(found, (None, Some("nodes 2, 3 are down".to_owned())));
     }
 
     #[test]

@@ -4,10 +4,12 @@
 //! | as things stand | what is wanted |
 //! |---|---|
 //! | a change of members is under way | nothing |
-//! | a new replica has no vote and no data yet | nothing; if its store is gone, it leaves |
-//! | it has the data | it gets a vote; if there are enough, the worst one leaves in the same step |
+//! | a learner's store is gone or leaving | the learner leaves |
+//! | there are too few voters, and learners that have the data make the next odd number | they get their votes in one step |
+//! | a learner that has the data is there to replace a voter | it gets a vote; the worst voter leaves in the same step |
 //! | the leader is on a store that is leaving, or is the worst one | another one leads |
 //! | the region is too large or too busy | it is split |
+//! | there are too many voters, or an even number that cannot grow | one leaves or becomes a learner: see [`voters`] |
 //! | a replica is on a store that is gone, or there are too few | a new one on the store with the least data |
 //! | a store has much more data than another one, or two replicas share a zone without need | the same |
 //! | it is to be merged with a region on other stores | a new one there |
@@ -18,13 +20,18 @@ use std::collections::BTreeMap;
 use nokv_proto::Bytes;
 use nokv_proto::v1::{Peer, RaftMembers, Region, Sickness, StoreState};
 
+use self::voters::Roles;
 use crate::region::is_on;
+
+mod voters;
 
 /// A store as it was heard of.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreView {
     /// What it is good for.
     pub state: StoreState,
+    /// An operator has given it up: its votes go even if no other store can take them.
+    pub is_removed: bool,
     /// Where it stands.
     pub zone: String,
     /// It takes no replicas but one of the control region.
@@ -84,6 +91,8 @@ pub struct RegionView<'a> {
     pub leader: u64,
     /// It is to be merged: its replicas belong on the stores of this region.
     pub partner: Option<&'a Region>,
+    /// The store that has the vote of every region with one voter and a learner.
+    pub primary: Option<u64>,
 }
 
 /// What is wanted.
@@ -95,6 +104,8 @@ pub enum Wish {
     Add(u64),
     /// These members get a vote, these leave.
     Members(Vec<u64>, Vec<u64>),
+    /// This voter becomes a learner.
+    Demote(Peer),
     /// This one is to lead.
     Leader(u64),
 }
@@ -126,26 +137,20 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
     };
     let voters = peers(&members.voters);
     let leader = voters.iter().find(|peer| peer.store == view.leader)?;
-    let good = stores.values().filter(|store| store.may_hold(region)).count();
-    let wanted = replicas.min(odd(good)).max(1);
+    let learners = peers(&members.learners);
+    let roles = Roles::new(view, stores, &voters, &learners, *leader, replicas);
 
-    if let Some(new) = peers(&members.learners).first() {
-        if state(new.store) != StoreState::Good || sick(new.store) == Sickness::Stalled {
-            return Some(Wish::Members(Vec::new(), vec![new.id]));
-        }
-        if !ready.contains(&new.id) {
-            return None;
-        }
-        if voters.len() < wanted {
-            return Some(Wish::Members(vec![new.id], Vec::new()));
-        }
-        let worst = worst(view, &voters, new, stores)?;
-        if worst.id == leader.id {
-            // A leader that is alone waits until the new one has a vote.
-            let wish = heir(&voters, ready, leader, stores).map(Wish::Leader);
-            return Some(wish.unwrap_or_else(|| Wish::Members(vec![new.id], Vec::new())));
-        }
-        return Some(Wish::Members(vec![new.id], vec![worst.id]));
+    let is_useless =
+        |peer: &&Peer| state(peer.store) != StoreState::Good || sick(peer.store) == Sickness::Stalled;
+    if let Some(learner) = learners.iter().find(is_useless) {
+        return Some(Wish::Members(Vec::new(), vec![learner.id]));
+    }
+    let to = target(view, &voters, stores);
+    if let Some(wish) = roles.promote(to) {
+        return Some(wish);
+    }
+    if learners.iter().any(|learner| !ready.contains(&learner.id)) {
+        return None;
     }
     if state(leader.store) != StoreState::Good
         && let Some(next) = heir(&voters, ready, leader, stores)
@@ -155,7 +160,6 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
     if !view.cut.is_empty() {
         return Some(Wish::Split(view.cut.clone()));
     }
-    let to = target(view, &voters, stores);
     let is_sound = |peer: &&Peer| state(peer.store) == StoreState::Good && ready.contains(&peer.id);
     let is_starved = |peer: &&Peer| sick(peer.store) == Sickness::Exhausted && !ready.contains(&peer.id);
     if let Some(starved) = voters.iter().find(is_starved)
@@ -165,23 +169,11 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
         // It gets no deletes either. Only its removal makes room, and then it is made anew if it fits.
         return Some(Wish::Members(Vec::new(), vec![starved.id]));
     }
-    let leaves = |peer: &&Peer| {
-        peer.id != leader.id
-            && state(peer.store) != StoreState::Good
-            && (voters.len() > 2 || sick(peer.store) < Sickness::Full)
-    };
-    if let Some(extra) = voters.iter().find(leaves).filter(|_| to.is_none() && voters.len().is_multiple_of(2))
-    {
-        // One of an even number is of no use.
-        return Some(Wish::Members(Vec::new(), vec![extra.id]));
+    if let Some(wish) = roles.demote(to) {
+        return Some(wish);
     }
-    if voters.len() < wanted || voters.iter().any(|peer| state(peer.store) != StoreState::Good) {
+    if roles.lacks_replica() {
         return to.map(Wish::Add);
-    }
-    if voters.len() > replicas.max(wanted) {
-        let extra = voters.iter().filter(|peer| peer.id != leader.id);
-        let extra = extra.max_by_key(|peer| stores.get(&peer.store).map(|store| store.bytes));
-        return extra.map(|extra| Wish::Members(Vec::new(), vec![extra.id]));
     }
     let bytes_on = |store: u64| stores.get(&store).map_or(0, |store| store.bytes);
     let lighter = |to: &u64| {
@@ -255,12 +247,11 @@ fn heir(voters: &[Peer], ready: &[u64], leader: &Peer, stores: &Stores) -> Optio
 
 /// Where a new replica goes: to a zone without one, and there to the store with the least data.
 fn target(view: &RegionView<'_>, voters: &[Peer], stores: &Stores) -> Option<u64> {
-    let is_there = |store: u64| voters.iter().any(|peer| peer.store == store);
     let taken = |zone: &str| {
         let mut others = voters.iter().filter_map(|peer| stores.get(&peer.store));
         !zone.is_empty() && others.any(|other| other.zone == zone && other.state == StoreState::Good)
     };
-    let free = stores.iter().filter(|(id, store)| store.takes(view) && !is_there(**id));
+    let free = stores.iter().filter(|(id, store)| store.takes(view) && !is_on(view.region, **id));
     free.min_by_key(|(id, store)| (!store.invites(view), taken(&store.zone), store.bytes, **id))
         .map(|(id, _)| *id)
 }

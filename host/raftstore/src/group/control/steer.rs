@@ -25,6 +25,7 @@ use crate::region::{covers, replaces};
 mod history;
 mod merges;
 mod operator;
+mod voters;
 
 pub use self::operator::Asked;
 
@@ -115,6 +116,10 @@ pub struct Steer {
     forgets_at: u64,
     /// Something has changed: until then it thinks at brief beats, too.
     stirred_until: u64,
+    /// Replicas that each region is to have; 0 = as many as it has.
+    replicas: u64,
+    /// Stores that an operator gave up, and since when this leader knows it.
+    removed: BTreeMap<u64, u64>,
     /// The regions covered each key once when it last thought.
     pub knew_all: bool,
 }
@@ -333,6 +338,7 @@ impl Steer {
                 info.id,
                 StoreView {
                     state,
+                    is_removed: self.is_removed(info.id, now_ms),
                     zone: info.zone.clone(),
                     no_data: info.no_data,
                     is_well,
@@ -348,12 +354,7 @@ impl Steer {
                 if let Some(store) = views.get_mut(&peer.store) {
                     store.bytes += heard.report.bytes + REGION_BYTES;
                     store.led += u64::from(peer.store == heard.leader);
-                    if heard
-                        .report
-                        .members
-                        .as_ref()
-                        .is_some_and(|members| members.learners.contains(&peer.id))
-                    {
+                    if heard.copying().any(|learner| learner == peer.id) {
                         store.expect(heard.report.bytes);
                     }
                 }
@@ -373,6 +374,8 @@ impl Steer {
         let now_ms = around.now.mono_ms;
         self.regions.retain(|_, heard| heard.is_fresh(&self.stores, now_ms));
         self.knew_all = self.knows_all();
+        self.replicas = replicas;
+        self.note_removals(states, now_ms);
         let mut views = self.views(stores, states, now_ms);
         // An operator said so, or drained it before it was stopped.
         let is_given_up = |store: &StoreInfo| {
@@ -397,10 +400,9 @@ impl Steer {
                 .take_if(|_| heard.rests_until <= now_ms || planted::is(Bug::MovingLeadersAreMiscounted));
             heard.heir.into_iter().for_each(|to| count_leader_move(&mut views, heard.leader, to));
         }
-        let is_moving = |heard: &&HeardRegion| {
-            heard.report.members.as_ref().is_some_and(|members| !members.learners.is_empty())
-                && now_ms < heard.version_ms + MOVE_MS
-        };
+        let is_moving =
+            |heard: &&HeardRegion| heard.copying().next().is_some() && now_ms < heard.version_ms + MOVE_MS;
+        let primary = self.primary(&views);
         let mut moving = self.regions.values().filter(is_moving).count();
         // Replacing a store upsets any balance, so that comes first.
         let is_healing = views.values().any(|store| store.state == StoreState::Gone && store.bytes > 0);
@@ -417,6 +419,7 @@ impl Steer {
                 cut: if self.regions.len() < REGIONS_MAX { &heard.report.cut } else { &Bytes::new() },
                 leader: heard.leader,
                 partner: partners.get(&id),
+                primary,
             };
             let replicas = if replicas == 0 { odd(members.voters.len()) } else { replicas as usize };
             let Some(wish) = plan(&view, &views, replicas, moving < MOVES_MAX && !is_healing) else {
@@ -438,7 +441,7 @@ impl Steer {
                     count_leader_move(&mut views, leader, to);
                     self.regions.entry(id).and_modify(|heard| heard.heir = Some(to));
                 }
-                Wish::Split(_) | Wish::Members(..) => {}
+                Wish::Split(_) | Wish::Members(..) | Wish::Demote(_) => {}
             }
             let Some(what) = self.what(wish, &region) else { continue };
             self.stir(now_ms);
@@ -460,6 +463,7 @@ impl Steer {
             Wish::Members(voters, removed) => {
                 What::Members(NewMembers { learners: Vec::new(), voters, removed })
             }
+            Wish::Demote(peer) => What::Members(NewMembers { learners: vec![peer], ..NewMembers::default() }),
             Wish::Leader(peer) => What::Leader(peer),
         })
     }

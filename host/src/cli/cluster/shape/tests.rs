@@ -122,3 +122,26 @@ fn a_store_leaves_only_where_another_one_has_room() {
     shape.0.regions.pop();
     assert_eq!(shape.regions_on(4), None, "the last region may have a replica there");
 }
+
+#[test]
+fn status_counts_voters_and_names_the_store_that_must_not_fail() {
+    let mut shape = four();
+    shape.0.stores.truncate(2);
+    shape.0.regions = vec![region(1, (b"\0", b"\x01"), &[2, 1]), region(2, (b"\x01", b""), &[2, 1])];
+    assert_eq!(
+        text(|out| shape.status(out)).lines().nth(1),
+        Some("2 regions with two voters: both must run")
+    );
+    for members in shape.0.regions.iter_mut().filter_map(|region| region.report.as_mut()?.members.as_mut()) {
+        members.learners = vec![members.voters.remove(0)];
+    }
+    assert_eq!(
+        text(|out| shape.status(out)),
+        "2 stores, 2 regions with 1 replica each, 3.00 KiB
+the cluster depends on store 1: the learners on store 2 get a vote when three stores can hold a region
+all is well
+"
+    );
+    assert_eq!(shape.status_json()["voters"], 1);
+    assert_eq!(shape.regions_json()["regions"][1]["learners"], json!([2]));
+}

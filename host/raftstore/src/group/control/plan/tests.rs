@@ -6,6 +6,7 @@ use super::*;
 fn stores(bytes: &[u64]) -> Stores {
     let view = |bytes: &u64| StoreView {
         state: StoreState::Good,
+        is_removed: false,
         zone: String::new(),
         bytes: bytes * REGION_BYTES,
         led: 0,
@@ -42,9 +43,20 @@ impl Case {
     }
 
     fn plan(&self, stores: &Stores) -> Option<Wish> {
+        self.plan_for(stores, 3)
+    }
+
+    /// The first good store is the primary.
+    fn plan_for(&self, stores: &Stores, replicas: usize) -> Option<Wish> {
+        let primary = stores.iter().find(|(_, store)| store.state == StoreState::Good).map(|(id, _)| *id);
         let Self { region, members, ready, cut } = self;
         let leader = region.peers[0].store;
-        plan(&RegionView { region, members, ready, bytes: 0, cut, leader, partner: None }, stores, 3, true)
+        plan(
+            &RegionView { region, members, ready, bytes: 0, cut, leader, partner: None, primary },
+            stores,
+            replicas,
+            true,
+        )
     }
 }
 
@@ -84,9 +96,10 @@ fn replicas_on_lost_and_leaving_stores_are_made_anew() {
 
 #[test]
 fn there_are_as_many_replicas_as_wanted() {
-    assert_eq!(Case::new(&[1], &[]).plan(&stores(&[1, 1])), None, "two are no better than one");
     assert_eq!(Case::new(&[1], &[]).plan(&stores(&[1, 2, 1])), Some(Wish::Add(3)));
-    assert_eq!(Case::new(&[1], &[3]).plan(&stores(&[1, 2, 1])), Some(Wish::Members(vec![23], Vec::new())));
+    assert_eq!(Case::new(&[1], &[3]).plan(&stores(&[1, 2, 1])), Some(Wish::Add(2)));
+    let both = Wish::Members(vec![22, 23], Vec::new());
+    assert_eq!(Case::new(&[1], &[2, 3]).plan(&stores(&[1, 2, 1])), Some(both));
     // Of two stores, one can be emptied.
     let mut two = stores(&[1, 1]);
     two.entry(1).and_modify(|store| store.state = StoreState::Leaving);
@@ -129,4 +142,46 @@ fn leaders_and_cuts() {
     assert_eq!(case.plan(&all), Some(Wish::Leader(12)), "the other one lags");
     case.cut = Bytes::from_static(b"m");
     assert_eq!(case.plan(&all), Some(Wish::Split(Bytes::from_static(b"m"))));
+}
+
+#[test]
+fn a_second_or_fourth_replica_waits_as_a_learner() {
+    let (two, four) = (stores(&[9, 0]), stores(&[9, 9, 9, 0]));
+    assert_eq!(Case::new(&[1], &[]).plan(&two), Some(Wish::Add(2)));
+    assert_eq!(Case::new(&[1], &[2]).plan(&two), None);
+    assert_eq!(Case::new(&[1, 2, 3], &[]).plan_for(&four, 5), Some(Wish::Add(4)));
+    assert_eq!(Case::new(&[1, 2, 3], &[4]).plan_for(&four, 5), None);
+    let mut case = Case::new(&[1], &[2, 3]);
+    case.ready.retain(|id| *id != 23);
+    assert_eq!(case.plan(&stores(&[1, 1, 1])), None, "one learner alone gets no vote");
+    let case = Case { cut: Bytes::from_static(b"m"), ..Case::new(&[1], &[2]) };
+    assert_eq!(case.plan(&two), Some(Wish::Split(Bytes::from_static(b"m"))));
+}
+
+#[test]
+fn an_even_number_of_voters_is_made_odd() {
+    let two = stores(&[1, 1]);
+    assert_eq!(Case::new(&[1, 2], &[]).plan(&two), Some(Wish::Demote(Peer { id: 12, store: 2 })));
+    assert_eq!(Case::new(&[2, 1], &[]).plan(&two), Some(Wish::Leader(11)), "all votes go to one store");
+    assert_eq!(Case::new(&[2], &[1]).plan(&two), Some(Wish::Members(vec![21], Vec::new())));
+    let mut case = Case::new(&[1, 2, 3, 4], &[]);
+    case.ready.retain(|id| *id != 12);
+    assert_eq!(case.plan_for(&stores(&[1; 4]), 5), Some(Wish::Demote(Peer { id: 12, store: 2 })));
+    // A single replica that moves ends on the new store.
+    assert_eq!(Case::new(&[1, 2], &[]).plan_for(&stores(&[9, 1]), 1), Some(Wish::Leader(12)));
+    assert_eq!(
+        Case::new(&[2, 1], &[]).plan_for(&stores(&[9, 1]), 1),
+        Some(Wish::Members(Vec::new(), vec![11]))
+    );
+}
+
+#[test]
+fn only_an_operator_takes_a_vote_without_a_replacement() {
+    let (mut all, mut case) = (stores(&[1, 1, 1]), Case::new(&[1, 2, 3], &[]));
+    all.entry(3).and_modify(|store| store.state = StoreState::Gone);
+    assert_eq!(case.plan(&all), None);
+    all.entry(3).and_modify(|store| store.is_removed = true);
+    assert_eq!(case.plan(&all), Some(Wish::Members(Vec::new(), vec![13])));
+    case.ready.retain(|id| *id != 12);
+    assert_eq!(case.plan(&all), None, "the removed store is part of the majority");
 }

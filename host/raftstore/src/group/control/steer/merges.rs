@@ -23,15 +23,13 @@ impl HeardRegion {
         self.report.borders.unwrap_or_default()
     }
 
-    /// Do all its replicas vote, answer and keep up?
-    fn is_steady(&self) -> bool {
+    /// Do all its replicas answer and keep up, and does none of them come or go? A learner stays if there are fewer than `replicas`.
+    fn is_steady(&self, replicas: u64) -> bool {
         let all = self.region.peers.len();
-        let all_vote = self
-            .report
-            .members
-            .as_ref()
-            .is_some_and(|members| members.voters.len() == all && members.voters_outgoing.is_empty());
-        all_vote && self.report.ready.len() == all && self.borders().frozen_for.is_none()
+        let is_settled = self.report.members.as_ref().is_some_and(|members| {
+            members.voters_outgoing.is_empty() && (members.voters.len() == all || (all as u64) < replicas)
+        });
+        is_settled && self.report.ready.len() == all && self.borders().frozen_for.is_none()
     }
 }
 
@@ -63,7 +61,7 @@ impl Steer {
                 .peers
                 .iter()
                 .all(|peer| stores.get(&peer.store).is_some_and(|store| store.is_well));
-            let is_free = |half: &&HeardRegion| half.is_steady() && half.asked_until <= now_ms;
+            let is_free = |half: &&HeardRegion| half.is_steady(self.replicas) && half.asked_until <= now_ms;
             if are_well && pair.iter().all(is_free) && share_stores(&left.region, &right.region) {
                 begun.push((
                     [left.region.id, right.region.id],

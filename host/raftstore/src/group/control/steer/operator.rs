@@ -80,8 +80,10 @@ impl Steer {
             }
             (Some(_), None) => Wish::Add(wanted.to_store),
             (Some(_), Some(to)) if !heard.report.ready.contains(&to) => return Asked::Later,
-            (Some(from), Some(_)) if heard.leader == wanted.from_store => match others(from) {
+            (Some(from), Some(to)) if heard.leader == wanted.from_store => match others(from) {
                 Some(next) => Wish::Leader(next),
+                // The only voter needs a successor.
+                None if members.voters.len() == 1 => Wish::Members(vec![to], Vec::new()),
                 None => return Asked::Later,
             },
             // The plan gave the new one its vote already.

@@ -1,0 +1,51 @@
+//! Stores that move to other addresses, the hints that they start with, and what arrives where.
+//!
+//! A message arrives only if its sender has the receiver's current address. Clients find a store at any address that it ever had.
+
+use nokv_proto::v1::{RaftBatch, StoreInfo};
+
+use super::World;
+use crate::node::Node;
+
+impl World {
+    /// Starts a store that is down, with only these hints to where the others are. Id 0 stands for an address of `--join`.
+    /// [`World::start`] gives a store the current addresses of all others.
+    ///
+    /// # Panics
+    /// It cannot start.
+    pub fn start_with_hints(&mut self, id: u64, hints: Vec<StoreInfo>) {
+        self.nodes.get(&id).into_iter().for_each(Node::keep_power);
+        self.open_with(id, hints).unwrap_or_else(|error| panic!("store {id} does not start: {error}"));
+    }
+
+    /// Gives a store that is down a new address.
+    pub fn move_store(&mut self, id: u64) {
+        self.note(format!("store {id} moves"));
+        if let Some(node) = self.nodes.get_mut(&id).filter(|node| node.store.is_none()) {
+            node.port += 1;
+        }
+    }
+
+    pub(crate) fn is_on_older_disk(&self, id: u64) -> bool {
+        self.nodes.get(&id).is_some_and(|node| node.set_aside.is_some())
+    }
+
+    fn is_at(&self, id: u64, address: &str) -> bool {
+        self.nodes.get(&id).is_some_and(|node| node.address() == address)
+    }
+
+    /// Does store `from` send to the address that store `to` has now?
+    pub(super) fn has_address(&self, from: u64, to: u64) -> bool {
+        let known = self.store(from).and_then(|store| store.others().find(|(id, _)| *id == to));
+        known.is_some_and(|(_, address)| self.is_at(to, address))
+    }
+
+    /// Delivers the probes that have the right address. Servers refuse the others.
+    pub(super) fn send_probes(&mut self, from: u64, probes: Vec<(String, RaftBatch)>) {
+        for (address, batch) in probes {
+            if self.is_at(batch.to_store, &address) && !self.nodes.get(&from).is_some_and(Node::has_crashed) {
+                self.send_batch(from, batch.to_store, batch);
+            }
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! The number of voters is odd at rest, while a cluster grows and shrinks.
+
+use super::*;
+
+/// The stores of the voters and of the learners of each region.
+fn roles(world: &World) -> Vec<(Vec<u64>, Vec<u64>)> {
+    let leaders = world.running().flat_map(|store| store.groups().filter(|group| group.serves()));
+    let roles = leaders.map(|group| {
+        let stores = |ids: &[u64]| {
+            let peers = group.region().peers.iter().filter(|peer| ids.contains(&peer.id));
+            Vec::from_iter(peers.map(|peer| peer.store).collect::<BTreeSet<_>>())
+        };
+        (stores(&group.raft().members().voters), stores(&group.raft().members().learners))
+    });
+    roles.collect()
+}
+
+/// A cluster of the first `founders`, with six regions. The other stores have never run.
+fn cluster(founders: u64, stores: u64, replicas: u32) -> Clients {
+    let mut clients = Clients::new(World::empty(WorldOptions { stores, ..WorldOptions::default() }));
+    let first = clients.world.stores()[..founders as usize].to_vec();
+    (1..=stores).for_each(|store| clients.world.kill(store));
+    (1..=founders).for_each(|store| clients.world.start_with_hints(store, first.clone()));
+    let cuts = (1..5).map(key).collect();
+    with(&mut clients, async move |cluster| cluster.init_with(first, cuts, replicas).await)
+        .expect("a cluster");
+    clients
+}
+
+fn join(clients: &mut Clients, store: u64) {
+    let first = clients.world.stores()[..1].to_vec();
+    clients.world.start_with_hints(store, first);
+}
+
+/// Waits until all regions have these roles, and checks that they keep them.
+fn settles(clients: &mut Clients, voters: &[u64], learners: &[u64]) {
+    let look = |world: &World| {
+        let roles = roles(world);
+        that(roles.len() >= 5 && roles.iter().all(|(v, l)| v == voters && l == learners), &roles)
+    };
+    until(clients, 60, |world| look(world).and_then(|()| is_whole(world)));
+    let changes = clients.world.counts().changes;
+    clients.run(15_000);
+    assert_eq!((look(&clients.world), clients.world.counts().changes), (Ok(()), changes));
+}
+
+/// Joins a store, and checks all the while that no region has an even number of voters.
+fn grows(clients: &mut Clients, store: u64) {
+    join(clients, store);
+    for _ in 0..3_000 {
+        clients.run(5);
+        assert!(
+            roles(&clients.world).iter().all(|(voters, _)| voters.len() % 2 == 1),
+            "{:?}",
+            roles(&clients.world)
+        );
+    }
+}
+
+fn writes(clients: &mut Clients) {
+    let all = (0..5).map(|number| put(key(number), "")).collect();
+    with(clients, async |cluster| cluster.write(all).await).expect("written");
+}
+
+fn set(clients: &mut Clients, store: u64, state: StoreState) {
+    with(clients, async move |cluster| cluster.set_store(store, state).await).expect("noted");
+}
+
+#[test]
+fn votes_are_given_two_at_a_time() {
+    let mut clients = cluster(1, 5, 5);
+    grows(&mut clients, 2);
+    settles(&mut clients, &[1], &[2]);
+    grows(&mut clients, 3);
+    settles(&mut clients, &[1, 2, 3], &[]);
+    grows(&mut clients, 4);
+    settles(&mut clients, &[1, 2, 3], &[4]);
+    grows(&mut clients, 5);
+    settles(&mut clients, &[1, 2, 3, 4, 5], &[]);
+}
+
+#[test]
+fn an_even_number_of_founders_has_a_learner() {
+    settles(&mut cluster(2, 2, 0), &[1], &[2]);
+    settles(&mut cluster(2, 2, 3), &[1], &[2]);
+    settles(&mut cluster(4, 4, 5), &[1, 2, 3], &[4]);
+}
+
+#[test]
+fn the_second_store_may_fill_up_fail_and_be_removed() {
+    let mut clients = cluster(2, 2, 0);
+    settles(&mut clients, &[1], &[2]);
+    with(&mut clients, async |cluster| cluster.merge(4).await).expect("regions with learners merge");
+    clients.world.set_disk(2, nokv_sim::Disk::Free(80));
+    for _ in 0..20 {
+        writes(&mut clients);
+        clients.run(50);
+    }
+    clients.world.set_disk(2, nokv_sim::Disk::Well);
+    settles(&mut clients, &[1], &[2]);
+    clients.world.kill(2);
+    writes(&mut clients);
+    set(&mut clients, 2, StoreState::Gone);
+    settles(&mut clients, &[1], &[]);
+}
+
+#[test]
+fn the_only_voter_can_be_drained() {
+    let mut clients = cluster(2, 2, 0);
+    set(&mut clients, 1, StoreState::Leaving);
+    settles(&mut clients, &[2], &[]);
+    set(&mut clients, 1, StoreState::Good);
+    settles(&mut clients, &[2], &[1]);
+}
+
+#[test]
+fn votes_follow_each_other_to_one_store() {
+    let mut clients = cluster(2, 2, 0);
+    with(&mut clients, async |cluster| cluster.move_replica(3, 1, 2).await).expect("moved");
+    assert!(roles(&clients.world).iter().any(|(voters, _)| *voters == [2]));
+    settles(&mut clients, &[1], &[2]);
+}
+
+#[test]
+fn a_lost_third_store_keeps_its_votes_until_an_operator_removes_it() {
+    let mut clients = cluster(3, 4, 0);
+    settles(&mut clients, &[1, 2, 3], &[]);
+    clients.world.kill(3);
+    clients.run(90_000);
+    assert!(roles(&clients.world).iter().all(|(voters, _)| *voters == [1, 2, 3]));
+    set(&mut clients, 3, StoreState::Gone);
+    settles(&mut clients, &[1], &[2]);
+    join(&mut clients, 4);
+    settles(&mut clients, &[1, 2, 4], &[]);
+}
+
+#[test]
+fn five_voters_become_three_and_a_learner() {
+    let mut clients = cluster(5, 5, 0);
+    clients.run(5_000);
+    clients.world.kill(5);
+    set(&mut clients, 5, StoreState::Gone);
+    until(&mut clients, 60, |world| {
+        let roles = roles(world);
+        that(
+            roles.len() == 6
+                && roles.iter().all(|(voters, learners)| (voters.len(), learners.len()) == (3, 1)),
+            &roles,
+        )
+    });
+    clients.world.kill(1);
+    writes(&mut clients);
+}
