@@ -4,7 +4,10 @@
 mod copies;
 #[cfg(target_os = "linux")]
 mod edges;
+mod forming;
+mod golden;
 mod kills;
+mod nodes;
 mod operate;
 mod page;
 mod process;

@@ -38,7 +38,11 @@ fn settles(clients: &mut Clients, voters: &[u64], learners: &[u64]) {
         let roles = roles(world);
         that(roles.len() >= 5 && roles.iter().all(|(v, l)| v == voters && l == learners), &roles)
     };
-    until(clients, 60, |world| look(world).and_then(|()| is_whole(world)));
+    until(clients, 60, |world| {
+        let mut groups = world.running().flat_map(|store| store.groups());
+        that(groups.all(|group| group.raft().members().voters_outgoing.is_empty()), "a change is under way")?;
+        look(world).and_then(|()| is_whole(world))
+    });
     let changes = clients.world.counts().changes;
     clients.run(15_000);
     assert_eq!((look(&clients.world), clients.world.counts().changes), (Ok(()), changes));

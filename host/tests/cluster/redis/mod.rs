@@ -4,4 +4,4 @@ mod attached;
 mod commands;
 mod programs;
 mod servers;
-mod world;
+pub mod world;
