@@ -4,7 +4,7 @@ use nokv_client::ClusterOptions;
 use nokv_db::core::vfs::{OpenMode, Vfs, VfsFile};
 use nokv_db::{Db, Options};
 use nokv_raftstore::store::trust_disks;
-use nokv_sim::{Dice, WorldOptions};
+use nokv_sim::{Clients, Dice, Disk, World, WorldOptions};
 use nokv_vfs_mem::MemFs;
 
 use super::{DATA, KEY, Lab, Outcome};
@@ -32,7 +32,10 @@ struct Outage {
 
 impl Outage {
     fn new() -> Self {
-        let mut lab = Lab::new();
+        Self::of(Lab::new())
+    }
+
+    fn of(mut lab: Lab) -> Self {
         let leader = lab.leader(DATA);
         let stores = [0, 1, 2].map(|step| (leader - 1 + step) % 3 + 1);
         lab.0.run(100);
@@ -134,13 +137,20 @@ fn overwrite(disk: &MemFs, path: &str, bytes: &[u8]) {
 
 /// The log is whole, but the tables that hold the replicas are forgotten.
 pub fn a_manifest_that_lost_its_end_makes_no_majority() -> Outcome {
-    let mut outage = Outage::new();
+    // No compactions: a manifest that names deleted tables is refused for that alone.
+    let mut world = World::new(WorldOptions { seed: 3, ..WorldOptions::default() });
+    (1..=3).for_each(|store| world.set_disk(store, Disk::Stalled));
+    let mut lab = Lab(Clients::new(world));
+    lab.0.run(9000);
+    lab.write("0");
+    let mut outage = Outage::of(lab);
     let path =
         files(&outage.disks[1].1, "db").into_iter().find(|path| path.contains("MANIFEST")).expect("one");
     let bytes = outage.disks[1].1.contents(&path).expect("a file");
-    for tenths in 1..10 {
+    // Steps that are smaller than its records.
+    for thirtieths in 1..30 {
         let disk = outage.disks[1].1.kill_clone();
-        overwrite(&disk, &path, &bytes[..bytes.len() * tenths / 10]);
+        overwrite(&disk, &path, &bytes[..bytes.len() * thirtieths / 30]);
         outage.answers_with(disk)?;
     }
     Ok(())
