@@ -10,7 +10,8 @@
 //! locks              what others left behind, or are busy with
 //! primary            single steps at the first key, for callers that run the two phases themselves
 //! gateway            programs that run at a leader; the board
-//! admin              one store's state, and a new cluster
+//! admin              one store's state, and changes of the cluster's shape
+//! form               a new cluster
 //! times              timestamps, one request for all who wait
 //! holds              open snapshots, of which the control region is told
 //! background         what goes on after the answer
@@ -35,6 +36,7 @@ use crate::patience::Patience;
 mod admin;
 mod background;
 mod feed;
+mod form;
 mod gateway;
 mod group;
 mod holds;

@@ -75,6 +75,8 @@ parts! {
         FullDisk,
         /// All wall clocks are set forward or back, by seconds or by an hour, and stay so.
         ClockStep,
+        /// All lose their power, and come back in any order, with any hints, some at new addresses.
+        ColdStart,
     }
     CIRCUMSTANCES {
         /// Messages between stores are lost.

@@ -88,3 +88,12 @@ fn locks_hold_through_new_leaders_restarts_and_clock_steps() {
         assert!(report.tally.get("clients: locks taken or renewed") > 0);
     }
 }
+
+#[test]
+fn storms_come_back_from_cold_starts() {
+    for seed in 1..=4 {
+        let plan = Plan { seed, operations: 400, parts: vec![Part::ColdStart, Part::ReplicaMoves] };
+        let report = plan.run().unwrap_or_else(|what| panic!("{what}"));
+        assert!(report.tally.get("fault: ColdStart") > 0);
+    }
+}

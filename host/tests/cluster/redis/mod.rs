@@ -5,4 +5,4 @@ mod commands;
 mod plain;
 mod programs;
 mod servers;
-mod world;
+pub mod world;
