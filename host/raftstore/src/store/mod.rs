@@ -26,8 +26,8 @@ use nokv_proto::v1::{
     StoreIdentity, StoreInfo,
 };
 
-use self::clock::Clock;
 use self::addresses::AddressBook;
+use self::clock::Clock;
 use self::health::Health;
 use self::idle::Sleeper;
 use self::marks::Marks;

@@ -162,7 +162,8 @@ fn whole_group(call: &mut Call<'_>, of: &Collection<'_>, group: Group, count: u6
             && let Some(id) = walk.next_id()?
         {
             if let Some(entry) = groups::pending(call.keys, of, &group, id)? {
-                let times = [Reply::count(call.keys.wall_time(entry.delivered)), Reply::count(entry.deliveries)];
+                let times =
+                    [Reply::count(call.keys.wall_time(entry.delivered)), Reply::count(entry.deliveries)];
                 owned.push(
                     call.keys
                         .budget()

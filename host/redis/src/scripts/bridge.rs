@@ -145,7 +145,9 @@ impl Bridge<'_, '_> {
                     let protocol = self.context.client.borrow().protocol;
                     Ok(to_value(args.heap, reply, protocol))
                 }
-                Err(fail) if !fail.is_of_command() || is_master || self.call.keys.budget().check().is_err() => {
+                Err(fail)
+                    if !fail.is_of_command() || is_master || self.call.keys.budget().check().is_err() =>
+                {
                     let line = fail.line().into_owned();
                     self.context.failure = Some(fail);
                     Err(Error::Stop(line.into_bytes()))

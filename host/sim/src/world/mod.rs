@@ -18,8 +18,8 @@ use crate::faults::Faults;
 use crate::node::Node;
 
 mod accidents;
-mod clocks;
 mod addresses;
+mod clocks;
 mod network;
 mod turns;
 

@@ -26,7 +26,12 @@ const OF_ALL: [OfAll; 5] = [
     ("nokv_cluster_short_regions", "Regions with too few replicas.", Shape::regions_short),
 ];
 
-const OF_STORE: [OfStore; 7] = [
+const OF_STORE: [OfStore; 8] = [
+    (
+        "nokv_cluster_store_clock_skew_seconds",
+        "Wall clock of the store minus that of the majority; 0 below a second.",
+        |store| store.clock_skew_ms as f64 / 1000.0,
+    ),
     ("nokv_cluster_store_sick", "1 if the disk of the store is slow, stalled or full.", |store| {
         f64::from(u8::from(sickness(store).is_some()))
     }),

@@ -265,6 +265,16 @@ impl Shape {
         caveats
     }
 
+    /// Stores whose wall clock differs from that of the majority. The cluster works all the same.
+    fn wrong_clocks(&self) -> Vec<String> {
+        let describe = |store: &StoreOverview| {
+            let way = if store.clock_skew_ms > 0 { "ahead of" } else { "behind" };
+            let skew = whole_seconds(store.clock_skew_ms.unsigned_abs() / 1000);
+            format!("the clock of store {} at {} is {skew} {way} the others", id_of(store), address_of(store))
+        };
+        self.0.stores.iter().filter(|store| store.clock_skew_ms != 0).map(describe).collect()
+    }
+
     /// Bytes of all regions, each counted once.
     fn bytes(&self) -> u64 {
         self.0.regions.iter().filter_map(|region| region.report.as_ref()).map(|report| report.bytes).sum()
@@ -275,6 +285,7 @@ impl Shape {
         json!({
             "well": troubles.is_empty(),
             "troubles": troubles,
+            "wrong_clocks": self.wrong_clocks(),
             "stores": self.0.stores.len(),
             "regions": self.0.regions.len(),
             "replicas": self.0.replicas,
@@ -301,7 +312,7 @@ impl Shape {
             size(self.bytes())
         )?;
         self.caveats().iter().try_for_each(|caveat| writeln!(out, "{caveat}"))?;
-        let troubles = self.troubles();
+        let troubles = [self.troubles(), self.wrong_clocks()].concat();
         if troubles.is_empty() {
             return writeln!(out, "all is well");
         }

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use nokv_proto::attached::FENCE;
 use nokv_client::NextStep;
+use nokv_proto::attached::FENCE;
 use serde_json::Value as Json;
 
 use super::page;

@@ -10,7 +10,7 @@ use std::{fs, io};
 
 use nokv_client::space::Space;
 use nokv_client::space::front::{ELEMENTS, EXPIRIES, KEYS, SCORES, SYSTEM};
-use nokv_client::{Client, Pair, Span};
+use nokv_client::{Client, ClockOffset, Pair, Span};
 use nokv_core::formats::KeyRef;
 use nokv_core::formats::batch::Op;
 use nokv_core::vfs::{IoError, IoErrorKind};
@@ -18,6 +18,7 @@ use nokv_core::vfs::{IoError, IoErrorKind};
 use super::detach::{detached, has_fence, rows_of};
 use super::families::{REDIS, is_server_note, numbered};
 use super::restore::check_whole;
+use super::retime::retimed;
 use super::{BATCH_BYTES, BackupError, Progress, Result, create_dir, lock, scan, sync_dir};
 use crate::{CfId, Db, Error, Kind, Options, StdFs, Version, WriteBatch};
 
@@ -42,8 +43,17 @@ pub fn export(client: &Client, span: &Span, dir: &Path, progress: Progress<'_>) 
     fs::remove_dir_all(&partial).map_err(|e| failed("remove", partial.as_ref(), &e))?;
     drop(stale);
     let db = Db::open(Options::new(&partial))?;
-    let mut copy =
-        Export { client, at, db: &db, families: Vec::new(), batch: WriteBatch::new(), keys: 0, progress };
+    let offset = client.cluster().clock_offset();
+    let mut copy = Export {
+        client,
+        at,
+        offset,
+        db: &db,
+        families: Vec::new(),
+        batch: WriteBatch::new(),
+        keys: 0,
+        progress,
+    };
     copy.range(span)?;
     db.flush()?;
     db.close()?;
@@ -72,6 +82,7 @@ fn within(span: &Span, space: Space) -> Span {
 struct Export<'a, 'p> {
     client: &'a Client,
     at: u64,
+    offset: ClockOffset,
     db: &'a Db,
     /// Where the spaces go that have keys to be copied.
     families: Vec<(Space, CfId)>,
@@ -152,11 +163,10 @@ impl Export<'_, '_> {
     }
 
     fn put(&mut self, pair: Pair) -> Result<()> {
-        let Some(Pair { key, value }) = detached(pair) else { return Ok(()) };
+        let Some(Pair { key, value: Some(value) }) = detached(pair) else { return Ok(()) };
+        let (key, value) = retimed(key, value, self.offset);
         let place = self.families.iter().find_map(|(space, cf)| Some(KeyRef::new(*cf, space.strip(&key)?)));
-        let (Some(key), Some(value)) = (place.filter(|_| !is_server_note(&key)), value) else {
-            return Ok(());
-        };
+        let Some(key) = place.filter(|_| !is_server_note(&key)) else { return Ok(()) };
         let (meta, expires_at, value) = (value.meta as u8, value.expires_at, &value.value[..]);
         self.batch.push(&Op { kind: Kind::Put, key, version: Version::MAX, meta, expires_at, value })?;
         self.keys += 1;

@@ -5,6 +5,7 @@
 //! json                   := {"format": 1 or 2, the fields of `Backup`}
 //! ```
 
+use nokv_client::ClockOffset;
 use nokv_core::formats::crc::crc32c;
 use nokv_core::vfs::{Vfs, join};
 use serde::{Deserialize, Serialize};
@@ -36,6 +37,9 @@ pub struct Backup {
     pub changes: u64,
     /// Bytes of its own tables.
     pub bytes: u64,
+    /// Wall time minus the cluster time in which its expiries are stored.
+    #[serde(default)]
+    pub(super) clock_offset_ms: i64,
     /// The ids of its tables in hexadecimal. All checksums of a table cover its id.
     pub(super) tables: Vec<String>,
 }
@@ -43,7 +47,23 @@ pub struct Backup {
 impl Backup {
     pub(super) const fn empty(number: u64, cluster: u64, timestamp: u64, since: Option<u64>) -> Self {
         let tables = Vec::new();
-        Self { format: FORMAT, number, cluster, timestamp, since, keys: 0, changes: 0, bytes: 0, tables }
+        Self {
+            format: FORMAT,
+            number,
+            cluster,
+            timestamp,
+            since,
+            keys: 0,
+            changes: 0,
+            bytes: 0,
+            clock_offset_ms: 0,
+            tables,
+        }
+    }
+
+    /// When it was taken, in Unix milliseconds.
+    pub(crate) fn unix_ms(&self) -> u64 {
+        ClockOffset(self.clock_offset_ms).to_wall(nokv_client::unix_ms(self.timestamp))
     }
 
     fn decode(bytes: &[u8], path: &str) -> crate::Result<Self> {

@@ -19,6 +19,7 @@ mod families;
 mod manifest;
 mod promote;
 mod restore;
+mod retime;
 mod tables;
 mod take;
 

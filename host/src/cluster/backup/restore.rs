@@ -12,11 +12,14 @@
 
 use futures_util::future::try_join_all;
 use nokv_client::space::{RESTORE_MARK, describe};
-use nokv_client::{BlockingNet, Bytes, Client, ClusterError, Mutation, NextStep, Span, delete, put};
+use nokv_client::{
+    BlockingNet, Bytes, Client, ClockOffset, ClusterError, Mutation, NextStep, Span, delete, put,
+};
 use nokv_core::vfs::Vfs;
 
 use super::families::is_server_note;
 use super::manifest::FORMAT_ATTACHED;
+use super::retime::retimed;
 use super::tables::Content;
 use super::{BATCH_BYTES, Backup, BackupError, Backups, Progress, Result, scan};
 
@@ -26,6 +29,8 @@ const ROW_BYTES: usize = 64;
 const BATCHES: usize = 4;
 /// How often a write begins again: it can meet the last writes of an earlier run.
 const RETRIES: usize = 16;
+/// In a mark, between the name of the backup and the shift of its expiries.
+const SHIFT: &str = ", expiry shift in ms ";
 
 /// Has a restore into this cluster begun and not finished?
 ///
@@ -45,13 +50,14 @@ pub(super) fn check_whole(client: &Client<impl BlockingNet>, at: u64) -> Result<
     mark.map_or(Ok(()), |mark| Err(unfinished(&mark.value)))
 }
 
-/// Step b. It is a transaction, so that only one of two different restores begins. Gives the id of the run.
-fn claim(client: &Client<impl BlockingNet>, backup: &Backup) -> Result<u64> {
-    let name = Bytes::from(format!("backup {} (timestamp {})", backup.number, backup.timestamp));
+/// Step b. It is a transaction, so that only one of two different restores begins. Gives the id of the run, and by how much
+/// expiries move. The mark keeps that for later runs: they must write the same keys, though the cluster's clock offset may change.
+fn claim(client: &Client<impl BlockingNet>, backup: &Backup) -> Result<(u64, ClockOffset)> {
+    let name = format!("backup {} (timestamp {})", backup.number, backup.timestamp);
     let mut txn = client.wait(client.cluster().begin())?;
+    let mut shift_ms = backup.clock_offset_ms.saturating_sub(client.cluster().clock_offset().0);
     match client.wait(txn.get(RESTORE_MARK))? {
-        Some(mark) if mark.value == name => {}
-        Some(mark) => return Err(unfinished(&mark.value)),
+        Some(mark) => shift_ms = shift_in(&mark.value, &name).ok_or_else(|| unfinished(&mark.value))?,
         None => scan(client, txn.start(), Span { keys_only: true, ..Span::default() }, |pair| {
             if !is_server_note(&pair.key) {
                 return Err(BackupError::HasData(describe(&pair.key)));
@@ -60,8 +66,17 @@ fn claim(client: &Client<impl BlockingNet>, backup: &Backup) -> Result<u64> {
             Ok(())
         })?,
     }
-    txn.put(RESTORE_MARK, name);
-    Ok(client.wait(txn.commit())?)
+    let mark = if shift_ms == 0 { name } else { format!("{name}{SHIFT}{shift_ms}") };
+    txn.put(RESTORE_MARK, Bytes::from(mark));
+    Ok((client.wait(txn.commit())?, ClockOffset(shift_ms)))
+}
+
+/// The shift of expiries in a mark, if it is that of the backup `name`.
+fn shift_in(mark: &[u8], name: &str) -> Option<i64> {
+    match std::str::from_utf8(mark).ok()?.strip_prefix(name)? {
+        "" => Some(0),
+        rest => rest.strip_prefix(SHIFT)?.parse().ok(),
+    }
 }
 
 /// Writes a batch, unless another run has taken over: then it gives false.
@@ -93,11 +108,12 @@ fn write(client: &Client<impl BlockingNet>, run: u64, batches: Vec<Vec<Mutation>
     if written.contains(&false) { Err(BackupError::TakenOver) } else { Ok(()) }
 }
 
-fn next_batch<V: Vfs>(content: &mut Content<'_, V>) -> Result<Vec<Mutation>> {
+fn next_batch<V: Vfs>(content: &mut Content<'_, V>, shift: ClockOffset) -> Result<Vec<Mutation>> {
     let (mut batch, mut bytes) = (Vec::new(), 0);
     while bytes < BATCH_BYTES
         && let Some((key, value)) = content.next()?
     {
+        let (key, value) = retimed(key, value, shift);
         bytes += ROW_BYTES + key.len() + value.value.len();
         batch.push(Mutation { meta: value.meta, expires_at: value.expires_at, ..put(key, value.value) });
     }
@@ -119,10 +135,11 @@ impl<V: Vfs> Backups<V> {
         if backup.format == FORMAT_ATTACHED {
             client.wait(client.cluster().allow_attached())?;
         }
-        let run = claim(client, &backup)?;
+        let (run, shift) = claim(client, &backup)?;
         let (mut content, mut keys) = (self.content(&backup)?, 0);
         while keys < backup.keys {
-            let batches = (0..BATCHES).map(|_| next_batch(&mut content)).collect::<Result<Vec<_>>>()?;
+            let batches =
+                (0..BATCHES).map(|_| next_batch(&mut content, shift)).collect::<Result<Vec<_>>>()?;
             keys += batches.iter().map(|batch| batch.len() as u64).sum::<u64>();
             write(client, run, batches)?;
             progress(keys);

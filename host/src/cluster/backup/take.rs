@@ -66,6 +66,7 @@ impl<V: Vfs> Backups<V> {
             self.fs.unlink(&path).map_err(|e| Error::io("remove", &path, e))?;
         }
         let backup = Backup::empty(number, cluster, at, base.as_ref().map(|base| base.timestamp));
+        let backup = Backup { clock_offset_ms: client.cluster().clock_offset().0, ..backup };
         let before = base.map_or(Ok(Content::empty()), |base| self.content(&base))?;
         let backup = self.write_difference(client, backup, before, progress)?;
         // ORDER: the names of the tables are durable before the manifest names them.

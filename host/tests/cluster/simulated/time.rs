@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use nokv::cluster::backup::Backups;
 use nokv::cluster::redis::Commands;
-use nokv_client::{Cluster, ClusterOptions};
+use nokv_client::{Client, Cluster, ClusterOptions};
 use nokv_sim::{Clients, SimNet, World, WorldOptions};
+use nokv_vfs_mem::MemFs;
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::{Mutex, oneshot};
 
@@ -37,8 +39,7 @@ impl Lab {
 
     /// Starts a gateway, and connects to it.
     fn gateway(&mut self) -> (Process, Shared) {
-        let addresses: Vec<String> =
-            self.clients.world.stores().into_iter().map(|store| store.address).collect();
+        let addresses = self.addresses();
         let (net, (port, listener), (give, given)) =
             (self.cluster.net().clone(), unbounded_channel(), oneshot::channel());
         self.clients.spawn(async move {
@@ -53,6 +54,17 @@ impl Lab {
         let process = self.wait(given).expect("it has started");
         self.ask(&connection, "SET first 1").expect("a write");
         (process, connection)
+    }
+
+    /// Runs a program that blocks.
+    fn program<T: Send + 'static>(&mut self, main: impl FnOnce(Client<Process>) -> T + Send + 'static) -> T {
+        let (net, addresses) = (self.cluster.net().clone(), self.addresses());
+        self.wait(async move { Process::run(&net, &addresses, IMMORTAL, main).await })
+            .expect("it is immortal")
+    }
+
+    fn addresses(&self) -> Vec<String> {
+        self.clients.world.stores().into_iter().map(|store| store.address).collect()
     }
 
     fn ask(&mut self, connection: &Shared, command: &str) -> Answer {
@@ -161,4 +173,34 @@ fn a_write_with_an_unknown_outcome_does_not_land_on_the_next_one() {
         assert!(second.is_err(), "the connection is closed, but {second:?}");
         assert_eq!(lab.number(&reader, "GET k"), 1);
     }
+}
+
+#[test]
+fn a_restore_keeps_the_wall_time_of_expiries() {
+    let (mut lost, files) = (Lab::new(), MemFs::new());
+    let backups = || Backups::on(files.clone(), "backups");
+    lost.clients.world.step_clocks(-HOUR_MS);
+    lost.clients.run(10_000);
+    let (_, redis) = lost.gateway();
+    // The wall clocks of the next cluster are an hour later.
+    let at = lost.clients.world.wall_ms() + HOUR_MS.unsigned_abs() + 20_000;
+    for command in
+        [format!("SET string 1 PXAT {at}"), "HSET hash f v".to_owned(), format!("PEXPIREAT hash {at}")]
+    {
+        lost.ask(&redis, &command).expect("a write");
+    }
+    lost.clients.run(1_000);
+    let (taken, restored) = (backups(), backups());
+    lost.program(move |client| taken.take(&client, &mut |_| {}).expect("a backup"));
+
+    let mut lab = Lab::new();
+    lab.program(move |client| restored.restore(&client, None, &mut |_| {}).expect("a restore"));
+    let (_, redis) = lab.gateway();
+    assert_eq!(["string", "hash"].map(|name| lab.number(&redis, &format!("PEXPIRETIME {name}"))), [at; 2]);
+    lab.clients.run(at + 2_000 - lab.clients.world.wall_ms());
+    let cluster = lab.cluster.clone();
+    let rows = lab.wait(async move { super::backups::rows(&cluster, 0).await }).expect("a scan");
+    let left: Vec<_> =
+        rows.keys().filter(|row| row.windows(4).any(|name| name == b"hash" || name == b"ring")).collect();
+    assert!(left.is_empty(), "the server has not removed {left:?}");
 }

@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 use nokv_client::space::user_key;
-use nokv_client::{Change, ClusterError, NextStep, Position};
+use nokv_client::{Change, ClockOffset, ClusterError, NextStep, Position};
 use serde_json::{Value as Json, json};
 
 use super::Asked;
@@ -31,7 +31,13 @@ fn insert(line: &mut Json, name: &str, bytes: &[u8]) {
     }
 }
 
-fn print(out: &mut dyn Write, change: &Change, position: &Position, json: bool) -> io::Result<()> {
+fn print(
+    out: &mut dyn Write,
+    change: &Change,
+    position: &Position,
+    offset: ClockOffset,
+    json: bool,
+) -> io::Result<()> {
     let (position, key) = (position.to_string(), user_key(&change.key));
     let op = if change.deleted { "delete" } else { "put" };
     if json {
@@ -40,7 +46,7 @@ fn print(out: &mut dyn Write, change: &Change, position: &Position, json: bool) 
         if !change.deleted {
             insert(&mut line, "value", &change.value);
             line["meta"] = change.meta.into();
-            line["expires_at"] = (change.expires_at != 0).then_some(change.expires_at).into();
+            line["expires_at"] = (change.expires_at != 0).then(|| offset.to_wall(change.expires_at)).into();
         }
         return output::json_line(out, &line);
     }
@@ -95,8 +101,14 @@ impl<B: Backend> Session<'_, B> {
                 changes => changes.map_err(fail)?,
             };
             for change in &changes {
-                print(self.out, change, &feed.position_behind(change), self.json)
-                    .map_err(|error| Failure::output(&error))?;
+                print(
+                    self.out,
+                    change,
+                    &feed.position_behind(change),
+                    asked.client.cluster().clock_offset(),
+                    self.json,
+                )
+                .map_err(|error| Failure::output(&error))?;
                 resolved_due = Instant::now();
             }
             if feed.is_caught_up() && Instant::now() >= resolved_due {

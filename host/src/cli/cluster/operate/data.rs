@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use nokv_client::{Span, space, unix_ms};
+use nokv_client::{Span, space};
 use serde_json::{Value as Json, json};
 
 use super::{Asked, Shape};
@@ -77,7 +77,7 @@ fn json_of(backup: &Backup) -> Json {
     json!({
         "number": backup.number,
         "timestamp": backup.timestamp.to_string(),
-        "unix_ms": unix_ms(backup.timestamp),
+        "unix_ms": backup.unix_ms(),
         "full": backup.since.is_none(),
         "keys": backup.keys,
         "changes": backup.changes,
@@ -142,7 +142,7 @@ impl<B: Backend> Session<'_, B> {
         let verified = verify.then(|| counted(dir, |progress| backups.verify(None, progress))).transpose()?;
         let verified = verified.map(|(backup, _)| backup.number);
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let age = |backup: &Backup| whole_seconds(now.saturating_sub(unix_ms(backup.timestamp) / 1000));
+        let age = |backup: &Backup| whole_seconds(now.saturating_sub(backup.unix_ms() / 1000));
         let mut lines: Vec<String> = list.iter().map(|b| format!("{}; {} ago", text_of(b), age(b))).collect();
         lines.extend(verified.map(|number| format!("backup {number} is whole")));
         lines.extend(list.is_empty().then(|| "no backups".to_owned()));

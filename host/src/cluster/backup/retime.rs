@@ -1,0 +1,42 @@
+//! Expiries on their way from one clock to another: each cluster stores them in its own cluster time.
+
+use nokv_client::space::front::EXPIRIES;
+use nokv_client::{Bytes, ClockOffset, Value};
+use nokv_core::formats::redis;
+use nokv_proto::attached;
+
+/// Moves the expiry of a row by `shift`. The Redis server's rows about an expiry have it in their keys.
+pub(super) fn retimed(key: Bytes, value: Value, shift: ClockOffset) -> (Bytes, Value) {
+    if shift == ClockOffset::default() {
+        return (key, value);
+    }
+    let key = if let Some(time) = attached::expiry(&key) {
+        attached::key(attached::owner(&key), attached::EXPIRY, &shift.to_wall(time).to_be_bytes()).into()
+    } else if let Some(row) = EXPIRIES.strip(&key)
+        && let Ok((time, name)) = redis::split_expiry_key(row)
+    {
+        // The mark of a hint stays at the end of the name.
+        [&key[..key.len() - row.len()], &redis::expiry_key(row[0], shift.to_wall(time), name)].concat().into()
+    } else {
+        key
+    };
+    (key, Value { expires_at: shift.to_wall(value.expires_at), ..value })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::redis_rows::Expiry;
+
+    #[test]
+    fn all_rows_of_an_expiry_move_together() {
+        let rows = |time| {
+            let Expiry { attached, apart } = Expiry::of(&redis::expiry_key(3, time, b"k")).expect("a row");
+            [attached::hint(&apart).into(), attached, apart, Bytes::from_static(b"\x01k")]
+        };
+        let moved =
+            |key, expires_at| retimed(key, Value { expires_at, ..Value::default() }, ClockOffset(-400));
+        assert_eq!(rows(1_000).map(|key| moved(key, 0).0), rows(600));
+        assert_eq!([0, 100, 1_000].map(|at| moved("\x01k".into(), at).1.expires_at), [0, 1, 600]);
+    }
+}
