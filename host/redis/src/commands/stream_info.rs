@@ -147,10 +147,11 @@ fn whole_group(call: &mut Call<'_>, of: &Collection<'_>, group: Group, count: u6
     while !is_full(&pending)
         && let Some(entry) = walk.next()?
     {
+        let delivered = call.keys.wall_time(entry.delivered);
         pending.push(call.keys.budget().reply(Reply::Array(vec![
             ids::shown(entry.id),
             Reply::Bulk(entry.consumer),
-            Reply::count(call.keys.wall_time(entry.delivered)),
+            Reply::count(delivered),
             Reply::count(entry.deliveries),
         ]))?);
     }
