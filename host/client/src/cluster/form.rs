@@ -29,6 +29,8 @@ use crate::patience::Patience;
 
 /// Between two attempts, at least.
 const RETRY_MS: u64 = 50;
+/// A cluster of so many stores or more has so many replicas by default.
+const LARGE: u32 = 5;
 
 /// A store that answered.
 struct Voter {
@@ -70,13 +72,18 @@ impl Survey {
         }
     }
 
-    /// The store that all are to vote for.
-    fn founder(&self) -> Result<&Voter> {
+    /// How many different stores are named and do not answer.
+    fn missing_count(&self) -> usize {
         let ids: BTreeSet<u64> = self.missing.keys().map(|(id, _)| *id).filter(|id| *id != 0).collect();
         // An address without an id may be that of a store which is counted already.
         let is_counted = |address: &String| self.missing.keys().any(|(id, at)| *id != 0 && at == address);
         let nameless = self.missing.keys().filter(|(id, address)| *id == 0 && !is_counted(address)).count();
-        if self.voters.len() <= ids.len() + nameless {
+        ids.len() + nameless
+    }
+
+    /// The store that all are to vote for.
+    fn founder(&self) -> Result<&Voter> {
+        if self.voters.len() <= self.missing_count() {
             return Err(
                 self.waits_for(None, "a cluster is formed by a majority of the nodes that name each other")
             );
@@ -144,13 +151,18 @@ impl<N: Net> Cluster<N> {
         }
         // 0 stands for none.
         init.cluster = self.inner.net.random().max(1);
-        let mut patience = self.patience();
+        let (mut patience, replicas) = (self.patience(), init.replicas);
         loop {
             let attempt = async {
                 let survey = self.survey(seeds, required, &patience).await?;
                 let founder = survey.founder()?;
                 self.vote(&survey, founder.info.id, &patience).await?;
                 init.stores = members(&survey, founder);
+                // The stores that are down will join, so they count for the default.
+                let with_data = init.stores.iter().filter(|store| !store.no_data).count();
+                let is_large =
+                    survey.missing_count() > 0 && with_data + survey.missing_count() >= LARGE as usize;
+                init.replicas = if replicas == 0 && is_large { LARGE } else { replicas };
                 // It waits for several syncs.
                 let patience = patience.clone().for_one_try();
                 match self.ask(&founder.address, Command::Init(init.clone()), &patience).await? {

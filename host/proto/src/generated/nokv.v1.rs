@@ -62,7 +62,7 @@ pub struct StoreInfo {
     /// The newest features that it knows. None is used before all stores know it.
     /// 1: regions split and move. 2: they merge, rest and forget outcomes; followers serve reads; commands run at leaders.
     /// 3: elements and expiries of Redis keys are attached to these keys.
-    /// 4: cluster time may differ from wall time, by the clock offset.
+    /// 4: cluster time may differ from wall time, by the clock offset; commit timestamps of NoKV 0.7 clients are lower bounds.
     #[prost(uint32, tag = "4")]
     pub level: u32,
     /// It takes no replicas but one of the control region.

@@ -145,10 +145,8 @@ impl Group {
             Ok(()) => request.command,
         };
         let Some(command) = command else { return Ok(()) };
-        // Users choose the timestamps of reads freely.
-        if !matches!(command, Command::Get(_) | Command::Scan(_) | Command::Changes(_)) {
-            self.handed = self.handed.max(timestamp_of(&command));
-        }
+        self.named = self.named.max(timestamp_of(&command));
+        self.handed = self.handed.max(self.named.min(self.reached));
         // A program counts when its rows are known.
         if !matches!(command, Command::Run(_)) {
             self.load.count(&keys_of(&command).collect::<Vec<_>>());

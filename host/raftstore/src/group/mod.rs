@@ -159,6 +159,10 @@ pub struct Group {
     served: u64,
     /// The highest timestamp that is known to have been handed out.
     handed: u64,
+    /// The highest timestamp that a command has named. It may be invented, so it counts as handed out only up to `reached`.
+    named: u64,
+    /// Cluster time is past this timestamp. Without an estimate of that, callers are believed.
+    reached: u64,
     /// The [`Group::time_token`] for which `served` covers what others served, and the merges that it counts.
     fresh_token: u64,
     merges: u64,
@@ -195,6 +199,8 @@ impl Group {
             barrier: None,
             served: 0,
             handed: 0,
+            named: 0,
+            reached: u64::MAX,
             fresh_token: 0,
             merges: 0,
             control: None,
@@ -445,6 +451,11 @@ impl Group {
     /// The last entry that a reader of everything proposed has to wait for.
     fn last_proposed(&self) -> u64 {
         self.raft.last_index() + u64::from(!self.change.is_empty())
+    }
+
+    /// Takes the store's estimate of cluster time, before a command.
+    pub(crate) const fn set_time_ms(&mut self, time_ms: u64) {
+        self.reached = time_ms << control::COUNTER_BITS;
     }
 
     /// The term in which it serves commands, if it does.

@@ -8,7 +8,7 @@
 //! 3. A program without writes is a read: its answer waits for a confirmed leader.
 //! 4. Programs never conflict, so they could starve transactions. After a conflict they leave the key alone for a moment.
 //! 5. A lock or full disks stop only the command that meets them: see [`Obstacle`].
-//! 6. A writing program judges expiry at a timestamp above all that readers were served, and commits before the next value that
+//! 6. A program judges expiry at the highest timestamp that a reader was served, and commits before the next value that
 //!    it saw expires. Its reply is shown only when cluster time has reached that timestamp.
 
 use std::collections::BTreeMap;
@@ -115,8 +115,9 @@ impl Group {
         let Some(evaluator) = around.evaluator.filter(|_| around.level >= LEVEL) else { return declined() };
         let is_full = self.is_full(around);
         // The timestamp behind the newest start is left for the commit of its command.
-        count_as_read(&mut self.served, self.handed.saturating_sub(1));
-        let at = if run.writes { self.served.max(self.handed) } else { self.handed };
+        let known = self.handed.saturating_sub(1).max(run.start);
+        count_as_read(&mut self.served, known);
+        let at = self.served.max(known);
         // The evaluator owns its rows while it runs, so the overlay is lent to them.
         let overlay = Arc::new(std::mem::take(&mut self.overlay));
         let rows = ProgramRows::new(
@@ -136,7 +137,7 @@ impl Group {
             return declined();
         }
         if used.writes.is_empty() && !(run.writes && run.repeated) {
-            let is_ahead = unix_ms(at) > unix_ms(self.handed);
+            let is_ahead = unix_ms(at) > unix_ms(known);
             return Ok(self.ran(reply, used.newest.max(if is_ahead { at } else { 0 })));
         }
         self.commit_program(run, used, reply, around)

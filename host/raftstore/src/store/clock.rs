@@ -19,9 +19,10 @@ use std::collections::BTreeMap;
 
 use nokv_db::{MemIndex, Result, Vfs};
 use nokv_proto::v1::response::Answer;
-use nokv_proto::v1::{ClockReading, TimeWindow};
+use nokv_proto::v1::{ClockReading, StoreState, TimeWindow};
 
 use super::Store;
+use crate::data::Data;
 use crate::group::{Now, Reply, control};
 use crate::planted::{self, Bug};
 
@@ -35,7 +36,7 @@ const SILENCE_MS: u64 = 250;
 const WALL_MS: u64 = 3000;
 /// Wall clocks agree if they differ by less.
 const SKEW_MS: u64 = 1000;
-/// After a full stop, a leader waits so long for a missing voter if the wall clocks of the others disagree.
+/// After a full stop, a leader waits so long for missing stores if the others are no majority, or disagree.
 const WITNESS_MS: u64 = 3000;
 /// A command may name a timestamp so far above the estimate. Writes would have to wait for the time of an invented one.
 const LEAD_MS: u64 = 500;
@@ -107,9 +108,10 @@ impl Clock {
 }
 
 /// The wall clocks of all stores that were heard lately, this one included.
+#[derive(Clone)]
 struct Walls {
     by_store: BTreeMap<u64, u64>,
-    /// Voters of the control region that are not among them.
+    /// Stores that count for a majority and are not among them.
     missing: usize,
 }
 
@@ -132,7 +134,15 @@ impl Walls {
         expected_ms.clamp(lowest, highest)
     }
 
-    /// Could a missing voter settle a disagreement?
+    /// The stores of the map that are not among them, but for those that an operator has sent away.
+    fn absent(&self, data: &dyn Data) -> Result<usize> {
+        let states = control::map::states(data)?;
+        let counts = |id: &u64| states.get(id).is_none_or(|state| *state == StoreState::Good);
+        let ids = control::map::stores(data)?.into_iter().map(|store| store.id);
+        Ok(ids.filter(|id| counts(id) && !self.by_store.contains_key(id)).count())
+    }
+
+    /// Could a missing store settle a disagreement?
     fn is_disputed(&self) -> bool {
         let (lowest, highest) = self.range();
         self.missing > 0 && highest - lowest >= SKEW_MS
@@ -155,6 +165,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 group.region().peers.iter().filter(|peer| group.raft().members().voters.contains(&peer.id));
             voters.filter(|peer| !by_store.contains_key(&peer.store)).count()
         });
+        // Stores without a vote may be away for long, and must not keep the offset from changing.
         Walls { by_store, missing }
     }
 
@@ -165,11 +176,14 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         };
         let walls = self.walls(now);
         let Some(group) = self.groups.get_mut(&control::REGION) else { return Ok(now) };
-        if group.expected_wall_ms(now).is_none()
-            && let Some(time_ms) =
-                self.clock.start(now.mono_ms, term, &control::tso::last_window(&self.db)?, &walls)
-        {
-            group.take_control(&self.db, Now { unix_ms: time_ms, ..now })?;
+        if group.expected_wall_ms(now).is_none() {
+            let last = control::tso::last_window(&self.db)?;
+            // A jump of cluster time cannot be undone, so it takes a majority of all stores. The first clock has nothing else to go by.
+            let missing = if last.term == 0 { walls.missing } else { walls.absent(&self.db)? };
+            let all = Walls { missing, ..walls.clone() };
+            if let Some(time_ms) = self.clock.start(now.mono_ms, term, &last, &all) {
+                group.take_control(&self.db, Now { unix_ms: time_ms, ..now })?;
+            }
         }
         Ok(Now { unix_ms: walls.nearest_to(group.expected_wall_ms(now).unwrap_or(now.unix_ms)), ..now })
     }

@@ -375,6 +375,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             out.replies.push((ticket, Reply::Answer(refused(Why::UnknownRegion(region)))));
             return Ok(());
         };
+        if let Some(estimate) = self.clock.reading(now.mono_ms) {
+            group.set_time_ms(estimate.time_ms);
+        }
         group.call(ticket, request, &around)
     }
 

@@ -152,7 +152,13 @@ fn write_of(start: u64, value: &'static str, blind: bool) -> Command {
 
 /// A member votes and loses its power at once. Asked again in the same term, it must not vote for another one.
 pub fn a_vote_outlives_a_loss_of_power() -> Outcome {
+    // Whether the second candidate stands in that term depends on the election timeouts.
+    [600, 200, 400, 800, 1_000].into_iter().try_for_each(a_voter_is_back_after)
+}
+
+fn a_voter_is_back_after(ms: u64) -> Outcome {
     let mut lab = Lab::new();
+    lab.0.run(ms);
     let old = lab.leader(DATA);
     lab.0.world.kill(old);
     let leads = |store: &Store<MemFs>| {
@@ -169,7 +175,7 @@ pub fn a_vote_outlives_a_loss_of_power() -> Outcome {
     lab.0.world.power_cut(voter);
     lab.cut_off(elected);
     lab.0.world.start(old);
-    lab.0.run(600);
+    lab.0.run(ms);
     lab.0.world.start(voter);
     lab.next_leader(DATA, elected);
     match lab.0.world.ended() {

@@ -60,6 +60,8 @@ scenarios! {
     one_wrong_clock_changes_nothing_and_is_reported
     a_full_stop_is_measured_by_most_clocks
     no_request_moves_the_time
+    an_invented_timestamp_does_not_count_as_handed_out
+    a_lone_voter_does_not_go_by_its_own_clock
     an_expired_key_is_not_renewed
     a_commit_counts_as_a_read
 }

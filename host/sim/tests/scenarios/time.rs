@@ -165,6 +165,29 @@ pub fn no_request_moves_the_time() -> Outcome {
     lab.ends_on_time(sent, 4_000)
 }
 
+/// A rollback and a read name a timestamp that lies ahead. A write after them is seen by the next snapshot all the same.
+pub fn an_invented_timestamp_does_not_count_as_handed_out() -> Outcome {
+    let mut lab = Lab::new();
+    let (ahead, data) = (lab.times(1) + (400 << 18), lab.leader(DATA));
+    lab.read(data, ahead - 1);
+    lab.ask(data, DATA, Command::Rollback(Rollback { start: ahead, primary: FAR, keys: vec![FAR] }));
+    lab.write("1");
+    let (written, next) = (lab.version(data)?, lab.times(1));
+    expect(next > written, || format!("a reader at {next} misses what was acknowledged at {written}"))
+}
+
+/// The only voter restarts with a wrong clock, and elects itself before it hears the others.
+pub fn a_lone_voter_does_not_go_by_its_own_clock() -> Outcome {
+    let mut lab = Lab::with(WorldOptions { replicas: 1, ..WorldOptions::default() });
+    let (voter, sent) = (lab.leader(CONTROL), lab.lock(10_000));
+    lab.0.world.skew(voter, HOUR_MS);
+    lab.0.run(500);
+    lab.cut_off(voter);
+    lab.restart_control_leader();
+    lab.0.world.heal();
+    lab.ends_on_time(sent, 10_000)
+}
+
 /// A lock is renewed just before its end, and the commit is slow. Meanwhile a reader finds it expired.
 pub fn an_expired_key_is_not_renewed() -> Outcome {
     let mut lab = Lab::of_two_regions();

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use nokv::cluster::backup::Backups;
 use nokv::cluster::redis::Commands;
 use nokv_client::{Client, Cluster, ClusterOptions};
+use nokv_proto::v1::request::Command;
+use nokv_proto::v1::{Get, Request, Rollback};
 use nokv_sim::{Clients, SimNet, World, WorldOptions};
 use nokv_vfs_mem::MemFs;
 use tokio::sync::mpsc::unbounded_channel;
@@ -203,4 +205,31 @@ fn a_restore_keeps_the_wall_time_of_expiries() {
     let left: Vec<_> =
         rows.keys().filter(|row| row.windows(4).any(|name| name == b"hash" || name == b"ring")).collect();
     assert!(left.is_empty(), "the server has not removed {left:?}");
+}
+
+#[test]
+fn an_invented_timestamp_does_not_end_a_lock() {
+    let mut lab = Lab::new();
+    let (_, redis) = lab.gateway();
+    for attempt in ["SET lock 2 NX", "EXISTS lock"] {
+        let sent = lab.clients.world.time();
+        lab.ask(&redis, "SET lock 1 PX 300").expect("a write");
+        let (cluster, keys) = (lab.cluster.clone(), vec![key("other")]);
+        let ahead = lab.wait(async move { cluster.timestamps(1).await }).expect("a timestamp") + (400 << 18);
+        for command in [
+            Command::Rollback(Rollback { start: ahead, primary: key("other"), keys: keys.clone() }),
+            Command::Get(Get { keys, at: ahead, pushed: Vec::new() }),
+        ] {
+            let request =
+                Request { cluster: lab.cluster.id(), region: 2, region_version: 1, ..Request::default() };
+            for store in 1..=3 {
+                lab.clients.world.call(store, Request { command: Some(command.clone()), ..request.clone() });
+            }
+        }
+        lab.clients.run(20);
+        let reply = lab.ask(&redis, attempt).expect("a reply");
+        let is_free = [Reply::Word("OK".to_owned()), Reply::Word("0".to_owned())].contains(&reply);
+        let lived_ms = lab.clients.world.time() - sent;
+        assert!(!is_free || lived_ms >= 300, "{attempt}: {reply:?} after {lived_ms} ms");
+    }
 }

@@ -185,7 +185,8 @@ impl Control {
             if self.steer.level() > around.level {
                 map::set_level(self.steer.level(), ops);
             }
-            let readable_from = holds::safe_point(self.oracle.durable_time(), around, ops)?;
+            let readable_from =
+                holds::safe_point(self.oracle.time(around.now), around, ops)?.min(self.oracle.durable_time());
             self.steer.forget_history(readable_from, around);
             if let Some(count) = self.steer.wants_ids() {
                 let ids = self.ids(count, ops);
