@@ -24,6 +24,7 @@ use crate::resp::request::{Limits, Parser};
 use crate::server::client::{Client, ClientRef};
 use crate::server::exec::{Clock, Server, now_ms};
 use crate::server::pipeline::{Apart, Pipeline};
+use crate::types::bloom::FULL;
 
 /// Commands run one after another before clients get their turn.
 const AT_ONCE: usize = 256;
@@ -221,7 +222,7 @@ pub fn place(history: &str, offset: u64, db: u8) -> Option<Vec<u8>> {
 /// Runs the handler of a command that the master sent, directly or inside a transaction or script.
 ///
 /// # Errors
-/// Every error of the command, including those that it reports inside its reply.
+/// Every error of the command, including those that it reports inside its reply, except as `first_error` says.
 pub(super) fn run_strictly(call: &mut Call<'_>) -> Answer<Reply> {
     let result = (call.command.handler)(call).and_then(|reply| match first_error(&reply) {
         Some(line) => Err(Fail::text(line.to_owned())),
@@ -233,10 +234,15 @@ pub(super) fn run_strictly(call: &mut Call<'_>) -> Answer<Reply> {
     })
 }
 
+/// `BF.MADD` and `BF.INSERT` store what fits and end their array with [`FULL`], on the master as here, so that is no failure. Their
+/// array may be part of the reply of a transaction or script.
 fn first_error(reply: &Reply) -> Option<&str> {
     match reply {
         Reply::Error(line) => Some(line),
-        Reply::Array(items) => items.iter().find_map(first_error),
+        Reply::Array(items) => match items.split_last() {
+            Some((Reply::Error(line), added)) if *line == FULL.line() => added.iter().find_map(first_error),
+            _ => items.iter().find_map(first_error),
+        },
         _ => None,
     }
 }

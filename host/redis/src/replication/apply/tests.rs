@@ -198,7 +198,7 @@ fn a_command_that_fails_stops_the_stream_before_it() {
         ("HPEXPIREAT h 1 FIELDS 1 f", "nknown"),
         (r#"RESTORE r 0 "\x00\x01v\x50\x00\x00\x00\x00\x00\x00\x00\x00\x00""#, "version or checksum"),
         (r##"FUNCTION LOAD "#!lua name=l\x0aserver.register_function('f', function() end)""##, "ERR"),
-        ("BF.INSERT b CAPACITY 1 NONSCALING ITEMS a b c", "full"),
+        (r#"EVAL 'return {1, {err = "ERR nested"}}' 0"#, "ERR nested|not allowed from script"),
         ("EVAL 'return nosuch()' 0", "ERR"),
         ("EVALSHA ffffffffffffffffffffffffffffffffffffffff 0", "ERR|NOSCRIPT"),
     ] {
@@ -216,6 +216,29 @@ fn a_command_that_fails_stops_the_stream_before_it() {
             assert_eq!(noted(&mut bench), Some((good.len() as u64, 0)), "{command:.30}");
             assert_eq!([bench.run("KEYS *"), bench.run("GET before")], ["[before]", "1"], "{command:.30}");
         }
+    }
+}
+
+/// The master stored what fitted and replied with the same error.
+#[test]
+fn a_bloom_filter_that_fills_up_does_not_stop_the_stream() {
+    let reserve = "BF.RESERVE b 0.01 1 NONSCALING";
+    for command in ["BF.INSERT b ITEMS a b c", "BF.MADD b a b c"] {
+        let script = format!("EVAL 'return redis.call(unpack(ARGV))' 0 {command}");
+        for filling in [&[command][..], &["MULTI", command, "EXEC"], &[&script]] {
+            let (mut bench, mut master) = replica();
+            let bytes = [stream(&[reserve]), stream(filling), stream(&["SET after 1"])].concat();
+            master.apply(&mut bench.server, &bytes).expect("a good stream");
+            assert_eq!(bench.server.state.replication.offset, bytes.len() as u64, "{filling:?}");
+            assert_eq!([bench.run("BF.CARD b"), bench.run("GET after")], [":1", "1"], "{filling:?}");
+        }
+    }
+    // BF.ADD stores nothing when it fails, so a master that sends it had room.
+    for failing in [&["BF.ADD b c"][..], &["MULTI", "BF.ADD b c", "EXEC"]] {
+        let (mut bench, mut master) = replica();
+        let bytes = [stream(&[reserve, "BF.ADD b a"]), stream(failing)].concat();
+        let error = master.apply(&mut bench.server, &bytes).err().unwrap_or_default();
+        assert!(error.contains("full"), "{failing:?}: {error}");
     }
 }
 
