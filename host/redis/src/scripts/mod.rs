@@ -41,8 +41,9 @@ use run::Run;
 const SCRIPT_BYTES_MAX: usize = crate::budget::REQUEST_BYTES;
 /// A script that leaves this much more in its interpreter is followed by a garbage collection.
 const GARBAGE_BYTES_MAX: usize = 16 << 20;
-/// Scripts that are kept: one that is sent anew each time must not fill the memory.
-const CACHE_BYTES_MAX: usize = 256 << 20;
+/// Scripts that are kept: one that is sent anew each time must not fill the memory. Their text and their compiled code count. The
+/// code is in the interpreter's heap, which collects garbage all the time when it is near its limit.
+const CACHE_BYTES_MAX: usize = SCRIPT_BYTES_MAX / 3 * 2;
 /// What a script takes beside its text, about.
 const SCRIPT_OVERHEAD: usize = 512;
 
@@ -60,6 +61,7 @@ pub struct Scripts {
     /// The interpreter of EVAL; there is none before the first script, nor while one runs.
     lua: Option<Box<Lua>>,
     cache: BTreeMap<sha1::Name, Script>,
+    /// What counts towards [`CACHE_BYTES_MAX`].
     cache_bytes: usize,
     /// Functions.
     pub libraries: Libraries,
@@ -112,14 +114,16 @@ impl Scripts {
             self.flush();
         }
         let lua = self.lua();
+        let heap_before = lua.heap.bytes_used();
         let function = lua.load(source, "user_script").map_err(|error| {
             let message = String::from_utf8_lossy(&error.message).into_owned();
             let line = error.line;
             Fail::text(format!("ERR Error compiling script (new function): user_script:{line}: {message}"))
         })?;
         let function = lua.heap.keep(function);
+        let compiled = lua.heap.bytes_used().saturating_sub(heap_before);
         let bytes = body.len() + SCRIPT_OVERHEAD;
-        self.cache_bytes += bytes;
+        self.cache_bytes += bytes + compiled;
         self.cache.insert(name, Script { function, flags, bytes });
         Ok(name)
     }
