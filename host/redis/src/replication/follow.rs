@@ -62,8 +62,8 @@ type Followed<T> = Result<T, String>;
 enum Ended {
     /// The network, the handshake or a full sync failed.
     Link(String),
-    /// A command of the stream could not be applied.
-    Rejected(String),
+    /// A command of the stream could not be applied, after the stream had been up for so long.
+    Rejected(String, Duration),
 }
 
 impl From<String> for Ended {
@@ -99,8 +99,8 @@ pub(crate) async fn run(shared: Rc<Shared>) {
             let link = &mut shared.server.borrow_mut().state.replication.link;
             let copied = link.copied.take().map(|at| at.elapsed());
             let (wait, error) = match ended {
-                Ended::Rejected(error) => {
-                    let wait = pause.grow();
+                Ended::Rejected(error, up_for) => {
+                    let wait = pause.after_rejection(up_for);
                     let wait_seconds = wait.as_secs();
                     tracing::error!(
                         host,
@@ -325,6 +325,8 @@ async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible,
         tracing::info!(offset = of.offset, "this replica follows its master");
         Master::new(server, db)
     };
+    let up_since = Instant::now();
+    let rejected = |error| Ended::Rejected(error, up_since.elapsed());
     let mut acked = None::<Instant>;
     let mut heard = Instant::now();
     let mut synced = Synced::default();
@@ -335,7 +337,7 @@ async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible,
         let is_paused = shared.server.borrow().state.pause.is_some();
         let applied = match is_paused {
             true => Applied { taken: 0, is_more: false },
-            false => master.apply(&mut shared.server.borrow_mut(), bytes).map_err(Ended::Rejected)?,
+            false => master.apply(&mut shared.server.borrow_mut(), bytes).map_err(rejected)?,
         };
         taken += applied.taken;
         {

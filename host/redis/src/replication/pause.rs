@@ -1,7 +1,8 @@
 //! How long a replica waits before it connects to its master again.
 //!
 //! A second, as a rule. A first copy that did not help costs the master a dump of all its data, and the next one may help as
-//! little: the pause after it grows. So does the pause after a command that could not be applied.
+//! little: the pause after it grows. So does the pause after a command that could not be applied, unless the stream had been up
+//! for longer than the longest pause.
 
 use std::time::Duration;
 
@@ -29,6 +30,14 @@ impl Pause {
         self.grow()
     }
 
+    /// The one after a command that could not be applied, in a stream that had been up for so long.
+    pub(super) fn after_rejection(&mut self, up_for: Duration) -> Duration {
+        if up_for > LONGEST {
+            *self = Self::NONE;
+        }
+        self.grow()
+    }
+
     /// Twice the last pause.
     pub fn grow(&mut self) -> Duration {
         self.0 = (self.0 * 2).clamp(FIRST, LONGEST);
@@ -39,6 +48,14 @@ impl Pause {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn it_starts_again_when_a_command_is_rejected_after_a_long_stream() {
+        let mut pause = Pause::NONE;
+        let waits =
+            [0, 3, 60, 61, 0].map(|up_for| pause.after_rejection(Duration::from_secs(up_for)).as_secs());
+        assert_eq!(waits, [1, 2, 4, 1, 2]);
+    }
 
     #[test]
     fn it_grows_while_copies_do_not_help() {
