@@ -94,10 +94,10 @@ impl Budget {
     /// Refuses the request because of the memory for `what`.
     #[cold]
     pub(crate) fn refuse_memory(&mut self, what: &str) -> Fail {
-        self.refuse(&format!(
-            "{what} would exceed the memory limit of one request ({} bytes)",
-            self.memory_max
-        ))
+        let bytes = self.memory_max;
+        let way_out =
+            if bytes == REQUEST_BYTES { ", or an eighth of maxmemory-clients if that is more" } else { "" };
+        self.refuse(&format!("{what} would exceed the memory limit of one request ({bytes} bytes{way_out})"))
     }
 
     fn limit(&self) -> usize {

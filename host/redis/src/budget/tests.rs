@@ -339,3 +339,14 @@ fn one_write_that_answers_many_blocked_clients_is_bounded() {
     let waiting: usize = readers.iter().map(|reader| reader.borrow().waiting_bytes()).sum();
     assert!((1..=2 << 20).contains(&waiting), "{waiting}");
 }
+
+#[test]
+fn the_default_limit_names_the_setting_that_raises_it() {
+    let refusal = |bytes| super::Budget::new(bytes, None).refuse_memory("the reply").line().into_owned();
+    let error = refusal(super::REQUEST_BYTES);
+    assert!(
+        error.contains("(402653184 bytes, or an eighth of maxmemory-clients if that is more)"),
+        "{error}"
+    );
+    assert!(refusal(LIMIT).ends_with(MEMORY));
+}
