@@ -183,7 +183,10 @@ fn add_all(call: &mut Call<'_>, items: &[&[u8]], wanted: Option<Wanted>) -> Answ
             Err(fail) => return Err(fail),
         }
     }
-    bloom.save(call.keys)?;
+    // A command that only failed writes nothing, so it is not sent to replicas.
+    if !replies.first().is_some_and(Reply::is_error) {
+        bloom.save(call.keys)?;
+    }
     Ok(replies)
 }
 

@@ -180,3 +180,15 @@ fn a_renamed_command_is_rewritten_like_the_original() {
     bench.server.state.table = crate::commands::Table::renamed(&[("spop".to_owned(), "take".to_owned())]);
     check(&mut bench, &[("SADD s m", "[SELECT 0] [SADD s m]"), ("TAKE s", "[SREM s m]")]);
 }
+
+#[test]
+fn an_add_to_a_full_bloom_filter_is_not_sent() {
+    check(
+        &mut master(),
+        &[
+            ("BF.RESERVE b 0.01 1 NONSCALING", "[SELECT 0] [BF.RESERVE b 0.01 1 NONSCALING]"),
+            ("BF.MADD b a c", "[BF.MADD b a c]"),
+            ("BF.ADD b c", ""),
+        ],
+    );
+}
