@@ -151,6 +151,12 @@ impl<'a> Record<'a> {
     /// Appends the stored form of a record that will stand at `place`. The caller has checked the limits of key
     /// and value.
     pub fn encode(&self, place: Place, out: &mut Vec<u8>) {
+        self.encode_head(place, out);
+        out.extend_from_slice(self.value);
+    }
+
+    /// Appends all of the stored form that stands before the value.
+    pub fn encode_head(&self, place: Place, out: &mut Vec<u8>) {
         assert!(self.key.user_key.len() <= KEY_BYTES_MAX && self.value.len() <= VALUE_BYTES_MAX);
         let mut stored = StoredRecord {
             crc: 0.into(),
@@ -165,7 +171,6 @@ impl<'a> Record<'a> {
         stored.crc = crc::extend(crc, self.value).into();
         out.extend_from_slice(stored.as_bytes());
         out.extend_from_slice(self.key.user_key);
-        out.extend_from_slice(self.value);
     }
 
     /// Reads the record at the start of `bytes`, which stands at `place`; bytes behind it are not looked at.

@@ -234,8 +234,16 @@ impl<V: Vfs> ValueLog<V> {
         let mut buffer = self.buffers.lock().pop().unwrap_or_default();
         buffer.clear();
         let place = Place { bucket, segment: segment.number, offset };
-        Record { key, version, value }.encode(place, &mut buffer);
-        let written = segment.file.write_at(&buffer, offset).at("write", &segment.path);
+        let (record, file) = (Record { key, version, value }, &segment.file);
+        let written = if value.len() <= SPARE_BUFFER_BYTES {
+            record.encode(place, &mut buffer);
+            file.write_at(&buffer, offset)
+        } else {
+            // A large value is not copied. A crash between the two writes leaves bytes that no pointer names.
+            record.encode_head(place, &mut buffer);
+            file.write_at(&buffer, offset).and_then(|()| file.write_at(value, offset + buffer.len() as u64))
+        };
+        let written = written.at("write", &segment.path);
         segment.written.fetch_add(1, Ordering::Release);
         if buffer.capacity() <= SPARE_BUFFER_BYTES {
             // Dropped where enough are kept.

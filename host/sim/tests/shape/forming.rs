@@ -178,3 +178,13 @@ fn members_that_moved_meet_through_one_that_stayed_or_through_hints() {
     comes_back(&[1, 2, 3, 4, 5], |world, _| world.stores());
     comes_back(&[1, 2, 3, 4, 5], |world, _| vec![StoreInfo { id: 0, ..info(world, 4) }]);
 }
+
+#[test]
+fn stores_that_are_down_count_for_the_default_replicas() {
+    let mut clients = empty(1, 5);
+    [4, 5].into_iter().for_each(|store| clients.world.kill(store));
+    assert_eq!(init(&mut clients, 1), Ok(vec![1, 2, 3]));
+    let cluster = clients.client(ClusterOptions::default());
+    let overview = clients.wait(60_000, async move { cluster.overview().await }).expect("an end");
+    assert_eq!(overview.expect("an overview").replicas, 5);
+}
