@@ -167,7 +167,8 @@ fn the_commands_of_the_original_form_one_cluster_and_never_a_second() {
     let mut stream = TcpStream::connect(format!("127.0.0.1:{}", redis.says(" -p "))).expect("a connection");
     stream.write_all(b"MSET a 1 z 2\r\n").expect("a command");
     assert_eq!(BufReader::new(stream).lines().next().and_then(Result::ok).as_deref(), Some("+OK"));
-    assert_eq!(redis.stats()["redis"]["commands_total"], 1);
+    // Counters are published at the next tick.
+    assert_eq!(until(|| redis.stats()["redis"]["commands_total"].as_u64().filter(|total| *total > 0)), 1);
     dashboard_and_alerts_name_what_is_served(&second);
     let top = site.ends(0, "nokv top --once --interval 100ms --pd-addr $PD");
     assert!(top.contains("4 stores") && top.contains(&site.addresses[3]), "{top}");
