@@ -135,3 +135,16 @@ fn a_local_cluster_keeps_its_nodes_when_its_file_is_lost() {
     std::fs::write(dir.path().join("cluster.json"), "").expect("a file");
     assert_eq!(Cluster::start(dir.path()).nodes().len(), 1);
 }
+
+#[test]
+fn init_waits_for_a_node_that_is_named_only_by_its_address() {
+    let mut nodes = Nodes::new("127.0.0.89");
+    for id in 2..=3 {
+        nodes.spawn(id, &format!("--store-id {id} --addr @{id} --join @1"));
+        until("it listens", || TcpStream::connect(nodes.expand(&format!("@{id}"))).ok());
+    }
+    let refusal = nodes.run("cluster init --timeout 3s --pd-addr @2,@3").expect_err("node 1 is down");
+    assert!(refusal.contains("--join") && refusal.contains(&nodes.expand("@1")), "{refusal}");
+    nodes.start(1, "");
+    assert_eq!(nodes.ok("cluster init --pd-addr @2,@3"), "a cluster of 3 stores\n");
+}

@@ -74,15 +74,23 @@ impl Survey {
 
     /// How many different stores are named and do not answer.
     fn missing_count(&self) -> usize {
-        let ids: BTreeSet<u64> = self.missing.keys().map(|(id, _)| *id).filter(|id| *id != 0).collect();
+        self.missing.keys().map(|(id, _)| *id).filter(|id| *id != 0).collect::<BTreeSet<_>>().len()
+    }
+
+    /// An address that does not answer, and whose store nobody knows the id of.
+    fn nameless(&self) -> Option<&String> {
         // An address without an id may be that of a store which is counted already.
         let is_counted = |address: &String| self.missing.keys().any(|(id, at)| *id != 0 && at == address);
-        let nameless = self.missing.keys().filter(|(id, address)| *id == 0 && !is_counted(address)).count();
-        ids.len() + nameless
+        self.missing.keys().find(|(id, address)| *id == 0 && !is_counted(address)).map(|(_, address)| address)
     }
 
     /// The store that all are to vote for.
     fn founder(&self) -> Result<&Voter> {
+        // Without its id the cluster could not call it in later, and it could found a second one.
+        if let Some(address) = self.nameless() {
+            let why = "no answer; a node names it with --join, so it must run for init".to_owned();
+            return Err(ClusterError::Unreachable { address: address.clone(), why });
+        }
         if self.voters.len() <= self.missing_count() {
             return Err(
                 self.waits_for(None, "a cluster is formed by a majority of the nodes that name each other")

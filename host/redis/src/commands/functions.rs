@@ -7,7 +7,7 @@ use crate::glob::Matcher;
 use crate::rdb;
 use crate::scripts::Request;
 use crate::scripts::libraries::{Library, row_of};
-use crate::store::backend::Table;
+use crate::store::backend::{Table, Unchanged};
 
 const RUN: Flags = Flags::NO_SCRIPT.and(Flags::STALE).and(Flags::MOVABLE_KEYS);
 const FCALL: Command = Command {
@@ -132,6 +132,20 @@ fn fcall(call: &mut Call<'_>, is_read_only: bool) -> Answer<Reply> {
     call.begin_script(Request { function, flags, name, is_function: true, is_read_only, lists })
 }
 
+/// Before a change of libraries on a cluster: reads what other servers have stored, and makes this transaction conflict with
+/// their next change.
+fn refresh(call: &mut Call<'_>) -> Answer<()> {
+    /// Every change deletes this row, which never exists.
+    const GUARD: &[u8] = b"libraries";
+    let (libraries, txn) = (&mut call.state.scripts.libraries, call.keys.txn());
+    if call.state.others.is_none() || libraries.is_changed {
+        return Ok(());
+    }
+    txn.require(Unchanged { table: Table::System, key: GUARD.to_vec(), since: txn.since() });
+    txn.delete(Table::System, GUARD);
+    libraries.restore(txn.backend().as_ref())
+}
+
 /// The row of a library becomes this text, or goes. Replicas are told.
 fn store(call: &mut Call<'_>, name: &str, code: Option<Vec<u8>>) {
     match code {
@@ -146,6 +160,7 @@ fn load(call: &mut Call<'_>) -> Answer<Reply> {
     if let Some(unknown) = options.iter().find(|option| !is(option, "replace")) {
         return Err(Fail::text(format!("ERR Unknown option given: {}", String::from_utf8_lossy(unknown))));
     }
+    refresh(call)?;
     let name = call.state.scripts.libraries.load(code, !options.is_empty())?;
     store(call, &name, Some(code.to_vec()));
     Ok(Reply::bulk(name))
@@ -153,6 +168,7 @@ fn load(call: &mut Call<'_>) -> Answer<Reply> {
 
 fn delete(call: &mut Call<'_>) -> Answer<Reply> {
     let name = String::from_utf8_lossy(call.args[2]).into_owned();
+    refresh(call)?;
     if !call.state.scripts.libraries.delete(&name) {
         return Err(Fail::of("ERR Library not found"));
     }
@@ -180,6 +196,7 @@ fn flush(call: &mut Call<'_>) -> Answer<Reply> {
         [_] => return Err(Fail::of("ERR FUNCTION FLUSH only supports SYNC|ASYNC option")),
         _ => return Err(wrong_arguments(call)),
     }
+    refresh(call)?;
     remove_all(call);
     Ok(Reply::Ok)
 }
@@ -198,6 +215,7 @@ fn restore(call: &mut Call<'_>) -> Answer<Reply> {
         _ => return Err(wrong_arguments(call)),
     };
     let codes = rdb::functions::read(call.args[2])?;
+    refresh(call)?;
     if how == "flush" {
         remove_all(call);
     }

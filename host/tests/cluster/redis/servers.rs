@@ -93,3 +93,21 @@ fn cursors_expiries_and_slots_outlive_their_server() {
     assert_eq!(two.ask("SCAN 7"), "-ERR invalid cursor");
     await_text(&mut two, "CLUSTER INFO", "cluster_known_nodes:2\r");
 }
+
+#[test]
+fn a_library_of_another_server_is_not_overwritten() {
+    let world = World::start(1);
+    let servers = [world.server(), world.server()];
+    let (mut one, mut two) = (servers[0].connect(), servers[1].connect());
+    let load = |name: &str, value: u32| {
+        format!(
+            "FUNCTION LOAD \"#!lua name={name}\\nredis.register_function('f', function() return {value} end)\""
+        )
+    };
+    assert_eq!(one.ask(&load("l", 1)), "l");
+    for name in ["l", "other"] {
+        let reply = two.ask(&load(name, 2));
+        assert!(reply.contains("already exists"), "{reply}");
+    }
+    assert_eq!(two.ask("FCALL f 0"), ":1");
+}
