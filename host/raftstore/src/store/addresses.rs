@@ -62,6 +62,7 @@ impl AddressBook {
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Takes more hints, like those of [`StoreOptions::others`].
+    #[cfg(feature = "server")]
     pub(crate) fn add_hints(&mut self, hints: Vec<StoreInfo>) {
         for StoreInfo { id, address, .. } in hints {
             self.book.hints.remove(&(0, address.clone()));
