@@ -2,7 +2,7 @@
 //!
 //! 1. The cursor sees one moment, so the reply is the one that a single step would give.
 //! 2. Until it is whole the client's next requests wait, and so does what it is told.
-//! 3. A cursor keeps old data from going, so steps wait for the client only when [`UNREAD_BYTES_MAX`] are unread.
+//! 3. A cursor keeps old data from going, so steps wait for the client only when `UNREAD_BYTES_MAX` are unread.
 //! 4. A reply that is sent only when it is whole has the limits of any other, and ends with their error.
 
 use nokv_core::Result;
