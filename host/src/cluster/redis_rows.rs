@@ -80,6 +80,7 @@ impl<'a> Naming<'a> {
 }
 
 /// Where the elements of a collection lie.
+#[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only the command line overwrites collections"))]
 pub(super) struct Elements<'a> {
     pub number: u64,
     /// `None` if they lie apart.

@@ -62,7 +62,7 @@ impl Backup {
     }
 
     /// When it was taken, in Unix milliseconds.
-    pub(crate) fn unix_ms(&self) -> u64 {
+    pub fn unix_ms(&self) -> u64 {
         ClockOffset(self.clock_offset_ms).to_wall(nokv_client::unix_ms(self.timestamp))
     }
 
