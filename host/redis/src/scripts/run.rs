@@ -39,7 +39,7 @@ impl Call<'_> {
     /// Runs a script to its end. If that takes long, [`super::Scripts::paused`] has it, and this command runs again later.
     ///
     /// # Errors
-    /// What the store met, or a limit of the request.
+    /// A storage error, or an exceeded request limit.
     pub fn run_script(&mut self, mut run: Run) -> Answer<Reply> {
         let turn = Instant::now();
         let threshold = self.state.config.busy_after_ms;

@@ -311,7 +311,7 @@ impl Call<'_> {
     /// script among them takes long, [`crate::scripts::Scripts::replies`] has what there is so far.
     ///
     /// # Errors
-    /// What the store met, or a limit of the request: nothing was written then.
+    /// A storage error, or an exceeded request limit: nothing was written then.
     pub fn run_queue(&mut self, queue: &[Vec<Vec<u8>>], mut replies: Vec<Reply>) -> Answer<Vec<Reply>> {
         for args in queue.iter().skip(replies.len()) {
             // Then it was let in before.
