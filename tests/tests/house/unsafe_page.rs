@@ -1,4 +1,4 @@
-//! The section about unsafe code in `docs/reliability.md` agrees with the sources: every file, and how much of it.
+//! The section about unsafe code in `tests/README.md` agrees with the sources: every file, and how much of it.
 
 use std::collections::BTreeMap;
 
@@ -46,7 +46,7 @@ fn section<'p>(page: &'p str, heading: &str) -> &'p str {
 
 #[test]
 fn the_page_lists_every_file_with_its_counts() {
-    let page = read(&root().join("docs/reliability.md"));
+    let page = read(&root().join("tests/README.md"));
     let section = section(&page, "Unsafe code");
     let mut listed = BTreeMap::new();
     for row in section.lines().filter(|line| line.starts_with("| `")) {
@@ -63,7 +63,7 @@ fn the_page_lists_every_file_with_its_counts() {
         .iter()
         .map(|file| ((*file).to_owned(), counts(&code_of(&read(&root().join(file))))))
         .collect();
-    assert_eq!(listed, found, "left: docs/reliability.md; right: the sources");
+    assert_eq!(listed, found, "left: tests/README.md; right: the sources");
     let sum = |of: fn(&Counts) -> usize| found.values().map(of).sum::<usize>();
     let total = format!(
         "{} blocks, {} functions and {} implementations in {} files",
@@ -72,7 +72,7 @@ fn the_page_lists_every_file_with_its_counts() {
         sum(|c| c.impls),
         found.len()
     );
-    assert!(section.contains(&total), "docs/reliability.md does not say: {total}");
+    assert!(section.contains(&total), "tests/README.md does not say: {total}");
 }
 
 #[test]
