@@ -1,6 +1,5 @@
 //! What helps people at the command line: an options file that works as it is, shell completion, the manual, and what
 //! commands say beside a Redis server.
-#![allow(missing_docs)]
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};

@@ -1,5 +1,4 @@
 //! The Redis server over sockets: limits, access, messages, the end.
-#![allow(missing_docs)]
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};

@@ -3,7 +3,6 @@
 //!
 //! Examples run in an empty directory. A line that starts a server runs in the background, and the next one waits until it
 //! says that it listens. Ports are replaced by free ones.
-#![allow(missing_docs)]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;

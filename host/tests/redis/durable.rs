@@ -1,5 +1,4 @@
 //! With `appendfsync always` nothing that tells of a write leaves before the write is durable.
-#![allow(missing_docs)]
 
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};

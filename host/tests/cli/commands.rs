@@ -1,5 +1,4 @@
 //! The binary as scripts and people call it: every command, every exit code, kill -9, two processes at once.
-#![allow(missing_docs)]
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,5 +1,4 @@
 //! `docs/redis.md` and the server say the same: commands and settings.
-#![allow(missing_docs)]
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -105,7 +104,7 @@ fn the_page_has_the_settings() {
 
 #[test]
 fn the_sample_configuration_has_every_setting() {
-    let text = include_str!("../packaging/redis.conf");
+    let text = include_str!("../../packaging/redis.conf");
     // Settings that are commented out, too. Remarks are text: their first word is no setting, or ends a sentence.
     let mut all = String::new();
     let mut named = Vec::new();

@@ -1,7 +1,6 @@
 //! Moving from a real Redis server and back, under load: by replication, and by `dump.rdb`.
 //!
 //! Needs `redis-server`; without one the test says so and does nothing.
-#![allow(missing_docs)]
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};

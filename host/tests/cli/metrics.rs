@@ -1,5 +1,4 @@
 //! Metrics over HTTP, as monitors and hostile peers see them.
-#![allow(missing_docs)]
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -410,7 +409,7 @@ fn every_number_of_the_statistics_is_a_metric_or_says_why_not() {
 /// The page of the statistics says which of them are states of the moment.
 #[test]
 fn a_number_that_can_fall_is_no_counter() {
-    let page = include_str!("../../docs/stats.md");
+    let page = include_str!("../../../docs/stats.md");
     let can_fall: BTreeSet<&str> = page
         .lines()
         .filter(|line| line.ends_with("| now |"))

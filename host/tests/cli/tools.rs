@@ -1,6 +1,5 @@
 //! The tools that watch a running process, and those that look at its files meanwhile: the binary against a process
 //! that serves metrics, and against a database that this process changes.
-#![allow(missing_docs)]
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,0 +1,12 @@
+//! The `nokv` program as scripts call it, its HTTP endpoint, and the shell examples of the manual.
+#![allow(missing_docs)]
+
+mod commands;
+#[cfg(feature = "redis")]
+mod hints;
+#[cfg(feature = "redis")]
+mod manual;
+mod metrics;
+mod tools;
+mod wal;
+mod wal_reference;

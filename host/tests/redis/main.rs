@@ -1,0 +1,7 @@
+//! The Redis server on an embedded database, through its sockets.
+#![allow(missing_docs)]
+
+mod durable;
+mod manual;
+mod replication;
+mod server;
