@@ -14,7 +14,7 @@ use nokv::core::vfs::{OpenMode, Vfs, VfsFile, join};
 use nokv::{Db, Error, Options};
 use nokv_vfs_mem::MemFs;
 
-use crate::net::{Scale, run_cases, say, text_of};
+use crate::campaign::{Scale, run_cases, say, text_of};
 use crate::small_db::{Content, LEAST, files, fill_sized, options, read_only, read_sized};
 
 const DIR: &str = "db";

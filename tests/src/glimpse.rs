@@ -16,11 +16,11 @@ use nokv_core::formats::{EntryRef, KeyRef};
 use nokv_index_skiplist::Skiplist;
 use nokv_vfs_mem::MemFs;
 
+use crate::campaign::{Scale, picked_of, run_cases};
 use crate::crash::drive::{DIR, environment, tiny};
 use crate::crash::track::{Op, Track, batch_of};
 use crate::crash::verify::compare;
 use crate::laws::index::Course;
-use crate::net::{Scale, picked_of, run_cases};
 
 type Db = Engine<MemFs, Watched>;
 

@@ -3,6 +3,9 @@
 //! A build for the checker of schedules has the races alone: everything else needs threads of the system.
 #![forbid(unsafe_code)]
 
+pub mod campaign;
+#[cfg(feature = "skiplist")]
+pub mod campaigns;
 #[cfg(all(feature = "skiplist", not(shuttle)))]
 pub mod crash;
 #[cfg(not(shuttle))]
@@ -17,11 +20,8 @@ pub mod glimpse;
 pub mod hostile;
 #[cfg(not(shuttle))]
 pub mod laws;
-#[cfg(feature = "skiplist")]
-pub mod layers;
 #[cfg(not(shuttle))]
 pub mod model;
-pub mod net;
 #[cfg(not(shuttle))]
 pub mod other_options;
 #[cfg(all(feature = "planted", feature = "skiplist", not(shuttle)))]

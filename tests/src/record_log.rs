@@ -9,10 +9,10 @@ use nokv_core::wal::record_log::{MAX_RECORD_DATA_LEN, Record};
 use nokv_core::wal::{LogOptions, RecordLog};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
-use crate::net::{Scale, picked_of, replay, text_of};
+use crate::campaign::{Scale, picked_of, replay, text_of};
 
 /// Its name on the command line.
-const LAYER: &str = "record-log";
+const CAMPAIGN: &str = "record-log";
 /// Bytes of a record.
 const BYTES: usize = 200_000;
 /// Bytes of a segment: room for one record of the largest size.
@@ -169,7 +169,7 @@ fn crash_everywhere(maps: bool, seeds: u64, only: Option<&Case>) -> u64 {
                 images.fetch_add(1, Ordering::Relaxed);
                 if let Err(panic) = verified {
                     let said = text_of(panic);
-                    panic!("{name}, before {op} {path}: {said}\n    {}", replay(LAYER, &name));
+                    panic!("{name}, before {op} {path}: {said}\n    {}", replay(CAMPAIGN, &name));
                 }
             }
         }
@@ -212,7 +212,7 @@ impl Drop for End {
 /// # Panics
 /// When a record that was durable is lost, or a cut was half done, with the command that looks at that image again.
 pub fn run_all(scale: Scale) -> u64 {
-    match picked_of(LAYER) {
+    match picked_of(CAMPAIGN) {
         None => {
             let seeds = scale.pick(2, 40);
             [true, false].map(|maps| crash_everywhere(maps, seeds, None)).iter().sum()

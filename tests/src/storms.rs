@@ -4,7 +4,7 @@ use std::sync::{Mutex, PoisonError};
 
 use nokv_sim::storm::{Plan, Tally};
 
-use crate::net::{Scale, run_cases, say};
+use crate::campaign::{Scale, run_cases, say};
 
 /// Operations of each storm.
 const OPERATIONS: u64 = 2_000;

@@ -1,4 +1,4 @@
-//! A test net is measured by what it catches: every planted bug is found by a slice of its layer. The suites run the same
+//! Every planted bug must be found by a slice of its campaign. The suites run the same
 //! slices where nothing is planted, and find nothing.
 //!
 //! `NOKV_PLANTED=NAME[,NAME...]` plants those alone. One test, for a plant is for the whole process.
@@ -8,7 +8,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, set_hook, take_hook};
 use std::time::Instant;
 
 use nokv_core::planted::{ALL, Bug, plant};
-use nokv_tests::net::{be_quiet, text_of};
+use nokv_tests::campaign::{be_quiet, text_of};
 use nokv_tests::planted::{PLANTED, Probe};
 
 /// Runs a probe with a bug planted, quietly. Gives the number of cases or what it found, and how long it took.
@@ -43,10 +43,14 @@ fn every_planted_bug_is_found() {
     let is_wanted =
         |bug: &Bug| only.as_ref().is_none_or(|only| only.split(',').any(|n| n == format!("{bug:?}")));
     for bug in ALL {
-        assert_eq!(PLANTED.iter().filter(|(b, _)| b == bug).count(), 1, "{bug:?} has no layer, or several");
+        assert_eq!(
+            PLANTED.iter().filter(|(b, _)| b == bug).count(),
+            1,
+            "{bug:?} has no campaign, or several"
+        );
     }
     let planted: Vec<_> = PLANTED.iter().filter(|(bug, _)| is_wanted(bug)).collect();
-    println!("{:<26} {:<26}   caught in", "planted", "layer");
+    println!("{:<26} {:<26}   caught in", "planted", "campaign");
     let mut escaped = Vec::new();
     for (bug, probe) in planted {
         let (result, seconds) = outcome(*bug, *probe);
@@ -59,5 +63,5 @@ fn every_planted_bug_is_found() {
             }
         }
     }
-    assert!(escaped.is_empty(), "the net did not find: {escaped:?}");
+    assert!(escaped.is_empty(), "the test suite did not find: {escaped:?}");
 }

@@ -1,6 +1,6 @@
 //! `storm FIRST [LAST]`: the storms of these seeds, on all cores. Prints each that fails, and a table of what happened in the others.
 //!
-//! Unlike `net cluster` it goes on after a failure and changes no file: it is for work on the cluster, and builds much faster.
+//! Unlike `campaigns cluster` it goes on after a failure and changes no file: it is for work on the cluster, and builds much faster.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "a tool, not a simulation")]
 
 use std::process::ExitCode;

@@ -1,7 +1,7 @@
 //! A net is measured by what it catches: every planted bug is found, and the same runs find nothing where nothing is planted.
 //!
 //! One test, for a plant is for the whole process. `NOKV_PLANTED=NAME` plants that one alone. To save time, the storms for a bug
-//! have just the parts that it needs. With `NOKV_SWARM=COUNT` they are the first ones of `net cluster`.
+//! have just the parts that it needs. With `NOKV_SWARM=COUNT` they are the first ones of `campaigns cluster`.
 #![allow(missing_docs)]
 
 use std::panic::{catch_unwind, set_hook, take_hook};

@@ -28,7 +28,7 @@ use drive::{DIR, Drive, environment};
 use track::{Mark, Track};
 use verify::{Origin, Question, Recovered};
 
-use crate::net::{Scale, picked_of, replay, say, text_of};
+use crate::campaign::{Scale, picked_of, replay, say, text_of};
 
 /// Threads that check images.
 const CHECKERS: usize = 2;

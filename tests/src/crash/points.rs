@@ -3,9 +3,9 @@
 //! A history is drawn from its seed: small batches, groups, batches over several segments, batches without a log record,
 //! typed records alone and with a batch, syncs, flushes, deaths and clean closes, on one of four disks. Before every
 //! call, stores to a map among them, the files are looked at twice: as a death leaves them, and as one power cut may. What
-//! is not looked at here in every image (going on, other power cuts, files that nothing names) the layer `crash` looks at.
+//! is not looked at here in every image (going on, other power cuts, files that nothing names) the campaign `crash` looks at.
 //!
-//! Who may call it: the list of layers, and the test of the trace. Invariants
+//! Who may call it: the list of campaigns, and the test of the trace. Invariants
 //! 1. A history depends on its seed and length alone: the same two give the same calls with the same arguments.
 //! 2. A point is a moment of one history: none is counted twice.
 
@@ -23,10 +23,10 @@ use super::suite::{HOSTILE_WITH_MAPS, PLAIN, WITHOUT_MAPS};
 use super::track::{Mark, Op, Track};
 use super::verify::{Origin, Question, Recovered, Verdict};
 use super::{USUAL, mix};
+use crate::campaign::{Scale, picked_of, run_cases, say};
 use crate::laws::index::Course;
-use crate::net::{Scale, picked_of, run_cases, say};
 
-const LAYER: &str = "kill-points";
+const CAMPAIGN: &str = "kill-points";
 /// One in so many images also goes on, is cut again, closes and opens.
 const GO_ON: u64 = 64;
 /// Whose the typed records are.
@@ -333,18 +333,20 @@ pub fn run_all(scale: Scale) -> u64 {
     let name = |case: &(u64, u64)| format!("{}/{}", case.0, case.1);
     let mut cases: Vec<(u64, u64)> = (0..seeds).map(|seed| (seed, steps)).collect();
     // Any history can be run again, also one of the other scale.
-    if let Some(picked) = picked_of(LAYER) {
+    if let Some(picked) = picked_of(CAMPAIGN) {
         let parts =
             picked.split_once('/').and_then(|(seed, steps)| Some((seed.parse().ok()?, steps.parse().ok()?)));
         cases = parts.into_iter().collect();
     }
     let (all, stores) = (AtomicU64::new(0), AtomicU64::new(0));
-    let histories = run_cases(LAYER, &cases, name, |&(seed, steps)| {
+    let histories = run_cases(CAMPAIGN, &cases, name, |&(seed, steps)| {
         let (points, before_stores) = points(seed, steps);
         all.fetch_add(points, Ordering::Relaxed);
         stores.fetch_add(before_stores, Ordering::Relaxed);
     });
     let (all, stores) = (all.into_inner(), stores.into_inner());
-    say(&format!("{LAYER}: {all} points of {histories} histories, {stores} of them before a store to a map"));
+    say(&format!(
+        "{CAMPAIGN}: {all} points of {histories} histories, {stores} of them before a store to a map"
+    ));
     all
 }

@@ -7,7 +7,7 @@ use nokv_vfs_mem::{CrashMode, MemFs};
 
 use super::drive::{Drive, tiny};
 use super::{USUAL, Workload, run, workloads};
-use crate::net::Scale;
+use crate::campaign::Scale;
 
 /// How a host without maps, links and atomic renames looks.
 pub(super) const PLAIN: Capabilities =

@@ -9,8 +9,8 @@ use nokv_vfs_mem::{FaultFs, MemFs, Op, Rule};
 use super::told::{Told, content};
 use super::works::{Work, op, wanted};
 use super::{Db, open, reopens, survives};
+use crate::campaign::{Scale, run_cases};
 use crate::crash::drive::write;
-use crate::net::{Scale, run_cases};
 
 /// How a call fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,8 +6,8 @@ use nokv_vfs_mem::MemFs;
 use super::told::{Fate, Told, content};
 use super::works::{Work, op, wanted};
 use super::{Db, open, reopens, survives};
+use crate::campaign::{Scale, run_cases};
 use crate::crash::drive::write;
-use crate::net::{Scale, run_cases};
 
 #[derive(Debug, Clone, Copy)]
 enum Full {

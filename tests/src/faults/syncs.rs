@@ -10,8 +10,8 @@ use nokv_vfs_mem::{CrashImage, CrashMode, MemFs, SyncFailure, SyncFault};
 use super::told::{Fate, Told, content};
 use super::works::{Work, op, wanted};
 use super::{Db, goes_on, open, opens};
+use crate::campaign::{Scale, run_cases};
 use crate::crash::drive::write;
-use crate::net::{Scale, run_cases};
 
 struct Case {
     work: &'static Work,

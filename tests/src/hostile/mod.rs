@@ -1,6 +1,6 @@
 //! Hostile bytes: a function for each decoder that takes any bytes whatever, and what runs them.
 //!
-//! Who may call it: the fuzz targets of `tests/fuzz`, which are one line each; the layer `hostile` and the suite of that
+//! Who may call it: the fuzz targets of `tests/fuzz`, which are one line each; the campaign `hostile` and the suite of that
 //! name, which replay the kept corpus and mutate it on any toolchain.
 //!
 //! A target

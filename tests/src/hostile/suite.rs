@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::corpus::{inputs, name_of};
 use super::mutate::{Random, mutate};
 use super::{TARGETS, Target};
-use crate::net::{Scale, picked_of, text_of};
+use crate::campaign::{Scale, picked_of, text_of};
 
 /// How many times the mutations of a slice a whole run does.
 pub const FULL: u64 = 100;
@@ -84,7 +84,7 @@ pub fn run_target(target: &Target, scale: Scale, meter: Meter) -> u64 {
     inputs.len() as u64 + mutations
 }
 
-/// The layer: all targets, two at a time, or the one that is picked by its name.
+/// The campaign: all targets, two at a time, or the one that is picked by its name.
 ///
 /// # Panics
 /// When an input finds something.

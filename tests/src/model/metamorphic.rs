@@ -8,7 +8,7 @@ use nokv_vfs_mem::MemFs;
 
 use super::run::{Setup, run_and_count};
 use super::seen::Seen;
-use crate::net::{Scale, run_cases};
+use crate::campaign::{Scale, run_cases};
 
 struct Case {
     seed: u64,

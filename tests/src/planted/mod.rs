@@ -1,7 +1,7 @@
-//! The planted bugs of `nokv_core::planted`, each with the layer of the net that must find it and how many cases that
-//! layer has for it.
+//! The planted bugs of `nokv_core::planted`, each with the campaign that must find it and how many cases that
+//! campaign has for it.
 //!
-//! Who may call it: the test `planted`. A probe is the ordinary code of a layer, cut to the narrowest run that must
+//! Who may call it: the test `planted`. A probe is the ordinary code of a campaign, cut to the narrowest run that must
 //! find the bug; it knows nothing of what is planted. Its budget is the number of its cases: what it did not find in
 //! those has escaped.
 
@@ -9,14 +9,14 @@ use nokv::{BuiltinIndex, MemTableEngine};
 use nokv_core::planted::Bug;
 use nokv_vfs_mem::MemFs;
 
+use crate::campaign::Scale;
 use crate::crash::suite::run_named;
 use crate::faults::{calls, space, syncs};
 use crate::model::{Setup, run};
-use crate::net::Scale;
 use crate::record_log;
 use crate::{damage, glimpse};
 
-/// A run of a layer.
+/// A run of a campaign.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Probe {
     /// Crash at every call of one workload.

@@ -17,7 +17,7 @@ use super::process::Process;
 use super::record::Record;
 use super::script::Shape;
 use super::verify::{Question, Verdict, keep};
-use crate::net::text_of;
+use crate::campaign::text_of;
 
 /// Threads that check.
 const CHECKERS: usize = 2;

@@ -20,7 +20,7 @@ use super::process::{Process, add_child_args, program};
 use super::record::Record;
 use super::script::Shape;
 use super::verify::{Question, keep};
-use crate::net::not_run;
+use crate::campaign::not_run;
 
 /// Bytes of a file that only takes space.
 const BALLAST_BYTES: usize = 2 << 20;
@@ -79,7 +79,7 @@ pub fn run(seed: u64, count: u64) -> u64 {
         let output = command.output().unwrap_or_else(|e| panic!("{command:?}: {e}"));
         assert!(
             output.status.success(),
-            "run {i} on a full disk: {}\n{}\n    NOKV_REAL_SEED={seed} cargo run --release -p nokv-tests --example net \
+            "run {i} on a full disk: {}\n{}\n    NOKV_REAL_SEED={seed} cargo run --release -p nokv-tests --example campaigns \
              tmpfs-full runs this one first",
             output.status,
             String::from_utf8_lossy(&output.stderr),

@@ -1,4 +1,4 @@
-//! The layers, and the child's way in.
+//! The campaigns, and the child's way in.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -7,7 +7,7 @@ use super::campaign::{Done, Plan, run};
 use super::child::{Orders, work};
 use super::dice::mix;
 use super::{full, verify};
-use crate::net::Scale;
+use crate::campaign::Scale;
 
 pub use super::resources::resources;
 
@@ -21,7 +21,7 @@ pub fn seed() -> u64 {
     std::env::var("NOKV_REAL_SEED").ok().and_then(|s| s.parse().ok()).unwrap_or(1)
 }
 
-/// Runs a process of one of these layers, if that is what this program was started for.
+/// Runs a process of one of these campaigns, if that is what this program was started for.
 pub fn child_main() -> Option<ExitCode> {
     let args = super::process::child_args()?;
     Some(match args.split_first().map(|(what, rest)| (what.as_str(), rest)) {

@@ -1,7 +1,7 @@
 //! Real processes on real files: they are killed, stopped, run out of space, and are counted.
 //!
-//! Who may call it: the list of layers, the suites `real` and `redis`, and the program `net`. Each runs itself again as the process
-//! that dies (`net --child ...`). On systems other than Linux the layers say that they were not run, and count no case.
+//! Who may call it: the list of campaigns, the suites `real` and `redis`, and the program `campaigns`. Each runs itself again as the process
+//! that dies (`campaigns --child ...`). On systems other than Linux the campaigns say that they were not run, and count no case.
 //!
 //! Workloads, options and the moments of kills are drawn from `NOKV_REAL_SEED` (1 without it). What a process has done
 //! when it is killed depends on the machine all the same: a failing image is kept, with what it should hold.
@@ -44,7 +44,7 @@ mod elsewhere {
 
     use std::process::ExitCode;
 
-    use crate::net::{Scale, not_run};
+    use crate::campaign::{Scale, not_run};
 
     const WHY: &str = "it needs Linux";
 

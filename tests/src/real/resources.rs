@@ -23,7 +23,7 @@ use super::process::Process;
 use super::record::Record;
 use super::script::{FAMILIES, Shape};
 use super::verify::Question;
-use crate::net::Scale;
+use crate::campaign::Scale;
 
 /// Threads of a child that are not its own: the first one.
 const THREADS_OF_PROCESS: u64 = 1;
@@ -125,7 +125,7 @@ pub fn resources(scale: Scale) -> u64 {
         let result = one(&mut model, &mut first, place.path(), &dir, round);
         let round = result.unwrap_or_else(|error| {
             panic!(
-                "round {round}: {error}\n    NOKV_REAL_SEED={seed} cargo run --release -p nokv-tests --example net resources"
+                "round {round}: {error}\n    NOKV_REAL_SEED={seed} cargo run --release -p nokv-tests --example campaigns resources"
             )
         });
         figures.push(round);
@@ -148,7 +148,7 @@ pub fn resources(scale: Scale) -> u64 {
         assert!(
             after <= before + slack(before),
             "{what} grow: {before}, then {after}\n    NOKV_REAL_SEED={seed} cargo run --release -p nokv-tests --example \
-             net resources"
+             campaigns resources"
         );
     }
     rounds

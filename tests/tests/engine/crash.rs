@@ -2,12 +2,12 @@
 #![cfg(feature = "skiplist")]
 
 use nokv_index_skiplist::Skiplist;
+use nokv_tests::campaign::Scale;
 use nokv_tests::crash::drive::{Drive, tiny};
 use nokv_tests::crash::suite::{all, run_named};
 use nokv_tests::crash::trace::TracedFs;
 use nokv_tests::crash::track::Track;
 use nokv_tests::crash::{points, workloads};
-use nokv_tests::net::Scale;
 use nokv_vfs_mem::MemFs;
 
 /// One test for each workload, so that they run side by side.

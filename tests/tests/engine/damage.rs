@@ -2,5 +2,5 @@
 
 #[test]
 fn damage_is_harmless_or_noticed() {
-    assert!(nokv_tests::damage::run_all(nokv_tests::net::Scale::Slice) > 10_000);
+    assert!(nokv_tests::damage::run_all(nokv_tests::campaign::Scale::Slice) > 10_000);
 }

@@ -1,8 +1,8 @@
 //! Every call fails, every sync fails, the disk is full at every call: a slice of each.
 #![cfg(feature = "skiplist")]
 
+use nokv_tests::campaign::Scale;
 use nokv_tests::faults::{calls, space, syncs};
-use nokv_tests::net::Scale;
 
 #[test]
 fn any_call_fails() {

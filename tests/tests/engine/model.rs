@@ -65,5 +65,5 @@ fn radix_tree_on_files() {
 
 #[test]
 fn one_history_under_many_option_sets() {
-    nokv_tests::model::metamorphic::run_all(nokv_tests::net::Scale::Slice);
+    nokv_tests::model::metamorphic::run_all(nokv_tests::campaign::Scale::Slice);
 }

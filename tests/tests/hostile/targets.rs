@@ -1,7 +1,7 @@
 //! One test for each target, so that they run side by side.
 
+use nokv_tests::campaign::Scale;
 use nokv_tests::hostile::{TARGETS, suite, target};
-use nokv_tests::net::Scale;
 
 use crate::meter::meter;
 

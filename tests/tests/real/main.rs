@@ -1,12 +1,12 @@
-//! Real processes on real files: a slice of each layer.
+//! Real processes on real files: a slice of each campaign.
 #![allow(missing_docs)]
 
 use std::sync::{Mutex, PoisonError};
 
-use nokv_tests::net::Scale;
+use nokv_tests::campaign::Scale;
 use nokv_tests::real;
 
-/// One layer at a time: what one leaves open, another would count.
+/// One campaign at a time: what one leaves open, another would count.
 static TURN: Mutex<()> = Mutex::new(());
 
 /// The process that dies: the other tests run this program again, with this test alone.

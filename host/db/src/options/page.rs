@@ -7,7 +7,7 @@ use super::OPTION_FIELDS;
 const HEAD: &str = "\
 # Options
 
-This page is generated from the table of options in the code. `NOKV_BLESS=1 cargo test -p nokv-tests --test house
+This page is generated from the table of options in the code. `NOKV_BLESS=1 cargo test -p nokv-tests --test repository
 options_page` updates it.
 
 All options are fields of `nokv::Options`, and each can have another value the next time the database is opened.

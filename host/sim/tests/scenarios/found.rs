@@ -1,4 +1,4 @@
-//! Storms that once failed, named by their symptoms. `net cluster` appends them.
+//! Storms that once failed, named by their symptoms. `campaigns cluster` appends them.
 //!
 //! A change of the cluster's timing makes another run of the same plan. So a fault that is understood also gets a scenario.
 

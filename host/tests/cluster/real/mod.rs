@@ -1,6 +1,6 @@
 //! Five stores and two Redis gateways under real faults, judged by what their clients saw. See `docs/cluster-faults.md`.
 //!
-//! Who may call it: `.ci/net real soak`, as root.
+//! Who may call it: `.ci/campaigns real soak`, as root.
 
 mod ballast;
 mod clients;

@@ -1,4 +1,4 @@
-//! Storms that once failed, named by their symptoms. `.ci/net gateways` appends them.
+//! Storms that once failed, named by their symptoms. `.ci/campaigns gateways` appends them.
 
 use nokv_sim::storm::Part::{self, *};
 use nokv_sim::storm::Plan;

@@ -108,7 +108,7 @@ fn a_storm_holds_and_its_seed_repeats_it() {
 }
 
 #[test]
-#[ignore = "long: .ci/net gateways"]
+#[ignore = "long: .ci/campaigns gateways"]
 fn many_storms() {
     let variable = |name, default: &str| std::env::var(name).unwrap_or_else(|_| default.to_owned());
     let number = |text: &str| text.parse::<u64>().expect("NOKV_SEEDS=FIRST[-LAST] NOKV_OPERATIONS=COUNT");

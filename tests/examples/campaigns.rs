@@ -1,59 +1,61 @@
-//! `cargo run --release -p nokv-tests --example net [--slice] [LAYER...]`: runs the layers of the net whole and prints a table.
+//! `cargo run --release -p nokv-tests --example campaigns [--slice] [CAMPAIGN...]`: runs the campaigns whole and prints a table.
 //!
 //! Ends with 0 when all of them passed with as many cases as they promise, with 1 when one did not, with 2 for arguments
-//! that it does not know, and with 3 when nothing failed but a layer could not be run here.
+//! that it does not know, and with 3 when nothing failed but a campaign could not be run here.
 //!
-//! `NOKV_CASE=layer:name` runs that case alone. Built with the feature `planted`, `NOKV_PLANTED=BUG` plants one.
+//! `NOKV_CASE=campaign:name` runs that case alone. Built with the feature `planted`, `NOKV_PLANTED=BUG` plants one.
 
 use std::process::ExitCode;
 
-use nokv_tests::layers::LAYERS;
-use nokv_tests::net::{Ended, Layer, Scale, picked, print};
+use nokv_tests::campaign::{Campaign, Ended, Scale, picked, print};
+use nokv_tests::campaigns::CAMPAIGNS;
 
 fn main() -> ExitCode {
-    // The real processes of some layers are this program again.
+    // The real processes of some campaigns are this program again.
     #[cfg(not(shuttle))]
     if let Some(code) = nokv_tests::real::child_main() {
         return code;
     }
     let mut scale = Scale::Full;
-    let mut wanted: Vec<&Layer> = Vec::new();
+    let mut wanted: Vec<&Campaign> = Vec::new();
     for arg in std::env::args().skip(1) {
-        match LAYERS.iter().find(|layer| layer.name == arg) {
-            Some(layer) => wanted.push(layer),
+        match CAMPAIGNS.iter().find(|campaign| campaign.name == arg) {
+            Some(campaign) => wanted.push(campaign),
             None if arg == "--slice" => scale = Scale::Slice,
             None => {
-                eprintln!("net [--slice] [LAYER...]   all layers, whole, if none is named; the layers:");
-                for layer in LAYERS {
-                    eprintln!("  {:<12} {}", layer.name, layer.fault);
+                eprintln!(
+                    "campaigns [--slice] [CAMPAIGN...]   all campaigns, whole, if none is named; the campaigns:"
+                );
+                for campaign in CAMPAIGNS {
+                    eprintln!("  {:<12} {}", campaign.name, campaign.fault);
                 }
                 return ExitCode::from(2);
             }
         }
     }
     if let Some((name, _)) = picked() {
-        let Some(layer) = LAYERS.iter().find(|layer| layer.name == name) else {
-            eprintln!("NOKV_CASE is layer:name, and {name:?} is no layer");
+        let Some(campaign) = CAMPAIGNS.iter().find(|campaign| campaign.name == name) else {
+            eprintln!("NOKV_CASE is campaign:name, and {name:?} is no campaign");
             return ExitCode::from(2);
         };
         if wanted.iter().any(|other| other.name != name) {
-            eprintln!("NOKV_CASE picks a case of {name}: no other layer has it");
+            eprintln!("NOKV_CASE picks a case of {name}: no other campaign has it");
             return ExitCode::from(2);
         }
-        wanted = vec![layer];
+        wanted = vec![campaign];
     }
     if wanted.is_empty() {
-        wanted = LAYERS.iter().collect();
+        wanted = CAMPAIGNS.iter().collect();
     }
     #[cfg(feature = "planted")]
     if !plant() {
         return ExitCode::from(2);
     }
     let mut outcomes = Vec::new();
-    for layer in wanted {
-        let outcome = layer.outcome(scale);
+    for campaign in wanted {
+        let outcome = campaign.outcome(scale);
         if let Ended::Failed(what) = &outcome.ended {
-            println!("\n{} FAILED: {what}\n", layer.name);
+            println!("\n{} FAILED: {what}\n", campaign.name);
         }
         outcomes.push(outcome);
     }
@@ -68,7 +70,7 @@ fn main() -> ExitCode {
             Ended::Passed(_) => {}
             Ended::Failed(_) => code = 1,
             Ended::NotRun(why) => {
-                println!("{} was NOT run: {why}", outcome.layer.name);
+                println!("{} was NOT run: {why}", outcome.campaign.name);
                 code = if code == 0 { 3 } else { code };
             }
         }

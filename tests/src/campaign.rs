@@ -1,7 +1,7 @@
-//! The net: every layer of tests that counts its cases, in one list. The suites run a slice of each; the program `net`
-//! runs them whole and prints what came of it.
+//! Runs test campaigns: sets of counted cases for one kind of fault. The suites run a slice of each; the program
+//! `campaigns` runs them at full volume and prints the results.
 //!
-//! Who may call it: the suites, `net`, and the test of planted bugs.
+//! Who may call it: the suites, `campaigns`, and the test of planted bugs.
 
 use std::cell::{Cell, RefCell};
 use std::io::Write;
@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How much of a layer runs.
+/// How much of a campaign runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scale {
     /// A quarter of a slice, where one takes long: a suite runs it, while the test of planted bugs runs the slice.
@@ -31,22 +31,22 @@ impl Scale {
     }
 }
 
-/// A layer: a fault, and all cases in which it happens.
+/// A campaign: a fault, and all cases in which it happens.
 #[derive(Clone, Copy)]
-pub struct Layer {
+pub struct Campaign {
     /// Its name on the command line.
     pub name: &'static str,
     /// What goes wrong in it, for people.
     pub fault: &'static str,
     /// What a case is.
     pub unit: &'static str,
-    /// The least number of cases of a slice, and of a full run: with fewer the layer fails.
+    /// The least number of cases of a slice, and of a full run: with fewer the campaign fails.
     pub floor: (u64, u64),
     /// Runs it and gives the number of cases. Panics when one fails, with the command that replays that case.
     pub run: fn(Scale) -> u64,
 }
 
-/// How a layer ended.
+/// How a campaign ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Ended {
     /// All cases passed, and there were enough of them: how many.
@@ -57,10 +57,10 @@ pub enum Ended {
     NotRun(String),
 }
 
-/// What came of a layer.
+/// What came of a campaign.
 pub struct Outcome {
-    /// The layer.
-    pub layer: Layer,
+    /// The campaign.
+    pub campaign: Campaign,
     /// How it ended.
     pub ended: Ended,
     /// How long it took.
@@ -68,13 +68,13 @@ pub struct Outcome {
 }
 
 thread_local! {
-    /// Why the layer that runs on this thread cannot be run.
+    /// Why the campaign that runs on this thread cannot be run.
     static NOT_RUN: RefCell<Option<String>> = const { RefCell::new(None) };
-    /// Did the layer that runs on this thread ask which case to run alone?
+    /// Did the campaign that runs on this thread ask which case to run alone?
     static ASKED: Cell<bool> = const { Cell::new(false) };
 }
 
-impl Layer {
+impl Campaign {
     /// Runs it to its end or its first failure.
     pub fn outcome(&self, scale: Scale) -> Outcome {
         self.outcome_of(scale, picked().is_some())
@@ -99,36 +99,39 @@ impl Layer {
             }
             (Ok(cases), _) => Ended::Passed(cases),
         };
-        Outcome { layer: *self, ended, time: started.elapsed() }
+        Outcome { campaign: *self, ended, time: started.elapsed() }
     }
 }
 
-/// Says on behalf of a layer that it cannot be run here, and why; gives its number of cases, 0.
+/// Says on behalf of a campaign that it cannot be run here, and why; gives its number of cases, 0.
 pub fn not_run(why: &str) -> u64 {
     say(&format!("NOT run: {why}"));
     NOT_RUN.set(Some(why.to_owned()));
     0
 }
 
-/// The variable that picks one case: `layer:name`.
+/// The variable that picks one case: `campaign:name`.
 const CASE: &str = "NOKV_CASE";
 
-/// The one case to run, as layer and name.
+/// The one case to run, as campaign and name.
 pub fn picked() -> Option<(String, String)> {
     let case = std::env::var(CASE).ok()?;
-    let (layer, name) = case.split_once(':').unwrap_or((&case, ""));
-    Some((layer.to_owned(), name.to_owned()))
+    let (campaign, name) = case.split_once(':').unwrap_or((&case, ""));
+    Some((campaign.to_owned(), name.to_owned()))
 }
 
-/// The one case of `layer` to run; all, if there is none. A case of another layer is none of this one: it runs nothing.
-pub fn picked_of(layer: &str) -> Option<String> {
+/// The one case of `campaign` to run; all, if there is none. A case of another campaign is none of this one: it runs nothing.
+pub fn picked_of(campaign: &str) -> Option<String> {
     ASKED.set(true);
-    picked().map(|(of, name)| if of == layer { name } else { String::new() })
+    picked().map(|(of, name)| if of == campaign { name } else { String::new() })
 }
 
 /// The command that runs one case again, alone.
-pub fn replay(layer: &str, name: &str) -> String {
-    format!("{}{CASE}='{layer}:{name}' cargo run --release -p nokv-tests --example net {layer}", seeds())
+pub fn replay(campaign: &str, name: &str) -> String {
+    format!(
+        "{}{CASE}='{campaign}:{name}' cargo run --release -p nokv-tests --example campaigns {campaign}",
+        seeds()
+    )
 }
 
 /// The command that runs the test on this thread again, alone; none outside of a test.
@@ -149,23 +152,23 @@ fn seeds() -> String {
     set.collect()
 }
 
-/// Runs every case, on all cores, up to the first that panics; gives their number. `NOKV_CASE=layer:name` runs that one
+/// Runs every case, on all cores, up to the first that panics; gives their number. `NOKV_CASE=campaign:name` runs that one
 /// alone.
 ///
 /// # Panics
 /// When a case does, with what it said and the command that replays it.
 pub fn run_cases<T: Sync>(
-    layer: &str,
+    campaign: &str,
     cases: &[T],
     name: impl Fn(&T) -> String + Sync,
     run: impl Fn(&T) + Sync,
 ) -> u64 {
-    run_picked(picked_of(layer).as_deref(), layer, cases, name, run)
+    run_picked(picked_of(campaign).as_deref(), campaign, cases, name, run)
 }
 
 fn run_picked<T: Sync>(
     only: Option<&str>,
-    layer: &str,
+    campaign: &str,
     cases: &[T],
     name: impl Fn(&T) -> String + Sync,
     run: impl Fn(&T) + Sync,
@@ -180,7 +183,7 @@ fn run_picked<T: Sync>(
                 next.store(cases.len(), Ordering::Relaxed);
                 let name = name(case);
                 let said = text_of(panic);
-                let text = format!("{name}: {said}\n    {}", replay(layer, &name));
+                let text = format!("{name}: {said}\n    {}", replay(campaign, &name));
                 failed.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(text);
             }
         }
@@ -197,12 +200,12 @@ fn run_picked<T: Sync>(
 
 static QUIET: AtomicBool = AtomicBool::new(false);
 
-/// Silences [`say`] for the whole process, or gives it its voice back: for those who run layers that are to fail.
+/// Silences [`say`] for the whole process, or gives it its voice back: for those who run campaigns that are to fail.
 pub fn be_quiet(quiet: bool) {
     QUIET.store(quiet, Ordering::SeqCst);
 }
 
-/// What a layer tells beside its number of cases.
+/// What a campaign tells beside its number of cases.
 pub fn say(text: &str) {
     if !QUIET.load(Ordering::SeqCst) {
         println!("{text}");
@@ -222,7 +225,7 @@ pub fn text_of(panic: Box<dyn std::any::Any + Send>) -> String {
 /// # Errors
 /// What `out` gives.
 pub fn print(out: &mut dyn Write, outcomes: &[Outcome]) -> std::io::Result<()> {
-    let width = outcomes.iter().map(|o| o.layer.fault.len()).max().unwrap_or(0).max("fault".len());
+    let width = outcomes.iter().map(|o| o.campaign.fault.len()).max().unwrap_or(0).max("fault".len());
     writeln!(out, "{:<width$}  {:>10}  {:<12} {:>8}  {:>7}", "fault", "cases", "", "failures", "time")?;
     for outcome in outcomes {
         let (cases, failures) = match &outcome.ended {
@@ -230,7 +233,8 @@ pub fn print(out: &mut dyn Write, outcomes: &[Outcome]) -> std::io::Result<()> {
             Ended::Failed(_) => ("?".to_owned(), "1"),
             Ended::NotRun(_) => ("not run".to_owned(), "-"),
         };
-        let (fault, unit, seconds) = (outcome.layer.fault, outcome.layer.unit, outcome.time.as_secs_f64());
+        let (fault, unit, seconds) =
+            (outcome.campaign.fault, outcome.campaign.unit, outcome.time.as_secs_f64());
         writeln!(out, "{fault:<width$}  {cases:>10}  {unit:<12} {failures:>8}  {seconds:>5.1} s")?;
     }
     Ok(())
