@@ -45,7 +45,7 @@ pub(crate) struct Frames<F> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Look {
     /// A whole record.
-    Record(Place),
+    Record(FrameLocation),
     /// A zero head, or the end of the file.
     End,
     /// Neither, for this reason.
@@ -54,7 +54,7 @@ pub(crate) enum Look {
 
 /// Where a whole record is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct FrameLocation {
     pub at: u64,
     pub end: u64,
     head: FrameHead,
@@ -152,10 +152,10 @@ impl<F: VfsFile> Frames<F> {
 
     /// Is the record whole whose head lies at `at`?
     fn check(&mut self, at: u64, head: FrameHead) -> Result<Look> {
-        let place = Place { at, end: at + head.frame_len as u64, head };
+        let location = FrameLocation { at, end: at + head.frame_len as u64, head };
         if head.frame_len <= WINDOW_BYTES {
             let found = match frame_at(self.bytes(at, head.frame_len)?, 0) {
-                Found::Record(_) => Look::Record(place),
+                Found::Record(_) => Look::Record(location),
                 Found::End => Look::End,
                 Found::Damage(m) => Look::Damage(m.what),
             };
@@ -168,7 +168,7 @@ impl<F: VfsFile> Frames<F> {
             return Ok(Look::Damage(what));
         }
         let crc = self.crc(at + 4, payload_end)?;
-        Ok(head.check_crc(crc).map_or_else(Look::Damage, |()| Look::Record(place)))
+        Ok(head.check_crc(crc).map_or_else(Look::Damage, |()| Look::Record(location)))
     }
 
     /// The checksum of `from..to`, read in pieces.
@@ -188,12 +188,12 @@ impl<F: VfsFile> Frames<F> {
     }
 
     /// The payload of a record that was found whole; `None` if it is not any more.
-    pub fn payload(&mut self, place: &Place) -> Result<Option<&[u8]>> {
-        let Place { at, head, .. } = *place;
+    pub fn payload(&mut self, location: &FrameLocation) -> Result<Option<&[u8]>> {
+        let FrameLocation { at, head, .. } = *location;
         let inside = FRAME_HEAD_BYTES..FRAME_HEAD_BYTES + head.payload_len;
         if head.frame_len <= WINDOW_BYTES {
             // It was checked in the window that still stands, or has been read anew.
-            let fresh = at < self.start || place.end > self.start + self.window.len() as u64;
+            let fresh = at < self.start || location.end > self.start + self.window.len() as u64;
             let bytes = self.bytes(at, head.frame_len)?;
             let is_whole = !fresh || matches!(frame_at(bytes, 0), Found::Record(_));
             return Ok(bytes.get(inside).filter(|_| is_whole));
@@ -214,7 +214,7 @@ impl<F: VfsFile> Frames<F> {
 
     /// The first whole record that starts at `from` or behind it, at any multiple of 8. Looking stops when `budget`
     /// bytes were checksummed, so that bytes made to look like many long records cost no more than that.
-    pub fn find(&mut self, from: u64, budget: &mut u64) -> Result<Option<Place>> {
+    pub fn find(&mut self, from: u64, budget: &mut u64) -> Result<Option<FrameLocation>> {
         let Some(mut at) = from.checked_next_multiple_of(8) else { return Ok(None) };
         loop {
             let rest = self.rest(at)?;
@@ -232,8 +232,8 @@ impl<F: VfsFile> Frames<F> {
                     return Ok(None);
                 };
                 *budget = left;
-                if let Look::Record(place) = self.check(at, head)? {
-                    return Ok(Some(place));
+                if let Look::Record(location) = self.check(at, head)? {
+                    return Ok(Some(location));
                 }
             }
             at += 8;
@@ -242,23 +242,23 @@ impl<F: VfsFile> Frames<F> {
 
     /// The trailer alone, before anything costs time.
     fn has_trailer(&mut self, at: u64, head: FrameHead) -> Result<bool> {
-        let place = at + (FRAME_HEAD_BYTES + head.payload_len) as u64;
-        let inside = place.checked_sub(self.start).and_then(|from| usize::try_from(from).ok());
+        let location = at + (FRAME_HEAD_BYTES + head.payload_len) as u64;
+        let inside = location.checked_sub(self.start).and_then(|from| usize::try_from(from).ok());
         if let Some(stored) = inside.and_then(|from| self.window.get(from..from.checked_add(TRAILER.len())?))
         {
             return Ok(stored == TRAILER);
         }
         let mut stored = [0; TRAILER.len()];
-        let read = self.read(&mut stored, place)?;
+        let read = self.read(&mut stored, location)?;
         Ok(read == stored.len() && stored == TRAILER)
     }
 
     /// How many whole records lie at `from` or behind it. Records inside a record are not counted.
     pub fn count_from(&mut self, from: u64) -> Result<u64> {
         let (mut count, mut at, mut budget) = (0, from, self.len.saturating_mul(8));
-        while let Some(place) = self.find(at, &mut budget)? {
+        while let Some(location) = self.find(at, &mut budget)? {
             count += 1;
-            at = place.end;
+            at = location.end;
         }
         Ok(count)
     }

@@ -12,6 +12,7 @@ pub mod arena;
 pub mod clock;
 pub mod compact;
 pub mod cursor;
+mod deprecated;
 pub mod engine;
 pub mod error;
 mod frames;

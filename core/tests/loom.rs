@@ -85,7 +85,7 @@ fn what_is_published_is_in_whatever_the_order_of_done() {
         }
         threads.into_iter().for_each(|thread| thread.join().unwrap());
         assert_eq!(publisher.published(), Seq(2), "a batch was left behind");
-        assert!(publisher.is_drained(2) && publisher.has_room(1 + RING));
+        assert!(publisher.is_drained(2) && publisher.has_capacity(1 + RING));
     });
 }
 
@@ -99,7 +99,7 @@ fn a_slot_of_the_ring_is_free_again_before_it_is_used_again() {
             thread::spawn(move || _ = publisher.done(0, Seq(1)))
         };
         // The next ticket shares the slot of the first.
-        if publisher.has_room(RING) {
+        if publisher.has_capacity(RING) {
             publisher.done(RING, Seq(RING + 1));
             first.join().unwrap();
             assert_eq!(publisher.published(), Seq(RING + 1));

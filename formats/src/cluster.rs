@@ -16,6 +16,9 @@ use alloc::vec::Vec;
 use crate::bytes::{Malformed, Reader};
 use crate::versions::{CLUSTER_CHANGE, CLUSTER_STEP};
 
+#[allow(deprecated, reason = "keeps the former path")]
+pub use crate::deprecated::place_change;
+
 const DELETED: u8 = 0;
 const PLAIN: u8 = 1;
 const EXPIRING: u8 = 2;
@@ -110,7 +113,7 @@ pub fn decode_outcome(bytes: &[u8]) -> Result<Option<u64>, Malformed> {
     if r.is_empty() { Ok(outcome) } else { Err(r.malformed("the end of an outcome")) }
 }
 
-/// Starts a change in an empty buffer: operations follow, then [`place_change`].
+/// Starts a change in an empty buffer: operations follow, then [`set_change_position`].
 pub fn begin_change(out: &mut Vec<u8>) {
     out.push(CLUSTER_CHANGE);
     out.extend_from_slice(&[0; CHANGE_HEAD_BYTES - 1]);
@@ -123,7 +126,7 @@ pub fn begin_step(out: &mut Vec<u8>) {
 }
 
 /// Says for which place a change was computed.
-pub fn place_change(change: &mut [u8], term: u64, index: u64) {
+pub fn set_change_position(change: &mut [u8], term: u64, index: u64) {
     change[1..9].copy_from_slice(&term.to_le_bytes());
     change[9..CHANGE_HEAD_BYTES].copy_from_slice(&index.to_le_bytes());
 }
@@ -163,12 +166,12 @@ mod tests {
             let mut out = Vec::new();
             begin_change(&mut out);
             out.extend_from_slice(&value);
-            place_change(&mut out, term, index);
+            set_change_position(&mut out, term, index);
             prop_assert_eq!(decode_change(&out), Ok((term, index, Change::Data(&value[..]))));
             let mut out = Vec::new();
             begin_step(&mut out);
             out.extend_from_slice(&value);
-            place_change(&mut out, term, index);
+            set_change_position(&mut out, term, index);
             prop_assert_eq!(decode_change(&out), Ok((term, index, Change::Region(&value[..]))));
         }
 
@@ -194,7 +197,7 @@ mod tests {
         assert_eq!(out, [1, 3, 0, 0, 0, 0, 0, 0, 0]);
         let mut out = Vec::new();
         begin_change(&mut out);
-        place_change(&mut out, 5, 6);
+        set_change_position(&mut out, 5, 6);
         assert_eq!(out, [&[1, 5][..], &[0; 7], &[6], &[0; 7]].concat());
         assert_eq!(Version::decode(&[0, 1]), Err(Malformed::new(0, "tag of a version")));
         assert_eq!(decode_outcome(&[1]), Err(Malformed::new(1, "commit timestamp of an outcome")));

@@ -21,6 +21,7 @@ pub mod bytes;
 pub mod cluster;
 pub mod crc;
 pub mod current;
+mod deprecated;
 pub mod entry;
 pub mod envelope;
 pub mod filter;

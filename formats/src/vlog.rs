@@ -27,6 +27,9 @@ use crate::key::{CfId, KEY_BYTES_MAX, KeyRef, VALUE_BYTES_MAX};
 use crate::planted::{self, Checksum};
 use crate::versions;
 
+#[allow(deprecated, reason = "keeps the former path")]
+pub use crate::deprecated::Place;
+
 /// First bytes of a segment.
 pub const SEGMENT_MAGIC: [u8; 8] = *b"NOKVVLOG";
 /// Length of a segment header; the first record starts here.
@@ -119,7 +122,7 @@ impl SegmentHeader {
 
 /// Where a record stands; part of its checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Place {
+pub struct RecordLocation {
     /// Bucket of the value log.
     pub bucket: u16,
     /// Segment number within the bucket.
@@ -128,7 +131,7 @@ pub struct Place {
     pub offset: u64,
 }
 
-impl Place {
+impl RecordLocation {
     fn seed(&self) -> u32 {
         let crc = crc::crc32c(&self.bucket.to_le_bytes());
         let crc = crc::extend(crc, &self.segment.to_le_bytes());
@@ -148,15 +151,15 @@ pub struct Record<'a> {
 }
 
 impl<'a> Record<'a> {
-    /// Appends the stored form of a record that will stand at `place`. The caller has checked the limits of key
+    /// Appends the stored form of a record that will stand at `location`. The caller has checked the limits of key
     /// and value.
-    pub fn encode(&self, place: Place, out: &mut Vec<u8>) {
-        self.encode_head(place, out);
+    pub fn encode(&self, location: RecordLocation, out: &mut Vec<u8>) {
+        self.encode_head(location, out);
         out.extend_from_slice(self.value);
     }
 
     /// Appends all of the stored form that stands before the value.
-    pub fn encode_head(&self, place: Place, out: &mut Vec<u8>) {
+    pub fn encode_head(&self, location: RecordLocation, out: &mut Vec<u8>) {
         assert!(self.key.user_key.len() <= KEY_BYTES_MAX && self.value.len() <= VALUE_BYTES_MAX);
         let mut stored = StoredRecord {
             crc: 0.into(),
@@ -166,15 +169,15 @@ impl<'a> Record<'a> {
             key_len: (self.key.user_key.len() as u16).into(),
             zero: 0.into(),
         };
-        let crc = crc::extend(place.seed(), &stored.as_bytes()[4..]);
+        let crc = crc::extend(location.seed(), &stored.as_bytes()[4..]);
         let crc = crc::extend(crc, self.key.user_key);
         stored.crc = crc::extend(crc, self.value).into();
         out.extend_from_slice(stored.as_bytes());
         out.extend_from_slice(self.key.user_key);
     }
 
-    /// Reads the record at the start of `bytes`, which stands at `place`; bytes behind it are not looked at.
-    pub fn decode(bytes: &'a [u8], place: Place) -> Result<Self, Malformed> {
+    /// Reads the record at the start of `bytes`, which stands at `location`; bytes behind it are not looked at.
+    pub fn decode(bytes: &'a [u8], location: RecordLocation) -> Result<Self, Malformed> {
         let (stored, _) = StoredRecord::ref_from_prefix(bytes)
             .map_err(|_| Malformed::new(0, "value-log record header of 24 bytes"))?;
         let mut r = Reader::new(bytes);
@@ -185,7 +188,7 @@ impl<'a> Record<'a> {
             return Err(Malformed::new(4, "value length of at most 1 GiB"));
         }
         let value = r.take(value_len, "value of a value-log record")?;
-        let crc = crc::extend(place.seed(), &stored.as_bytes()[4..]);
+        let crc = crc::extend(location.seed(), &stored.as_bytes()[4..]);
         let crc = crc::extend(crc::extend(crc, user_key), value);
         if crc != stored.crc.get() && !planted::ignores(Checksum::Value) {
             return Err(Malformed::new(0, "checksum of a value-log record"));
@@ -235,14 +238,14 @@ pub(crate) mod tests {
         assert_eq!(at, bytes.len(), "the dump covers everything");
     }
 
-    const PLACE: Place = Place { bucket: 3, segment: 7, offset: 32 };
+    const LOCATION: RecordLocation = RecordLocation { bucket: 3, segment: 7, offset: 32 };
 
     #[test]
     fn golden_segment() {
         let mut out =
             SegmentHeader { db_id: 0x1122_3344_5566_7788, bucket: 3, segment: 7 }.to_bytes().to_vec();
         let key = KeyRef::new(CfId(1), b"key");
-        Record { key, version: Version(9), value: b"value" }.encode(PLACE, &mut out);
+        Record { key, version: Version(9), value: b"value" }.encode(LOCATION, &mut out);
         assert_golden(
             &out,
             "0-8    4e4f4b56564c4f47  magic
@@ -275,37 +278,37 @@ pub(crate) mod tests {
             cf: u32, key: Vec<u8>, version: u64, value: Vec<u8>, bucket: u16, segment: u32, offset: u64,
             tail: Vec<u8>,
         ) {
-            let place = Place { bucket, segment, offset };
+            let location = RecordLocation { bucket, segment, offset };
             let record = Record { key: KeyRef::new(CfId(cf), &key), version: Version(version), value: &value };
             let mut out = Vec::new();
-            record.encode(place, &mut out);
+            record.encode(location, &mut out);
             prop_assert_eq!(out.len() as u64, record_len(key.len(), value.len() as u32));
             prop_assert_eq!(Record::claimed_len(out.first_chunk().unwrap()), Ok(out.len() as u64));
             for wrong in [
-                Place { bucket: bucket ^ 1, ..place },
-                Place { segment: segment ^ 1, ..place },
-                Place { offset: offset ^ 1, ..place },
+                RecordLocation { bucket: bucket ^ 1, ..location },
+                RecordLocation { segment: segment ^ 1, ..location },
+                RecordLocation { offset: offset ^ 1, ..location },
             ] {
                 prop_assert!(Record::decode(&out, wrong).is_err());
             }
             out.extend_from_slice(&tail);
-            prop_assert_eq!(Record::decode(&out, place), Ok(record));
+            prop_assert_eq!(Record::decode(&out, location), Ok(record));
         }
 
         #[test]
         fn every_flipped_bit_is_noticed(key: Vec<u8>, value: Vec<u8>, bit: prop::sample::Index) {
             let mut out = Vec::new();
             Record { key: KeyRef::new(CfId(0), &key), version: Version::MAX, value: &value }
-                .encode(PLACE, &mut out);
+                .encode(LOCATION, &mut out);
             let bit = bit.index(out.len() * 8);
             out[bit / 8] ^= 1 << (bit % 8);
-            prop_assert!(Record::decode(&out, PLACE).is_err());
+            prop_assert!(Record::decode(&out, LOCATION).is_err());
         }
 
         #[test]
         fn any_bytes(bytes: Vec<u8>) {
             let _ = SegmentHeader::decode(&bytes);
-            let _ = Record::decode(&bytes, PLACE);
+            let _ = Record::decode(&bytes, LOCATION);
         }
     }
 

@@ -17,7 +17,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ptr::NonNull;
 
-use nokv_core::arena::entries::EntryPlace;
+use nokv_core::arena::entries::EntryPosition;
 use nokv_core::formats::{EntryRef, KeyRef, Seq};
 use nokv_core::{Cursor, Result};
 
@@ -66,7 +66,7 @@ pub struct ArtCursor {
     /// A leaf of `tree`.
     leaf: Option<NonNull<Any>>,
     /// An entry of that leaf.
-    entry: EntryPlace,
+    entry: EntryPosition,
 }
 
 // SAFETY: the pointers lead into the arena of `tree`, which is `Send` and `Sync` and goes with the cursor;
@@ -91,7 +91,7 @@ fn inner_of(tree: &Art, step: Step) -> InnerRef<'_> {
 
 impl ArtCursor {
     pub(crate) const fn new(tree: Arc<Art>) -> Self {
-        Self { tree, way: Vec::new(), leaf: None, entry: EntryPlace::END }
+        Self { tree, way: Vec::new(), leaf: None, entry: EntryPosition::END }
     }
 
     #[inline]
@@ -99,8 +99,9 @@ impl ArtCursor {
         resolve(&self.tree, self.leaf.expect("the cursor is on a key")).any_leaf()
     }
 
-    fn stand_on(&mut self, leaf: Option<(NonNull<Any>, EntryPlace)>) {
-        (self.leaf, self.entry) = leaf.map_or((None, EntryPlace::END), |(leaf, entry)| (Some(leaf), entry));
+    fn stand_on(&mut self, leaf: Option<(NonNull<Any>, EntryPosition)>) {
+        (self.leaf, self.entry) =
+            leaf.map_or((None, EntryPosition::END), |(leaf, entry)| (Some(leaf), entry));
     }
 
     /// To the first leaf, in the direction of `way`, at or below `node`.
@@ -167,8 +168,8 @@ impl ArtCursor {
         };
         let Some(depth) = leaf.key().common(key) else {
             // The leaf of an inner node was below it before any reader came, so it is not the key's.
-            let place = Some((leaf.node().raw(), leaf.entries().first()));
-            return self.stand_on(place);
+            let position = Some((leaf.node().raw(), leaf.entries().first()));
+            return self.stand_on(position);
         };
         if let Some((inner, Some(branch))) = missing
             && depth >= inner.depth()

@@ -39,7 +39,7 @@ pub struct Art {
 
 /// A slot and the node it is in; the root's is in none.
 #[derive(Clone, Copy)]
-struct Place<'a> {
+struct SlotRef<'a> {
     parent: Option<InnerRef<'a>>,
     slot: &'a Slot,
 }
@@ -51,9 +51,9 @@ enum Plan<'a> {
     /// The key has a leaf.
     Found(LeafRef<'a>),
     /// The key belongs below `inner`, which lies at the place, at a branch without a child.
-    Add(Place<'a>, InnerRef<'a>, Branch),
+    Add(SlotRef<'a>, InnerRef<'a>, Branch),
     /// The key parts at `depth` from the keys of `below`, which lies at the place.
-    Fork { place: Place<'a>, below: NodeRef<'a>, depth: usize },
+    Fork { slot_ref: SlotRef<'a>, below: NodeRef<'a>, depth: usize },
 }
 
 /// Another writer got ahead.
@@ -79,7 +79,7 @@ impl Art {
     }
 
     fn plan(&self, key: TreeKey<'_>) -> Result<Plan<'_>, Outdated> {
-        let mut place = Place { parent: None, slot: &self.root };
+        let mut slot_ref = SlotRef { parent: None, slot: &self.root };
         let Some(mut at) = self.root() else { return Ok(Plan::First) };
         let depth = loop {
             match at.get() {
@@ -90,7 +90,7 @@ impl Art {
                 Node::Inner(inner) => {
                     let branch = key.branch(inner.depth());
                     if let Some((slot, child)) = branch.and_then(|branch| inner.child(branch)) {
-                        place = Place { parent: Some(inner), slot };
+                        slot_ref = SlotRef { parent: Some(inner), slot };
                         at = child;
                         at.prefetch();
                         continue;
@@ -100,7 +100,7 @@ impl Art {
                     let common = inner.leaf().key().common(key).ok_or(Outdated)?;
                     match branch {
                         Some(branch) if common >= inner.depth() => {
-                            return Ok(Plan::Add(place, inner, branch));
+                            return Ok(Plan::Add(slot_ref, inner, branch));
                         }
                         _ => break common,
                     }
@@ -108,8 +108,8 @@ impl Art {
             }
         };
         // All that `at` and the key went through together has other depths than the one where they part.
-        if place.parent.is_none_or(|parent| parent.depth() < depth) {
-            return Ok(Plan::Fork { place, below: at, depth });
+        if slot_ref.parent.is_none_or(|parent| parent.depth() < depth) {
+            return Ok(Plan::Fork { slot_ref, below: at, depth });
         }
         self.plan_fork_above(key, depth)
     }
@@ -117,14 +117,14 @@ impl Art {
     /// The way from the root again, to the first node behind `depth`.
     #[cold]
     fn plan_fork_above(&self, key: TreeKey<'_>, depth: usize) -> Result<Plan<'_>, Outdated> {
-        let mut place = Place { parent: None, slot: &self.root };
+        let mut slot_ref = SlotRef { parent: None, slot: &self.root };
         let mut at = self.root().ok_or(Outdated)?;
         while let Node::Inner(inner) = at.get()
             && inner.depth() < depth
         {
             let branch = key.branch(inner.depth()).ok_or(Outdated)?;
             let (slot, child) = inner.child(branch).ok_or(Outdated)?;
-            place = Place { parent: Some(inner), slot };
+            slot_ref = SlotRef { parent: Some(inner), slot };
             at = child;
         }
         let parts_there = at.any_leaf().key().common(key) == Some(depth);
@@ -132,7 +132,7 @@ impl Art {
             Node::Leaf(_) => true,
             Node::Inner(inner) => inner.depth() > depth,
         };
-        if parts_there && lies_behind { Ok(Plan::Fork { place, below: at, depth }) } else { Err(Outdated) }
+        if parts_there && lies_behind { Ok(Plan::Fork { slot_ref, below: at, depth }) } else { Err(Outdated) }
     }
 
     /// Puts a leaf where `plan` says, if that is still right. `leaf` makes it, once.
@@ -152,16 +152,16 @@ impl Art {
                 }
                 node::store(&self.root, leaf.node());
             }
-            Plan::Fork { place, below, depth } => {
+            Plan::Fork { slot_ref, below, depth } => {
                 let leaf = leaf();
                 let old = below.any_leaf().key().branch(depth).ok_or(Outdated)?;
                 let new = key.branch(depth).ok_or(Outdated)?;
                 let fork = InnerRef::fork(&self.inners, depth, (old, below), (new, leaf));
-                let _lock = self.lock(place.parent);
-                Self::check(place, below)?;
-                node::store(place.slot, fork.node());
+                let _lock = self.lock(slot_ref.parent);
+                Self::check(slot_ref, below)?;
+                node::store(slot_ref.slot, fork.node());
             }
-            Plan::Add(place, inner, branch) => {
+            Plan::Add(slot_ref, inner, branch) => {
                 let leaf = leaf();
                 if branch == Branch::END || !inner.is_full() {
                     let _lock = self.lock(Some(inner));
@@ -170,8 +170,8 @@ impl Art {
                     }
                     return if inner.add(branch, leaf.node()) { Ok(()) } else { Err(Outdated) };
                 }
-                let _locks = self.lock_both(place.parent, inner);
-                Self::check(place, inner.node())?;
+                let _locks = self.lock_both(slot_ref.parent, inner);
+                Self::check(slot_ref, inner.node())?;
                 // The place leads to `inner`, so it is not replaced.
                 if inner.child(branch).is_some() {
                     return Err(Outdated);
@@ -179,7 +179,7 @@ impl Art {
                 let grown = inner.grown(&self.inners);
                 let added = grown.add(branch, leaf.node());
                 assert!(added, "a grown node has room");
-                node::store(place.slot, grown.node());
+                node::store(slot_ref.slot, grown.node());
                 inner.set_replaced();
             }
         }
@@ -187,9 +187,9 @@ impl Art {
     }
 
     /// Does the place still lead to `node`, and is it in the tree? Under its lock.
-    fn check(place: Place<'_>, node: NodeRef<'_>) -> Result<(), Outdated> {
-        let in_tree = place.parent.is_none_or(|parent| !parent.is_replaced());
-        if in_tree && node::load(place.slot) == Some(node) { Ok(()) } else { Err(Outdated) }
+    fn check(slot_ref: SlotRef<'_>, node: NodeRef<'_>) -> Result<(), Outdated> {
+        let in_tree = slot_ref.parent.is_none_or(|parent| !parent.is_replaced());
+        if in_tree && node::load(slot_ref.slot) == Some(node) { Ok(()) } else { Err(Outdated) }
     }
 
     /// The number of the lock that `node` has, or the root slot.
@@ -293,18 +293,18 @@ impl MemIndex for Art {
 
     /// Takes one step down for all keys before the next.
     fn prefetch(&self, keys: &[KeyRef<'_>]) {
-        let mut places = [self.root(); KEYS_MAX];
+        let mut path_nodes = [self.root(); KEYS_MAX];
         let mut goes_on = true;
         while core::mem::take(&mut goes_on) {
-            for (key, place) in keys.iter().zip(&mut places) {
-                match place.take().map(NodeRef::get) {
+            for (key, slot_ref) in keys.iter().zip(&mut path_nodes) {
+                match slot_ref.take().map(NodeRef::get) {
                     Some(Node::Inner(inner)) => {
                         let child =
                             TreeKey::new(*key).branch(inner.depth()).and_then(|branch| inner.child(branch));
-                        *place = child.map(|(_, child)| child);
+                        *slot_ref = child.map(|(_, child)| child);
                         // Where the way ends, an insert compares its key with that of a leaf.
-                        place.unwrap_or(inner.leaf().node()).prefetch();
-                        goes_on |= place.is_some();
+                        slot_ref.unwrap_or(inner.leaf().node()).prefetch();
+                        goes_on |= slot_ref.is_some();
                     }
                     Some(Node::Leaf(leaf)) => leaf.entries().prefetch(),
                     None => {}

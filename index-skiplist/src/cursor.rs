@@ -7,7 +7,7 @@
 use alloc::sync::Arc;
 use core::ptr::NonNull;
 
-use nokv_core::arena::entries::EntryPlace;
+use nokv_core::arena::entries::EntryPosition;
 use nokv_core::formats::{EntryRef, KeyRef};
 use nokv_core::{Cursor, Result};
 
@@ -20,7 +20,7 @@ pub struct SkiplistCursor {
     /// A node of `list`.
     at: Option<NonNull<Node>>,
     /// An entry of that node.
-    entry: EntryPlace,
+    entry: EntryPosition,
 }
 
 // SAFETY: the pointers lead into the arena of `list`, which is `Send` and `Sync` and goes with the cursor;
@@ -31,19 +31,19 @@ unsafe impl Sync for SkiplistCursor {}
 
 /// A node and its newest entry.
 #[inline]
-fn place(node: Option<NodeRef<'_>>) -> (Option<NonNull<Node>>, EntryPlace) {
-    node.map_or((None, EntryPlace::END), |node| (Some(node.raw()), node.entries().first()))
+fn position(node: Option<NodeRef<'_>>) -> (Option<NonNull<Node>>, EntryPosition) {
+    node.map_or((None, EntryPosition::END), |node| (Some(node.raw()), node.entries().first()))
 }
 
 impl SkiplistCursor {
     pub(crate) const fn new(list: Arc<Skiplist>) -> Self {
-        Self { list, at: None, entry: EntryPlace::END }
+        Self { list, at: None, entry: EntryPosition::END }
     }
 
     /// Moves to where `find` says.
     #[inline]
     fn move_to(&mut self, find: impl for<'a> FnOnce(&'a Skiplist) -> Option<NodeRef<'a>>) -> Result<()> {
-        (self.at, self.entry) = place(find(&self.list));
+        (self.at, self.entry) = position(find(&self.list));
         Ok(())
     }
 
@@ -76,12 +76,12 @@ impl Cursor for SkiplistCursor {
     }
 
     fn next_key(&mut self) -> Result<()> {
-        (self.at, self.entry) = place(self.node().next(0));
+        (self.at, self.entry) = position(self.node().next(0));
         Ok(())
     }
 
     fn prev_key(&mut self) -> Result<()> {
-        (self.at, self.entry) = place(self.list.before(self.node()));
+        (self.at, self.entry) = position(self.list.before(self.node()));
         Ok(())
     }
 

@@ -172,7 +172,7 @@ impl Disk {
     }
 
     /// The parent directory of `path`, and the last name.
-    pub(crate) fn place<'a>(&self, path: &'a str) -> IoResult<(u64, &'a str)> {
+    pub(crate) fn parent_and_name<'a>(&self, path: &'a str) -> IoResult<(u64, &'a str)> {
         let mut parts = Self::parts(path);
         match parts.next_back() {
             Some(name) if name != ".." => Ok((self.walk(parts)?, name)),
@@ -182,7 +182,7 @@ impl Disk {
 
     /// The file `path`.
     pub(crate) fn file_id(&self, path: &str) -> IoResult<u64> {
-        let (dir, name) = self.place(path)?;
+        let (dir, name) = self.parent_and_name(path)?;
         match self.child(dir, name) {
             Some(Node::File(id)) => Ok(id),
             Some(Node::Dir(_)) => fail(IoErrorKind::InvalidInput),
@@ -292,7 +292,7 @@ impl Disk {
 
     /// Makes a new, empty file.
     pub(crate) fn create(&mut self, path: &str) -> IoResult<u64> {
-        let (dir, name) = self.place(path)?;
+        let (dir, name) = self.parent_and_name(path)?;
         if self.child(dir, name).is_some() {
             return fail(IoErrorKind::AlreadyExists);
         }
@@ -305,8 +305,8 @@ impl Disk {
     /// Renames a file.
     pub(crate) fn rename(&mut self, from: &str, to: &str, replace: bool) -> IoResult<()> {
         let id = self.file_id(from)?;
-        let (from_dir, from_name) = self.place(from)?;
-        let (to_dir, to_name) = self.place(to)?;
+        let (from_dir, from_name) = self.parent_and_name(from)?;
+        let (to_dir, to_name) = self.parent_and_name(to)?;
         let old = match self.child(to_dir, to_name) {
             Some(_) if !replace => return fail(IoErrorKind::AlreadyExists),
             Some(Node::Dir(_)) => return fail(IoErrorKind::InvalidInput),
@@ -328,7 +328,7 @@ impl Disk {
             return fail(IoErrorKind::Unsupported);
         }
         let id = self.file_id(from)?;
-        let (dir, name) = self.place(to)?;
+        let (dir, name) = self.parent_and_name(to)?;
         if self.child(dir, name).is_some() {
             return fail(IoErrorKind::AlreadyExists);
         }
@@ -340,7 +340,7 @@ impl Disk {
     /// Removes a name.
     pub(crate) fn unlink(&mut self, path: &str) -> IoResult<()> {
         let id = self.file_id(path)?;
-        let (dir, name) = self.place(path)?;
+        let (dir, name) = self.parent_and_name(path)?;
         self.change(&[(dir, name, None)], false);
         self.drop_link(id);
         Ok(())

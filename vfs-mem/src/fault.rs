@@ -190,7 +190,7 @@ struct State {
 type Observer = Arc<dyn Fn(Op, &str) + Send + Sync>;
 
 impl State {
-    fn judge(&mut self, op: Op, paths: [&str; 2], bytes: &Range<u64>) -> Option<Verdict> {
+    fn decide(&mut self, op: Op, paths: [&str; 2], bytes: &Range<u64>) -> Option<Verdict> {
         let number = self.calls;
         self.calls += 1;
         let global = self.fail_call.filter(|&(n, sticky, _)| number == n || sticky && number > n);
@@ -218,9 +218,9 @@ struct Faults(Arc<Mutex<State>>);
 
 impl Faults {
     /// `bytes` are those of the file that a read or write touches.
-    fn judge(&self, op: Op, paths: [&str; 2], bytes: Range<u64>) -> Option<Verdict> {
+    fn decide(&self, op: Op, paths: [&str; 2], bytes: Range<u64>) -> Option<Verdict> {
         let mut state = self.0.lock();
-        let verdict = state.judge(op, paths, &bytes);
+        let verdict = state.decide(op, paths, &bytes);
         let observer = state.observer.clone();
         drop(state);
         if let Some(observer) = observer {
@@ -230,7 +230,7 @@ impl Faults {
     }
 
     fn call<T>(&self, op: Op, paths: [&str; 2], run: impl FnOnce() -> IoResult<T>) -> IoResult<T> {
-        Self::carry_out(self.judge(op, paths, 0..0), run)
+        Self::carry_out(self.decide(op, paths, 0..0), run)
     }
 
     fn carry_out<T>(verdict: Option<Verdict>, run: impl FnOnce() -> IoResult<T>) -> IoResult<T> {
@@ -388,12 +388,12 @@ const fn touched(offset: u64, bytes: &[u8]) -> Range<u64> {
 
 impl<F: VfsFile> VfsFile for FaultFile<F> {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> IoResult<usize> {
-        let verdict = self.faults.judge(Op::Read, [&self.path; 2], touched(offset, buf));
+        let verdict = self.faults.decide(Op::Read, [&self.path; 2], touched(offset, buf));
         Faults::carry_out(verdict, || self.inner.read_at(buf, offset))
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> IoResult<()> {
-        let verdict = self.faults.judge(Op::Write, [&self.path; 2], touched(offset, bytes));
+        let verdict = self.faults.decide(Op::Write, [&self.path; 2], touched(offset, bytes));
         let Some(Verdict { error, short, after }) = verdict else {
             return self.inner.write_at(bytes, offset);
         };

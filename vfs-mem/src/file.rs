@@ -117,11 +117,11 @@ impl FileNode {
         let src: Arc<[u8]> = bytes.into();
         let mut at = 0;
         while at < bytes.len() {
-            let place = offset + at as u64;
-            let start = place % SECTOR;
+            let position = offset + at as u64;
+            let start = position % SECTOR;
             let len = ((SECTOR - start) as usize).min(bytes.len() - at);
             let patch = Patch::Bytes { start: start as u16, len: len as u16, src: Arc::clone(&src), at };
-            self.push(place / SECTOR, patch);
+            self.push(position / SECTOR, patch);
             at += len;
         }
         self.current.copy_in(bytes, offset);

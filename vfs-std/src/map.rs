@@ -106,7 +106,7 @@ struct Memory {
 
 impl Memory {
     /// Where `len` bytes at `offset` are, which must lie within.
-    fn place(self, offset: u64, len: usize) -> *mut u8 {
+    fn address(self, offset: u64, len: usize) -> *mut u8 {
         let start = usize::try_from(offset).unwrap_or(usize::MAX);
         let end = start.checked_add(len);
         assert!(
@@ -122,9 +122,9 @@ impl Memory {
     /// # Safety
     /// The memory is alive and writable, no slice of it exists, and nobody else copies to or from these bytes meanwhile.
     unsafe fn store(self, offset: u64, bytes: &[u8]) {
-        let place = self.place(offset, bytes.len());
-        // SAFETY: `place` checked that the range lies within; `bytes` cannot overlap memory that no slice of exists.
-        unsafe { core::ptr::copy_nonoverlapping(bytes.as_ptr(), place, bytes.len()) }
+        let address = self.address(offset, bytes.len());
+        // SAFETY: `address` checked that the range lies within; `bytes` cannot overlap memory that no slice of exists.
+        unsafe { core::ptr::copy_nonoverlapping(bytes.as_ptr(), address, bytes.len()) }
     }
 
     /// Copies what is at `offset` to `buf`.
@@ -132,9 +132,9 @@ impl Memory {
     /// # Safety
     /// As [`Memory::store`]; others may load the same bytes.
     unsafe fn load(self, offset: u64, buf: &mut [u8]) {
-        let place = self.place(offset, buf.len());
+        let address = self.address(offset, buf.len());
         // SAFETY: as in `store`, with source and target exchanged; `buf` is exclusively ours.
-        unsafe { core::ptr::copy_nonoverlapping(place.cast_const(), buf.as_mut_ptr(), buf.len()) }
+        unsafe { core::ptr::copy_nonoverlapping(address.cast_const(), buf.as_mut_ptr(), buf.len()) }
     }
 }
 
@@ -235,8 +235,8 @@ mod tests {
         let mut bytes = [7u8; 8];
         let memory = Memory { start: bytes.as_mut_ptr(), len: 8 };
         for (offset, len) in [(8, 1), (0, 9), (7, 2), (u64::MAX, 1), (u64::MAX, 0), (usize::MAX as u64, 2)] {
-            let place = std::panic::catch_unwind(|| memory.place(offset, len));
-            assert!(place.is_err(), "{len} bytes at {offset}");
+            let address = std::panic::catch_unwind(|| memory.address(offset, len));
+            assert!(address.is_err(), "{len} bytes at {offset}");
         }
         // SAFETY: no byte is copied.
         unsafe { memory.store(8, &[]) };

@@ -21,6 +21,9 @@ use super::{ALIGN, Arena};
 use crate::prefetch;
 use crate::sync::{AtomicPtr, Fixed, Ordering};
 
+#[allow(deprecated, reason = "keeps the former path")]
+pub use crate::deprecated::EntryPlace;
+
 /// An entry's head; the value follows it.
 #[repr(C)]
 struct Entry {
@@ -118,21 +121,21 @@ impl EntryList {
 
     /// The newest entry's place.
     #[inline]
-    pub fn first(&self) -> EntryPlace {
-        EntryPlace(self.head.load(Ordering::Acquire))
+    pub fn first(&self) -> EntryPosition {
+        EntryPosition(self.head.load(Ordering::Acquire))
     }
 }
 
 /// A place in an [`EntryList`] without a lifetime, for cursors that own the arena.
 #[derive(Clone, Copy)]
-pub struct EntryPlace(*const Entry);
+pub struct EntryPosition(*const Entry);
 
 // SAFETY: what it points to is only read, except for `next`, which is atomic.
-unsafe impl Send for EntryPlace {}
+unsafe impl Send for EntryPosition {}
 // SAFETY: as above.
-unsafe impl Sync for EntryPlace {}
+unsafe impl Sync for EntryPosition {}
 
-impl EntryPlace {
+impl EntryPosition {
     /// Behind the last entry.
     pub const END: Self = Self(ptr::null());
 
@@ -171,13 +174,13 @@ impl EntryPlace {
 
 /// The entries of one key, newest first. The default is empty.
 pub struct Entries<'a> {
-    at: EntryPlace,
+    at: EntryPosition,
     list: PhantomData<&'a EntryList>,
 }
 
 impl Default for Entries<'_> {
     fn default() -> Self {
-        Self { at: EntryPlace::END, list: PhantomData }
+        Self { at: EntryPosition::END, list: PhantomData }
     }
 }
 

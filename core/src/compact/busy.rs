@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use nokv_formats::{KeyBuf, KeyRef, TableId};
 
-use super::choice::{Choice, Place};
+use super::choice::{Choice, LevelSet};
 use crate::level::{TableInfo, Version};
 
 /// Names a claim, to release it.
@@ -27,7 +27,7 @@ pub struct BusySet {
 struct Claim {
     ticket: u64,
     tables: Vec<TableId>,
-    to: Place,
+    to: LevelSet,
     smallest: KeyBuf,
     largest: KeyBuf,
 }
@@ -74,12 +74,12 @@ impl BusySet {
         self.claims.len()
     }
 
-    /// How many of them take tables of `place`, which is an ingest set.
-    pub(super) fn running_in<T: TableInfo>(&self, version: &Version<T>, place: Place) -> usize {
+    /// How many of them take tables of `level_set`, which is an ingest set.
+    pub(super) fn running_in<T: TableInfo>(&self, version: &Version<T>, level_set: LevelSet) -> usize {
         if self.claims.is_empty() {
             return 0;
         }
-        let Some(level) = version.levels().get(usize::from(place.level)) else { return 0 };
+        let Some(level) = version.levels().get(usize::from(level_set.level)) else { return 0 };
         let takes = |claim: &&Claim| level.ingest.iter().any(|t| claim.tables.contains(&t.meta().id));
         self.claims.iter().filter(takes).count()
     }
@@ -89,8 +89,8 @@ impl BusySet {
     /// write into the same sorted level there.
     pub(super) fn leaves_free(
         &self,
-        from: Place,
-        to: Place,
+        from: LevelSet,
+        to: LevelSet,
         smallest: KeyRef<'_>,
         largest: KeyRef<'_>,
     ) -> bool {

@@ -6,26 +6,26 @@ use nokv_formats::TableId;
 
 /// A set of tables in the tree. Ordered as reads go: the ingest set of a level comes before the level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Place {
+pub struct LevelSet {
     /// The level.
     pub level: u8,
     /// Its ingest set?
     pub ingest: bool,
 }
 
-impl Place {
+impl LevelSet {
     const fn depth(self) -> u16 {
         self.level as u16 * 2 + !self.ingest as u16
     }
 }
 
-impl PartialOrd for Place {
+impl PartialOrd for LevelSet {
     fn partial_cmp(&self, other: &Self) -> Option<core::cmp::Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl Ord for Place {
+impl Ord for LevelSet {
     fn cmp(&self, other: &Self) -> core::cmp::Ordering {
         self.depth().cmp(&other.depth())
     }
@@ -71,16 +71,16 @@ pub enum Choice {
         /// The tables.
         tables: Vec<TableId>,
         /// Where they are.
-        from: Place,
+        from: LevelSet,
         /// Where they go.
-        to: Place,
+        to: LevelSet,
     },
     /// Tables are merged into new ones.
     Merge {
         /// The inputs, newest source first.
         inputs: Vec<Input>,
         /// Where the outputs go.
-        to: Place,
+        to: LevelSet,
         /// Why.
         reason: Reason,
     },

@@ -86,7 +86,7 @@ impl<'a> Filter<'a> {
 
     /// What becomes of the next entry of the key; `ranges` are the range deletes over the key.
     #[inline]
-    pub fn judge(
+    pub fn decide(
         &mut self,
         key: KeyRef<'_>,
         entry: &EntryRef<'_>,

@@ -32,9 +32,9 @@ impl LevelHeat {
         for key in hot {
             let mut last = None;
             for source in version.sources_for_key(key.as_ref()) {
-                let place = (source.level, source.ingest);
+                let level_set = (source.level, source.ingest);
                 // Tables of one place come one after the other.
-                if last.replace(place) != Some(place) {
+                if last.replace(level_set) != Some(level_set) {
                     let set = if source.ingest { &mut held.ingest } else { &mut held.level };
                     if let Some(count) = set.get_mut(usize::from(source.level)) {
                         *count = count.saturating_add(1);
@@ -54,8 +54,9 @@ impl Scores {
     /// The scores with the bonus of hot places.
     #[must_use]
     pub fn heated(mut self, heat: &LevelHeat) -> Self {
-        let places = self.level.iter_mut().zip(&heat.level).chain(self.ingest.iter_mut().zip(&heat.ingest));
-        for (score, held) in places {
+        let level_sets =
+            self.level.iter_mut().zip(&heat.level).chain(self.ingest.iter_mut().zip(&heat.ingest));
+        for (score, held) in level_sets {
             let bonus = u64::from((*held).min(1000)) * BONUS_MAX / 1000;
             *score = score.saturating_add(score.saturating_mul(bonus) / 1000);
         }

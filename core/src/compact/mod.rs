@@ -14,8 +14,11 @@ mod score;
 mod tests;
 
 pub use busy::{BusySet, Ticket};
-pub use choice::{Choice, Input, PickOptions, Place, Reason};
+pub use choice::{Choice, Input, LevelSet, PickOptions, Reason};
 pub use filter::{Fate, Filter, Older};
 pub use heat::LevelHeat;
 pub use pick::{Pressure, pick, pick_range};
 pub use score::{Scores, density_of, scores, suggested_weight, value_score};
+
+#[allow(deprecated, reason = "keeps the former path")]
+pub use crate::deprecated::Place;

@@ -29,7 +29,7 @@ use core::ops::RangeInclusive;
 use nokv_formats::{KeyRef, Seq, TableMeta};
 
 use super::busy::BusySet;
-use super::choice::{Choice, Input, PickOptions, Place, Reason};
+use super::choice::{Choice, Input, LevelSet, PickOptions, Reason};
 use super::heat::LevelHeat;
 use super::score::{Scores, scores};
 use crate::level::{TableInfo, Version};
@@ -61,18 +61,18 @@ pub fn pick<T: TableInfo>(
 ) -> Choice {
     let scores = scores(version, busy, opts).heated(&pressure.heat);
     let picker = Picker { version, busy, opts, scores };
-    let mut wants: Vec<(u64, Place)> = Vec::new();
+    let mut wants: Vec<(u64, LevelSet)> = Vec::new();
     for n in 0..=LAST {
         let at = usize::from(n);
-        wants.push((picker.scores.level[at], Place { level: n, ingest: false }));
-        wants.push((picker.scores.ingest[at], Place { level: n, ingest: true }));
+        wants.push((picker.scores.level[at], LevelSet { level: n, ingest: false }));
+        wants.push((picker.scores.ingest[at], LevelSet { level: n, ingest: true }));
     }
     wants.retain(|(score, _)| *score >= 1000);
     // The worst first; of equals the upper one, which holds up writers.
     wants.sort_by(|a, b| b.0.cmp(&a.0).then(a.1.cmp(&b.1)));
     wants
         .iter()
-        .find_map(|(score, place)| picker.relieve(*place, *score, pressure))
+        .find_map(|(score, level_set)| picker.relieve(*level_set, *score, pressure))
         .or_else(|| picker.reclaim(pressure))
         .unwrap_or(Choice::Idle)
 }
@@ -94,13 +94,13 @@ pub fn pick_range<T: TableInfo>(
     for n in 0..=bottom {
         let level = &version.levels()[usize::from(n)];
         for ingest in [true, false] {
-            let place = Place { level: n, ingest };
+            let level_set = LevelSet { level: n, ingest };
             let set = if ingest { &level.ingest } else { &level.tables };
             if !set.iter().any(|table| hits(table.meta())) || (n == bottom && !ingest) {
                 continue;
             }
             let choice = match (n, ingest) {
-                (0, _) | (_, true) => picker.drain(place, Reason::Manual, hits),
+                (0, _) | (_, true) => picker.drain(level_set, Reason::Manual, hits),
                 _ => set
                     .iter()
                     .filter(|table| hits(table.meta()))
@@ -150,17 +150,17 @@ fn close<'a>(set: &[&'a TableMeta], taken: &mut Vec<&'a TableMeta>) {
 }
 
 impl<'a, T: TableInfo> Picker<'a, T> {
-    fn set(&self, place: Place) -> Vec<&'a TableMeta> {
-        let level = &self.version.levels()[usize::from(place.level)];
-        let set = if place.ingest { &level.ingest } else { &level.tables };
+    fn set(&self, level_set: LevelSet) -> Vec<&'a TableMeta> {
+        let level = &self.version.levels()[usize::from(level_set.level)];
+        let set = if level_set.ingest { &level.ingest } else { &level.tables };
         set.iter().map(TableInfo::meta).collect()
     }
 
-    /// What makes the score of `place` smaller.
-    fn relieve(&self, place: Place, score: u64, pressure: &Pressure) -> Option<Choice> {
-        match place {
-            Place { level: 0, .. } => {
-                let merge = || self.drain(place, Reason::LevelZero, |_| true);
+    /// What makes the score of `level_set` smaller.
+    fn relieve(&self, level_set: LevelSet, score: u64, pressure: &Pressure) -> Option<Choice> {
+        match level_set {
+            LevelSet { level: 0, .. } => {
+                let merge = || self.drain(level_set, Reason::LevelZero, |_| true);
                 // A move costs nothing, so it comes first when writers wait.
                 if pressure.writers_wait {
                     self.move_to_ingest().or_else(merge)
@@ -168,16 +168,18 @@ impl<'a, T: TableInfo> Picker<'a, T> {
                     merge().or_else(|| self.move_to_ingest())
                 }
             }
-            Place { ingest: true, .. } => self.drain(place, Reason::IngestFull, |_| true).or_else(|| {
-                if score >= self.opts.ingest_merge_score { self.merge_ingest(place) } else { None }
-            }),
-            Place { level, .. } => {
-                let mut seeds = self.set(place);
+            LevelSet { ingest: true, .. } => {
+                self.drain(level_set, Reason::IngestFull, |_| true).or_else(|| {
+                    if score >= self.opts.ingest_merge_score { self.merge_ingest(level_set) } else { None }
+                })
+            }
+            LevelSet { level, .. } => {
+                let mut seeds = self.set(level_set);
                 seeds.retain(|meta| !self.busy.holds(meta.id));
                 seeds.sort_by_key(|meta| (self.overlap_per_mille(level + 1, meta), meta.id));
                 let push = seeds.iter().find_map(|meta| self.push_down(level, meta, Reason::LevelFull));
                 // All that is too much may still be in the ingest set.
-                push.or_else(|| self.drain(Place { level, ingest: true }, Reason::LevelFull, |_| true))
+                push.or_else(|| self.drain(LevelSet { level, ingest: true }, Reason::LevelFull, |_| true))
             }
         }
     }
@@ -202,7 +204,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
     }
 
     /// Tables of level 0 or of an ingest set that `wanted` accepts go down, the oldest first.
-    fn drain(&self, from: Place, reason: Reason, wanted: impl Fn(&TableMeta) -> bool) -> Option<Choice> {
+    fn drain(&self, from: LevelSet, reason: Reason, wanted: impl Fn(&TableMeta) -> bool) -> Option<Choice> {
         // A set is drained by so many compactions at once; level 0 by as many as its ranges allow.
         if from.ingest && self.busy.running_in(self.version, from) >= self.opts.ingest_parallel.max(1) {
             return None;
@@ -253,37 +255,43 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         if n >= LAST || self.busy.holds(meta.id) {
             return None;
         }
-        self.merge_into(Place { level: n, ingest: false }, Vec::from([meta]), n + 1, reason)
+        self.merge_into(LevelSet { level: n, ingest: false }, Vec::from([meta]), n + 1, reason)
     }
 
     /// `taken`, which may leave the set `from`, goes into level `to`, with what must come along.
-    fn merge_into(&self, from: Place, taken: Vec<&'a TableMeta>, to: u8, reason: Reason) -> Option<Choice> {
-        let to_place = Place { level: to, ingest: false };
-        let mut inputs: Vec<(Place, &TableMeta)> = taken.iter().map(|meta| (from, *meta)).collect();
+    fn merge_into(
+        &self,
+        from: LevelSet,
+        taken: Vec<&'a TableMeta>,
+        to: u8,
+        reason: Reason,
+    ) -> Option<Choice> {
+        let to_set = LevelSet { level: to, ingest: false };
+        let mut inputs: Vec<(LevelSet, &TableMeta)> = taken.iter().map(|meta| (from, *meta)).collect();
         let mut all = taken;
-        let ingest_place = Place { level: to, ingest: true };
-        if from != ingest_place {
-            let set = self.set(ingest_place);
+        let ingest_set = LevelSet { level: to, ingest: true };
+        if from != ingest_set {
+            let set = self.set(ingest_set);
             let (smallest, largest) = hull(&all)?;
             let mut along: Vec<_> = set.iter().copied().filter(|m| overlap(m, smallest, largest)).collect();
             close(&set, &mut along);
-            inputs.extend(along.iter().map(|meta| (ingest_place, *meta)));
+            inputs.extend(along.iter().map(|meta| (ingest_set, *meta)));
             all.extend(along);
         }
         let (smallest, largest) = hull(&all)?;
         let level = &self.version.levels()[usize::from(to)];
         let below: Vec<_> = level.overlapping(to, &(smallest..=largest)).map(TableInfo::meta).collect();
-        inputs.extend(below.iter().map(|meta| (to_place, *meta)));
+        inputs.extend(below.iter().map(|meta| (to_set, *meta)));
         all.extend(below);
         let (smallest, largest) = hull(&all)?;
         if all.iter().any(|meta| self.busy.holds(meta.id))
-            || !self.busy.leaves_free(from, to_place, smallest, largest)
+            || !self.busy.leaves_free(from, to_set, smallest, largest)
         {
             return None;
         }
         Some(match inputs.as_slice() {
-            [(_, only)] => Choice::Move { tables: Vec::from([only.id]), from, to: to_place },
-            _ => merge(inputs, to_place, reason),
+            [(_, only)] => Choice::Move { tables: Vec::from([only.id]), from, to: to_set },
+            _ => merge(inputs, to_set, reason),
         })
     }
 
@@ -292,7 +300,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         if !self.opts.use_ingest {
             return None;
         }
-        let from = Place { level: 0, ingest: false };
+        let from = LevelSet { level: 0, ingest: false };
         let set = self.set(from);
         let seed = set.iter().rposition(|meta| !self.busy.holds(meta.id))?;
         let mut taken = Vec::from([*set.get(seed)?]);
@@ -318,9 +326,9 @@ impl<'a, T: TableInfo> Picker<'a, T> {
     }
 
     /// The ingest set that `taken`, a closed part of level 0, may move into now.
-    fn ingest_target(&self, from: Place, taken: &[&TableMeta]) -> Option<Place> {
+    fn ingest_target(&self, from: LevelSet, taken: &[&TableMeta]) -> Option<LevelSet> {
         let (smallest, largest) = hull(taken)?;
-        let to = Place { level: self.target_of_zero(smallest, largest), ingest: true };
+        let to = LevelSet { level: self.target_of_zero(smallest, largest), ingest: true };
         // Twice that and they are as many to look through as in level 0.
         let set = self.set(to);
         let waiting = set.iter().filter(|meta| !self.busy.holds(meta.id)).count();
@@ -333,22 +341,22 @@ impl<'a, T: TableInfo> Picker<'a, T> {
 
     /// Neighbours in an ingest set become one, the oldest first. Only a run without a busy table in between: what is
     /// merged must not come to stand on both sides, in seq, of a table that overlaps it.
-    fn merge_ingest(&self, place: Place) -> Option<Choice> {
-        if self.busy.running_in(self.version, place) >= self.opts.ingest_parallel.max(1) {
+    fn merge_ingest(&self, level_set: LevelSet) -> Option<Choice> {
+        if self.busy.running_in(self.version, level_set) >= self.opts.ingest_parallel.max(1) {
             return None;
         }
-        let set = self.set(place);
+        let set = self.set(level_set);
         let mut bytes = 0u64;
         let free = set.iter().rev().skip_while(|meta| self.busy.holds(meta.id));
         let within = free.take_while(|meta| {
             bytes = bytes.saturating_add(meta.file_bytes);
             bytes <= self.opts.input_bytes && !self.busy.holds(meta.id)
         });
-        let inputs: Vec<_> = within.map(|meta| (place, *meta)).collect();
+        let inputs: Vec<_> = within.map(|meta| (level_set, *meta)).collect();
         if inputs.len() < 2 {
             return None;
         }
-        Some(merge(inputs, place, Reason::IngestMerge))
+        Some(merge(inputs, level_set, Reason::IngestMerge))
     }
 
     /// Space that expired and deleted entries hold comes back, also of tables that nothing else touches.
@@ -356,11 +364,11 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         for source in self.version.sources() {
             let meta = source.table.meta();
             let Some(reason) = self.why_reclaim(source.level, source.table, pressure) else { continue };
-            let place = Place { level: source.level, ingest: source.ingest };
+            let level_set = LevelSet { level: source.level, ingest: source.ingest };
             let choice = if source.level == 0 || source.ingest {
-                self.drain(place, reason, |other| meet(other, meta))
+                self.drain(level_set, reason, |other| meet(other, meta))
             } else if self.is_lowest(source.level, meta) {
-                self.rewrite(place, meta, reason)
+                self.rewrite(level_set, meta, reason)
             } else {
                 self.push_down(source.level, meta, reason)
             };
@@ -411,16 +419,16 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         below.flat_map(|l| l.ingest.iter().chain(&*l.tables)).all(|other| !meet(other.meta(), meta))
     }
 
-    fn rewrite(&self, place: Place, meta: &TableMeta, reason: Reason) -> Option<Choice> {
+    fn rewrite(&self, level_set: LevelSet, meta: &TableMeta, reason: Reason) -> Option<Choice> {
         let (smallest, largest) = (meta.props.smallest.as_ref(), meta.props.largest.as_ref());
-        if !self.busy.leaves_free(place, place, smallest, largest) {
+        if !self.busy.leaves_free(level_set, level_set, smallest, largest) {
             return None;
         }
-        Some(merge(Vec::from([(place, meta)]), place, reason))
+        Some(merge(Vec::from([(level_set, meta)]), level_set, reason))
     }
 }
 
-fn merge(mut inputs: Vec<(Place, &TableMeta)>, to: Place, reason: Reason) -> Choice {
+fn merge(mut inputs: Vec<(LevelSet, &TableMeta)>, to: LevelSet, reason: Reason) -> Choice {
     inputs.sort_by(|(a, x), (b, y)| {
         let sorted = a.level > 0 && !a.ingest;
         let newest = (y.props.seq_max, y.id).cmp(&(x.props.seq_max, x.id));

@@ -128,8 +128,14 @@ pub fn run<C: Cursor, V: Vfs<File = F>, F: VfsFile>(
     let mut stats = RunStats::default();
     let mut filter = Filter::new(job.horizon, job.cut_ms, job.version_min);
     let mut entries = Entries::new(MergeCursor::new(sources));
-    let mut out =
-        Writer { outputs, builder: None, told: 0, ranges: &ranges.kept, lower: None, split: job.split_bytes };
+    let mut out = Writer {
+        outputs,
+        builder: None,
+        reported_bytes: 0,
+        ranges: &ranges.kept,
+        lower: None,
+        split: job.split_bytes,
+    };
     entries.seek_first()?;
     let mut new_key = true;
     let mut covering: &[Seq] = &[];
@@ -148,7 +154,7 @@ pub fn run<C: Cursor, V: Vfs<File = F>, F: VfsFile>(
         let fate = if job.dropped.contains_key(&key.cf) {
             Fate::Drop
         } else {
-            filter.judge(key, &entry, covering, older)
+            filter.decide(key, &entry, covering, older)
         };
         if fate == Fate::Keep
             && entry.kind.has_value()
@@ -221,7 +227,7 @@ struct Writer<'a, O: Outputs> {
     outputs: &'a mut O,
     builder: Option<TableBuilder<O::File>>,
     /// Bytes of the open output that `outputs` was told of.
-    told: u64,
+    reported_bytes: u64,
     ranges: &'a RangeSet,
     /// Where the open output starts; `None`: at the very beginning.
     lower: Option<KeyBuf>,
@@ -243,9 +249,9 @@ impl<O: Outputs> Writer<'_, O> {
         };
         builder.add(key, entry)?;
         let written = builder.written_bytes();
-        if written > self.told {
-            self.outputs.wrote(written - self.told);
-            self.told = written;
+        if written > self.reported_bytes {
+            self.outputs.wrote(written - self.reported_bytes);
+            self.reported_bytes = written;
         }
         Ok(())
     }
@@ -262,7 +268,7 @@ impl<O: Outputs> Writer<'_, O> {
             builder.add_range_delete(delete);
         }
         let meta = builder.finish()?;
-        self.outputs.wrote(meta.file_bytes.saturating_sub(core::mem::take(&mut self.told)));
+        self.outputs.wrote(meta.file_bytes.saturating_sub(core::mem::take(&mut self.reported_bytes)));
         self.outputs.finished(meta)
     }
 

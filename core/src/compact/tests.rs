@@ -31,8 +31,8 @@ fn small() -> PickOptions {
     }
 }
 
-fn place(place: Place) -> String {
-    format!("L{}{}", place.level, if place.ingest { " ingest" } else { "" })
+fn level_set(level_set: LevelSet) -> String {
+    format!("L{}{}", level_set.level, if level_set.ingest { " ingest" } else { "" })
 }
 
 fn show(choice: &Choice) -> String {
@@ -40,11 +40,11 @@ fn show(choice: &Choice) -> String {
         Choice::Idle => String::from("idle"),
         Choice::Move { tables, from, to } => {
             let ids: Vec<_> = tables.iter().map(|id| format!("{id}")).collect();
-            format!("move {} {} -> {}", ids.join(" "), place(*from), place(*to))
+            format!("move {} {} -> {}", ids.join(" "), level_set(*from), level_set(*to))
         }
         Choice::Merge { inputs, to, reason } => {
             let ids: Vec<_> = inputs.iter().map(|input| format!("{}", input.id)).collect();
-            format!("merge {} -> {} ({reason:?})", ids.join(" "), place(*to))
+            format!("merge {} -> {} ({reason:?})", ids.join(" "), level_set(*to))
         }
     }
 }
@@ -134,8 +134,8 @@ fn so_many_tables_of_level_0_move_into_an_ingest_set_in_one_step() {
     let mut busy = BusySet::new();
     let held = Choice::Move {
         tables: Vec::from([TableId(3)]),
-        from: Place { level: 0, ingest: false },
-        to: Place { level: 6, ingest: true },
+        from: LevelSet { level: 0, ingest: false },
+        to: LevelSet { level: 6, ingest: true },
     };
     assert!(busy.claim(&version, &held).is_some());
     let pressure = Pressure { writers_wait: true, ..CALM };
@@ -150,7 +150,7 @@ fn an_ingest_set_that_cannot_drain_is_merged_from_the_given_score_on() {
         let mut busy = BusySet::new();
         let held = Choice::Merge {
             inputs: Vec::from([Input { level: 6, ingest: false, id: TableId(9) }]),
-            to: Place { level: 6, ingest: false },
+            to: LevelSet { level: 6, ingest: false },
             reason: Reason::Manual,
         };
         assert!(busy.claim(&version, &held).is_some());
@@ -354,7 +354,7 @@ impl Simulation {
                 let bytes = key.to_be_bytes();
                 let key = nokv_formats::KeyRef::new(Default::default(), &bytes);
                 self.version.sources_for_key(key).all(|source| {
-                    let at = Place { level: source.level, ingest: source.ingest };
+                    let at = LevelSet { level: source.level, ingest: source.ingest };
                     let is_input = inputs.iter().any(|input| input.id == source.table.id);
                     is_input || at < *to
                 })

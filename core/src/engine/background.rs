@@ -119,13 +119,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             }
         };
         match &result {
-            Ok(()) => *self.hindrance.lock() = None,
+            Ok(()) => *self.transient_error.lock() = None,
             // Given up for a close, or to be tried again: nothing failed.
             Err(Error::Busy(_)) => {}
             Err(error) => {
                 self.counters.background_error();
-                if is_passing(error) {
-                    *self.hindrance.lock() = Some(error.clone());
+                if is_transient(error) {
+                    *self.transient_error.lock() = Some(error.clone());
                 } else {
                     self.poison(error);
                 }
@@ -188,7 +188,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 }
 
 /// Does the same step have a chance later, with nothing lost meanwhile?
-pub(crate) fn is_passing(error: &Error) -> bool {
+pub(crate) fn is_transient(error: &Error) -> bool {
     (error.is_no_space() && !planted::is(Bug::FullDiskIsFatal))
         || matches!(error, Error::Busy(_))
         || matches!(error, Error::Io { source, .. } if source.kind == crate::vfs::IoErrorKind::TooManyFiles)

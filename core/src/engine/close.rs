@@ -51,7 +51,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         let flushed = if planted::is(Bug::CloseTrustsLog) { Ok(()) } else { self.flush_all() };
         if let Err(error) = &flushed
-            && !background::is_passing(error)
+            && !background::is_transient(error)
         {
             return flushed;
         }

@@ -16,7 +16,7 @@ use nokv_formats::{CfId, KeyRef, Seq, TableId, TableMeta};
 
 use crate::compact::run::{self, Job, OlderTables, Outputs, Relocate, Stay};
 use crate::compact::{
-    Choice, Input, LevelHeat, Place, Pressure, Reason, Scores, Ticket, pick, pick_range, scores,
+    Choice, Input, LevelHeat, LevelSet, Pressure, Reason, Scores, Ticket, pick, pick_range, scores,
 };
 use crate::engine::tree::TreeChange;
 use crate::engine::{Engine, TABLE_DIR};
@@ -220,7 +220,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if install.busy.holds(input.id) || (source.level, source.ingest) != (input.level, input.ingest) {
             return None;
         }
-        let to = Place { level: input.level, ingest: input.ingest };
+        let to = LevelSet { level: input.level, ingest: input.ingest };
         let choice = Choice::Merge { inputs: [input].to_vec(), to, reason: Reason::Manual };
         install.busy.claim(&view.tables, &choice)
     }
@@ -245,7 +245,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         result
     }
 
-    fn move_tables(&self, tables: &[TableId], to: Place) -> Result<()> {
+    fn move_tables(&self, tables: &[TableId], to: LevelSet) -> Result<()> {
         let mut install = self.install.lock();
         let view = self.view();
         let added = tables.iter().map(|id| Ok((to.level, to.ingest, find(&view.tables, *id)?)));
@@ -259,7 +259,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub(crate) fn merge_tables(
         &self,
         inputs: &[Input],
-        to: Place,
+        to: LevelSet,
         relocate: &mut impl Relocate,
     ) -> Result<()> {
         let horizon = self.horizon();
@@ -315,16 +315,16 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Not those of the sorted level `to`: such a level has each key in one table, and all of its tables that meet the
     /// inputs' keys are inputs. A neighbour that ends where an input starts, because the end of a range delete is its
     /// largest key, has nothing of that key; taking it for one would keep a delete that is chosen to go, for ever.
-    fn possibly_older(tables: &Tables<V>, inputs: &[Input], to: Place) -> Vec<Arc<Table<V>>> {
-        let place = |level, ingest| Place { level, ingest };
-        let Some(top) = inputs.iter().map(|input| place(input.level, input.ingest)).min() else {
+    fn possibly_older(tables: &Tables<V>, inputs: &[Input], to: LevelSet) -> Vec<Arc<Table<V>>> {
+        let level_set = |level, ingest| LevelSet { level, ingest };
+        let Some(top) = inputs.iter().map(|input| level_set(input.level, input.ingest)).min() else {
             return Vec::new();
         };
         let is_sorted = to.level > 0 && !to.ingest;
         tables
             .sources()
-            .filter(|s| place(s.level, s.ingest) >= top)
-            .filter(|s| !(is_sorted && place(s.level, s.ingest) == to))
+            .filter(|s| level_set(s.level, s.ingest) >= top)
+            .filter(|s| !(is_sorted && level_set(s.level, s.ingest) == to))
             .filter(|s| !inputs.iter().any(|input| input.id == s.table.meta().id))
             .map(|s| s.table.clone())
             .collect()

@@ -23,7 +23,7 @@ use crate::heat::{Heat, Signals};
 use crate::index::MemIndex;
 use crate::manifest::{Manifest, ManifestState, RaftPointer, RegionMeta};
 use crate::memtable::Memtable;
-use crate::read::merge::Room;
+use crate::read::merge::MergeBuffers;
 use crate::read::view::View;
 use crate::sync::{Arc, ArcCell, AtomicBool, AtomicU32, AtomicU64, Mutex, Ordering};
 use crate::table::{Table, TableShared};
@@ -143,7 +143,7 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     pub(crate) failed: AtomicBool,
     pub(crate) failure: Mutex<Option<Error>>,
     /// The last error of a background step that may pass; `None` once one succeeded again.
-    pub(crate) hindrance: Mutex<Option<Error>>,
+    pub(crate) transient_error: Mutex<Option<Error>>,
     pub(crate) closed: AtomicBool,
     /// Merges give up; nothing new is started.
     pub(crate) stopping: AtomicBool,
@@ -159,7 +159,7 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     pub(crate) flush_runs: AtomicBool,
     pub(crate) pins: stats::PinList<V, I>,
     /// Room of scans that ended.
-    pub(crate) scan_rooms: Mutex<Vec<Room>>,
+    pub(crate) scan_buffers: Mutex<Vec<MergeBuffers>>,
     pub(crate) lock: Mutex<Option<V::Lock>>,
     pub(crate) open_report: OpenReport,
 }
@@ -296,8 +296,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     /// What keeps background work from going on just now, and may pass: a full disk, a want of file handles.
-    pub fn hindrance(&self) -> Option<Error> {
-        self.hindrance.lock().clone()
+    pub fn transient_error(&self) -> Option<Error> {
+        self.transient_error.lock().clone()
     }
 
     /// Turns the database read-only for good; the first cause stays.
@@ -314,7 +314,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub(crate) fn poison_unless_passing(&self, error: &Error) {
         let is_argument =
             matches!(error, Error::KeyTooLarge(_) | Error::ValueTooLarge(_) | Error::ReadOnly(_));
-        if !background::is_passing(error) && !is_argument {
+        if !background::is_transient(error) && !is_argument {
             self.poison(error);
         }
     }

@@ -91,7 +91,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             self.flush_unlogged()?;
         }
         let mut install = self.install.lock();
-        self.check_place(&install, &pointer)?;
+        self.check_position(&install, &pointer)?;
         let edits = Vec::from([Edit::RaftPointer(pointer)]);
         if let Some(at) = pointer.position() {
             self.carry_state(&install, &edits, pointer.group, at)?;
@@ -250,14 +250,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     /// A pointer's place lies in the log, and is durable.
-    fn check_place(&self, install: &Install<V>, pointer: &RaftPointer) -> Result<()> {
+    fn check_position(&self, install: &Install<V>, pointer: &RaftPointer) -> Result<()> {
         let Some(batch_log) = &self.batch_log else { return Err(Error::Closed) };
         let Some(at) = pointer.position() else { return Ok(()) };
         let floor = Position::start_of(install.manifest.state().wal_floor);
         let state = install.manifest.state();
         // A place that it named before was looked at then.
         let is_known = state.raft.get(&pointer.group).and_then(RaftPointer::position) == Some(at);
-        if at < floor || at > batch_log.durable() || !(is_known || batch_log.is_place(at)?) {
+        if at < floor || at > batch_log.durable() || !(is_known || batch_log.is_batch_boundary(at)?) {
             let text = alloc::format!("the log has no place {at} for the pointer of group {}", pointer.group);
             return Err(Error::InvalidArgument(text));
         }

@@ -21,10 +21,10 @@ use crate::table::CursorOptions;
 use crate::vfs::Vfs;
 
 /// Buffers of ended scans that are kept for the next ones, and how large one may be.
-const SCAN_ROOMS_MAX: usize = 16;
-const SCAN_ROOM_BYTES_MAX: usize = 64 << 10;
+const SCAN_BUFFERS_MAX: usize = 16;
+const SCAN_BUFFER_BYTES_MAX: usize = 64 << 10;
 /// Keys that one scan steps over in vain from which on background work looks for the cause at once.
-const TOLD_FROM: u64 = 1 << 10;
+const SKIPPED_KEYS_TO_NOTIFY: u64 = 1 << 10;
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The current view and the highest seq that is whole in it.
@@ -227,12 +227,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             }
         };
         let scan = Scan::new(view, range, seq, now_ms, options)?;
-        let handed_on = self.scan_rooms.try_lock().and_then(|mut kept| kept.pop());
-        Ok(match handed_on {
+        let reused = self.scan_buffers.try_lock().and_then(|mut kept| kept.pop());
+        Ok(match reused {
             None => scan,
-            Some(room) => {
+            Some(buffers) => {
                 self.counters.shared.iterators_reused.add(1);
-                scan.with_room(room)
+                scan.with_buffers(buffers)
             }
         })
     }
@@ -243,18 +243,18 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if skipped > 0 {
             self.counters.shared.skipped_keys.add(skipped);
         }
-        if skipped >= TOLD_FROM {
+        if skipped >= SKIPPED_KEYS_TO_NOTIFY {
             // Its sources may be worth a flush or a merge now.
             self.signals.work_ready();
         }
-        let room = scan.take_room();
-        let bytes = room.memory_bytes();
+        let buffers = scan.take_buffers();
+        let bytes = buffers.memory_bytes();
         if bytes > 0
-            && bytes <= SCAN_ROOM_BYTES_MAX
-            && let Some(mut kept) = self.scan_rooms.try_lock()
-            && kept.len() < SCAN_ROOMS_MAX
+            && bytes <= SCAN_BUFFER_BYTES_MAX
+            && let Some(mut kept) = self.scan_buffers.try_lock()
+            && kept.len() < SCAN_BUFFERS_MAX
         {
-            kept.push(room);
+            kept.push(buffers);
         }
     }
 

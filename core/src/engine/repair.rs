@@ -80,7 +80,7 @@ struct Work {
     state: ManifestState,
     rewrites: Vec<Rewrite>,
     /// The log as it was, when it is replaced by a table.
-    fold: Option<LogPlace>,
+    fold: Option<LogBounds>,
     /// Value-log segments whose header is written anew.
     headers: Vec<(u16, u32)>,
     /// Files that get another name; they are unlinked at the end.
@@ -91,7 +91,7 @@ struct Work {
 
 /// Where a log starts, and what is known about its end.
 #[derive(Debug, Clone)]
-struct LogPlace {
+struct LogBounds {
     floor: u32,
     clean: Option<CleanClose>,
 }

@@ -27,7 +27,7 @@ const GIVEN_OUT: u64 = 8;
 #[derive(Default)]
 pub(crate) struct Space {
     /// Bytes that may be written before the next look.
-    room: AtomicU64,
+    budget_bytes: AtomicU64,
     /// At the last look there was too little.
     is_short: AtomicBool,
     /// No log segment can be made ahead.
@@ -47,21 +47,21 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// [`IoErrorKind::NoSpace`], also while there is some left.
     #[inline]
-    pub(crate) fn check_room(&self, bytes: u64) -> Result<()> {
-        let take = |room: u64| room.checked_sub(bytes);
-        match self.space.room.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take) {
+    pub(crate) fn check_free_space(&self, bytes: u64) -> Result<()> {
+        let take = |budget_bytes: u64| budget_bytes.checked_sub(bytes);
+        match self.space.budget_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take) {
             Ok(_) => Ok(()),
-            Err(_) => self.look_for_room(bytes),
+            Err(_) => self.refresh_free_space(bytes),
         }
     }
 
     #[cold]
-    fn look_for_room(&self, bytes: u64) -> Result<()> {
+    fn refresh_free_space(&self, bytes: u64) -> Result<()> {
         // A file system that cannot tell says so when it is full.
         let free = self.fs.free_space(&self.dir).unwrap_or(u64::MAX);
         let left = free.checked_sub(self.spare()).and_then(|free| free.checked_sub(bytes));
         self.space.is_short.store(left.is_none(), Ordering::Relaxed);
-        self.space.room.store(left.unwrap_or(0) / GIVEN_OUT, Ordering::Relaxed);
+        self.space.budget_bytes.store(left.unwrap_or(0) / GIVEN_OUT, Ordering::Relaxed);
         match left {
             Some(_) => Ok(()),
             None => Err(Error::io("write", self.dir.to_string(), IoError::new(IoErrorKind::NoSpace))),
@@ -71,14 +71,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Did data find too little room, or a background step none, when one last tried?
     pub fn is_short_of_space(&self) -> bool {
         self.space.is_short.load(Ordering::Relaxed)
-            || self.hindrance().is_some_and(|error| error.is_no_space())
+            || self.transient_error().is_some_and(|error| error.is_no_space())
     }
 
     /// Is the next log segment to be made now?
     pub(super) fn wants_log_segment(&self) -> bool {
         let Some(log) = self.batch_log.as_ref().filter(|log| log.wants_next()) else { return false };
-        let flush_waits = self.has_flush_work() && self.hindrance().is_some_and(|error| error.is_no_space());
-        let is_short = flush_waits || self.check_room(log.next_bytes()).is_err();
+        let flush_waits =
+            self.has_flush_work() && self.transient_error().is_some_and(|error| error.is_no_space());
+        let is_short = flush_waits || self.check_free_space(log.next_bytes()).is_err();
         self.space.log_is_short.store(is_short, Ordering::Relaxed);
         !is_short
     }
@@ -90,13 +91,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return None;
         }
         let log = self.batch_log.as_ref().filter(|log| log.is_running_out())?;
-        self.look_for_room(log.next_bytes()).err()
+        self.refresh_free_space(log.next_bytes()).err()
     }
 
     /// Lets go of what the log holds ahead of its needs: a background step found no space.
     pub(super) fn give_back_space(&self) {
         // What the last look found is no longer true.
-        self.space.room.store(0, Ordering::Relaxed);
+        self.space.budget_bytes.store(0, Ordering::Relaxed);
         if let Some(log) = &self.batch_log {
             self.space.log_is_short.store(true, Ordering::Relaxed);
             log.drop_next();

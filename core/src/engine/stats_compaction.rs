@@ -1,6 +1,6 @@
 //! What compactions did, per level, and what they have yet to do.
 
-use crate::compact::{Choice, Place, Reason, density_of, suggested_weight};
+use crate::compact::{Choice, LevelSet, Reason, density_of, suggested_weight};
 use crate::engine::Engine;
 use crate::index::MemIndex;
 use crate::limits::LEVELS;
@@ -73,7 +73,7 @@ impl CompactionCounters {
                     if tables == 0 {
                         continue;
                     }
-                    let within = *to == Place { level: n, ingest: true };
+                    let within = *to == LevelSet { level: n, ingest: true };
                     let (runs, time, count) = if within {
                         (&level.merge_runs, &level.merge_ns, &level.merge_tables)
                     } else {

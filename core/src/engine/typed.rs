@@ -186,7 +186,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         check_seqs(commit.next_seq)?;
         let appended = batch_log.append(commit.next_seq, sections);
         appended.inspect(|appended| self.note_appended(batch_log, *appended)).map_err(|error| {
-            if background::is_passing(&error) {
+            if background::is_transient(&error) {
                 return error;
             }
             self.poison(&error);
@@ -250,9 +250,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         let config =
             BatchLogConfig { segment_bytes: self.options.wal_segment_bytes / 8 * 8, db_id: self.database_id };
-        let place = RecoverFrom { floor_segment: floor, clean_end: None, end_before: None };
+        let recover_from = RecoverFrom { floor_segment: floor, clean_end: None, end_before: None };
         let mut each = |record: BatchLogRecord<'_>| kept.visit(&record, visit);
-        replay_read_only(&self.fs, &self.path(WAL_DIR), config, place, &mut each).map(|_| ())
+        replay_read_only(&self.fs, &self.path(WAL_DIR), config, recover_from, &mut each).map(|_| ())
     }
 
     /// The segments of the log, oldest first, with what they hold. When read-only, those that were replayed; of all but

@@ -288,10 +288,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             None => (self.replayed.0.clone(), self.replayed.1.segment),
         };
         let pointers = self.raft.lock().clone();
-        let place = |group: &u64| pointers.get(group).and_then(RaftPointer::position).map(|at| at.segment);
-        let unpointed = tally.groups().iter().filter(|(group, _)| place(group).is_none());
-        let segments: Vec<u32> =
-            pointers.keys().filter_map(place).chain(unpointed.map(|(_, span)| span.first.segment)).collect();
+        let segment_of =
+            |group: &u64| pointers.get(group).and_then(RaftPointer::position).map(|at| at.segment);
+        let unpointed = tally.groups().iter().filter(|(group, _)| segment_of(group).is_none());
+        let segments: Vec<u32> = pointers
+            .keys()
+            .filter_map(segment_of)
+            .chain(unpointed.map(|(_, span)| span.first.segment))
+            .collect();
         raft_status(segments, active, self.options.watchdog.lag_warn_segments)
     }
 }

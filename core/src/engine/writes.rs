@@ -104,7 +104,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return Ok((Cow::Borrowed(batch), None));
         }
         self.check_separated_size(batch, threshold)?;
-        self.check_room(batch.bytes() as u64)?;
+        self.check_free_space(batch.bytes() as u64)?;
         let guard = self.enter_flight();
         let mut ops = Vec::with_capacity(batch.bytes().min(64 << 10));
         let mut appended_bytes = 0;
@@ -119,7 +119,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             appended_bytes += record_len(op.key.user_key.len(), ptr.value_len);
             Op { kind: Kind::Pointer, value: &ptr.to_bytes(), ..op }.encode(&mut ops);
         }
-        self.tell_rotations();
+        self.notify_rotations();
         let separated = batch.with_ops(ops);
         let out_of_line = batch.bytes().saturating_sub(separated.bytes()) as u64;
         self.counters.shared.separated_bytes.add(out_of_line);
@@ -286,7 +286,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                     self.counters.shared.log_bytes.add(appended.bytes());
                 }
                 // A full disk is clean: nothing of this record counts, no seq was given yet.
-                Err(error) if background::is_passing(&error) && last.is_none() => return Err(error),
+                Err(error) if background::is_transient(&error) && last.is_none() => return Err(error),
                 Err(error) => {
                     self.poison(&error);
                     return Err(Error::OutcomeUnknown(error.to_string()));
@@ -307,7 +307,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if batch.is_empty() {
             return Err(Error::InvalidArgument("a batch without operations".to_string()));
         }
-        if !self.publisher.has_room(number) {
+        if !self.publisher.has_capacity(number) {
             return Err(Error::Busy("too many writes in flight"));
         }
         // A log record of a family that no manifest names would be the sign of a lost manifest at the next open.

@@ -58,12 +58,12 @@ fn pieces_say_what_the_whole_says() {
     for seed in 0..if cfg!(miri) { 3 } else { 600 } {
         let bytes = image(seed);
         let mut frames = open(&bytes);
-        let mut places: Vec<usize> = (0..=bytes.len() + 9).collect();
+        let mut locations: Vec<usize> = (0..=bytes.len() + 9).collect();
         let mut course = Course(seed + 1);
-        for i in (1..places.len()).rev() {
-            places.swap(i, course.below(i as u64 + 1) as usize);
+        for i in (1..locations.len()).rev() {
+            locations.swap(i, course.below(i as u64 + 1) as usize);
         }
-        for at in (0..bytes.len()).step_by(8).chain(places.into_iter().take(200)) {
+        for at in (0..bytes.len()).step_by(8).chain(locations.into_iter().take(200)) {
             let look = frames.look(at as u64).expect("no read fails");
             match (frame_at(&bytes, at), look) {
                 (Found::End, Look::End) => {}
@@ -71,9 +71,9 @@ fn pieces_say_what_the_whole_says() {
                     assert_eq!(m.what, what, "seed {seed}, at {at}");
                     damages += 1;
                 }
-                (Found::Record(frame), Look::Record(place)) => {
-                    assert_eq!((frame.offset, frame.end), (place.at, place.end));
-                    assert_eq!(frames.payload(&place).expect("no read fails"), Some(frame.payload));
+                (Found::Record(frame), Look::Record(location)) => {
+                    assert_eq!((frame.offset, frame.end), (location.at, location.end));
+                    assert_eq!(frames.payload(&location).expect("no read fails"), Some(frame.payload));
                     records += 1;
                     long += u32::from(frame.payload.len() > WINDOW_BYTES);
                 }
@@ -82,7 +82,7 @@ fn pieces_say_what_the_whole_says() {
             let (mut budget, mut left) = (bytes.len() * 3, bytes.len() as u64 * 3);
             let whole = find_whole_record(&bytes, at, &mut budget).map(|frame| (frame.offset, frame.end));
             let found = frames.find(at as u64, &mut left).expect("no read fails");
-            assert_eq!(found.map(|place| (place.at, place.end)), whole, "seed {seed}, from {at}");
+            assert_eq!(found.map(|location| (location.at, location.end)), whole, "seed {seed}, from {at}");
             assert_eq!(left, budget as u64, "seed {seed}, from {at}");
         }
         assert_eq!(frames.count_from(0).expect("no read fails"), count_whole_records(&bytes, 0));
@@ -112,7 +112,7 @@ fn a_budget_ends_the_search_where_it_did() {
     for most in 0..1200 {
         let (mut budget, mut left) = (most, most as u64);
         let whole = find_whole_record(&bytes, 0, &mut budget).map(|frame| frame.offset);
-        let found = open(&bytes).find(0, &mut left).expect("no read fails").map(|place| place.at);
+        let found = open(&bytes).find(0, &mut left).expect("no read fails").map(|location| location.at);
         assert_eq!((found, left), (whole, budget as u64), "{most}");
     }
 }
@@ -153,10 +153,10 @@ fn bytes_that_changed_since_they_were_checked_are_not_handed_out() {
         let file = fs.create("file").expect("a new name");
         file.write_at(&bytes, 0).expect("written");
         let mut frames = Frames::open(&fs, "file").expect("it is there");
-        let Ok(Look::Record(place)) = frames.look(0) else { panic!("a whole record") };
+        let Ok(Look::Record(location)) = frames.look(0) else { panic!("a whole record") };
         bytes[20] ^= 1;
         file.write_at(&bytes, 0).expect("written");
         frames.refresh();
-        assert_eq!(frames.payload(&place).expect("no read fails"), None, "{len}");
+        assert_eq!(frames.payload(&location).expect("no read fails"), None, "{len}");
     }
 }

@@ -50,7 +50,7 @@ pub(super) struct Bucket<'r> {
 }
 
 /// What a search found.
-enum Place<'r> {
+enum Probe<'r> {
     Here(At<'r>),
     Free(At<'r>),
     /// There are no places yet.
@@ -86,25 +86,25 @@ impl<'r> Bucket<'r> {
     #[inline(never)]
     fn find_any(self, print: Print) -> Option<At<'r>> {
         match self.locate(print) {
-            Place::Here(at) => Some(at),
+            Probe::Here(at) => Some(at),
             _ => None,
         }
     }
 
-    fn locate(self, print: Print) -> Place<'r> {
-        let Some(head) = self.head.get() else { return Place::NoHead };
-        if let Some(place) = scan(&head.group, self.ways, print) {
-            return place;
+    fn locate(self, print: Print) -> Probe<'r> {
+        let Some(head) = self.head.get() else { return Probe::NoHead };
+        if let Some(probe) = scan(&head.group, self.ways, print) {
+            return probe;
         }
         let (mut link, mut groups) = (&head.next, 1);
         loop {
             if groups * GROUP >= self.ways {
-                return Place::Full;
+                return Probe::Full;
             }
-            let Some(block) = link.get() else { return Place::End(link, groups) };
+            let Some(block) = link.get() else { return Probe::End(link, groups) };
             for group in &block.groups {
-                if let Some(place) = scan(group, self.ways - groups * GROUP, print) {
-                    return place;
+                if let Some(probe) = scan(group, self.ways - groups * GROUP, print) {
+                    return probe;
                 }
                 groups += 1;
             }
@@ -115,11 +115,11 @@ impl<'r> Bucket<'r> {
     /// The node of `print`, which takes a place if it has none. For keys that [`Bucket::find_first`] does not find.
     #[inline(never)]
     pub(super) fn enter(self, print: Print, key: KeyRef<'_>, tick: u32) -> Entered<'r> {
-        let mut place = self.locate(print);
+        let mut probe = self.locate(print);
         loop {
-            match place {
-                Place::Here(at) => return Entered::Was(at),
-                Place::Free(at) => {
+            match probe {
+                Probe::Here(at) => return Entered::Was(at),
+                Probe::Free(at) => {
                     let swap = at.tag().compare_exchange(0, print.tag, Ordering::AcqRel, Ordering::Acquire);
                     if swap.is_ok() {
                         at.keep_key(key);
@@ -127,18 +127,18 @@ impl<'r> Bucket<'r> {
                         return Entered::New(at);
                     }
                 }
-                Place::NoHead => {
+                Probe::NoHead => {
                     let group = Group::new(self.window_slots);
                     self.head.get_or_fill(Box::new(Head { group, next: OnceBox::new() }));
                 }
-                Place::End(link, groups) => {
+                Probe::End(link, groups) => {
                     // As many again as there are; the last block ends where the places do.
                     let left = self.ways.div_ceil(GROUP) - groups;
                     link.get_or_fill(Block::new(groups.min(left), self.window_slots));
                 }
-                Place::Full => return self.compete(print, key, tick),
+                Probe::Full => return self.compete(print, key, tick),
             }
-            place = self.locate(print);
+            probe = self.locate(print);
         }
     }
 
@@ -247,7 +247,7 @@ impl<'r> Bucket<'r> {
 
 /// Looks for `print` in the first `ways` places of `group`. `None`: these are taken by others.
 #[inline]
-fn scan<'r>(group: &'r Group, ways: usize, print: Print) -> Option<Place<'r>> {
+fn scan<'r>(group: &'r Group, ways: usize, print: Print) -> Option<Probe<'r>> {
     for (way, tag) in group.tags.iter().enumerate() {
         let tag = tag.load(Ordering::Acquire);
         if tag != print.tag && tag != 0 {
@@ -258,12 +258,12 @@ fn scan<'r>(group: &'r Group, ways: usize, print: Print) -> Option<Place<'r>> {
         }
         let at = group.at(way);
         if tag == 0 {
-            return Some(Place::Free(at));
+            return Some(Probe::Free(at));
         }
         let check = at.node().check.load(Ordering::Acquire);
         // 0: being written; another key with the same tag is not worth waiting for.
         if check == print.check || check == 0 {
-            return Some(Place::Here(at));
+            return Some(Probe::Here(at));
         }
     }
     None

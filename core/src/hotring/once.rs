@@ -79,7 +79,7 @@ mod tests {
             let cell = OnceBox::new();
             assert!(cell.get().is_none());
             let values: Vec<Arc<usize>> = (0..3).map(Arc::new).collect();
-            let told: Vec<usize> = std::thread::scope(|scope| {
+            let reported: Vec<usize> = std::thread::scope(|scope| {
                 let fill = |value: &Arc<usize>| {
                     let (cell, value) = (&cell, value.clone());
                     scope.spawn(move || (**cell.get_or_fill(Box::new(value)), cell.get().map(|v| **v)))
@@ -94,7 +94,7 @@ mod tests {
                     })
                     .collect()
             });
-            assert!(told.iter().all(|one| *one == told[0]), "{told:?}");
+            assert!(reported.iter().all(|one| *one == reported[0]), "{reported:?}");
             let owners = || values.iter().map(Arc::strong_count).sum::<usize>();
             assert_eq!(owners(), 4);
             drop(cell);

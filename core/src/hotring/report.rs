@@ -68,16 +68,16 @@ pub(super) fn top(rings: &[&HotRing], n: usize, now_ns: u64) -> Vec<HotKey> {
         top.extend(f.key().map(|key| HotKey { key, count: f.count }));
     }
     // Of those that are just as hot as the last one, the first by key; the largest of them is on top of the heap.
-    let room = n - top.len();
+    let vacancies = n - top.len();
     let mut ties: BinaryHeap<KeyBuf> = BinaryHeap::new();
     for f in found.iter().filter(|f| f.count == bar) {
         let key = f.at.with_key(f.print, f.seed, |key| {
-            let wanted = ties.len() < room || ties.peek().is_some_and(|largest| key < largest.as_ref());
+            let wanted = ties.len() < vacancies || ties.peek().is_some_and(|largest| key < largest.as_ref());
             wanted.then(|| key.to_buf())
         });
         if let Some(key) = key.flatten() {
             ties.push(key);
-            if ties.len() > room {
+            if ties.len() > vacancies {
                 ties.pop();
             }
         }

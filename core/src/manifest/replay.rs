@@ -142,14 +142,14 @@ fn check_torn<F: VfsFile>(
         return Err(Error::corrupt(file, at, what));
     }
     let (mut from, mut budget) = (at + 8, frames.len().saturating_mul(8));
-    while let Some(place) = frames.find(from, &mut budget)? {
-        if let Some(data) = frames.payload(&place)?
+    while let Some(location) = frames.find(from, &mut budget)? {
+        if let Some(data) = frames.payload(&location)?
             && let Ok(group) = Group::decode_data(data)
             && (group.db_id, group.number >= next, group.durable > at) == (db_id, true, true)
         {
             return Err(Error::corrupt(file, at, what));
         }
-        from = place.end;
+        from = location.end;
     }
     Ok(())
 }
@@ -158,12 +158,12 @@ fn check_torn<F: VfsFile>(
 type Framed<'a> = core::result::Result<(&'a [u8], u64), &'static str>;
 
 fn frame<F: VfsFile>(frames: &mut Frames<F>, at: u64) -> Result<Framed<'_>> {
-    let place = match frames.look(at)? {
-        Look::Record(place) => place,
+    let location = match frames.look(at)? {
+        Look::Record(location) => location,
         Look::End => return Ok(Err("a whole record")),
         Look::Damage(what) => return Ok(Err(what)),
     };
-    Ok(frames.payload(&place)?.map(|data| (data, place.end)).ok_or("the checksum of a record"))
+    Ok(frames.payload(&location)?.map(|data| (data, location.end)).ok_or("the checksum of a record"))
 }
 
 /// The number in `name`, if it is a manifest's.

@@ -22,8 +22,8 @@ impl<'a> Few<'a> {
     /// The first of `keys`, as many as fit.
     pub(crate) fn of(keys: impl Iterator<Item = KeyRef<'a>>) -> Self {
         let mut few = Self { keys: [KeyRef::new(CfId::DEFAULT, &[]); KEYS_MAX], len: 0 };
-        for (place, key) in few.keys.iter_mut().zip(keys) {
-            *place = key;
+        for (slot, key) in few.keys.iter_mut().zip(keys) {
+            *slot = key;
             few.len += 1;
         }
         few
@@ -41,8 +41,8 @@ pub(crate) fn prefetch<V: Vfs, I: MemIndex>(view: &View<V, I>, keys: &[KeyRef<'_
     }
     // The hash of each key that no memtable seems to hold.
     let mut hashes = [None; KEYS_MAX];
-    for (key, place) in keys.iter().zip(&mut hashes) {
-        view.prefetch_filters(*key, *place.insert(key_hash(*key)));
+    for (key, slot) in keys.iter().zip(&mut hashes) {
+        view.prefetch_filters(*key, *slot.insert(key_hash(*key)));
     }
     for memtable in view.memtables() {
         let held = keys.iter().zip(&mut hashes);
@@ -53,10 +53,10 @@ pub(crate) fn prefetch<V: Vfs, I: MemIndex>(view: &View<V, I>, keys: &[KeyRef<'_
     for ((key, hash), block) in keys.iter().zip(hashes).zip(&mut blocks) {
         let Some(hash) = hash else { continue };
         let _ = view.tables_for(*key, |table| {
-            *block = table.likely_place(*key, hash).map(|place| (place, hash));
+            *block = table.likely_slot(*key, hash).map(|slot| (slot, hash));
             Ok(block.is_none())
         });
     }
-    blocks.iter().flatten().for_each(|(place, _)| place.prefetch(Part::End));
-    blocks.iter().flatten().for_each(|(place, hash)| place.prefetch_entry(*hash));
+    blocks.iter().flatten().for_each(|(slot, _)| slot.prefetch(Part::End));
+    blocks.iter().flatten().for_each(|(slot, hash)| slot.prefetch_entry(*hash));
 }

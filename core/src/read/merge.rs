@@ -16,6 +16,9 @@ use nokv_formats::{CfId, KeyRef, Seq};
 use crate::cursor::Cursor;
 use crate::error::Result;
 
+#[allow(deprecated, reason = "keeps the former path")]
+pub use crate::deprecated::Room;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Direction {
     Forward,
@@ -46,12 +49,12 @@ fn prefix_of(key: &[u8]) -> u128 {
 
 /// Memory that a merge works in.
 #[derive(Debug, Default)]
-pub struct Room {
+pub struct MergeBuffers {
     heap: Vec<Slot>,
     at: Vec<u32>,
 }
 
-impl Room {
+impl MergeBuffers {
     /// Bytes that it holds.
     pub const fn memory_bytes(&self) -> usize {
         self.heap.capacity() * size_of::<Slot>() + self.at.capacity() * size_of::<u32>()
@@ -72,16 +75,16 @@ impl<C: Cursor> MergeCursor<C> {
         Self { sources, heap: Vec::new(), at: Vec::new(), direction: Direction::Forward }
     }
 
-    /// Works in `room` from now on. Not on a key afterwards.
-    pub fn use_room(&mut self, mut room: Room) {
-        room.heap.clear();
-        room.at.clear();
-        (self.heap, self.at) = (room.heap, room.at);
+    /// Works in `buffers` from now on. Not on a key afterwards.
+    pub fn use_buffers(&mut self, mut buffers: MergeBuffers) {
+        buffers.heap.clear();
+        buffers.at.clear();
+        (self.heap, self.at) = (buffers.heap, buffers.at);
     }
 
     /// Gives its room away. Not on a key afterwards.
-    pub fn take_room(&mut self) -> Room {
-        Room { heap: core::mem::take(&mut self.heap), at: core::mem::take(&mut self.at) }
+    pub fn take_buffers(&mut self) -> MergeBuffers {
+        MergeBuffers { heap: core::mem::take(&mut self.heap), at: core::mem::take(&mut self.at) }
     }
 
     /// Stands on a key?

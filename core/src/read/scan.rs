@@ -11,7 +11,7 @@ use crate::error::Result;
 use crate::index::MemIndex;
 use crate::planted::{self, Bug};
 use crate::read::level_cursor::LevelCursor;
-use crate::read::merge::{MergeCursor, Room};
+use crate::read::merge::{MergeBuffers, MergeCursor};
 use crate::read::range_set::RangeSet;
 use crate::read::resolve::{Bounds, Next, Resolver};
 use crate::read::view::View;
@@ -22,7 +22,7 @@ use crate::vfs::Vfs;
 /// Keys that a scan steps over in vain count for the sources that hold them, one for so many.
 const COUNTED_ONE_IN: u64 = 64;
 /// Deleted keys in a row that a scan steps over one by one. Then it asks the memtable where they end.
-const PATIENCE: u32 = 8;
+const TOMBSTONES_BEFORE_SEEK: u32 = 8;
 
 /// A cursor over any source of a view.
 pub enum SourceCursor<V: Vfs, I: MemIndex> {
@@ -176,16 +176,16 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
 
     /// Works in the room of an earlier scan. Stands on nothing afterwards.
     #[must_use]
-    pub fn with_room(mut self, room: Room) -> Self {
+    pub fn with_buffers(mut self, buffers: MergeBuffers) -> Self {
         self.stands = None;
-        self.merge.use_room(room);
+        self.merge.use_buffers(buffers);
         self
     }
 
     /// Gives its room away; it stands on nothing afterwards.
-    pub fn take_room(&mut self) -> Room {
+    pub fn take_buffers(&mut self) -> MergeBuffers {
         self.stands = None;
-        self.merge.take_room()
+        self.merge.take_buffers()
     }
 
     /// The view it holds.
@@ -290,7 +290,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
             }
             self.skip();
             in_vain += 1;
-            if in_vain > PATIENCE && self.is_deleted_in_memtable() {
+            if in_vain > TOMBSTONES_BEFORE_SEEK && self.is_deleted_in_memtable() {
                 self.merge.next_living(self.bounds.seq, self.range.upper.as_ref().map(KeyBuf::as_ref))?;
             } else {
                 self.merge.next_key()?;
@@ -310,7 +310,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
             }
             self.skip();
             in_vain += 1;
-            if in_vain > PATIENCE && self.is_deleted_in_memtable() {
+            if in_vain > TOMBSTONES_BEFORE_SEEK && self.is_deleted_in_memtable() {
                 self.merge.prev_living(self.bounds.seq, Some(self.range.lower.as_ref()))?;
             } else {
                 self.merge.prev_key()?;

@@ -29,13 +29,13 @@ const KEY_END_BYTES: usize = 32;
 
 /// Where a stored block comes from.
 #[derive(Clone, Copy)]
-pub(super) struct Place<'a> {
+pub(super) struct BlockOrigin<'a> {
     pub(super) file: &'a str,
     pub(super) uid: u128,
     pub(super) offset: u64,
 }
 
-impl Place<'_> {
+impl BlockOrigin<'_> {
     #[cold]
     pub(super) fn malformed(&self, malformed: Malformed) -> Error {
         Error::malformed(self.file, self.offset, malformed)
@@ -56,7 +56,7 @@ impl Place<'_> {
 
 /// Gives `bytes` room for a block of `len` bytes. Blocks come in few sizes, so that an allocator finds the memory of one that was
 /// evicted fit for the next one, and does not search.
-pub(super) fn make_room(bytes: &mut Vec<u8>, len: usize) {
+pub(super) fn reserve_block(bytes: &mut Vec<u8>, len: usize) {
     let step = (len.next_power_of_two() / 16).clamp(1, 1024);
     bytes.reserve_exact(len.next_multiple_of(step).saturating_sub(bytes.len()));
 }
@@ -83,33 +83,33 @@ impl Block {
     }
 
     /// Verifies a stored block, trailer included, and takes its bytes over.
-    pub(super) fn load(mut stored: Vec<u8>, place: Place<'_>) -> Result<Self> {
-        let (tag, _) = unseal(&stored, place.uid, place.offset).map_err(|m| place.malformed(m))?;
-        if place.codec(tag)? == Compression::None {
+    pub(super) fn load(mut stored: Vec<u8>, origin: BlockOrigin<'_>) -> Result<Self> {
+        let (tag, _) = unseal(&stored, origin.uid, origin.offset).map_err(|m| origin.malformed(m))?;
+        if origin.codec(tag)? == Compression::None {
             stored.truncate(stored.len().saturating_sub(TRAILER_BYTES));
-            let layout = Layout::parse(&stored).map_err(|m| place.malformed(m))?;
+            let layout = Layout::parse(&stored).map_err(|m| origin.malformed(m))?;
             return Ok(Self::new(stored, layout));
         }
-        Self::copy(&stored, Vec::new(), place)
+        Self::copy(&stored, Vec::new(), origin)
     }
 
     /// Verifies a stored block and copies or decompresses it into `bytes`, whose old content goes.
-    pub(super) fn copy(stored: &[u8], mut bytes: Vec<u8>, place: Place<'_>) -> Result<Self> {
-        let (tag, body) = unseal(stored, place.uid, place.offset).map_err(|m| place.malformed(m))?;
-        match place.codec(tag)? {
+    pub(super) fn copy(stored: &[u8], mut bytes: Vec<u8>, origin: BlockOrigin<'_>) -> Result<Self> {
+        let (tag, body) = unseal(stored, origin.uid, origin.offset).map_err(|m| origin.malformed(m))?;
+        match origin.codec(tag)? {
             Compression::None => {
                 bytes.clear();
-                make_room(&mut bytes, body.len());
+                reserve_block(&mut bytes, body.len());
                 bytes.extend_from_slice(body);
             }
             codec => {
-                let (raw_len, rest) = split_raw_len(body).map_err(|m| place.malformed(m))?;
+                let (raw_len, rest) = split_raw_len(body).map_err(|m| origin.malformed(m))?;
                 if !compress::decompress(codec, rest, raw_len, &mut bytes) {
-                    return Err(place.malformed(Malformed::new(0, "compressed block")));
+                    return Err(origin.malformed(Malformed::new(0, "compressed block")));
                 }
             }
         }
-        let layout = Layout::parse(&bytes).map_err(|m| place.malformed(m))?;
+        let layout = Layout::parse(&bytes).map_err(|m| origin.malformed(m))?;
         Ok(Self::new(bytes, layout))
     }
 
@@ -131,7 +131,7 @@ impl Block {
     /// [`BlockRef::find`], with fewer waits for memory.
     #[inline]
     pub(super) fn find(&self, key: KeyRef<'_>, hash: u64) -> core::result::Result<Option<Entry>, Malformed> {
-        self.view().find_telling(key, hash, |runs| self.prefetch_runs(runs))
+        self.view().find_with_prefetch(key, hash, |runs| self.prefetch_runs(runs))
     }
 
     /// [`BlockRef::seek_restart`], likewise.

@@ -1,6 +1,6 @@
 //! Block cache: bounded in bytes, in shards, resistant to scans.
 //!
-//! Cached blocks are found in the [`Places`] of their table. What the cache itself holds only decides who comes and who leaves.
+//! Cached blocks are found in the [`BlockSlots`] of their table. What the cache itself holds only decides who comes and who leaves.
 //!
 //! While a shard has room it takes every block. A full one turns a block away at its first miss: most are not asked for again, and
 //! making room costs about as much as reading. So a scan pushes out nothing. A block that is soon missed again is taken; one that
@@ -19,7 +19,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::block::Block;
-use super::places::{BlockPlace, Places};
+use super::slots::{BlockSlot, BlockSlots};
 use crate::sync::{AtomicU64, Held, Mutex, MutexGuard, Ordering, thread_number};
 
 const SHARDS_MAX: usize = 64;
@@ -59,7 +59,7 @@ pub struct CacheStats {
 }
 
 struct Queued {
-    places: Weak<Places>,
+    slots: Weak<BlockSlots>,
     number: usize,
 }
 
@@ -69,7 +69,7 @@ fn charge(block: &Block) -> usize {
 }
 
 /// What is freed outside the lock: a block that left, and its places if their table went meanwhile.
-type Freed = (Arc<Places>, Option<Arc<Block>>);
+type Freed = (Arc<BlockSlots>, Option<Arc<Block>>);
 
 #[derive(PartialEq, Eq)]
 enum Turn {
@@ -138,14 +138,14 @@ impl BlockCache {
     }
 
     /// Empty places for a table of `blocks` blocks. No other table ever has the number `table`.
-    pub(super) fn places(&self, table: u64, blocks: usize) -> Arc<Places> {
-        Places::new(self.shards.clone(), table, if self.capacity == 0 { 0 } else { blocks })
+    pub(super) fn slots(&self, table: u64, blocks: usize) -> Arc<BlockSlots> {
+        BlockSlots::new(self.shards.clone(), table, if self.capacity == 0 { 0 } else { blocks })
     }
 
     /// Block `number`, if it is cached; counted for level 0 or the others.
     #[inline]
-    pub(super) fn get(&self, places: &Places, number: usize, level_0: bool) -> Option<Held<Block>> {
-        let found = places.of(number).and_then(BlockPlace::get);
+    pub(super) fn get(&self, slots: &BlockSlots, number: usize, level_0: bool) -> Option<Held<Block>> {
+        let found = slots.of(number).and_then(BlockSlot::get);
         let which = 2 * usize::from(!level_0) + usize::from(found.is_none());
         self.counts[thread_number() % COUNTERS].0[which].fetch_add(1, Ordering::Relaxed);
         found.inspect(|block| block.note_use())
@@ -153,44 +153,44 @@ impl BlockCache {
 
     /// The blocks to read because `number` is missing. While there is room, the second miss among neighbours brings them all: one
     /// read of many blocks costs a fraction of many reads.
-    pub(super) fn worth_reading(&self, places: &Places, number: usize) -> Range<usize> {
+    pub(super) fn worth_reading(&self, slots: &BlockSlots, number: usize) -> Range<usize> {
         let first = number - number % NEIGHBOURS;
-        let neighbours = places.within(first..first + NEIGHBOURS);
-        let has_room = !neighbours.is_empty() && {
-            let shard = self.shards.of(places.table, number);
-            shard.has_room((shard.capacity / FREE_SHARE).max(2 * shard.bytes / shard.blocks.max(1)))
+        let neighbours = slots.within(first..first + NEIGHBOURS);
+        let has_space = !neighbours.is_empty() && {
+            let shard = self.shards.of(slots.table, number);
+            shard.has_space((shard.capacity / FREE_SHARE).max(2 * shard.bytes / shard.blocks.max(1)))
         };
-        if !has_room || !neighbours.iter().any(BlockPlace::seems_full) {
+        if !has_space || !neighbours.iter().any(BlockSlot::seems_full) {
             return number..number + 1;
         }
-        let mut missing = (first..).zip(neighbours).filter(|(_, place)| !place.seems_full()).map(|(n, _)| n);
+        let mut missing = (first..).zip(neighbours).filter(|(_, slot)| !slot.seems_full()).map(|(n, _)| n);
         let from = missing.next().map_or(number, |n| n.min(number));
         from..missing.last().unwrap_or(from).max(number) + 1
     }
 
     /// Offers a block that was missed. Gives it back, or the one that another thread added in the meantime.
-    pub(super) fn offer(&self, places: &Arc<Places>, number: usize, block: Arc<Block>) -> Arc<Block> {
-        let Some(place) = places.of(number) else { return block };
+    pub(super) fn offer(&self, slots: &Arc<BlockSlots>, number: usize, block: Arc<Block>) -> Arc<Block> {
+        let Some(slot) = slots.of(number) else { return block };
         // Declared first, so dropped behind the lock.
         let mut freed = Vec::new();
-        let mut shard = self.shards.of(places.table, number);
-        if let Some(theirs) = place.get() {
+        let mut shard = self.shards.of(slots.table, number);
+        if let Some(theirs) = slot.get() {
             return Arc::clone(&theirs);
         }
-        if shard.admit(place, charge(&block), &mut freed) {
-            shard.add(places, number, place, block.clone());
+        if shard.admit(slot, charge(&block), &mut freed) {
+            shard.add(slots, number, slot, block.clone());
         }
         block
     }
 
     /// Adds a block that nobody asked for. False if another one would have to leave for it.
-    pub(super) fn add_spare(&self, places: &Arc<Places>, number: usize, block: Block) -> bool {
-        let mut shard = self.shards.of(places.table, number);
-        let has_room = shard.has_room(charge(&block));
-        if let Some(place) = places.of(number).filter(|place| has_room && place.get().is_none()) {
-            shard.add(places, number, place, Arc::new(block));
+    pub(super) fn add_spare(&self, slots: &Arc<BlockSlots>, number: usize, block: Block) -> bool {
+        let mut shard = self.shards.of(slots.table, number);
+        let has_space = shard.has_space(charge(&block));
+        if let Some(slot) = slots.of(number).filter(|slot| has_space && slot.get().is_none()) {
+            shard.add(slots, number, slot, Arc::new(block));
         }
-        has_room
+        has_space
     }
 
     /// All counters, summed over the shards.
@@ -212,40 +212,40 @@ impl BlockCache {
 }
 
 impl Shard {
-    const fn has_room(&self, bytes: usize) -> bool {
+    const fn has_space(&self, bytes: usize) -> bool {
         bytes <= self.capacity - self.bytes
     }
 
     /// Is a block of `bytes` taken into this place? Then there is room for it. If not, the place remembers.
-    fn admit(&mut self, place: &BlockPlace, bytes: usize, freed: &mut Vec<Freed>) -> bool {
-        let refused_at = place.refused_at.swap(0, Ordering::Relaxed);
+    fn admit(&mut self, slot: &BlockSlot, bytes: usize, freed: &mut Vec<Freed>) -> bool {
+        let refused_at = slot.refused_at.swap(0, Ordering::Relaxed);
         if refused_at != 0 && bytes <= self.capacity {
             let since = self.refusals.wrapping_sub(refused_at) as usize;
             if since < (self.blocks / SOON_SHARE).max(SOON_MIN) {
                 // Readers may raise counters meanwhile: after so many turns nobody is spared.
                 let mut spared = 4 * self.queue.len();
-                while !self.has_room(bytes) && self.turn(spared > 0, freed).is_some() {
+                while !self.has_space(bytes) && self.turn(spared > 0, freed).is_some() {
                     spared = spared.saturating_sub(1);
                 }
             } else if since < self.blocks {
-                while !self.has_room(bytes) && self.turn(true, freed) == Some(Turn::Left) {}
+                while !self.has_space(bytes) && self.turn(true, freed) == Some(Turn::Left) {}
             }
         }
-        if !self.has_room(bytes) {
+        if !self.has_space(bytes) {
             self.refusals = self.refusals.wrapping_add(1).max(1);
-            place.refused_at.store(self.refusals, Ordering::Relaxed);
+            slot.refused_at.store(self.refusals, Ordering::Relaxed);
         }
-        self.has_room(bytes)
+        self.has_space(bytes)
     }
 
-    fn add(&mut self, places: &Arc<Places>, number: usize, place: &BlockPlace, block: Arc<Block>) {
+    fn add(&mut self, slots: &Arc<BlockSlots>, number: usize, slot: &BlockSlot, block: Arc<Block>) {
         if self.queue.len() > 2 * self.blocks {
-            self.queue.retain(|queued| queued.places.strong_count() > 0);
+            self.queue.retain(|queued| queued.slots.strong_count() > 0);
         }
         self.blocks += 1;
         self.bytes += charge(&block);
-        self.queue.push_back(Queued { places: Arc::downgrade(places), number });
-        place.replace(Some(block));
+        self.queue.push_back(Queued { slots: Arc::downgrade(slots), number });
+        slot.replace(Some(block));
     }
 
     fn discharge(&mut self, block: &Block) {
@@ -256,19 +256,19 @@ impl Shard {
     /// The oldest block leaves, or goes another round if it has a hit to pay with and `may_spare`. `None` if there is none.
     fn turn(&mut self, may_spare: bool, freed: &mut Vec<Freed>) -> Option<Turn> {
         let queued = self.queue.pop_front()?;
-        let Some(places) = queued.places.upgrade() else { return Some(Turn::Left) };
-        let place = places.of(queued.number);
-        if may_spare && place.and_then(BlockPlace::get).is_some_and(|block| block.spend_use()) {
+        let Some(slots) = queued.slots.upgrade() else { return Some(Turn::Left) };
+        let slot = slots.of(queued.number);
+        if may_spare && slot.and_then(BlockSlot::get).is_some_and(|block| block.spend_use()) {
             self.queue.push_back(queued);
-            freed.push((places, None));
+            freed.push((slots, None));
             return Some(Turn::Spared);
         }
-        let left = place.and_then(|place| place.replace(None));
+        let left = slot.and_then(|slot| slot.replace(None));
         if let Some(block) = &left {
             self.discharge(block);
             self.evictions += 1;
         }
-        freed.push((places, left));
+        freed.push((slots, left));
         Some(Turn::Left)
     }
 }

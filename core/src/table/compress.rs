@@ -90,13 +90,13 @@ pub(super) fn decompress(codec: Compression, bytes: &[u8], raw_len: usize, out: 
             if raw_len / LZ4_RATIO_MAX > bytes.len() {
                 return false;
             }
-            super::block::make_room(out, raw_len);
+            super::block::reserve_block(out, raw_len);
             out.resize(raw_len, 0);
             lz4_flex::block::decompress_into(bytes, out).ok() == Some(raw_len)
         }
         #[cfg(feature = "zstd")]
         Compression::Zstd => {
-            super::block::make_room(out, raw_len);
+            super::block::reserve_block(out, raw_len);
             out.resize(raw_len, 0);
             zstd::bulk::decompress_to_buffer(bytes, &mut out[..]).ok() == Some(raw_len)
         }

@@ -6,9 +6,9 @@ use alloc::vec::Vec;
 use nokv_formats::KeyRef;
 use nokv_formats::block::Layout;
 
-use super::block::{Block, make_room};
+use super::block::{Block, reserve_block};
 use super::open::{Loaded, Table, read};
-use super::places::Part;
+use super::slots::Part;
 use crate::error::{Error, Result};
 use crate::planted::{self, Bug};
 use crate::sync::Held;
@@ -21,23 +21,23 @@ impl Loaded {
     /// Number of the first block that may hold `key` or a later one. Its place in the cache is on its way.
     #[inline]
     pub(super) fn block_of(&self, key: KeyRef<'_>) -> usize {
-        self.index.find_telling(key, |near| self.cached.prefetch(near))
+        self.index.find_with_prefetch(key, |near| self.cached.prefetch(near))
     }
 
     /// Asks for a part of block `i`, if that is cached.
     #[inline]
     pub(super) fn prefetch(&self, i: usize, part: Part) {
-        if let Some(place) = self.cached.of(i) {
-            place.prefetch(part);
+        if let Some(slot) = self.cached.of(i) {
+            slot.prefetch(part);
         }
     }
 }
 
 impl<V: Vfs> Table<V> {
     /// Where block `i` lies, and how long it is as stored.
-    pub(super) fn block_place(&self, loaded: &Loaded, i: usize) -> Result<(u64, usize)> {
-        let place = loaded.index.block(i).and_then(|(at, len)| Some((at, usize::try_from(len).ok()?)));
-        place.ok_or_else(|| Error::corrupt(self.path(), 0, "block number within the table"))
+    pub(super) fn block_extent(&self, loaded: &Loaded, i: usize) -> Result<(u64, usize)> {
+        let extent = loaded.index.block(i).and_then(|(at, len)| Some((at, usize::try_from(len).ok()?)));
+        extent.ok_or_else(|| Error::corrupt(self.path(), 0, "block number within the table"))
     }
 
     /// A block is at least a trailer and says of its first key what the index says.
@@ -77,8 +77,8 @@ impl<V: Vfs> Table<V> {
         if let Some(block) = self.read_with_neighbours(loaded, i)? {
             return Ok(block);
         }
-        let (offset, len) = self.block_place(loaded, i)?;
-        let block = Block::load(self.read_stored(offset, len)?, self.place(offset))?;
+        let (offset, len) = self.block_extent(loaded, i)?;
+        let block = Block::load(self.read_stored(offset, len)?, self.origin(offset))?;
         self.agrees(loaded, i, offset, block.layout())?;
         Ok(self.cache(loaded, i, Arc::new(block)))
     }
@@ -86,25 +86,24 @@ impl<V: Vfs> Table<V> {
     /// Block `i`, if the cache wants its neighbours too. One of those that is damaged is left to the read that needs it.
     pub(super) fn read_with_neighbours(&self, loaded: &Loaded, i: usize) -> Result<Option<Arc<Block>>> {
         let numbers = self.shared.cache.worth_reading(&loaded.cached, i);
-        let (from, _) = self.block_place(loaded, numbers.start)?;
-        let (last, last_len) = self.block_place(loaded, numbers.end - 1)?;
+        let (from, _) = self.block_extent(loaded, numbers.start)?;
+        let (last, last_len) = self.block_extent(loaded, numbers.end - 1)?;
         let bytes = last - from + last_len as u64;
         if numbers.len() == 1 || bytes > TOGETHER_BYTES_MAX {
             return Ok(None);
         }
         // The disk may fail at a neighbour alone.
         let Ok(stored) = self.read_stored(from, bytes as usize) else { return Ok(None) };
-        let unpack = |n| {
-            let (offset, len) = self.block_place(loaded, n)?;
+        let decode_block = |n| {
+            let (offset, len) = self.block_extent(loaded, n)?;
             let at = (offset - from) as usize;
             let block =
-                Block::copy(stored.get(at..at + len).unwrap_or_default(), Vec::new(), self.place(offset))?;
+                Block::copy(stored.get(at..at + len).unwrap_or_default(), Vec::new(), self.origin(offset))?;
             self.agrees(loaded, n, offset, block.layout()).map(|()| block)
         };
-        let block = self.cache(loaded, i, Arc::new(unpack(i)?));
-        for n in numbers.filter(|n| *n != i && loaded.cached.of(*n).is_some_and(|place| !place.seems_full()))
-        {
-            if unpack(n).is_ok_and(|spare| !self.shared.cache.add_spare(&loaded.cached, n, spare)) {
+        let block = self.cache(loaded, i, Arc::new(decode_block(i)?));
+        for n in numbers.filter(|n| *n != i && loaded.cached.of(*n).is_some_and(|slot| !slot.seems_full())) {
+            if decode_block(n).is_ok_and(|spare| !self.shared.cache.add_spare(&loaded.cached, n, spare)) {
                 break;
             }
         }
@@ -114,7 +113,7 @@ impl<V: Vfs> Table<V> {
     /// The index was checked against the length of the file, and so is `len`.
     fn read_stored(&self, offset: u64, len: usize) -> Result<Vec<u8>> {
         let mut stored = Vec::new();
-        make_room(&mut stored, len);
+        reserve_block(&mut stored, len);
         stored.resize(len, 0);
         read(&*self.file()?, self.path(), offset, &mut stored)?;
         Ok(stored)

@@ -160,7 +160,7 @@ impl FilterCache {
     }
 
     /// Gives a filter that was just read a home.
-    pub(super) fn place(&self, filter: Option<Filter>) -> Home {
+    pub(super) fn admit(&self, filter: Option<Filter>) -> Home {
         let Some(filter) = filter else { return Home::None };
         let bytes = filter.memory_bytes();
         let mut ring = self.ring.lock();
@@ -168,7 +168,7 @@ impl FilterCache {
         if self.bound == 0 || staying <= self.bound / 2 {
             ring.staying += 1;
             ring.staying_bytes = staying;
-            let evicted = self.make_room(&mut ring, 0);
+            let evicted = self.evict_for(&mut ring, 0);
             drop(ring);
             drop(evicted);
             return Home::Stays(filter);
@@ -201,7 +201,7 @@ impl FilterCache {
         if slot.at.load(Ordering::Relaxed) != AWAY {
             return;
         }
-        let evicted = self.make_room(&mut ring, slot.bytes);
+        let evicted = self.evict_for(&mut ring, slot.bytes);
         if ring.staying_bytes + ring.bytes + slot.bytes > self.bound {
             // Those that stay leave too little room.
             return;
@@ -217,7 +217,7 @@ impl FilterCache {
     }
 
     /// Evicts until `more` bytes fit. The caller drops what it gets outside the lock.
-    fn make_room(&self, ring: &mut Ring, more: usize) -> Vec<Arc<Option<Filter>>> {
+    fn evict_for(&self, ring: &mut Ring, more: usize) -> Vec<Arc<Option<Filter>>> {
         let mut evicted = Vec::new();
         while self.bound != 0 && ring.staying_bytes + ring.bytes + more > self.bound {
             let Some(slot) = ring.evict() else { break };
@@ -279,7 +279,7 @@ mod tests {
     #[test]
     fn without_a_bound_all_stay() {
         let cache = FilterCache::new(0);
-        let homes: Vec<Home> = (0..100).map(|_| cache.place(Some(filter(1000)))).collect();
+        let homes: Vec<Home> = (0..100).map(|_| cache.admit(Some(filter(1000)))).collect();
         assert!(homes.iter().all(|home| matches!(home, Home::Stays(_))));
         assert_eq!(cache.stats().filters, 100);
         homes.iter().for_each(|home| cache.remove(home));
@@ -293,7 +293,7 @@ mod tests {
             let cache = FilterCache::new(bound);
             let mut homes = Vec::new();
             for _ in 0..30 {
-                homes.push(cache.place(Some(filter(1000))));
+                homes.push(cache.admit(Some(filter(1000))));
                 assert!(cache.stats().bytes <= bound, "{:?}", cache.stats());
             }
             let staying = homes.iter().filter(|home| matches!(home, Home::Stays(_))).count();
@@ -310,12 +310,12 @@ mod tests {
     fn a_filter_that_is_asked_outlives_those_that_are_not() {
         let one = filter(1000).memory_bytes();
         let cache = FilterCache::new(10 * one);
-        let homes: Vec<Home> = (0..10).map(|_| cache.place(Some(filter(1000)))).collect();
+        let homes: Vec<Home> = (0..10).map(|_| cache.admit(Some(filter(1000)))).collect();
         let hot = slot(&homes[9]);
         let mut rest = Vec::new();
         for _ in 0..50 {
             assert_eq!(hot.ask(0), Some(true));
-            rest.push(cache.place(Some(filter(1000))));
+            rest.push(cache.admit(Some(filter(1000))));
         }
         assert!(hot.is_here());
         assert!(rest[..40].iter().all(|home| !slot(home).is_here()));
@@ -327,7 +327,7 @@ mod tests {
         let cache = FilterCache::new(1 << 20);
         let big = filter(60_000);
         let bytes = big.memory_bytes() as u64;
-        let mut homes: Vec<Home> = (0..40).map(|_| cache.place(Some(big.clone()))).collect();
+        let mut homes: Vec<Home> = (0..40).map(|_| cache.admit(Some(big.clone()))).collect();
         let gone = homes.remove(20);
         let gone = slot(&gone);
         assert_eq!(gone.ask(7), None);

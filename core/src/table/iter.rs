@@ -9,7 +9,7 @@ use nokv_formats::{EntryRef, KeyBuf, KeyRef, Malformed};
 
 use super::block::Block;
 use super::open::{Loaded, Table, read};
-use super::places::Part;
+use super::slots::Part;
 use crate::cursor::Cursor;
 use crate::error::Result;
 use crate::prefetch;
@@ -159,7 +159,7 @@ impl Walk {
             self.block = Some(block);
             return Ok(());
         }
-        let (offset, len) = open.table.block_place(open.loaded, i)?;
+        let (offset, len) = open.table.block_extent(open.loaded, i)?;
         // A block that nobody pinned and no cache holds gives its buffer to the next one.
         let bytes = old.and_then(Arc::into_inner).map_or_else(Vec::new, Block::into_bytes);
         let sequential = offset == self.read_end;
@@ -167,7 +167,7 @@ impl Walk {
         self.read_end = offset + len as u64;
         let start = (offset - self.ahead_at) as usize;
         let stored = self.ahead.get(start..start + len).unwrap_or(&[]);
-        let block = Block::copy(stored, bytes, open.table.place(offset))?;
+        let block = Block::copy(stored, bytes, open.table.origin(offset))?;
         open.table.agrees(open.loaded, i, offset, block.layout())?;
         let block = Arc::new(block);
         self.block =
@@ -203,8 +203,8 @@ impl Walk {
 
     #[cold]
     fn damaged<V: Vfs>(&self, open: &Open<'_, V>, m: Malformed) -> crate::error::Error {
-        match open.table.block_place(open.loaded, self.number) {
-            Ok((offset, _)) => open.table.place(offset).malformed(m),
+        match open.table.block_extent(open.loaded, self.number) {
+            Ok((offset, _)) => open.table.origin(offset).malformed(m),
             Err(e) => e,
         }
     }

@@ -22,9 +22,9 @@ mod iter;
 mod lazy;
 mod lookups;
 mod open;
-mod places;
 mod probe;
 mod salvage;
+mod slots;
 mod verify;
 
 #[cfg(test)]
@@ -39,8 +39,8 @@ pub use filters::{FilterCache, FilterStats};
 pub use iter::{CursorOptions, TableCursor};
 pub use lookups::Lookups;
 pub use open::Table;
-pub(crate) use places::Part;
 pub(crate) use salvage::{Salvaged, salvage};
+pub(crate) use slots::Part;
 
 use crate::sync::{AtomicU64, AtomicUsize, Ordering};
 

@@ -12,12 +12,12 @@ use nokv_formats::table::{FOOTER_BYTES, Footer, FooterError, Index, decode_range
 use nokv_formats::{CfId, EntryRef, KeyRef, Malformed, RangeDelete, TableMeta, TableProps, crc};
 
 use super::TableShared;
-use super::block::Place;
+use super::block::BlockOrigin;
 use super::compress::Compression;
 use super::filters::{Home, Slot};
 use super::lazy::Lazy;
 use super::lookups::Lookups;
-use super::places::Places;
+use super::slots::BlockSlots;
 use crate::error::{Error, IoContext, Result};
 use crate::read::range_set::RangeSet;
 use crate::sync::{AtomicU32, AtomicU64, Ordering};
@@ -45,7 +45,7 @@ pub struct Table<V: Vfs> {
 pub(super) struct Loaded {
     pub(super) index: Index,
     /// Its blocks that are in the cache.
-    pub(super) cached: Arc<Places>,
+    pub(super) cached: Arc<BlockSlots>,
     pub(super) filter: Home,
     pub(super) filter_at: Range<u64>,
     pub(super) ranges: Arc<[RangeDelete]>,
@@ -63,11 +63,11 @@ struct Tail {
 impl Tail {
     /// The body of the section at `range` of the file.
     fn section(&self, path: &str, range: Range<u64>) -> Result<&[u8]> {
-        let place = Place { file: path, uid: self.footer.uid, offset: range.start };
+        let origin = BlockOrigin { file: path, uid: self.footer.uid, offset: range.start };
         let base = self.footer.blocks_end;
         // The footer's parts ascend from `blocks_end`, and `bytes` reaches to its end.
         let (start, end) = ((range.start - base) as usize, (range.end - base) as usize);
-        section_body(self.bytes.get(start..end).unwrap_or(&[]), place)
+        section_body(self.bytes.get(start..end).unwrap_or(&[]), origin)
     }
 
     fn props(&self, path: &str) -> Result<TableProps> {
@@ -85,11 +85,11 @@ impl Tail {
 }
 
 /// The verified body of a section's stored bytes.
-fn section_body<'a>(stored: &'a [u8], place: Place<'_>) -> Result<&'a [u8]> {
-    let (codec, body) = unseal(stored, place.uid, place.offset).map_err(|m| place.malformed(m))?;
-    match place.codec(codec)? {
+fn section_body<'a>(stored: &'a [u8], origin: BlockOrigin<'_>) -> Result<&'a [u8]> {
+    let (codec, body) = unseal(stored, origin.uid, origin.offset).map_err(|m| origin.malformed(m))?;
+    match origin.codec(codec)? {
         Compression::None => Ok(body),
-        _ => Err(place.malformed(Malformed::new(body.len(), "uncompressed section"))),
+        _ => Err(origin.malformed(Malformed::new(body.len(), "uncompressed section"))),
     }
 }
 
@@ -264,14 +264,14 @@ impl<V: Vfs> Table<V> {
     }
 
     fn read_filter(&self, slot: &Slot, at: Range<u64>) -> Result<Filter> {
-        let place = self.place(at.start);
+        let origin = self.origin(at.start);
         // The footer was checked against the length of the file.
         let len = usize::try_from(at.end - at.start)
-            .map_err(|_| place.malformed(Malformed::new(0, "length of the filter")))?;
+            .map_err(|_| origin.malformed(Malformed::new(0, "length of the filter")))?;
         let mut stored = alloc::vec![0; len];
         read(&*self.file()?, &self.path, at.start, &mut stored)?;
-        let body = section_body(&stored, place)?;
-        let filter = Filter::decode(body).map_err(|m| self.place(at.start).malformed(m))?;
+        let body = section_body(&stored, origin)?;
+        let filter = Filter::decode(body).map_err(|m| self.origin(at.start).malformed(m))?;
         if filter.memory_bytes() != slot.bytes {
             return Err(Error::corrupt(
                 &self.path,
@@ -381,7 +381,7 @@ impl<V: Vfs> Table<V> {
     pub(super) fn loaded(&self) -> Result<&Loaded> {
         self.loaded.get_or_try(|| {
             let (mut loaded, filter) = self.load()?;
-            loaded.filter = self.shared.filters.place(filter);
+            loaded.filter = self.shared.filters.admit(filter);
             self.shared.pin(loaded.memory_bytes);
             self.shared.lookups.add(&Lookups { index_misses: 1, ..Lookups::default() });
             Ok(loaded)
@@ -431,7 +431,7 @@ impl<V: Vfs> Table<V> {
         }
         let ranges_bytes =
             ranges.iter().map(|r| size_of::<RangeDelete>() + r.start.len() + r.end.len()).sum::<usize>();
-        let cached = self.shared.cache.places(self.key, index.blocks());
+        let cached = self.shared.cache.slots(self.key, index.blocks());
         let memory_bytes = index.memory_bytes() + cached.memory_bytes() + ranges_bytes;
         let range_set = Arc::new(RangeSet::of(&ranges));
         let filter_at = footer.filter();
@@ -452,8 +452,8 @@ impl<V: Vfs> Table<V> {
         self.shared.files.get(self.key, open).at("open", &self.path)
     }
 
-    pub(super) fn place(&self, offset: u64) -> Place<'_> {
-        Place { file: &self.path, uid: self.meta.props.uid, offset }
+    pub(super) fn origin(&self, offset: u64) -> BlockOrigin<'_> {
+        BlockOrigin { file: &self.path, uid: self.meta.props.uid, offset }
     }
 
     /// An entry as this table means it: a foreign table's have one seq.

@@ -10,7 +10,7 @@ use super::block::Block;
 use super::filters::Home;
 use super::lookups::Lookups;
 use super::open::Table;
-use super::places::{BlockPlace, Part};
+use super::slots::{BlockSlot, Part};
 use crate::error::Result;
 use crate::prefetch;
 use crate::vfs::Vfs;
@@ -32,12 +32,12 @@ impl<V: Vfs> Table<V> {
 
     /// Where the cache has the block of `key`, if at all, unless a filter that is at hand excludes the key.
     #[inline]
-    pub(crate) fn likely_place(&self, key: KeyRef<'_>, key_hash: u64) -> Option<&BlockPlace> {
+    pub(crate) fn likely_slot(&self, key: KeyRef<'_>, key_hash: u64) -> Option<&BlockSlot> {
         let loaded = self.loaded.get()?;
         if matches!(&loaded.filter, Home::Stays(filter) if !filter.may_contain(key_hash)) {
             return None;
         }
-        loaded.cached.of(loaded.index.find(key)).inspect(|place| prefetch::start_of(*place))
+        loaded.cached.of(loaded.index.find(key)).inspect(|slot| prefetch::start_of(*slot))
     }
 
     /// Shows `visit` the entries of exactly `key`, newest first, until it breaks, each with the block that it
@@ -79,8 +79,8 @@ impl<V: Vfs> Table<V> {
         }
         loaded.prefetch(i, Part::End);
         let mut block = self.block(loaded, i)?;
-        let damaged = |i, m| match self.block_place(loaded, i) {
-            Ok((offset, _)) => self.place(offset).malformed(m),
+        let damaged = |i, m| match self.block_extent(loaded, i) {
+            Ok((offset, _)) => self.origin(offset).malformed(m),
             Err(e) => e,
         };
         let found = block.find(key, key_hash).map_err(|m| damaged(i, m))?;

@@ -18,7 +18,7 @@ use nokv_formats::{
     EntryRef, KeyBuf, KeyRef, Kind, Malformed, RangeDelete, Seq, TableMeta, Version, crc, varint,
 };
 
-use super::block::{Block, Place};
+use super::block::{Block, BlockOrigin};
 use crate::error::{Error, IoContext, Result};
 use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
 
@@ -162,10 +162,10 @@ fn may_be_block(rest: &[u8]) -> bool {
 
 /// Where the block or section that starts at `at` ends: where its checksum is right.
 fn sealed_end(bytes: &[u8], at: usize, uid: u128) -> Option<usize> {
-    let mut place = [0; 24];
-    place[..16].copy_from_slice(&uid.to_le_bytes());
-    place[16..].copy_from_slice(&(at as u64).to_le_bytes());
-    let mut sum = crc::crc32c(&place);
+    let mut origin = [0; 24];
+    origin[..16].copy_from_slice(&uid.to_le_bytes());
+    origin[16..].copy_from_slice(&(at as u64).to_le_bytes());
+    let mut sum = crc::crc32c(&origin);
     let until = bytes.len().min(at.saturating_add(BLOCK_SEARCH_BYTES));
     for (i, byte) in bytes.get(at..until)?.iter().enumerate() {
         sum = crc::extend(sum, core::slice::from_ref(byte));
@@ -236,8 +236,8 @@ impl Walk<'_> {
     }
 
     fn load(&self, stored: &[u8], offset: u64) -> Option<Block> {
-        let place = Place { file: self.path, uid: self.meta.props.uid, offset };
-        Block::copy(stored, Vec::new(), place).ok()
+        let origin = BlockOrigin { file: self.path, uid: self.meta.props.uid, offset };
+        Block::copy(stored, Vec::new(), origin).ok()
     }
 
     /// Delivers the entries of a block; false if one does not decode or is out of place.

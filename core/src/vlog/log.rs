@@ -10,7 +10,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use nokv_formats::key::{KEY_BYTES_MAX, VALUE_BYTES_MAX, key_hash};
-use nokv_formats::vlog::{Place, Record, SEGMENT_HEADER_BYTES, SegmentHeader, record_len};
+use nokv_formats::vlog::{Record, RecordLocation, SEGMENT_HEADER_BYTES, SegmentHeader, record_len};
 use nokv_formats::{CfId, KeyRef, ValuePtr, Version};
 
 use super::bucket::{Bucket, Segment};
@@ -233,14 +233,14 @@ impl<V: Vfs> ValueLog<V> {
         let (segment, offset) = self.reserve(bucket, &mut state.lock(), len)?;
         let mut buffer = self.buffers.lock().pop().unwrap_or_default();
         buffer.clear();
-        let place = Place { bucket, segment: segment.number, offset };
+        let location = RecordLocation { bucket, segment: segment.number, offset };
         let (record, file) = (Record { key, version, value }, &segment.file);
         let written = if value.len() <= SPARE_BUFFER_BYTES {
-            record.encode(place, &mut buffer);
+            record.encode(location, &mut buffer);
             file.write_at(&buffer, offset)
         } else {
             // A large value is not copied. A crash between the two writes leaves bytes that no pointer names.
-            record.encode_head(place, &mut buffer);
+            record.encode_head(location, &mut buffer);
             file.write_at(&buffer, offset).and_then(|()| file.write_at(value, offset + buffer.len() as u64))
         };
         let written = written.at("write", &segment.path);
@@ -354,8 +354,8 @@ impl<V: Vfs> ValueLog<V> {
         buf.clear();
         buf.resize(usize::try_from(len).map_err(|_| corrupt("a record that fits memory"))?, 0);
         file.read_exact_at(buf, ptr.offset).at("read", path)?;
-        let place = Place { bucket: ptr.bucket, segment: ptr.segment, offset: ptr.offset };
-        let record = Record::decode(buf, place).map_err(|m| Error::malformed(path, ptr.offset, m))?;
+        let location = RecordLocation { bucket: ptr.bucket, segment: ptr.segment, offset: ptr.offset };
+        let record = Record::decode(buf, location).map_err(|m| Error::malformed(path, ptr.offset, m))?;
         if record.key != key || record.version != version || record.value.len() != ptr.value_len as usize {
             return Err(corrupt("the record of another entry"));
         }

@@ -8,7 +8,7 @@
 
 use alloc::vec::Vec;
 
-use nokv_formats::vlog::{Place, RECORD_HEADER_BYTES, Record, SEGMENT_HEADER_BYTES};
+use nokv_formats::vlog::{RECORD_HEADER_BYTES, Record, RecordLocation, SEGMENT_HEADER_BYTES};
 
 use super::log::ValueLog;
 use crate::error::{IoContext, Result};
@@ -127,10 +127,10 @@ impl<F: VfsFile> Scan<'_, F> {
 
     /// The record at `offset`; `None` where there is none.
     fn record(&mut self, offset: u64) -> Result<Option<Record<'_>>> {
-        let place = Place { bucket: self.bucket, segment: self.segment, offset };
+        let location = RecordLocation { bucket: self.bucket, segment: self.segment, offset };
         let Some(len) = self.claimed_len(offset)? else { return Ok(None) };
         let Ok(len) = usize::try_from(len) else { return Ok(None) };
-        Ok(Record::decode(self.bytes(offset, len)?, place).ok())
+        Ok(Record::decode(self.bytes(offset, len)?, location).ok())
     }
 
     /// Where the record `count` behind the first starts; the first if there are not so many.

@@ -26,8 +26,8 @@ impl<V: Vfs> Log<V> {
     /// or a failed write, after which the log is dead.
     pub fn append(&self, payload: &[u8], log_index: u64) -> Result<Position> {
         let tail = self.tail()?;
-        let placed = self.place(tail, tail.state(), payload, log_index);
-        let (state, position) = placed.inspect_err(|_| self.changed())?;
+        let stored = self.store_record(tail, tail.state(), payload, log_index);
+        let (state, position) = stored.inspect_err(|_| self.changed())?;
         drop(state);
         self.appended(tail, frame_len(payload.len()).unwrap_or(0) as u64)?;
         Ok(position)
@@ -74,13 +74,13 @@ impl<V: Vfs> Log<V> {
     ) -> Result<()> {
         let tail = self.tail()?;
         let mut bytes = 0;
-        let placed = self.place_all(tail, records, positions, &mut bytes);
+        let stored = self.store_records(tail, records, positions, &mut bytes);
         // No lock is held here: the hook may call back.
         self.appended(tail, bytes)?;
-        placed
+        stored
     }
 
-    fn place_all<'a>(
+    fn store_records<'a>(
         &self,
         tail: &Tail<V>,
         records: impl IntoIterator<Item = (&'a [u8], u64)>,
@@ -89,7 +89,7 @@ impl<V: Vfs> Log<V> {
     ) -> Result<()> {
         let mut state = tail.state();
         for (payload, index) in records {
-            let (next, position) = self.place(tail, state, payload, index)?;
+            let (next, position) = self.store_record(tail, state, payload, index)?;
             state = next;
             positions.push(position);
             *bytes += frame_len(payload.len()).unwrap_or(0) as u64;
@@ -170,7 +170,7 @@ impl<V: Vfs> Log<V> {
 
     /// Stores one record. The usual one goes on in a segment that has records and room: nothing is to be decided.
     #[inline]
-    fn place<'t>(
+    fn store_record<'t>(
         &self,
         tail: &'t Tail<V>,
         mut state: MutexGuard<'t, State<V>>,
@@ -181,10 +181,10 @@ impl<V: Vfs> Log<V> {
         let is_usual = state.active.entries != 0
             && following_index(&state) == log_index
             && log_index != u64::MAX
-            && len <= state.room()
+            && len <= state.free_bytes()
             && !state.is_closed();
         if !is_usual {
-            return self.place_anywhere(tail, state, payload, log_index);
+            return self.store_record_slow(tail, state, payload, log_index);
         }
         let position = self.store(&mut state, payload, log_index, log_index != 0)?;
         Ok((state, position))
@@ -196,7 +196,7 @@ impl<V: Vfs> Log<V> {
     /// on, the next header shows that; where they do not (or there are none) the old segment is sealed first. A log that
     /// nobody syncs is sealed too, some segments late.
     #[cold]
-    fn place_anywhere<'t>(
+    fn store_record_slow<'t>(
         &self,
         tail: &'t Tail<V>,
         mut state: MutexGuard<'t, State<V>>,
@@ -220,7 +220,7 @@ impl<V: Vfs> Log<V> {
                 state = tail.state();
                 continue;
             }
-            if follows != log_index || len > state.room() {
+            if follows != log_index || len > state.free_bytes() {
                 if state.active.entries != 0 && !goes_on {
                     tail.rotate(&mut state, follows)?;
                     continue;
@@ -232,8 +232,8 @@ impl<V: Vfs> Log<V> {
                     continue;
                 }
                 tail.rotate(&mut state, log_index)?;
-                if len > state.room() {
-                    return Err(too_large(state.room()));
+                if len > state.free_bytes() {
+                    return Err(too_large(state.free_bytes()));
                 }
             }
             let position = self.store(&mut state, payload, log_index, goes_on)?;
@@ -258,9 +258,9 @@ impl<V: Vfs> Log<V> {
             return;
         }
         if !goes_on {
-            self.places.delete_range(log_index, u64::MAX);
+            self.positions.delete_range(log_index, u64::MAX);
         }
-        self.places.set(log_index, position);
+        self.positions.set(log_index, position);
     }
 }
 

@@ -12,7 +12,7 @@ use nokv_formats::envelope::{
 use nokv_formats::walfs::{Found, Position, Scanner};
 
 use super::open::rebuild_headers;
-use super::survey::{SegmentInfo, Surveyed, Verdict, judge, list_segments, read_segment, survey_segment};
+use super::survey::{SegmentInfo, Surveyed, Verdict, classify, list_segments, read_segment, survey_segment};
 use super::truncate::{pending, pretend};
 use crate::error::Result;
 use crate::vfs::Vfs;
@@ -147,7 +147,7 @@ pub fn dump<V: Vfs>(fs: V, dir: &str, ext: &str) -> Result<Dump<V>> {
         pretend(&mut segments, &truncation);
     }
     rebuild_headers(&mut segments, 0);
-    let end = match judge(&segments) {
+    let end = match classify(&segments) {
         Verdict::Clean => EndState::Clean,
         // What an opener may cut is still worth an error to one who looks, if there is something behind it.
         Verdict::Torn { segment, damage, behind: behind @ 0 } => EndState::TornTail {
@@ -156,7 +156,7 @@ pub fn dump<V: Vfs>(fs: V, dir: &str, ext: &str) -> Result<Dump<V>> {
             what: damage.what,
             whole_records_behind: behind,
         },
-        Verdict::Rot { segment, damage, behind } | Verdict::Torn { segment, damage, behind } => {
+        Verdict::Corrupt { segment, damage, behind } | Verdict::Torn { segment, damage, behind } => {
             EndState::Damage {
                 segment,
                 offset: damage.offset,

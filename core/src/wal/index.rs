@@ -48,7 +48,7 @@ const fn page_of(index: u64) -> u64 {
     index / PAGE_ENTRIES
 }
 
-const fn place_in(index: u64) -> usize {
+const fn slot_in(index: u64) -> usize {
     (index % PAGE_ENTRIES) as usize
 }
 
@@ -56,19 +56,19 @@ impl Page {
     const EMPTY: Self =
         Self { used: 0, segments: [0; PAGE_ENTRIES as usize], offsets: [0; PAGE_ENTRIES as usize] };
 
-    fn get(&self, place: usize) -> Option<Position> {
-        if self.used >> place & 1 == 0 {
+    fn get(&self, slot: usize) -> Option<Position> {
+        if self.used >> slot & 1 == 0 {
             return None;
         }
-        Some(Position { segment: *self.segments.get(place)?, offset: *self.offsets.get(place)? })
+        Some(Position { segment: *self.segments.get(slot)?, offset: *self.offsets.get(slot)? })
     }
 
     /// Gives 1 if the entry is new.
-    fn set(&mut self, place: usize, position: Position) -> u64 {
-        let is_new = self.used >> place & 1 == 0;
-        self.used |= 1 << place;
-        self.segments[place] = position.segment;
-        self.offsets[place] = position.offset;
+    fn set(&mut self, slot: usize, position: Position) -> u64 {
+        let is_new = self.used >> slot & 1 == 0;
+        self.used |= 1 << slot;
+        self.segments[slot] = position.segment;
+        self.offsets[slot] = position.offset;
         u64::from(is_new)
     }
 }
@@ -86,7 +86,7 @@ impl ShardedIndex {
     /// The position of `index`.
     pub fn get(&self, index: u64) -> Option<Position> {
         let page = page_of(index);
-        self.shard(page).read().get(&page)?.get(place_in(index))
+        self.shard(page).read().get(&page)?.get(slot_in(index))
     }
 
     /// Is `position` what the index has for `index`?
@@ -99,7 +99,7 @@ impl ShardedIndex {
         let page = page_of(index);
         let mut shard = self.shard(page).write();
         let page = shard.entry(page).or_insert_with(|| Box::new(Page::EMPTY));
-        let added = page.set(place_in(index), position);
+        let added = page.set(slot_in(index), position);
         self.len.fetch_add(added, Ordering::Relaxed);
     }
 
@@ -109,7 +109,7 @@ impl ShardedIndex {
             let Some(number) = run.first().map(|entry| page_of(entry.0)) else { continue };
             let mut shard = self.shard(number).write();
             let page = shard.entry(number).or_insert_with(|| Box::new(Page::EMPTY));
-            let added = run.iter().map(|(index, position)| page.set(place_in(*index), *position)).sum();
+            let added = run.iter().map(|(index, position)| page.set(slot_in(*index), *position)).sum();
             self.len.fetch_add(added, Ordering::Relaxed);
         }
     }
@@ -165,9 +165,9 @@ impl ShardedIndex {
     pub fn range(&self, mut visit: impl FnMut(u64, Position) -> bool) {
         let mut from = Some(0);
         while let Some((number, page)) = from.and_then(|from| self.next_page(from)) {
-            for place in 0..PAGE_ENTRIES {
-                let Some(position) = page.get(place as usize) else { continue };
-                if !visit(number * PAGE_ENTRIES + place, position) {
+            for slot in 0..PAGE_ENTRIES {
+                let Some(position) = page.get(slot as usize) else { continue };
+                if !visit(number * PAGE_ENTRIES + slot, position) {
                     return;
                 }
             }
@@ -197,8 +197,8 @@ impl ShardedIndex {
 
 /// Bits of the indexes `min..=max` in page `number`.
 fn mask(number: u64, min: u64, max: u64) -> u64 {
-    let from = if page_of(min) < number { 0 } else { place_in(min) };
-    let to = if page_of(max) > number { 63 } else { place_in(max) };
+    let from = if page_of(min) < number { 0 } else { slot_in(min) };
+    let to = if page_of(max) > number { 63 } else { slot_in(max) };
     (u64::MAX << from) & (u64::MAX >> (63 - to))
 }
 

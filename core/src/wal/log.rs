@@ -75,10 +75,10 @@ pub struct Log<V: Vfs> {
     pub(super) readers: Readers,
     pub(super) options: LogOptions,
     /// Positions by log index; empty unless [`LogOptions::log_index`].
-    pub(super) places: ShardedIndex,
-    /// Segments up to this one are not in `places` any more.
+    pub(super) positions: ShardedIndex,
+    /// Segments up to this one are not in `positions` any more.
     pub(super) cleared_to: AtomicU32,
-    /// The index file looked into last, for lookups that `places` has no answer for.
+    /// The index file looked into last, for lookups that `positions` has no answer for.
     pub(super) last_index: Mutex<Option<LastIndex>>,
     pub(super) committed: Mutex<Position>,
     /// The newest segment that the rotation hook heard of.
@@ -130,7 +130,7 @@ impl<V: Vfs> Log<V> {
             last_read: Mutex::new(None),
             readers: Readers::default(),
             options,
-            places: ShardedIndex::new(),
+            positions: ShardedIndex::new(),
             cleared_to: AtomicU32::new(0),
             last_index: Mutex::new(None),
             committed: Mutex::new(Position::NIL),
@@ -242,8 +242,8 @@ impl<V: Vfs> Log<V> {
         });
         match self.index_bounds() {
             Some((0, _)) => {}
-            Some((first, _)) => _ = self.places.delete_range(0, first - 1),
-            None => self.places.clear(),
+            Some((first, _)) => _ = self.positions.delete_range(0, first - 1),
+            None => self.positions.clear(),
         }
         released
     }

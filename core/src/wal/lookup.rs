@@ -68,7 +68,7 @@ impl<V: Vfs> Log<V> {
     /// must be read from the files.
     pub fn position_for_index(&self, log_index: u64) -> Result<Position> {
         loop {
-            if let Some(position) = self.places.get(log_index) {
+            if let Some(position) = self.positions.get(log_index) {
                 return Ok(position);
             }
             let epoch = self.readers.epoch();
@@ -94,8 +94,8 @@ impl<V: Vfs> Log<V> {
         let missing = Error::IndexMissing { index: log_index };
         let span = spans.iter().find(|s| (s.first..=s.last).contains(&log_index)).ok_or(missing.clone())?;
         let ordinal = usize::try_from(log_index - span.info.first_log_index).unwrap_or(usize::MAX);
-        let places = self.remembered_places(&span.info, epoch)?;
-        let offset = places.get(ordinal).map(|entry| entry.offset).ok_or(missing)?;
+        let positions = self.cached_index_entries(&span.info, epoch)?;
+        let offset = positions.get(ordinal).map(|entry| entry.offset).ok_or(missing)?;
         Ok(Position { segment: span.info.number, offset })
     }
 
@@ -104,7 +104,7 @@ impl<V: Vfs> Log<V> {
     ///
     /// [`LogOptions::log_index`]: super::LogOptions::log_index
     pub const fn log_index(&self) -> &ShardedIndex {
-        &self.places
+        &self.positions
     }
 
     /// Forgets the positions of a sealed segment, which are in its index file; false for a segment that is not
@@ -113,7 +113,7 @@ impl<V: Vfs> Log<V> {
         let spans = self.spans();
         let is_sealed = self.extent(segment).is_some_and(|info| info.sealed);
         if let (true, Some(span)) = (is_sealed, spans.iter().find(|s| s.info.number == segment)) {
-            self.places.delete_range(span.first, span.last);
+            self.positions.delete_range(span.first, span.last);
         }
         is_sealed
     }
@@ -121,7 +121,7 @@ impl<V: Vfs> Log<V> {
     /// Bytes of memory that looking up log indexes takes.
     pub fn index_memory_bytes(&self) -> u64 {
         let last = self.last_index.lock().as_ref().map_or(0, |last| size_of_val(&*last.entries) as u64);
-        self.places.memory_bytes() + last
+        self.positions.memory_bytes() + last
     }
 
     /// Forgets the segments sealed since the last time, where the options say so.
@@ -141,14 +141,14 @@ impl<V: Vfs> Log<V> {
             return;
         };
         for span in self.spans().iter().filter(|s| s.info.sealed && s.info.number > cleared) {
-            self.places.delete_range(span.first, span.last);
+            self.positions.delete_range(span.first, span.last);
         }
         self.cleared_to.fetch_max(newest, Ordering::AcqRel);
     }
 
     /// Reads the positions of all records with a log index: of sealed segments from their index files, which are
     /// made again where they cannot be trusted. The active segment was read anyway.
-    pub(super) fn load_places(&self) -> Result<()> {
+    pub(super) fn load_positions(&self) -> Result<()> {
         if !self.options.log_index {
             return Ok(());
         }
@@ -172,14 +172,14 @@ impl<V: Vfs> Log<V> {
                     .filter(|(index, _)| *index <= span.last)
                     .map(|(index, e)| (index, Position { segment: span.info.number, offset: e.offset })),
             );
-            self.places.set_batch(&batch);
+            self.positions.set_batch(&batch);
         }
         Ok(())
     }
 
     /// Places by the records of a segment; a sealed one gets its index file back.
     fn scan_again(&self, info: &SegmentInfo) -> Result<Vec<IndexEntry>> {
-        let entries = self.places_in(info)?;
+        let entries = self.index_entries_of(info)?;
         if let (true, Mode::Writing { tail, .. }) = (info.sealed, &self.mode) {
             // Failing to write it loses nothing.
             let _ = write_index(&self.fs, &tail.config, info.number);
@@ -187,8 +187,8 @@ impl<V: Vfs> Log<V> {
         Ok(entries)
     }
 
-    /// As [`Log::places_in`], remembering the last sealed segment looked into. `epoch` was taken before `info` was.
-    fn remembered_places(&self, info: &SegmentInfo, epoch: u64) -> Result<Arc<[IndexEntry]>> {
+    /// As [`Log::index_entries_of`], remembering the last sealed segment looked into. `epoch` was taken before `info` was.
+    fn cached_index_entries(&self, info: &SegmentInfo, epoch: u64) -> Result<Arc<[IndexEntry]>> {
         let mut last = self.last_index.lock();
         let is_known = |last: &&LastIndex| {
             (last.segment, last.epoch, last.entries.len() as u64) == (info.number, epoch, info.entries)
@@ -198,7 +198,7 @@ impl<V: Vfs> Log<V> {
         }
         *last = None;
         drop(last);
-        let entries: Arc<[IndexEntry]> = self.places_in(info)?.into();
+        let entries: Arc<[IndexEntry]> = self.index_entries_of(info)?.into();
         if info.sealed {
             let segment = info.number;
             *self.last_index.lock() = Some(LastIndex { segment, epoch, entries: Arc::clone(&entries) });

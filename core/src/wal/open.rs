@@ -16,7 +16,7 @@ use super::log::{LOCK_FILE_NAME, Log, Mode, OpenReport};
 use super::options::{LogOptions, OnDamage, check_marker};
 use super::owner::refuse_database_log;
 use super::segment::{Segment, copy_before_write, make_dir, zero_file};
-use super::survey::{SegmentInfo, Surveyed, Verdict, judge, list_segments, log_index_of, survey_segment};
+use super::survey::{SegmentInfo, Surveyed, Verdict, classify, list_segments, log_index_of, survey_segment};
 use super::tail::{Config, Rotated, Tail, remove_segment};
 use super::truncate::{finish, pending, pretend};
 use crate::error::{Error, IoContext, Result};
@@ -32,8 +32,8 @@ impl<V: Vfs> Log<V> {
             pretend(&mut surveyed, &truncation);
         }
         let report = rebuild_headers(&mut surveyed, options.marker);
-        let damage = match judge(&surveyed) {
-            Verdict::Rot { segment, damage, behind } => Some((segment, damage, behind)),
+        let damage = match classify(&surveyed) {
+            Verdict::Corrupt { segment, damage, behind } => Some((segment, damage, behind)),
             // Readers stop where recovery would cut.
             Verdict::Torn { segment, .. } => {
                 surveyed.retain(|s| s.number <= segment);
@@ -44,7 +44,7 @@ impl<V: Vfs> Log<V> {
         let segments = surveyed.iter().map(Surveyed::info).collect();
         let mode = Mode::Reading { segments, damage };
         let log = Self::assemble(fs, dir, options, mode, report);
-        log.load_places()?;
+        log.load_positions()?;
         Ok(log)
     }
 
@@ -71,12 +71,12 @@ impl<V: Vfs> Log<V> {
             surveyed = survey(&fs, dir, &options.ext)?;
         }
         let mut report = rebuild_headers(&mut surveyed, options.marker);
-        let (segment, damage, behind) = match judge(&surveyed) {
+        let (segment, damage, behind) = match classify(&surveyed) {
             Verdict::Clean => (0, None, 0),
-            Verdict::Rot { segment, damage, behind } if options.on_damage == OnDamage::Refuse => {
+            Verdict::Corrupt { segment, damage, behind } if options.on_damage == OnDamage::Refuse => {
                 return Err(damage.error(&join(dir, &segment_file_name(segment, &options.ext)), behind));
             }
-            Verdict::Torn { segment, damage, behind } | Verdict::Rot { segment, damage, behind } => {
+            Verdict::Torn { segment, damage, behind } | Verdict::Corrupt { segment, damage, behind } => {
                 (segment, Some(damage), behind)
             }
         };
@@ -95,7 +95,7 @@ impl<V: Vfs> Log<V> {
         let tail = Box::new(Tail::new(fs.clone(), config, active, settled));
         let mode = Mode::Writing { tail, _lock: lock };
         let log = Self::assemble(fs, dir, options, mode, report);
-        log.load_places()?;
+        log.load_positions()?;
         Ok(log)
     }
 }

@@ -14,7 +14,7 @@ use core::ops::Range;
 use nokv_formats::walfs::{HEADER_BYTES, Position};
 
 use super::log::Log;
-use super::read::check_place;
+use super::read::check_position;
 use super::window::{READ_BYTES_MIN, Window};
 use crate::error::Result;
 use crate::vfs::Vfs;
@@ -129,7 +129,7 @@ impl<'l, V: Vfs> PointReader<'l, V> {
         if at.offset >= self.end {
             self.end = self.log.end_of(at.segment)?;
         }
-        check_place(at, self.end)?;
+        check_position(at, self.end)?;
         let costs = self.grow_near(at.offset);
         let file = match &self.file {
             Some(file) => file,

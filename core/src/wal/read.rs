@@ -31,12 +31,12 @@ impl<V: Vfs> Log<V> {
             Some(info) if !info.sealed => {
                 Err(Error::InvalidArgument(alloc::format!("segment {segment} is not sealed")))
             }
-            Some(info) => self.places_in(&info),
+            Some(info) => self.index_entries_of(&info),
         }
     }
 
     /// Places of the first `info.entries` records of a segment.
-    pub(super) fn places_in(&self, info: &SegmentInfo) -> Result<Vec<IndexEntry>> {
+    pub(super) fn index_entries_of(&self, info: &SegmentInfo) -> Result<Vec<IndexEntry>> {
         let mut bytes = Vec::new();
         if info.sealed
             && let Some(entries) = self.trusted_index(info, &mut bytes)
@@ -115,7 +115,7 @@ impl<V: Vfs> Log<V> {
 
     fn read_once(&self, at: Position, epoch: u64, out: &mut Vec<u8>) -> Result<()> {
         let end = self.end_of(at.segment)?;
-        check_place(at, end)?;
+        check_position(at, end)?;
         let known = self
             .last_read
             .lock()
@@ -173,7 +173,7 @@ impl<V: Vfs> fmt::Display for SegmentPath<'_, V> {
 }
 
 /// May a record start at `at`, where the segment's records end at `end`?
-pub(super) fn check_place(at: Position, end: u64) -> Result<()> {
+pub(super) fn check_position(at: Position, end: u64) -> Result<()> {
     if at.offset < HEADER_BYTES as u64 || at.offset >= end || !at.offset.is_multiple_of(8) {
         return Err(Error::InvalidArgument(alloc::format!("no record at {at}")));
     }
@@ -189,8 +189,8 @@ pub(super) fn read_payload<F: VfsFile>(
     out: &mut Vec<u8>,
 ) -> Result<()> {
     let damaged = |what| Error::corrupt(path, offset, alloc::format!("expected {what}"));
-    let room = limit.saturating_sub(offset);
-    out.resize(room.min(READ_BYTES_MIN) as usize, 0);
+    let free_bytes = limit.saturating_sub(offset);
+    out.resize(free_bytes.min(READ_BYTES_MIN) as usize, 0);
     let read = match file.read_at(out, offset) {
         Ok(read) => read,
         // What cannot be read may lie behind the record: its head tells which bytes are its own.
@@ -201,7 +201,7 @@ pub(super) fn read_payload<F: VfsFile>(
     };
     let head = match out.first_chunk().filter(|_| read >= FRAME_HEAD_BYTES) {
         None => return Err(damaged(SHORT_HEAD)),
-        Some(head) => match Ahead::read(*head, room) {
+        Some(head) => match Ahead::read(*head, free_bytes) {
             Ahead::Frame(head) => head,
             Ahead::End => return Err(damaged("a record, found zeros")),
             Ahead::Damage(what) => return Err(damaged(what)),

@@ -66,7 +66,7 @@ pub struct LogReader<'l, V: Vfs> {
     scratch: Vec<u8>,
 }
 
-enum Place {
+enum Availability {
     In(Reach),
     Past,
     Wait,
@@ -209,23 +209,23 @@ impl<'l, V: Vfs> LogReader<'l, V> {
             return Ok(Look::Nothing);
         }
         let known = self.known.take().filter(|known| known.number == at.segment && at.offset < known.end);
-        let place = match known {
-            Some(known) => Place::In(known),
-            None => self.place(at)?,
+        let availability = match known {
+            Some(known) => Availability::In(known),
+            None => self.availability(at)?,
         };
-        match place {
-            Place::In(reach) => {
+        match availability {
+            Availability::In(reach) => {
                 let look = self.read(at, reach);
                 self.known = Some(reach);
                 look
             }
-            Place::Past => {
+            Availability::Past => {
                 if self.stand(Position::start_of(at.segment.saturating_add(1))) {
                     self.ordinal = Some(0);
                 }
                 Ok(Look::Again)
             }
-            Place::Wait => Ok(Look::Nothing),
+            Availability::Wait => Ok(Look::Nothing),
         }
     }
 
@@ -250,14 +250,14 @@ impl<'l, V: Vfs> LogReader<'l, V> {
         again
     }
 
-    fn place(&self, at: Position) -> Result<Place> {
+    fn availability(&self, at: Position) -> Result<Availability> {
         // One look at both: a segment that is behind the newest one gets no more records.
         let (bounds, reach) = self.log.bounds_and_reach(at.segment);
-        let Some((first, last)) = bounds else { return Ok(Place::Wait) };
+        let Some((first, last)) = bounds else { return Ok(Availability::Wait) };
         if let Some(reach) = reach
             && at.offset < reach.end
         {
-            return Ok(Place::In(reach));
+            return Ok(Availability::In(reach));
         }
         if let Mode::Reading { damage: Some((segment, damage, behind)), .. } = &self.log.mode
             && at.segment >= *segment
@@ -268,11 +268,11 @@ impl<'l, V: Vfs> LogReader<'l, V> {
             None if at.segment < first => {
                 Err(Error::InvalidArgument(alloc::format!("segment {} was released", at.segment)))
             }
-            Some(_) if at.segment < last => Ok(Place::Past),
+            Some(_) if at.segment < last => Ok(Availability::Past),
             Some(reach) if at.offset > reach.end => {
                 Err(Error::InvalidArgument(alloc::format!("the log ends before {at}")))
             }
-            _ => Ok(Place::Wait),
+            _ => Ok(Availability::Wait),
         }
     }
 

@@ -63,8 +63,8 @@ impl Readers {
     /// How many readers stand behind `end`, and the newest segment that one stands in.
     pub fn behind(&self, end: Position) -> Option<(u32, usize)> {
         let state = self.state.lock();
-        let places = state.slots.values().map(|slot| *slot.lock()).filter(|at| *at > end);
-        places.fold(None, |seen, at| {
+        let positions = state.slots.values().map(|slot| *slot.lock()).filter(|at| *at > end);
+        positions.fold(None, |seen, at| {
             let (segment, count) = seen.unwrap_or((0, 0));
             Some((at.segment.max(segment), count + 1))
         })

@@ -24,7 +24,7 @@ use super::readers::Readers;
 use super::segment::make_dir;
 use super::segment_reader::SegmentReader;
 use super::survey::{
-    SegmentInfo, Surveyed, Verdict, check_log_index, judge, list_segments, read_segment, survey_segment,
+    SegmentInfo, Surveyed, Verdict, check_log_index, classify, list_segments, read_segment, survey_segment,
 };
 use super::tail::{Config, Rotated, index_of, write_index};
 use crate::error::{Error, IoContext, Result};
@@ -433,11 +433,11 @@ fn of_open<V: Vfs>(open: Rotated<V>) -> Opened<V> {
 fn resume<V: Vfs>(fs: &V, config: &Config, s: Surveyed, options: &LogOptions) -> Result<Opened<V>> {
     let mut all = [s];
     super::open::rebuild_headers(&mut all, options.marker);
-    let verdict = judge(&all);
+    let verdict = classify(&all);
     let [s] = all;
     let header = s.header.map_err(|m| Error::malformed(&s.path, 0, m))?;
     check_marker(options.marker_validator.as_ref(), &s.path, header.marker)?;
-    if let Verdict::Rot { damage, behind, .. } = &verdict
+    if let Verdict::Corrupt { damage, behind, .. } = &verdict
         && (options.read_only || options.on_damage == OnDamage::Refuse)
     {
         return Err(damage.error(&s.path, *behind));

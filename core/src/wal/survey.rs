@@ -215,9 +215,9 @@ pub(crate) fn survey_segment<V: Vfs>(fs: &V, found: &SegmentFile, trust_seal: bo
             Look::Record(_) if log_index_of(first_index, surveyed.entries).is_none() => {
                 break Look::Damage("a log index that another can follow");
             }
-            Look::Record(place) => {
+            Look::Record(location) => {
                 surveyed.entries += 1;
-                surveyed.end = place.end;
+                surveyed.end = location.end;
             }
             other => break other,
         }
@@ -263,14 +263,14 @@ pub(crate) enum Verdict {
     /// At bytes that no sync ever covered: an append that a stop interrupted.
     Torn { segment: u32, damage: Damage, behind: u64 },
     /// At damage to what should be there.
-    Rot { segment: u32, damage: Damage, behind: u64 },
+    Corrupt { segment: u32, damage: Damage, behind: u64 },
 }
 
 /// Judges a general log, whose records carry no proof of their own: damage is a torn tail if nothing whole
 /// lies behind it, or if it lies behind everything that a header claims. A record that no log index is left for was
 /// never appended, so that is no torn tail. (The original moves the write offset
 /// with every append, ours only after a sync: both are claims that damage before it is not a torn append.)
-pub(crate) fn judge(segments: &[Surveyed]) -> Verdict {
+pub(crate) fn classify(segments: &[Surveyed]) -> Verdict {
     let mut previous: Option<u32> = None;
     let claim = segments.iter().filter_map(Surveyed::durable_claim).max().unwrap_or_default();
     for (i, s) in segments.iter().enumerate() {
@@ -279,7 +279,7 @@ pub(crate) fn judge(segments: &[Surveyed]) -> Verdict {
             let segment = previous.unwrap_or(0).saturating_add(1);
             let what = "a segment: its file is missing";
             let damage = Damage { offset: 0, what, behind: 0 };
-            return Verdict::Rot { segment, damage, behind: later.saturating_add(s.entries) };
+            return Verdict::Corrupt { segment, damage, behind: later.saturating_add(s.entries) };
         }
         previous = Some(s.number);
         let Some(damage) = s.damage.clone().or_else(|| lost_end(s, segments.get(i + 1))) else { continue };
@@ -292,7 +292,7 @@ pub(crate) fn judge(segments: &[Surveyed]) -> Verdict {
         return if is_torn {
             Verdict::Torn { segment, damage, behind }
         } else {
-            Verdict::Rot { segment, damage, behind }
+            Verdict::Corrupt { segment, damage, behind }
         };
     }
     Verdict::Clean

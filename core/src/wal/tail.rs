@@ -140,7 +140,7 @@ impl<V: Vfs> State<V> {
     }
 
     /// Bytes left in the active segment.
-    pub fn room(&self) -> u64 {
+    pub fn free_bytes(&self) -> u64 {
         self.active.segment.capacity.saturating_sub(self.active.end)
     }
 

@@ -109,8 +109,10 @@ impl<V: Vfs> Log<V> {
         if entries == info.entries {
             return Ok(Position { segment: info.number, offset: info.end });
         }
-        let offset =
-            self.places_in(info)?.get(usize::try_from(entries).unwrap_or(usize::MAX)).map(|e| e.offset);
+        let offset = self
+            .index_entries_of(info)?
+            .get(usize::try_from(entries).unwrap_or(usize::MAX))
+            .map(|e| e.offset);
         offset.map(|offset| Position { segment: info.number, offset }).ok_or_else(|| {
             Error::corrupt(self.segment_path(info.number), info.end, "fewer records than known of")
         })
@@ -119,9 +121,9 @@ impl<V: Vfs> Log<V> {
     /// Drops what is remembered of records behind `end`.
     fn forget_behind(&self, log_index: u64, end: Position, last_kept: Position) {
         if log_index == 0 {
-            self.places.clear();
+            self.positions.clear();
         } else {
-            self.places.delete_range(log_index.saturating_add(1), u64::MAX);
+            self.positions.delete_range(log_index.saturating_add(1), u64::MAX);
         }
         *self.last_read.lock() = None;
         *self.last_index.lock() = None;

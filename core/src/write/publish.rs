@@ -47,7 +47,7 @@ impl Publisher {
 
     /// May ticket `ticket` be handed out?
     #[inline]
-    pub fn has_room(&self, ticket: u64) -> bool {
+    pub fn has_capacity(&self, ticket: u64) -> bool {
         ticket - self.next.load(Ordering::Acquire) < RING
     }
 
@@ -108,8 +108,8 @@ mod tests {
         assert!(p.done(0, Seq(11)));
         assert_eq!(p.published(), Seq(14));
         assert!(p.is_drained(3));
-        assert!(p.has_room(3 + RING - 1));
-        assert!(!p.has_room(3 + RING));
+        assert!(p.has_capacity(3 + RING - 1));
+        assert!(!p.has_capacity(3 + RING));
     }
 
     #[test]
@@ -124,7 +124,7 @@ mod tests {
                         if t >= 20_000 {
                             break;
                         }
-                        while !p.has_room(t) {
+                        while !p.has_capacity(t) {
                             std::thread::yield_now();
                         }
                         p.done(t, Seq(t + 1));

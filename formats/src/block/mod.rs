@@ -93,10 +93,10 @@ impl Codec {
 
 /// The checksum that a block's trailer holds: `body` is everything before the trailer's CRC.
 fn checksum(uid: u128, offset: u64, body: &[u8]) -> u32 {
-    let mut place = [0; 24];
-    place[..16].copy_from_slice(&uid.to_le_bytes());
-    place[16..].copy_from_slice(&offset.to_le_bytes());
-    crc::extend(crc::crc32c(&place), body)
+    let mut origin = [0; 24];
+    origin[..16].copy_from_slice(&uid.to_le_bytes());
+    origin[16..].copy_from_slice(&offset.to_le_bytes());
+    crc::extend(crc::crc32c(&origin), body)
 }
 
 /// Appends the trailer to the block that starts at `out[start]` and will lie at `offset` of the file.

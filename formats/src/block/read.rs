@@ -384,11 +384,11 @@ impl<'a> BlockRef<'a> {
 
     /// The first entry of exactly `key`, whose hash is `hash`.
     pub fn find(&self, key: KeyRef<'_>, hash: u64) -> Result<Option<Entry>, Malformed> {
-        self.find_telling(key, hash, |_| ())
+        self.find_with_prefetch(key, hash, |_| ())
     }
 
     /// [`BlockRef::find`]. It tells `next` in which runs it is about to look: at the first keys of several, or at all of one.
-    pub fn find_telling(
+    pub fn find_with_prefetch(
         &self,
         key: KeyRef<'_>,
         hash: u64,

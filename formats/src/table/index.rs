@@ -273,12 +273,12 @@ impl Index {
     /// The first block that may hold `key` or a later one; `blocks()` if there is none.
     #[inline]
     pub fn find(&self, key: KeyRef<'_>) -> usize {
-        self.find_telling(key, |_| ())
+        self.find_with_prefetch(key, |_| ())
     }
 
     /// [`Index::find`]. Before its last step it may tell `near` a few numbers, among which the answer most likely is.
     #[inline]
-    pub fn find_telling(&self, key: KeyRef<'_>, near: impl FnOnce(Range<usize>)) -> usize {
+    pub fn find_with_prefetch(&self, key: KeyRef<'_>, near: impl FnOnce(Range<usize>)) -> usize {
         let family = (key.cf.0, 4);
         let run = self.runs.partition_point(|run| run.family < family);
         let Some(run) = self.runs.get(run) else { return self.blocks() };

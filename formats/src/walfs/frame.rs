@@ -43,9 +43,9 @@ pub const fn frame_len(payload_len: usize) -> Option<usize> {
     }
 }
 
-/// The longest payload whose frame fits `room` bytes; `None` if not even an empty one does.
-pub const fn payload_len_max(room: usize) -> Option<usize> {
-    let whole = room / 8 * 8;
+/// The longest payload whose frame fits `free_bytes` bytes; `None` if not even an empty one does.
+pub const fn payload_len_max(free_bytes: usize) -> Option<usize> {
+    let whole = free_bytes / 8 * 8;
     match whole.checked_sub(FRAME_OVERHEAD_BYTES) {
         Some(len) if len > u32::MAX as usize - 7 => Some(u32::MAX as usize - 7),
         other => other,
@@ -133,15 +133,15 @@ pub struct FrameHead {
 }
 
 impl Ahead {
-    /// Reads a head that has `room` bytes from its start to the end of the file.
+    /// Reads a head that has `free_bytes` bytes from its start to the end of the file.
     #[inline]
-    pub fn read(head: [u8; FRAME_HEAD_BYTES], room: u64) -> Self {
+    pub fn read(head: [u8; FRAME_HEAD_BYTES], free_bytes: u64) -> Self {
         let Head { crc, len } = zerocopy::transmute!(head);
         let (crc, payload_len) = (crc.get(), len.get() as usize);
         if crc == 0 && payload_len == 0 {
             return Self::End;
         }
-        match frame_len(payload_len).filter(|len| *len as u64 <= room) {
+        match frame_len(payload_len).filter(|len| *len as u64 <= free_bytes) {
             Some(frame_len) => Self::Frame(FrameHead { crc, payload_len, frame_len }),
             None => Self::Damage("a record that fits its segment"),
         }

@@ -216,10 +216,10 @@ proptest! {
     }
 
     #[test]
-    fn the_longest_payload_fits_and_no_longer(room in 16usize..10_000) {
-        let len = payload_len_max(room).unwrap();
-        prop_assert!(frame_len(len).unwrap() <= room);
-        prop_assert!(frame_len(len + 1).unwrap() > room);
+    fn the_longest_payload_fits_and_no_longer(free_bytes in 16usize..10_000) {
+        let len = payload_len_max(free_bytes).unwrap();
+        prop_assert!(frame_len(len).unwrap() <= free_bytes);
+        prop_assert!(frame_len(len + 1).unwrap() > free_bytes);
     }
 }
 

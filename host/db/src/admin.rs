@@ -140,12 +140,13 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         }
         if let Some(workers) = &self.inner.workers {
             workers.wait_idle(&self.inner.signals, || {
-                self.is_closed() || self.inner.engine.failure().or(self.inner.engine.hindrance()).is_some()
+                self.is_closed()
+                    || self.inner.engine.failure().or(self.inner.engine.transient_error()).is_some()
             });
         }
         match self.inner.engine.failure() {
             Some(cause) => Err(Error::ReadOnly(cause.to_string())),
-            None => self.inner.engine.hindrance().map_or(Ok(()), Err),
+            None => self.inner.engine.transient_error().map_or(Ok(()), Err),
         }
     }
 

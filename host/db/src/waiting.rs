@@ -52,8 +52,8 @@ impl<V: Vfs, I: MemIndex> Target<'_, V, I> {
             return self.work(rounds, epoch);
         }
         // A full disk keeps memtables from being flushed: nothing was written, and the writer is told why.
-        if let Some(hindrance) = self.engine.hindrance() {
-            return Err(hindrance);
+        if let Some(transient_error) = self.engine.transient_error() {
+            return Err(transient_error);
         }
         if deadline.is_some_and(|d| now() >= d) {
             return Err(Error::DeadlineExceeded);
@@ -91,7 +91,7 @@ impl<V: Vfs, I: MemIndex> Target<'_, V, I> {
             return Ok(true);
         }
         self.check()?;
-        self.engine.hindrance().map_or(Ok(true), Err)
+        self.engine.transient_error().map_or(Ok(true), Err)
     }
 }
 

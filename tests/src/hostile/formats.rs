@@ -9,7 +9,7 @@ use nokv_core::formats::manifest::Group;
 use nokv_core::formats::names::{parse_table, table};
 use nokv_core::formats::value_ptr::ValuePtr;
 use nokv_core::formats::varint as number;
-use nokv_core::formats::vlog::{self, Place, Record, SegmentHeader as ValueLogHeader};
+use nokv_core::formats::vlog::{self, Record, RecordLocation, SegmentHeader as ValueLogHeader};
 use nokv_core::formats::walfs::{
     Found, HEADER_BYTES, POSITION_BYTES, Position, Scanner, SegmentHeader, TRUNCATION_BYTES, Truncation,
     count_whole_records, decode_index, encode_frame, encode_index, find_whole_record, frame_len,
@@ -98,14 +98,15 @@ pub fn value_log(bytes: &[u8]) {
         assert_eq!(header.to_bytes(), bytes[..at]);
         loop {
             let rest = &bytes[at..];
-            let place = Place { bucket: header.bucket, segment: header.segment, offset: at as u64 };
+            let location =
+                RecordLocation { bucket: header.bucket, segment: header.segment, offset: at as u64 };
             let claimed = rest.first_chunk().map(Record::claimed_len);
-            let Ok(record) = Record::decode(rest, place) else { return };
+            let Ok(record) = Record::decode(rest, location) else { return };
             let mut again = Vec::new();
-            record.encode(place, &mut again);
+            record.encode(location, &mut again);
             assert_eq!(again, rest[..again.len()], "the one encoding of a record");
             assert_eq!(claimed, Some(Ok(again.len() as u64)));
-            let elsewhere = Place { offset: place.offset ^ 1, ..place };
+            let elsewhere = RecordLocation { offset: location.offset ^ 1, ..location };
             assert!(Record::decode(rest, elsewhere).is_err(), "a record in a wrong place");
             at += again.len();
         }

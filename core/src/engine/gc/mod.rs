@@ -227,7 +227,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             self.gc.lock().end(&gc.job);
         }
         if let Err(error) = &result
-            && !super::background::is_passing(error)
+            && !super::background::is_transient(error)
             && !matches!(error, Error::ReadOnly(_) | Error::Closed)
         {
             self.poison(error);

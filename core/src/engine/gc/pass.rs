@@ -138,7 +138,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 Ok(None) => self.gc.lock().queue.push(job),
                 Err(error) => {
                     self.gc.lock().end(&job);
-                    if !crate::engine::background::is_passing(&error) {
+                    if !crate::engine::background::is_transient(&error) {
                         self.poison(&error);
                     }
                 }

@@ -9,7 +9,7 @@ use nokv_formats::{KeyRef, ValuePtr, Version};
 
 use super::{Job, SegmentId, ValueLogStep, Victim};
 use crate::compact::run::Relocate;
-use crate::compact::{Input, Place, Ticket};
+use crate::compact::{Input, LevelSet, Ticket};
 use crate::engine::Engine;
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
@@ -72,7 +72,7 @@ impl<V: Vfs, I: MemIndex> Relocate for Mover<'_, V, I> {
         engine.signals.collection_io(value.len() as u64);
         let hot = ptr.bucket < engine.options.value_log_hot_buckets;
         let moved = engine.vlog.append(key.cf, key.user_key, version, value, hot)?;
-        engine.tell_rotations();
+        engine.notify_rotations();
         Ok(Some(moved))
     }
 }
@@ -137,11 +137,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let in_flight = self.enter_flight();
         let victims = self.gc.lock().moving.clone();
         let mut mover = Mover { engine: self, victims, moved_bytes: 0, record: Vec::new(), damaged: None };
-        let place = match planted::is(Bug::CollectionOnTop) {
-            true => Place { level: 0, ingest: false },
-            false => Place { level: input.level, ingest: input.ingest },
+        let level_set = match planted::is(Bug::CollectionOnTop) {
+            true => LevelSet { level: 0, ingest: false },
+            false => LevelSet { level: input.level, ingest: input.ingest },
         };
-        let result = self.merge_tables(&[input], place, &mut mover);
+        let result = self.merge_tables(&[input], level_set, &mut mover);
         drop(in_flight);
         self.install.lock().busy.release(token);
         let (moved_bytes, damaged) = (mover.moved_bytes, mover.damaged);
@@ -206,7 +206,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Tells the host of new heads.
     #[inline]
-    pub(crate) fn tell_rotations(&self) {
+    pub(crate) fn notify_rotations(&self) {
         for rotation in self.vlog.take_rotations() {
             self.signals.value_log(&ValueLogStep::Rotated(rotation));
         }

@@ -69,7 +69,12 @@ impl core::fmt::Display for Refusal {
 }
 
 /// Does a sample of `sampled` bytes, `measured` of them live, agree with an account of `live` of `bytes` bytes?
-pub(super) const fn judge(bytes: u64, live: u64, sampled: u64, measured: u64) -> Option<Contradiction> {
+pub(super) const fn check_sample(
+    bytes: u64,
+    live: u64,
+    sampled: u64,
+    measured: u64,
+) -> Option<Contradiction> {
     if measured > live {
         return Some(Contradiction::MoreLive);
     }
@@ -142,7 +147,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 self.note_sample(victim.id, sampled);
                 let bytes = sampled.segment_bytes.saturating_sub(SEGMENT_HEADER_BYTES);
                 let span = sampled.to - sampled.from;
-                Ok(judge(bytes, live, span, measured).map(|what| refuse(span, what)))
+                Ok(check_sample(bytes, live, span, measured).map(|what| refuse(span, what)))
             }
             (Err(error), None) if matches!(error, Error::Corrupt { .. }) => {
                 Ok(Some(refuse(0, Contradiction::Damaged(error.to_string()))))
@@ -262,11 +267,11 @@ mod tests {
         for agreeing in
             [(100, 30, 10, 0), (100, 30, 10, 10), (100, 0, 10, 0), (100, 100, 100, 100), (100, 90, 10, 0)]
         {
-            assert_eq!(judge(agreeing.0, agreeing.1, agreeing.2, agreeing.3), None, "{agreeing:?}");
+            assert_eq!(check_sample(agreeing.0, agreeing.1, agreeing.2, agreeing.3), None, "{agreeing:?}");
         }
-        assert_eq!(judge(100, 0, 10, 10), Some(Contradiction::MoreLive));
-        assert_eq!(judge(100, 29, 30, 30), Some(Contradiction::MoreLive));
-        assert_eq!(judge(100, 91, 10, 0), Some(Contradiction::MoreDead));
-        assert_eq!(judge(100, 1, 100, 0), Some(Contradiction::MoreDead));
+        assert_eq!(check_sample(100, 0, 10, 10), Some(Contradiction::MoreLive));
+        assert_eq!(check_sample(100, 29, 30, 30), Some(Contradiction::MoreLive));
+        assert_eq!(check_sample(100, 91, 10, 0), Some(Contradiction::MoreDead));
+        assert_eq!(check_sample(100, 1, 100, 0), Some(Contradiction::MoreDead));
     }
 }

@@ -11,7 +11,7 @@ use nokv_formats::{EntryRef, KeyBuf, KeyRef, Kind, RangeDelete, Seq, TableId, Ta
 use super::log::read_log;
 use super::survey::{plan_repair, repair_mark, table_path, tables_of};
 use super::values::Values;
-use super::{LogPlace, RepairPlan, Work};
+use super::{LogBounds, RepairPlan, Work};
 use crate::engine::TABLE_DIR;
 use crate::engine::checkpoint::copy_file;
 use crate::engine::open::take_lock;
@@ -63,8 +63,8 @@ impl<V: Vfs> Repair<'_, V> {
                 set.insert(meta.id, Arc::new(meta));
             }
         }
-        if let Some(place) = &work.fold
-            && let Some(meta) = self.fold_log(&state, place)?
+        if let Some(bounds) = &work.fold
+            && let Some(meta) = self.fold_log(&state, bounds)?
         {
             state.flushed_seq = state.flushed_seq.max(meta.props.seq_max);
             state.levels[0].tables.insert(meta.id, Arc::new(meta));
@@ -139,11 +139,11 @@ impl<V: Vfs> Repair<'_, V> {
     }
 
     /// A table of what the log holds that no table does.
-    fn fold_log(&mut self, state: &ManifestState, place: &LogPlace) -> Result<Option<TableMeta>> {
+    fn fold_log(&mut self, state: &ManifestState, bounds: &LogBounds) -> Result<Option<TableMeta>> {
         let mut entries: Vec<Logged> = Vec::new();
         let mut ranges: Vec<RangeDelete> = Vec::new();
         let values = &mut self.values;
-        read_log(self.fs, self.dir, state.db_id, place, &mut |_, op, seq| {
+        read_log(self.fs, self.dir, state.db_id, bounds, &mut |_, op, seq| {
             if seq <= state.flushed_seq {
                 return Ok(());
             }

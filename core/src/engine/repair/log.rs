@@ -7,7 +7,7 @@ use nokv_formats::envelope::SECTION_BATCH;
 use nokv_formats::walfs::Position;
 use nokv_formats::{CfId, Seq};
 
-use super::LogPlace;
+use super::LogBounds;
 use crate::engine::{RecordKind, WAL_DIR};
 use crate::error::{Error, Result};
 use crate::vfs::{IoErrorKind, Vfs, join};
@@ -23,7 +23,7 @@ pub(super) struct LogEnd {
     /// What the next open cuts behind that.
     pub cut: Option<Cut>,
     /// Why it cannot be replayed further, if opening would refuse it.
-    pub rot: Option<Error>,
+    pub corruption: Option<Error>,
     /// Batches delivered.
     pub batches: u64,
     /// Records of raft groups and of others in them.
@@ -40,14 +40,14 @@ pub(super) fn read_log<V: Vfs>(
     fs: &V,
     dir: &str,
     db_id: u64,
-    place: &LogPlace,
+    bounds: &LogBounds,
     take: &mut dyn FnMut(Position, &Op<'_>, Seq) -> Result<()>,
 ) -> Result<LogEnd> {
     let wal_dir = join(dir, WAL_DIR);
     // The size of new segments plays no part in reading.
     let config = BatchLogConfig { segment_bytes: 512, db_id };
-    let clean_end = place.clean.as_ref().map(|c| Position { segment: c.wal_segment, offset: c.wal_offset });
-    let from = RecoverFrom { floor_segment: place.floor, clean_end, end_before: None };
+    let clean_end = bounds.clean.as_ref().map(|c| Position { segment: c.wal_segment, offset: c.wal_offset });
+    let from = RecoverFrom { floor_segment: bounds.floor, clean_end, end_before: None };
     let mut log = LogEnd::default();
     let mut taken: Result<()> = Ok(());
     let mut visit = |record: BatchLogRecord<'_>| {
@@ -68,9 +68,9 @@ pub(super) fn read_log<V: Vfs>(
     taken?;
     match report {
         Ok(report) => (log.durable_mark, log.cut) = (report.durable_mark, report.cut),
-        Err(error @ Error::Corrupt { .. }) => log.rot = Some(error),
+        Err(error @ Error::Corrupt { .. }) => log.corruption = Some(error),
         Err(Error::Io { source, file, .. }) if source.kind == IoErrorKind::NotFound => {
-            log.rot = Some(Error::corrupt(file, 0, "the log is missing"));
+            log.corruption = Some(Error::corrupt(file, 0, "the log is missing"));
         }
         Err(error) => return Err(error),
     }

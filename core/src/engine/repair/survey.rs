@@ -12,7 +12,7 @@ use nokv_formats::{CfId, EntryRef, KeyBuf, Kind, Seq, TableId, TableMeta, TableP
 
 use super::log::{note_family, read_log};
 use super::values::Values;
-use super::{LogPlace, RepairPlan, RepairStep, Rewrite, Work};
+use super::{LogBounds, RepairPlan, RepairStep, Rewrite, Work};
 use crate::cursor::Cursor;
 use crate::engine::compaction::table_name;
 use crate::engine::open::list_or_empty;
@@ -79,7 +79,7 @@ pub fn plan_repair<V: Vfs>(fs: &V, dir: &str) -> Result<RepairPlan> {
     }
     survey.find_lost_log()?;
     survey.check_tables()?;
-    survey.check_log(LogPlace { floor: survey.plan.work.state.wal_floor, clean: found.clean })?;
+    survey.check_log(LogBounds { floor: survey.plan.work.state.wal_floor, clean: found.clean })?;
     survey.check_value_log()?;
     survey.name_families();
     Ok(survey.plan)
@@ -109,8 +109,8 @@ fn id_of_log<V: Vfs>(fs: &V, dir: &str) -> Result<Option<u64>> {
     for number in segments_of(fs, dir)? {
         let path = join(&join(dir, WAL_DIR), &segment_file_name(number, SEGMENT_EXT));
         let mut frames = Frames::open(fs, &path)?;
-        if let Look::Record(place) = frames.look(HEADER_BYTES as u64)?
-            && let Some(payload) = frames.payload(&place)?
+        if let Look::Record(bounds) = frames.look(HEADER_BYTES as u64)?
+            && let Some(payload) = frames.payload(&bounds)?
             && let Ok((envelope, _)) = Envelope::decode(payload)
         {
             return Ok(Some(envelope.db_id));
@@ -418,8 +418,8 @@ impl<V: Vfs> Survey<'_, V> {
         Ok(())
     }
 
-    fn check_log(&mut self, place: LogPlace) -> Result<()> {
-        if place.floor == 0 {
+    fn check_log(&mut self, bounds: LogBounds) -> Result<()> {
+        if bounds.floor == 0 {
             return Ok(());
         }
         let state = &self.plan.work.state;
@@ -427,7 +427,7 @@ impl<V: Vfs> Survey<'_, V> {
         let (values, families) = (&mut self.values, &mut self.families);
         let mut lost = LostKeys::default();
         let mut first_lost = None;
-        let log = read_log(self.fs, self.dir, db_id, &place, &mut |start, op, seq| {
+        let log = read_log(self.fs, self.dir, db_id, &bounds, &mut |start, op, seq| {
             last = last.max(seq);
             note_family(families, op);
             let entry = EntryRef {
@@ -457,7 +457,7 @@ impl<V: Vfs> Survey<'_, V> {
         if let (Some(first), false) = (gap, self.plan.steps.is_empty()) {
             parts.push(format!("writes {} to {} that were before it", flushed.0 + 1, first.0 - 1));
         }
-        let what = match log.rot {
+        let what = match log.corruption {
             Some(Error::Corrupt { file, offset, what }) => {
                 let (done, gone) = match (log.end, log.batches) {
                     (Some(end), 1) => {
@@ -483,7 +483,7 @@ impl<V: Vfs> Survey<'_, V> {
             }
             // Behind the mark of a log that was not closed, opening cuts there by itself.
             _ if lost.count > 0
-                && (place.clean.is_some()
+                && (bounds.clean.is_some()
                     || first_lost.is_none_or(|at| at < log.durable_mark)
                     || list_segments(self.fs, self.dir)?.is_empty()) =>
             {
@@ -512,15 +512,15 @@ impl<V: Vfs> Survey<'_, V> {
         state.wal_floor = 0;
         state.raft.clear();
         state.raft_removed.clear();
-        self.plan.work.fold = Some(place);
+        self.plan.work.fold = Some(bounds);
         Ok(())
     }
 
     fn check_value_log(&mut self) -> Result<()> {
         let found = list_segments(self.fs, self.dir)?;
         // One that is shorter than its header gets a new one, below.
-        let size_of = |place: (u16, u32)| {
-            let file = found.iter().find(|(b, s, _)| (*b, *s) == place);
+        let size_of = |id: (u16, u32)| {
+            let file = found.iter().find(|(b, s, _)| (*b, *s) == id);
             file.map(|(.., size)| (*size).max(SEGMENT_HEADER_BYTES))
         };
         let named: Vec<_> = self.plan.work.state.vlog_segments.iter().map(|(at, s)| (*at, *s)).collect();
@@ -545,10 +545,10 @@ impl<V: Vfs> Survey<'_, V> {
             }
         }
         let state = &self.plan.work.state;
-        let places: BTreeSet<_> =
+        let segment_ids: BTreeSet<_> =
             state.vlog_segments.keys().chain(self.values.used.keys()).copied().collect();
         let db_id = state.db_id;
-        for at in places {
+        for at in segment_ids {
             if !self.values.header_is_whole(at, db_id)? {
                 let path = self.values.path(at);
                 self.step(path.clone(), "write its header anew: it is damaged", "");

@@ -4,7 +4,7 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use nokv_formats::vlog::{Place, Record, SEGMENT_HEADER_BYTES, SegmentHeader, record_len};
+use nokv_formats::vlog::{Record, RecordLocation, SEGMENT_HEADER_BYTES, SegmentHeader, record_len};
 use nokv_formats::{EntryRef, KeyRef, Kind, ValuePtr, Version};
 
 use crate::error::{Error, IoContext, Result};
@@ -44,12 +44,12 @@ impl<'a, V: Vfs> Values<'a, V> {
     }
 
     fn read(&mut self, ptr: &ValuePtr, key: KeyRef<'_>, version: Version) -> Result<bool> {
-        let place = (ptr.bucket, ptr.segment);
-        if !self.open.contains_key(&place) {
-            let opened = self.open_segment(place)?;
-            self.open.insert(place, opened);
+        let location = (ptr.bucket, ptr.segment);
+        if !self.open.contains_key(&location) {
+            let opened = self.open_segment(location)?;
+            self.open.insert(location, opened);
         }
-        let Some(Some((file, size))) = self.open.get(&place) else { return Ok(false) };
+        let Some(Some((file, size))) = self.open.get(&location) else { return Ok(false) };
         let len = record_len(key.user_key.len(), ptr.value_len);
         let end = ptr.offset.checked_add(len);
         if ptr.offset < SEGMENT_HEADER_BYTES || end.is_none_or(|end| end > *size) {
@@ -62,16 +62,16 @@ impl<'a, V: Vfs> Values<'a, V> {
             Ok(()) => {}
             // A sector that cannot be read.
             Err(e) if matches!(e.kind, IoErrorKind::Other | IoErrorKind::UnexpectedEof) => return Ok(false),
-            Err(e) => return Err(Error::io("read", self.path(place), e)),
+            Err(e) => return Err(Error::io("read", self.path(location), e)),
         }
-        let place = Place { bucket: ptr.bucket, segment: ptr.segment, offset: ptr.offset };
-        Ok(Record::decode(&self.buf, place).is_ok_and(|record| {
+        let location = RecordLocation { bucket: ptr.bucket, segment: ptr.segment, offset: ptr.offset };
+        Ok(Record::decode(&self.buf, location).is_ok_and(|record| {
             record.key == key && record.version == version && record.value.len() == ptr.value_len as usize
         }))
     }
 
-    fn open_segment(&self, place: (u16, u32)) -> Result<Opened<V::File>> {
-        let path = self.path(place);
+    fn open_segment(&self, location: (u16, u32)) -> Result<Opened<V::File>> {
+        let path = self.path(location);
         match self.fs.open(&path, OpenMode::Read) {
             Ok(file) => {
                 let size = file.size().at("get size of", &path)?;
@@ -87,15 +87,15 @@ impl<'a, V: Vfs> Values<'a, V> {
     }
 
     /// Is the header of this segment, which is there, as it must be?
-    pub fn header_is_whole(&self, place: (u16, u32), db_id: u64) -> Result<bool> {
-        let Some((file, _)) = self.open_segment(place)? else { return Ok(true) };
+    pub fn header_is_whole(&self, location: (u16, u32), db_id: u64) -> Result<bool> {
+        let Some((file, _)) = self.open_segment(location)? else { return Ok(true) };
         let mut bytes = [0; SEGMENT_HEADER_BYTES as usize];
         let read = match file.read_at(&mut bytes, 0) {
             Ok(read) => read,
             Err(e) if e.kind == IoErrorKind::Other => 0,
-            Err(e) => return Err(Error::io("read", self.path(place), e)),
+            Err(e) => return Err(Error::io("read", self.path(location), e)),
         };
-        let expected = SegmentHeader { db_id, bucket: place.0, segment: place.1 };
+        let expected = SegmentHeader { db_id, bucket: location.0, segment: location.1 };
         Ok(SegmentHeader::decode(bytes.get(..read).unwrap_or(&[])) == Ok(expected))
     }
 }

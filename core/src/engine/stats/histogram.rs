@@ -165,8 +165,11 @@ mod tests {
         let values = histogram.values();
         assert_eq!((values.count, values.max_ns), (1000, 977_000));
         for per_mille in [1, 10, 500, 900, 990, 999, 1000] {
-            let (exact, told) = (per_mille * 977, values.quantile_ns(per_mille));
-            assert!(told >= exact && told <= exact + exact / 8, "{per_mille}: {told} for {exact}");
+            let (exact, reported) = (per_mille * 977, values.quantile_ns(per_mille));
+            assert!(
+                reported >= exact && reported <= exact + exact / 8,
+                "{per_mille}: {reported} for {exact}"
+            );
         }
     }
 

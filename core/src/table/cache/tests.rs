@@ -5,10 +5,10 @@ fn one() -> usize {
     charge(&small_block())
 }
 
-fn read(cache: &BlockCache, places: &Arc<Places>, numbers: impl IntoIterator<Item = usize>) {
+fn read(cache: &BlockCache, slots: &Arc<BlockSlots>, numbers: impl IntoIterator<Item = usize>) {
     for number in numbers {
-        if cache.get(places, number, true).is_none() {
-            cache.offer(places, number, small_block());
+        if cache.get(slots, number, true).is_none() {
+            cache.offer(slots, number, small_block());
         }
     }
 }
@@ -17,16 +17,16 @@ fn twice(numbers: Range<usize>) -> impl Iterator<Item = usize> {
     numbers.flat_map(|number| [number; 2])
 }
 
-fn cached(places: &Places) -> Vec<usize> {
-    let all = places.within(0..usize::MAX).iter().enumerate();
-    all.filter(|(_, place)| place.get().is_some()).map(|(number, _)| number).collect()
+fn cached(slots: &BlockSlots) -> Vec<usize> {
+    let all = slots.within(0..usize::MAX).iter().enumerate();
+    all.filter(|(_, slot)| slot.get().is_some()).map(|(number, _)| number).collect()
 }
 
 #[test]
 fn bytes_stay_below_the_capacity() {
     for capacity in [0, one() - 1, one(), 10 * one(), 100 * one(), 3 << 20] {
         let cache = BlockCache::new(capacity);
-        let (a, b) = (cache.places(1, 1000), cache.places(2, 1000));
+        let (a, b) = (cache.slots(1, 1000), cache.slots(2, 1000));
         read(&cache, &a, 0..1000);
         read(&cache, &b, twice(0..1000));
         read(&cache, &a, twice(0..50));
@@ -41,7 +41,7 @@ fn bytes_stay_below_the_capacity() {
 #[test]
 fn a_scan_does_not_push_out_what_is_used() {
     let cache = BlockCache::new(100 * one());
-    let (used, scanned) = (cache.places(1, 50), cache.places(2, 10_000));
+    let (used, scanned) = (cache.slots(1, 50), cache.slots(2, 10_000));
     read(&cache, &used, 0..50);
     read(&cache, &scanned, (0..10_000).chain(0..10_000));
     assert_eq!((cached(&used).len(), cache.stats().evictions), (50, 0));
@@ -50,19 +50,19 @@ fn a_scan_does_not_push_out_what_is_used() {
 #[test]
 fn a_full_cache_takes_what_is_missed_twice_in_a_short_time_and_keeps_what_is_hit() {
     let cache = BlockCache::new(4 * one());
-    let places = cache.places(1, 100);
-    read(&cache, &places, [0, 1, 2, 3, 0, 50]);
-    assert_eq!(cached(&places), [0, 1, 2, 3]);
-    read(&cache, &places, (10..10 + SOON_MIN).chain([50]));
-    assert_eq!(cached(&places), [0, 1, 2, 3]);
-    read(&cache, &places, (30..29 + SOON_MIN).chain([50]));
-    assert_eq!(cached(&places), [0, 2, 3, 50]);
+    let slots = cache.slots(1, 100);
+    read(&cache, &slots, [0, 1, 2, 3, 0, 50]);
+    assert_eq!(cached(&slots), [0, 1, 2, 3]);
+    read(&cache, &slots, (10..10 + SOON_MIN).chain([50]));
+    assert_eq!(cached(&slots), [0, 1, 2, 3]);
+    read(&cache, &slots, (30..29 + SOON_MIN).chain([50]));
+    assert_eq!(cached(&slots), [0, 2, 3, 50]);
 }
 
 #[test]
 fn another_set_of_blocks_takes_a_full_cache_over() {
     let cache = BlockCache::new(200 * one());
-    let (old, new) = (cache.places(1, 200), cache.places(2, 150));
+    let (old, new) = (cache.slots(1, 200), cache.slots(2, 150));
     (0..5).for_each(|_| read(&cache, &old, 0..200));
     let mut state = 1u64;
     let drawn = core::iter::repeat_with(|| {
@@ -76,7 +76,7 @@ fn another_set_of_blocks_takes_a_full_cache_over() {
 #[test]
 fn blocks_that_are_read_in_a_loop_replace_those_that_are_not_used() {
     let cache = BlockCache::new(400 * one());
-    let (old, looped) = (cache.places(1, 400), cache.places(2, 200));
+    let (old, looped) = (cache.slots(1, 400), cache.slots(2, 200));
     read(&cache, &old, 0..400);
     for _ in 0..4 {
         read(&cache, &old, 0..50);
@@ -90,7 +90,7 @@ fn blocks_that_are_read_in_a_loop_replace_those_that_are_not_used() {
 fn blocks_of_a_table_that_is_gone_free_their_memory_and_their_room() {
     let cache = BlockCache::new(10 * one());
     for table in 1..100 {
-        let gone = cache.places(table, 10);
+        let gone = cache.slots(table, 10);
         read(&cache, &gone, 0..10);
         assert_eq!(cached(&gone).len(), 10);
         let held = cache.get(&gone, 3, true).map(|block| Arc::downgrade(&block)).unwrap();
@@ -104,29 +104,29 @@ fn blocks_of_a_table_that_is_gone_free_their_memory_and_their_room() {
 #[test]
 fn the_second_miss_among_neighbours_brings_them_all_while_there_is_room() {
     let cache = BlockCache::new(32 * one());
-    let places = cache.places(1, 70);
-    assert_eq!(cache.worth_reading(&places, 20), 20..21);
-    read(&cache, &places, [16, 20, 31, 65]);
-    assert_eq!(cache.worth_reading(&places, 25), 17..31);
-    assert_eq!(cache.worth_reading(&places, 69), 64..70);
-    assert_eq!(cache.worth_reading(&places, 32), 32..33);
+    let slots = cache.slots(1, 70);
+    assert_eq!(cache.worth_reading(&slots, 20), 20..21);
+    read(&cache, &slots, [16, 20, 31, 65]);
+    assert_eq!(cache.worth_reading(&slots, 25), 17..31);
+    assert_eq!(cache.worth_reading(&slots, 69), 64..70);
+    assert_eq!(cache.worth_reading(&slots, 32), 32..33);
     for number in 32..64 {
-        assert_eq!(cache.add_spare(&places, number, Arc::into_inner(small_block()).unwrap()), number < 60);
+        assert_eq!(cache.add_spare(&slots, number, Arc::into_inner(small_block()).unwrap()), number < 60);
     }
     assert_eq!((cache.stats().blocks, cache.stats().evictions), (32, 0));
-    assert_eq!(cache.worth_reading(&places, 25), 25..26);
+    assert_eq!(cache.worth_reading(&slots, 25), 25..26);
 }
 
 #[test]
 fn counts_by_class() {
     let cache = BlockCache::new(1 << 20);
-    let places = cache.places(1, 2);
-    assert!(cache.get(&places, 0, true).is_none());
+    let slots = cache.slots(1, 2);
+    assert!(cache.get(&slots, 0, true).is_none());
     let block = small_block();
-    cache.offer(&places, 0, block.clone());
-    assert!(Arc::ptr_eq(&cache.offer(&places, 0, small_block()), &block));
-    assert!(Arc::ptr_eq(&cache.get(&places, 0, false).unwrap(), &block));
-    assert!(cache.get(&places, 1, false).is_none() && cache.get(&places, 2, false).is_none());
+    cache.offer(&slots, 0, block.clone());
+    assert!(Arc::ptr_eq(&cache.offer(&slots, 0, small_block()), &block));
+    assert!(Arc::ptr_eq(&cache.get(&slots, 0, false).unwrap(), &block));
+    assert!(cache.get(&slots, 1, false).is_none() && cache.get(&slots, 2, false).is_none());
     let stats = cache.stats();
     assert_eq!(stats.level_0, HitCount { hits: 0, misses: 1 });
     assert_eq!(stats.deeper, HitCount { hits: 1, misses: 2 });

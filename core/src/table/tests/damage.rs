@@ -23,7 +23,7 @@ fn ranges() -> Vec<RangeDelete> {
 fn right_or_corrupt(disk: &Disk, meta: &TableMeta, model: &Model) -> usize {
     let table = open(disk, "t", meta, 1 << 20);
     let mut right = 0;
-    let mut judge = |same: Result<bool, Error>| match same {
+    let mut check_outcome = |same: Result<bool, Error>| match same {
         Ok(same) => {
             assert!(same, "a wrong answer");
             right += 1;
@@ -31,10 +31,10 @@ fn right_or_corrupt(disk: &Disk, meta: &TableMeta, model: &Model) -> usize {
         Err(e) => assert!(e.is_corrupt(), "{e}"),
     };
     for (key, versions) in model {
-        judge(find(&table, as_ref(key)).map(|seen| seen == flat(versions)));
+        check_outcome(find(&table, as_ref(key)).map(|seen| seen == flat(versions)));
     }
-    judge(find(&table, KeyRef::new(CfId(0), b"key3x")).map(|seen| seen.is_empty()));
-    judge(table.range_deletes().map(|seen| *seen == *ranges()));
+    check_outcome(find(&table, KeyRef::new(CfId(0), b"key3x")).map(|seen| seen.is_empty()));
+    check_outcome(table.range_deletes().map(|seen| *seen == *ranges()));
     let mut cursor = table.cursor(CursorOptions::COMPACTION);
     let walked = cursor.seek_first().and_then(|()| {
         for (key, versions) in model {
@@ -45,7 +45,7 @@ fn right_or_corrupt(disk: &Disk, meta: &TableMeta, model: &Model) -> usize {
         }
         Ok(!cursor.valid())
     });
-    judge(walked);
+    check_outcome(walked);
     let walked = cursor.seek_last().and_then(|()| {
         for key in model.keys().rev() {
             if !cursor.valid() || cursor.key() != as_ref(key) {
@@ -55,7 +55,7 @@ fn right_or_corrupt(disk: &Disk, meta: &TableMeta, model: &Model) -> usize {
         }
         Ok(!cursor.valid())
     });
-    judge(walked);
+    check_outcome(walked);
     right
 }
 
@@ -107,9 +107,9 @@ fn swapped_blocks_and_blocks_of_another_table() {
     let meta = build(&disk, "t", &model, &[], options(160, Compression::None));
     let whole = disk.bytes("t");
     let table = open(&disk, "t", &meta, 0);
-    let place = |i| table.loaded().unwrap().index.block(i).unwrap();
-    let (a, a_len) = place(1);
-    let same_len = (2..8).map(place).find(|(_, len)| *len == a_len);
+    let origin = |i| table.loaded().unwrap().index.block(i).unwrap();
+    let (a, a_len) = origin(1);
+    let same_len = (2..8).map(origin).find(|(_, len)| *len == a_len);
     let (b, _) = same_len.expect("two blocks of one length");
     let (a, b, len) = (a as usize, b as usize, a_len as usize);
     let mut swapped = whole.clone();
@@ -177,12 +177,12 @@ fn a_missing_codec_is_unsupported() {
     let mut out = vec![1, 2, 3];
     out.push(9);
     let crc = {
-        let mut place = UID.to_le_bytes().to_vec();
-        place.extend_from_slice(&7u64.to_le_bytes());
-        crc::crc32c(&[&place[..], &out].concat())
+        let mut origin = UID.to_le_bytes().to_vec();
+        origin.extend_from_slice(&7u64.to_le_bytes());
+        crc::crc32c(&[&origin[..], &out].concat())
     };
     out.extend_from_slice(&crc.to_le_bytes());
-    let loaded = Block::load(out, super::super::block::Place { file: "t", uid: UID, offset: 7 });
+    let loaded = Block::load(out, super::super::block::BlockOrigin { file: "t", uid: UID, offset: 7 });
     assert!(
         matches!(loaded, Err(Error::Unsupported { what, file }) if what == "codec number 9" && file == "t")
     );

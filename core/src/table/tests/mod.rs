@@ -144,5 +144,5 @@ pub(super) fn small_block() -> Arc<Block> {
     builder.finish(&mut out);
     seal(&mut out, 0, Codec::None, UID, 0);
     out.shrink_to_fit();
-    Arc::new(Block::load(out, super::block::Place { file: "t", uid: UID, offset: 0 }).unwrap())
+    Arc::new(Block::load(out, super::block::BlockOrigin { file: "t", uid: UID, offset: 0 }).unwrap())
 }

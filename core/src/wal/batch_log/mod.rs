@@ -7,7 +7,7 @@
 //!    made before its first part is stored.
 //! 3. What is durable can be told from the log alone: see `recover.rs`.
 
-mod place;
+mod position;
 mod recover;
 mod snapshot;
 mod tally;
@@ -36,7 +36,7 @@ use crate::vfs::Vfs;
 /// Ending of the batch log's segment files.
 pub const SEGMENT_EXT: &str = ".wal";
 /// The rest of a segment is worth a part of a large batch from this size on.
-const PART_ROOM_MIN: u64 = 4096;
+const PART_FREE_BYTES_MIN: u64 = 4096;
 /// Size of the first segment after a start, in bytes, if `segment_bytes` is not smaller.
 const FIRST_SEGMENT_BYTES: u64 = 1 << 20;
 /// The smallest segment: a frame of an envelope and some bytes.
@@ -178,12 +178,12 @@ impl<V: Vfs> BatchLog<V> {
         state.alive()?;
         let durable = self.tail.durable();
         let whole = frame_of(body_len);
-        let fits = |room: u64| whole.is_some_and(|len| len <= room);
-        if !fits(state.room()) && state.active.entries > 0 && fits(self.room_of_next(state, 1)) {
+        let fits = |free_bytes: u64| whole.is_some_and(|len| len <= free_bytes);
+        if !fits(state.free_bytes()) && state.active.entries > 0 && fits(self.free_bytes_of_next(state, 1)) {
             let record_no = state.record_no;
             self.tail.rotate(state, record_no)?;
         }
-        if !fits(state.room()) {
+        if !fits(state.free_bytes()) {
             return self.append_parts(state, first_seq, sections, body_len, durable);
         }
         self.set_first_record(state)?;
@@ -215,10 +215,11 @@ impl<V: Vfs> BatchLog<V> {
         body_len: u64,
         durable: Position,
     ) -> Result<Appended> {
-        let first_body = if state.room() >= PART_ROOM_MIN { part_body(state.room()) } else { 0 };
+        let first_body =
+            if state.free_bytes() >= PART_FREE_BYTES_MIN { part_body(state.free_bytes()) } else { 0 };
         let (mut segments, mut uncovered) = (1, body_len.saturating_sub(first_body));
         while uncovered > 0 {
-            uncovered = uncovered.saturating_sub(part_body(self.room_of_next(state, segments)).max(1));
+            uncovered = uncovered.saturating_sub(part_body(self.free_bytes_of_next(state, segments)).max(1));
             segments += 1;
         }
         // ORDER: all space is there before the first part is stored, so a full disk leaves no half batch.
@@ -236,21 +237,22 @@ impl<V: Vfs> BatchLog<V> {
         let (mut left, mut part) = (body_len, 0);
         let mut start = None;
         loop {
-            let mut room = usize::try_from(part_body(state.room()).min(left)).unwrap_or(usize::MAX);
-            left -= room as u64;
+            let mut free_bytes =
+                usize::try_from(part_body(state.free_bytes()).min(left)).unwrap_or(usize::MAX);
+            left -= free_bytes as u64;
             let stored = self.set_first_record(state).and_then(|()| {
                 state.frame.clear();
                 begin_frame(&mut state.frame);
                 let envelope = self.envelope(state, part, left == 0, first_seq, durable);
                 state.frame.extend_from_slice(&envelope.to_bytes());
-                while room > 0 {
+                while free_bytes > 0 {
                     if piece.is_empty() {
                         let Some(next) = pieces.next() else { break };
                         piece = next;
                     }
-                    let (now, later) = piece.split_at(piece.len().min(room));
+                    let (now, later) = piece.split_at(piece.len().min(free_bytes));
                     state.frame.extend_from_slice(now);
-                    room -= now.len();
+                    free_bytes -= now.len();
                     piece = later;
                 }
                 finish_frame(&mut state.frame, 0);
@@ -276,7 +278,7 @@ impl<V: Vfs> BatchLog<V> {
     }
 
     /// Bytes for records in the segment that comes `ahead` segments behind the active one.
-    fn room_of_next(&self, state: &State<V>, ahead: u32) -> u64 {
+    fn free_bytes_of_next(&self, state: &State<V>, ahead: u32) -> u64 {
         let number = state.active.segment.number.saturating_add(ahead);
         self.tail.config.bytes_of(number) - HEADER_BYTES as u64
     }
@@ -481,8 +483,8 @@ fn frame_of(body_len: u64) -> Option<u64> {
     frame_len(payload).map(|len| len as u64)
 }
 
-/// The longest chunk whose frame fits `room`.
-fn part_body(room: u64) -> u64 {
-    let payload = payload_len_max(usize::try_from(room).unwrap_or(usize::MAX)).unwrap_or(0);
+/// The longest chunk whose frame fits `free_bytes`.
+fn part_body(free_bytes: u64) -> u64 {
+    let payload = payload_len_max(usize::try_from(free_bytes).unwrap_or(usize::MAX)).unwrap_or(0);
     payload.saturating_sub(ENVELOPE_BYTES) as u64
 }

@@ -259,10 +259,10 @@ impl Walk {
             return Ok(());
         }
         let mut budget = frames.len().saturating_mul(8);
-        while let Some(place) = frames.find(behind_from, &mut budget)? {
-            behind_from = place.end;
-            let at = Position { segment: number, offset: place.at };
-            let Some(Ok(envelope)) = frames.payload(&place)?.map(|payload| self.own(payload, at)) else {
+        while let Some(location) = frames.find(behind_from, &mut budget)? {
+            behind_from = location.end;
+            let at = Position { segment: number, offset: location.at };
+            let Some(Ok(envelope)) = frames.payload(&location)?.map(|payload| self.own(payload, at)) else {
                 continue;
             };
             if self.broken.is_none() {
@@ -294,29 +294,29 @@ impl Walk {
                 return Ok(s.end);
             }
             let at = Position { segment: s.number, offset: s.end };
-            let place = match frames.look(s.end)? {
+            let location = match frames.look(s.end)? {
                 Look::Record(_) if self.end_before == Some(at) => {
                     self.break_at(at, "the value that a pointer of this record names");
                     return Ok(s.end);
                 }
-                Look::Record(place) => place,
+                Look::Record(location) => location,
                 Look::Damage(what) => {
                     self.break_at(at, what);
                     return Ok(s.end.saturating_add(8));
                 }
                 Look::End => return Ok(s.end),
             };
-            let end = Position { segment: s.number, offset: place.end };
-            let Some(payload) = frames.payload(&place)? else {
+            let end = Position { segment: s.number, offset: location.end };
+            let Some(payload) = frames.payload(&location)? else {
                 self.break_at(at, "the checksum of a record");
                 return Ok(s.end.saturating_add(8));
             };
             if let Err(what) = self.link(payload, at, end, s.entries + 1, visit)? {
                 self.break_at(at, what);
-                return Ok(place.end);
+                return Ok(location.end);
             }
             s.entries += 1;
-            s.end = place.end;
+            s.end = location.end;
             self.at = end;
         }
     }

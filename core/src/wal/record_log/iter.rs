@@ -56,7 +56,7 @@ impl Shared {
 
 /// Where a record is.
 #[derive(Clone, Copy)]
-struct Place {
+struct RecordLocation {
     position: Position,
     /// Where its segment's records ended when that was looked at.
     segment_end: u64,
@@ -69,8 +69,8 @@ pub struct RecordIter<'l, V: Vfs> {
     slot: u64,
     next_id: u64,
     /// Is the next record known to be `next_id`? If not, it is the first one from there on.
-    is_placed: bool,
-    place: Option<Place>,
+    is_positioned: bool,
+    location: Option<RecordLocation>,
     reader: PointReader<'l, V>,
     buf: Vec<u8>,
 }
@@ -87,13 +87,13 @@ impl<'l, V: Vfs> RecordIter<'l, V> {
         let _no_cut = log.cutting.lock();
         let bounds = log.log.index_bounds();
         let next_id = bounds.map_or(start, |(first, _)| start.max(first));
-        let is_placed = bounds.is_some_and(|(_, last)| next_id <= last);
+        let is_positioned = bounds.is_some_and(|(_, last)| next_id <= last);
         let mut shared = log.shared.lock();
         let slot = shared.next_slot;
         shared.next_slot += 1;
-        shared.slots.push(Slot { slot, next_id: is_placed.then_some(next_id), is_lost: false });
+        shared.slots.push(Slot { slot, next_id: is_positioned.then_some(next_id), is_lost: false });
         let reader = log.log.point_reader(WINDOW_BYTES);
-        Self { log, slot, next_id, is_placed, place: None, reader, buf: Vec::new() }
+        Self { log, slot, next_id, is_positioned, location: None, reader, buf: Vec::new() }
     }
 
     /// The next record; `None` where there is none yet.
@@ -105,8 +105,8 @@ impl<'l, V: Vfs> RecordIter<'l, V> {
     pub fn next(&mut self) -> Result<Option<Record<'_>>> {
         let id = loop {
             let epoch = self.look()?;
-            let Some(place) = self.find(epoch)? else { return Ok(None) };
-            match self.reader.read(place.position) {
+            let Some(location) = self.find(epoch)? else { return Ok(None) };
+            match self.reader.read(location.position) {
                 Ok(data) => {
                     self.buf.clear();
                     self.buf.extend_from_slice(data);
@@ -120,7 +120,7 @@ impl<'l, V: Vfs> RecordIter<'l, V> {
                     return Err(e);
                 }
             }
-            if let Some(id) = self.commit(place) {
+            if let Some(id) = self.commit(location) {
                 break id;
             }
         };
@@ -138,16 +138,16 @@ impl<'l, V: Vfs> RecordIter<'l, V> {
     }
 
     /// Where the next record is.
-    fn find(&mut self, epoch: u64) -> Result<Option<Place>> {
-        if let Some(place) = self.place
-            && place.epoch == epoch
-            && place.position.offset < place.segment_end
+    fn find(&mut self, epoch: u64) -> Result<Option<RecordLocation>> {
+        if let Some(location) = self.location
+            && location.epoch == epoch
+            && location.position.offset < location.segment_end
         {
-            return Ok(Some(place));
+            return Ok(Some(location));
         }
         let Some((first, last)) = self.log.log.index_bounds() else { return Ok(None) };
         if self.next_id < first {
-            if self.is_placed {
+            if self.is_positioned {
                 // It stays so, also when the log is empty later.
                 if let Some(slot) = self.log.shared.lock().slot(self.slot) {
                     slot.is_lost = true;
@@ -161,12 +161,12 @@ impl<'l, V: Vfs> RecordIter<'l, V> {
         }
         let log = &self.log.log;
         // The segment may have got more since.
-        let grown = self.place.filter(|p| {
+        let grown = self.location.filter(|p| {
             let end = log.extent(p.position.segment).map_or(0, |info| info.end);
             p.epoch == epoch && p.position.offset < end
         });
         let position = match grown {
-            Some(place) => place.position,
+            Some(location) => location.position,
             None => match log.position_for_index(self.next_id) {
                 Ok(position) => position,
                 // Cut between the two looks, or while the files were looked at: any error may come of that.
@@ -174,23 +174,23 @@ impl<'l, V: Vfs> RecordIter<'l, V> {
             },
         };
         let segment_end = log.extent(position.segment).map_or(0, |info| info.end);
-        let place = Place { position, segment_end, epoch };
-        self.place = Some(place);
-        Ok(Some(place))
+        let location = RecordLocation { position, segment_end, epoch };
+        self.location = Some(location);
+        Ok(Some(location))
     }
 
     /// After a cut that was under way; `failed` stands if there was none.
-    fn find_again(&mut self, epoch: u64, failed: Error) -> Result<Option<Place>> {
+    fn find_again(&mut self, epoch: u64, failed: Error) -> Result<Option<RecordLocation>> {
         drop(self.log.cutting.lock());
         let now = self.look()?;
         if now == epoch { Err(failed) } else { self.find(now) }
     }
 
-    /// Moves behind the record at `place`, if nothing was cut since it was found; gives its id.
-    fn commit(&mut self, place: Place) -> Option<u64> {
+    /// Moves behind the record at `location`, if nothing was cut since it was found; gives its id.
+    fn commit(&mut self, location: RecordLocation) -> Option<u64> {
         let id = self.next_id;
         let mut shared = self.log.shared.lock();
-        if shared.epoch != place.epoch {
+        if shared.epoch != location.epoch {
             return None;
         }
         if let Some(slot) = shared.slot(self.slot) {
@@ -198,10 +198,10 @@ impl<'l, V: Vfs> RecordIter<'l, V> {
         }
         drop(shared);
         self.next_id = id.saturating_add(1);
-        self.is_placed = true;
+        self.is_positioned = true;
         let len = frame_len(self.buf.len()).unwrap_or(0) as u64;
-        let position = Position { offset: place.position.offset.saturating_add(len), ..place.position };
-        self.place = Some(Place { position, ..place });
+        let position = Position { offset: location.position.offset.saturating_add(len), ..location.position };
+        self.location = Some(RecordLocation { position, ..location });
         Some(id)
     }
 }

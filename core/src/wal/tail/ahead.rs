@@ -22,7 +22,7 @@ impl<V: Vfs> Tail<V> {
     pub fn wants_next(&self) -> bool {
         let half_full = {
             let state = self.state.lock();
-            state.dead.is_none() && !state.closed && state.room() < state.active.segment.capacity / 2
+            state.dead.is_none() && !state.closed && state.free_bytes() < state.active.segment.capacity / 2
         };
         half_full && self.next.try_lock().is_some_and(|next| next.is_empty())
     }
@@ -30,7 +30,7 @@ impl<V: Vfs> Tail<V> {
     /// Is the active segment in its last quarter, and no next one there?
     pub fn is_running_out(&self) -> bool {
         let state = self.state.lock();
-        let is_last_quarter = state.room() < state.active.segment.capacity / 4;
+        let is_last_quarter = state.free_bytes() < state.active.segment.capacity / 4;
         drop(state);
         is_last_quarter && self.next.try_lock().is_some_and(|next| next.is_empty())
     }

@@ -39,7 +39,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Health {
             writable: cause.is_none() && !self.options().read_only && !self.is_closed(),
             cause,
-            hindrance: engine.hindrance().map(|e| e.to_string()),
+            hindrance: engine.transient_error().map(|e| e.to_string()),
             value_log_refusals: engine.gc_refusals().iter().map(ToString::to_string).collect(),
             snapshots: engine
                 .open_snapshots()

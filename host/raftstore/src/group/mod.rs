@@ -18,7 +18,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use nokv_db::core::formats::cluster::{begin_change, place_change};
+use nokv_db::core::formats::cluster::{begin_change, set_change_position};
 use nokv_db::{Error, Result};
 use nokv_proto::v1::group_message::Note;
 use nokv_proto::v1::refusal::Why;
@@ -523,7 +523,7 @@ impl Group {
         let mut change = std::mem::take(&mut self.change);
         let place = self.raft.next_place();
         if let Some(place) = place {
-            place_change(&mut change, place.term, place.index);
+            set_change_position(&mut change, place.term, place.index);
         }
         match place.map(|place| (place, self.raft.propose(change.into()))) {
             Some((place, Ok(at))) if at == place => {

@@ -6,7 +6,7 @@
 //! 2. A step waits for changes of members, and they for it. So all replicas agree on the members of the new region.
 //! 3. Both halves have a version that no earlier region of these keys had.
 
-use nokv_db::core::formats::cluster::{begin_step, place_change};
+use nokv_db::core::formats::cluster::{begin_step, set_change_position};
 use nokv_db::{Error, Result};
 use nokv_proto::Message;
 use nokv_proto::v1::order::What;
@@ -78,7 +78,7 @@ impl Group {
         let mut change = Vec::new();
         begin_step(&mut change);
         change.extend_from_slice(&RegionStep { step: Some(step), outcomes_from }.encode_to_vec());
-        place_change(&mut change, place.term, place.index);
+        set_change_position(&mut change, place.term, place.index);
         if self.raft.propose(change.into()).is_ok() {
             self.barrier = Some(self.raft.last_index());
         }

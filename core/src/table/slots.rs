@@ -16,10 +16,10 @@ use crate::prefetch::{self, LINE_BYTES};
 use crate::sync::{ArcSlot, AtomicU32, AtomicUsize, Held, Ordering};
 
 /// The cached blocks of one open table, each in the place of its number.
-pub(super) struct Places {
+pub(super) struct BlockSlots {
     /// No other table ever has it.
     pub(super) table: u64,
-    blocks: Box<[BlockPlace]>,
+    blocks: Box<[BlockSlot]>,
     /// Where they are charged.
     shards: Arc<Shards>,
 }
@@ -27,7 +27,7 @@ pub(super) struct Places {
 /// The place of one block. Its addresses are hints: with them, a block is asked for without a look at it.
 #[derive(Default)]
 #[cfg_attr(feature = "std", repr(align(32)))]
-pub(crate) struct BlockPlace {
+pub(crate) struct BlockSlot {
     block: ArcSlot<Block>,
     /// Address of the [`Block`]; 0 while there is none.
     head: AtomicUsize,
@@ -38,7 +38,7 @@ pub(crate) struct BlockPlace {
     pub(super) refused_at: AtomicU32,
 }
 
-impl BlockPlace {
+impl BlockSlot {
     /// The block, which is not touched yet.
     #[inline]
     pub(super) fn get(&self) -> Option<Held<Block>> {
@@ -105,29 +105,29 @@ const START_BYTES: usize = 12 * LINE_BYTES;
 const END_BYTES: usize = LINE_BYTES + 1;
 const ALL_BYTES_MAX: usize = 4 << 10;
 
-impl Places {
+impl BlockSlots {
     /// For a table of `blocks` blocks, none of them cached.
     pub(super) fn new(shards: Arc<Shards>, table: u64, blocks: usize) -> Arc<Self> {
-        Arc::new(Self { table, blocks: (0..blocks).map(|_| BlockPlace::default()).collect(), shards })
+        Arc::new(Self { table, blocks: (0..blocks).map(|_| BlockSlot::default()).collect(), shards })
     }
 
     /// That of block `number`.
     #[inline]
-    pub(super) fn of(&self, number: usize) -> Option<&BlockPlace> {
+    pub(super) fn of(&self, number: usize) -> Option<&BlockSlot> {
         self.blocks.get(number)
     }
 
     /// Those of `numbers` that there are.
     #[inline]
-    pub(super) fn within(&self, numbers: Range<usize>) -> &[BlockPlace] {
+    pub(super) fn within(&self, numbers: Range<usize>) -> &[BlockSlot] {
         self.blocks.get(numbers.start..numbers.end.min(self.blocks.len())).unwrap_or_default()
     }
 
     /// Asks for the places of `numbers`.
     #[inline]
     pub(super) fn prefetch(&self, numbers: Range<usize>) {
-        let places = self.within(numbers);
-        prefetch::lines(places.as_ptr().addr(), size_of_val(places));
+        let slots = self.within(numbers);
+        prefetch::lines(slots.as_ptr().addr(), size_of_val(slots));
     }
 
     /// Bytes of memory that the places take, without the blocks.
@@ -136,12 +136,12 @@ impl Places {
     }
 }
 
-impl Drop for Places {
+impl Drop for BlockSlots {
     fn drop(&mut self) {
-        for (number, place) in core::mem::take(&mut self.blocks).into_iter().enumerate() {
-            match place.get() {
+        for (number, slot) in core::mem::take(&mut self.blocks).into_iter().enumerate() {
+            match slot.get() {
                 Some(block) => self.shards.release(self.table, number, &block),
-                None => core::mem::forget(place),
+                None => core::mem::forget(slot),
             }
         }
     }

@@ -18,7 +18,7 @@ impl<V: Vfs> BatchLog<V> {
     ///
     /// # Errors
     /// What the file system says.
-    pub fn is_place(&self, at: Position) -> Result<bool> {
+    pub fn is_batch_boundary(&self, at: Position) -> Result<bool> {
         let Some(info) = self.tail.state().info_of(at.segment) else { return Ok(false) };
         if at.offset == info.end || at.offset == HEADER_BYTES as u64 {
             return Ok(true);
@@ -43,16 +43,16 @@ impl<V: Vfs> BatchLog<V> {
     /// [`Error::Corrupt`] if no whole batch starts there; what the file system says.
     pub(crate) fn body_at(&self, at: Position) -> Result<Vec<u8>> {
         let mut body = Vec::new();
-        let (mut place, mut part) = (at, 0);
+        let (mut position, mut part) = (at, 0);
         loop {
-            let path = self.segment_path(place.segment);
-            let corrupt = || Error::corrupt(&path, place.offset, "a whole batch of this database");
+            let path = self.segment_path(position.segment);
+            let corrupt = || Error::corrupt(&path, position.offset, "a whole batch of this database");
             let mut frames = Frames::open(&self.tail.fs, &path)?;
-            let Look::Record(found) = frames.look(place.offset)? else { return Err(corrupt()) };
+            let Look::Record(found) = frames.look(position.offset)? else { return Err(corrupt()) };
             let payload = frames.payload(&found)?.ok_or_else(corrupt)?;
             let (envelope, chunk) =
-                Envelope::decode(payload).map_err(|m| Error::malformed(&path, place.offset, m))?;
-            if (envelope.at, envelope.part, envelope.db_id) != (place, part, self.db_id) {
+                Envelope::decode(payload).map_err(|m| Error::malformed(&path, position.offset, m))?;
+            if (envelope.at, envelope.part, envelope.db_id) != (position, part, self.db_id) {
                 return Err(corrupt());
             }
             body.extend_from_slice(chunk);
@@ -60,7 +60,7 @@ impl<V: Vfs> BatchLog<V> {
                 return Ok(body);
             }
             // Each further part starts a segment.
-            place = Position { segment: place.segment.saturating_add(1), offset: HEADER_BYTES as u64 };
+            position = Position { segment: position.segment.saturating_add(1), offset: HEADER_BYTES as u64 };
             part += 1;
         }
     }
