@@ -8,6 +8,8 @@
 //! Each bug is one that people make, and is invisible without its fault: a name that was not synced is missed
 //! only after a power cut, a sync that is tried again only after it failed.
 
+pub(crate) mod wrong;
+
 /// A bug that can be planted: what is wrong, and what that does to users.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]

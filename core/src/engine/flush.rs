@@ -77,8 +77,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.flush_runs.store(true, Ordering::Release);
         let mut result = self.flush_memtable(memtable);
         if planted::is(Bug::FailedFlushForgotten) && result.is_err() {
-            self.retire_memtable(memtable, self.view().tables.clone());
-            result = Ok(());
+            result = planted::wrong::failed_flush_forgotten(self, memtable);
         }
         self.flush_runs.store(false, Ordering::Release);
         self.install.lock().flushing = false;
@@ -103,10 +102,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             Vec::from([Edit::WalFloor { segment: floor }, Edit::FlushedSeq { seq: memtable.last_seq() }]);
         self.push_expiry_cut(&install, horizon.cut_ms, &mut edits);
         self.push_value_log_edits(&install, &segments, &mut edits);
-        if planted::is(Bug::LogRemovedBeforeEdit)
-            && let Some(batch_log) = &self.batch_log
-        {
-            batch_log.release_below(floor)?;
+        if planted::is(Bug::LogRemovedBeforeEdit) {
+            planted::wrong::log_removed_before_edit(self.batch_log.as_ref(), floor)?;
         }
         // ORDER: the table is durable before the edit names it; the floor moves in the same edit.
         let added = tables.iter().map(|meta| (0, false, self.table(meta.clone()))).collect();
@@ -155,7 +152,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     /// Replaces the memtable by its tables, which are in `tables`, in the view. The caller holds `install`.
-    fn retire_memtable(&self, memtable: &Arc<Memtable<I>>, tables: Arc<Tables<V>>) {
+    pub(crate) fn retire_memtable(&self, memtable: &Arc<Memtable<I>>, tables: Arc<Tables<V>>) {
         self.change_view(|old| {
             let sealed = old.sealed.iter().filter(|m| !Arc::ptr_eq(m, memtable)).cloned().collect();
             View { id: old.id + 1, active: old.active.clone(), sealed, tables }

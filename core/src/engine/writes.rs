@@ -255,12 +255,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             if planted::is(Bug::BatchInPieces)
                 && let [member] = members
             {
-                for (op, seq) in member.batch.iter().zip(first.first.0..) {
-                    let mut piece = Vec::new();
-                    op.encode(&mut piece);
-                    let section = Section { kind: envelope::SECTION_BATCH, group: 0, parts: &[&piece] };
-                    last = Some(batch_log.append(Seq(seq), &[section])?);
-                }
+                last = planted::wrong::batch_in_pieces(batch_log, member.batch, first.first)?.or(last);
                 continue;
             }
             let single;

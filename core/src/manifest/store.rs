@@ -424,11 +424,8 @@ impl<V: Vfs> Manifest<V> {
         }
         // ORDER: the new file and its name are durable before CURRENT names it.
         let synced = file.sync().at("sync", &path);
-        let named = if planted::is(Bug::ManifestNameNotSynced) {
-            synced
-        } else {
-            synced.and_then(|()| sync_dir(&self.fs, &self.dir))
-        };
+        let skip_dir_sync = planted::is(Bug::ManifestNameNotSynced);
+        let named = synced.and_then(|()| if skip_dir_sync { Ok(()) } else { sync_dir(&self.fs, &self.dir) });
         if let Err(error) = named {
             return self.die(error);
         }

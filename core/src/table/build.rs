@@ -168,8 +168,11 @@ impl<F: VfsFile> TableBuilder<F> {
             self.hash = key_hash(key);
             if self.options.bloom_bits_per_key > 0 {
                 let is_bare = planted::is(Bug::FilterWithoutFamily);
-                let bare = KeyRef { cf: CfId::DEFAULT, ..key };
-                self.hashes.push(if is_bare { key_hash(bare) } else { self.hash });
+                self.hashes.push(if is_bare {
+                    planted::wrong::filter_without_family(key)
+                } else {
+                    self.hash
+                });
             }
         }
         if self.block_open {

@@ -137,10 +137,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let in_flight = self.enter_flight();
         let victims = self.gc.lock().moving.clone();
         let mut mover = Mover { engine: self, victims, moved_bytes: 0, record: Vec::new(), damaged: None };
-        let level_set = match planted::is(Bug::CollectionOnTop) {
-            true => LevelSet { level: 0, ingest: false },
-            false => LevelSet { level: input.level, ingest: input.ingest },
-        };
+        let (level, ingest) =
+            if planted::is(Bug::CollectionOnTop) { (0, false) } else { (input.level, input.ingest) };
+        let level_set = LevelSet { level, ingest };
         let result = self.merge_tables(&[input], level_set, &mut mover);
         drop(in_flight);
         self.install.lock().busy.release(token);
