@@ -17,6 +17,8 @@ pub mod engine;
 pub mod error;
 mod frames;
 pub mod heat;
+#[doc(hidden)]
+pub mod histogram;
 pub mod hotring;
 pub mod index;
 pub mod level;
@@ -30,6 +32,8 @@ mod planted;
 pub mod prefetch;
 pub mod read;
 mod rewrite;
+#[doc(hidden)]
+pub mod splitmix;
 pub mod sync;
 pub mod table;
 pub mod vfs;

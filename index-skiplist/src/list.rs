@@ -12,6 +12,7 @@ use core::cmp::Ordering as Order;
 use nokv_core::MemIndex;
 use nokv_core::arena::entries::Entries;
 use nokv_core::formats::{EntryRef, KeyRef};
+use nokv_core::splitmix;
 use nokv_core::sync::{AtomicUsize, Ordering};
 
 use crate::cursor::SkiplistCursor;
@@ -34,10 +35,8 @@ type Gap<'a> = (NodeRef<'a>, Option<NodeRef<'a>>);
 
 /// A branching of 4: each two zero bits at the end of the hash are one level more.
 fn tower_height(ordinal: usize) -> usize {
-    let mut hash = (ordinal as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    hash = (hash ^ (hash >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    (1 + (hash ^ (hash >> 31)).trailing_zeros() as usize / 2).min(HEIGHT_MAX)
+    let hash = splitmix::mix((ordinal as u64).wrapping_mul(splitmix::GAMMA));
+    (1 + hash.trailing_zeros() as usize / 2).min(HEIGHT_MAX)
 }
 
 impl Skiplist {

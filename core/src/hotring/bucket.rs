@@ -22,6 +22,7 @@ use nokv_formats::KeyRef;
 use super::node::{At, BUSY, Block, GROUP, Group, Head, Print, encoded};
 use super::once::OnceBox;
 use super::window;
+use crate::splitmix;
 use crate::sync::{AtomicU64, Mutex, Ordering};
 
 /// A bucket but for its nodes. On a line of its own: only touches of keys without a node write it.
@@ -147,7 +148,7 @@ impl<'r> Bucket<'r> {
         if print.tag & self.sample_mask != 0 {
             return Entered::Dropped;
         }
-        let draw = mix(draws ^ print.tag);
+        let draw = splitmix::mix((draws ^ print.tag).wrapping_mul(splitmix::GAMMA));
         let is_drawn = |rank: u64| u128::from(draw) * (u128::from(rank) + 1) < 1 << 64;
         let known = window::counted(self.door.coldest.load(Ordering::Relaxed), tick, 1);
         if !is_drawn(u64::from(known)) {
@@ -267,12 +268,4 @@ fn scan<'r>(group: &'r Group, ways: usize, print: Print) -> Option<Probe<'r>> {
         }
     }
     None
-}
-
-/// Spreads `n` over 64 bits (the finalizer of SplitMix64).
-const fn mix(n: u64) -> u64 {
-    let n = n.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    let n = (n ^ n >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let n = (n ^ n >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-    n ^ n >> 31
 }

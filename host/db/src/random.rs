@@ -22,7 +22,7 @@ impl Ids {
     pub(crate) fn next(&mut self) -> u64 {
         match &mut self.seed {
             None => by_chance(),
-            Some(state) => split_mix(state).max(1),
+            Some(state) => nokv_core::splitmix::next(state).max(1),
         }
     }
 }
@@ -37,15 +37,6 @@ fn by_chance() -> u64 {
     hasher.write_u32(std::process::id());
     hasher.write_u128(SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_nanos()));
     hasher.finish().max(1)
-}
-
-/// SplitMix64: moves the state on and mixes it.
-const fn split_mix(state: &mut u64) -> u64 {
-    *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let mut z = *state;
-    z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    z ^ (z >> 31)
 }
 
 #[cfg(test)]

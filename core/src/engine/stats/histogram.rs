@@ -1,4 +1,4 @@
-//! Latency histograms: log-linear buckets, counted with relaxed atomics.
+//! Concurrent recording of latencies: the buckets of [`crate::histogram`], counted with relaxed atomics.
 //!
 //! Who may call it: anyone, from any thread.
 //!
@@ -6,38 +6,19 @@
 //! longer times count as. So a percentile is at most an eighth too high, and never too low.
 
 use alloc::boxed::Box;
-use alloc::vec::Vec;
 
 use super::shards::shard_of_thread;
 use crate::sync::{AtomicU64, Ordering};
 
-const LINEAR: usize = 16;
-const LINEAR_LOG2: u32 = LINEAR.ilog2();
-const PARTS_LOG2: u32 = 3;
-const HIGHEST_LOG2: u32 = 43;
-const BUCKETS: usize = LINEAR + ((HIGHEST_LOG2 - LINEAR_LOG2 + 1) << PARTS_LOG2) as usize;
+/// Eight buckets for each power of two.
+type Buckets = crate::histogram::Histogram<3>;
+
+/// Longer times are counted as this one.
+const NS_MAX: u64 = (1 << 44) - 1;
+const BUCKETS: usize = bucket_of(NS_MAX) + 1;
 
 const fn bucket_of(ns: u64) -> usize {
-    if ns < LINEAR as u64 {
-        return ns as usize;
-    }
-    let log2 = ns.ilog2();
-    if log2 > HIGHEST_LOG2 {
-        return BUCKETS - 1;
-    }
-    let part = (ns >> (log2 - PARTS_LOG2)) & ((1 << PARTS_LOG2) - 1);
-    LINEAR + ((log2 - LINEAR_LOG2) << PARTS_LOG2) as usize + part as usize
-}
-
-/// The longest time that counts into `bucket`.
-const fn upper_end(bucket: usize) -> u64 {
-    if bucket < LINEAR {
-        return bucket as u64;
-    }
-    let above = (bucket - LINEAR) as u64;
-    let log2 = (above >> PARTS_LOG2) as u32 + LINEAR_LOG2;
-    let part = above & ((1 << PARTS_LOG2) - 1);
-    (((1 << PARTS_LOG2) + part + 1) << (log2 - PARTS_LOG2)) - 1
+    Buckets::bucket_of(if ns < NS_MAX { ns } else { NS_MAX })
 }
 
 #[repr(align(128))]
@@ -112,34 +93,29 @@ pub struct Latency {
     pub sum_ns: u64,
     /// The longest, in nanoseconds.
     pub max_ns: u64,
-    buckets: Vec<u64>,
+    buckets: Buckets,
 }
 
 impl Latency {
     fn of(parts: &[Counts]) -> Self {
-        let mut sum = Self { buckets: alloc::vec![0; BUCKETS], ..Self::default() };
+        let mut sum = Self::default();
+        let mut counts = alloc::vec![0; BUCKETS];
         for part in parts {
-            for (total, bucket) in sum.buckets.iter_mut().zip(&part.buckets) {
+            for (total, bucket) in counts.iter_mut().zip(&part.buckets) {
                 *total += bucket.load(Ordering::Relaxed);
             }
             sum.sum_ns = sum.sum_ns.saturating_add(part.sum_ns.load(Ordering::Relaxed));
             sum.max_ns = sum.max_ns.max(part.max_ns.load(Ordering::Relaxed));
         }
-        sum.count = sum.buckets.iter().sum();
+        sum.count = counts.iter().sum();
+        sum.buckets = Buckets::from_counts(counts);
         sum
     }
 
     /// A time that `per_mille` thousandths of the measured operations took at most; 0 before the first.
     pub fn quantile_ns(&self, per_mille: u64) -> u64 {
         let wanted = self.count.saturating_mul(per_mille).div_ceil(1000).max(1);
-        let mut seen = 0;
-        for (n, count) in self.buckets.iter().enumerate() {
-            seen += count;
-            if seen >= wanted {
-                return upper_end(n).min(self.max_ns);
-            }
-        }
-        self.max_ns
+        self.buckets.value_at_rank(wanted).map_or(self.max_ns, |ns| ns.min(self.max_ns))
     }
 }
 
@@ -151,7 +127,7 @@ mod tests {
     fn buckets_follow_each_other_and_hold_what_belongs_there() {
         assert_eq!(bucket_of(0), 0);
         for bucket in 0..BUCKETS {
-            let end = upper_end(bucket);
+            let end = Buckets::upper_bound(bucket);
             assert_eq!(bucket_of(end), bucket);
             assert_eq!(bucket_of(end + 1), (bucket + 1).min(BUCKETS - 1), "behind {end}");
         }
@@ -182,7 +158,7 @@ mod tests {
     fn a_time_beyond_the_last_bucket_is_told_as_it_was() {
         let sharded = Sharded::new(4);
         sharded.record(u64::MAX / 2);
-        assert_eq!(sharded.values().quantile_ns(999), upper_end(BUCKETS - 1));
+        assert_eq!(sharded.values().quantile_ns(999), Buckets::upper_bound(BUCKETS - 1));
         assert_eq!(sharded.values().max_ns, u64::MAX / 2);
     }
 }

@@ -117,34 +117,15 @@ impl Latency {
     }
 }
 
-/// Parts of a power of two.
-const PARTS_LOG: u32 = 5;
+/// 32 buckets for each power of two.
+type Buckets = nokv_core::histogram::Histogram<5>;
 
 /// Times of a command: counts by nanoseconds, each bucket 3 % wide.
 #[derive(Debug, Clone, Default)]
 pub struct Histogram {
-    buckets: Vec<u64>,
+    buckets: Buckets,
     /// How many there are.
     pub count: u64,
-}
-
-fn bucket_of(nanos: u64) -> usize {
-    if nanos < 1 << PARTS_LOG {
-        return nanos as usize;
-    }
-    let log = 63 - nanos.leading_zeros();
-    let part = (nanos >> (log - PARTS_LOG)) as usize - (1 << PARTS_LOG);
-    (((log - PARTS_LOG + 1) as usize) << PARTS_LOG) + part
-}
-
-/// The highest time of a bucket.
-fn top_of(bucket: usize) -> u64 {
-    if bucket < 1 << PARTS_LOG {
-        return bucket as u64;
-    }
-    let shift = (bucket >> PARTS_LOG) as u32 - 1;
-    let part = (bucket & ((1 << PARTS_LOG) - 1)) as u64 + (1 << PARTS_LOG);
-    ((part + 1) << shift) - 1
 }
 
 impl Histogram {
@@ -152,34 +133,21 @@ impl Histogram {
     pub fn note(&mut self, spent: Duration) {
         // An hour is as long as it gets.
         let nanos = u64::try_from(spent.as_nanos()).unwrap_or(u64::MAX).min(3_600_000_000_000);
-        let bucket = bucket_of(nanos);
-        if self.buckets.len() <= bucket {
-            self.buckets.resize(bucket + 1, 0);
-        }
-        self.buckets[bucket] += 1;
+        self.buckets.record(nanos);
         self.count += 1;
     }
 
     /// The time in microseconds that `percent` of all do not exceed, at most 3 % too high.
     pub fn percentile(&self, percent: f64) -> f64 {
         let wanted = (self.count as f64 * percent / 100.0).ceil().max(1.0) as u64;
-        let mut seen = 0;
-        for (bucket, count) in self.buckets.iter().enumerate() {
-            seen += count;
-            if seen >= wanted {
-                return top_of(bucket) as f64 / 1000.0;
-            }
-        }
-        0.0
+        self.buckets.value_at_rank(wanted).map_or(0.0, |nanos| nanos as f64 / 1000.0)
     }
 
     /// Powers of two in microseconds, and how many took at most so long.
     pub fn by_power(&self) -> Vec<(u64, u64)> {
         let mut out: Vec<(u64, u64)> = Vec::new();
-        let mut seen = 0;
-        for (bucket, count) in self.buckets.iter().enumerate().filter(|(_, count)| **count > 0) {
-            seen += count;
-            let power = top_of(bucket).div_ceil(1000).next_power_of_two();
+        for (nanos, seen) in self.buckets.cumulative() {
+            let power = nanos.div_ceil(1000).next_power_of_two();
             match out.last_mut() {
                 Some((last, total)) if *last == power => *total = seen,
                 _ => out.push((power, seen)),
@@ -196,7 +164,7 @@ mod tests {
     #[test]
     fn buckets_are_in_order_and_narrow() {
         for nanos in (0..100_000).chain([u64::from(u32::MAX), 3_600_000_000_000]) {
-            let top = top_of(bucket_of(nanos));
+            let top = Buckets::upper_bound(Buckets::bucket_of(nanos));
             assert!(top >= nanos && top - nanos <= nanos / 32, "{nanos} {top}");
         }
         let mut times = Histogram::default();
