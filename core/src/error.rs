@@ -59,7 +59,7 @@ pub enum Error {
         pid: Option<u32>,
     },
     /// A precondition of a batch does not hold any more. Read again and retry.
-    #[error("a key of the batch's preconditions was changed")]
+    #[error("write conflict: a key in the batch's preconditions was changed")]
     Conflict,
     /// The batch is larger than a memtable or the configured limits. Nothing was written.
     #[error("the batch of {bytes} bytes and {count} operations is above the limit of {limit}")]
@@ -91,7 +91,7 @@ pub enum Error {
     Busy(&'static str),
     /// A key of the batch was written as often as `write_hot_key_limit` allows. Nothing was written; the key's count
     /// falls with time.
-    #[error("a key of the batch is written too often just now")]
+    #[error("a key in the batch is written too often (write_hot_key_limit); retry later")]
     HotKeyWriteThrottle,
     /// The write may or may not survive: its sync failed. The database is read-only until it is reopened.
     #[error("the outcome of the write is unknown: {0}")]
@@ -100,7 +100,7 @@ pub enum Error {
     #[error("{0}")]
     Unavailable(String),
     /// No record with that log index was appended yet.
-    #[error("log index {index} is not there yet: the last one is {last}")]
+    #[error("log index {index} has not been written yet: the last one is {last}")]
     IndexNotYet {
         /// The index asked for.
         index: u64,
@@ -143,7 +143,7 @@ pub enum Error {
         reason: String,
     },
     /// Readers stand behind the place where the log was to be cut. Nothing was removed: move or drop them.
-    #[error("{readers} readers stand behind the new end of the log, up to segment {segment}")]
+    #[error("{readers} readers are positioned past the new end of the log, up to segment {segment}")]
     ReadersBehind {
         /// The newest segment that one stands in.
         segment: u32,
@@ -159,7 +159,7 @@ pub enum Error {
         limit: usize,
     },
     /// The id of a record does not follow the one before it. Nothing was written.
-    #[error("record id {found} where {expected} must follow")]
+    #[error("record id {found} is out of sequence: expected {expected}")]
     NotSequential {
         /// The id that would have been right.
         expected: u64,
@@ -167,13 +167,13 @@ pub enum Error {
         found: u64,
     },
     /// The log was cut where an iterator stands.
-    #[error("record {id}, which the iterator was to give, was removed")]
+    #[error("the iterator's next record, {id}, was removed")]
     RemovedUnderIterator {
         /// The record that it would have given next.
         id: u64,
     },
     /// A value-log collection is running already.
-    #[error("a value-log collection is running already")]
+    #[error("a value-log collection is already running")]
     GcRejected,
     /// No value-log segment has enough dead bytes.
     #[error("no value-log segment has enough dead bytes")]
@@ -193,7 +193,7 @@ impl Error {
 
     /// A decoder's complaint about a buffer that starts `base` bytes into `file`.
     pub fn malformed(file: impl ToString, base: u64, malformed: Malformed) -> Self {
-        Self::corrupt(file, base.saturating_add(malformed.offset), malformed.what)
+        Self::corrupt(file, base.saturating_add(malformed.offset), alloc::format!("expected {}", malformed.what))
     }
 
     /// May the same call succeed when tried again later?

@@ -60,12 +60,12 @@ impl fmt::Display for IoError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = match self.kind {
             IoErrorKind::NotFound => "no such file or directory",
-            IoErrorKind::AlreadyExists => "the name is taken",
+            IoErrorKind::AlreadyExists => "already exists",
             IoErrorKind::NoSpace => "no space left",
             IoErrorKind::PermissionDenied => "permission denied",
             IoErrorKind::TooManyFiles => "too many open files",
-            IoErrorKind::WouldBlock => "held by another process",
-            IoErrorKind::UnexpectedEof => "the file ends too early",
+            IoErrorKind::WouldBlock => "locked by another process",
+            IoErrorKind::UnexpectedEof => "unexpected end of file",
             IoErrorKind::Unsupported => "not supported by this file system",
             IoErrorKind::InvalidInput => "invalid input",
             IoErrorKind::Other => "input/output error",

@@ -24,7 +24,7 @@ impl Malformed {
 
 impl fmt::Display for Malformed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} at byte {}", self.what, self.offset)
+        write!(f, "expected {} at byte {}", self.what, self.offset)
     }
 }
 

@@ -143,7 +143,7 @@ pub fn decode_change(bytes: &[u8]) -> Result<(u64, u64, Change<'_>), Malformed> 
     match form {
         CLUSTER_CHANGE => Ok((term, index, Change::Data(rest))),
         CLUSTER_STEP => Ok((term, index, Change::Region(rest))),
-        _ => Err(Malformed::new(0, "a form of change that this release knows")),
+        _ => Err(Malformed::new(0, "a change format that this release supports")),
     }
 }
 

@@ -103,7 +103,7 @@ pub fn decode(bytes: &[u8]) -> Result<Record<'_>, Malformed> {
     let at = r.offset();
     let data = match r.u8("data of a journal entry")? {
         0 => {
-            r.finish("no data behind a journal entry without")?;
+            r.finish("no trailing bytes after a journal entry without data")?;
             None
         }
         1 => Some(r.take(r.remaining(), "data of a journal entry")?),

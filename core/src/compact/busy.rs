@@ -12,7 +12,7 @@ use crate::level::{TableInfo, Version};
 
 /// Names a claim, to release it.
 #[derive(Debug, PartialEq, Eq)]
-#[must_use = "a claim that is not released blocks its tables for ever"]
+#[must_use = "an unreleased claim blocks compaction of its tables forever"]
 pub struct Ticket(u64);
 
 /// What running compactions hold.

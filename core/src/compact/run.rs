@@ -149,7 +149,7 @@ pub fn run<C: Cursor, V: Vfs<File = F>, F: VfsFile>(
         }
         stats.entries_in += 1;
         if stats.entries_in % CANCEL_LOOK == 0 && (job.is_cancelled)() {
-            return Err(Error::Busy("the database closes"));
+            return Err(Error::Busy("the database is closing"));
         }
         let fate = if job.dropped.contains_key(&key.cf) {
             Fate::Drop
@@ -169,7 +169,7 @@ pub fn run<C: Cursor, V: Vfs<File = F>, F: VfsFile>(
             Fate::KeepWithNext => held = Some((entry.version, entry.seq)),
             Fate::Keep if entry.kind == Kind::Pointer => {
                 let ptr = ValuePtr::decode(entry.value)
-                    .map_err(|m| Error::malformed("value pointer of a table", 0, m))?;
+                    .map_err(|m| Error::malformed("a valid value pointer", 0, m))?;
                 match relocate.relocate(key, entry.version, &ptr)? {
                     Some(moved) => out.add(key, &EntryRef { value: &moved.to_bytes(), ..entry })?,
                     None => out.add(key, &entry)?,

@@ -88,7 +88,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         // A log that was released starts behind what was asked for.
         match oldest {
             Some(oldest) if oldest.0 <= since.0 + 1 && gone <= since => Ok(changes),
-            _ => Err(Error::InvalidArgument(alloc::format!("the log does not go back to seq {since}"))),
+            _ => Err(Error::InvalidArgument(alloc::format!("the log no longer contains seq {since}"))),
         }
     }
 }

@@ -102,7 +102,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 Ok(()) => break,
                 Err(Error::Busy(_)) => {
                     let Some(work) = self.claim_flush() else {
-                        return Err(Error::Busy("another thread flushes"));
+                        return Err(Error::Busy("another thread is flushing"));
                     };
                     self.run_work(work)?;
                 }
@@ -112,6 +112,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         while let Some(work) = self.claim_flush() {
             self.run_work(work)?;
         }
-        if self.has_flush_work() { Err(Error::Busy("another thread flushes")) } else { Ok(()) }
+        if self.has_flush_work() { Err(Error::Busy("another thread is flushing")) } else { Ok(()) }
     }
 }

@@ -77,7 +77,7 @@ fn check_name(name: &str) -> Result<()> {
         return Ok(());
     }
     Err(Error::InvalidArgument(alloc::format!(
-        "{name:?} is no name for a column family: 1 to 128 letters, digits, '_', '-', and '.' but not first"
+        "invalid column family name {name:?}: use 1 to 128 letters, digits, '_', '-' or '.', and do not start with '.'"
     )))
 }
 
@@ -91,11 +91,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         check_name(name)?;
         let mut install = self.install.lock();
         if install.manifest.state().family(name).is_some() {
-            return Err(Error::InvalidArgument(alloc::format!("column family {name} exists already")));
+            return Err(Error::InvalidArgument(alloc::format!("column family {name} already exists")));
         }
         let id = install.manifest.state().next_family();
         if id.0 == u32::MAX {
-            return Err(Error::InvalidArgument("no number is left for a column family".to_string()));
+            return Err(Error::InvalidArgument("column family ids are exhausted".to_string()));
         }
         self.record(&mut install, &[Edit::CreateFamily { id, name: name.to_string() }], true)?;
         self.families.store(Arc::new(Families::of(install.manifest.state())));

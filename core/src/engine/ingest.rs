@@ -51,7 +51,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         {
             let mut commit = self.commit.lock();
             if commit.paused {
-                return Err(Error::Busy("another ingest runs"));
+                return Err(Error::Busy("another ingest is in progress"));
             }
             commit.paused = true;
         }
@@ -109,11 +109,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 let inside = low.as_ref() >= KeyRef::new(range.cf, &range.start)
                     && high.as_ref() < KeyRef::new(range.cf, &range.end);
                 if !inside {
-                    return Err(Error::InvalidArgument(alloc::format!("{path} leaves the replaced range")));
+                    return Err(Error::InvalidArgument(alloc::format!("{path} has keys outside the replaced range")));
                 }
             }
             if metas.iter().any(|m| m.props.smallest <= *high && *low <= m.props.largest) {
-                return Err(Error::InvalidArgument(alloc::format!("{path} overlaps another of the tables")));
+                return Err(Error::InvalidArgument(alloc::format!("{path} overlaps another table of this ingest")));
             }
             let id = self.take_table_id();
             let mut meta = TableMeta { id, global_seq: Some(seq), ..foreign };

@@ -124,7 +124,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let state = manifest.state().clone();
         let next_table = state.next_file_id.max(check_tables(&fs, dir, &state)?.saturating_add(1));
         if next_table > TABLE_NUMBER_MAX {
-            let what = "table numbers that are not used up";
+            let what = "table numbers are exhausted";
             return Err(Error::corrupt(join(dir, TABLE_DIR), 0, what));
         }
         let vlog_options = ValueLogOptions {
@@ -343,13 +343,13 @@ fn check_tables<V: Vfs>(fs: &V, dir: &str, state: &ManifestState) -> Result<u64>
         let path = || join(&table_dir, &table_name(meta.id));
         match found.binary_search_by_key(&meta.id, |(id, _)| *id) {
             Err(_) => {
-                return Err(Error::corrupt(path(), 0, "the manifest names this table, but it is missing"));
+                return Err(Error::corrupt(path(), 0, "the manifest lists this table, but it is missing"));
             }
             Ok(at) if found[at].1 != meta.file_bytes => {
                 return Err(Error::corrupt(
                     path(),
                     found[at].1,
-                    "length of the file that the manifest states",
+                    "the file length does not match the manifest",
                 ));
             }
             Ok(_) => {}

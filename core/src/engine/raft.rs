@@ -202,7 +202,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let mut install = self.install.lock();
         let state = install.manifest.state();
         if standing_of(state, group) != standing {
-            return Err(Error::Busy("the pointer of the group moved"));
+            return Err(Error::Busy("the Raft group's log pointer changed concurrently"));
         }
         if copied == 0 && !state.raft.contains_key(&group) {
             return Ok(0);
@@ -246,7 +246,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             let appended = self.append_sections(&commit, &sections)?;
             return Ok((standing, appended.start, live.records.len() as u64));
         }
-        Err(Error::Busy("the group is written to"))
+        Err(Error::Busy("the Raft group has concurrent writes"))
     }
 
     /// A pointer's place lies in the log, and is durable.
@@ -258,7 +258,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         // A place that it named before was looked at then.
         let is_known = state.raft.get(&pointer.group).and_then(RaftPointer::position) == Some(at);
         if at < floor || at > batch_log.durable() || !(is_known || batch_log.is_batch_boundary(at)?) {
-            let text = alloc::format!("the log has no place {at} for the pointer of group {}", pointer.group);
+            let text = alloc::format!("the pointer of group {}, {at}, is not a durable batch boundary in the log", pointer.group);
             return Err(Error::InvalidArgument(text));
         }
         Ok(())

@@ -61,7 +61,7 @@ impl<I: MemIndex> Replay<'_, I> {
             for op in Ops::new(section.bytes) {
                 let op = op.map_err(|m| Error::malformed(file, record.start.offset, m))?;
                 if op.key.cf >= self.next_family {
-                    let what = "the family of a log record: the end of the manifest is lost";
+                    let what = "a log record has an unknown column family: the end of the manifest is lost";
                     return Err(Error::corrupt(&self.manifest, 0, what));
                 }
                 // What tables hold already is not replayed.
@@ -114,7 +114,7 @@ pub(super) fn recover_log<V: Vfs, I: MemIndex>(
     let config = BatchLogConfig { segment_bytes: options.wal_segment_bytes / 8 * 8, db_id: state.db_id };
     if state.wal_floor == 0 {
         if unknown_log(fs, &wal_dir, state.db_id)?.is_some() {
-            let what = "where the log starts, though there is one: the end of the manifest is lost";
+            let what = "a log exists, but its start is not recorded: the end of the manifest is lost";
             return Err(Error::corrupt(&replay.manifest, 0, what));
         }
         if options.read_only {
@@ -141,7 +141,7 @@ pub(super) fn recover_log<V: Vfs, I: MemIndex>(
     let first = recover(from, &mut |record| {
         if clean.is_none() && !is_resolvable(&record, state.flushed_seq, vlog)? {
             value_lost = true;
-            return Err(Error::corrupt(&wal_dir, record.start.offset, "a record whose value is there"));
+            return Err(Error::corrupt(&wal_dir, record.start.offset, "a log record points to a value that is lost"));
         }
         replay.take(&record)
     });

@@ -156,17 +156,17 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         match (member.outcome, logged) {
             (Some(Ok(ticket)), Some(logged)) => Ok((ticket, logged.start)),
             (Some(Err(error)), _) => Err(error),
-            _ => Err(Error::Busy("the write was not taken")),
+            _ => Err(Error::Busy("the write was not accepted")),
         }
     }
 
     fn check_sections(&self, sections: &[TypedSection<'_>], other_bytes: usize) -> Result<()> {
         for section in sections {
             if section.group > GROUP_MAX {
-                return Err(Error::InvalidArgument("a group's number must be below 2^56".to_string()));
+                return Err(Error::InvalidArgument("a group id must be below 2^56".to_string()));
             }
             if RecordKind::of(section.kind.tag()).is_none() {
-                return Err(Error::InvalidArgument("a kind of one's own must be 128 to 255".to_string()));
+                return Err(Error::InvalidArgument("a custom record kind must be 128 to 255".to_string()));
             }
         }
         let bytes = sections.iter().fold(other_bytes, |sum, s| sum.saturating_add(s.bytes.len()));

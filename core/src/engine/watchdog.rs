@@ -118,7 +118,7 @@ pub fn decide(inputs: &Inputs<'_>, options: &WatchdogOptions) -> Decision {
     let mut reasons: Vec<String> = Vec::new();
     if options.warn_ratio > 0.0 && total.total() > 0 && decision.typed_record_ratio >= options.warn_ratio {
         reasons.push(format!(
-            "raft records are {:.2} of all log records, from {:.2} on that is too many",
+            "raft records are {:.2} of all log records; the warning threshold is {:.2}",
             decision.typed_record_ratio, options.warn_ratio
         ));
     }

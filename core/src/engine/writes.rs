@@ -87,7 +87,7 @@ pub type Prepared<'b, 'e, V, I> = (Cow<'b, WriteBatch>, Option<Separated<'e, V, 
 pub(super) fn check_seqs(next: Seq) -> Result<()> {
     match next <= Seq::BATCH_START_MAX {
         true => Ok(()),
-        false => Err(Error::ReadOnly("its seqs are used up".to_string())),
+        false => Err(Error::ReadOnly("sequence numbers are exhausted".to_string())),
     }
 }
 
@@ -183,7 +183,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     ) -> Result<Option<Appended>> {
         self.check_writable()?;
         if commit.paused {
-            return Err(Error::Busy("an ingest runs"));
+            return Err(Error::Busy("an ingest is in progress"));
         }
         let batch_log = self.batch_log.as_ref().ok_or(Error::Closed)?;
         check_seqs(commit.next_seq)?;
@@ -316,7 +316,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return Ok(());
         }
         if !self.publisher.is_drained(commit.next_ticket) {
-            return Err(Error::Busy("writes before this one are not yet applied"));
+            return Err(Error::Busy("earlier writes are not yet applied"));
         }
         let view = self.view.load();
         for condition in open {
@@ -488,7 +488,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub(super) fn rotate_locked(&self, commit: &mut Commit<I>) -> Result<()> {
         // Only this makes them more, under the lock that the caller holds.
         if self.view.load().sealed.len() >= self.options.sealed_memtables_max {
-            return Err(Error::Busy("memtables wait for their flush"));
+            return Err(Error::Busy("memtables are waiting to be flushed"));
         }
         let batch_log = self.batch_log.as_ref().ok_or(Error::Closed)?;
         commit.active.note_sealed_at(self.clock.monotonic_ns());

@@ -63,9 +63,9 @@ pub const RULES: &[(&str, Rule)] = &[
     ("level 0 has no ingest set", no_ingest_at_zero),
     ("tables of level 0 have disjoint seq ranges, newest first", level_zero_seqs),
     ("ingest sets are ordered newest first", ingest_order),
-    ("no table is there twice", ids_unique),
-    ("table numbers are never used again", ids_new),
-    ("a newer table does not come to stand below an older one that it overlaps", moves_keep_order),
+    ("no table is listed twice", ids_unique),
+    ("table numbers are never reused", ids_new),
+    ("a newer table never moves below an older one that it overlaps", moves_keep_order),
     ("the replay point never moves back", replay_monotonic),
 ];
 
@@ -94,7 +94,7 @@ fn levels_disjoint(_: &View<'_>, new: &View<'_>, _: &Install) -> Result<(), Stri
             // not cover it.
             let touch_only = a.props.largest == b.props.smallest && a.props.range_deletes > 0;
             if a.props.largest >= b.props.smallest && !touch_only {
-                return Err(format!("level {n}: table {} reaches into table {}", a.id, b.id));
+                return Err(format!("level {n}: table {} overlaps table {}", a.id, b.id));
             }
         }
     }
@@ -128,7 +128,7 @@ fn level_zero_seqs(_: &View<'_>, new: &View<'_>, _: &Install) -> Result<(), Stri
 fn ingest_order(_: &View<'_>, new: &View<'_>, _: &Install) -> Result<(), String> {
     for level in new.levels() {
         if !level.ingest.is_sorted_by(|a, b| Meta::meta(*a).props.seq_max >= Meta::meta(*b).props.seq_max) {
-            return Err(String::from("it is not"));
+            return Err(String::from("an ingest set is out of order"));
         }
     }
     Ok(())
@@ -190,7 +190,7 @@ fn moves_keep_order(old: &View<'_>, new: &View<'_>, _: &Install) -> Result<(), S
                 && depth_before(older.id).is_some_and(stood_below)
                 && overlaps(older, start, end)
             {
-                return Err(format!("table {} now stands below table {}", meta.id, older.id));
+                return Err(format!("table {} is now below table {}", meta.id, older.id));
             }
         }
     }

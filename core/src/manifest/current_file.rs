@@ -32,7 +32,7 @@ pub fn probe<V: Vfs>(fs: &V, dir: &str) -> Result<bool> {
     };
     let damage = match read_from(fs, dir, &entries) {
         Ok(Some(_)) => return Ok(true),
-        Ok(None) => Error::corrupt(join(dir, NAME), 0, "CURRENT is missing beside other files"),
+        Ok(None) => Error::corrupt(join(dir, NAME), 0, "CURRENT is missing, but other database files exist"),
         // A single file is replaced by a rename, so it is whole or it is damaged. Slots may be torn by a crash
         // of `create`.
         Err(error) if entries.iter().any(|e| e.name == NAME) => return Err(error),
@@ -133,7 +133,7 @@ fn damaged(dir: &str, name: &str, m: nokv_formats::Malformed) -> Error {
 
 fn next_generation(current: &Current, dir: &str) -> Result<u64> {
     let next = current.generation.checked_add(1);
-    next.ok_or_else(|| Error::corrupt(join(dir, NAME), 16, "a generation below 2^64"))
+    next.ok_or_else(|| Error::corrupt(join(dir, NAME), 16, "expected a generation below 2^64"))
 }
 
 /// Replaces `CURRENT`, durably. `current.generation` is raised to be the highest.
@@ -238,7 +238,7 @@ pub(super) fn read_whole<V: Vfs>(fs: &V, path: &str, bytes_max: u64) -> Result<V
     let file = fs.open(path, OpenMode::Read).at("open", path)?;
     let size = file.size().at("get size of", path)?;
     let Some(size) = usize::try_from(size).ok().filter(|_| size <= bytes_max) else {
-        return Err(Error::corrupt(path, bytes_max, "a shorter file"));
+        return Err(Error::corrupt(path, bytes_max, "the file exceeds the maximum size"));
     };
     let mut bytes = vec![0; size];
     file.read_exact_at(&mut bytes, 0).at("read", path)?;

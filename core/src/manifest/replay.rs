@@ -59,16 +59,16 @@ pub(super) fn replay<F: VfsFile>(file: &str, frames: &mut Frames<F>, db_id: u64)
         })?;
         let corrupt = |what: &'static str| Error::corrupt(file, at, what);
         if group.db_id != db_id {
-            return Err(corrupt("a group of another database"));
+            return Err(corrupt("an edit group belongs to another database"));
         }
         if group.number != next_group {
-            return Err(corrupt("groups numbered without a hole"));
+            return Err(corrupt("there is a gap in the edit group numbers"));
         }
         if group.durable > at {
-            return Err(corrupt("a durable length within the file"));
+            return Err(corrupt("the recorded durable length is outside the file"));
         }
-        state.fold(&group.edits).map_err(|(_, what)| corrupt(what))?;
-        state.check_database(db_id).map_err(corrupt)?;
+        state.fold(&group.edits).map_err(|(_, what)| Error::corrupt(file, at, format!("rule broken: {what}")))?;
+        state.check_database(db_id).map_err(|what| Error::corrupt(file, at, format!("expected {what}")))?;
         if next_group == 0 {
             state.retired.clear();
         }
@@ -76,7 +76,7 @@ pub(super) fn replay<F: VfsFile>(file: &str, frames: &mut Frames<F>, db_id: u64)
         at = end;
     }
     if next_group == 0 {
-        return Err(Error::corrupt(file, 0, "at least one group"));
+        return Err(Error::corrupt(file, 0, "the manifest has no edit group"));
     }
     Ok(Replayed { state, next_group, whole_bytes: at, torn: false })
 }
@@ -139,7 +139,7 @@ fn check_torn<F: VfsFile>(
     what: &'static str,
 ) -> Result<()> {
     if next == 0 {
-        return Err(Error::corrupt(file, at, what));
+        return Err(Error::corrupt(file, at, format!("expected {what}")));
     }
     let (mut from, mut budget) = (at + 8, frames.len().saturating_mul(8));
     while let Some(location) = frames.find(from, &mut budget)? {
@@ -147,7 +147,7 @@ fn check_torn<F: VfsFile>(
             && let Ok(group) = Group::decode_data(data)
             && (group.db_id, group.number >= next, group.durable > at) == (db_id, true, true)
         {
-            return Err(Error::corrupt(file, at, what));
+            return Err(Error::corrupt(file, at, format!("expected {what}")));
         }
         from = location.end;
     }

@@ -86,7 +86,7 @@ pub(crate) fn find_state<V: Vfs>(fs: &V, dir: &str) -> Result<Found> {
                 found.problems.push(Problem {
                     file: path,
                     what: "use this older manifest".to_string(),
-                    lost: "all changes of the tree that it does not know".to_string(),
+                    lost: "all later changes to the LSM tree".to_string(),
                     keep: true,
                 });
             }
@@ -129,7 +129,7 @@ fn damaged_current<V: Vfs>(fs: &V, dir: &str, cause: &Error) -> Result<Vec<Probl
         }
     }
     if problems.is_empty() {
-        let what = "write it anew: it is missing".to_string();
+        let what = "recreate it: it is missing".to_string();
         problems.push(Problem { file: join(dir, NAME), what, lost: String::new(), keep: false });
     }
     Ok(problems)
@@ -150,8 +150,8 @@ fn try_manifest<V: Vfs>(
     let mut frames = match open_frames(fs, &path) {
         Ok(frames) => frames,
         Err(error) if is_damage(&error) => {
-            let lost = "all changes of the tree that no other manifest knows";
-            problems.push(problem(format!("do without it: {error}"), lost, false));
+            let lost = "all changes to the LSM tree that no other manifest records";
+            problems.push(problem(format!("leave it out: {error}"), lost, false));
             return Ok(None);
         }
         Err(error) => return Err(error),
@@ -160,8 +160,8 @@ fn try_manifest<V: Vfs>(
         replay_prefix(&path, &mut frames, current.map(|current| current.db_id))?;
     if groups == 0 {
         let what = broken.map_or("at least one group", |(_, what)| what);
-        let lost = "all changes of the tree that no other manifest knows";
-        problems.push(problem(format!("do without it: expected {what} at byte 0"), lost, true));
+        let lost = "all changes to the LSM tree that no other manifest records";
+        problems.push(problem(format!("leave it out: expected {what} at byte 0"), lost, true));
         return Ok(None);
     }
     let named = current.is_some_and(|current| current.manifest == number);
@@ -172,7 +172,7 @@ fn try_manifest<V: Vfs>(
     } else if named {
         // Whole groups, and yet it does not open: it is not what the clean close left.
         let what = format!("use its {groups} edit groups: {cause}");
-        problems.push(problem(what, "edits that were behind them, if any", true));
+        problems.push(problem(what, "later edits, if any", true));
     }
     Ok(Some(state))
 }

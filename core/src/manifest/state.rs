@@ -230,7 +230,7 @@ impl ManifestState {
             Edit::CreateFamily { id, name } => {
                 must(!name.is_empty(), "a family has a name")?;
                 must(self.family(name).is_none(), "no two families have the same name")?;
-                must(!self.families.contains_key(id), "a family's number is never used again")?;
+                must(!self.families.contains_key(id), "a column family id is never reused")?;
                 self.families.insert(*id, Family { name: name.clone(), dropped_at: None });
             }
             Edit::DropFamily { id, at_seq } => {
@@ -252,7 +252,7 @@ impl ManifestState {
                     }
                     None => {
                         let known = group.heads_before.get(bucket).is_none_or(|head| segment >= head);
-                        must(known, "a value-log segment's number is never used again")?;
+                        must(known, "a value-log segment number is never reused")?;
                         self.vlog_segments.insert((*bucket, *segment), new);
                     }
                 }
@@ -264,7 +264,7 @@ impl ManifestState {
             }
             Edit::RaftPointer(pointer) => self.move_raft_pointer(pointer)?,
             Edit::RaftRemove { group, before } => {
-                must(*group <= GROUP_MAX, "a raft group's number is below 2^56")?;
+                must(*group <= GROUP_MAX, "a raft group id is below 2^56")?;
                 self.raft.remove(group);
                 self.raft_removed.insert(*group, *before);
             }
@@ -277,11 +277,11 @@ impl ManifestState {
     }
 
     fn move_raft_pointer(&mut self, pointer: &RaftPointer) -> core::result::Result<(), &'static str> {
-        must(pointer.group <= GROUP_MAX, "a raft group's number is below 2^56")?;
+        must(pointer.group <= GROUP_MAX, "a raft group id is below 2^56")?;
         must(pointer.applied_index <= pointer.committed, "a raft group applies what is committed")?;
         if let Some(old) = self.raft.get(&pointer.group) {
             let (from, to) = (old.position().unwrap_or_default(), pointer.position().unwrap_or_default());
-            must(from <= to, "a raft group's place in the log never moves back")?;
+            must(from <= to, "a raft group's log position never moves back")?;
             must(old.truncated_index <= pointer.truncated_index, "a raft log's truncation never moves back")?;
         }
         self.raft.insert(pointer.group, *pointer);
@@ -289,7 +289,7 @@ impl ManifestState {
     }
 
     fn set_region(&mut self, region: &RegionMeta) -> core::result::Result<(), &'static str> {
-        must(region.id != 0, "a region's number is not 0")?;
+        must(region.id != 0, "a region id is not 0")?;
         let in_order = region.end_key.is_empty() || region.start_key < region.end_key;
         must(in_order, "a region's keys are in order")?;
         if let Some(old) = self.regions.get(&region.id) {
@@ -316,8 +316,8 @@ impl ManifestState {
                 self.retired.remove(&meta.id);
             }
             None => {
-                must(!self.retired.contains(&meta.id), "a table's number is never used again")?;
-                must(self.table(meta.id).is_none(), "a table's number is never used again")?;
+                must(!self.retired.contains(&meta.id), "a table number is never reused")?;
+                must(self.table(meta.id).is_none(), "a table number is never reused")?;
             }
         }
         let tables = self.levels.get_mut(usize::from(level)).ok_or("a level below 7")?.set(ingest);
@@ -340,7 +340,7 @@ impl ManifestState {
         } else {
             group.added.iter().all(resolves)
         };
-        must(named, "every value-log segment that a table names exists")
+        must(named, "every value-log segment that a table references exists")
     }
 }
 

@@ -27,7 +27,7 @@ pub(super) const MANIFEST_BYTES_MAX: u64 = 1 << 32;
 pub(super) fn open_frames<V: Vfs>(fs: &V, path: &str) -> Result<Frames<V::File>> {
     let frames = Frames::open(fs, path)?;
     if frames.len() > MANIFEST_BYTES_MAX {
-        return Err(Error::corrupt(path, MANIFEST_BYTES_MAX, "a shorter file"));
+        return Err(Error::corrupt(path, MANIFEST_BYTES_MAX, "the file exceeds the maximum size"));
     }
     Ok(frames)
 }
@@ -81,7 +81,7 @@ impl<V: Vfs> Manifest<V> {
     /// `InvalidArgument` if a database is there; see [`probe`] for what else is refused.
     pub fn create(fs: V, dir: &str, db_id: u64) -> Result<Self> {
         if probe(&fs, dir)? {
-            return Err(Error::InvalidArgument(format!("{dir} holds a database already")));
+            return Err(Error::InvalidArgument(format!("{dir} already holds a database")));
         }
         let mut edits = Vec::from([Edit::Database { id: db_id }, Edit::NextFileId { id: 1 }]);
         edits.extend(BUILT_IN_FAMILIES.map(|(id, name)| Edit::CreateFamily { id, name: name.to_string() }));
@@ -160,22 +160,22 @@ impl<V: Vfs> Manifest<V> {
         if let Some(clean) = &current.clean {
             let len = frames.len();
             if clean.manifest_bytes != len {
-                return Err(Error::corrupt(path, len, "the length that CURRENT states"));
+                return Err(Error::corrupt(path, len, "the length does not match CURRENT"));
             }
             if clean.manifest_crc != frames.crc(0, len)? {
-                return Err(Error::corrupt(path, 0, "the checksum that CURRENT states"));
+                return Err(Error::corrupt(path, 0, "the checksum does not match CURRENT"));
             }
         }
         let replayed = replay(&path, &mut frames, current.db_id)?;
         if replayed.torn && current.clean.is_some() {
-            return Err(Error::corrupt(path, replayed.whole_bytes, "whole groups after a clean close"));
+            return Err(Error::corrupt(path, replayed.whole_bytes, "incomplete edit group after a clean close"));
         }
         let crc = match &current.clean {
             Some(clean) => clean.manifest_crc,
             None => frames.crc(0, replayed.whole_bytes)?,
         };
         if frames.has_shrunk() {
-            return Err(Error::corrupt(path, frames.len(), "the bytes that were there when it was opened"));
+            return Err(Error::corrupt(path, frames.len(), "the file changed after it was opened"));
         }
         let clean = current.clean.clone();
         let links = fs.list(dir).at("list", dir)?.iter().find(|e| e.name == name).map_or(1, |e| e.links);
@@ -259,7 +259,7 @@ impl<V: Vfs> Manifest<V> {
     pub fn append_with(&mut self, edits: &[Edit], sync: bool) -> Result<()> {
         self.check_alive()?;
         if self.file.is_none() {
-            return Err(Error::InvalidArgument("begin_writes comes before the first append".to_string()));
+            return Err(Error::InvalidArgument("begin_writes must be called before the first append".to_string()));
         }
         if self.len > self.rewrite_bytes.max(self.base_len.saturating_mul(2)) {
             match self.write_whole() {
@@ -379,7 +379,7 @@ impl<V: Vfs> Manifest<V> {
             return Err(Error::ReadOnly(cause.clone()));
         }
         if self.read_only {
-            return Err(Error::ReadOnly("it was opened for reading".to_string()));
+            return Err(Error::ReadOnly("it was opened read-only".to_string()));
         }
         Ok(())
     }
@@ -408,7 +408,7 @@ impl<V: Vfs> Manifest<V> {
         let path = join(&self.dir, &manifest_name(number));
         let next_number = number
             .checked_add(1)
-            .ok_or_else(|| Error::corrupt(path.clone(), 0, "a manifest number below 2^64"))?;
+            .ok_or_else(|| Error::corrupt(path.clone(), 0, "expected a manifest number below 2^64"))?;
         let mut frame = Vec::new();
         Group { db_id: self.current.db_id, number: 0, durable: 0, edits: self.state.to_edits() }
             .encode(&mut frame);
@@ -462,5 +462,5 @@ fn next_number<V: Vfs>(fs: &V, dir: &str) -> Result<u64> {
     let highest = entries.iter().filter_map(|entry| parse_name(&entry.name)).max().unwrap_or(0);
     highest
         .checked_add(1)
-        .ok_or_else(|| Error::corrupt(join(dir, "MANIFEST"), 0, "a manifest number below 2^64"))
+        .ok_or_else(|| Error::corrupt(join(dir, "MANIFEST"), 0, "expected a manifest number below 2^64"))
 }

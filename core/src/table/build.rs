@@ -159,7 +159,7 @@ impl<F: VfsFile> TableBuilder<F> {
             };
             if !ascends {
                 // Merges read tables, and a table with right checksums may lie.
-                let what = "what this table is made of is out of order";
+                let what = "the input entries of this table are out of order";
                 return Err(self.failed.insert(Error::corrupt(&self.path, self.written, what)).clone());
             }
         }
@@ -210,7 +210,7 @@ impl<F: VfsFile> TableBuilder<F> {
             Kind::Pointer => props.pointers += 1,
             Kind::Delete => props.deletes += 1,
             Kind::Purge => props.purges += 1,
-            Kind::RangeDelete => panic!("a range delete is no entry of a key"),
+            Kind::RangeDelete => panic!("a range delete cannot be added as a point entry"),
         }
         assert!(entry.kind.has_value() || entry.value.is_empty());
         if self.last_stamp.is_none() {

@@ -37,7 +37,7 @@ impl<V: Vfs> Table<V> {
     /// Where block `i` lies, and how long it is as stored.
     pub(super) fn block_extent(&self, loaded: &Loaded, i: usize) -> Result<(u64, usize)> {
         let extent = loaded.index.block(i).and_then(|(at, len)| Some((at, usize::try_from(len).ok()?)));
-        extent.ok_or_else(|| Error::corrupt(self.path(), 0, "block number within the table"))
+        extent.ok_or_else(|| Error::corrupt(self.path(), 0, "the block number is out of range"))
     }
 
     /// A block is at least a trailer and says of its first key what the index says.

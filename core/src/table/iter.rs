@@ -233,7 +233,7 @@ impl Walk {
         } else if entry.shared() <= key.len() && !entry.is_same_key() {
             key.truncate(entry.shared());
         } else {
-            return Err(Malformed::new(at, "key that begins like the one before it"));
+            return Err(Malformed::new(at, "shared key prefix within the previous key"));
         }
         if key.len() + bytes.len() > KEY_BYTES_MAX {
             return Err(Malformed::new(at, "key of at most 65535 bytes"));

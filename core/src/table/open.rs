@@ -97,7 +97,7 @@ fn section_body<'a>(stored: &'a [u8], origin: BlockOrigin<'_>) -> Result<&'a [u8
 pub(super) fn read(file: &dyn VfsFile, path: &str, offset: u64, buf: &mut [u8]) -> Result<()> {
     match file.read_exact_at(buf, offset) {
         Err(e) if e.kind == IoErrorKind::UnexpectedEof => {
-            Err(Error::corrupt(path, offset, "the table file ends too early"))
+            Err(Error::corrupt(path, offset, "the table file is truncated"))
         }
         other => other.at("read", path),
     }
@@ -106,7 +106,7 @@ pub(super) fn read(file: &dyn VfsFile, path: &str, offset: u64, buf: &mut [u8]) 
 fn read_tail(file: &dyn VfsFile, path: &str) -> Result<Tail> {
     let file_bytes = file.size().at("size", path)?;
     let Some(footer_at) = file_bytes.checked_sub(FOOTER_BYTES as u64) else {
-        return Err(Error::corrupt(path, file_bytes, "the table file ends too early"));
+        return Err(Error::corrupt(path, file_bytes, "the table file is truncated"));
     };
     let mut footer = [0; FOOTER_BYTES];
     read(file, path, footer_at, &mut footer)?;
@@ -119,7 +119,7 @@ fn read_tail(file: &dyn VfsFile, path: &str) -> Result<Tail> {
     })?;
     // At most as long as the file is.
     let len = usize::try_from(footer.index_end - footer.blocks_end)
-        .map_err(|_| Error::corrupt(path, footer_at, "table index that fits memory"))?;
+        .map_err(|_| Error::corrupt(path, footer_at, "the table index does not fit in memory"))?;
     let mut bytes = alloc::vec![0; len];
     read(file, path, footer.blocks_end, &mut bytes)?;
     Ok(Tail { footer, bytes })
@@ -276,7 +276,7 @@ impl<V: Vfs> Table<V> {
             return Err(Error::corrupt(
                 &self.path,
                 at.start,
-                "the filter is not the one that was read before",
+                "the filter changed since it was last read",
             ));
         }
         Ok(filter)
@@ -394,20 +394,20 @@ impl<V: Vfs> Table<V> {
         let file = self.file()?;
         let file_bytes = file.size().at("size", path)?;
         if file_bytes != self.meta.file_bytes {
-            let what = "the length of the table file is not that of the manifest";
+            let what = "the length of the table file does not match the manifest";
             return Err(Error::corrupt(path, file_bytes.min(self.meta.file_bytes), what));
         }
         let tail = read_tail(&*file, path)?;
         let footer = tail.footer;
         if footer.uid != self.meta.props.uid {
-            return Err(Error::corrupt(path, footer.index_end, "another table than that of the manifest"));
+            return Err(Error::corrupt(path, footer.index_end, "the table id does not match the manifest"));
         }
         let mut props = tail.props(path)?;
         if let Some(seq) = self.meta.global_seq {
             (props.seq_min, props.seq_max) = (seq, seq);
         }
         if props != self.meta.props {
-            let what = "the properties of the table are not those of the manifest";
+            let what = "the table properties do not match the manifest";
             return Err(Error::corrupt(path, footer.ranges_end, what));
         }
         let at = |range: Range<u64>| move |m| Error::malformed(path, range.start, m);
@@ -424,7 +424,7 @@ impl<V: Vfs> Table<V> {
             ranges = decode_range_deletes(body).map_err(at(footer.ranges()))?;
         }
         if ranges.len() as u64 != props.range_deletes || (index.blocks() == 0) != (props.entries() == 0) {
-            return Err(Error::corrupt(path, footer.filter_end, "counts of the table's properties"));
+            return Err(Error::corrupt(path, footer.filter_end, "the counts in the table properties are invalid"));
         }
         if let Some(seq) = self.meta.global_seq {
             ranges.iter_mut().for_each(|range| range.seq = seq);

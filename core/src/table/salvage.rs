@@ -300,7 +300,7 @@ fn next_key(block: &Block, at: usize, key: &mut KeyBuf) -> core::result::Result<
     } else if entry.shared() <= key.user_key.len() {
         key.user_key.truncate(entry.shared());
     } else {
-        return Err(Malformed::new(at, "key that begins like the one before it"));
+        return Err(Malformed::new(at, "shared key prefix within the previous key"));
     }
     let bytes = view.key_bytes(&entry);
     if key.user_key.len() + bytes.len() > KEY_BYTES_MAX {

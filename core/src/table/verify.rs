@@ -59,7 +59,7 @@ impl<V: Vfs> Table<V> {
             return Err(Error::corrupt(
                 self.path(),
                 0,
-                "the checksum of the table file is not the manifest's",
+                "the checksum of the table file does not match the manifest",
             ));
         }
         Ok(())
@@ -68,7 +68,7 @@ impl<V: Vfs> Table<V> {
     fn lies(&self, loaded: &Loaded, cursor: &TableCursor<V>, what: &'static str) -> Error {
         let (number, at) = cursor.head();
         let offset = loaded.index.block(number).map_or(0, |(offset, _)| offset + at as u64);
-        Error::corrupt(self.path(), offset, what)
+        Error::corrupt(self.path(), offset, alloc::format!("expected {what}"))
     }
 
     /// Is the key under the cursor found where it is?
@@ -154,7 +154,7 @@ impl<V: Vfs> Table<V> {
         if seen != self.meta().props {
             let at =
                 loaded.index.block(loaded.index.blocks().saturating_sub(1)).map_or(0, |(at, len)| at + len);
-            return Err(Error::corrupt(self.path(), at, "the properties of the table are not its content's"));
+            return Err(Error::corrupt(self.path(), at, "the table properties do not match its content"));
         }
         Ok(())
     }

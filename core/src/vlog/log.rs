@@ -140,7 +140,7 @@ impl<V: Vfs> ValueLog<V> {
         clean: bool,
     ) -> Result<Self> {
         if opts.buckets == 0 || (opts.hot_buckets != 0 && opts.hot_buckets >= opts.buckets) {
-            return Err(Error::InvalidArgument("value log: 0 < buckets, hot buckets < buckets".to_string()));
+            return Err(Error::InvalidArgument("the value log needs at least one bucket, and more buckets than hot buckets".to_string()));
         }
         let mut buckets: Vec<Bucket<V>> = (0..opts.buckets).map(|_| Bucket::new()).collect();
         let mut retired = BTreeMap::new();
@@ -300,7 +300,7 @@ impl<V: Vfs> ValueLog<V> {
         // Whatever comes of it, the number is used up.
         state.next_segment = number
             .checked_add(1)
-            .ok_or_else(|| Error::corrupt(&path, 0, "a segment number below 2^32 - 1"))?;
+            .ok_or_else(|| Error::corrupt(&path, 0, "expected a segment number below 2^32 - 1"))?;
         state.new_names = true;
         let header = SegmentHeader { db_id: self.db_id, bucket, segment: number };
         if let Err(error) = file.write_at(&header.to_bytes(), 0).at("write", &path) {
@@ -347,17 +347,17 @@ impl<V: Vfs> ValueLog<V> {
         let len = record_len(key.user_key.len(), ptr.value_len);
         let corrupt = |what: &'static str| Error::corrupt(path, ptr.offset, what);
         // Checked before anything of that length is allocated.
-        let end = ptr.offset.checked_add(len).ok_or_else(|| corrupt("a record within its segment"))?;
+        let end = ptr.offset.checked_add(len).ok_or_else(|| corrupt("the value pointer is outside its segment"))?;
         if ptr.offset < SEGMENT_HEADER_BYTES || end > size {
-            return Err(corrupt("a record within its segment"));
+            return Err(corrupt("the value pointer is outside its segment"));
         }
         buf.clear();
-        buf.resize(usize::try_from(len).map_err(|_| corrupt("a record that fits memory"))?, 0);
+        buf.resize(usize::try_from(len).map_err(|_| corrupt("the record does not fit in memory"))?, 0);
         file.read_exact_at(buf, ptr.offset).at("read", path)?;
         let location = RecordLocation { bucket: ptr.bucket, segment: ptr.segment, offset: ptr.offset };
         let record = Record::decode(buf, location).map_err(|m| Error::malformed(path, ptr.offset, m))?;
         if record.key != key || record.version != version || record.value.len() != ptr.value_len as usize {
-            return Err(corrupt("the record of another entry"));
+            return Err(corrupt("the record belongs to another entry"));
         }
         Ok(buf.len() - record.value.len())
     }
@@ -383,7 +383,7 @@ impl<V: Vfs> ValueLog<V> {
         let file = match self.fs.open(&path, OpenMode::Read) {
             Ok(file) => file,
             Err(error) if error.kind == IoErrorKind::NotFound => {
-                return Err(Error::corrupt(path, 0, "a value-log segment that a pointer names is missing"));
+                return Err(Error::corrupt(path, 0, "a value-log segment that a pointer references is missing"));
             }
             Err(error) => return Err(Error::io("open", path, error)),
         };
@@ -392,7 +392,7 @@ impl<V: Vfs> ValueLog<V> {
         let header = SegmentHeader::decode(bytes.get(..len).unwrap_or(&[]))
             .map_err(|m| Error::malformed(&path, 0, m))?;
         if header != (SegmentHeader { db_id: self.db_id, bucket, segment }) {
-            return Err(Error::corrupt(path, 0, "the header of another segment"));
+            return Err(Error::corrupt(path, 0, "the header belongs to another segment"));
         }
         let size = file.size().at("get size of", &path)?;
         let reader = Arc::new(Reader { file, path, size });
@@ -495,7 +495,7 @@ impl<V: Vfs> ValueLog<V> {
     /// `InvalidArgument` for a head, `Io`; a file that is gone already is fine.
     pub fn remove_segment(&self, bucket: u16, segment: u32) -> Result<()> {
         if self.read_only {
-            return Err(Error::ReadOnly("it was opened for reading".to_string()));
+            return Err(Error::ReadOnly("it was opened read-only".to_string()));
         }
         match self.buckets.get(usize::from(bucket)) {
             Some(state) => {
@@ -519,7 +519,7 @@ impl<V: Vfs> ValueLog<V> {
 
     pub(super) fn check_alive(&self) -> Result<()> {
         if self.read_only {
-            return Err(Error::ReadOnly("it was opened for reading".to_string()));
+            return Err(Error::ReadOnly("it was opened read-only".to_string()));
         }
         if self.dead.load(Ordering::Acquire) {
             return Err(Error::ReadOnly("a sync of the value log failed".to_string()));
@@ -550,10 +550,10 @@ fn check_named(dir: &str, state: &ManifestState, found: &[(u16, u32, u64)]) -> R
         let corrupt = |at, what: &'static str| Error::corrupt(segment_path(dir, *bucket, *segment), at, what);
         let at = found
             .binary_search_by_key(&(*bucket, *segment), |(b, s, _)| (*b, *s))
-            .map_err(|_| corrupt(0, "a value-log segment that the manifest names is missing"))?;
+            .map_err(|_| corrupt(0, "a value-log segment that the manifest lists is missing"))?;
         let size = found.get(at).map_or(0, |(_, _, size)| *size);
         if size < named.size || (named.sealed && size > named.size) {
-            return Err(corrupt(size, "the length that the manifest states"));
+            return Err(corrupt(size, "the length does not match the manifest"));
         }
     }
     Ok(())

@@ -117,13 +117,13 @@ impl<V: Vfs> Log<V> {
             return Err(damage.error(&file.path, damage.behind));
         }
         if !found.is_sealed() || found.end != info.end {
-            return Err(Error::corrupt(file.path, 0, "the header of a sealed segment"));
+            return Err(Error::corrupt(file.path, 0, "expected the header of a sealed segment"));
         }
         read_segment(&self.fs, &file.path, bytes)?;
         let entries = index_of(bytes);
         // What is copied was checked itself, not only what was read before.
         if entries.len() as u64 != found.entries {
-            return Err(Error::corrupt(file.path, found.end, "the records that were there a moment ago"));
+            return Err(Error::corrupt(file.path, found.end, "the segment's records changed during the backup"));
         }
         let mut index = Vec::new();
         encode_index(entries, &mut index);

@@ -89,7 +89,7 @@ impl<V: Vfs> Journal<V> {
     /// As [`Journal::open`]; a journal is not opened for reading only.
     pub fn open_with(fs: V, dir: &str, sync: SyncMode, options: LogOptions) -> Result<Self> {
         if options.read_only {
-            let text = "a journal is opened for writing: use the log itself to look at it";
+            let text = "a journal cannot be opened read-only: open it as a `Log` to inspect it";
             return Err(Error::InvalidArgument(text.to_string()));
         }
         let log = Log::open(fs, dir, options)?;

@@ -150,7 +150,7 @@ impl<V: Vfs> Log<V> {
     pub(crate) fn tail(&self) -> Result<&Tail<V>> {
         match &self.mode {
             Mode::Writing { tail, .. } => Ok(tail),
-            Mode::Reading { .. } => Err(Error::ReadOnly("the log was opened for reading".into())),
+            Mode::Reading { .. } => Err(Error::ReadOnly("the log was opened read-only".into())),
         }
     }
     /// Goes on in a new segment, unless the active one is empty.

@@ -129,7 +129,7 @@ pub(super) fn config_of(dir: &str, options: &LogOptions) -> Result<Config> {
     let minimum = (HEADER_BYTES + FRAME_OVERHEAD_BYTES) as u64;
     if options.segment_bytes < minimum || !options.segment_bytes.is_multiple_of(8) {
         return Err(Error::InvalidArgument(
-            "a segment size must be a multiple of 8 of at least 80 bytes".into(),
+            "a segment size must be a multiple of 8 and at least 80 bytes".into(),
         ));
     }
     Ok(Config {

@@ -27,7 +27,7 @@ const MANIFEST_PREFIX: &str = "MANIFEST-";
 /// Refuses the log directory of a database, and the database's own directory. Writes nothing.
 pub(super) fn refuse_database_log<V: Vfs>(fs: &V, dir: &str, ext: &str) -> Result<()> {
     if let Some(current) = current_beside(fs, dir)?.or(named_inside(fs, dir)?) {
-        let text = format!("{dir} belongs to a database ({current}): only the database writes there");
+        let text = format!("{dir} belongs to a database ({current}): only the database may write there");
         return Err(Error::InvalidArgument(text));
     }
     let segments = match list_segments(fs, dir, ext) {
@@ -38,7 +38,7 @@ pub(super) fn refuse_database_log<V: Vfs>(fs: &V, dir: &str, ext: &str) -> Resul
         match first_record(fs, segment)? {
             First::Engine => {
                 let text = format!(
-                    "{dir} holds the log of a database ({}): only the database writes there",
+                    "{dir} holds the log of a database ({}): only the database may write there",
                     segment.path
                 );
                 return Err(Error::InvalidArgument(text));

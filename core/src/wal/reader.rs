@@ -287,7 +287,7 @@ impl<'l, V: Vfs> LogReader<'l, V> {
         };
         // More records than a sealed segment's header says: that header lies.
         let log_index = log_index_of(reach.first_log_index, ordinal).ok_or_else(|| {
-            Error::corrupt(self.log.path_of(at.segment), at.offset, "a log index that another can follow")
+            Error::corrupt(self.log.path_of(at.segment), at.offset, "expected a log index below u64::MAX")
         })?;
         let payload = self.record_at(at, reach.end)?;
         let len = frame_len(payload.len()).unwrap_or(8) as u64;

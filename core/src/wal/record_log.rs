@@ -72,7 +72,7 @@ impl<V: Vfs> RecordLog<V> {
     /// the file system says.
     pub fn open(fs: V, dir: &str, options: LogOptions) -> Result<Self> {
         if options.read_only {
-            let text = "a record log is opened for writing: use the log itself to look at it";
+            let text = "a record log cannot be opened read-only: open it as a `Log` to inspect it";
             return Err(Error::InvalidArgument(text.to_string()));
         }
         if options.segment_bytes < SEGMENT_BYTES_MIN {
@@ -194,7 +194,7 @@ fn check_sequence(last: u64, records: &[Record<'_>]) -> Result<u64> {
             return Err(Error::NotSequential { expected, found: record.id });
         }
         if record.id == u64::MAX {
-            let text = "the highest number is no record id: none could follow";
+            let text = "a record id must be below u64::MAX";
             return Err(Error::InvalidArgument(text.to_string()));
         }
         new_last = expected;

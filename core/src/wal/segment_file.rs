@@ -222,7 +222,7 @@ impl<V: Vfs> SegmentFile<V> {
             stored = open.segment.update_header(|h| h.first_log_index = index);
             stored = stored.and_then(|()| open.segment.flush_header());
         } else if index != follows {
-            let text = format!("log index {index} does not follow: {follows} does");
+            let text = format!("log index {index} is out of sequence: expected {follows}");
             return Err(Error::InvalidArgument(text));
         }
         frame.clear();
@@ -390,7 +390,7 @@ impl<V: Vfs> SegmentFile<V> {
 
     pub(super) fn writable(&self) -> Result<()> {
         if self.read_only {
-            return Err(Error::ReadOnly("the segment was opened for reading".into()));
+            return Err(Error::ReadOnly("the segment was opened read-only".into()));
         }
         Ok(())
     }

@@ -50,7 +50,7 @@ impl Damage {
         Error::corrupt(
             path,
             self.offset,
-            alloc::format!("expected {}; {behind} whole records behind it", self.what),
+            alloc::format!("expected {}; {behind} intact records follow", self.what),
         )
     }
 }
@@ -107,7 +107,7 @@ pub(crate) const NO_LOG_INDEX: u64 = u64::MAX;
 /// Refuses [`NO_LOG_INDEX`].
 pub(crate) fn check_log_index(log_index: u64) -> Result<()> {
     if log_index == NO_LOG_INDEX {
-        return Err(Error::InvalidArgument("the highest number is no log index: none could follow".into()));
+        return Err(Error::InvalidArgument("a log index must be below u64::MAX".into()));
     }
     Ok(())
 }
@@ -213,7 +213,7 @@ pub(crate) fn survey_segment<V: Vfs>(fs: &V, found: &SegmentFile, trust_seal: bo
     let stop = loop {
         match frames.look(surveyed.end)? {
             Look::Record(_) if log_index_of(first_index, surveyed.entries).is_none() => {
-                break Look::Damage("a log index that another can follow");
+                break Look::Damage("a log index below u64::MAX");
             }
             Look::Record(location) => {
                 surveyed.entries += 1;

@@ -114,7 +114,7 @@ impl<V: Vfs> Log<V> {
             .get(usize::try_from(entries).unwrap_or(usize::MAX))
             .map(|e| e.offset);
         offset.map(|offset| Position { segment: info.number, offset }).ok_or_else(|| {
-            Error::corrupt(self.segment_path(info.number), info.end, "fewer records than known of")
+            Error::corrupt(self.segment_path(info.number), info.end, "the segment has fewer records than expected")
         })
     }
 
@@ -212,13 +212,13 @@ fn check<V: Vfs>(fs: &V, config: &Config, truncation: &Truncation) -> Result<()>
                 return Err(Error::corrupt(
                     path,
                     scanner.offset() as u64,
-                    "expected a record before the cut",
+                    "expected a record before the truncation point",
                 ));
             }
         }
     }
     if scanner.offset() as u64 != end.offset || count != *entries {
-        return Err(Error::corrupt(path, end.offset, "expected the end of a record where the log is cut"));
+        return Err(Error::corrupt(path, end.offset, "expected a record boundary at the truncation point"));
     }
     Ok(())
 }

@@ -156,7 +156,7 @@ impl FrameHead {
     #[inline]
     pub fn check_tail(&self, tail: &[u8]) -> Result<(), &'static str> {
         let padding = tail.strip_prefix(&TRAILER).ok_or("the trailer of a record")?;
-        if padding.iter().any(|b| *b != 0) { Err("zero padding behind a record") } else { Ok(()) }
+        if padding.iter().any(|b| *b != 0) { Err("zero padding after a record") } else { Ok(()) }
     }
 
     /// Checks the checksum, given that of length and payload.

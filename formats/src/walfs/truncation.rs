@@ -104,7 +104,7 @@ impl Truncation {
             {
                 Ok(Self::Cut { end, entries })
             }
-            _ => Err(Malformed::new(8, "a place where a log can end")),
+            _ => Err(Malformed::new(8, "a valid end position of a log")),
         }
     }
 }

@@ -135,10 +135,10 @@ pub(crate) struct Ask {
 }
 
 /// What a writer that cannot wait is told.
-const WOULD_WAIT: Error = Error::Busy("writers wait for background work");
+const WOULD_WAIT: Error = Error::Busy("writes are stalled on background work");
 
 /// The engine gave no answer.
-const NOT_TAKEN: Error = Error::Busy("the write was not taken");
+const NOT_TAKEN: Error = Error::Busy("the write was not accepted");
 
 /// See the module.
 pub(crate) struct CommitQueue<I> {
@@ -260,7 +260,7 @@ impl<I: MemIndex> CommitQueue<I> {
         };
         let request = Arc::new(request);
         let outcome = self.take_turn(&request, deadline)?;
-        debug_assert!(outcome.is_none(), "a leader took a batch that is to be alone");
+        debug_assert!(outcome.is_none(), "a group leader took a batch that must be logged alone");
         let batch = &request.batch;
         let mut counts = LeaderCounts::default();
         let epoch = target.signals.epoch();

@@ -201,7 +201,7 @@ impl HotRings {
         for key in keys.iter() {
             // What cannot be read is told to whoever asks for it.
             if let Err(error) = engine.warm(key.as_ref()) {
-                tracing::debug!(%error, "a hot key's block was not brought in");
+                tracing::debug!(%error, "prefetching a hot key's block failed");
             }
         }
     }

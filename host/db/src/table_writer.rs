@@ -128,7 +128,7 @@ impl<V: Vfs> TableWriter<V> {
             let behind = (*last_cf, last_key.as_slice()) < (cf, key) || (same_key && version < *last_version);
             if !behind {
                 return Err(Error::InvalidArgument(format!(
-                    "key \"{}\" is not behind \"{}\"",
+                    "key \"{}\" does not sort after \"{}\"",
                     key.escape_ascii(),
                     last_key.escape_ascii()
                 )));
@@ -146,7 +146,7 @@ impl<V: Vfs> TableWriter<V> {
     /// [`Error::InvalidArgument`] for a table without entries; [`Error::Io`].
     pub fn finish(self) -> Result<u64> {
         if self.builder.is_empty() {
-            return Err(Error::InvalidArgument("a table without entries".to_string()));
+            return Err(Error::InvalidArgument("a table must have at least one entry".to_string()));
         }
         Ok(self.builder.finish()?.file_bytes)
     }

@@ -73,7 +73,7 @@ impl<V: Vfs, I: MemIndex> Target<'_, V, I> {
         if !self.signals.wait_change(epoch, Some(now() + LOOK))
             && rounds.fruitless.fetch_add(1, Ordering::Relaxed) >= LOOKS_MAX
         {
-            return Err(Error::Busy("there is no background work that would help"));
+            return Err(Error::Busy("no background work can end the stall"));
         }
         Ok(())
     }

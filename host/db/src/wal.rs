@@ -96,7 +96,7 @@ impl<V: Vfs, I: MemIndex> Wal<V, I> {
             self.db.check(op.key.cf)?;
         }
         if options.disable_wal {
-            let text = "records and a batch go into one log record: disable_wal leaves none";
+            let text = "disable_wal cannot be used when records are written with the batch";
             return Err(Error::InvalidArgument(text.to_string()));
         }
         if batch.is_conditional() {

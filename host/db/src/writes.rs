@@ -191,7 +191,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     fn apply_batch(&self, batch: &WriteBatch, at_once: bool) -> Result<Seq> {
         let _entered = self.enter()?;
         if batch.is_conditional() {
-            let text = "what is applied was decided on: a batch with preconditions is for Db::write";
+            let text = "a batch with preconditions cannot be applied: use Db::write";
             return Err(Error::InvalidArgument(text.to_string()));
         }
         let options = WriteOptions { disable_wal: true, ..WriteOptions::default() };
@@ -202,7 +202,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     fn commit(&self, batch: &WriteBatch, options: &WriteOptions) -> Result<Seq> {
         let _entered = self.enter()?;
         if options.disable_wal && options.sync == Some(true) {
-            let text = "sync and disable_wal exclude each other: without a log record nothing can be synced";
+            let text = "sync and disable_wal exclude each other: there is no log record to sync";
             return Err(Error::InvalidArgument(text.to_string()));
         }
         let sync = options.sync.unwrap_or(self.inner.options.sync_writes) && !options.disable_wal;
@@ -233,7 +233,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         if self.inner.options.detect_conflicts {
             return Ok(());
         }
-        let text = "detect_conflicts is off: neither transactions nor batches with preconditions are taken";
+        let text = "detect_conflicts is off: enable it to use transactions or batches with preconditions";
         Err(Error::InvalidArgument(text.to_string()))
     }
 

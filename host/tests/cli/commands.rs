@@ -388,7 +388,7 @@ fn a_log_that_is_missing_is_damage_and_can_be_given_up() {
     }
     let plan = ok(&["repair", "--workdir", &db]);
     let step = format!(
-        "{wal}: start a new, empty log: the directory of the log is missing; lost: all writes that are in no table\n"
+        "{wal}: start a new, empty log: the directory of the log is missing; lost: all writes that were not flushed to a table\n"
     );
     assert!(plan.starts_with(&step), "{plan}");
     assert!(ok(&["repair", "--workdir", &db, "--apply"]).ends_with("\ndone\n"));

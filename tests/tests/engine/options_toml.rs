@@ -139,7 +139,7 @@ fn mistakes_name_key_file_and_line() {
             "t.toml:3: table_bytes must be a size in bytes, such as 4096 or \"64MiB\", not a table",
         ),
         ("[writes]", "t.toml:3: writes is not an option"),
-        ("clock = \"system\"", "t.toml:3: clock cannot be set in a file: a program sets it in its Options"),
+        ("clock = \"system\"", "t.toml:3: clock cannot be set in a file: set it in code, in Options"),
         ("listener = 1", "t.toml:3: listener cannot be set in a file"),
         (
             "level0_stop_tables = 5",

@@ -251,7 +251,7 @@ fn a_damaged_log_is_kept_up_to_the_damage() {
         let expected: Vec<_> = outcome.before.plain.iter().take(kept).collect();
         assert_eq!(expected, outcome.after.plain.iter().collect::<Vec<_>>());
         assert!(kept < 200 && outcome.lost() > 0 && (at < 5_000 || kept > 20), "{kept}");
-        assert!(outcome.steps.contains("whole records behind"), "{}", outcome.steps);
+        assert!(outcome.steps.contains("intact records follow"), "{}", outcome.steps);
     }
     let outcome = story(build(), |fs| fs.unlink("db/wal/000000001.wal").unwrap());
     assert!(outcome.after.plain.is_empty());

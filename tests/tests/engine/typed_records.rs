@@ -627,6 +627,6 @@ fn changes_whose_values_were_collected_are_too_old_and_not_corrupt() {
     db.wait_idle().unwrap();
     db.set(b"new", &large).unwrap();
     let text = db.changes_since(nokv::Seq(0)).unwrap_err().to_string();
-    assert!(text.contains("the log does not go back to seq 0"), "{text}");
+    assert!(text.contains("the log no longer contains seq 0"), "{text}");
     assert_eq!(db.changes_since(before).unwrap().len(), 1);
 }

@@ -225,7 +225,7 @@ fn a_flipped_bit_is_told_with_what_lies_behind_it() {
         Error::Corrupt { file, offset, what } => {
             assert!(file.ends_with("000000001.wal"), "{file}");
             assert_eq!(*offset, 184);
-            assert!(what.contains("4 whole records behind"), "{what}");
+            assert!(what.contains("4 intact records follow"), "{what}");
         }
         other => panic!("{other}"),
     };

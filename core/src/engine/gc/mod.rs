@@ -310,7 +310,7 @@ impl core::fmt::Display for ValueLogStep {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         match self {
             Self::Rotated(r) => {
-                write!(f, "bucket {} has the new head {}", r.bucket, r.segment)?;
+                write!(f, "bucket {} rotated to segment {}", r.bucket, r.segment)?;
                 match r.left {
                     Some((segment, bytes)) => {
                         write!(f, " after {segment} of {bytes} bytes, {} values", r.entries)
@@ -324,7 +324,7 @@ impl core::fmt::Display for ValueLogStep {
             Self::Merged { moved_bytes } => write!(f, "collection moved {moved_bytes} bytes of a table"),
             Self::Refused(refusal) => refusal.fmt(f),
             Self::Collected { bucket, segment, bytes } => {
-                write!(f, "segment {segment} of bucket {bucket}, {bytes} bytes, is named by nothing any more")
+                write!(f, "segment {segment} of bucket {bucket}, {bytes} bytes, is no longer referenced")
             }
             Self::Removed { bucket, segment } => {
                 write!(f, "segment {segment} of bucket {bucket} was removed")
@@ -334,7 +334,7 @@ impl core::fmt::Display for ValueLogStep {
                 "collection in buckets {buckets:?} freed {} segments, {} bytes, and moved {} bytes",
                 report.segments, report.bytes, report.moved_bytes
             ),
-            Self::Skipped => f.write_str("collection waits for flushes and compactions"),
+            Self::Skipped => f.write_str("collection is waiting for flushes and compactions"),
         }
     }
 }

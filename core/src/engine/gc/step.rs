@@ -60,7 +60,7 @@ impl<V: Vfs, I: MemIndex> Relocate for Mover<'_, V, I> {
         let engine = self.engine;
         // Values may be large: looked at for each.
         if engine.stopping.load(Ordering::Relaxed) {
-            return Err(Error::Busy("the database closes"));
+            return Err(Error::Busy("the database is closing"));
         }
         let value_at = engine.vlog.read_into(ptr, key, version, &mut self.record).inspect_err(|error| {
             if matches!(error, Error::Corrupt { .. }) {

@@ -62,7 +62,7 @@ impl core::fmt::Display for Refusal {
         }
         write!(
             f,
-            "{} of {} bytes are live by account, {} of {} by a sample",
+            "{} of {} bytes are live according to the statistics, but {} of {} in a sample",
             self.expected_live, self.bytes, self.measured_live, self.sampled
         )
     }
@@ -119,7 +119,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let mut in_tree = None;
         let mut visit = |offset: u64, len: u64, record: &Record<'_>| -> Result<()> {
             if self.stopping.load(Ordering::Relaxed) {
-                return Err(Error::Busy("the database closes"));
+                return Err(Error::Busy("the database is closing"));
             }
             let ptr = ValuePtr { bucket, segment, offset, value_len: record.value.len() as u32 };
             match is_named(&view, record.key, &ptr) {

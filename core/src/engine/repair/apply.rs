@@ -34,7 +34,7 @@ pub fn apply_repair<V: Vfs>(fs: &V, dir: &str, plan: &RepairPlan) -> Result<()> 
         return Ok(());
     }
     if now.steps != plan.steps {
-        let text = "the database is not as it was when the repair was planned: plan it again";
+        let text = "the database changed after the repair was planned: plan it again";
         return Err(Error::InvalidArgument(text.to_string()));
     }
     Repair { fs, dir, values: Values::new(fs, dir), next_table: 0 }.run(now.work)

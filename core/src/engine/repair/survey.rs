@@ -91,7 +91,7 @@ fn start_anew<V: Vfs>(fs: &V, dir: &str, db_id: Option<u64>) -> Result<ManifestS
         Some(id) => Some(id),
         None => id_of_log(fs, dir)?.or(id_of_tables(fs, dir)?),
     };
-    let nothing = "no manifest, log record or table is left that names the database";
+    let nothing = "no manifest, log record or table with the database id remains";
     let db_id = db_id.ok_or_else(|| Error::corrupt(dir, 0, nothing))?;
     let families =
         BUILT_IN_FAMILIES.map(|(id, name)| (id, Family { name: name.to_string(), dropped_at: None }));
@@ -216,14 +216,14 @@ impl<V: Vfs> Survey<'_, V> {
                 Ok(meta) if (meta.props.uid >> 64) as u64 == mark && !self.rebuilt => {}
                 Ok(meta) if id.0 >= next_id || meta.props.seq_min > flushed => {
                     self.note_families(&meta)?;
-                    let what = "take it in: a lost edit of the manifest may have named it";
-                    let lost = "if it was merged into others: what was deleted there may show again";
+                    let what = "add it to the tree: a lost manifest edit may have listed it";
+                    let lost = "if it was already compacted: deleted keys may reappear";
                     self.step(path, what, lost);
                     adopted.push(Arc::new(meta));
                 }
                 Ok(_) => {}
                 Err(error) if is_damage(&error) => {
-                    let lost = "its entries, if a lost edit of the manifest named it";
+                    let lost = "its entries, if a lost manifest edit listed it";
                     self.step(path.clone(), format!("leave it out: {error}"), lost);
                     self.plan.work.aside.push(path);
                 }
@@ -359,7 +359,7 @@ impl<V: Vfs> Survey<'_, V> {
         if lost.count == 0 {
             return Ok(true);
         }
-        let what = format!("write it anew without {} entries whose values cannot be read", lost.count);
+        let what = format!("rewrite it without {} entries whose values cannot be read", lost.count);
         self.step(path.clone(), what, lost.text());
         self.plan.work.aside.push(path);
         self.plan.work.rewrites.push(Rewrite { level, ingest, meta: meta.clone() });
@@ -404,7 +404,7 @@ impl<V: Vfs> Survey<'_, V> {
             parts.push(format!("its {} range deletes", meta.props.range_deletes));
         }
         if gone > 0 || ranges.is_none() {
-            parts.push("older values of those keys may show again".to_string());
+            parts.push("older values of those keys may reappear".to_string());
         }
         if lost.count > 0 {
             parts.push(lost.text());
@@ -451,22 +451,22 @@ impl<V: Vfs> Survey<'_, V> {
         let groups = state.raft.len();
         let typed = (log.typed > 0 || groups > 0).then(|| {
             let records = log.typed;
-            format!("{records} records of raft groups, and where {groups} groups stand: this store must leave its groups")
+            format!("{records} records of raft groups, and the log pointers of {groups} groups: this store must leave its groups")
         });
         let mut parts = Vec::new();
         if let (Some(first), false) = (gap, self.plan.steps.is_empty()) {
-            parts.push(format!("writes {} to {} that were before it", flushed.0 + 1, first.0 - 1));
+            parts.push(format!("the earlier writes {} to {}", flushed.0 + 1, first.0 - 1));
         }
         let what = match log.corruption {
             Some(Error::Corrupt { file, offset, what }) => {
                 let (done, gone) = match (log.end, log.batches) {
                     (Some(end), 1) => {
-                        (format!("keep the log up to {end} (1 batch) as a table"), "behind that")
+                        (format!("keep the log up to {end} (1 batch) as a table"), "after that position")
                     }
                     (Some(end), n) => {
-                        (format!("keep the log up to {end} ({n} batches) as a table"), "behind that")
+                        (format!("keep the log up to {end} ({n} batches) as a table"), "after that position")
                     }
-                    (None, _) => ("start a new, empty log".to_string(), "that are in no table"),
+                    (None, _) => ("start a new, empty log".to_string(), "that were not flushed to a table"),
                 };
                 let is_gone = segments_of(self.fs, self.dir)?.is_empty();
                 parts.push(match is_gone {
@@ -498,7 +498,7 @@ impl<V: Vfs> Survey<'_, V> {
         };
         if !what {
             if !parts.is_empty() {
-                self.step(wal_dir, "replay it although writes before it are lost", parts.join("; "));
+                self.step(wal_dir, "replay it although earlier writes are lost", parts.join("; "));
             }
             return Ok(());
         }
@@ -527,12 +527,12 @@ impl<V: Vfs> Survey<'_, V> {
         for (at, segment) in named {
             let path = self.values.path(at);
             let lost = match self.values.lost.get(&at) {
-                Some(n) => format!("{n} values that entries point to there"),
+                Some(n) => format!("{n} values stored in it"),
                 None => String::new(),
             };
             match size_of(at) {
                 None => {
-                    self.step(path, "do without it: it is missing", lost);
+                    self.step(path, "leave it out: it is missing", lost);
                     self.plan.work.state.vlog_segments.remove(&at);
                 }
                 Some(size) if size < segment.size || (segment.sealed && size > segment.size) => {
@@ -551,7 +551,7 @@ impl<V: Vfs> Survey<'_, V> {
         for at in segment_ids {
             if !self.values.header_is_whole(at, db_id)? {
                 let path = self.values.path(at);
-                self.step(path.clone(), "write its header anew: it is damaged", "");
+                self.step(path.clone(), "rewrite its header: it is damaged", "");
                 self.plan.work.copied.push(path);
                 self.plan.work.headers.push(at);
             }

@@ -141,7 +141,7 @@ impl Walk {
             return Err("a record of this database");
         }
         if envelope.at != at {
-            return Err("a record in its own place");
+            return Err("a record that matches its position");
         }
         Ok(envelope)
     }
@@ -250,7 +250,7 @@ impl Walk {
             if self.broken.is_none()
                 && sealed.is_some_and(|h| (h.write_offset, h.entry_count) != (s.end, s.entries))
             {
-                return Err(Error::corrupt(&s.path, s.end, "the records that a sealed segment says it has"));
+                return Err(Error::corrupt(&s.path, s.end, "the records of a sealed segment do not match its header"));
             }
         }
         self.is_open_start |= self.expected.is_none() && !s.is_sealed();
@@ -399,10 +399,10 @@ fn walk<V: Vfs>(
     for found in live {
         if found.file_bytes < HEADER_BYTES as u64 {
             // A segment gets its name when it is whole, and no crash makes it shorter than its header.
-            return Err(Error::corrupt(&found.path, found.file_bytes, "a segment header of 64 bytes"));
+            return Err(Error::corrupt(&found.path, found.file_bytes, "expected a segment header of 64 bytes"));
         }
         if found.file_bytes > SEGMENT_BYTES_MAX {
-            return Err(Error::corrupt(&found.path, SEGMENT_BYTES_MAX, "a segment of at most 4 GiB"));
+            return Err(Error::corrupt(&found.path, SEGMENT_BYTES_MAX, "expected a segment of at most 4 GiB"));
         }
         let mut frames = Frames::open(fs, &found.path)?;
         let header = SegmentHeader::decode(frames.bytes(0, HEADER_BYTES)?);
@@ -452,7 +452,7 @@ fn walk<V: Vfs>(
     if chain_end < walk.mark || (walk.partial.is_some() && walk.good < walk.mark) {
         let what = walk.broken.as_ref().map_or("records up to the last durable position", |b| b.what);
         let text = alloc::format!(
-            "expected {what}; the log was durable up to {}, with {} whole records behind",
+            "expected {what}; the log was durable up to {}, and {} intact records follow",
             walk.mark,
             walk.behind
         );
@@ -461,7 +461,7 @@ fn walk<V: Vfs>(
     let torn = walk.broken.take();
     if torn.is_some() || walk.partial.is_some() || cut_bytes > 0 {
         let what = torn.map_or(
-            if walk.partial.is_some() { "the last part of a batch" } else { "zeros behind the last record" },
+            if walk.partial.is_some() { "the last part of a batch" } else { "zeros after the last record" },
             |b| b.what,
         );
         walk.report.cut =

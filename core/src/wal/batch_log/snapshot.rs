@@ -78,7 +78,7 @@ impl<V: Vfs> LogSnapshot<V> {
                 let (envelope, chunk) = Envelope::decode(frame.payload)
                     .map_err(|m| Error::malformed(&segment.path, at.offset, m))?;
                 if envelope.db_id != self.db_id || envelope.at != at {
-                    return Err(damage("expected a record of this database in its own place"));
+                    return Err(damage("expected a record of this database that matches its position"));
                 }
                 let end = Position { segment: segment.number, offset: frame.end };
                 // The rest of a batch that starts before `from`.

@@ -68,7 +68,7 @@ fn distance(a: &str, b: &str) -> usize {
 fn unknown(key: &str) -> String {
     let same = |name: &str| folded(name) == folded(key);
     if NOT_TEXT.iter().any(|name| same(name)) {
-        return format!("{key} cannot be set in a file: a program sets it in its Options");
+        return format!("{key} cannot be set in a file: set it in code, in Options");
     }
     if let Some(field) = OPTION_FIELDS.iter().find(|f| same(f.original) || same(f.name)) {
         let unit = match (field.original, field.is_cache()) {
@@ -110,7 +110,7 @@ impl Options {
         let file = StdFs::new().open(file, OpenMode::Read).at("open", &name)?;
         let len = file.size().at("size", &name)?;
         if len > FILE_BYTES_MAX {
-            return Err(bad("longer than 1 MiB, which no file of options is"));
+            return Err(bad("longer than 1 MiB, the limit for an options file"));
         }
         let mut bytes = vec![0; len as usize];
         file.read_exact_at(&mut bytes, 0).at("read", &name)?;

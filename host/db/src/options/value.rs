@@ -90,7 +90,7 @@ pub(crate) trait Setting: Sized {
 /// What a value is, for a message about one of the wrong type.
 fn describe(value: &DeValue<'_>) -> String {
     match value {
-        DeValue::String(text) => format!("the text {text:?}"),
+        DeValue::String(text) => format!("the string {text:?}"),
         DeValue::Integer(number) => format!("the number {}", number.as_str()),
         DeValue::Float(number) => format!("the number {}", number.as_str()),
         DeValue::Boolean(on) => format!("{on}"),
@@ -127,7 +127,7 @@ fn with_unit(text: &str, units: &[(&str, u128)], example: &str) -> Parsed<u128> 
     };
     let trimmed = text.trim();
     if trimmed.starts_with('-') {
-        return Err(format!("must not be negative, as {text:?} is"));
+        return Err(format!("must not be negative (got {text:?})"));
     }
     let digits = trimmed.find(|c: char| !c.is_ascii_digit()).unwrap_or(trimmed.len());
     let (number, unit) = trimmed.split_at(digits);
@@ -146,7 +146,7 @@ fn in_units(number: u128, units: &[(&str, u128)]) -> String {
 fn whole_number(value: &DeValue<'_>, kind: OptionKind) -> Parsed<u128> {
     match value {
         DeValue::Integer(number) if number.as_str().starts_with('-') => {
-            Err(format!("must not be negative, as {} is", number.as_str()))
+            Err(format!("must not be negative (got {})", number.as_str()))
         }
         DeValue::Integer(number) => {
             u128::from_str_radix(number.as_str().trim_start_matches('+'), number.radix())

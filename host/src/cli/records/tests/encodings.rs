@@ -42,7 +42,7 @@ fn half_a_character_of_utf16_is_an_error_with_its_line() {
     let mut reader = tsv::Reader::new(open(&text).unwrap().reader, None, true);
     assert_eq!(reader.next().unwrap().unwrap(), Record { key: b"a", value: b"1", line: 1 });
     let error = reader.next().unwrap_err();
-    assert!(error.line == 2 && error.what.contains("half a character after 12 bytes"), "{error}");
+    assert!(error.line == 2 && error.what.contains("an incomplete character after 12 bytes"), "{error}");
 }
 
 #[test]
