@@ -1,4 +1,4 @@
-//! Families, durability, background work, copies, checks and state of the handle.
+//! Administrative methods of [`Db`]: column families, sync, flush, compaction, checkpoints, integrity checks and close.
 
 use nokv_core::engine::{CheckReport, GcReport, OpenReport, ReplacedRange};
 use nokv_core::formats::{CfId, KeyRef, Seq};
@@ -9,52 +9,53 @@ use super::{Db, background};
 use crate::sync::atomic::Ordering;
 
 impl<V: Vfs, I: MemIndex> Db<V, I> {
-    /// Makes a column family; durable on return.
+    /// Creates a column family. The change is durable on return.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] for a bad or taken name.
+    /// [`Error::InvalidArgument`] if the name is invalid or already in use.
     pub fn create_cf(&self, name: &str) -> Result<CfId> {
         let _entered = self.enter()?;
         self.check(CfId::DEFAULT)?;
         self.inner.engine.create_family(name)
     }
 
-    /// Drops a column family with all that is in it; durable on return.
+    /// Drops a column family and all its data. The change is durable on return.
     ///
     /// # Errors
-    /// [`Error::UnknownFamily`]; [`Error::InvalidArgument`] for a built-in one.
+    /// [`Error::UnknownFamily`] if it does not exist; [`Error::InvalidArgument`] for a built-in column family.
     pub fn drop_cf(&self, name: &str) -> Result<()> {
         let _entered = self.enter()?;
         self.check(CfId::DEFAULT)?;
         self.inner.engine.drop_family(name)
     }
 
-    /// The column family of this name.
+    /// Looks up a column family by name.
     pub fn cf(&self, name: &str) -> Option<CfId> {
         self.inner.engine.families().get(name)
     }
 
-    /// Names and numbers of the column families, by name.
+    /// The names and ids of all column families, sorted by name.
     pub fn cfs(&self) -> Vec<(String, CfId)> {
         self.inner.engine.families().iter().map(|(name, id)| (name.to_string(), id)).collect()
     }
 
-    /// Makes every write that returned before this call durable; gives the last seq that is.
+    /// Syncs the WAL, making every logged write that returned before this call durable. Returns the last durable
+    /// sequence number.
     ///
     /// # Errors
-    /// [`Error::OutcomeUnknown`]: the sync failed, the database is read-only until it is reopened.
+    /// [`Error::OutcomeUnknown`] if the sync fails. The database is then read-only until it is reopened.
     pub fn sync(&self) -> Result<Seq> {
         let _entered = self.enter()?;
         self.check(CfId::DEFAULT)?;
         self.inner.engine.sync()
     }
 
-    /// Every logged write up to here survives power loss.
+    /// The sequence number up to which every logged write survives a power failure.
     pub fn durable_seq(&self) -> Seq {
         self.inner.engine.durable_seq()
     }
 
-    /// Writes all memtables to tables, and waits for that.
+    /// Flushes all memtables to SSTables and waits for completion.
     ///
     /// # Errors
     /// [`Error::ReadOnly`] with the cause if a flush failed.
@@ -79,12 +80,13 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         }
     }
 
-    /// Does all background work that is due, on the calling thread: flushes, compactions, collections, and what the
-    /// options say is done at intervals, by the database's clock. For a database without `background_threads`; with
-    /// them it lends them a hand.
+    /// Runs all pending background work on the calling thread: flushes, compactions, value-log GC, and the periodic
+    /// tasks that are due by the database's clock. Intended for a database without `background_threads`; otherwise the
+    /// caller works alongside those threads.
     ///
     /// # Errors
-    /// The first error of a step; it is due again if the cause may pass (a full disk). [`Error::ReadOnly`], [`Error::Closed`].
+    /// The error of the first step that fails. After a transient error, such as a full disk, the step stays pending.
+    /// Also [`Error::ReadOnly`] and [`Error::Closed`].
     pub fn run_background_work(&self) -> Result<()> {
         let _entered = self.enter()?;
         let target = self.target();
@@ -97,15 +99,15 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         }
     }
 
-    /// Merges everything in a range of a family down to the last level that holds some of it, dropping what is
-    /// hidden or expired. `None` bounds are open. Waits for it.
+    /// Compacts a key range of a column family down to the lowest level that overlaps it, dropping overwritten, deleted
+    /// and expired entries. A `None` bound is unbounded. Blocks until done.
     ///
     /// # Errors
     /// As [`Db::flush`].
     pub fn compact_range(&self, cf: CfId, lower: Option<&[u8]>, upper: Option<&[u8]>) -> Result<()> {
         let _entered = self.enter()?;
         self.check(cf)?;
-        // What comes later is left: steady writers would keep it from ending.
+        // Ignore later writes: under a steady write load the compaction would otherwise never finish.
         let up_to = self.published_seq();
         self.flush()?;
         loop {
@@ -119,10 +121,10 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         }
     }
 
-    /// Frees value-log segments whose dead share is at least `discard_ratio` (between 0 and 1).
+    /// Runs value-log GC on the segments in which at least `discard_ratio` (between 0 and 1) of the bytes are dead.
     ///
     /// # Errors
-    /// [`Error::NothingToCollect`]; [`Error::GcRejected`] while a collection runs.
+    /// [`Error::NothingToCollect`] if no segment qualifies; [`Error::GcRejected`] if GC is already running.
     pub fn run_value_log_gc(&self, discard_ratio: f64) -> Result<GcReport> {
         let _entered = self.enter()?;
         self.check(CfId::DEFAULT)?;
@@ -150,8 +152,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         }
     }
 
-    /// Makes a second database in `target` with everything written before the call, sharing the files that are
-    /// never written again. Gives the seq that it holds.
+    /// Creates a checkpoint in `target`: an independent database with every write made before the call. Immutable files
+    /// are shared by hard link where possible. Returns the checkpoint's last sequence number.
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] if `target` is not an empty or missing directory.
@@ -164,10 +166,11 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.inner.engine.checkpoint(target)
     }
 
-    /// Installs tables that [`crate::TableWriter`] wrote, in one step, optionally in place of a range.
+    /// Atomically ingests SSTables written by [`crate::TableWriter`], optionally replacing a key range.
     ///
     /// # Errors
-    /// [`Error::Corrupt`], [`Error::InvalidArgument`]: nothing was changed.
+    /// [`Error::Corrupt`] for a damaged table and [`Error::InvalidArgument`] for one that cannot be ingested. The
+    /// database is unchanged in both cases.
     pub fn ingest(&self, tables: &[&str], replace: Option<&ReplacedRange>) -> Result<Seq> {
         let _entered = self.enter()?;
         self.check(CfId::DEFAULT)?;
@@ -180,16 +183,16 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         }
     }
 
-    /// Checks every checksum and invariant of what is open.
+    /// Verifies every checksum and invariant of the open database.
     ///
     /// # Errors
-    /// Only what is not damage; damage is in the report.
+    /// [`Error::Io`] or [`Error::Closed`]. Corruption is not an error here: it is listed in the report.
     pub fn check_all(&self) -> Result<CheckReport> {
         self.check(CfId::DEFAULT)?;
         self.inner.engine.check(&mut |_| {})
     }
 
-    /// Roughly how many file bytes the keys of a range take.
+    /// Estimates the size on disk of a key range, in bytes.
     ///
     /// # Errors
     /// [`Error::UnknownFamily`], [`Error::Closed`].
@@ -198,28 +201,29 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Ok(self.inner.engine.approximate_size(cf, lower, upper))
     }
 
-    /// A key that halves what [`Db::approximate_size`] counts of a range: behind `lower` and below `upper`, not always one that
-    /// is stored. `None` where there is too little to halve; what was written lately counts once it is flushed.
+    /// Returns a split key that divides the [`Db::approximate_size`] of a range in half. The key is strictly between
+    /// `lower` and `upper`, and need not exist. Returns `None` if the range is too small to split. Data in memtables is
+    /// not counted.
     ///
     /// # Errors
-    /// [`Error::UnknownFamily`], [`Error::Closed`]; what reading the index of a table gives.
+    /// [`Error::UnknownFamily`], [`Error::Closed`], or the error from reading an SSTable's index.
     pub fn middle_key(&self, cf: CfId, lower: &[u8], upper: Option<&[u8]>) -> Result<Option<Vec<u8>>> {
         let _entered = self.enter()?;
         self.check(cf)?;
         self.inner.engine.middle_key(cf, lower, upper)
     }
 
-    /// The writes after `since`, in commit order, as far back as the log still goes.
+    /// Reads from the WAL the batches committed after sequence number `since`, in commit order.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] if the log does not go back to `since` any more.
+    /// [`Error::InvalidArgument`] if the WAL no longer reaches back to `since`.
     pub fn changes_since(&self, since: Seq) -> Result<Vec<(Seq, WriteBatch)>> {
         let _entered = self.enter()?;
         self.check(CfId::DEFAULT)?;
         self.inner.engine.changes_since(since)
     }
 
-    /// The newest seq that touched `key` after `since`, if any.
+    /// The sequence number of the latest write to `key`, if that write is newer than `since`.
     ///
     /// # Errors
     /// As [`Db::get_cf`].
@@ -228,8 +232,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.inner.engine.touched_since(KeyRef::new(cf, key), since)
     }
 
-    /// May a write have touched `key` after `since`? As a precondition of a batch asks: true also where a merge left
-    /// nothing that would tell.
+    /// Whether `key` may have been written after sequence number `since`. This is the conservative test used for batch
+    /// preconditions: it is also true if compaction has removed the entries needed to decide.
     ///
     /// # Errors
     /// As [`Db::get_cf`].
@@ -238,25 +242,25 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.inner.engine.changed_since(KeyRef::new(cf, key), since)
     }
 
-    /// The last seq that reads see.
+    /// The sequence number of the last write visible to reads.
     pub fn published_seq(&self) -> Seq {
         self.inner.engine.published()
     }
 
-    /// What opening found and did.
+    /// The report of the recovery that ran when the database was opened.
     pub fn open_report(&self) -> &OpenReport {
         self.inner.engine.open_report()
     }
 
-    /// Was it closed?
+    /// Whether the database is closed or closing.
     pub fn is_closed(&self) -> bool {
         self.inner.closing.load(Ordering::Acquire)
     }
 
-    /// Flushes, syncs and closes. Idempotent; afterwards every call on every clone gives [`Error::Closed`].
+    /// Flushes, syncs and closes the database. Idempotent. Afterwards, calls on any clone return [`Error::Closed`].
     ///
     /// # Errors
-    /// What flushing or syncing met; it is closed all the same, and the next open recovers it.
+    /// The error of the final flush or sync. The database is closed regardless, and the next open recovers it.
     pub fn close(&self) -> Result<()> {
         self.inner.close()
     }

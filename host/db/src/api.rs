@@ -6,7 +6,8 @@ use nokv_core::{MemIndex, Result, Vfs};
 
 use super::{Db, Entry, Expiry, IterOptions, StatsSnapshot};
 
-/// What a program needs of a database, wherever it is. Object-safe, so that one program runs on either.
+/// The basic key-value interface. The trait is object-safe, so the same program can use an embedded database or a
+/// cluster.
 ///
 /// ```
 /// # use nokv_db as nokv;
@@ -19,43 +20,43 @@ use super::{Db, Entry, Expiry, IterOptions, StatsSnapshot};
 /// # }
 /// ```
 pub trait CoreApi: Send + Sync {
-    /// Sets a key of the default family.
+    /// Sets a key in the default column family.
     ///
     /// # Errors
     /// As [`Db::set`].
     fn set(&self, key: &[u8], value: &[u8]) -> Result<()>;
 
-    /// Sets a key of the default family until `expiry`.
+    /// Sets a key in the default column family, with an expiry time.
     ///
     /// # Errors
     /// As [`Db::set_with_ttl`].
     fn set_with_ttl(&self, key: &[u8], value: &[u8], expiry: Expiry) -> Result<()>;
 
-    /// Reads a key of the default family.
+    /// Reads a key from the default column family.
     ///
     /// # Errors
     /// As [`Db::get_entry`].
     fn get(&self, key: &[u8]) -> Result<Option<Entry>>;
 
-    /// Removes a key of the default family.
+    /// Deletes a key from the default column family.
     ///
     /// # Errors
     /// As [`Db::del`].
     fn del(&self, key: &[u8]) -> Result<()>;
 
-    /// Sets a key of a family.
+    /// Sets a key in column family `cf`.
     ///
     /// # Errors
     /// As [`Db::set_cf`].
     fn set_cf(&self, cf: CfId, key: &[u8], value: &[u8]) -> Result<()>;
 
-    /// Reads a key of a family.
+    /// Reads a key from column family `cf`.
     ///
     /// # Errors
     /// As [`Db::get_entry`].
     fn get_cf(&self, cf: CfId, key: &[u8]) -> Result<Option<Entry>>;
 
-    /// Removes a key of a family.
+    /// Deletes a key from column family `cf`.
     ///
     /// # Errors
     /// As [`Db::del_cf`].
@@ -67,13 +68,13 @@ pub trait CoreApi: Send + Sync {
     /// As [`Db::iter`].
     fn iter(&self, options: IterOptions) -> Result<BoxedIter>;
 
-    /// Statistics.
+    /// Returns a snapshot of the database's statistics.
     ///
     /// # Errors
-    /// None of the embedded database; a remote one may not be reached.
+    /// Never fails for an embedded database. Fails for a remote one that is unreachable.
     fn stats(&self) -> Result<StatsSnapshot>;
 
-    /// Closes.
+    /// Closes the database or the connection to it.
     ///
     /// # Errors
     /// As [`Db::close`].

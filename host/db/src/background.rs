@@ -1,4 +1,5 @@
-//! Background threads: they only run what the engine hands out.
+//! The background threads. The engine decides which flushes, compactions and GC steps are needed; these threads only
+//! run them.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,39 +16,39 @@ use crate::sync::atomic::{AtomicBool, Ordering};
 use crate::sync::thread::{self, JoinHandle};
 use crate::sync::{Mutex, now};
 
-/// How often an idle thread looks for work that only time brings (expired data).
+/// How often an idle thread polls for work that no event announces, such as compacting expired data.
 const IDLE_LOOK: Duration = Duration::from_secs(1);
-/// How often a collection that cannot go on looks whether it can.
+/// How often a blocked value-log GC checks whether it can continue.
 const GC_LOOK: Duration = Duration::from_millis(10);
-/// How long a step that failed for want of space waits before it is tried again.
+/// Delay before a failed background step is retried, for example after a full disk.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 
-/// Least time between two steps of the hot rings.
+/// Minimum time between two maintenance steps of the hot-key trackers.
 const HOT_STEP_PAUSE: Duration = Duration::from_millis(100);
 
-/// Which steps a thread takes.
+/// The kinds of background work that a thread accepts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Takes {
-    /// Only the making of the next log segment, which must not wait for a flush.
+    /// Only preallocation of the next WAL segment, which must not queue behind a flush.
     Log,
-    /// All but compactions.
+    /// Everything except compactions.
     Short,
     All,
 }
 
-/// The threads of a database.
+/// The background threads of one database.
 pub(crate) struct Workers {
     stop: Arc<AtomicBool>,
-    /// Per thread: the epoch at which it found nothing to do.
+    /// For each thread, the event epoch at which it last found no work; `None` while it is busy.
     idle_at: Arc<Vec<Mutex<Option<u64>>>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
 pub(crate) struct WorkerOptions {
     pub(crate) compactors: usize,
-    /// How often values are collected by themselves; `None`: never.
+    /// The interval of automatic value-log GC; `None` disables it.
     pub(crate) gc_interval: Option<Duration>,
-    /// Threads for that.
+    /// The number of value-log GC threads.
     pub(crate) gc_threads: usize,
     pub(crate) watchdog_interval: Option<Duration>,
     pub(crate) listener: Option<Arc<dyn EventListener>>,
@@ -55,7 +56,8 @@ pub(crate) struct WorkerOptions {
 }
 
 impl Workers {
-    /// Starts one thread for the log, one for short steps and `compactors` for all.
+    /// Starts the WAL thread, the flush thread, `compactors` threads that accept any work, and the enabled periodic
+    /// threads.
     pub(crate) fn start<V: Vfs, I: MemIndex>(
         engine: &Arc<Engine<V, I>>,
         signals: &Arc<HostSignals>,
@@ -119,7 +121,7 @@ impl Workers {
         Ok(())
     }
 
-    /// Waits until no thread has anything to do, nor will have without new writes.
+    /// Waits until every thread is idle and will stay idle unless there are new writes.
     pub(crate) fn wait_idle(&self, signals: &HostSignals, is_hopeless: impl Fn() -> bool) {
         while !is_hopeless() && !self.stop.load(Ordering::Acquire) {
             let epoch = signals.epoch();
@@ -132,12 +134,12 @@ impl Workers {
         }
     }
 
-    /// Stops the threads; each ends after its current step.
+    /// Stops and joins the threads. Each finishes its current step first.
     pub(crate) fn stop(&self, signals: &HostSignals) {
         self.stop.store(true, Ordering::Release);
         signals.bump();
         for thread in self.threads.lock().drain(..) {
-            // A handle that is dropped by a background thread cannot wait for itself.
+            // A background thread may drop the last database handle, and must not join itself.
             if thread.thread().id() != thread::current().id() {
                 let _ = thread.join();
             }
@@ -153,7 +155,7 @@ fn work_loop<V: Vfs, I: MemIndex>(
     takes: Takes,
     listener: Option<&dyn EventListener>,
 ) {
-    // A step that dies closes the database to writes: nobody would finish its work.
+    // A panic in a step makes the database read-only, because no other thread would finish that step.
     let _guard = OnPanic { engine, signals };
     while let Some(epoch) = signals.epoch_unless(stop) {
         let work = match takes {
@@ -168,7 +170,7 @@ fn work_loop<V: Vfs, I: MemIndex>(
             *idle_at.lock() = None;
             continue;
         };
-        // Collections make room for a flush.
+        // Throttle value-log GC while a flush runs.
         let _urgent = matches!(work, Work::Flush(_)).then(|| signals.urgent());
         if !run_step(engine, signals, work, listener) {
             retry_later(signals, stop);
@@ -176,7 +178,7 @@ fn work_loop<V: Vfs, I: MemIndex>(
     }
 }
 
-/// Runs one step and tells of it; false if it failed.
+/// Runs one background step, logs it and notifies the listener. Returns false if the step failed.
 pub(crate) fn run_step<V: Vfs, I: MemIndex>(
     engine: &Engine<V, I>,
     signals: &HostSignals,
@@ -188,7 +190,7 @@ pub(crate) fn run_step<V: Vfs, I: MemIndex>(
     let result = engine.run_work(work);
     let took = Duration::from_nanos(engine.monotonic_ns().saturating_sub(started));
     if matches!(result, Err(Error::Busy(_))) {
-        // Given up because the database closes: nothing failed.
+        // The step was cancelled because the database is closing. That is not a failure.
         return true;
     }
     if let Some(listener) = listener {
@@ -229,8 +231,8 @@ impl<V: Vfs, I: MemIndex> Drop for OnPanic<'_, V, I> {
     }
 }
 
-/// Runs steps of automatic collections; the first of these threads also looks for what to collect, each `interval` and when
-/// the value log grew much.
+/// Runs the steps of automatic value-log GC. The first GC thread also selects segments to collect, every `interval` and
+/// whenever the value log has grown substantially.
 fn gc_loop<V: Vfs, I: MemIndex>(
     engine: &Engine<V, I>,
     signals: &HostSignals,
@@ -257,7 +259,7 @@ fn gc_loop<V: Vfs, I: MemIndex>(
             && (at <= at_once || engine.is_collection_due() || is_urgent())
         {
             looked = at_once;
-            // A pass that ended looks again at once: there may be more.
+            // Check again as soon as this GC pass ends: more segments may qualify.
             next = match look_for_collections(engine) {
                 GcTick::Started(_) => Some(at_once),
                 GcTick::Running => Some(at_once + GC_LOOK),
@@ -265,14 +267,14 @@ fn gc_loop<V: Vfs, I: MemIndex>(
             };
             continue;
         }
-        // Writers that leave, for which a job may wait, wake nobody.
+        // A GC job may be waiting for in-flight writes. Their completion signals no event, so poll.
         let soon = engine.has_collections().then(|| at_once + GC_LOOK);
         let until = [soon, next].into_iter().flatten().fold(at_once + IDLE_LOOK, Instant::min);
         signals.wait_change(epoch, Some(until.max(at_once)));
     }
 }
 
-/// Looks for what is worth collecting. What goes wrong is reported, and looked at again the next time.
+/// Starts a value-log GC pass if any segment qualifies. Errors are logged, and the next call retries.
 pub(crate) fn look_for_collections<V: Vfs, I: MemIndex>(engine: &Engine<V, I>) -> GcTick {
     engine.gc_tick().unwrap_or_else(|error| {
         if !matches!(error, Error::Closed | Error::ReadOnly(_)) {
@@ -282,7 +284,8 @@ pub(crate) fn look_for_collections<V: Vfs, I: MemIndex>(engine: &Engine<V, I>) -
     })
 }
 
-/// The step of the hot rings: each `interval`, and soon after the tree changed, when hot keys lie in new blocks.
+/// Maintains the hot-key trackers every `interval`, and soon after a flush or compaction, which moves hot keys to
+/// uncached blocks.
 fn hot_loop<V: Vfs, I: MemIndex>(
     engine: &Engine<V, I>,
     signals: &HostSignals,
@@ -304,7 +307,7 @@ fn hot_loop<V: Vfs, I: MemIndex>(
     }
 }
 
-/// Runs one value-log collection on the calling thread.
+/// Runs one value-log GC pass on the calling thread.
 pub(crate) fn collect<V: Vfs, I: MemIndex>(target: &Target<'_, V, I>, ratio: f64) -> Result<GcReport> {
     let mut gc = target.engine.gc_start(ratio)?;
     loop {
@@ -322,7 +325,7 @@ pub(crate) fn collect<V: Vfs, I: MemIndex>(target: &Target<'_, V, I>, ratio: f64
                     return Err(error);
                 }
             }
-            // Writers that leave wake nobody.
+            // GC is waiting for in-flight writes. Their completion signals no event, so poll.
             GcStep::Wait => {
                 target.signals.wait_change(epoch, Some(now() + GC_LOOK));
             }

@@ -1,20 +1,20 @@
-//! The commit queue: one leader at a time logs its own batch and those that wait; then each member inserts its
-//! own.
+//! Group commit. One writer at a time, the leader, appends its own batch and the queued batches to the WAL. Each writer
+//! then inserts its own batch into the memtable.
 //!
-//! A writer that finds no leader leads at once. One that finds a leader queues its batch and sleeps until it is
-//! told what came of it, or is made the leader.
+//! A writer that finds no leader becomes the leader. Otherwise it queues its batch and sleeps until it receives the
+//! result or is promoted to leader. A logged batch has a *ticket*: its sequence numbers and its memtable.
 //!
-//! 1. `led` is true while there is a leader, also between one leaving and the next waking up.
-//! 2. A leader tells every follower that got a ticket or an error before it waits for anything: what has a ticket
-//!    must be applied by its own writer before the engine is drained.
-//! 3. A follower that the engine was too busy for goes back to the head of the queue.
-//! 4. A leader that is alone may be told to wait a little for others (`write_batch_wait`); it holds no lock then, and
-//!    not while the database closes.
-//! 5. The leader keeps the leadership while the engine is busy with its own batch, so a batch with preconditions is
-//!    not overtaken for ever.
-//! 6. A batch that is to be alone in its log record is never taken by a leader: its writer waits for the leadership.
-//! 7. A writer that asked for it *at once* never waits for background work: it is told `Busy` as soon as a leader would
-//!    wait for that, be it the leader itself.
+//! 1. `led` is true while there is a leader, including during the handover to the next one.
+//! 2. The leader delivers every follower's ticket or error before it waits for anything. The engine cannot drain until
+//!    each ticketed batch has been inserted by its own writer.
+//! 3. A follower that the engine rejects as busy returns to the head of the queue.
+//! 4. A leader without followers may wait briefly for some (`write_batch_wait`). It holds no lock meanwhile, and stops
+//!    waiting when the database closes.
+//! 5. The leader keeps the leadership while the engine is too busy for the leader's own batch, so a batch with
+//!    preconditions cannot starve.
+//! 6. A batch that needs a WAL record to itself never joins a group: its writer waits to become the leader.
+//! 7. A `no_wait` writer never waits for background work. It gets `Busy` as soon as the leader, which may be that
+//!    writer, would have to wait.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -34,21 +34,21 @@ use super::write_counters::{LeaderCounts, WriteCounters, WriteSnapshot};
 use crate::sync::atomic::Ordering;
 use crate::sync::{Condvar, Mutex, now};
 
-/// What a write is to survive, and how long it may wait.
+/// The durability and the deadline of one write.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct WriteOptions {
-    /// `Some(true)`: returns when the write, and all before it, survive power loss. `Some(false)`: returns when it
-    /// survives the death of the process (`kill -9`). `None`: as `Options::sync_writes` says.
+    /// `Some(true)`: sync the WAL before returning, so this write and all earlier logged writes survive a power
+    /// failure. `Some(false)`: the write survives a process crash (`kill -9`). `None`: use `Options::sync_writes`.
     pub sync: Option<bool>,
-    /// Writes no log record: after a crash the batch may be gone, as a whole, unless it was flushed. Not together
-    /// with `sync: Some(true)`.
+    /// Skips the WAL. A crash may lose the batch, as a whole, unless it has been flushed. Cannot be combined with
+    /// `sync: Some(true)`.
     pub disable_wal: bool,
-    /// Gives [`Error::DeadlineExceeded`], with nothing written, if the write cannot start before. Not looked at without
-    /// background threads: nobody waits then.
+    /// If the write cannot start by this time, it fails with [`Error::DeadlineExceeded`] and writes nothing. Ignored
+    /// without background threads, because writers then do the background work instead of waiting.
     pub deadline: Option<Instant>,
 }
 
-/// What a queued writer is told.
+/// The leader's message to a queued writer: a promotion to leader, or the result of logging the writer's batch.
 enum Told<I> {
     Lead,
     Outcome(Result<Ticket<I>>),
@@ -57,16 +57,16 @@ enum Told<I> {
 struct Request<I> {
     batch: WriteBatch,
     disable_wal: bool,
-    /// Its writer logs it by itself, as the leader.
+    /// The batch needs its own WAL record, so its writer must log it as the leader.
     is_alone: bool,
     ask: Ask,
     mailbox: Mailbox<Told<I>>,
 }
 
 impl<I> Request<I> {
-    /// Waits until told something; `None` when `until` came first. Counts time asleep.
+    /// Waits for the leader's reply and records the time spent asleep. Returns `None` if `until` passes first.
     fn wait(&self, until: Option<Instant>, clock: &dyn Clock, counters: &WriteCounters) -> Option<Told<I>> {
-        // A leader logs a group in less than a microsecond: usually shorter than going to sleep.
+        // Spin first: the leader usually logs a group in under a microsecond, which is faster than sleeping.
         if self.mailbox.comes_soon() {
             return self.mailbox.wait(until);
         }
@@ -79,39 +79,39 @@ impl<I> Request<I> {
 
 struct State<I> {
     led: bool,
-    /// The leader waits for others to come along.
+    /// The leader is waiting for followers (`write_batch_wait`).
     is_awaiting: bool,
-    /// The leader waits for background work.
+    /// The leader is stalled on background work.
     is_stuck: bool,
     waiting: VecDeque<Arc<Request<I>>>,
     counts: LeaderCounts,
 }
 
-/// What the options say of batches and of log records.
+/// Size limits for batches and commit groups, derived from the database options.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct QueueOptions {
-    /// Most operations of one batch; `u64::MAX` = no limit.
+    /// Maximum number of operations in one batch; `u64::MAX` means unlimited.
     pub(crate) batch_count_max: u64,
-    /// Most encoded bytes of one batch; `u64::MAX` = no limit here.
+    /// Maximum encoded size of one batch in bytes; `u64::MAX` means that the queue sets no limit.
     pub(crate) batch_bytes_max: u64,
-    /// Values from this length on go to the value log.
+    /// Values of at least this many bytes are stored in the value log.
     pub(crate) separate_from: usize,
-    /// Most batches of one record.
+    /// Maximum number of batches in one WAL record.
     pub(crate) record_batches_max: usize,
-    /// A record takes no more batches behind this many bytes.
+    /// No more batches join a WAL record once it has this many bytes.
     pub(crate) record_bytes_max: usize,
-    /// How long a leader that is alone waits for others.
+    /// How long a leader without followers waits for some.
     pub(crate) wait: Duration,
 }
 
 impl QueueOptions {
-    /// Most batches and bytes of one record, for writers whose limits are multiplied by `scale`.
+    /// The maximum batch count and byte size of one WAL record, each multiplied by `scale`.
     pub(crate) fn limits(&self, scale: u32) -> (usize, usize) {
         let scale = scale.max(1) as usize;
         (self.record_batches_max.saturating_mul(scale), self.record_bytes_max.saturating_mul(scale))
     }
 
-    /// Refuses a batch above the hard limits.
+    /// Rejects a batch that exceeds the operation or size limit.
     #[inline]
     fn check(&self, batch: &WriteBatch) -> Result<()> {
         let (count, bytes) = (batch.len() as u64, batch.bytes() as u64);
@@ -123,29 +123,29 @@ impl QueueOptions {
     }
 }
 
-/// How one batch is to be written.
+/// Internal parameters for committing one batch.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Ask {
-    /// Return when it survives power loss.
+    /// Sync the WAL before returning.
     pub(crate) sync: bool,
-    /// What the limits of its log record are multiplied by: above 1 for hot keys.
+    /// Multiplier for the commit group's size limits; above 1 for writes to hot keys.
     pub(crate) scale: u32,
-    /// Give [`Error::Busy`] where it would wait for background work.
+    /// Return [`Error::Busy`] instead of waiting for background work.
     pub(crate) at_once: bool,
 }
 
-/// What a writer that cannot wait is told.
+/// The error that a `no_wait` writer gets during a write stall.
 const WOULD_WAIT: Error = Error::Busy("writes are stalled on background work");
 
-/// The engine gave no answer.
+/// The error for a batch for which the engine recorded no outcome.
 const NOT_TAKEN: Error = Error::Busy("the write was not accepted");
 
-/// See the module.
+/// The group-commit queue of one database.
 pub(crate) struct CommitQueue<I> {
     options: QueueOptions,
     clock: Arc<dyn Clock>,
     state: Mutex<State<I>>,
-    /// Told when a batch comes while the leader waits for one.
+    /// Notified when a batch is queued while the leader is waiting for followers.
     arrived: Condvar,
     syncs: GroupSync,
     counters: WriteCounters,
@@ -170,7 +170,7 @@ impl<I: MemIndex> CommitQueue<I> {
         }
     }
 
-    /// The counts, and what waits now.
+    /// Returns the write counters and the current size of the queue.
     pub(crate) fn snapshot(&self) -> WriteSnapshot {
         let state = self.state.lock();
         let mut snapshot = self.counters.snapshot(&state.counts);
@@ -182,20 +182,21 @@ impl<I: MemIndex> CommitQueue<I> {
         snapshot
     }
 
-    /// The database closes: a leader that waits for others stops waiting.
+    /// Wakes a leader that is waiting for followers. Called when the database closes.
     pub(crate) fn stop_waiting(&self) {
         let state = self.state.lock();
         self.arrived.notify_all();
         drop(state);
     }
 
-    /// Refuses a batch above the hard limits, and counts that.
+    /// Rejects a batch that exceeds the operation or size limit, and counts the rejection.
     #[inline]
     pub(crate) fn check(&self, batch: &WriteBatch) -> Result<()> {
         self.options.check(batch).inspect_err(|_| self.counters.refused())
     }
 
-    /// Commits `batch`; it is visible, and durable if asked for, on return. Gives its last seq.
+    /// Commits `batch` and returns its last sequence number. On return the batch is visible, and durable if a sync was
+    /// requested.
     pub(crate) fn commit<V: Vfs>(
         &self,
         target: &Target<'_, V, I>,
@@ -209,7 +210,8 @@ impl<I: MemIndex> CommitQueue<I> {
         if !ask.at_once {
             slow_down(target, batch.bytes() + batch.value_bytes_max(), options.deadline)?;
         } else if target.engine.stall() == Stall::Stop
-            // The log would say so as well, but its large values would be dead bytes in the value log then.
+            // Fail early: logging would also fail, but only after the batch's large values had become garbage in the
+            // value log.
             || (batch.value_bytes_max() >= self.options.separate_from && target.engine.is_paused())
         {
             return Err(WOULD_WAIT);
@@ -239,8 +241,8 @@ impl<I: MemIndex> CommitQueue<I> {
         self.finish(target, &request.batch, &ticket, ask.sync)
     }
 
-    /// As [`CommitQueue::commit`], with `sections` in the batch's log record, which holds no other batch. Gives where the record
-    /// starts, too.
+    /// Like [`CommitQueue::commit`], but logs the batch in its own WAL record together with `sections`. Also returns
+    /// the position of that record.
     pub(crate) fn commit_with_sections<V: Vfs>(
         &self,
         target: &Target<'_, V, I>,
@@ -274,7 +276,7 @@ impl<I: MemIndex> CommitQueue<I> {
         Ok((self.finish(target, batch, &ticket, ask.sync)?, at))
     }
 
-    /// Large values go to the value log.
+    /// Writes the batch's large values to the value log and replaces them with pointers.
     #[inline]
     fn prepare<'b, 'e, V: Vfs>(
         &self,
@@ -290,7 +292,8 @@ impl<I: MemIndex> CommitQueue<I> {
         prepared
     }
 
-    /// Queues a request, or leads if the leader has left meanwhile; gives its ticket.
+    /// Queues a request, or leads a group if the previous leader has finished in the meantime. Returns the request's
+    /// ticket.
     fn follow<V: Vfs>(
         &self,
         target: &Target<'_, V, I>,
@@ -304,7 +307,8 @@ impl<I: MemIndex> CommitQueue<I> {
         self.lead(target, &request.batch, options, request.ask, followers)
     }
 
-    /// Waits until a leader has logged the request, and gives its ticket, or until its writer is the leader: `None`.
+    /// Waits until a leader has logged the request (returns its ticket) or this writer becomes the leader (returns
+    /// `None`).
     fn take_turn(&self, request: &Arc<Request<I>>, deadline: Option<Instant>) -> Result<Option<Ticket<I>>> {
         {
             let mut state = self.state.lock();
@@ -331,19 +335,20 @@ impl<I: MemIndex> CommitQueue<I> {
                         state.waiting.remove(at);
                         return Err(Error::DeadlineExceeded);
                     }
-                    // A leader has it, or made it the leader: it is told soon, and may be put back.
+                    // The request is no longer queued: a leader has taken or promoted it. Poll, since it may also be
+                    // requeued.
                     until = Some(now() + Duration::from_millis(1));
                 }
             }
         }
     }
 
-    /// Takes from the queue what one record holds beside `own`.
+    /// Dequeues as many requests as fit into one WAL record together with the leader's batch `own`.
     fn take_followers(&self, state: &mut State<I>, own: &WriteBatch, scale: u32) -> Vec<Arc<Request<I>>> {
         let mut followers = Vec::new();
         let (mut scale, mut bytes) = (scale, own.bytes());
         while let Some(next) = state.waiting.front() {
-            // A hot writer in the record makes it a large one.
+            // One write to a hot key raises the limits for the whole group.
             scale = scale.max(next.ask.scale);
             let (batches_max, bytes_max) = self.options.limits(scale);
             if next.is_alone || followers.len() + 1 >= batches_max || bytes >= bytes_max {
@@ -355,7 +360,7 @@ impl<I: MemIndex> CommitQueue<I> {
         followers
     }
 
-    /// Alone in its record, the leader waits until another batch comes or `write_batch_wait` is over.
+    /// Makes a leader without followers wait until another batch arrives or `write_batch_wait` elapses.
     #[cold]
     fn wait_for_others<V: Vfs>(
         &self,
@@ -371,7 +376,7 @@ impl<I: MemIndex> CommitQueue<I> {
         let from = now();
         let mut wait = self.options.wait;
         if let Some(deadline) = options.deadline {
-            // What is left of the time is for the write itself.
+            // Leave half of the time until the deadline for the write itself.
             wait = wait.min(deadline.saturating_duration_since(from) / 2);
         }
         let started = self.clock.monotonic_ns();
@@ -390,7 +395,7 @@ impl<I: MemIndex> CommitQueue<I> {
         followers
     }
 
-    /// Logs the own batch and those of `followers`, then passes the leadership on.
+    /// Logs the leader's batch and those of `followers`, then hands over the leadership.
     fn lead<V: Vfs>(
         &self,
         target: &Target<'_, V, I>,
@@ -399,12 +404,13 @@ impl<I: MemIndex> CommitQueue<I> {
         ask: Ask,
         mut followers: Vec<Arc<Request<I>>>,
     ) -> Result<Ticket<I>> {
-        // Without background threads there are no other writers either.
+        // Without background threads the database is assumed to have a single writer, so waiting for followers is
+        // pointless.
         if followers.is_empty() && !self.options.wait.is_zero() && !ask.at_once && target.rounds.is_none() {
             followers = self.wait_for_others(target, own, options, ask.scale);
         }
         let mut counts = LeaderCounts::default();
-        // Before the engine is asked: what happens from here on is seen by `wait_change`.
+        // Read the epoch before calling the engine, so that `wait_change` cannot miss a later event.
         let epoch = target.signals.epoch();
         let log_alone = |counts: &mut LeaderCounts| {
             let mut own = Member { batch: own, disable_wal: options.disable_wal, outcome: None };
@@ -422,7 +428,7 @@ impl<I: MemIndex> CommitQueue<I> {
         ticket
     }
 
-    /// While the engine is too busy for the leader's own batch: waits for an event, and logs it `again`.
+    /// Retries logging the leader's batch with `again` while the engine is busy, waiting for an event between attempts.
     #[inline]
     fn until_taken<V: Vfs, T>(
         &self,
@@ -449,7 +455,7 @@ impl<I: MemIndex> CommitQueue<I> {
         logged
     }
 
-    /// Has the engine log a group, and counts it.
+    /// Appends a group of batches to the WAL and updates the counters.
     #[inline]
     fn log<V: Vfs>(target: &Target<'_, V, I>, group: &mut [Member<'_, I>], counts: &mut LeaderCounts) {
         target.engine.log(group);
@@ -485,7 +491,8 @@ impl<I: MemIndex> CommitQueue<I> {
         let mut put_back = Vec::new();
         for (request, member) in followers.iter().zip(members) {
             match member.outcome {
-                // Those that cannot wait, too: it may be other writers that it was busy with.
+                // Requeue `no_wait` requests too: the engine may be busy only with other writers, not with background
+                // work.
                 Some(Err(Error::Busy(_))) | None => put_back.push(request),
                 Some(outcome) => request.mailbox.tell(Told::Outcome(outcome)),
             }
@@ -497,7 +504,7 @@ impl<I: MemIndex> CommitQueue<I> {
         outcome.unwrap_or(Err(NOT_TAKEN))
     }
 
-    /// The engine was too busy for the own batch: waits for an event.
+    /// Waits until it is worth retrying the leader's batch, which the engine rejected as busy.
     #[cold]
     fn wait_while_busy<V: Vfs>(
         &self,
@@ -507,7 +514,8 @@ impl<I: MemIndex> CommitQueue<I> {
         epoch: u64,
     ) -> Result<()> {
         if !target.engine.is_drained() {
-            // Whoever has a ticket was told so and inserts without the leadership: soon done.
+            // This wait is short: every logged batch's writer has its ticket and inserts without needing the
+            // leadership.
             target.signals.wait_published(|| target.engine.is_drained());
             return Ok(());
         }
@@ -518,7 +526,7 @@ impl<I: MemIndex> CommitQueue<I> {
         target.wait_for_work(epoch, deadline)
     }
 
-    /// The leader waits for background work: tells those that asked for it at once, and those that still come.
+    /// Marks the leader as stalled on background work, and fails queued and future `no_wait` requests with `Busy`.
     fn refuse_hurried(&self) {
         let mut state = self.state.lock();
         state.is_stuck = true;
@@ -555,14 +563,14 @@ impl<I: MemIndex> CommitQueue<I> {
         Ok(ticket.last_seq())
     }
 
-    /// Makes the log durable up to what has `ticket`, together with other writers.
+    /// Syncs the WAL up to the batch with `ticket`, sharing the sync with other writers.
     fn sync_to<V: Vfs>(&self, engine: &Engine<V, I>, ticket: &Ticket<I>) -> Result<()> {
-        // What came of a sync is told by `sync_to`, to each writer by itself.
+        // The shared sync's result is dropped here: each writer gets its own result from `Engine::sync_to`.
         self.syncs.run(|| engine.is_synced(ticket), || drop(engine.sync_log()));
         engine.sync_to(ticket)
     }
 
-    /// Makes the next one in the queue the leader.
+    /// Promotes the first queued writer to leader.
     fn pass_on(&self, counts: &LeaderCounts) {
         let mut state = self.state.lock();
         state.counts.add(counts);
@@ -577,7 +585,7 @@ impl<I: MemIndex> CommitQueue<I> {
     }
 }
 
-/// Waits as long as background debt asks for.
+/// Applies the write stall: delays or blocks the writer while flushes and compactions are behind.
 #[inline]
 fn slow_down<V: Vfs, I: MemIndex>(
     target: &Target<'_, V, I>,
@@ -604,12 +612,13 @@ fn wait_for_debt<V: Vfs, I: MemIndex>(
         match stall {
             Stall::None => return Ok(()),
             Stall::Slow { .. } if target.rounds.is_some() => {
-                // The price is a step of the work that is behind. What comes of it is told to whoever needs it done.
+                // Without background threads, run one step instead of sleeping. A failure surfaces in the call that
+                // needs the step.
                 let _ = target.run_step();
                 return Ok(());
             }
             Stall::Slow { ns_per_kib } => {
-                // Too short to sleep for: owed until it is worth it.
+                // Accumulate delays per thread until they reach 1 ms; shorter sleeps are not worthwhile.
                 let owed = OWED.get() + ns_per_kib * (bytes as u64).div_ceil(1024);
                 if owed < 1_000_000 {
                     OWED.set(owed);

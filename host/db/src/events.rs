@@ -1,25 +1,26 @@
-//! What happens in the background, for those who want to know.
+//! Notifications about background work and the database's lifecycle.
 
 use std::time::Duration;
 
 use nokv_core::{Error, Result};
 
-/// Something that happened.
+/// An event delivered to an [`EventListener`].
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum Event {
-    /// A background step ended.
+    /// A background step, such as a flush or compaction, succeeded.
     StepDone {
-        /// What it was.
+        /// A description of the step.
         what: String,
-        /// How long it took.
+        /// The duration of the step.
         took: Duration,
     },
-    /// A background step failed. Unless the cause may pass (a full disk), the database is read-only now.
+    /// A background step failed. The database is now read-only, unless the error is transient (a full disk, for
+    /// example).
     StepFailed {
-        /// What it was.
+        /// A description of the step.
         what: String,
-        /// Why.
+        /// The cause of the failure.
         error: Error,
     },
     /// The database is open.
@@ -37,8 +38,9 @@ impl Event {
     }
 }
 
-/// Hears of events, on the thread where they happen: it must be quick and must not call the database.
+/// Receives events synchronously on the thread that caused them. A listener must return quickly and must not call the
+/// database.
 pub trait EventListener: Send + Sync + 'static {
-    /// Something happened.
+    /// Called once for each event.
     fn on_event(&self, event: &Event);
 }

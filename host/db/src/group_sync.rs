@@ -1,14 +1,15 @@
-//! Group sync: writers that want the log on the disk share its syncs.
+//! Group sync: concurrent writers share WAL syncs.
 //!
-//! While one sync runs, others append and wait for the next. All that it covered return together and are likely to be
-//! back with their next write soon, so the next sync is put off until as many have come as were there before: one sync then
-//! serves all, where two crowds would take turns otherwise. Who comes last runs it.
+//! While one sync runs, other writers append and wait for the next. The writers covered by a sync return together and
+//! will probably write again soon. The next sync is therefore delayed until as many writers have arrived as were
+//! present last time; otherwise they would split into two groups that alternate. The last writer to arrive runs the
+//! sync.
 //!
-//! 1. Who waits has appended already, so a sync that starts after it was taken from `waiting` covers it.
-//! 2. While anyone waits, a sync runs or one of those who wait is the *keeper*: it waits no longer than its patience, and
-//!    runs the sync then. After waiting in vain syncs are not put off for a while, the longer the more often that
-//!    happened.
-//! 3. It only says when: what came of a sync each writer asks the engine itself.
+//! 1. A waiter has already appended, so any sync that starts after its removal from `waiting` covers it.
+//! 2. While any writer waits, either a sync is running or one waiter is the *timekeeper*, which waits only until a
+//!    deadline and then runs the sync. After such a timeout the delay is disabled for a number of syncs that doubles
+//!    with each consecutive timeout.
+//! 3. This module only schedules syncs. Each writer gets the result from the engine.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,12 +17,12 @@ use std::time::{Duration, Instant};
 use super::mailbox::Mailbox;
 use crate::sync::{Mutex, MutexGuard, now};
 
-/// A sync is put off by half the time that the last one took, and at most by this.
+/// A sync is delayed by half the duration of the previous sync, but at most by this much.
 const PATIENCE_MAX: Duration = Duration::from_millis(1);
-/// After so many times in vain in a row, syncs are not put off for two to the power of it.
+/// Caps the backoff: after `n` consecutive timeouts, the next `2^min(n, TIMEOUTS_MAX)` syncs are not delayed.
 const IN_VAIN_MAX: u32 = 6;
 
-/// What a writer that waits is told.
+/// Why a waiting writer is woken: its data was synced, or it is now the timekeeper.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Told {
     Synced,
@@ -31,31 +32,31 @@ enum Told {
 #[derive(Debug, Default)]
 struct State {
     is_syncing: bool,
-    /// The oldest first.
+    /// The writers waiting for the next sync, oldest first.
     waiting: Vec<Arc<Mailbox<Told>>>,
-    /// How many writers were there when the last sync ended: those it served, and those that had come since.
+    /// The writers present when the last sync ended: those that it covered plus those that arrived during it.
     crowd: usize,
     /// How long the last sync took.
     took: Duration,
-    /// How often in a row a keeper waited in vain.
+    /// The number of consecutive times that the timekeeper timed out waiting for more writers.
     in_vain: u32,
-    /// Syncs left that are not put off.
+    /// The number of upcoming syncs that will start without delay.
     hurried: u32,
 }
 
 impl State {
-    /// With `there` writers, is it time to sync?
+    /// Whether a sync should start now that `there` writers are waiting for one.
     fn is_time(&self, there: usize) -> bool {
         !self.is_syncing && (self.hurried > 0 || there >= self.crowd)
     }
 
-    /// How long the keeper waits.
+    /// The time at which the timekeeper stops waiting for more writers and runs the sync.
     fn patience(&self) -> Instant {
         now() + (self.took / 2).min(PATIENCE_MAX)
     }
 
-    /// Makes the first of those who wait the keeper. It is told under the lock: later it might have been served, and would
-    /// not hear of that.
+    /// Makes the oldest waiter the timekeeper. The message is sent under the lock; sent later, it could overwrite that
+    /// waiter's `Synced` message.
     fn name_keeper(&self) {
         if let Some(keeper) = self.waiting.first() {
             keeper.tell(Told::Keep);
@@ -63,15 +64,15 @@ impl State {
     }
 }
 
-/// See the module.
+/// Schedules shared WAL syncs for concurrent writers.
 #[derive(Debug, Default)]
 pub(crate) struct GroupSync {
     state: Mutex<State>,
 }
 
 impl GroupSync {
-    /// Returns when `is_done` or when a sync has ended that began after the call: `sync`, or that of another writer.
-    /// `sync` makes all durable that was appended before.
+    /// Blocks until `is_done` is true or a sync that started after this call has finished. That sync is either `sync`
+    /// or another writer's. `sync` must make all earlier appends durable.
     pub(crate) fn run(&self, is_done: impl Fn() -> bool, sync: impl FnOnce()) {
         if is_done() {
             return;
@@ -83,7 +84,7 @@ impl GroupSync {
         let own = Arc::new(Mailbox::default());
         state.waiting.push(Arc::clone(&own));
         let mut until = None;
-        // Others that wait have a keeper.
+        // If other writers are already waiting, one of them is the timekeeper.
         if !state.is_syncing && state.waiting.len() == 1 {
             until = Some(state.patience());
         }
@@ -95,12 +96,12 @@ impl GroupSync {
             }
             let mut state = self.state.lock();
             let Some(at) = state.waiting.iter().position(|one| Arc::ptr_eq(one, &own)) else {
-                // A sync that covers it has begun.
+                // A sync that covers this writer has started; wait for it to finish.
                 until = None;
                 continue;
             };
             if is_done() {
-                // The sync that ran when it came covered it.
+                // The sync that was running when this writer arrived already covered it.
                 state.waiting.remove(at);
                 return state.name_keeper();
             }
@@ -130,7 +131,7 @@ impl GroupSync {
     }
 }
 
-/// Runs a sync. Dropped when that has ended, also by a panic: nobody waits for ever.
+/// The guard of a running sync. Dropping it, even on a panic, wakes the covered writers so that none waits forever.
 struct Leader<'a> {
     group: &'a GroupSync,
     served: Vec<Arc<Mailbox<Told>>>,
@@ -151,7 +152,7 @@ impl Drop for Leader<'_> {
     }
 }
 
-/// A log that only counts, to try [`GroupSync`] on.
+/// A fake log of counters for testing [`GroupSync`].
 #[cfg(any(test, shuttle))]
 #[derive(Debug, Default)]
 struct Log {
@@ -162,7 +163,7 @@ struct Log {
 
 #[cfg(any(test, shuttle))]
 impl Log {
-    /// Appends, and syncs with others; `meanwhile` runs inside the sync, if it is this thread that does it.
+    /// Appends and takes part in a group sync. If this thread runs the sync, `meanwhile` is called in the middle of it.
     fn write(&self, group: &GroupSync, meanwhile: impl FnOnce()) {
         let own = {
             let mut end = self.end.lock();
@@ -180,12 +181,13 @@ impl Log {
     }
 }
 
-/// For the checker of schedules: writers come and go, nobody is forgotten.
+/// A scenario for the shuttle model checker: concurrent writers share syncs, and none may be left waiting.
 #[cfg(shuttle)]
 pub fn race_for_syncs() {
     use crate::sync::thread::spawn;
     let shared = Arc::new((Log::default(), GroupSync::default()));
-    // Few, and many writes each: what goes wrong needs one of them to run a whole sync between two steps of another.
+    // Use few writers with many writes each: the races need one writer to run a whole sync between two steps of
+    // another.
     let writers: Vec<_> = [40, 40, 20]
         .into_iter()
         .map(|writes| {
@@ -225,7 +227,7 @@ mod tests {
             go_on.send(()).unwrap();
         });
         assert_eq!(*log.syncs.lock(), 2);
-        // Nobody comes any more: who is alone waits for others once, and then no longer.
+        // A lone writer waits for others once, and after that syncs without delay.
         (0..100).for_each(|_| log.write(&group, || {}));
         assert_eq!(*log.syncs.lock(), 102);
         let state = group.state.lock();

@@ -1,15 +1,15 @@
-//! The rings of a database: which keys are read, written, and written with large values; and what follows from it.
+//! Hot-key tracking. A *hot ring* is an approximate per-key access counter; a database has up to three.
 //!
-//! | ring | touched by | used for |
+//! | ring | counts | used for |
 //! |---|---|---|
-//! | read | point reads | statistics, warm blocks, compaction scores |
-//! | write | each key of a batch, before the log | statistics, throttling, larger log records |
-//! | value log | each value that goes to the value log | its hot buckets |
+//! | read | point reads | statistics, block cache warming, compaction scores |
+//! | write | each key of a batch, before it is logged | statistics, throttling, larger commit groups |
+//! | value log | each value written to the value log | routing values to hot buckets |
 //!
-//! Who may call it: the handle. A ring that nothing asks for is not made; what is left of it then is one branch.
-//! 1. A batch is let in as a whole or refused as a whole, before anything of it is written anywhere; what it counted
-//!    for its keys before the one at the limit is taken back.
-//! 2. Time is the database's clock.
+//! Called by [`Db`]. A ring that no option needs is not allocated, and then costs one branch per operation.
+//! 1. A batch is admitted or throttled as a whole, before any of it is written. Throttling undoes the counts of the
+//!    batch's earlier keys.
+//! 2. All times come from the database's clock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,15 +26,15 @@ use super::Db;
 use crate::sync::Mutex;
 use crate::sync::atomic::{AtomicU64, Ordering};
 
-/// `hot_ring_top_k` when it is 0.
+/// The value used when `hot_ring_top_k` is 0.
 const TOP_K_DEFAULT: usize = 16;
-/// A key of the top that was read less often is not worth a block.
+/// Minimum read count for a top key's block to be prefetched into the cache.
 const WARM_COUNT_MIN: u64 = 2;
-/// The background step runs at least so often.
+/// Maximum interval between two maintenance steps.
 const STEP_MAX: Duration = Duration::from_secs(1);
 const STEP_MIN: Duration = Duration::from_millis(10);
 
-/// A ring's shape and how often it rotates.
+/// The size, counting mode and rotation interval of one hot ring.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RotatingOptions {
     pub(crate) ring: RingOptions,
@@ -42,58 +42,58 @@ pub(crate) struct RotatingOptions {
 }
 
 impl RotatingOptions {
-    /// Does a count ever fall by itself?
+    /// Whether counts decrease over time, through a sliding window, decay or rotation.
     pub(crate) const fn forgets(&self) -> bool {
         self.ring.window_slots > 0 || self.ring.decay_interval_ns > 0 || self.rotation_ns > 0
     }
 }
 
-/// What the rings are made from.
+/// The configuration of all hot rings.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct HotOptions {
-    /// Master switch.
+    /// Enables hot-key tracking.
     pub(crate) enabled: bool,
-    /// No write will come.
+    /// The database is read-only, so only the read ring is needed.
     pub(crate) read_only: bool,
-    /// Read and write ring.
+    /// The configuration of the read ring and the write ring.
     pub(crate) shape: RotatingOptions,
     pub(crate) value_log: RotatingOptions,
-    /// Keys that statistics list and that are kept warm; 0 = the default.
+    /// How many top keys the statistics list and the block cache keeps warm; 0 selects the default.
     pub(crate) top_k: usize,
-    /// 0 = no key is hot for the value log.
+    /// The write count at which a key's values go to a hot value-log bucket; 0 disables this.
     pub(crate) value_log_threshold: u32,
-    /// 0 = no limit.
+    /// The write count at which a key is throttled; 0 disables throttling.
     pub(crate) write_limit: u32,
-    /// 0 = no writer is hot.
+    /// The write count above which a key's writers get larger commit groups; 0 disables this.
     pub(crate) burst_threshold: u32,
     pub(crate) batch_multiplier: u32,
 }
 
-/// One ring at one moment.
+/// A snapshot of one hot-key tracker.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct HotRingReport {
-    /// Its shape and counters.
+    /// The tracker's size and counters.
     pub ring: RingStats,
-    /// Its hottest keys, the hottest first; as many as `hot_ring_top_k`.
+    /// Up to `hot_ring_top_k` of the hottest keys, hottest first.
     pub top: Vec<HotKey>,
-    /// Memory that it holds, in bytes.
+    /// The tracker's memory usage in bytes.
     pub memory_bytes: u64,
 }
 
-/// All rings of a database at one moment; `None`: there is no such ring.
+/// A snapshot of all hot-key trackers of a database. A disabled tracker is `None`.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct HotReport {
-    /// Keys that are read.
+    /// The most frequently read keys.
     pub read: Option<HotRingReport>,
-    /// Keys that are written.
+    /// The most frequently written keys.
     pub write: Option<HotRingReport>,
-    /// Keys whose values go to the value log.
+    /// The keys whose values are most frequently written to the value log.
     pub value_log: Option<HotRingReport>,
-    /// Batches that were refused because a key of theirs was at its limit.
+    /// The number of batches rejected because a key had reached `write_hot_key_limit`.
     pub hot_key_limited: u64,
 }
 
-/// See the module.
+/// The read, write and value-log hot-key trackers of one database.
 pub(crate) struct HotRings {
     clock: Arc<dyn Clock>,
     read: Option<RotatingRing>,
@@ -101,7 +101,7 @@ pub(crate) struct HotRings {
     value_log: Option<RotatingRing>,
     options: HotOptions,
     limited: AtomicU64,
-    /// The keys that were read most when the step last looked.
+    /// The most frequently read keys as of the last maintenance step.
     read_most: Mutex<Arc<[KeyBuf]>>,
 }
 
@@ -127,7 +127,7 @@ impl HotRings {
         if ring.needs_time() { self.clock.monotonic_ns() } else { 0 }
     }
 
-    /// A point read of `key`.
+    /// Counts a point read of `key`.
     #[inline]
     pub(crate) fn on_read(&self, key: KeyRef<'_>) {
         if let Some(ring) = &self.read {
@@ -135,7 +135,8 @@ impl HotRings {
         }
     }
 
-    /// Lets a batch in, before anything of it is written; gives what the limits of its log record are multiplied by.
+    /// Counts a batch's keys before it is written, and throttles it if one is too hot. Returns the multiplier for its
+    /// commit group's size limits.
     #[inline]
     pub(crate) fn admit(&self, batch: &WriteBatch) -> Result<u32> {
         match &self.write {
@@ -150,7 +151,7 @@ impl HotRings {
         let counts_are_used = limit > 0 || self.options.burst_threshold > 0;
         let mut hottest = 0;
         for (n, op) in batch.iter().enumerate() {
-            // A range is not a key.
+            // A range delete has no single key to count.
             if op.kind == Kind::RangeDelete {
                 continue;
             }
@@ -171,7 +172,7 @@ impl HotRings {
         Ok(self.scale(hottest))
     }
 
-    /// How often the background step is to run; `None` without any ring.
+    /// The interval between maintenance steps; `None` if no ring is enabled.
     pub(crate) fn step_interval(&self) -> Option<Duration> {
         let rings = [
             (&self.read, &self.options.shape),
@@ -187,7 +188,7 @@ impl HotRings {
         interval
     }
 
-    /// Rotates and decays what is due, and keeps the hottest keys' blocks warm.
+    /// The maintenance step: applies due rotation and decay, and prefetches the hottest keys' blocks into the cache.
     pub(crate) fn step<V: Vfs, I: MemIndex>(&self, engine: &Engine<V, I>) {
         let (now, unix_s) = (self.clock.monotonic_ns(), self.clock.unix_ms() / 1000);
         for ring in [&self.read, &self.write, &self.value_log].into_iter().flatten() {
@@ -199,7 +200,7 @@ impl HotRings {
         let keys: Arc<[KeyBuf]> = top.into_iter().map(|hot| hot.key).collect();
         *self.read_most.lock() = keys.clone();
         for key in keys.iter() {
-            // What cannot be read is told to whoever asks for it.
+            // Only log a failed prefetch: a real read of the key will report the error.
             if let Err(error) = engine.warm(key.as_ref()) {
                 tracing::debug!(%error, "prefetching a hot key's block failed");
             }
@@ -210,7 +211,7 @@ impl HotRings {
         if self.options.top_k == 0 { TOP_K_DEFAULT } else { self.options.top_k }
     }
 
-    /// What the limits of a log record are multiplied by for a writer of `key`, as it is now.
+    /// The current multiplier of the commit group's size limits for a write to `key`.
     pub(crate) fn scale_of(&self, key: KeyRef<'_>) -> u32 {
         self.write.as_ref().map_or(1, |ring| self.scale(ring.frequency(key, self.now(ring))))
     }
@@ -250,19 +251,19 @@ impl Heat for HotRings {
 }
 
 impl<V: Vfs, I: MemIndex> Db<V, I> {
-    /// The hot rings at this moment. Looks at every key that they track.
+    /// Returns a snapshot of the hot-key trackers. Takes time proportional to the number of tracked keys.
     pub fn hot_report(&self) -> HotReport {
         self.inner.hot.report()
     }
 
-    /// What `write_batch_max_count` and `write_batch_max_bytes` are multiplied by for a writer of this key of the
-    /// default family just now: `hot_write_batch_multiplier` if it is hot, else 1.
+    /// The current multiplier of `write_batch_max_count` and `write_batch_max_bytes` for a write to `key` in the
+    /// default column family: `hot_write_batch_multiplier` if the key is hot, otherwise 1.
     pub fn write_scale(&self, key: &[u8]) -> u32 {
         self.inner.hot.scale_of(KeyRef::new(CfId::DEFAULT, key))
     }
 
-    /// Runs the background step of the rings now: rotation and decay that are due by the database's clock, and
-    /// bringing the hottest keys' blocks into the cache. A database with threads does it by itself.
+    /// Runs hot-key maintenance now: applies the rotation and decay that are due by the database's clock, and
+    /// prefetches the hottest keys' blocks into the cache. With background threads this happens automatically.
     pub fn hot_step(&self) {
         self.inner.hot.step(&self.inner.engine);
     }

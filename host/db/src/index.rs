@@ -1,4 +1,4 @@
-//! The memtable index that options pick at run time, from those that are compiled in.
+//! Run-time selection of the memtable index among the implementations that are compiled in.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use nokv_index_art::Art;
 #[cfg(feature = "skiplist")]
 use nokv_index_skiplist::Skiplist;
 
-/// Which index new memtables get. Only those that are compiled in exist.
+/// The index type of new memtables. A variant exists only if its Cargo feature is enabled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MemTableEngine {
@@ -19,14 +19,14 @@ pub enum MemTableEngine {
     /// An adaptive radix tree (feature `art`).
     #[cfg(feature = "art")]
     Art,
-    /// No index is compiled in: a database cannot be opened with this.
+    /// A placeholder for builds without any index. Opening a database with it fails.
     None,
 }
 
 #[allow(clippy::derivable_impls, reason = "which one it is depends on the features")]
 impl Default for MemTableEngine {
     fn default() -> Self {
-        // The faster one for points, where both are there.
+        // Prefer the radix tree, which is faster for point operations.
         #[cfg(feature = "art")]
         return Self::Art;
         #[cfg(all(feature = "skiplist", not(feature = "art")))]
@@ -60,7 +60,7 @@ pub enum BuiltinIndex {
     /// An adaptive radix tree.
     #[cfg(feature = "art")]
     Art(Arc<Art>),
-    /// Holds nothing.
+    /// An always-empty placeholder for builds without any index.
     None,
 }
 
@@ -76,15 +76,15 @@ macro_rules! each {
     };
 }
 
-/// Entries of one key.
+/// An iterator over the entries of one key in a [`BuiltinIndex`].
 pub enum BuiltinEntries<'a> {
-    /// Of a skiplist.
+    /// Entries in a skiplist.
     #[cfg(feature = "skiplist")]
     Skiplist(<Skiplist as MemIndex>::Entries<'a>),
-    /// Of a radix tree.
+    /// Entries in a radix tree.
     #[cfg(feature = "art")]
     Art(<Art as MemIndex>::Entries<'a>),
-    /// Of nothing.
+    /// No entries: the build has no index.
     None(std::iter::Empty<EntryRef<'a>>),
 }
 
@@ -105,13 +105,13 @@ impl<'a> Iterator for BuiltinEntries<'a> {
 
 /// A cursor over a [`BuiltinIndex`].
 pub enum BuiltinCursor {
-    /// Of a skiplist.
+    /// A cursor over a skiplist.
     #[cfg(feature = "skiplist")]
     Skiplist(<Skiplist as MemIndex>::Cursor),
-    /// Of a radix tree.
+    /// A cursor over a radix tree.
     #[cfg(feature = "art")]
     Art(<Art as MemIndex>::Cursor),
-    /// Of nothing.
+    /// A cursor that is never valid: the build has no index.
     None,
 }
 

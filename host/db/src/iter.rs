@@ -1,4 +1,4 @@
-//! Iterators of the handle.
+//! Iterators over a [`Db`](crate::Db).
 
 use nokv_core::engine::{Engine, InternalScan, Pin, PinOwner, SAMPLED_ONE_IN};
 use nokv_core::formats::{CfId, EntryRef, KeyRef, Kind, Seq, Version};
@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::Entry;
 
-/// What an iterator covers and shows.
+/// The key range, direction and caching behaviour of an iterator.
 ///
 /// ```
 /// # use nokv_db as nokv;
@@ -19,21 +19,21 @@ use super::Entry;
 pub struct IterOptions {
     /// Column family.
     pub cf: CfId,
-    /// Only keys that start with this.
+    /// Restricts the iterator to keys with this prefix.
     pub prefix: Option<Vec<u8>>,
-    /// First key (included).
+    /// Inclusive lower bound.
     pub lower: Option<Vec<u8>>,
-    /// Last bound (not included).
+    /// Exclusive upper bound.
     pub upper: Option<Vec<u8>>,
-    /// Shows no values: [`Iter::value`] is empty, and nothing is read from the value log.
+    /// Skips values: [`Iter::value`] is empty, and the value log is not read.
     pub key_only: bool,
-    /// Goes from the last key to the first: `for` loops and [`Iter::rewind`] start at the end.
+    /// Iterates in descending key order: `for` loops and [`Iter::rewind`] start at the last key.
     pub reverse: bool,
-    /// Leaves the block cache as it is: for scans of everything.
+    /// Does not fill the block cache. Use this for full scans.
     pub no_cache: bool,
 }
 
-/// An iterator over keys and their visible values, at one moment for its whole life.
+/// An iterator over keys and values. It reads from one consistent snapshot for its whole lifetime.
 ///
 /// Use it as a Rust iterator (in the direction of [`IterOptions::reverse`]), or as a cursor: `seek`, `next_entry`,
 /// `prev_entry`, `valid`, `key`, `value`.
@@ -42,9 +42,9 @@ pub struct Iter<V: Vfs, I: MemIndex> {
     scan: Scan<V, I>,
     key_only: bool,
     reverse: bool,
-    /// The Rust iterator has not yet been started.
+    /// `Iterator::next` has yet to position the scan on the first key.
     fresh: bool,
-    /// Steps so far: one of so many is timed.
+    /// The number of steps taken, used to sample step latency.
     steps: u64,
     _pin: Pin<V, I>,
 }
@@ -61,30 +61,30 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
         Self { engine, scan, key_only, reverse, fresh: true, steps: 0, _pin: pin }
     }
 
-    /// See [`Scan::see_expired`].
+    /// Makes the iterator also return expired entries that are still stored. See [`Scan::see_expired`].
     #[doc(hidden)]
     pub fn with_expired(mut self) -> Self {
         self.scan.see_expired();
         self
     }
 
-    /// Sees of each key the newest version up to `version`.
+    /// Makes the iterator return, for each key, the newest version at or below `version`.
     pub(crate) fn up_to(mut self, version: Version) -> Self {
         self.scan.see_version(version);
         self
     }
 
-    /// The version of the entry that it stands on; reads no value.
+    /// The MVCC version of the current entry. Does not read the value.
     pub fn version(&self) -> Option<Version> {
         self.scan.entry().map(|entry| entry.version)
     }
 
-    /// The caller's byte of the entry that it stands on; reads no value.
+    /// The application-defined metadata byte of the current entry. Does not read the value.
     pub fn meta(&self) -> Option<u8> {
         self.scan.entry().map(|entry| entry.meta)
     }
 
-    /// When the entry that it stands on expires, in Unix milliseconds; 0 = never.
+    /// The expiry time of the current entry in Unix milliseconds; 0 if it never expires.
     #[doc(hidden)]
     pub fn expires_at(&self) -> u64 {
         self.scan.entry().map_or(0, |entry| entry.expires_at)
@@ -103,55 +103,55 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
         result
     }
 
-    /// To the first key, or to the last one of a reverse iterator.
+    /// Seeks to the first key, or to the last key for a reverse iterator.
     ///
     /// # Errors
-    /// Damage of what had to be read.
+    /// `Corrupt` or `Io` if a block cannot be read.
     pub fn rewind(&mut self) -> Result<()> {
         self.fresh = false;
         if self.reverse { self.scan.seek_last() } else { self.scan.seek_first() }
     }
 
-    /// To the first key at or after `key`; for a reverse iterator, the last one at or before it.
+    /// Seeks to the first key at or after `key`; for a reverse iterator, to the last key at or before it.
     ///
     /// # Errors
-    /// Damage of what had to be read.
+    /// `Corrupt` or `Io` if a block cannot be read.
     pub fn seek(&mut self, key: &[u8], cf: CfId) -> Result<()> {
         self.fresh = false;
         let key = KeyRef::new(cf, key);
         if self.reverse { self.scan.seek_for_prev(key) } else { self.scan.seek(key) }
     }
 
-    /// Stands on a key?
+    /// Whether the iterator is positioned on a key.
     pub const fn valid(&self) -> bool {
         self.scan.valid()
     }
 
-    /// To the next key in key order, whatever the direction of the iterator.
+    /// Moves to the next larger key, regardless of [`IterOptions::reverse`].
     ///
     /// # Errors
-    /// Damage of what had to be read.
+    /// `Corrupt` or `Io` if a block cannot be read.
     pub fn next_entry(&mut self) -> Result<()> {
         self.step(Scan::next)
     }
 
-    /// To the previous key in key order.
+    /// Moves to the next smaller key, regardless of [`IterOptions::reverse`].
     ///
     /// # Errors
-    /// Damage of what had to be read.
+    /// `Corrupt` or `Io` if a block cannot be read.
     pub fn prev_entry(&mut self) -> Result<()> {
         self.step(Scan::prev)
     }
 
-    /// The key it stands on.
+    /// The current key; `None` if the iterator is not valid.
     pub fn key(&self) -> Option<&[u8]> {
         self.scan.key().map(|key| key.user_key)
     }
 
-    /// The value it stands on; empty with `key_only`.
+    /// The current value, which is empty with `key_only`; `None` if the iterator is not valid.
     ///
     /// # Errors
-    /// Damage of the value log.
+    /// `Corrupt` or `Io` if the value cannot be read from the value log.
     pub fn value(&self) -> Result<Option<Value>> {
         let (Some(key), Some(entry)) = (self.scan.key(), self.scan.entry()) else { return Ok(None) };
         if self.key_only {
@@ -160,7 +160,8 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
         self.engine.value_of(key, &entry).map(Some)
     }
 
-    /// Shows the value to `look`, without a copy unless it is in the value log; false if it stands on nothing.
+    /// Calls `look` with the current value, without copying it unless it is in the value log. Returns false if the
+    /// iterator is not valid.
     ///
     /// # Errors
     /// As [`Iter::value`].
@@ -173,19 +174,19 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
         Ok(true)
     }
 
-    /// The length of the value that it stands on; reads no value.
+    /// The length of the current value in bytes. Does not read the value log.
     ///
     /// # Errors
-    /// A pointer into the value log is damaged.
+    /// `Corrupt` if the entry's value-log pointer is malformed.
     #[doc(hidden)]
     pub fn value_len(&self) -> Result<u64> {
         self.scan.entry().map_or(Ok(0), |entry| super::reads::value_len(entry.kind, entry.value))
     }
 
-    /// Everything about the entry it stands on.
+    /// The current value with its metadata.
     ///
     /// # Errors
-    /// Damage of the value log.
+    /// As [`Iter::value`].
     pub fn entry(&self) -> Result<Option<Entry>> {
         let Some(value) = self.value()? else { return Ok(None) };
         Ok(self.scan.entry().map(|e| Entry {
@@ -197,7 +198,7 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
         }))
     }
 
-    /// The seq it reads at.
+    /// The sequence number of the iterator's snapshot.
     pub const fn seq(&self) -> Seq {
         self.scan.seq()
     }
@@ -223,22 +224,23 @@ impl<V: Vfs, I: MemIndex> Iterator for Iter<V, I> {
     }
 }
 
-/// One stored entry, as [`InternalIter`] gives it.
+/// One raw stored entry, as returned by [`InternalIter`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InternalEntry {
     /// The internal key: see [`split_internal_key`].
     pub key: Vec<u8>,
-    /// What the entry does.
+    /// The type of the entry, such as put, delete or value-log pointer.
     pub kind: Kind,
-    /// The caller's byte.
+    /// The application-defined metadata byte.
     pub meta: u8,
-    /// Unix milliseconds, 0 = never.
+    /// Expiry time in Unix milliseconds; 0 if the entry never expires.
     pub expires_at: u64,
     /// The value, or the encoded pointer of [`Kind::Pointer`].
     pub value: Vec<u8>,
 }
 
-/// An iterator over every stored entry of every family, hidden ones and deletes included, in comparator order.
+/// An iterator over every stored entry of every column family, including overwritten entries and tombstones, in
+/// internal key order.
 pub struct InternalIter<V: Vfs, I: MemIndex> {
     scan: InternalScan<V, I>,
     fresh: bool,
@@ -278,13 +280,14 @@ pub struct InternalKey<'a> {
     pub cf: CfId,
     /// The user's key.
     pub user_key: &'a [u8],
-    /// MVCC version; `MAX` for plain entries.
+    /// MVCC version; `MAX` for unversioned entries.
     pub version: Version,
-    /// Commit order.
+    /// Sequence number, which gives the commit order.
     pub seq: Seq,
 }
 
-/// `cf u32, user key, version u64, seq u64`, big-endian. For display and tools; nothing on disk has this form.
+/// Encodes an internal key as `cf u32, user key, version u64, seq u64`, big-endian. Only tools use this form; it is
+/// never stored.
 fn internal_key(key: KeyRef<'_>, entry: &EntryRef<'_>) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(key.user_key.len() + 20);
     bytes.extend_from_slice(&key.cf.0.to_be_bytes());
@@ -294,7 +297,7 @@ fn internal_key(key: KeyRef<'_>, entry: &EntryRef<'_>) -> Vec<u8> {
     bytes
 }
 
-/// Takes an internal key apart; `None` if it is too short to be one.
+/// Parses an internal key. Returns `None` if `key` is too short.
 pub fn split_internal_key(key: &[u8]) -> Option<InternalKey<'_>> {
     let (cf, rest) = key.split_first_chunk::<4>()?;
     let (rest, seq) = rest.split_last_chunk::<8>()?;

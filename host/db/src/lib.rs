@@ -1,7 +1,7 @@
-//! The embedded database: [`Db`] is a cheap, cloneable handle to one that is open.
+//! The embedded database. [`Db`] is a cheap, cloneable handle to an open database.
 //!
-//! Who may call it: programs use it as `nokv`, which re-exports all of it; the other packages of the host use it by name.
-//! What survives what is said there.
+//! Applications use this crate through `nokv`, which re-exports it and documents the durability guarantees. The other
+//! host packages depend on it directly.
 #![forbid(unsafe_code)]
 
 use std::cell::RefCell;
@@ -88,27 +88,27 @@ use rounds::Rounds;
 use signals::HostSignals;
 use waiting::Target;
 
-/// When a value goes away.
+/// When a key expires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Expiry {
     /// At this time, in milliseconds since the Unix epoch.
     At(u64),
-    /// So long after now.
+    /// This long after the write.
     In(Duration),
 }
 
-/// A value with everything that is stored with it.
+/// A value and its metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
     /// The value.
     pub value: Value,
     /// MVCC version; [`Version::MAX`] for a plain write.
     pub version: Version,
-    /// The caller's byte.
+    /// The application-defined metadata byte.
     pub meta: u8,
-    /// When it expires, in milliseconds since the Unix epoch; `None`: never.
+    /// Expiry time in milliseconds since the Unix epoch; `None` if the key never expires.
     pub expires_at: Option<u64>,
-    /// Its place in commit order.
+    /// The sequence number of the write, which gives its position in commit order.
     pub seq: Seq,
 }
 
@@ -128,12 +128,12 @@ impl From<Hit> for Entry {
     }
 }
 
-/// A consistent past of the database: reads of it see what was written before it was made, for as long as it
-/// lives. It holds up nobody, but what it sees stays on disk.
+/// A point-in-time view of the database: reads see exactly the writes committed before the snapshot was taken. A
+/// snapshot blocks no writer, but the data that it sees stays on disk until it is dropped.
 pub struct Snapshot<V: Vfs = StdFs, I: MemIndex = BuiltinIndex>(pub(crate) nokv_core::engine::Snapshot<V, I>);
 
 impl<V: Vfs, I: MemIndex> Snapshot<V, I> {
-    /// The last write that it sees.
+    /// The sequence number of the last write visible to this snapshot.
     pub const fn seq(&self) -> Seq {
         self.0.seq()
     }
@@ -145,7 +145,7 @@ struct SystemClock {
     start: std::time::Instant,
 }
 
-/// The system's clock, for a log without a database.
+/// Returns the system clock, for opening a standalone log without a database.
 #[doc(hidden)]
 pub fn system_clock() -> Arc<dyn Clock> {
     Arc::new(SystemClock { start: std::time::Instant::now() })
@@ -166,14 +166,14 @@ struct Inner<V: Vfs, I: MemIndex> {
     signals: Arc<HostSignals>,
     queue: CommitQueue<I>,
     hot: Arc<HotRings>,
-    /// `None` when read-only, and where callers do their work.
+    /// The background threads. `None` if the database is read-only or `background_threads` is off.
     workers: Option<Workers>,
-    /// Set if the callers do the background work.
+    /// Set if `background_threads` is off, so that calling threads run the background work.
     rounds: Option<Rounds>,
     options: Options,
     stats: stats::HostStats,
     closing: AtomicBool,
-    /// Held by calls that change the database; taken whole by a close.
+    /// Held shared by every call that modifies the database, and exclusively by `close`.
     gate: Gate,
     close_result: Mutex<Option<Result<()>>>,
 }
@@ -192,7 +192,7 @@ impl<V: Vfs, I: MemIndex> Inner<V, I> {
         if let Some(result) = &*result {
             return result.clone();
         }
-        // Whoever waits for background work gives up; then every call that was let in leaves.
+        // Wake the calls that wait for background work so that they fail, then wait for all in-flight calls to return.
         self.closing.store(true, Ordering::Release);
         self.engine.stop_merges();
         self.signals.bump();
@@ -214,12 +214,12 @@ impl<V: Vfs, I: MemIndex> Inner<V, I> {
 }
 
 thread_local! {
-    /// The batch of single writes, so that they do not allocate.
+    /// A per-thread batch reused by single-key writes, so that they do not allocate.
     static SCRATCH: RefCell<WriteBatch> = const { RefCell::new(WriteBatch::new()) };
 }
 
-/// An open database. Clones are the same database; it closes when the last one is dropped, or by
-/// [`Db::close`].
+/// A handle to an open database. Clones share the database. It closes on [`Db::close`] or when the last clone is
+/// dropped.
 ///
 /// ```
 /// # use nokv_db as nokv;
@@ -249,11 +249,11 @@ impl<V: Vfs, I: MemIndex> std::fmt::Debug for Db<V, I> {
 }
 
 impl Db {
-    /// Opens the database in `options.work_dir` on the system's files, or makes one.
+    /// Opens the database in `options.work_dir` on the local file system, creating it if necessary.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] for options that cannot be; [`Error::Locked`] if another process has it open;
-    /// [`Error::Corrupt`] and [`Error::Io`] for what cannot be read: nothing is changed then.
+    /// [`Error::InvalidArgument`] for invalid options. [`Error::Locked`] if another process has the database open.
+    /// [`Error::Corrupt`] or [`Error::Io`] if its files cannot be read; they are left unchanged.
     // Optimised builds do not share generic code between packages: without `inline` the whole engine would be compiled
     // here and again in each package that uses it.
     #[cfg_attr(not(debug_assertions), inline)]
@@ -263,7 +263,7 @@ impl Db {
 }
 
 impl<V: Vfs> Db<V> {
-    /// Opens the database on any file system, with the index that the options name.
+    /// Opens the database on the file system `fs`, with the memtable index selected by `options`.
     ///
     /// # Errors
     /// As [`Db::open`].
@@ -279,7 +279,7 @@ impl<V: Vfs> Db<V> {
 }
 
 impl<V: Vfs, I: MemIndex> Db<V, I> {
-    /// Opens the database on any file system with any index.
+    /// Opens the database on the file system `fs`, with a custom memtable index.
     ///
     /// # Errors
     /// As [`Db::open`].
@@ -290,7 +290,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             .clock
             .clone()
             .unwrap_or_else(|| Arc::new(SystemClock { start: std::time::Instant::now() }));
-        // A limit makes whoever writes sleep: callers that do the work themselves are not put to sleep.
+        // The rate limiter sleeps. Without background threads it would stall the caller, so it is disabled.
         let io_limit = if options.background_threads { options.background_bytes_per_second } else { 0 };
         let signals = Arc::new(HostSignals::new(io_limit, options.value_log_verbose));
         let mut ids = Ids::new(options.seed);
@@ -302,7 +302,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         };
         let engine = Engine::open(fs, &dir, options.to_engine(index, ids.next()), environment)?;
         if options.keep_expired {
-            // ORDER: before the first merge can start.
+            // ORDER: set before the first compaction can start and drop expired entries.
             engine.keep_expired_from(0);
         }
         let is_inline = !options.read_only && !options.background_threads;
@@ -341,19 +341,19 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         })
     }
 
-    /// The engine below.
+    /// The underlying storage engine.
     pub fn engine(&self) -> &Arc<Engine<V, I>> {
         &self.inner.engine
     }
 
-    /// The options it was opened with.
+    /// The options that the database was opened with.
     pub fn options(&self) -> &Options {
         &self.inner.options
     }
 
-    /// Lets a call in that changes the database; closing waits until the guard is dropped.
+    /// Registers a call that modifies the database. `close` waits until the returned guard is dropped.
     fn enter(&self) -> Result<Inside<'_>> {
-        // Recursive: a call may use another one while a close waits.
+        // The read lock is recursive because one call may invoke another while `close` is waiting.
         let guard = self.inner.gate.read_recursive();
         if self.inner.closing.load(Ordering::Acquire) {
             return Err(Error::Closed);
@@ -361,7 +361,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Ok(guard)
     }
 
-    /// The database for whoever may have to wait for background work.
+    /// The context that a call needs in order to wait for background work.
     fn target(&self) -> Target<'_, V, I> {
         let inner = &*self.inner;
         Target {
@@ -376,7 +376,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         if self.inner.closing.load(Ordering::Acquire) {
             return Err(Error::Closed);
         }
-        // Most calls are for the families that cannot be dropped.
+        // Skip the lookup for the built-in column families, which cannot be dropped.
         if cf > CfId::WRITE && !self.inner.engine.families().is_live(cf) {
             return Err(Error::UnknownFamily(format!("number {}", cf.0)));
         }

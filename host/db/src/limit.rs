@@ -1,4 +1,5 @@
-//! A rate limit for background I/O: a bucket of bytes that fills at a fixed rate.
+//! A rate limiter for background I/O. Each request reserves time in proportion to its bytes, and sleeps until that time
+//! ends.
 
 use std::time::{Duration, Instant};
 
@@ -6,14 +7,14 @@ use crate::sync::{Condvar, Mutex, now};
 
 #[derive(Debug, Default)]
 struct State {
-    /// When the bytes that were taken so far are paid for.
+    /// The end of the time reserved by all requests so far.
     paid_at: Option<Instant>,
     waits: u64,
     is_stopped: bool,
 }
 
 impl State {
-    /// Takes what costs `cost`; says when it is paid for.
+    /// Reserves a further `cost` of time and returns the end of the reservation.
     fn pay(&mut self, now: Instant, cost: Duration) -> Instant {
         let from = self.paid_at.map_or(now, |at| at.max(now));
         let until = from.checked_add(cost).unwrap_or(from);
@@ -22,7 +23,7 @@ impl State {
     }
 }
 
-/// At most so many bytes a second, in the long run; 0 = no limit.
+/// Limits the long-term throughput to `bytes_per_second`; 0 means unlimited.
 #[derive(Debug, Default)]
 pub(crate) struct RateLimit {
     bytes_per_second: u64,
@@ -35,13 +36,13 @@ impl RateLimit {
         Self { bytes_per_second, ..Self::default() }
     }
 
-    /// How long `bytes` take.
+    /// The time that `bytes` take at the configured rate.
     fn cost(&self, bytes: u64) -> Duration {
         let ns = u128::from(bytes) * 1_000_000_000 / u128::from(self.bytes_per_second.max(1));
         Duration::from_nanos(u64::try_from(ns).unwrap_or(u64::MAX))
     }
 
-    /// Takes `bytes`, and waits until they are paid for, or [`RateLimit::stop`] is called.
+    /// Blocks until `bytes` are within the rate limit, or until [`RateLimit::stop`] is called.
     pub(crate) fn take(&self, bytes: u64) {
         if self.bytes_per_second == 0 {
             return;
@@ -53,12 +54,12 @@ impl RateLimit {
         while !state.is_stopped && !self.stopped.wait_until(&mut state, until).timed_out() {}
     }
 
-    /// How often somebody waited.
+    /// The number of requests that went through the limiter while a limit was set.
     pub(crate) fn waits(&self) -> u64 {
         self.state.lock().waits
     }
 
-    /// From now on nobody waits: the database closes.
+    /// Wakes all waiters and disables the limit. Called when the database closes.
     pub(crate) fn stop(&self) {
         self.state.lock().is_stopped = true;
         self.stopped.notify_all();

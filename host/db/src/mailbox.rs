@@ -1,15 +1,15 @@
-//! A place where one thread waits for a word of another.
+//! A single-slot channel on which one thread waits for a message from another.
 
 use std::time::Instant;
 
 use crate::sync::atomic::{AtomicBool, Ordering};
 use crate::sync::{Condvar, Mutex, spin_loop, spins};
 
-/// See the module.
+/// Holds at most one message; a new message replaces an unread one.
 #[derive(Debug)]
 pub(crate) struct Mailbox<T> {
     word: Mutex<Option<T>>,
-    /// Was there ever a word? For looks without the lock.
+    /// Set once any message has been sent, so that the receiver can spin without the lock.
     is_there: AtomicBool,
     came: Condvar,
 }
@@ -21,14 +21,14 @@ impl<T> Default for Mailbox<T> {
 }
 
 impl<T> Mailbox<T> {
-    /// Leaves `word` and wakes who waits for it.
+    /// Stores `message` and wakes the receiver.
     pub(crate) fn tell(&self, word: T) {
         *self.word.lock() = Some(word);
         self.is_there.store(true, Ordering::Release);
         self.came.notify_one();
     }
 
-    /// Looks for less than it takes to go to sleep and wake up whether a word comes.
+    /// Spins for less time than a sleep and wake-up would take. Returns true if a message has been sent.
     pub(crate) fn comes_soon(&self) -> bool {
         for _ in 0..spins(256) {
             if self.is_there.load(Ordering::Acquire) {
@@ -39,7 +39,7 @@ impl<T> Mailbox<T> {
         false
     }
 
-    /// Sleeps until there is a word, and takes it; `None` if `until` came first.
+    /// Sleeps until a message arrives and takes it. Returns `None` if `until` passes first.
     pub(crate) fn wait(&self, until: Option<Instant>) -> Option<T> {
         let mut word = self.word.lock();
         while word.is_none() {

@@ -1,24 +1,23 @@
-//! Numbers for what must only differ from others of its kind: new databases, tables written outside of one, the hash of
-//! the hot rings.
+//! Random ids for new databases and externally written SSTables, and the hash seed of the hot-key trackers.
 //!
-//! Who may call it: the crate. Nothing depends on which numbers they are but the bytes that hold them.
+//! The ids only need to be distinct. Their values affect nothing but the bytes in which they are stored.
 
 use std::hash::{BuildHasher, Hasher};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Gives one number after the other.
+/// A generator of nonzero 64-bit ids.
 pub(crate) struct Ids {
-    /// `None`: by chance.
+    /// The SplitMix64 state; `None` draws each id from system entropy instead.
     seed: Option<u64>,
 }
 
 impl Ids {
-    /// The same seed gives the same numbers.
+    /// With a seed, the sequence of ids is deterministic.
     pub(crate) const fn new(seed: Option<u64>) -> Self {
         Self { seed }
     }
 
-    /// The next number; never 0.
+    /// Returns the next id, which is never 0.
     pub(crate) fn next(&mut self) -> u64 {
         match &mut self.seed {
             None => by_chance(),
@@ -27,10 +26,10 @@ impl Ids {
     }
 }
 
-/// From the process's address layout, id and time.
+/// Derives an id from the standard library's random hash keys, the process id and the time.
 fn by_chance() -> u64 {
     if cfg!(shuttle) {
-        // A schedule that runs again must find the same names.
+        // The model checker must see the same ids when it replays a schedule.
         return 1;
     }
     let mut hasher = std::hash::RandomState::new().build_hasher();

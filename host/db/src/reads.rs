@@ -1,4 +1,4 @@
-//! Reads and iterators of the handle.
+//! The read and iterator methods of [`Db`].
 
 use nokv_core::formats::{CfId, KeyRef, Kind, ValuePtr, Version};
 use nokv_core::read::point::Value;
@@ -8,16 +8,16 @@ use nokv_core::{Error, MemIndex, Result, Vfs};
 use super::{Db, Entry, InternalIter, Iter, IterOptions, Snapshot};
 
 impl<V: Vfs, I: MemIndex> Db<V, I> {
-    /// The value of `key`.
+    /// Reads `key` from the default column family.
     ///
     /// # Errors
-    /// [`crate::Error::Corrupt`] if what had to be read is damaged; [`crate::Error::Closed`].
+    /// [`crate::Error::Corrupt`] if the data is damaged; [`crate::Error::Closed`] after `close`.
     #[inline]
     pub fn get(&self, key: &[u8]) -> Result<Option<Value>> {
         self.get_cf(CfId::DEFAULT, key)
     }
 
-    /// The value of `key` in a column family.
+    /// Reads `key` from column family `cf`.
     ///
     /// # Errors
     /// As [`Db::get`]; [`crate::Error::UnknownFamily`].
@@ -28,7 +28,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Ok(self.inner.engine.get(KeyRef::new(cf, key), Version::MAX)?.map(|hit| hit.value))
     }
 
-    /// The value of `key` with all that is stored with it.
+    /// Reads the value of `key` together with its metadata.
     ///
     /// # Errors
     /// As [`Db::get_cf`].
@@ -36,7 +36,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.get_versioned_entry(cf, key, Version::MAX)
     }
 
-    /// As [`Db::get_entry`], also an entry that expired, as long as it is stored.
+    /// Like [`Db::get_entry`], but also returns an expired entry that compaction has not yet removed.
     #[doc(hidden)]
     pub fn get_stored(&self, cf: CfId, key: &[u8]) -> Result<Option<Entry>> {
         self.check(cf)?;
@@ -44,15 +44,15 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Ok(self.inner.engine.get_with_expired(KeyRef::new(cf, key), Version::MAX)?.map(Entry::from))
     }
 
-    /// When the entry of `key` expires or expired (0: never), as long as it is stored.
+    /// The expiry time of `key` in Unix milliseconds (0 for none), even if it has expired but is still stored.
     #[doc(hidden)]
     pub fn expiry_of(&self, cf: CfId, key: &[u8]) -> Result<Option<u64>> {
         self.check(cf)?;
         self.inner.engine.expiry_of(KeyRef::new(cf, key), Version::MAX)
     }
 
-    /// Expiry (0: never), the caller's byte and the length of the value of `key`, as long as it is stored. Leaves the value
-    /// log alone.
+    /// The expiry time (0 for none), metadata byte and value length of `key`, even if it has expired but is still
+    /// stored. Does not read the value log.
     #[doc(hidden)]
     pub fn measure(&self, cf: CfId, key: &[u8]) -> Result<Option<(u64, u8, u64)>> {
         self.check(cf)?;
@@ -63,7 +63,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Ok(Some((hit.expires_at, hit.meta, len)))
     }
 
-    /// The newest version of `key` up to `version`; [`Entry::version`] says which.
+    /// Reads the newest version of `key` at or below `version`. [`Entry::version`] is the version found.
     ///
     /// # Errors
     /// As [`Db::get_cf`].
@@ -89,7 +89,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Ok(self.inner.engine.get_at(&snapshot.0, KeyRef::new(cf, key), version)?.map(Entry::from))
     }
 
-    /// The values of several keys of a family at one moment, in the order of `keys`.
+    /// Reads several keys of one column family from one consistent snapshot. The results are in the order of `keys`.
     ///
     /// # Errors
     /// As [`Db::get_cf`].
@@ -100,7 +100,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Ok(self.inner.engine.multi_get(&keys)?.into_iter().map(|hit| hit.map(|h| h.value)).collect())
     }
 
-    /// A snapshot of now.
+    /// Takes a snapshot of the current state.
     ///
     /// # Errors
     /// [`crate::Error::Closed`].
@@ -109,7 +109,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Ok(Snapshot(self.inner.engine.snapshot()))
     }
 
-    /// An iterator, now.
+    /// Creates an iterator over the current state.
     ///
     /// # Errors
     /// As [`Db::get_cf`].
@@ -130,7 +130,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.iter_from(None, options)
     }
 
-    /// As [`Db::iter`], with entries that expired, as long as they are stored.
+    /// Like [`Db::iter`], but also returns expired entries that compaction has not yet removed.
     #[doc(hidden)]
     pub fn iter_stored(&self, options: IterOptions) -> Result<Iter<V, I>> {
         self.iter_from(None, options).map(Iter::with_expired)
@@ -150,8 +150,9 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.iter_from(Some(snapshot), options)
     }
 
-    /// An iterator that shows of each key the newest version up to `version`, now or at a snapshot: what [`Db::get_at`]
-    /// finds. [`Iter::version`] and [`Iter::meta`] tell of the entry that it stands on.
+    /// Creates an iterator that returns, for each key, the newest version at or below `version`, as [`Db::get_at`]
+    /// does. It reads `snapshot` if given, otherwise the current state. [`Iter::version`] and [`Iter::meta`] describe
+    /// the current entry.
     ///
     /// # Errors
     /// As [`Db::iter`].
@@ -180,7 +181,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Ok(Iter::new(self.inner.engine.clone(), scan, options.key_only, options.reverse))
     }
 
-    /// Every stored entry of every family, hidden ones and deletes included. For tools and replication.
+    /// Iterates over every stored entry of every column family, including overwritten entries and tombstones. For tools
+    /// and replication.
     ///
     /// # Errors
     /// [`crate::Error::Closed`].
@@ -191,7 +193,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     }
 }
 
-/// The length of a value, of which a pointer may stand in the table.
+/// The length of a value, whether `stored` is the value itself or a value-log pointer.
 pub(crate) fn value_len(kind: Kind, stored: &[u8]) -> Result<u64> {
     if kind == Kind::Pointer {
         let ptr = ValuePtr::decode(stored).map_err(|m| Error::malformed("value pointer", 0, m))?;

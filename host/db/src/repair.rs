@@ -1,4 +1,5 @@
-//! Repair of a damaged database: first a plan that says what is lost, then, on request, the doing.
+//! Repairs a corrupt database in two phases: [`plan`] lists the steps and the data that each loses, and [`apply`]
+//! performs them.
 //!
 //! ```no_run
 //! # use nokv_db as nokv;
@@ -17,11 +18,12 @@ use nokv_core::{Error, Result, Vfs};
 
 pub use nokv_core::engine::{RepairPlan, RepairStep};
 
-/// Plans what it takes to make the database in `dir` open again with everything that can be saved. Writes nothing but
-/// the lock file, which is taken while the plan is made, if it is there.
+/// Plans the steps that make the database in `dir` openable again with all recoverable data. Changes no data. Holds the
+/// lock file, if there is one, while planning.
 ///
 /// # Errors
-/// [`Error::Locked`] while somebody has the database open; no database is there; files of a later format; I/O.
+/// [`Error::Locked`] if the database is open. Also fails if `dir` holds no database, if its files have a newer format,
+/// or on an I/O error.
 pub fn plan<V: Vfs>(fs: &V, dir: &str) -> Result<RepairPlan> {
     let path = join(dir, "LOCK");
     let _lock = match fs.size(&path) {
@@ -37,11 +39,12 @@ pub fn plan<V: Vfs>(fs: &V, dir: &str) -> Result<RepairPlan> {
     nokv_core::engine::plan_repair(fs, dir)
 }
 
-/// Does what `plan` lists. Nothing is deleted: what is replaced or left out gets the ending `.damaged`. Interrupted at
-/// any point, it can be planned and applied again.
+/// Performs the steps of `plan`. No file is deleted: replaced and excluded files get the suffix `.damaged`. After an
+/// interruption at any point, plan and apply again.
 ///
 /// # Errors
-/// [`Error::Locked`]; [`Error::InvalidArgument`] if the directory changed since the plan was made; I/O.
+/// [`Error::Locked`] if the database is open; [`Error::InvalidArgument`] if the directory changed after planning;
+/// [`Error::Io`].
 pub fn apply<V: Vfs>(fs: &V, dir: &str, plan: &RepairPlan) -> Result<()> {
     nokv_core::engine::apply_repair(fs, dir, plan)
 }

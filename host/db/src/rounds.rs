@@ -1,7 +1,7 @@
-//! What is done at intervals, for a database without threads of its own: the log watchdog, the search for value-log
-//! segments to collect, the step of the hot rings.
+//! Periodic tasks of a database without background threads: the WAL watchdog, value-log GC selection and hot-key
+//! maintenance.
 //!
-//! Who may call it: [`crate::Db::run_background_work`], on any thread. Intervals are measured with the database's clock.
+//! Called by [`crate::Db::run_background_work`] on any thread. Intervals are measured with the database's clock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,10 +17,10 @@ use super::watchdog::watch;
 use crate::sync::Mutex;
 use crate::sync::atomic::AtomicU64;
 
-/// See the module.
+/// The timers and state of the periodic tasks.
 pub(crate) struct Rounds {
     pub(crate) listener: Option<Arc<dyn EventListener>>,
-    /// How often in a row a caller waited for the work of another one.
+    /// The number of consecutive times that a caller timed out waiting for another thread's background step.
     pub(crate) fruitless: AtomicU64,
     hot: Arc<HotRings>,
     due: Mutex<Due>,
@@ -28,16 +28,16 @@ pub(crate) struct Rounds {
 
 struct Due {
     watchdog: Timer,
-    /// The watchdog warned and has not found all well since.
+    /// The watchdog's warning has been logged and its condition still holds.
     warned: bool,
     collections: Timer,
     hot: Timer,
 }
 
-/// Something that is done at an interval.
+/// The schedule of one periodic task.
 #[derive(Default)]
 struct Timer {
-    /// Nanoseconds; `None`: never.
+    /// The interval in nanoseconds; `None` disables the task.
     interval: Option<u64>,
     next: u64,
 }
@@ -48,7 +48,7 @@ impl Timer {
         Self { interval, next: interval.map_or(0, |i| now.saturating_add(i)) }
     }
 
-    /// Is it time? Then the next time is an interval from now.
+    /// Whether the task is due. If so, schedules the next run one interval from `now`.
     fn is_due(&mut self, now: u64) -> bool {
         let Some(interval) = self.interval.filter(|_| now >= self.next) else { return false };
         self.next = now.saturating_add(interval);
@@ -68,9 +68,9 @@ impl Rounds {
         Self { listener: options.listener.clone(), fruitless: AtomicU64::new(0), hot, due: Mutex::new(due) }
     }
 
-    /// Does what is due. True if there may be steps to run now that there were not before.
+    /// Runs the tasks that are due. Returns true if they may have created new background work.
     pub(crate) fn run<V: Vfs, I: MemIndex>(&self, engine: &Engine<V, I>) -> Result<bool> {
-        // Who finds another caller here leaves it to that one.
+        // If another thread is already running the tasks, leave them to it.
         let Some(mut due) = self.due.try_lock() else { return Ok(false) };
         let now = engine.monotonic_ns();
         let mut is_more = false;
@@ -80,7 +80,7 @@ impl Rounds {
             due.warned = warned;
         }
         if due.collections.is_due(now) && matches!(look_for_collections(engine), GcTick::Started(_)) {
-            // A pass that ended looks again at once: there may be more.
+            // Check again as soon as this GC pass ends: more segments may qualify.
             due.collections.next = now;
             is_more = true;
         }

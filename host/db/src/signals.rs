@@ -1,7 +1,7 @@
-//! How background threads and waiting writers hear of each other: an epoch that grows with every event.
+//! Wake-ups between background threads and waiting writers, based on an *epoch*: a counter that every event increments.
 //!
-//! A waiter reads the epoch, looks at the engine, and sleeps only while the epoch is still the one it read; so an
-//! event between the look and the sleep is not missed.
+//! A waiter reads the epoch, checks the engine's state, and sleeps only while the epoch is unchanged. An event between
+//! the check and the sleep is therefore never missed.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -13,16 +13,16 @@ use super::limit::RateLimit;
 use crate::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering, fence};
 use crate::sync::{Condvar, Mutex, spin_loop, spins, thread};
 
-/// While a flush runs, a collection rests so long each time it moved so many bytes: about 64 MiB a second are left to it.
+/// During a flush, value-log GC sleeps this long after every `YIELD_BYTES` moved, which limits it to about 64 MiB/s.
 const YIELD: Duration = Duration::from_millis(4);
 const YIELD_BYTES: u64 = 256 << 10;
 
-/// A step that fails again and again, as on a full disk, is logged as an error only this often.
+/// A step that fails repeatedly, for example on a full disk, is logged as an error at most once in this interval.
 const SAY_AGAIN: Duration = Duration::from_secs(30);
-/// Failing steps that are remembered.
+/// The maximum number of failing steps tracked for log suppression.
 const FAILING_MAX: usize = 64;
 
-/// See the module.
+/// The event epoch, the wait for write visibility, and the background I/O limiter of one database.
 #[derive(Debug, Default)]
 pub(crate) struct HostSignals {
     epoch: Mutex<u64>,
@@ -31,13 +31,13 @@ pub(crate) struct HostSignals {
     publish_gate: Mutex<()>,
     published: Condvar,
     io: RateLimit,
-    /// Steps that run now and that collection lets go first.
+    /// The number of running flushes. Value-log GC is throttled while it is nonzero.
     urgent: AtomicUsize,
-    /// Bytes that collections moved since they last looked at that.
+    /// Bytes moved by value-log GC since it last checked for a running flush.
     moved: AtomicU64,
-    /// Report steps of the value log at level `info`.
+    /// Log value-log events at level `info` instead of `debug`.
     verbose: bool,
-    /// Steps that failed, and when that was logged, in nanoseconds of the engine's clock.
+    /// For each failing step, when its failure was last logged, in nanoseconds of the engine's clock.
     failing: Mutex<BTreeMap<String, u64>>,
 }
 
@@ -46,7 +46,7 @@ impl HostSignals {
         Self { io: RateLimit::new(background_bytes_per_second), verbose, ..Self::default() }
     }
 
-    /// Should this failure of a background step be logged as an error? Not if the same step failed shortly before.
+    /// Whether to log this failure of a background step as an error. False if the same step was logged recently.
     pub(crate) fn is_news(&self, step: &str, now_ns: u64) -> bool {
         let mut failing = self.failing.lock();
         let quiet = u64::try_from(SAY_AGAIN.as_nanos()).unwrap_or(u64::MAX);
@@ -60,46 +60,46 @@ impl HostSignals {
         true
     }
 
-    /// A background step succeeded: its next failure is news.
+    /// Records that a background step succeeded, so that its next failure is logged as an error.
     pub(crate) fn succeeded(&self, step: &str) {
         self.failing.lock().remove(step);
     }
 
-    /// Until the guard is dropped collections go slowly.
+    /// Throttles value-log GC until the returned guard is dropped.
     pub(crate) fn urgent(&self) -> Urgent<'_> {
         self.urgent.fetch_add(1, Ordering::Relaxed);
         Urgent(self)
     }
 
-    /// The database closes: background work is not slowed down any more.
+    /// Disables the background I/O limit. Called when the database closes.
     pub(crate) fn stop_limit(&self) {
         self.io.stop();
     }
 
-    /// How often background work waited for its limit.
+    /// How often background work waited for the I/O rate limiter.
     pub(crate) fn limit_waits(&self) -> u64 {
         self.io.waits()
     }
 
-    /// The number of the last event.
+    /// The current epoch: the number of events so far.
     pub(crate) fn epoch(&self) -> u64 {
         *self.epoch.lock()
     }
 
-    /// The epoch, for a thread that waits for it to change; `None` once `stop` is set. Read in this order, or a stop
-    /// between the two looks would be slept through.
+    /// Returns the current epoch, or `None` if `stop` is set. The epoch must be read first: otherwise the caller could
+    /// sleep through a stop that happens between the two reads.
     pub(crate) fn epoch_unless(&self, stop: &AtomicBool) -> Option<u64> {
         let epoch = self.epoch();
         (!stop.load(Ordering::Acquire)).then_some(epoch)
     }
 
-    /// Something happened.
+    /// Signals an event: increments the epoch and wakes all waiters.
     pub(crate) fn bump(&self) {
         *self.epoch.lock() += 1;
         self.changed.notify_all();
     }
 
-    /// Sleeps until the epoch is not `seen` any more; false if `until` came first.
+    /// Sleeps until the epoch differs from `seen`. Returns false if `until` passes first.
     pub(crate) fn wait_change(&self, seen: u64, until: Option<Instant>) -> bool {
         let mut epoch = self.epoch.lock();
         while *epoch == seen {
@@ -115,10 +115,11 @@ impl HostSignals {
         true
     }
 
-    /// `published` moved: wakes those who wait for it, if anyone does.
+    /// Wakes the writers that wait for the visible sequence number to advance, if there are any.
     #[inline]
     pub(crate) fn wake_published(&self) {
-        // Pairs with the fence of `wait_published`: one of the two sees the other.
+        // Pairs with the fence in `wait_published`: either the waiter sees the new sequence number or this thread sees
+        // the waiter.
         fence(Ordering::SeqCst);
         if self.publish_waiters.load(Ordering::Relaxed) > 0 {
             drop(self.publish_gate.lock());
@@ -126,9 +127,9 @@ impl HostSignals {
         }
     }
 
-    /// Waits until `is_published` holds.
+    /// Blocks until `is_published` returns true. The predicate must depend on the visible sequence number.
     pub(crate) fn wait_published(&self, is_published: impl Fn() -> bool) {
-        // Another member is inserting a few entries: usually shorter than going to sleep.
+        // Spin first: another writer is inserting a few entries, which is usually faster than sleeping.
         for _ in 0..spins(64) {
             if is_published() {
                 return;
@@ -139,7 +140,7 @@ impl HostSignals {
         fence(Ordering::SeqCst);
         let mut gate = self.publish_gate.lock();
         while !is_published() {
-            // The timeout is a belt: a wake-up cannot be lost.
+            // The timeout is only a safeguard: no wake-up can be lost.
             self.published.wait_for(&mut gate, Duration::from_millis(100));
         }
         drop(gate);
@@ -189,7 +190,7 @@ impl Signals for HostSignals {
 mod tests {
     use super::*;
 
-    /// On a full disk a step failed ten times a second, and the log had nothing else in it.
+    /// Regression test: on a full disk, a step that failed ten times a second flooded the log.
     #[test]
     fn a_step_that_fails_again_and_again_is_news_once() {
         let signals = HostSignals::new(0, false);
@@ -200,7 +201,7 @@ mod tests {
         assert!(signals.is_news("flush", 30_000_000_006));
     }
 
-    /// A thread that looked at the stop first and at the epoch then would sleep through a stop between the two.
+    /// A thread that read the stop flag before the epoch would sleep through a stop between the two reads.
     #[test]
     fn a_stop_right_after_a_change_wakes_whoever_waits() {
         let signals = HostSignals::new(0, false);

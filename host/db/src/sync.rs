@@ -1,7 +1,7 @@
-//! Locks, threads and the time of waiting.
+//! The locks, threads and clock that this crate uses for waiting.
 //!
-//! Who may call it: the crate. Built with `--cfg shuttle` they are those of the checker of schedules: see
-//! `nokv_core::sync::model`, whose rules hold here too.
+//! With `--cfg shuttle` they are replaced by the model checker's versions, and the rules of `nokv_core::sync::model`
+//! apply.
 
 #[cfg(shuttle)]
 mod model;
@@ -20,20 +20,20 @@ pub(crate) use {
     nokv_core::sync::model::{Mutex, MutexGuard, RwLock, spin_loop, thread},
 };
 
-/// Lets calls in until it is taken whole.
+/// Held shared by in-flight calls and exclusively by `close`.
 #[cfg(not(shuttle))]
 pub(crate) type Gate = RwLock<()>;
 
-/// A call is in.
+/// An in-flight call's shared guard of the [`CloseLock`].
 #[cfg(not(shuttle))]
 pub(crate) type Inside<'a> = parking_lot::RwLockReadGuard<'a, ()>;
 
-/// How often a short wait looks before it sleeps: each look is one more point where a schedule branches.
+/// The iteration count of a spin loop. It is 1 under the model checker, where each iteration multiplies the schedules.
 pub(crate) const fn spins(usual: u32) -> u32 {
     if cfg!(shuttle) { 1 } else { usual }
 }
 
-/// The time that limits of waiting are measured with.
+/// The clock for timeouts and deadlines.
 #[cfg(not(shuttle))]
 #[inline]
 pub(crate) fn now() -> std::time::Instant {

@@ -1,4 +1,4 @@
-//! Writing table files outside of a database, for [`crate::Db::ingest`].
+//! Writes SSTable files outside a database, for [`crate::Db::ingest`].
 
 use nokv_core::formats::vlog::record_len;
 use nokv_core::formats::{CfId, EntryRef, KeyRef, Kind, Seq, Version};
@@ -8,8 +8,8 @@ use nokv_vfs_std::StdFs;
 
 use crate::random::Ids;
 
-/// Writes one table: keys ascending, by family and then by bytes. [`crate::Db::ingest`] gives all entries of the
-/// ingested tables one place in commit order.
+/// Writes one SSTable. Keys must be added in ascending order of column family, then key bytes. [`crate::Db::ingest`]
+/// assigns a single sequence number to all entries of the ingested tables.
 ///
 /// ```
 /// # use nokv_db as nokv;
@@ -33,7 +33,7 @@ pub struct TableWriter<V: Vfs = StdFs> {
 }
 
 impl TableWriter {
-    /// A new file at `path`, which must not exist.
+    /// Creates a table file at `path`, which must not exist.
     ///
     /// # Errors
     /// [`Error::Io`].
@@ -44,7 +44,7 @@ impl TableWriter {
 }
 
 impl<V: Vfs> TableWriter<V> {
-    /// A new file at `path` of any file system.
+    /// Creates a table file at `path` on the file system `fs`.
     ///
     /// # Errors
     /// [`Error::Io`]; [`Error::Unsupported`] for a codec that is not compiled in.
@@ -52,8 +52,8 @@ impl<V: Vfs> TableWriter<V> {
         Self::create_seeded(fs, path, compression, None)
     }
 
-    /// As [`TableWriter::create_on`]. With a seed the same entries give the same bytes; tables that are used by one database
-    /// then need different ones.
+    /// Like [`TableWriter::create_on`]. With a `seed`, the same entries produce a byte-identical file. The seed
+    /// determines the table's unique id, so tables for the same database need different seeds.
     ///
     /// # Errors
     /// As [`TableWriter::create_on`].
@@ -69,13 +69,13 @@ impl<V: Vfs> TableWriter<V> {
     /// Adds `key` with `value`.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] if the key is not behind the one before; [`Error::KeyTooLarge`],
+    /// [`Error::InvalidArgument`] if the key does not sort after the previous one; [`Error::KeyTooLarge`],
     /// [`Error::ValueTooLarge`], [`Error::Io`].
     pub fn put(&mut self, cf: CfId, key: &[u8], value: &[u8]) -> Result<()> {
         self.add(cf, key, Version::MAX, Kind::Put, 0, 0, value)
     }
 
-    /// Adds `key` with `value` until `expires_at`, in milliseconds since the Unix epoch.
+    /// Adds `key` with `value` and the expiry time `expires_at`, in milliseconds since the Unix epoch.
     ///
     /// # Errors
     /// As [`TableWriter::put`].
@@ -83,7 +83,7 @@ impl<V: Vfs> TableWriter<V> {
         self.add(cf, key, Version::MAX, Kind::Put, 0, expires_at, value)
     }
 
-    /// Adds a version of `key`; the versions of a key come highest first, its plain entry before them.
+    /// Adds one MVCC version of `key`. Add a key's unversioned entry first, then its versions in descending order.
     ///
     /// # Errors
     /// As [`TableWriter::put`].
@@ -98,7 +98,7 @@ impl<V: Vfs> TableWriter<V> {
         self.add(cf, key, version, Kind::Put, meta, 0, value)
     }
 
-    /// Adds a delete of `key` with all its versions.
+    /// Adds a tombstone that deletes all versions of `key`.
     ///
     /// # Errors
     /// As [`TableWriter::put`].
@@ -140,7 +140,7 @@ impl<V: Vfs> TableWriter<V> {
         Ok(())
     }
 
-    /// Ends the file and makes its bytes durable. Gives its length in bytes.
+    /// Finishes and syncs the file. Returns its length in bytes.
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] for a table without entries; [`Error::Io`].

@@ -1,8 +1,9 @@
-//! Text files as people have them: which encoding, where lines end. Whoever reads a text file of a user begins here.
+//! Encoding and line-ending handling for user-supplied text files. All readers of such files use this module.
 //!
-//! 1. Text is UTF-8, or bytes that are meant as they are, or UTF-16 ([`utf16`]). A byte order mark before it is skipped.
-//! 2. Lines end with LF or CR LF. The last one may have no end.
-//! 3. Other encodings are refused by name: read byte by byte they would mean something else in silence.
+//! 1. Input is UTF-8, raw bytes, or UTF-16 ([`utf16`]). A leading byte order mark is skipped.
+//! 2. Lines end with LF or CR LF. The last line needs no terminator.
+//! 3. Other recognised encodings are rejected with an error that names them, because reading them as bytes would
+//!    silently give wrong data.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -11,12 +12,12 @@ pub mod utf16;
 
 use utf16::Order;
 
-/// Why a text is not read.
+/// The reason why a text file is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unreadable {
-    /// UTF-16 with half a character, in front of which so many bytes of text stand.
+    /// The text is UTF-16 with an incomplete character.
     Utf16(utf16::Broken),
-    /// Four bytes for each character.
+    /// The text is UTF-32, which is not supported.
     Utf32,
     /// Lines end with CR alone, as on an old Macintosh.
     LoneCr,
@@ -34,14 +35,15 @@ impl fmt::Display for Unreadable {
 
 impl std::error::Error for Unreadable {}
 
-/// How many bytes a mark takes at most. A reader of a stream looks at so many, or at all if there are fewer.
+/// The maximum length of a byte order mark. A stream reader must peek at this many bytes, or at the whole input if it
+/// is shorter.
 pub const MARK_BYTES_MAX: usize = 4;
 
-/// The text without its byte order mark, and the order of its bytes if the mark is that of UTF-16. `bytes` may be its
-/// beginning alone: [`MARK_BYTES_MAX`] or more.
+/// Strips the byte order mark. Returns the remaining bytes and, for a UTF-16 mark, the byte order. `bytes` may be a
+/// prefix of the text if it has at least [`MARK_BYTES_MAX`] bytes.
 ///
 /// # Errors
-/// The mark is that of UTF-32.
+/// [`Unreadable::Utf32`] for a UTF-32 byte order mark.
 pub fn after_mark(bytes: &[u8]) -> Result<(&[u8], Option<Order>), Unreadable> {
     match bytes {
         [0xef, 0xbb, 0xbf, text @ ..] => Ok((text, None)),
@@ -52,11 +54,11 @@ pub fn after_mark(bytes: &[u8]) -> Result<(&[u8], Option<Order>), Unreadable> {
     }
 }
 
-/// The whole text of a file of settings, without its mark. Such a file has no zero bytes, so other encodings are recognised
-/// without a mark, too.
+/// Decodes a whole configuration file and strips its byte order mark. Such files contain no NUL characters, so UTF-16
+/// and UTF-32 are detected even without a mark.
 ///
 /// # Errors
-/// [`Unreadable`].
+/// [`Unreadable`] for UTF-32, invalid UTF-16, or CR-only line endings.
 pub fn settings(bytes: &[u8]) -> Result<Cow<'_, [u8]>, Unreadable> {
     let (text, mut order) = after_mark(bytes)?;
     if let ([a, b, c, d, ..], None) = (text, order) {
@@ -72,12 +74,12 @@ pub fn settings(bytes: &[u8]) -> Result<Cow<'_, [u8]>, Unreadable> {
         None => Cow::Borrowed(text),
     };
     let ends_with_cr = text.contains(&b'\r') && !text.contains(&b'\n');
-    // One line, of which an editor left half the end, is one line.
+    // Accept a single line that ends with a lone CR, as left by an editor that stripped the LF.
     let is_one_line = text.iter().position(|b| *b == b'\r') == text.len().checked_sub(1);
     if ends_with_cr && !is_one_line { Err(Unreadable::LoneCr) } else { Ok(text) }
 }
 
-/// The lines of a text, without their ends.
+/// Splits a text into lines, without their terminators.
 pub fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     let is_empty = text.is_empty();
     let text = text.strip_suffix(b"\n").unwrap_or(text);

@@ -1,4 +1,5 @@
-//! Optimistic transactions: reads at a snapshot, writes in a batch, preconditions for all that was read.
+//! Optimistic transactions. Reads use a snapshot and writes are buffered in a batch. The commit checks that no key that
+//! was read has changed.
 
 use std::collections::BTreeMap;
 
@@ -9,13 +10,14 @@ use nokv_core::{MemIndex, Result, Vfs};
 
 use super::{Db, Snapshot, WriteOptions};
 
-/// A transaction. What it reads is as of its start, with its own writes on top; committing fails with
-/// [`Conflict`](nokv_core::Error::Conflict) if a key that it read was written meanwhile. Dropping it writes nothing.
+/// An optimistic transaction. Reads see a snapshot taken at its start, plus its own writes. The commit fails with
+/// [`Conflict`](nokv_core::Error::Conflict) if a key that it read has been written since. Dropping it discards its
+/// writes.
 pub struct Transaction<'db, V: Vfs, I: MemIndex> {
     db: &'db Db<V, I>,
     snapshot: Snapshot<V, I>,
     batch: WriteBatch,
-    /// Own writes: `None` is a delete.
+    /// The transaction's buffered writes; `None` is a delete.
     written: BTreeMap<KeyBuf, Option<Vec<u8>>>,
     read: BTreeMap<KeyBuf, ()>,
 }
@@ -25,7 +27,8 @@ impl<'db, V: Vfs, I: MemIndex> Transaction<'db, V, I> {
         Self { db, snapshot, batch: WriteBatch::new(), written: BTreeMap::new(), read: BTreeMap::new() }
     }
 
-    /// The value of `key`; the transaction depends on it from now on.
+    /// Reads `key`. Unless the transaction has already written the key, it is added to the read set that the commit
+    /// validates.
     ///
     /// # Errors
     /// As [`Db::get_cf`].
@@ -59,20 +62,21 @@ impl<'db, V: Vfs, I: MemIndex> Transaction<'db, V, I> {
         Ok(())
     }
 
-    /// Makes the transaction depend on `key` without reading it.
+    /// Adds `key` to the read set without reading it: the commit fails if the key has changed since the transaction
+    /// began.
     pub fn require_unchanged(&mut self, cf: CfId, key: &[u8]) {
         self.read.insert(KeyRef::new(cf, key).to_buf(), ());
     }
 
-    /// The seq that it reads at.
+    /// The sequence number of the transaction's snapshot.
     pub const fn seq(&self) -> Seq {
         self.snapshot.seq()
     }
 
-    /// Commits. A transaction without writes always succeeds: it read one snapshot.
+    /// Commits the transaction. A read-only transaction always succeeds, because it read one consistent snapshot.
     ///
     /// # Errors
-    /// [`Conflict`](nokv_core::Error::Conflict); as [`Db::write`].
+    /// [`Conflict`](nokv_core::Error::Conflict) if a key in the read set has changed; otherwise as [`Db::write`].
     pub fn commit(mut self, options: &WriteOptions) -> Result<Seq> {
         if self.batch.is_empty() {
             return Ok(self.snapshot.seq());

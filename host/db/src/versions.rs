@@ -1,4 +1,4 @@
-//! Every stored version of a range of keys, for copies of it: see [`Db::versions`].
+//! Iteration over all MVCC versions in a key range, used to copy the range to another database. See [`Db::versions`].
 
 use std::sync::Arc;
 
@@ -16,15 +16,15 @@ pub struct StoredVersion {
     pub key: Vec<u8>,
     /// MVCC version; [`Version::MAX`] for a plain write.
     pub version: Version,
-    /// The caller's byte.
+    /// The application-defined metadata byte.
     pub meta: u8,
-    /// When it expires, in milliseconds since the Unix epoch; `None`: never.
+    /// Expiry time in milliseconds since the Unix epoch; `None` if the version never expires.
     pub expires_at: Option<u64>,
-    /// The value, also one from the value log.
+    /// The value, fetched from the value log if it is stored there.
     pub value: Value,
 }
 
-/// An iterator over stored versions, by key and then the highest first.
+/// An iterator over MVCC versions, in ascending key order and descending version order.
 pub struct Versions<V: Vfs, I: MemIndex> {
     engine: Arc<Engine<V, I>>,
     versions: nokv_core::engine::Versions<V, I>,
@@ -34,10 +34,10 @@ pub struct Versions<V: Vfs, I: MemIndex> {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// The one that it stands on is still to be given.
+    /// The current version has not been returned yet.
     Fresh,
     Given,
-    /// After an error: what follows would be a copy with a hole.
+    /// An error occurred. The iterator ends, because continuing would produce a copy with missing entries.
     Failed,
 }
 
@@ -74,9 +74,9 @@ impl<V: Vfs, I: MemIndex> Iterator for Versions<V, I> {
 }
 
 impl<V: Vfs, I: MemIndex> Db<V, I> {
-    /// Every stored version of the keys of `lower..upper` that `snapshot` sees, for sending a range to another database:
-    /// exactly those that [`Db::get_at`] finds when asked for the version itself. Ends at an error. Leaves the block cache
-    /// alone.
+    /// Iterates over every version of the keys in `lower..upper` that is visible in `snapshot`, for copying a range to
+    /// another database. A version is included exactly if [`Db::get_at`] returns it when asked for that version. The
+    /// iterator ends after the first error, and does not fill the block cache.
     ///
     /// # Errors
     /// As [`Db::get_cf`].

@@ -1,11 +1,12 @@
-//! Waiting for background work, or doing it where no threads do.
+//! Waits for background work, or runs it inline if the database has no background threads.
 //!
-//! Who may call it: whoever was told [`Error::Busy`] by the engine. It reads the epoch of the signals, asks the engine, and
-//! waits here with that epoch; then it asks again.
+//! Used by calls that get [`Error::Busy`] from the engine. The caller reads the event epoch, calls the engine, waits
+//! here with that epoch, and retries.
 //!
-//! 1. With threads a wait ends with an event, after [`LOOK`], or with the reason why waiting makes no sense.
-//! 2. Without threads a wait is one step of background work on the calling thread. No clock is asked, so the same calls
-//!    give the same steps.
+//! 1. With background threads, a wait ends on an event, after [`POLL_INTERVAL`], or with an error if the work cannot
+//!    progress.
+//! 2. Without them, a wait runs one background step on the calling thread. No clock is read, so the same calls always
+//!    produce the same steps.
 
 use std::time::{Duration, Instant};
 
@@ -18,23 +19,23 @@ use super::signals::HostSignals;
 use crate::sync::atomic::{AtomicBool, Ordering};
 use crate::sync::now;
 
-/// A background step that fails and is tried again makes no event: who waits looks again after this long.
+/// Waiters recheck at this interval, because a background step that fails and is retried may signal no event.
 const LOOK: Duration = Duration::from_millis(50);
-/// Without threads: how often a caller looks whether another one has ended its step, before it gives up.
+/// Without background threads, how many times a caller polls for another thread's step to finish before it gives up.
 const LOOKS_MAX: u64 = 200;
 
-/// The database as a caller needs it that may have to wait.
+/// The parts of a database that a call needs in order to wait for background work.
 pub(crate) struct Target<'a, V: Vfs, I: MemIndex> {
     pub(crate) engine: &'a Engine<V, I>,
     pub(crate) signals: &'a HostSignals,
-    /// The database closes: waiting ends.
+    /// Set when the database is closing, which ends all waits.
     pub(crate) closing: &'a AtomicBool,
-    /// Set if the callers do the background work themselves.
+    /// Set if there are no background threads, so that callers run the work themselves.
     pub(crate) rounds: Option<&'a Rounds>,
 }
 
 impl<V: Vfs, I: MemIndex> Target<'_, V, I> {
-    /// Why waiting makes no sense, if it does not.
+    /// Fails if waiting is pointless because the database is closing or has become read-only.
     fn check(&self) -> Result<()> {
         if self.closing.load(Ordering::Acquire) {
             return Err(Error::Closed);
@@ -45,13 +46,13 @@ impl<V: Vfs, I: MemIndex> Target<'_, V, I> {
         }
     }
 
-    /// Lets background work get on. `epoch` was read before the engine was asked.
+    /// Waits for background work to make progress. `epoch` must have been read before the engine returned `Busy`.
     pub(crate) fn wait_for_work(&self, epoch: u64, deadline: Option<Instant>) -> Result<()> {
         self.check()?;
         if let Some(rounds) = self.rounds {
             return self.work(rounds, epoch);
         }
-        // A full disk keeps memtables from being flushed: nothing was written, and the writer is told why.
+        // A full disk blocks memtable flushes. Return that error to the writer, which has written nothing.
         if let Some(transient_error) = self.engine.transient_error() {
             return Err(transient_error);
         }
@@ -62,14 +63,14 @@ impl<V: Vfs, I: MemIndex> Target<'_, V, I> {
         Ok(())
     }
 
-    /// One step of background work in place of a wait.
+    /// Runs one background step on the calling thread instead of waiting.
     fn work(&self, rounds: &Rounds, epoch: u64) -> Result<()> {
         if self.run_step()? {
             rounds.fruitless.store(0, Ordering::Relaxed);
             return Ok(());
         }
-        // Another thread is at it, with an ingest for one, or the engine has just found something to do. Never so where one
-        // thread makes all calls.
+        // No step is available: another thread is busy, for example with an ingest, or the engine has only just found
+        // work. This cannot happen if a single thread makes all calls.
         if !self.signals.wait_change(epoch, Some(now() + LOOK))
             && rounds.fruitless.fetch_add(1, Ordering::Relaxed) >= LOOKS_MAX
         {
@@ -78,10 +79,10 @@ impl<V: Vfs, I: MemIndex> Target<'_, V, I> {
         Ok(())
     }
 
-    /// Runs a step of background work on the calling thread; false if none is due.
+    /// Runs one background step on the calling thread. Returns false if none is pending.
     ///
     /// # Errors
-    /// Why it failed. It is due again if the cause may pass.
+    /// The step's error. After a transient error the step stays pending.
     pub(crate) fn run_step(&self) -> Result<bool> {
         let Some(work) = self.engine.next_work(false).or_else(|| self.engine.next_collection()) else {
             return Ok(false);
@@ -95,7 +96,7 @@ impl<V: Vfs, I: MemIndex> Target<'_, V, I> {
     }
 }
 
-/// When to look again, at the latest.
+/// The time of the next poll, but no later than `deadline`.
 fn next_look(deadline: Option<Instant>) -> Instant {
     let soon = now() + LOOK;
     deadline.map_or(soon, |d| d.min(soon))

@@ -1,8 +1,8 @@
-//! The engine's log as the layers above the database use it: typed records of raft groups, their pointers, and the
-//! catalog of regions.
+//! Access to the engine's WAL for the Raft layer, and the region catalog.
 //!
-//! Who may call it: raft stores and tools, by [`Db::wal`]. What is kept, and until when, is in
-//! [`nokv_core::engine::Engine::append_typed`] and its neighbours.
+//! Raft groups store their log entries and state as *typed records* in the same WAL as the write batches. A group's
+//! *pointer* is the WAL position from which its records are still needed. Raft stores and tools get a handle from
+//! [`Db::wal`]. The retention rules are documented at [`nokv_core::engine::Engine::append_typed`] and related methods.
 
 use nokv_core::engine::watchdog::Decision;
 use nokv_core::engine::{Engine, RaftStatus, RecordKind, TypedSection, WalSegment, WalStatus};
@@ -17,7 +17,7 @@ use super::commit::Ask;
 use super::{Db, WriteOptions};
 use crate::index::BuiltinIndex;
 
-/// The log of an open database. Cheap to make and to clone.
+/// A handle to the WAL of an open database, for Raft records. Cheap to create and clone.
 ///
 /// ```
 /// # use nokv_db as nokv;
@@ -54,18 +54,18 @@ impl<V: Vfs, I: MemIndex> std::fmt::Debug for Wal<V, I> {
 }
 
 impl<V: Vfs, I: MemIndex> Wal<V, I> {
-    /// Appends a record of a group; gives where it starts. It survives the death of the process when this returns, and
-    /// with `sync` power loss.
+    /// Appends a record for a Raft group and returns its start position. On return the record survives a process crash,
+    /// and with `sync` also a power failure.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] for a kind below 128 or a group from 2^56 on; [`Error::BatchTooLarge`];
-    /// [`Error::OutcomeUnknown`] after a failed write or sync; [`Error::ReadOnly`], [`Error::Closed`]; a full disk is
-    /// [`Error::Io`] with nothing written.
+    /// [`Error::InvalidArgument`] for a custom kind below 128 or a group id of 2^56 or more; [`Error::BatchTooLarge`];
+    /// [`Error::OutcomeUnknown`] after a failed write or sync; [`Error::ReadOnly`]; [`Error::Closed`]. A full disk
+    /// returns [`Error::Io`] with nothing written.
     pub fn append_typed(&self, kind: RecordKind, group: u64, bytes: &[u8], sync: bool) -> Result<Position> {
         self.append_sections(&[TypedSection { kind, group, bytes }], sync)
     }
 
-    /// Appends several records, of one group or several: all of them are there after a crash, or none.
+    /// Atomically appends several records, of one or more Raft groups: a crash keeps all of them or none.
     ///
     /// # Errors
     /// As [`Wal::append_typed`].
@@ -79,8 +79,8 @@ impl<V: Vfs, I: MemIndex> Wal<V, I> {
         Ok(appended.start)
     }
 
-    /// Commits a batch together with records: after a crash all of it is there, or nothing. Gives the seq of its last
-    /// operation, and where the log record starts.
+    /// Atomically commits a write batch together with Raft records. Returns the batch's last sequence number and the
+    /// start position of the WAL record.
     ///
     /// # Errors
     /// As [`Db::write`] and [`Wal::append_typed`]; [`Error::InvalidArgument`] with `disable_wal`.
@@ -105,16 +105,16 @@ impl<V: Vfs, I: MemIndex> Wal<V, I> {
         let inner = &*self.db.inner;
         inner.queue.check(batch)?;
         let sync = options.sync.unwrap_or(inner.options.sync_writes);
-        // No throttling of hot keys: what is applied was decided elsewhere.
+        // Bypass hot-key throttling: the write has already been committed by Raft and must be applied.
         let ask = Ask { sync, scale: 1, at_once: false };
         inner.queue.commit_with_sections(&self.db.target(), batch, sections, options.deadline, ask)
     }
 
-    /// Gives the records of `group` that the log keeps, in order: kind, where the log record starts, bytes. Records that
-    /// are appended meanwhile are not among them. An error of `visit` ends it.
+    /// Calls `visit` with the kind, WAL position and payload of each retained record of `group`, in log order. Records
+    /// appended during the replay are not visited.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] for a log that is damaged; what `visit` gives; I/O errors.
+    /// [`Error::Corrupt`] if the WAL is damaged; [`Error::Io`]; or the first error from `visit`, which ends the replay.
     pub fn replay_group(
         &self,
         group: u64,
@@ -124,8 +124,8 @@ impl<V: Vfs, I: MemIndex> Wal<V, I> {
         self.db.inner.engine.replay_group(group, &mut visit)
     }
 
-    /// Gives the records of all groups that the log keeps, in the order of the log, in one pass over it: group, kind, where the
-    /// log record starts, bytes. Of each group they are those of [`Wal::replay_group`].
+    /// Like [`Wal::replay_group`], but replays all groups in a single pass over the WAL. `visit` also receives the
+    /// group id.
     ///
     /// # Errors
     /// As [`Wal::replay_group`].
@@ -137,17 +137,17 @@ impl<V: Vfs, I: MemIndex> Wal<V, I> {
         self.db.inner.engine.replay_groups(&mut visit)
     }
 
-    /// The segments, oldest first, with what they hold.
+    /// The WAL segments, oldest first, with a summary of their records.
     pub fn segments(&self) -> Vec<WalSegment> {
         self.db.inner.engine.wal_segments()
     }
 
-    /// The segment that takes records; 0 when the database is read-only.
+    /// The number of the segment being appended to; 0 if the database is read-only.
     pub fn active_segment(&self) -> u32 {
         self.db.inner.engine.batch_log().map_or(0, |log| log.end().segment)
     }
 
-    /// Where the next record goes; `None` when the database is read-only.
+    /// The position of the next WAL record; `None` if the database is read-only.
     pub fn end(&self) -> Option<Position> {
         self.db.inner.engine.batch_log().map(nokv_core::wal::BatchLog::end)
     }
@@ -170,21 +170,21 @@ impl<V: Vfs, I: MemIndex> Wal<V, I> {
         self.db.inner.engine.raft_pointers()
     }
 
-    /// Says where a raft group stands, durably: its records before the pointer's place are not needed any more, but for its
-    /// newest [`RecordKind::RaftState`], which replay always gives.
+    /// Durably sets a Raft group's pointer, which releases the group's records before that WAL position. The group's
+    /// newest [`RecordKind::RaftState`] record is always retained and replayed.
     ///
-    /// What was written before the call is made durable first. Writes without a log record ([`Db::apply`], `disable_wal`)
-    /// are flushed for that: a store that moves many pointers calls [`Db::flush`] once, and then this for each group.
+    /// Earlier writes are made durable first, which requires a flush if any skipped the WAL ([`Db::apply`],
+    /// `disable_wal`). To move many pointers, call [`Db::flush`] once and then this method for each group.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] for a pointer that moves back, or names a place that the log does not have: the pointer is
-    /// as it was then. What syncing, flushing and the manifest give.
+    /// [`Error::InvalidArgument`] if the pointer moves backwards or is not a valid WAL position; the old pointer is
+    /// kept. Also the errors of the sync, the flush and the manifest write.
     pub fn set_raft_pointer(&self, pointer: RaftPointer) -> Result<()> {
         self.when_flushed(|engine| engine.set_raft_pointer(pointer))
     }
 
-    /// Forgets a raft group: its pointer, and what the log holds of it. What was written before the call is made durable
-    /// first, as by [`Wal::set_raft_pointer`].
+    /// Removes a Raft group's pointer and releases its WAL records. Earlier writes are made durable first, as in
+    /// [`Wal::set_raft_pointer`].
     ///
     /// # Errors
     /// As [`Wal::set_raft_pointer`].
@@ -192,7 +192,7 @@ impl<V: Vfs, I: MemIndex> Wal<V, I> {
         self.when_flushed(|engine| engine.remove_raft_group(group))
     }
 
-    /// Makes a change that flushes first, and waits where another thread is at that.
+    /// Runs `change`, which may need a flush, and retries it while another thread is flushing.
     fn when_flushed(&self, change: impl Fn(&Engine<V, I>) -> Result<()>) -> Result<()> {
         let _entered = self.db.enter()?;
         loop {
@@ -204,24 +204,26 @@ impl<V: Vfs, I: MemIndex> Wal<V, I> {
         }
     }
 
-    /// Says that typed records before `at` are not needed, by whatever group: for a store that knows by itself what it needs,
-    /// and sets no pointers. It holds until the database is opened again; then the log gives what it still has, which is
-    /// harmless to apply once more, and this is to be called anew. It may be called often: there is nothing to do unless a
-    /// whole segment became free.
+    /// Releases the typed records of all groups before WAL position `at`. This is for a store that tracks its own
+    /// retention and sets no pointers.
+    ///
+    /// The release is not persisted. After a reopen, replay returns whatever records remain, which are harmless to
+    /// apply again, and this method must be called again. Frequent calls are cheap: nothing happens until a whole
+    /// segment can be removed.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] for a place behind the end of the log; what the manifest and the file system give.
+    /// [`Error::InvalidArgument`] if `at` is past the end of the WAL; errors of the manifest write and the file system.
     pub fn release_typed_before(&self, at: Position) -> Result<()> {
         let _entered = self.db.enter()?;
         self.db.inner.engine.release_typed_before(at)
     }
 
-    /// Copies the live records of a group that lags to the end of the log and moves its pointer there, so that it does
-    /// not keep old segments. Gives how many were copied.
+    /// Copies a lagging Raft group's live records to the end of the WAL and moves its pointer there, so that the group
+    /// no longer pins old segments. Returns the number of records copied.
     ///
     /// # Errors
-    /// [`Error::Busy`] while the group is written to: try again. [`Error::BatchTooLarge`] for more than 64 MiB. As
-    /// [`Wal::set_raft_pointer`].
+    /// [`Error::Busy`] if the group is written concurrently; retry. [`Error::BatchTooLarge`] if the records exceed 64
+    /// MiB. Otherwise as [`Wal::set_raft_pointer`].
     pub fn rewrite_forward(&self, group: u64) -> Result<u64> {
         let _entered = self.db.enter()?;
         self.db.inner.engine.rewrite_forward(group)
@@ -229,58 +231,59 @@ impl<V: Vfs, I: MemIndex> Wal<V, I> {
 }
 
 impl<V: Vfs, I: MemIndex> Db<V, I> {
-    /// The log, for typed records.
+    /// Returns a handle for storing Raft records in this database's WAL.
     pub fn wal(&self) -> Wal<V, I> {
         Wal { db: self.clone() }
     }
 
-    /// The log at this moment.
+    /// The current size and contents of the WAL.
     pub fn wal_status(&self) -> WalStatus {
         self.inner.engine.wal_status()
     }
 
-    /// How far raft groups lag behind the log.
+    /// How far the Raft groups' pointers lag behind the end of the WAL.
     pub fn raft_status(&self) -> RaftStatus {
         self.inner.engine.raft_status()
     }
 
-    /// One pass of the log's watchdog on the calling thread; gives what it decided. It does nothing if
-    /// `enable_wal_watchdog` is off.
+    /// Runs one pass of the WAL watchdog, which removes obsolete segments, on the calling thread and returns its
+    /// decision. Does nothing if `enable_wal_watchdog` is off.
     ///
     /// # Errors
-    /// What the manifest and the file system give.
+    /// Errors of the manifest write and the file system.
     pub fn wal_watchdog_step(&self) -> Result<Decision> {
         let _entered = self.enter()?;
         self.inner.engine.watchdog_step()
     }
 
-    /// The regions of this store, by number.
+    /// The regions in this store's catalog, ordered by id.
     pub fn regions(&self) -> Vec<RegionMeta> {
         self.inner.engine.regions()
     }
 
-    /// Adds a region to the catalog, or replaces what it says of one; durable on return.
+    /// Adds or updates a region in the catalog. The change is durable on return.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] if keys are out of order, or epoch or state move back; what the manifest gives.
+    /// [`Error::InvalidArgument`] if the start and end keys are out of order, or the epoch or state would move
+    /// backwards. Also errors of the manifest write.
     pub fn set_region(&self, region: &RegionMeta) -> Result<()> {
         self.set_regions(std::slice::from_ref(region))
     }
 
-    /// As [`Db::set_region`] for several regions in one step: after a crash all of it is there, or none. A split is one call: the
-    /// old region with its new end, and the new region.
+    /// Like [`Db::set_region`], but updates several regions atomically. A split is one call with the shortened parent
+    /// and the new region.
     ///
     /// # Errors
-    /// As [`Db::set_region`]; none of them is changed then.
+    /// As [`Db::set_region`]. No region is changed on error.
     pub fn set_regions(&self, regions: &[RegionMeta]) -> Result<()> {
         let _entered = self.enter()?;
         self.inner.engine.set_regions(regions)
     }
 
-    /// Takes a region out of the catalog; durable on return.
+    /// Removes a region from the catalog. The change is durable on return.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] if it is not there; what the manifest gives.
+    /// [`Error::InvalidArgument`] if the region does not exist. Also errors of the manifest write.
     pub fn remove_region(&self, id: u64) -> Result<()> {
         let _entered = self.enter()?;
         self.inner.engine.remove_region(id)

@@ -1,9 +1,8 @@
-//! A thread that removes old segments of a [`Log`] while it is alive.
+//! A background thread that removes old segments of a standalone [`Log`] by calling [`Log::clean_step`] periodically. A
+//! database manages its own WAL and does not need it.
 //!
-//! Who may call it: programs that use a log of their own; a database releases its log itself. The work is
-//! [`Log::clean_step`]; this adds the thread and the clock. Invariants
-//! 1. Dropping the guard stops the thread before it returns, and waits for a step that runs.
-//! 2. No lock of the guard is held during a step.
+//! 1. Dropping the guard waits for a running step and joins the thread.
+//! 2. The guard's lock is not held during a step.
 
 use std::io;
 use std::sync::Arc;
@@ -15,10 +14,10 @@ use nokv_core::{Clock, Result, Vfs};
 use crate::sync::thread::{self, JoinHandle};
 use crate::sync::{Condvar, Mutex};
 
-/// A shorter interval would only burn time.
+/// Lower bound on the cleaning interval; a shorter one would only waste CPU time.
 const INTERVAL_MIN: Duration = Duration::from_millis(1);
 
-/// Stops the cleaner when it is dropped. See the module.
+/// Owns the thread that removes a log's old segments. Dropping the guard stops the thread.
 #[must_use = "the cleaner stops when its guard is dropped"]
 pub struct CleanerGuard {
     shared: Arc<Shared>,
@@ -35,18 +34,19 @@ struct Shared {
 struct State {
     stop: bool,
     ended: bool,
-    /// Calls of [`CleanerGuard::run_now`].
+    /// The number of calls to [`CleanerGuard::run_now`].
     asked: u64,
-    /// The last of these calls that a whole step came after.
+    /// How many of those calls were made before the last completed step began.
     answered: u64,
     last: Option<Result<Cleaned>>,
 }
 
 impl CleanerGuard {
-    /// Runs a step each `interval`, the first one at once. `can_delete` may keep a segment, and all behind it.
+    /// Starts the cleaner, which runs immediately and then every `interval`. If `can_delete` returns false for a
+    /// segment, that segment and all later ones are kept.
     ///
     /// # Errors
-    /// The system gave no thread.
+    /// The operating system's error if the thread cannot be spawned.
     pub fn start<V: Vfs>(
         log: Arc<Log<V>>,
         clock: Arc<dyn Clock>,
@@ -57,7 +57,7 @@ impl CleanerGuard {
         let thread = {
             let shared = Arc::clone(&shared);
             thread::Builder::new().name("nokv-wal-clean".into()).spawn(move || {
-                // Whoever waits for a step learns that none will come, also after a panic of the predicate.
+                // On exit, including a panic in `can_delete`, this guard wakes the callers blocked in `run_now`.
                 let ending = Ending(shared);
                 while let Some(asked) = ending.0.next_step(interval) {
                     let done = log.clean_step(clock.unix_ms(), &can_delete);
@@ -71,8 +71,8 @@ impl CleanerGuard {
         Ok(Self { shared, thread: Some(thread) })
     }
 
-    /// Runs a step now instead of at the end of the interval, and waits for it; gives what it did. `None` if the
-    /// cleaner died.
+    /// Triggers a cleaning step now, waits for it and returns its result. Returns `None` if the cleaner thread has
+    /// died.
     pub fn run_now(&self) -> Option<Result<Cleaned>> {
         let mut state = self.shared.state.lock();
         state.asked += 1;
@@ -84,14 +84,15 @@ impl CleanerGuard {
         if state.answered < wanted { None } else { state.last.clone() }
     }
 
-    /// What the last step did; `None` before the first.
+    /// The result of the last cleaning step; `None` before the first.
     pub fn last(&self) -> Option<Result<Cleaned>> {
         self.shared.state.lock().last.clone()
     }
 }
 
 impl Shared {
-    /// Waits for the interval, a call or the end. Gives the calls that the next step answers; `None` at the end.
+    /// Waits for the interval, a `run_now` call or a stop. Returns the number of `run_now` calls so far, or `None` on a
+    /// stop.
     fn next_step(&self, interval: Duration) -> Option<u64> {
         let mut state = self.state.lock();
         if state.last.is_some() && !state.stop && state.answered == state.asked {
@@ -122,7 +123,7 @@ impl Drop for CleanerGuard {
         self.shared.state.lock().stop = true;
         self.shared.changed.notify_all();
         if let Some(thread) = self.thread.take() {
-            // A panic of the caller's predicate is not passed on.
+            // A panic in the caller's `can_delete` is not propagated.
             let _ = thread.join();
         }
     }

@@ -1,6 +1,6 @@
-//! The log watchdog: the thread that runs it, and one pass.
+//! Runs the WAL watchdog, which removes obsolete WAL segments and warns if Raft records pile up.
 //!
-//! Who may call it: `background` starts the thread, once for an open database; without threads `rounds` runs the passes.
+//! `background` starts one watchdog thread per database. Without background threads, `periodic` runs the passes.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::sync::atomic::AtomicBool;
 use crate::sync::now;
 
 impl Options {
-    /// How often the watchdog looks by itself; `None`: never.
+    /// The interval between automatic watchdog passes; `None` if they are disabled.
     pub(crate) fn watchdog_interval(&self) -> Option<Duration> {
         let on = self.enable_wal_watchdog && !self.wal_auto_gc_interval.is_zero();
         on.then_some(self.wal_auto_gc_interval)
@@ -40,11 +40,11 @@ pub(crate) fn watchdog_loop<V: Vfs, I: MemIndex>(
     }
 }
 
-/// One pass; `warned` says whether the last one did. True if the backlog is one that passes at the interval would not
-/// catch up with: then the next one should follow at once.
+/// Runs one watchdog pass. `warned` tracks whether the previous pass warned, so that a warning is logged only once.
+/// Returns true if so many segments are removable that the next pass should run immediately.
 ///
 /// # Errors
-/// What kept it from removing segments; it was reported.
+/// The error that prevented removing segments. It has already been logged.
 pub(crate) fn watch<V: Vfs, I: MemIndex>(
     engine: &Engine<V, I>,
     listener: Option<&dyn EventListener>,

@@ -1,20 +1,20 @@
-//! What the commit queue counts.
+//! Counters of the group-commit queue. Statistics read them as a [`WriteSnapshot`].
 //!
-//! Who may call it: the commit queue counts, statistics take a [`WriteSnapshot`].
-//!
-//! 1. What the leader counts lies beside the queue, under the lock that it takes anyway to hand the leadership on.
-//! 2. What any writer may count lies in shards by thread, and only writers that met something slow (sleep in the
-//!    queue, the value log) or were drawn for a sample touch it.
+//! 1. The leader's counters are protected by the queue's lock, which the leader takes anyway to hand over the
+//!    leadership.
+//! 2. The other counters are sharded by thread. A writer updates them only on a slow path (sleeping in the queue,
+//!    writing to the value log) or when its batch is sampled.
 
 use nokv_core::sync::thread_number;
 
 use crate::sync::atomic::{AtomicU64, Ordering};
 
 const SHARDS: usize = 16;
-/// One batch of so many has the time of its insertion taken: reading a clock costs a tenth of a small write.
+/// One batch in `2^APPLY_SAMPLE_BITS` has its memtable insertion timed, because reading the clock costs a tenth of a
+/// small write.
 const APPLY_SAMPLE_BITS: u32 = 6;
 
-/// Counted by the leader.
+/// The counters that only the group-commit leader updates.
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct LeaderCounts {
     records: u64,
@@ -25,7 +25,7 @@ pub(crate) struct LeaderCounts {
 }
 
 impl LeaderCounts {
-    /// A group was logged.
+    /// Counts one commit group that was appended to the WAL.
     #[inline]
     pub(crate) fn logged(&mut self, batches: usize, entries: usize, bytes: usize) {
         self.records += 1;
@@ -35,7 +35,7 @@ impl LeaderCounts {
         self.record_batches_max = self.record_batches_max.max(batches as u64);
     }
 
-    /// Adds what was counted elsewhere.
+    /// Adds the counts of `other` to these.
     #[inline]
     pub(crate) fn add(&mut self, other: &Self) {
         self.records += other.records;
@@ -59,48 +59,48 @@ struct Shard {
     coalescing_waits: AtomicU64,
 }
 
-/// See the module.
+/// The write counters that any writer may update, sharded by thread.
 #[derive(Debug, Default)]
 pub(crate) struct WriteCounters {
     shards: [Shard; SHARDS],
 }
 
-/// The write path at one moment. Counts start at 0 with each open.
+/// A snapshot of the write path's statistics. Counters restart at 0 when the database is opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct WriteSnapshot {
-    /// Batches that wait in the commit queue now.
+    /// Batches currently waiting in the commit queue.
     pub queue_depth: u64,
-    /// Their operations.
+    /// Operations in the queued batches.
     pub queue_entries: u64,
-    /// Their encoded bytes.
+    /// Encoded size of the queued batches, in bytes.
     pub queue_bytes: u64,
-    /// Groups of batches that were logged together.
+    /// Commit groups: sets of batches that were logged together.
     pub records: u64,
-    /// Batches in them.
+    /// Batches in all commit groups.
     pub batches: u64,
-    /// Operations in them.
+    /// Operations in all commit groups.
     pub entries: u64,
-    /// Encoded bytes in them: a large value counts as the pointer to it.
+    /// Encoded bytes in all commit groups. A value in the value log counts as the size of its pointer.
     pub bytes: u64,
-    /// Most batches in one of them.
+    /// The largest number of batches in one commit group.
     pub record_batches_max: u64,
-    /// How often a leader waited for others to come along (`write_batch_wait`).
+    /// How often a group leader waited for more batches (`write_batch_wait`).
     pub coalescing_waits: u64,
-    /// Batches that slept in the queue, or for others, or until memtables were flushed. The other ones did not wait,
-    /// or so short that sleeping was not worth it.
+    /// How often a writer slept: in the queue, waiting for more batches, or waiting for a memtable flush. Brief
+    /// spinning is not counted.
     pub waits: u64,
-    /// How long they waited, in nanoseconds.
+    /// Total time of those waits, in nanoseconds.
     pub wait_ns: u64,
-    /// Batches that had values for the value log.
+    /// Batches that wrote values to the value log.
     pub separated: u64,
-    /// Time in the value log, in nanoseconds.
+    /// Total time spent writing to the value log, in nanoseconds.
     pub value_log_ns: u64,
     /// Batches whose insertion into the memtable was timed: about one in 64.
     pub applies_sampled: u64,
-    /// How long those took, in nanoseconds.
+    /// Total time of the sampled memtable insertions, in nanoseconds.
     pub apply_ns: u64,
-    /// Batches that were refused because they are above `max_batch_count` or `max_batch_bytes`.
+    /// Batches rejected for exceeding `max_batch_count` or `max_batch_bytes`.
     pub refused: u64,
 }
 
@@ -109,27 +109,27 @@ fn mean(sum: u64, count: u64) -> f64 {
 }
 
 impl WriteSnapshot {
-    /// Operations in one group, on average; 0 before the first.
+    /// Mean number of operations per commit group; 0 before the first group.
     pub fn record_entries_mean(&self) -> f64 {
         mean(self.entries, self.records)
     }
 
-    /// Encoded bytes in one group, on average; 0 before the first.
+    /// Mean encoded bytes per commit group; 0 before the first group.
     pub fn record_bytes_mean(&self) -> f64 {
         mean(self.bytes, self.records)
     }
 
-    /// How long a batch waited, on average over all, in milliseconds.
+    /// Mean wait per batch, including batches that did not wait, in milliseconds.
     pub fn wait_ms_mean(&self) -> f64 {
         mean(self.wait_ns, self.batches) / 1e6
     }
 
-    /// How long the value log took, on average over the batches that had values for it, in milliseconds.
+    /// Mean value-log write time of the batches that used the value log, in milliseconds.
     pub fn value_log_ms_mean(&self) -> f64 {
         mean(self.value_log_ns, self.separated) / 1e6
     }
 
-    /// How long an insertion took, on average over the sample, in milliseconds.
+    /// Mean time of the sampled memtable insertions, in milliseconds.
     pub fn apply_ms_mean(&self) -> f64 {
         mean(self.apply_ns, self.applies_sampled) / 1e6
     }
@@ -140,12 +140,12 @@ impl WriteCounters {
         &self.shards[thread_number() % SHARDS]
     }
 
-    /// The leader is about to wait for others.
+    /// Counts a leader's wait for more batches.
     pub(crate) fn coalesces(&self) {
         self.shard().coalescing_waits.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A batch waited.
+    /// Counts a writer's wait of `ns` nanoseconds.
     #[cold]
     pub(crate) fn waited(&self, ns: u64) {
         let shard = self.shard();
@@ -153,20 +153,21 @@ impl WriteCounters {
         shard.wait_ns.fetch_add(ns, Ordering::Relaxed);
     }
 
-    /// A batch went through the value log.
+    /// Counts a batch that spent `ns` nanoseconds writing to the value log.
     pub(crate) fn separated(&self, ns: u64) {
         let shard = self.shard();
         shard.separated.fetch_add(1, Ordering::Relaxed);
         shard.value_log_ns.fetch_add(ns, Ordering::Relaxed);
     }
 
-    /// Is the batch that ends with `seq` to be timed? Spread evenly, whatever the sizes of batches are.
+    /// Whether to time the batch that ends at `seq`. Hashing the sequence number keeps the sample uniform for any batch
+    /// size.
     #[inline]
     pub(crate) const fn samples(seq: u64) -> bool {
         seq.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (64 - APPLY_SAMPLE_BITS) == 0
     }
 
-    /// The insertion of a sampled batch took so long.
+    /// Counts a sampled memtable insertion that took `ns` nanoseconds.
     #[cold]
     pub(crate) fn applied(&self, ns: u64) {
         let shard = self.shard();
@@ -174,13 +175,13 @@ impl WriteCounters {
         shard.apply_ns.fetch_add(ns, Ordering::Relaxed);
     }
 
-    /// A batch was too large.
+    /// Counts a batch rejected as too large.
     #[cold]
     pub(crate) fn refused(&self) {
         self.shard().refused.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The counts; the fields about the queue are 0.
+    /// Sums the counters. The `queue_*` fields are left at 0 for the caller to fill in.
     pub(crate) fn snapshot(&self, leader: &LeaderCounts) -> WriteSnapshot {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let sum = |of: fn(&Shard) -> &AtomicU64| self.shards.iter().map(|s| load(of(s))).sum();

@@ -1,4 +1,4 @@
-//! Writes of the handle.
+//! The write and transaction methods of [`Db`].
 
 use nokv_core::formats::{CfId, Seq, Version};
 use nokv_core::write::WriteBatch;
@@ -11,9 +11,9 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// Sets `key` to `value`.
     ///
     /// # Errors
-    /// [`Error::KeyTooLarge`], [`Error::ValueTooLarge`]; [`Error::ReadOnly`] with the cause after a failure;
-    /// [`Error::OutcomeUnknown`] if a sync failed; [`Error::Closed`]; a full disk is [`Error::Io`] with nothing
-    /// written; [`Error::HotKeyWriteThrottle`] if `write_hot_key_limit` is set and `key` is at it.
+    /// [`Error::KeyTooLarge`] or [`Error::ValueTooLarge`]; [`Error::ReadOnly`], with the cause, after an earlier
+    /// failure; [`Error::OutcomeUnknown`] if a sync failed; [`Error::Closed`]; [`Error::HotKeyWriteThrottle`] if `key`
+    /// has reached `write_hot_key_limit`. A full disk returns [`Error::Io`] with nothing written.
     pub fn set(&self, key: &[u8], value: &[u8]) -> Result<()> {
         self.set_cf(CfId::DEFAULT, key, value)
     }
@@ -42,7 +42,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.write_one(cf, |batch| batch.delete(cf, key))
     }
 
-    /// Sets `key` until `expiry`. An expiry in the past counts as a delete at once.
+    /// Sets `key` to `value` with an expiry time. An expiry in the past acts as an immediate delete.
     ///
     /// # Errors
     /// As [`Db::set`].
@@ -51,7 +51,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.write_one(CfId::DEFAULT, |batch| batch.put_expiring(CfId::DEFAULT, key, value, at))
     }
 
-    /// The stored form of an expiry: Unix milliseconds, at least 1.
+    /// Converts `expiry` to its stored form: Unix milliseconds, at least 1 because 0 means no expiry.
     pub fn expires_at(&self, expiry: Expiry) -> u64 {
         match expiry {
             Expiry::At(ms) => ms.max(1),
@@ -62,7 +62,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         }
     }
 
-    /// Sets one version of `key`, with a byte of the caller's own. Other versions stay.
+    /// Writes one MVCC version of `key` with an application-defined metadata byte. Other versions are kept.
     ///
     /// # Errors
     /// As [`Db::set_cf`]; [`Error::InvalidArgument`] for version `MAX`.
@@ -77,7 +77,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.write_one(cf, |batch| batch.put_versioned(cf, key, version, value, meta))
     }
 
-    /// Hides the versions of `key` up to `version`.
+    /// Writes a tombstone that hides the versions of `key` at or below `version`.
     ///
     /// # Errors
     /// As [`Db::set_versioned_entry`].
@@ -85,7 +85,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.write_one(cf, |batch| batch.delete_versioned(cf, key, version))
     }
 
-    /// Removes exactly one version of `key`; [`Version::MAX`] is the plain entry. Older versions show again.
+    /// Removes exactly one version of `key`, so that older versions become visible again. [`Version::MAX`] denotes the
+    /// unversioned entry.
     ///
     /// # Errors
     /// As [`Db::set_cf`].
@@ -93,7 +94,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.write_one(cf, |batch| batch.purge(cf, key, version))
     }
 
-    /// Removes every key in `start..end` of a family with all its versions.
+    /// Deletes all versions of every key in `start..end` of column family `cf`.
     ///
     /// # Errors
     /// As [`Db::set_cf`].
@@ -104,12 +105,12 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.write_one(cf, |batch| batch.delete_range(cf, start, end))
     }
 
-    /// Commits a batch: all of it, across families, or nothing. Gives the seq of its last operation.
+    /// Commits a batch atomically, even across column families. Returns the sequence number of its last operation.
     ///
     /// # Errors
-    /// As [`Db::set`]; [`Error::BatchTooLarge`]; [`Error::Conflict`] if a precondition does not hold;
-    /// [`Error::DeadlineExceeded`]; [`Error::InvalidArgument`] for preconditions if `detect_conflicts` is off. Nothing
-    /// was written then.
+    /// As [`Db::set`]. These errors also occur, with nothing written: [`Error::BatchTooLarge`]; [`Error::Conflict`] if
+    /// a precondition fails; [`Error::DeadlineExceeded`]; [`Error::InvalidArgument`] for preconditions if
+    /// `detect_conflicts` is off.
     ///
     /// ```
     /// # use nokv_db as nokv;
@@ -128,7 +129,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.write_for_more(batch, options).map(|(seq, _)| seq)
     }
 
-    /// [`Db::write`]; gives the batch back, empty, so that the next one may use its memory.
+    /// Like [`Db::write`], but also returns the cleared batch so that its buffer can be reused.
     ///
     /// # Errors
     /// As [`Db::write`].
@@ -155,7 +156,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         batch.clear();
         fill(&mut batch)?;
         self.commit(&batch, &WriteOptions::default())?;
-        // A large value does not stay in every thread that once wrote one.
+        // Keep only small batches for reuse, or every thread that once wrote a large value would retain its buffer.
         if batch.bytes() <= 64 << 10 {
             batch.clear();
             SCRATCH.with_borrow_mut(|scratch| *scratch = batch);
@@ -163,24 +164,24 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Ok(())
     }
 
-    /// Commits a batch that was decided on elsewhere, such as an entry of a replicated log that has its own copy: nothing is
-    /// logged here, and it is refused neither for hot keys nor for `max_batch_count` and `max_batch_bytes`. It is visible on
-    /// return, and after a crash gone as a whole, with all that was applied behind it, unless it was flushed: see
-    /// [`nokv_core::engine::Engine::flushed_seq`]. What it writes to a family that was dropped has no effect.
+    /// Applies a batch that is already committed elsewhere, such as in a Raft log. The batch skips the WAL, hot-key
+    /// throttling, `max_batch_count` and `max_batch_bytes`, and is visible on return. Unless it has been flushed (see
+    /// [`nokv_core::engine::Engine::flushed_seq`]), a crash loses the whole batch and all batches applied after it.
+    /// Writes to a dropped column family have no effect.
     ///
-    /// Waits while writers have to wait. Gives the seq of its last operation.
+    /// Blocks during a write stall. Returns the sequence number of the batch's last operation.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] for a batch with preconditions; [`Error::BatchTooLarge`] above the memtable's size;
-    /// [`Error::UnknownFamily`] for one that was never made; [`Error::ReadOnly`], [`Error::Closed`]; a full disk is
-    /// [`Error::Io`] with nothing written.
+    /// [`Error::InvalidArgument`] if the batch has preconditions; [`Error::BatchTooLarge`] if it exceeds the memtable
+    /// size; [`Error::UnknownFamily`] for a column family that never existed; [`Error::ReadOnly`]; [`Error::Closed`]. A
+    /// full disk returns [`Error::Io`] with nothing written.
     pub fn apply(&self, batch: WriteBatch) -> Result<Seq> {
         self.apply_batch(&batch, false)
     }
 
-    /// As [`Db::apply`], but gives [`Error::Busy`] where that would wait for background work: memtables are full, level 0
-    /// is at its stop mark, an ingest runs. Nothing was written then. Try again when a flush or compaction has ended:
-    /// [`crate::Event::StepDone`] tells.
+    /// Like [`Db::apply`], but returns [`Error::Busy`] with nothing written instead of blocking: when the memtables are
+    /// full, level 0 has reached its stop threshold, or an ingest is running. Retry after a flush or compaction
+    /// finishes, which [`crate::Event::StepDone`] signals.
     ///
     /// # Errors
     /// As [`Db::apply`]; [`Error::Busy`].
@@ -218,7 +219,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         result
     }
 
-    /// The write path at this moment.
+    /// Returns the statistics of the write path.
     pub fn write_snapshot(&self) -> WriteSnapshot {
         self.inner.queue.snapshot()
     }
@@ -228,7 +229,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.inner.signals.limit_waits()
     }
 
-    /// `detect_conflicts` takes batches with preconditions.
+    /// Fails unless `detect_conflicts` is on, which batches with preconditions require.
     pub(super) fn check_conflicts_are_detected(&self) -> Result<()> {
         if self.inner.options.detect_conflicts {
             return Ok(());
@@ -237,11 +238,11 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Err(Error::InvalidArgument(text.to_string()))
     }
 
-    /// Runs `body` as an optimistic transaction and commits what it wrote, if nothing that it read was changed
-    /// meanwhile; tries again on [`Error::Conflict`], up to 100 times.
+    /// Runs `body` in an optimistic transaction and commits its writes if no key that it read has changed. On
+    /// [`Error::Conflict`] it runs `body` again, up to 100 attempts in total.
     ///
     /// # Errors
-    /// What `body` gives; [`Error::Conflict`] after the last try; as [`Db::write`].
+    /// The error returned by `body`; [`Error::Conflict`] after the last attempt; otherwise as [`Db::write`].
     ///
     /// ```
     /// # use nokv_db as nokv;
@@ -272,7 +273,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Err(Error::Conflict)
     }
 
-    /// Starts a transaction that the caller commits.
+    /// Begins an optimistic transaction. The caller commits it with [`Transaction::commit`].
     ///
     /// # Errors
     /// [`Error::Closed`]; [`Error::InvalidArgument`] if `detect_conflicts` is off.

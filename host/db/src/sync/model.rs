@@ -1,8 +1,8 @@
-//! The parts of `sync` that know a time, for the checker of schedules. Only builds with `--cfg shuttle` have it.
+//! Synchronisation primitives with virtual time for the shuttle model checker. Compiled only with `--cfg shuttle`, and
+//! used through `sync`.
 //!
-//! Who may call it: `sync`. Invariants
-//! 1. Only looking at the time and waiting move it, so a schedule that runs again sees the same times.
-//! 2. A wait that nobody ended took its whole limit.
+//! 1. Time advances only when a thread reads it or waits, so replaying a schedule gives the same times.
+//! 2. A timed wait that is not notified advances the time to its deadline.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 use nokv_core::sync::model;
 use nokv_core::sync::{Mutex, MutexGuard};
 
-/// Atomics of the checker.
+/// The model checker's atomics.
 pub(crate) mod atomic {
     pub(crate) use nokv_core::sync::model::{AtomicBool, AtomicU64, AtomicUsize, Ordering, fence};
 }
 
-/// Nanoseconds that have passed. It goes on over all schedules: only differences are ever looked at.
+/// Virtual time in nanoseconds. It is not reset between schedules, because only differences matter.
 static PASSED: AtomicU64 = AtomicU64::new(0);
 
 fn start() -> Instant {
@@ -24,7 +24,7 @@ fn start() -> Instant {
     *START.get_or_init(Instant::now)
 }
 
-/// The time. Each look takes a microsecond.
+/// The virtual time. Each call advances it by one microsecond.
 pub(crate) fn now() -> Instant {
     start() + Duration::from_nanos(PASSED.fetch_add(1000, Ordering::Relaxed))
 }
@@ -37,24 +37,24 @@ pub(crate) struct Condvar(model::Condvar);
 pub(crate) struct Waited(bool);
 
 impl Waited {
-    /// Did the limit come first?
+    /// Whether the wait timed out.
     pub(crate) fn timed_out(&self) -> bool {
         self.0
     }
 }
 
 impl Condvar {
-    /// Nobody waits.
+    /// Creates a condition variable without waiters.
     pub(crate) fn new() -> Self {
         Self::default()
     }
 
-    /// Waits for a call.
+    /// Waits for a notification.
     pub(crate) fn wait<T>(&self, guard: &mut MutexGuard<'_, T>) {
         self.0.wait(guard);
     }
 
-    /// Waits for a call or for `until`.
+    /// Waits for a notification, or until the deadline `until`.
     pub(crate) fn wait_until<T>(&self, guard: &mut MutexGuard<'_, T>, until: Instant) -> Waited {
         let was_called = self.0.wait_some(guard);
         if !was_called {
@@ -64,23 +64,23 @@ impl Condvar {
         Waited(!was_called)
     }
 
-    /// Waits for a call, or so long.
+    /// Waits for a notification, or for the duration `at_most`.
     pub(crate) fn wait_for<T>(&self, guard: &mut MutexGuard<'_, T>, at_most: Duration) -> Waited {
         self.wait_until(guard, now() + at_most)
     }
 
-    /// Wakes one.
+    /// Wakes one waiter.
     pub(crate) fn notify_one(&self) {
         self.0.notify_one();
     }
 
-    /// Wakes all.
+    /// Wakes all waiters.
     pub(crate) fn notify_all(&self) {
         self.0.notify_all();
     }
 }
 
-/// As `parking_lot::RwLock<()>`, where a thread may be in more than once.
+/// A model of `parking_lot::RwLock<()>` with recursive read locking.
 #[derive(Debug)]
 pub(crate) struct Gate {
     state: Mutex<Calls>,
@@ -98,7 +98,7 @@ impl Gate {
         Self { state: Mutex::new(Calls::default()), left: model::Condvar::new() }
     }
 
-    /// Waits while it is taken, and not for those that wait to take it.
+    /// Takes a shared lock. Waits for a writer that holds the lock, but not for writers that are only queued.
     pub(crate) fn read_recursive(&self) -> Inside<'_> {
         let mut state = self.state.lock();
         while state.is_taken {
@@ -108,7 +108,7 @@ impl Gate {
         Inside(self)
     }
 
-    /// Waits until nobody is in.
+    /// Takes the exclusive lock once all other holders have released it.
     pub(crate) fn write(&self) -> Taken<'_> {
         let mut state = self.state.lock();
         while state.is_taken || state.inside > 0 {
@@ -119,7 +119,7 @@ impl Gate {
     }
 }
 
-/// A call is in.
+/// The shared guard of a [`CloseLock`].
 pub(crate) struct Inside<'a>(&'a Gate);
 
 impl Drop for Inside<'_> {
@@ -129,7 +129,7 @@ impl Drop for Inside<'_> {
     }
 }
 
-/// Nobody else is in.
+/// The exclusive guard of a [`CloseLock`].
 pub(crate) struct Taken<'a>(&'a Gate);
 
 impl Drop for Taken<'_> {

@@ -1,13 +1,13 @@
-//! UTF-16 as UTF-8: what spreadsheets and editors of Windows save as "Unicode".
+//! Converts UTF-16, which Windows spreadsheets and editors save as "Unicode", to UTF-8.
 //!
-//! 1. A text without half characters gives the same characters. Half of one is an error that says where, after all text in
-//!    front of it was given.
-//! 2. Memory is bounded by what the input gives at a time.
+//! 1. Valid input converts losslessly. An unpaired surrogate or a truncated code unit is an error that carries its
+//!    offset; the streaming decoder first returns all the text before it.
+//! 2. The streaming decoder's memory is bounded by the input's buffer size.
 
 use std::fmt;
 use std::io::{self, BufRead, Read};
 
-/// Which byte of a unit comes first.
+/// The byte order of a UTF-16 code unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Order {
     /// UTF-16LE.
@@ -16,10 +16,10 @@ pub enum Order {
     HighFirst,
 }
 
-/// Half a character.
+/// The error for an incomplete UTF-16 character: an unpaired surrogate or a truncated code unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Broken {
-    /// So many bytes of the text stand before it.
+    /// The byte offset of that character in the UTF-16 input.
     pub at: u64,
 }
 
@@ -31,8 +31,8 @@ impl fmt::Display for Broken {
 
 impl std::error::Error for Broken {}
 
-/// Appends the characters of `bytes` to `text`, up to the first that is not whole. Gives how many bytes they took, and
-/// whether more bytes could complete the next one.
+/// Appends `bytes` to `text` as UTF-8, stopping at the first incomplete character. Returns the number of bytes
+/// consumed, and whether more input could complete the next character.
 fn decode(bytes: &[u8], order: Order, text: &mut Vec<u8>) -> (usize, bool) {
     let (pairs, _) = bytes.as_chunks::<2>();
     let units = pairs.iter().map(|pair| match order {
@@ -42,7 +42,7 @@ fn decode(bytes: &[u8], order: Order, text: &mut Vec<u8>) -> (usize, bool) {
     let mut taken = 0;
     for character in char::decode_utf16(units) {
         let Ok(character) = character else {
-            // The first half, with nothing behind it yet.
+            // A high surrogate at the end of the input may still be completed by the next read.
             let is_first = character.is_err_and(|half| half.unpaired_surrogate() < 0xdc00);
             return (taken, is_first && bytes.len() < taken + 4);
         };
@@ -52,31 +52,31 @@ fn decode(bytes: &[u8], order: Order, text: &mut Vec<u8>) -> (usize, bool) {
     (taken, true)
 }
 
-/// All of a text.
+/// Converts a whole UTF-16 text to UTF-8.
 ///
 /// # Errors
-/// [`Broken`].
+/// [`Broken`] if the text has an incomplete character.
 pub fn decoded(bytes: &[u8], order: Order) -> Result<Vec<u8>, Broken> {
     let mut text = Vec::with_capacity(bytes.len());
     let (taken, _) = decode(bytes, order, &mut text);
     if taken == bytes.len() { Ok(text) } else { Err(Broken { at: taken as u64 }) }
 }
 
-/// A stream of UTF-16, read as UTF-8.
+/// A reader that converts a UTF-16 stream to UTF-8.
 pub struct Decoder<R> {
     input: R,
     order: Order,
-    /// What was read and is no text yet.
+    /// Input bytes that have been read but not yet decoded.
     raw: Vec<u8>,
-    /// Text, of which the first `given` bytes were taken.
+    /// Decoded UTF-8, of which the caller has consumed the first `given` bytes.
     text: Vec<u8>,
     given: usize,
-    /// So many bytes became text.
+    /// The number of input bytes decoded so far.
     taken: u64,
 }
 
 impl<R: BufRead> Decoder<R> {
-    /// Reads `input`, which has no byte order mark any more.
+    /// Wraps `input`, whose byte order mark must already have been consumed.
     pub const fn new(input: R, order: Order) -> Self {
         Self { input, order, raw: Vec::new(), text: Vec::new(), given: 0, taken: 0 }
     }

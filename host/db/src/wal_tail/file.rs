@@ -1,15 +1,14 @@
-//! Follows a log that another process writes, by looking at its files.
+//! Tails a log that another process writes, by polling its files. Writes nothing and takes no lock.
 //!
-//! Who may call it: anyone; it writes nothing and takes no lock. Rules
-//! 1. A record is given once its frame is whole and its checksum right. Bytes at the end that are not (yet) a record
-//!    are no news: the writer may be in the middle of a store.
-//! 2. A segment is done when it is sealed, or when the next one holds a record: records are stored in order. That is
-//!    looked at first and the end of the segment again after it, so nothing is skipped. A segment that was only made
-//!    ahead of time does not end the one before it.
-//! 3. In a segment that is done, anything but records up to its end is [`Error::Corrupt`].
+//! 1. A record is returned once its frame is complete and its checksum matches. An incomplete record at the end is not
+//!    an error: the writer may still be writing it.
+//! 2. A segment is finished when it is sealed or the next segment holds a record, since records are written in order.
+//!    The reader checks this first and then rereads the segment's end, so no record is skipped. A preallocated, empty
+//!    segment does not finish its predecessor.
+//! 3. In a finished segment, anything other than valid records up to its end is [`Error::Corrupt`].
 //!
-//! There is no portable way to be told of a store into a map that another process makes (file notifications do not
-//! see it), so the caller asks again after a while. Within a process [`super::TailReader`] waits without asking.
+//! The caller must poll, because file notifications do not report another process's writes through a memory map. Within
+//! one process, [`super::TailReader`] blocks instead.
 
 use std::ops::Range;
 
@@ -22,16 +21,16 @@ use nokv_core::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile, join};
 use nokv_core::wal::Record;
 use nokv_core::{Error, Result};
 
-/// See the module.
+/// A polling reader for a log that another process writes. Writes nothing and takes no lock.
 pub struct FileTail<V: Vfs> {
     fs: V,
     dir: String,
     ext: String,
-    /// The next frame; segment 0 before the first segment was found.
+    /// The position of the next frame. The segment number is 0 until the first segment is found.
     at: Position,
-    /// Records before `at` in its segment.
+    /// The number of records before `at` in the current segment.
     ordinal: u64,
-    /// Log index of the first record of its segment, once one was read there.
+    /// The log index of the current segment's first record; known once a record has been read from it.
     first_index: Option<u64>,
     open: Option<Open<V::File>>,
     buf: Vec<u8>,
@@ -43,28 +42,29 @@ struct Open<F> {
     file: F,
 }
 
-/// What lies at a place of a file that may be written to meanwhile.
+/// The result of reading a frame from a file that may be written concurrently.
 enum Look {
     Record(Range<usize>),
     /// Zeros, or the end of the file.
     End,
-    /// Not a record (yet).
+    /// Bytes that are not a valid record, or not yet; the text says what was expected.
     Other(&'static str),
 }
 
-/// How far a segment is.
+/// Whether the writer has finished a segment.
 enum Progress {
-    /// It may still grow.
+    /// More records may be appended to the segment.
     Growing,
-    /// Sealed with its end there, or followed by a segment with records.
+    /// The segment is sealed at offset `sealed_end`, or a later segment already has records.
     Done { sealed_end: Option<u64> },
 }
 
 impl<V: Vfs> FileTail<V> {
-    /// Starts at the oldest record, or behind the record at `after`.
+    /// Starts at the oldest record, or just after the record at position `after`.
     ///
     /// # Errors
-    /// The directory cannot be read; no whole record starts at `after`.
+    /// [`Error::Io`] if the directory cannot be read; [`Error::InvalidArgument`] if no complete record starts at
+    /// `after`.
     pub fn new(fs: V, dir: &str, ext: &str, after: Option<Position>) -> Result<Self> {
         fs.list(dir).at("list", dir)?;
         let at = Position { segment: 0, offset: HEADER_BYTES as u64 };
@@ -76,7 +76,7 @@ impl<V: Vfs> FileTail<V> {
         Ok(tail)
     }
 
-    /// Where the next record is or will be.
+    /// The position of the next record, which may not have been written yet.
     pub const fn position(&self) -> Position {
         self.at
     }
@@ -100,11 +100,11 @@ impl<V: Vfs> FileTail<V> {
         Ok(())
     }
 
-    /// The next record, `None` where there is none yet.
+    /// Returns the next record, or `None` if there is none yet.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] at damage in a segment that is done; [`Error::InvalidArgument`] if the segment was removed;
-    /// what the file system says.
+    /// [`Error::Corrupt`] for damage in a finished segment; [`Error::InvalidArgument`] if the segment was removed;
+    /// [`Error::Io`].
     pub fn poll(&mut self) -> Result<Option<Record<'_>>> {
         let (position, log_index, payload) = loop {
             if !self.open_segment()? {
@@ -114,7 +114,7 @@ impl<V: Vfs> FileTail<V> {
                 break self.take(payload)?;
             }
             let Progress::Done { sealed_end } = self.progress()? else { return Ok(None) };
-            // What was stored before the segment was done is seen now.
+            // Read again: everything written before the segment was finished is now visible.
             match self.look()? {
                 Look::Record(payload) => break self.take(payload)?,
                 Look::Other(what) if sealed_end.is_none_or(|end| self.at.offset < end) => {
@@ -151,7 +151,7 @@ impl<V: Vfs> FileTail<V> {
         self.ordinal = self.ordinal.saturating_add(1);
     }
 
-    /// Opens the segment of `at`, if it is there.
+    /// Opens the segment that contains `at`. Returns false if it does not exist yet.
     fn open_segment(&mut self) -> Result<bool> {
         if self.at.segment == 0 {
             let Some(first) = self.numbers()?.into_iter().min() else { return Ok(false) };
@@ -191,8 +191,8 @@ impl<V: Vfs> FileTail<V> {
         Error::corrupt(path, self.at.offset, what.to_owned())
     }
 
-    /// Stays as it is from the first record on, so a header that is being stored shows it too, whose checksum does not
-    /// hold yet.
+    /// Reads the first log index from the segment header without verifying the checksum. The field never changes after
+    /// the first record, so it is valid even while the header is being rewritten.
     fn read_first_index(&self) -> Result<u64> {
         const FIRST_INDEX_AT: u64 = 44;
         let open = self.opened()?;
@@ -208,7 +208,7 @@ impl<V: Vfs> FileTail<V> {
         Ok(SegmentHeader::decode(head.get(..read).unwrap_or_default()).ok())
     }
 
-    /// What lies at `at`; a payload is left in the buffer.
+    /// Reads the frame at `at`, leaving a record's payload in the buffer.
     fn look(&mut self) -> Result<Look> {
         let Some(open) = &self.open else { return Ok(Look::End) };
         look_at(&open.file, &open.path, self.at.offset, &mut self.buf)
@@ -222,7 +222,7 @@ impl<V: Vfs> FileTail<V> {
         let path = join(&self.dir, &segment_file_name(next, &self.ext));
         let file = match self.fs.open(&path, OpenMode::Read) {
             Ok(file) => file,
-            // This one and the next were removed: what is open is read to its end.
+            // If a later segment exists, this one and the next were removed: read the open file to its end.
             Err(e) if e.kind == IoErrorKind::NotFound => {
                 let later = self.numbers()?.into_iter().any(|n| n > next);
                 return Ok(if later { Progress::Done { sealed_end: None } } else { Progress::Growing });
@@ -236,7 +236,7 @@ impl<V: Vfs> FileTail<V> {
     }
 }
 
-/// Reads the frame at `offset`. Nothing is allocated beyond what the file holds.
+/// Reads the frame at `offset`. A corrupt length field cannot cause an allocation larger than the file.
 fn look_at<F: VfsFile>(file: &F, path: &str, offset: u64, buf: &mut Vec<u8>) -> Result<Look> {
     const FIRST_READ_BYTES: usize = 4096;
     let mut want = FIRST_READ_BYTES;

@@ -1,8 +1,8 @@
-//! Following a log as it grows.
+//! Readers that tail a growing log.
 //!
-//! - [`TailReader`] follows a log of this process and sleeps until there is news: the log tells a [`LogWatch`] of every
-//!   append, commit and close. Nothing is polled.
-//! - [`FileTail`] follows a log that another process writes; the caller asks again for news.
+//! - [`TailReader`] tails a log in the same process and blocks until a record arrives. The log notifies a [`LogWatch`]
+//!   of every append, commit and close, so nothing is polled.
+//! - [`FileTail`] tails a log that another process writes. The caller polls it.
 //!
 //! ```
 //! # use nokv_db as nokv;

@@ -1,9 +1,8 @@
-//! Waits for news of a log in this process.
+//! Blocking reads at the end of a log in this process. Thread-safe; any number of readers can share one watch.
 //!
-//! Who may call it: anyone, from any thread; any number of readers share a watch. Invariants
-//! 1. The epoch grows with every change of the log, after it. A reader takes the epoch, looks at the log, and sleeps
-//!    only while the epoch is the one it took: no change between the look and the sleep is missed.
-//! 2. Who changes the log takes a lock only if somebody waits.
+//! 1. The epoch is incremented after every change to the log. A reader loads the epoch, reads the log, and sleeps only
+//!    while the epoch is unchanged, so it misses no change.
+//! 2. A writer takes the watch's lock only if a reader is waiting.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,7 +14,7 @@ use crate::Result;
 use crate::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use crate::sync::{Condvar, Mutex, now};
 
-/// Hears of the changes of a log. See [`super`] for an example.
+/// Wakes [`TailReader`]s when a log changes. See [`super`] for an example.
 #[derive(Debug, Default)]
 pub struct LogWatch {
     epoch: AtomicU64,
@@ -25,12 +24,12 @@ pub struct LogWatch {
 }
 
 impl LogWatch {
-    /// A watch that nothing tells yet.
+    /// Creates a watch that is not yet attached to a log.
     pub fn new() -> Arc<Self> {
         Arc::default()
     }
 
-    /// The options, with this watch told of every change. A hook that was there is called too, first.
+    /// Returns `options` with a change hook that notifies this watch. An existing hook is kept and runs first.
     pub fn told_by(self: &Arc<Self>, mut options: LogOptions) -> LogOptions {
         let watch = Arc::clone(self);
         let before = options.on_change.take();
@@ -43,9 +42,9 @@ impl LogWatch {
         options
     }
 
-    /// Something changed: wakes all who wait.
+    /// Signals that the log changed and wakes all waiting readers.
     pub fn wake(&self) {
-        // Both sides write first and read then, in one total order: one of them sees the other.
+        // Waker and waiter each write and then read with `SeqCst`, so at least one sees the other's write.
         self.epoch.fetch_add(1, Ordering::SeqCst);
         if self.waiters.load(Ordering::SeqCst) > 0 {
             drop(self.gate.lock());
@@ -57,7 +56,7 @@ impl LogWatch {
         self.epoch.load(Ordering::SeqCst)
     }
 
-    /// Sleeps until the epoch is not `seen` any more; false if `until` came first.
+    /// Sleeps until the epoch differs from `seen`. Returns false if `until` passes first.
     fn wait(&self, seen: u64, until: Option<Instant>) -> bool {
         self.waiters.fetch_add(1, Ordering::SeqCst);
         let mut gate = self.gate.lock();
@@ -74,18 +73,18 @@ impl LogWatch {
     }
 }
 
-/// What [`TailReader::next`] gives.
+/// The result of [`TailReader::next`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum Tailed<'a> {
-    /// A record.
+    /// The next record of the log.
     Record(Record<'a>),
-    /// The time was up and there was none.
+    /// The timeout elapsed without a new record.
     NoNewData,
-    /// The log was closed, or died, and everything before was given. Nothing comes any more.
+    /// The log was closed or failed, and all its records have been returned.
     End,
 }
 
-/// A reader of a log that waits at its end.
+/// A log reader that blocks at the end of the log until a new record arrives.
 pub struct TailReader<'l, V: Vfs> {
     reader: LogReader<'l, V>,
     watch: &'l LogWatch,
@@ -93,19 +92,19 @@ pub struct TailReader<'l, V: Vfs> {
 }
 
 impl<'l, V: Vfs> TailReader<'l, V> {
-    /// Goes on from where `reader` is. Its log must have been opened with the options that `watch` gave: a log that
-    /// tells nothing is never heard of.
+    /// Continues from the position of `reader`. The log must have been opened with options from [`LogWatch::attach_to`]
+    /// on `watch`; otherwise this reader is never woken.
     pub const fn new(reader: LogReader<'l, V>, watch: &'l LogWatch) -> Self {
         Self { reader, watch, payload: Vec::new() }
     }
 
-    /// The next record, over all segments. Waits for it at the end of the log: for ever, or for `at_most` (0 does not
-    /// wait).
+    /// Returns the next record, crossing segment boundaries. At the end of the log it waits for up to `at_most`: `None`
+    /// waits indefinitely, and zero does not wait.
     ///
     /// # Errors
     /// As [`LogReader::next`].
     pub fn next(&mut self, at_most: Option<Duration>) -> Result<Tailed<'_>> {
-        // A time too far away to be named is for ever.
+        // A deadline that overflows `Instant` is treated as no deadline.
         let until = at_most.and_then(|time| now().checked_add(time));
         let (position, log_index) = loop {
             let seen = self.watch.epoch();
@@ -127,7 +126,7 @@ impl<'l, V: Vfs> TailReader<'l, V> {
         Ok(Tailed::Record(Record { position, log_index, payload: &self.payload }))
     }
 
-    /// The reader, where it is.
+    /// Returns the underlying reader at its current position.
     pub fn into_inner(self) -> LogReader<'l, V> {
         self.reader
     }
