@@ -193,7 +193,11 @@ impl Error {
 
     /// A decoder's complaint about a buffer that starts `base` bytes into `file`.
     pub fn malformed(file: impl ToString, base: u64, malformed: Malformed) -> Self {
-        Self::corrupt(file, base.saturating_add(malformed.offset), alloc::format!("expected {}", malformed.what))
+        Self::corrupt(
+            file,
+            base.saturating_add(malformed.offset),
+            alloc::format!("expected {}", malformed.what),
+        )
     }
 
     /// May the same call succeed when tried again later?

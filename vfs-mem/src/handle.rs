@@ -136,7 +136,10 @@ impl MemMap {
     fn check(&self, offset: u64, len: usize, file_len: u64) {
         let end = offset.checked_add(len as u64);
         assert!(end.is_some_and(|end| end <= self.len), "{offset}+{len} is outside of a map of {}", self.len);
-        assert!(end.is_some_and(|end| end <= file_len), "the file was truncated below its mapping (SIGBUS on a real system)");
+        assert!(
+            end.is_some_and(|end| end <= file_len),
+            "the file was truncated below its mapping (SIGBUS on a real system)"
+        );
     }
 }
 

@@ -109,11 +109,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 let inside = low.as_ref() >= KeyRef::new(range.cf, &range.start)
                     && high.as_ref() < KeyRef::new(range.cf, &range.end);
                 if !inside {
-                    return Err(Error::InvalidArgument(alloc::format!("{path} has keys outside the replaced range")));
+                    return Err(Error::InvalidArgument(alloc::format!(
+                        "{path} has keys outside the replaced range"
+                    )));
                 }
             }
             if metas.iter().any(|m| m.props.smallest <= *high && *low <= m.props.largest) {
-                return Err(Error::InvalidArgument(alloc::format!("{path} overlaps another table of this ingest")));
+                return Err(Error::InvalidArgument(alloc::format!(
+                    "{path} overlaps another table of this ingest"
+                )));
             }
             let id = self.take_table_id();
             let mut meta = TableMeta { id, global_seq: Some(seq), ..foreign };

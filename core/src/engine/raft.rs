@@ -258,7 +258,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         // A place that it named before was looked at then.
         let is_known = state.raft.get(&pointer.group).and_then(RaftPointer::position) == Some(at);
         if at < floor || at > batch_log.durable() || !(is_known || batch_log.is_batch_boundary(at)?) {
-            let text = alloc::format!("the pointer of group {}, {at}, is not a durable batch boundary in the log", pointer.group);
+            let text = alloc::format!(
+                "the pointer of group {}, {at}, is not a durable batch boundary in the log",
+                pointer.group
+            );
             return Err(Error::InvalidArgument(text));
         }
         Ok(())

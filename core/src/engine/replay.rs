@@ -141,7 +141,11 @@ pub(super) fn recover_log<V: Vfs, I: MemIndex>(
     let first = recover(from, &mut |record| {
         if clean.is_none() && !is_resolvable(&record, state.flushed_seq, vlog)? {
             value_lost = true;
-            return Err(Error::corrupt(&wal_dir, record.start.offset, "a log record points to a value that is lost"));
+            return Err(Error::corrupt(
+                &wal_dir,
+                record.start.offset,
+                "a log record points to a value that is lost",
+            ));
         }
         replay.take(&record)
     });

@@ -67,7 +67,9 @@ pub(super) fn replay<F: VfsFile>(file: &str, frames: &mut Frames<F>, db_id: u64)
         if group.durable > at {
             return Err(corrupt("the recorded durable length is outside the file"));
         }
-        state.fold(&group.edits).map_err(|(_, what)| Error::corrupt(file, at, format!("rule broken: {what}")))?;
+        state
+            .fold(&group.edits)
+            .map_err(|(_, what)| Error::corrupt(file, at, format!("rule broken: {what}")))?;
         state.check_database(db_id).map_err(|what| Error::corrupt(file, at, format!("expected {what}")))?;
         if next_group == 0 {
             state.retired.clear();

@@ -168,7 +168,11 @@ impl<V: Vfs> Manifest<V> {
         }
         let replayed = replay(&path, &mut frames, current.db_id)?;
         if replayed.torn && current.clean.is_some() {
-            return Err(Error::corrupt(path, replayed.whole_bytes, "incomplete edit group after a clean close"));
+            return Err(Error::corrupt(
+                path,
+                replayed.whole_bytes,
+                "incomplete edit group after a clean close",
+            ));
         }
         let crc = match &current.clean {
             Some(clean) => clean.manifest_crc,
@@ -259,7 +263,9 @@ impl<V: Vfs> Manifest<V> {
     pub fn append_with(&mut self, edits: &[Edit], sync: bool) -> Result<()> {
         self.check_alive()?;
         if self.file.is_none() {
-            return Err(Error::InvalidArgument("begin_writes must be called before the first append".to_string()));
+            return Err(Error::InvalidArgument(
+                "begin_writes must be called before the first append".to_string(),
+            ));
         }
         if self.len > self.rewrite_bytes.max(self.base_len.saturating_mul(2)) {
             match self.write_whole() {

@@ -273,11 +273,7 @@ impl<V: Vfs> Table<V> {
         let body = section_body(&stored, origin)?;
         let filter = Filter::decode(body).map_err(|m| self.origin(at.start).malformed(m))?;
         if filter.memory_bytes() != slot.bytes {
-            return Err(Error::corrupt(
-                &self.path,
-                at.start,
-                "the filter changed since it was last read",
-            ));
+            return Err(Error::corrupt(&self.path, at.start, "the filter changed since it was last read"));
         }
         Ok(filter)
     }
@@ -424,7 +420,11 @@ impl<V: Vfs> Table<V> {
             ranges = decode_range_deletes(body).map_err(at(footer.ranges()))?;
         }
         if ranges.len() as u64 != props.range_deletes || (index.blocks() == 0) != (props.entries() == 0) {
-            return Err(Error::corrupt(path, footer.filter_end, "the counts in the table properties are invalid"));
+            return Err(Error::corrupt(
+                path,
+                footer.filter_end,
+                "the counts in the table properties are invalid",
+            ));
         }
         if let Some(seq) = self.meta.global_seq {
             ranges.iter_mut().for_each(|range| range.seq = seq);

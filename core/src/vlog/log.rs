@@ -140,7 +140,9 @@ impl<V: Vfs> ValueLog<V> {
         clean: bool,
     ) -> Result<Self> {
         if opts.buckets == 0 || (opts.hot_buckets != 0 && opts.hot_buckets >= opts.buckets) {
-            return Err(Error::InvalidArgument("the value log needs at least one bucket, and more buckets than hot buckets".to_string()));
+            return Err(Error::InvalidArgument(
+                "the value log needs at least one bucket, and more buckets than hot buckets".to_string(),
+            ));
         }
         let mut buckets: Vec<Bucket<V>> = (0..opts.buckets).map(|_| Bucket::new()).collect();
         let mut retired = BTreeMap::new();
@@ -347,7 +349,8 @@ impl<V: Vfs> ValueLog<V> {
         let len = record_len(key.user_key.len(), ptr.value_len);
         let corrupt = |what: &'static str| Error::corrupt(path, ptr.offset, what);
         // Checked before anything of that length is allocated.
-        let end = ptr.offset.checked_add(len).ok_or_else(|| corrupt("the value pointer is outside its segment"))?;
+        let end =
+            ptr.offset.checked_add(len).ok_or_else(|| corrupt("the value pointer is outside its segment"))?;
         if ptr.offset < SEGMENT_HEADER_BYTES || end > size {
             return Err(corrupt("the value pointer is outside its segment"));
         }
@@ -383,7 +386,11 @@ impl<V: Vfs> ValueLog<V> {
         let file = match self.fs.open(&path, OpenMode::Read) {
             Ok(file) => file,
             Err(error) if error.kind == IoErrorKind::NotFound => {
-                return Err(Error::corrupt(path, 0, "a value-log segment that a pointer references is missing"));
+                return Err(Error::corrupt(
+                    path,
+                    0,
+                    "a value-log segment that a pointer references is missing",
+                ));
             }
             Err(error) => return Err(Error::io("open", path, error)),
         };

@@ -123,7 +123,11 @@ impl<V: Vfs> Log<V> {
         let entries = index_of(bytes);
         // What is copied was checked itself, not only what was read before.
         if entries.len() as u64 != found.entries {
-            return Err(Error::corrupt(file.path, found.end, "the segment's records changed during the backup"));
+            return Err(Error::corrupt(
+                file.path,
+                found.end,
+                "the segment's records changed during the backup",
+            ));
         }
         let mut index = Vec::new();
         encode_index(entries, &mut index);

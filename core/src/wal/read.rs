@@ -48,7 +48,11 @@ impl<V: Vfs> Log<V> {
         let mut entries = index_of(&bytes);
         let count = usize::try_from(info.entries).unwrap_or(usize::MAX);
         if entries.len() < count {
-            return Err(Error::corrupt(path, HEADER_BYTES as u64, "the segment has fewer records than expected"));
+            return Err(Error::corrupt(
+                path,
+                HEADER_BYTES as u64,
+                "the segment has fewer records than expected",
+            ));
         }
         entries.truncate(count);
         Ok(entries)

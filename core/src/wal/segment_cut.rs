@@ -86,7 +86,11 @@ impl<V: Vfs> SegmentFile<V> {
         let file = file.ok_or_else(|| Error::corrupt(&self.path, 0, "the file of a segment is missing"))?;
         let surveyed = survey_segment(&self.fs, &file, false)?;
         if surveyed.end != info.end || surveyed.damage.is_some() {
-            return Err(Error::corrupt(&self.path, surveyed.end, "expected records up to the header's write offset"));
+            return Err(Error::corrupt(
+                &self.path,
+                surveyed.end,
+                "expected records up to the header's write offset",
+            ));
         }
         open_surveyed(&self.fs, &self.config, &surveyed)
     }

@@ -114,7 +114,11 @@ impl<V: Vfs> Log<V> {
             .get(usize::try_from(entries).unwrap_or(usize::MAX))
             .map(|e| e.offset);
         offset.map(|offset| Position { segment: info.number, offset }).ok_or_else(|| {
-            Error::corrupt(self.segment_path(info.number), info.end, "the segment has fewer records than expected")
+            Error::corrupt(
+                self.segment_path(info.number),
+                info.end,
+                "the segment has fewer records than expected",
+            )
         })
     }
 

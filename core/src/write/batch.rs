@@ -229,7 +229,9 @@ const fn plain<'a>(kind: Kind, cf: CfId, user_key: &'a [u8], value: &'a [u8]) ->
 
 fn check_version(version: Version) -> Result<()> {
     if version == Version::MAX {
-        return Err(Error::InvalidArgument("version u64::MAX is reserved for unversioned writes".to_string()));
+        return Err(Error::InvalidArgument(
+            "version u64::MAX is reserved for unversioned writes".to_string(),
+        ));
     }
     Ok(())
 }

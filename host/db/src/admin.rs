@@ -92,8 +92,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         let target = self.target();
         loop {
             while target.run_step()? {}
-            match &self.inner.rounds {
-                Some(rounds) if rounds.run(&self.inner.engine)? => {}
+            match &self.inner.periodic {
+                Some(periodic) if periodic.run(&self.inner.engine)? => {}
                 _ => return Ok(()),
             }
         }
@@ -137,7 +137,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// [`Error::ReadOnly`] with the cause if background work failed.
     pub fn wait_idle(&self) -> Result<()> {
         self.check(CfId::DEFAULT)?;
-        if self.inner.rounds.is_some() {
+        if self.inner.periodic.is_some() {
             self.run_background_work()?;
         }
         if let Some(workers) = &self.inner.workers {

@@ -10,16 +10,16 @@ use nokv_core::{Error, MemIndex, Result, Vfs};
 use super::events::{Event, EventListener};
 use super::hot::HotRings;
 use super::signals::HostSignals;
-use super::waiting::Target;
+use super::waiting::WaitContext;
 use super::watchdog::watchdog_loop;
 use crate::sync::atomic::{AtomicBool, Ordering};
 use crate::sync::thread::{self, JoinHandle};
 use crate::sync::{Mutex, now};
 
 /// How often an idle thread polls for work that no event announces, such as compacting expired data.
-const IDLE_LOOK: Duration = Duration::from_secs(1);
+const IDLE_POLL: Duration = Duration::from_secs(1);
 /// How often a blocked value-log GC checks whether it can continue.
-const GC_LOOK: Duration = Duration::from_millis(10);
+const GC_POLL: Duration = Duration::from_millis(10);
 /// Delay before a failed background step is retried, for example after a full disk.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 
@@ -164,7 +164,7 @@ fn work_loop<V: Vfs, I: MemIndex>(
         };
         let Some(work) = work else {
             *idle_at.lock() = Some(epoch);
-            if !signals.wait_change(epoch, Some(now() + IDLE_LOOK)) && takes == Takes::Short {
+            if !signals.wait_change(epoch, Some(now() + IDLE_POLL)) && takes == Takes::Short {
                 engine.look_when_idle();
             }
             *idle_at.lock() = None;
@@ -201,7 +201,7 @@ pub(crate) fn run_step<V: Vfs, I: MemIndex>(
             signals.succeeded(&what);
             tracing::debug!(step = what, ?took, "background step");
         }
-        Err(error) if signals.is_news(&what, started) => {
+        Err(error) if signals.should_log_failure(&what, started) => {
             tracing::error!(step = what, %error, "background step failed");
         }
         Err(error) => tracing::debug!(step = what, %error, "background step failed again"),
@@ -254,7 +254,7 @@ fn gc_loop<V: Vfs, I: MemIndex>(
             continue;
         }
         let at_once = now();
-        let is_urgent = || engine.is_short_of_space() && looked + IDLE_LOOK <= at_once;
+        let is_urgent = || engine.is_short_of_space() && looked + IDLE_POLL <= at_once;
         if let (Some(interval), Some(at)) = (interval, next)
             && (at <= at_once || engine.is_collection_due() || is_urgent())
         {
@@ -262,14 +262,14 @@ fn gc_loop<V: Vfs, I: MemIndex>(
             // Check again as soon as this GC pass ends: more segments may qualify.
             next = match look_for_collections(engine) {
                 GcTick::Started(_) => Some(at_once),
-                GcTick::Running => Some(at_once + GC_LOOK),
+                GcTick::Running => Some(at_once + GC_POLL),
                 GcTick::Nothing | GcTick::Skipped => Some(at_once + interval),
             };
             continue;
         }
         // A GC job may be waiting for in-flight writes. Their completion signals no event, so poll.
-        let soon = engine.has_collections().then(|| at_once + GC_LOOK);
-        let until = [soon, next].into_iter().flatten().fold(at_once + IDLE_LOOK, Instant::min);
+        let soon = engine.has_collections().then(|| at_once + GC_POLL);
+        let until = [soon, next].into_iter().flatten().fold(at_once + IDLE_POLL, Instant::min);
         signals.wait_change(epoch, Some(until.max(at_once)));
     }
 }
@@ -308,7 +308,7 @@ fn hot_loop<V: Vfs, I: MemIndex>(
 }
 
 /// Runs one value-log GC pass on the calling thread.
-pub(crate) fn collect<V: Vfs, I: MemIndex>(target: &Target<'_, V, I>, ratio: f64) -> Result<GcReport> {
+pub(crate) fn collect<V: Vfs, I: MemIndex>(target: &WaitContext<'_, V, I>, ratio: f64) -> Result<GcReport> {
     let mut gc = target.engine.gc_start(ratio)?;
     loop {
         if target.closing.load(Ordering::Acquire) {
@@ -319,7 +319,7 @@ pub(crate) fn collect<V: Vfs, I: MemIndex>(target: &Target<'_, V, I>, ratio: f64
         match target.engine.gc_step(&mut gc)? {
             GcStep::Done(report) => return Ok(report),
             GcStep::Again => {}
-            GcStep::Wait if target.rounds.is_some() => {
+            GcStep::Wait if target.periodic.is_some() => {
                 if let Err(error) = target.wait_for_work(epoch, None) {
                     target.engine.gc_abandon(gc);
                     return Err(error);
@@ -327,7 +327,7 @@ pub(crate) fn collect<V: Vfs, I: MemIndex>(target: &Target<'_, V, I>, ratio: f64
             }
             // GC is waiting for in-flight writes. Their completion signals no event, so poll.
             GcStep::Wait => {
-                target.signals.wait_change(epoch, Some(now() + GC_LOOK));
+                target.signals.wait_change(epoch, Some(now() + GC_POLL));
             }
         }
     }

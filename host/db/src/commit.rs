@@ -29,7 +29,7 @@ use nokv_core::{Error, MemIndex, Result, Vfs};
 
 use super::group_sync::GroupSync;
 use super::mailbox::Mailbox;
-use super::waiting::Target;
+use super::waiting::WaitContext;
 use super::write_counters::{LeaderCounts, WriteCounters, WriteSnapshot};
 use crate::sync::atomic::Ordering;
 use crate::sync::{Condvar, Mutex, now};
@@ -49,7 +49,7 @@ pub struct WriteOptions {
 }
 
 /// The leader's message to a queued writer: a promotion to leader, or the result of logging the writer's batch.
-enum Told<I> {
+enum Reply<I> {
     Lead,
     Outcome(Result<Ticket<I>>),
 }
@@ -59,21 +59,21 @@ struct Request<I> {
     disable_wal: bool,
     /// The batch needs its own WAL record, so its writer must log it as the leader.
     is_alone: bool,
-    ask: Ask,
-    mailbox: Mailbox<Told<I>>,
+    params: CommitParams,
+    mailbox: Mailbox<Reply<I>>,
 }
 
 impl<I> Request<I> {
     /// Waits for the leader's reply and records the time spent asleep. Returns `None` if `until` passes first.
-    fn wait(&self, until: Option<Instant>, clock: &dyn Clock, counters: &WriteCounters) -> Option<Told<I>> {
+    fn wait(&self, until: Option<Instant>, clock: &dyn Clock, counters: &WriteCounters) -> Option<Reply<I>> {
         // Spin first: the leader usually logs a group in under a microsecond, which is faster than sleeping.
         if self.mailbox.comes_soon() {
             return self.mailbox.wait(until);
         }
         let asleep = clock.monotonic_ns();
-        let told = self.mailbox.wait(until);
+        let reply = self.mailbox.wait(until);
         counters.waited(clock.monotonic_ns().saturating_sub(asleep));
-        told
+        reply
     }
 }
 
@@ -82,7 +82,7 @@ struct State<I> {
     /// The leader is waiting for followers (`write_batch_wait`).
     is_awaiting: bool,
     /// The leader is stalled on background work.
-    is_stuck: bool,
+    is_stalled: bool,
     waiting: VecDeque<Arc<Request<I>>>,
     counts: LeaderCounts,
 }
@@ -125,13 +125,13 @@ impl QueueOptions {
 
 /// Internal parameters for committing one batch.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Ask {
+pub(crate) struct CommitParams {
     /// Sync the WAL before returning.
     pub(crate) sync: bool,
     /// Multiplier for the commit group's size limits; above 1 for writes to hot keys.
     pub(crate) scale: u32,
     /// Return [`Error::Busy`] instead of waiting for background work.
-    pub(crate) at_once: bool,
+    pub(crate) no_wait: bool,
 }
 
 /// The error that a `no_wait` writer gets during a write stall.
@@ -156,7 +156,7 @@ impl<I: MemIndex> CommitQueue<I> {
         let state = State {
             led: false,
             is_awaiting: false,
-            is_stuck: false,
+            is_stalled: false,
             waiting: VecDeque::new(),
             counts: LeaderCounts::default(),
         };
@@ -199,15 +199,15 @@ impl<I: MemIndex> CommitQueue<I> {
     /// requested.
     pub(crate) fn commit<V: Vfs>(
         &self,
-        target: &Target<'_, V, I>,
+        target: &WaitContext<'_, V, I>,
         batch: &WriteBatch,
         options: &WriteOptions,
-        ask: Ask,
+        params: CommitParams,
     ) -> Result<Seq> {
         if batch.is_empty() {
             return Ok(target.engine.published());
         }
-        if !ask.at_once {
+        if !params.no_wait {
             slow_down(target, batch.bytes() + batch.value_bytes_max(), options.deadline)?;
         } else if target.engine.stall() == Stall::Stop
             // Fail early: logging would also fail, but only after the batch's large values had become garbage in the
@@ -223,33 +223,33 @@ impl<I: MemIndex> CommitQueue<I> {
                 None
             } else {
                 state.led = true;
-                Some(self.take_followers(&mut state, &prepared, ask.scale))
+                Some(self.take_followers(&mut state, &prepared, params.scale))
             }
         };
         if let Some(followers) = followers {
-            let ticket = self.lead(target, &prepared, options, ask, followers)?;
-            return self.finish(target, &prepared, &ticket, ask.sync);
+            let ticket = self.lead(target, &prepared, options, params, followers)?;
+            return self.finish(target, &prepared, &ticket, params.sync);
         }
         let request = Arc::new(Request {
             batch: prepared.into_owned(),
             disable_wal: options.disable_wal,
             is_alone: false,
-            ask,
+            params,
             mailbox: Mailbox::default(),
         });
         let ticket = self.follow(target, &request, options)?;
-        self.finish(target, &request.batch, &ticket, ask.sync)
+        self.finish(target, &request.batch, &ticket, params.sync)
     }
 
     /// Like [`CommitQueue::commit`], but logs the batch in its own WAL record together with `sections`. Also returns
     /// the position of that record.
     pub(crate) fn commit_with_sections<V: Vfs>(
         &self,
-        target: &Target<'_, V, I>,
+        target: &WaitContext<'_, V, I>,
         batch: &WriteBatch,
         sections: &[TypedSection<'_>],
         deadline: Option<Instant>,
-        ask: Ask,
+        params: CommitParams,
     ) -> Result<(Seq, Position)> {
         slow_down(target, batch.bytes() + batch.value_bytes_max(), deadline)?;
         let (prepared, _separated) = self.prepare(target, batch)?;
@@ -257,7 +257,7 @@ impl<I: MemIndex> CommitQueue<I> {
             batch: prepared.into_owned(),
             disable_wal: false,
             is_alone: true,
-            ask,
+            params,
             mailbox: Mailbox::default(),
         };
         let request = Arc::new(request);
@@ -267,20 +267,20 @@ impl<I: MemIndex> CommitQueue<I> {
         let mut counts = LeaderCounts::default();
         let epoch = target.signals.epoch();
         let log = || target.engine.log_with_sections(batch, sections);
-        let logged = self.until_taken(target, deadline, ask.at_once, epoch, log(), log);
+        let logged = self.retry_while_busy(target, deadline, params.no_wait, epoch, log(), log);
         if logged.is_ok() {
             counts.logged(1, batch.len(), batch.bytes());
         }
-        self.pass_on(&counts);
+        self.hand_over_leadership(&counts);
         let (ticket, at) = logged?;
-        Ok((self.finish(target, batch, &ticket, ask.sync)?, at))
+        Ok((self.finish(target, batch, &ticket, params.sync)?, at))
     }
 
     /// Writes the batch's large values to the value log and replaces them with pointers.
     #[inline]
     fn prepare<'b, 'e, V: Vfs>(
         &self,
-        target: &Target<'e, V, I>,
+        target: &WaitContext<'e, V, I>,
         batch: &'b WriteBatch,
     ) -> Result<Prepared<'b, 'e, V, I>> {
         if batch.value_bytes_max() < self.options.separate_from {
@@ -296,15 +296,15 @@ impl<I: MemIndex> CommitQueue<I> {
     /// ticket.
     fn follow<V: Vfs>(
         &self,
-        target: &Target<'_, V, I>,
+        target: &WaitContext<'_, V, I>,
         request: &Arc<Request<I>>,
         options: &WriteOptions,
     ) -> Result<Ticket<I>> {
         if let Some(ticket) = self.take_turn(request, options.deadline)? {
             return Ok(ticket);
         }
-        let followers = self.take_followers(&mut self.state.lock(), &request.batch, request.ask.scale);
-        self.lead(target, &request.batch, options, request.ask, followers)
+        let followers = self.take_followers(&mut self.state.lock(), &request.batch, request.params.scale);
+        self.lead(target, &request.batch, options, request.params, followers)
     }
 
     /// Waits until a leader has logged the request (returns its ticket) or this writer becomes the leader (returns
@@ -316,7 +316,7 @@ impl<I: MemIndex> CommitQueue<I> {
                 state.led = true;
                 return Ok(None);
             }
-            if state.is_stuck && request.ask.at_once {
+            if state.is_stalled && request.params.no_wait {
                 return Err(WOULD_WAIT);
             }
             state.waiting.push_back(request.clone());
@@ -327,8 +327,8 @@ impl<I: MemIndex> CommitQueue<I> {
         let mut until = deadline;
         loop {
             match request.wait(until, &*self.clock, &self.counters) {
-                Some(Told::Outcome(outcome)) => return outcome.map(Some),
-                Some(Told::Lead) => return Ok(None),
+                Some(Reply::Outcome(outcome)) => return outcome.map(Some),
+                Some(Reply::Lead) => return Ok(None),
                 None => {
                     let mut state = self.state.lock();
                     if let Some(at) = state.waiting.iter().position(|r| Arc::ptr_eq(r, request)) {
@@ -349,7 +349,7 @@ impl<I: MemIndex> CommitQueue<I> {
         let (mut scale, mut bytes) = (scale, own.bytes());
         while let Some(next) = state.waiting.front() {
             // One write to a hot key raises the limits for the whole group.
-            scale = scale.max(next.ask.scale);
+            scale = scale.max(next.params.scale);
             let (batches_max, bytes_max) = self.options.limits(scale);
             if next.is_alone || followers.len() + 1 >= batches_max || bytes >= bytes_max {
                 break;
@@ -364,7 +364,7 @@ impl<I: MemIndex> CommitQueue<I> {
     #[cold]
     fn wait_for_others<V: Vfs>(
         &self,
-        target: &Target<'_, V, I>,
+        target: &WaitContext<'_, V, I>,
         own: &WriteBatch,
         options: &WriteOptions,
         scale: u32,
@@ -398,16 +398,20 @@ impl<I: MemIndex> CommitQueue<I> {
     /// Logs the leader's batch and those of `followers`, then hands over the leadership.
     fn lead<V: Vfs>(
         &self,
-        target: &Target<'_, V, I>,
+        target: &WaitContext<'_, V, I>,
         own: &WriteBatch,
         options: &WriteOptions,
-        ask: Ask,
+        params: CommitParams,
         mut followers: Vec<Arc<Request<I>>>,
     ) -> Result<Ticket<I>> {
         // Without background threads the database is assumed to have a single writer, so waiting for followers is
         // pointless.
-        if followers.is_empty() && !self.options.wait.is_zero() && !ask.at_once && target.rounds.is_none() {
-            followers = self.wait_for_others(target, own, options, ask.scale);
+        if followers.is_empty()
+            && !self.options.wait.is_zero()
+            && !params.no_wait
+            && target.periodic.is_none()
+        {
+            followers = self.wait_for_others(target, own, options, params.scale);
         }
         let mut counts = LeaderCounts::default();
         // Read the epoch before calling the engine, so that `wait_change` cannot miss a later event.
@@ -423,18 +427,18 @@ impl<I: MemIndex> CommitQueue<I> {
             self.log_group(target, own, options.disable_wal, &followers, &mut counts)
         };
         let again = || log_alone(&mut counts);
-        let ticket = self.until_taken(target, options.deadline, ask.at_once, epoch, logged, again);
-        self.pass_on(&counts);
+        let ticket = self.retry_while_busy(target, options.deadline, params.no_wait, epoch, logged, again);
+        self.hand_over_leadership(&counts);
         ticket
     }
 
     /// Retries logging the leader's batch with `again` while the engine is busy, waiting for an event between attempts.
     #[inline]
-    fn until_taken<V: Vfs, T>(
+    fn retry_while_busy<V: Vfs, T>(
         &self,
-        target: &Target<'_, V, I>,
+        target: &WaitContext<'_, V, I>,
         deadline: Option<Instant>,
-        at_once: bool,
+        no_wait: bool,
         mut epoch: u64,
         mut logged: Result<T>,
         mut again: impl FnMut() -> Result<T>,
@@ -444,7 +448,7 @@ impl<I: MemIndex> CommitQueue<I> {
         }
         let since = self.clock.monotonic_ns();
         while matches!(logged, Err(Error::Busy(_))) {
-            if let Err(error) = self.wait_while_busy(target, deadline, at_once, epoch) {
+            if let Err(error) = self.wait_while_busy(target, deadline, no_wait, epoch) {
                 logged = Err(error);
                 break;
             }
@@ -457,7 +461,7 @@ impl<I: MemIndex> CommitQueue<I> {
 
     /// Appends a group of batches to the WAL and updates the counters.
     #[inline]
-    fn log<V: Vfs>(target: &Target<'_, V, I>, group: &mut [Member<'_, I>], counts: &mut LeaderCounts) {
+    fn log<V: Vfs>(target: &WaitContext<'_, V, I>, group: &mut [Member<'_, I>], counts: &mut LeaderCounts) {
         target.engine.log(group);
         let (mut batches, mut entries, mut bytes) = (0, 0, 0);
         for member in group.iter().filter(|m| matches!(m.outcome, Some(Ok(_)))) {
@@ -472,7 +476,7 @@ impl<I: MemIndex> CommitQueue<I> {
 
     fn log_group<V: Vfs>(
         &self,
-        target: &Target<'_, V, I>,
+        target: &WaitContext<'_, V, I>,
         own: &WriteBatch,
         disable_wal: bool,
         followers: &[Arc<Request<I>>],
@@ -494,7 +498,7 @@ impl<I: MemIndex> CommitQueue<I> {
                 // Requeue `no_wait` requests too: the engine may be busy only with other writers, not with background
                 // work.
                 Some(Err(Error::Busy(_))) | None => put_back.push(request),
-                Some(outcome) => request.mailbox.tell(Told::Outcome(outcome)),
+                Some(outcome) => request.mailbox.send(Reply::Outcome(outcome)),
             }
         }
         let mut state = self.state.lock();
@@ -508,9 +512,9 @@ impl<I: MemIndex> CommitQueue<I> {
     #[cold]
     fn wait_while_busy<V: Vfs>(
         &self,
-        target: &Target<'_, V, I>,
+        target: &WaitContext<'_, V, I>,
         deadline: Option<Instant>,
-        at_once: bool,
+        no_wait: bool,
         epoch: u64,
     ) -> Result<()> {
         if !target.engine.is_drained() {
@@ -519,29 +523,29 @@ impl<I: MemIndex> CommitQueue<I> {
             target.signals.wait_published(|| target.engine.is_drained());
             return Ok(());
         }
-        if at_once {
+        if no_wait {
             return Err(WOULD_WAIT);
         }
-        self.refuse_hurried();
+        self.reject_no_wait_requests();
         target.wait_for_work(epoch, deadline)
     }
 
     /// Marks the leader as stalled on background work, and fails queued and future `no_wait` requests with `Busy`.
-    fn refuse_hurried(&self) {
+    fn reject_no_wait_requests(&self) {
         let mut state = self.state.lock();
-        state.is_stuck = true;
+        state.is_stalled = true;
         state.waiting.retain(|request| {
-            if request.ask.at_once {
-                request.mailbox.tell(Told::Outcome(Err(WOULD_WAIT)));
+            if request.params.no_wait {
+                request.mailbox.send(Reply::Outcome(Err(WOULD_WAIT)));
             }
-            !request.ask.at_once
+            !request.params.no_wait
         });
     }
 
     #[inline]
     fn finish<V: Vfs>(
         &self,
-        target: &Target<'_, V, I>,
+        target: &WaitContext<'_, V, I>,
         batch: &WriteBatch,
         ticket: &Ticket<I>,
         sync: bool,
@@ -571,14 +575,14 @@ impl<I: MemIndex> CommitQueue<I> {
     }
 
     /// Promotes the first queued writer to leader.
-    fn pass_on(&self, counts: &LeaderCounts) {
+    fn hand_over_leadership(&self, counts: &LeaderCounts) {
         let mut state = self.state.lock();
         state.counts.add(counts);
-        state.is_stuck = false;
+        state.is_stalled = false;
         match state.waiting.pop_front() {
             Some(next) => {
                 drop(state);
-                next.mailbox.tell(Told::Lead);
+                next.mailbox.send(Reply::Lead);
             }
             None => state.led = false,
         }
@@ -588,7 +592,7 @@ impl<I: MemIndex> CommitQueue<I> {
 /// Applies the write stall: delays or blocks the writer while flushes and compactions are behind.
 #[inline]
 fn slow_down<V: Vfs, I: MemIndex>(
-    target: &Target<'_, V, I>,
+    target: &WaitContext<'_, V, I>,
     bytes: usize,
     deadline: Option<Instant>,
 ) -> Result<()> {
@@ -600,7 +604,7 @@ fn slow_down<V: Vfs, I: MemIndex>(
 
 #[cold]
 fn wait_for_debt<V: Vfs, I: MemIndex>(
-    target: &Target<'_, V, I>,
+    target: &WaitContext<'_, V, I>,
     bytes: usize,
     deadline: Option<Instant>,
     mut stall: Stall,
@@ -611,7 +615,7 @@ fn wait_for_debt<V: Vfs, I: MemIndex>(
         let epoch = target.signals.epoch();
         match stall {
             Stall::None => return Ok(()),
-            Stall::Slow { .. } if target.rounds.is_some() => {
+            Stall::Slow { .. } if target.periodic.is_some() => {
                 // Without background threads, run one step instead of sleeping. A failure surfaces in the call that
                 // needs the step.
                 let _ = target.run_step();

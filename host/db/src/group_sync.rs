@@ -18,48 +18,48 @@ use super::mailbox::Mailbox;
 use crate::sync::{Mutex, MutexGuard, now};
 
 /// A sync is delayed by half the duration of the previous sync, but at most by this much.
-const PATIENCE_MAX: Duration = Duration::from_millis(1);
+const DELAY_MAX: Duration = Duration::from_millis(1);
 /// Caps the backoff: after `n` consecutive timeouts, the next `2^min(n, TIMEOUTS_MAX)` syncs are not delayed.
-const IN_VAIN_MAX: u32 = 6;
+const TIMEOUTS_MAX: u32 = 6;
 
 /// Why a waiting writer is woken: its data was synced, or it is now the timekeeper.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Told {
+enum Wakeup {
     Synced,
-    Keep,
+    BecomeTimekeeper,
 }
 
 #[derive(Debug, Default)]
 struct State {
     is_syncing: bool,
     /// The writers waiting for the next sync, oldest first.
-    waiting: Vec<Arc<Mailbox<Told>>>,
+    waiting: Vec<Arc<Mailbox<Wakeup>>>,
     /// The writers present when the last sync ended: those that it covered plus those that arrived during it.
-    crowd: usize,
+    expected_writers: usize,
     /// How long the last sync took.
     took: Duration,
     /// The number of consecutive times that the timekeeper timed out waiting for more writers.
-    in_vain: u32,
+    timeouts: u32,
     /// The number of upcoming syncs that will start without delay.
-    hurried: u32,
+    undelayed_syncs: u32,
 }
 
 impl State {
     /// Whether a sync should start now that `there` writers are waiting for one.
     fn is_time(&self, there: usize) -> bool {
-        !self.is_syncing && (self.hurried > 0 || there >= self.crowd)
+        !self.is_syncing && (self.undelayed_syncs > 0 || there >= self.expected_writers)
     }
 
     /// The time at which the timekeeper stops waiting for more writers and runs the sync.
-    fn patience(&self) -> Instant {
-        now() + (self.took / 2).min(PATIENCE_MAX)
+    fn delay_deadline(&self) -> Instant {
+        now() + (self.took / 2).min(DELAY_MAX)
     }
 
     /// Makes the oldest waiter the timekeeper. The message is sent under the lock; sent later, it could overwrite that
     /// waiter's `Synced` message.
-    fn name_keeper(&self) {
-        if let Some(keeper) = self.waiting.first() {
-            keeper.tell(Told::Keep);
+    fn appoint_timekeeper(&self) {
+        if let Some(timekeeper) = self.waiting.first() {
+            timekeeper.send(Wakeup::BecomeTimekeeper);
         }
     }
 }
@@ -86,12 +86,12 @@ impl GroupSync {
         let mut until = None;
         // If other writers are already waiting, one of them is the timekeeper.
         if !state.is_syncing && state.waiting.len() == 1 {
-            until = Some(state.patience());
+            until = Some(state.delay_deadline());
         }
         drop(state);
         loop {
-            let told = own.wait(until);
-            if told == Some(Told::Synced) {
+            let wakeup = own.wait(until);
+            if wakeup == Some(Wakeup::Synced) {
                 return;
             }
             let mut state = self.state.lock();
@@ -103,27 +103,27 @@ impl GroupSync {
             if is_done() {
                 // The sync that was running when this writer arrived already covered it.
                 state.waiting.remove(at);
-                return state.name_keeper();
+                return state.appoint_timekeeper();
             }
-            if told.is_none() {
-                state.in_vain = (state.in_vain + 1).min(IN_VAIN_MAX);
-                state.hurried = 1 << state.in_vain;
+            if wakeup.is_none() {
+                state.timeouts = (state.timeouts + 1).min(TIMEOUTS_MAX);
+                state.undelayed_syncs = 1 << state.timeouts;
             }
             if state.is_time(state.waiting.len()) {
                 state.waiting.remove(at);
                 return self.lead(state, sync);
             }
-            until = Some(state.patience());
+            until = Some(state.delay_deadline());
         }
     }
 
     fn lead(&self, mut state: MutexGuard<'_, State>, sync: impl FnOnce()) {
-        let leader = Leader { group: self, served: std::mem::take(&mut state.waiting), started: now() };
+        let leader = Leader { group: self, covered: std::mem::take(&mut state.waiting), started: now() };
         state.is_syncing = true;
-        if state.hurried > 0 {
-            state.hurried -= 1;
+        if state.undelayed_syncs > 0 {
+            state.undelayed_syncs -= 1;
         } else {
-            state.in_vain = 0;
+            state.timeouts = 0;
         }
         drop(state);
         sync();
@@ -134,7 +134,7 @@ impl GroupSync {
 /// The guard of a running sync. Dropping it, even on a panic, wakes the covered writers so that none waits forever.
 struct Leader<'a> {
     group: &'a GroupSync,
-    served: Vec<Arc<Mailbox<Told>>>,
+    covered: Vec<Arc<Mailbox<Wakeup>>>,
     started: Instant,
 }
 
@@ -143,11 +143,11 @@ impl Drop for Leader<'_> {
         let mut state = self.group.state.lock();
         state.is_syncing = false;
         state.took = now().saturating_duration_since(self.started);
-        state.crowd = self.served.len() + 1 + state.waiting.len();
-        state.name_keeper();
+        state.expected_writers = self.covered.len() + 1 + state.waiting.len();
+        state.appoint_timekeeper();
         drop(state);
-        for one in &self.served {
-            one.tell(Told::Synced);
+        for one in &self.covered {
+            one.send(Wakeup::Synced);
         }
     }
 }
@@ -231,7 +231,7 @@ mod tests {
         (0..100).for_each(|_| log.write(&group, || {}));
         assert_eq!(*log.syncs.lock(), 102);
         let state = group.state.lock();
-        assert!(!state.is_syncing && state.waiting.is_empty() && state.crowd == 1);
+        assert!(!state.is_syncing && state.waiting.is_empty() && state.expected_writers == 1);
     }
 
     #[test]

@@ -13,12 +13,13 @@ use nokv_core::heat::{Heat, Signals};
 use nokv_core::read::point::Hit;
 
 use crate::sync::atomic::{AtomicBool, Ordering};
-use crate::sync::{Gate, Inside, Mutex};
+use crate::sync::{CallGuard, CloseLock, Mutex};
 
 mod admin;
 mod api;
 mod background;
 mod commit;
+mod deprecated;
 mod events;
 mod group_sync;
 mod hot;
@@ -27,10 +28,10 @@ mod iter;
 mod limit;
 mod mailbox;
 mod options;
+mod periodic;
 mod random;
 mod reads;
 pub mod repair;
-mod rounds;
 mod signals;
 pub mod stats;
 mod sync;
@@ -83,10 +84,10 @@ pub use write_counters::WriteSnapshot;
 use background::{WorkerOptions, Workers};
 use commit::CommitQueue;
 use hot::HotRings;
+use periodic::PeriodicTasks;
 use random::Ids;
-use rounds::Rounds;
 use signals::HostSignals;
-use waiting::Target;
+use waiting::WaitContext;
 
 /// When a key expires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -169,12 +170,12 @@ struct Inner<V: Vfs, I: MemIndex> {
     /// The background threads. `None` if the database is read-only or `background_threads` is off.
     workers: Option<Workers>,
     /// Set if `background_threads` is off, so that calling threads run the background work.
-    rounds: Option<Rounds>,
+    periodic: Option<PeriodicTasks>,
     options: Options,
     stats: stats::HostStats,
     closing: AtomicBool,
     /// Held shared by every call that modifies the database, and exclusively by `close`.
-    gate: Gate,
+    close_lock: CloseLock,
     close_result: Mutex<Option<Result<()>>>,
 }
 
@@ -198,7 +199,7 @@ impl<V: Vfs, I: MemIndex> Inner<V, I> {
         self.signals.bump();
         self.signals.stop_limit();
         self.queue.stop_waiting();
-        let _all_have_left = self.gate.write();
+        let _all_have_left = self.close_lock.write();
         if let Some(workers) = &self.workers {
             workers.stop(&self.signals);
         }
@@ -306,7 +307,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             engine.keep_expired_from(0);
         }
         let is_inline = !options.read_only && !options.background_threads;
-        let rounds = is_inline.then(|| Rounds::new(&options, hot.clone(), engine.monotonic_ns()));
+        let periodic = is_inline.then(|| PeriodicTasks::new(&options, hot.clone(), engine.monotonic_ns()));
         let workers = if options.read_only || is_inline {
             None
         } else {
@@ -330,12 +331,12 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
                 signals,
                 queue: CommitQueue::new(options.to_queue(), clock),
                 workers,
-                rounds,
+                periodic,
                 options,
                 hot,
                 stats: stats::HostStats::default(),
                 closing: AtomicBool::new(false),
-                gate: Gate::new(()),
+                close_lock: CloseLock::new(()),
                 close_result: Mutex::new(None),
             }),
         })
@@ -352,9 +353,9 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     }
 
     /// Registers a call that modifies the database. `close` waits until the returned guard is dropped.
-    fn enter(&self) -> Result<Inside<'_>> {
+    fn enter(&self) -> Result<CallGuard<'_>> {
         // The read lock is recursive because one call may invoke another while `close` is waiting.
-        let guard = self.inner.gate.read_recursive();
+        let guard = self.inner.close_lock.read_recursive();
         if self.inner.closing.load(Ordering::Acquire) {
             return Err(Error::Closed);
         }
@@ -362,13 +363,13 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     }
 
     /// The context that a call needs in order to wait for background work.
-    fn target(&self) -> Target<'_, V, I> {
+    fn target(&self) -> WaitContext<'_, V, I> {
         let inner = &*self.inner;
-        Target {
+        WaitContext {
             engine: &inner.engine,
             signals: &inner.signals,
             closing: &inner.closing,
-            rounds: inner.rounds.as_ref(),
+            periodic: inner.periodic.as_ref(),
         }
     }
 

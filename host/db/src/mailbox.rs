@@ -8,7 +8,7 @@ use crate::sync::{Condvar, Mutex, spin_loop, spins};
 /// Holds at most one message; a new message replaces an unread one.
 #[derive(Debug)]
 pub(crate) struct Mailbox<T> {
-    word: Mutex<Option<T>>,
+    message: Mutex<Option<T>>,
     /// Set once any message has been sent, so that the receiver can spin without the lock.
     is_there: AtomicBool,
     came: Condvar,
@@ -16,14 +16,14 @@ pub(crate) struct Mailbox<T> {
 
 impl<T> Default for Mailbox<T> {
     fn default() -> Self {
-        Self { word: Mutex::new(None), is_there: AtomicBool::new(false), came: Condvar::new() }
+        Self { message: Mutex::new(None), is_there: AtomicBool::new(false), came: Condvar::new() }
     }
 }
 
 impl<T> Mailbox<T> {
     /// Stores `message` and wakes the receiver.
-    pub(crate) fn tell(&self, word: T) {
-        *self.word.lock() = Some(word);
+    pub(crate) fn send(&self, message: T) {
+        *self.message.lock() = Some(message);
         self.is_there.store(true, Ordering::Release);
         self.came.notify_one();
     }
@@ -41,17 +41,17 @@ impl<T> Mailbox<T> {
 
     /// Sleeps until a message arrives and takes it. Returns `None` if `until` passes first.
     pub(crate) fn wait(&self, until: Option<Instant>) -> Option<T> {
-        let mut word = self.word.lock();
-        while word.is_none() {
+        let mut message = self.message.lock();
+        while message.is_none() {
             match until {
-                None => self.came.wait(&mut word),
+                None => self.came.wait(&mut message),
                 Some(until) => {
-                    if self.came.wait_until(&mut word, until).timed_out() {
+                    if self.came.wait_until(&mut message, until).timed_out() {
                         break;
                     }
                 }
             }
         }
-        word.take()
+        message.take()
     }
 }

@@ -20,14 +20,14 @@ impl Ids {
     /// Returns the next id, which is never 0.
     pub(crate) fn next(&mut self) -> u64 {
         match &mut self.seed {
-            None => by_chance(),
+            None => from_entropy(),
             Some(state) => nokv_core::splitmix::next(state).max(1),
         }
     }
 }
 
 /// Derives an id from the standard library's random hash keys, the process id and the time.
-fn by_chance() -> u64 {
+fn from_entropy() -> u64 {
     if cfg!(shuttle) {
         // The model checker must see the same ids when it replays a schedule.
         return 1;

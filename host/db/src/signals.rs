@@ -18,7 +18,7 @@ const YIELD: Duration = Duration::from_millis(4);
 const YIELD_BYTES: u64 = 256 << 10;
 
 /// A step that fails repeatedly, for example on a full disk, is logged as an error at most once in this interval.
-const SAY_AGAIN: Duration = Duration::from_secs(30);
+const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// The maximum number of failing steps tracked for log suppression.
 const FAILING_MAX: usize = 64;
 
@@ -28,7 +28,7 @@ pub(crate) struct HostSignals {
     epoch: Mutex<u64>,
     changed: Condvar,
     publish_waiters: AtomicUsize,
-    publish_gate: Mutex<()>,
+    publish_lock: Mutex<()>,
     published: Condvar,
     io: RateLimit,
     /// The number of running flushes. Value-log GC is throttled while it is nonzero.
@@ -47,9 +47,9 @@ impl HostSignals {
     }
 
     /// Whether to log this failure of a background step as an error. False if the same step was logged recently.
-    pub(crate) fn is_news(&self, step: &str, now_ns: u64) -> bool {
+    pub(crate) fn should_log_failure(&self, step: &str, now_ns: u64) -> bool {
         let mut failing = self.failing.lock();
-        let quiet = u64::try_from(SAY_AGAIN.as_nanos()).unwrap_or(u64::MAX);
+        let quiet = u64::try_from(FAILURE_LOG_INTERVAL.as_nanos()).unwrap_or(u64::MAX);
         if failing.get(step).is_some_and(|said| now_ns.saturating_sub(*said) < quiet) {
             return false;
         }
@@ -122,7 +122,7 @@ impl HostSignals {
         // the waiter.
         fence(Ordering::SeqCst);
         if self.publish_waiters.load(Ordering::Relaxed) > 0 {
-            drop(self.publish_gate.lock());
+            drop(self.publish_lock.lock());
             self.published.notify_all();
         }
     }
@@ -138,12 +138,12 @@ impl HostSignals {
         }
         self.publish_waiters.fetch_add(1, Ordering::Relaxed);
         fence(Ordering::SeqCst);
-        let mut gate = self.publish_gate.lock();
+        let mut lock = self.publish_lock.lock();
         while !is_published() {
             // The timeout is only a safeguard: no wake-up can be lost.
-            self.published.wait_for(&mut gate, Duration::from_millis(100));
+            self.published.wait_for(&mut lock, Duration::from_millis(100));
         }
-        drop(gate);
+        drop(lock);
         self.publish_waiters.fetch_sub(1, Ordering::Relaxed);
     }
 }
@@ -194,11 +194,11 @@ mod tests {
     #[test]
     fn a_step_that_fails_again_and_again_is_news_once() {
         let signals = HostSignals::new(0, false);
-        assert!(signals.is_news("flush", 5) && !signals.is_news("flush", 100_000_005));
-        assert!(signals.is_news("compaction", 6));
-        assert!(signals.is_news("flush", 30_000_000_005));
+        assert!(signals.should_log_failure("flush", 5) && !signals.should_log_failure("flush", 100_000_005));
+        assert!(signals.should_log_failure("compaction", 6));
+        assert!(signals.should_log_failure("flush", 30_000_000_005));
         signals.succeeded("flush");
-        assert!(signals.is_news("flush", 30_000_000_006));
+        assert!(signals.should_log_failure("flush", 30_000_000_006));
     }
 
     /// A thread that read the stop flag before the epoch would sleep through a stop between the two reads.
@@ -207,7 +207,7 @@ mod tests {
         let signals = HostSignals::new(0, false);
         for round in 0..3000 {
             let stop = AtomicBool::new(false);
-            let was_told = std::thread::scope(|scope| {
+            let was_notified = std::thread::scope(|scope| {
                 let waiting = scope.spawn(|| {
                     while let Some(epoch) = signals.epoch_unless(&stop) {
                         if !signals.wait_change(epoch, Some(Instant::now() + Duration::from_secs(20))) {
@@ -221,7 +221,7 @@ mod tests {
                 signals.bump();
                 waiting.join().unwrap()
             });
-            assert!(was_told, "round {round}");
+            assert!(was_notified, "round {round}");
         }
     }
 }

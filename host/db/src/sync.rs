@@ -16,17 +16,17 @@ pub(crate) use {
 
 #[cfg(shuttle)]
 pub(crate) use {
-    model::{Condvar, Gate, Inside, atomic, now},
+    model::{CallGuard, CloseLock, Condvar, atomic, now},
     nokv_core::sync::model::{Mutex, MutexGuard, RwLock, spin_loop, thread},
 };
 
 /// Held shared by in-flight calls and exclusively by `close`.
 #[cfg(not(shuttle))]
-pub(crate) type Gate = RwLock<()>;
+pub(crate) type CloseLock = RwLock<()>;
 
 /// An in-flight call's shared guard of the [`CloseLock`].
 #[cfg(not(shuttle))]
-pub(crate) type Inside<'a> = parking_lot::RwLockReadGuard<'a, ()>;
+pub(crate) type CallGuard<'a> = parking_lot::RwLockReadGuard<'a, ()>;
 
 /// The iteration count of a spin loop. It is 1 under the model checker, where each iteration multiplies the schedules.
 pub(crate) const fn spins(usual: u32) -> u32 {

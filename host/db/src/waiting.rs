@@ -14,27 +14,27 @@ use nokv_core::engine::Engine;
 use nokv_core::{Error, MemIndex, Result, Vfs};
 
 use super::background::run_step;
-use super::rounds::Rounds;
+use super::periodic::PeriodicTasks;
 use super::signals::HostSignals;
 use crate::sync::atomic::{AtomicBool, Ordering};
 use crate::sync::now;
 
 /// Waiters recheck at this interval, because a background step that fails and is retried may signal no event.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Without background threads, how many times a caller polls for another thread's step to finish before it gives up.
-const LOOKS_MAX: u64 = 200;
+const POLLS_MAX: u64 = 200;
 
 /// The parts of a database that a call needs in order to wait for background work.
-pub(crate) struct Target<'a, V: Vfs, I: MemIndex> {
+pub(crate) struct WaitContext<'a, V: Vfs, I: MemIndex> {
     pub(crate) engine: &'a Engine<V, I>,
     pub(crate) signals: &'a HostSignals,
     /// Set when the database is closing, which ends all waits.
     pub(crate) closing: &'a AtomicBool,
     /// Set if there are no background threads, so that callers run the work themselves.
-    pub(crate) rounds: Option<&'a Rounds>,
+    pub(crate) periodic: Option<&'a PeriodicTasks>,
 }
 
-impl<V: Vfs, I: MemIndex> Target<'_, V, I> {
+impl<V: Vfs, I: MemIndex> WaitContext<'_, V, I> {
     /// Fails if waiting is pointless because the database is closing or has become read-only.
     fn check(&self) -> Result<()> {
         if self.closing.load(Ordering::Acquire) {
@@ -49,8 +49,8 @@ impl<V: Vfs, I: MemIndex> Target<'_, V, I> {
     /// Waits for background work to make progress. `epoch` must have been read before the engine returned `Busy`.
     pub(crate) fn wait_for_work(&self, epoch: u64, deadline: Option<Instant>) -> Result<()> {
         self.check()?;
-        if let Some(rounds) = self.rounds {
-            return self.work(rounds, epoch);
+        if let Some(periodic) = self.periodic {
+            return self.work(periodic, epoch);
         }
         // A full disk blocks memtable flushes. Return that error to the writer, which has written nothing.
         if let Some(transient_error) = self.engine.transient_error() {
@@ -59,20 +59,20 @@ impl<V: Vfs, I: MemIndex> Target<'_, V, I> {
         if deadline.is_some_and(|d| now() >= d) {
             return Err(Error::DeadlineExceeded);
         }
-        self.signals.wait_change(epoch, Some(next_look(deadline)));
+        self.signals.wait_change(epoch, Some(next_poll(deadline)));
         Ok(())
     }
 
     /// Runs one background step on the calling thread instead of waiting.
-    fn work(&self, rounds: &Rounds, epoch: u64) -> Result<()> {
+    fn work(&self, periodic: &PeriodicTasks, epoch: u64) -> Result<()> {
         if self.run_step()? {
-            rounds.fruitless.store(0, Ordering::Relaxed);
+            periodic.idle_waits.store(0, Ordering::Relaxed);
             return Ok(());
         }
         // No step is available: another thread is busy, for example with an ingest, or the engine has only just found
         // work. This cannot happen if a single thread makes all calls.
-        if !self.signals.wait_change(epoch, Some(now() + LOOK))
-            && rounds.fruitless.fetch_add(1, Ordering::Relaxed) >= LOOKS_MAX
+        if !self.signals.wait_change(epoch, Some(now() + POLL_INTERVAL))
+            && periodic.idle_waits.fetch_add(1, Ordering::Relaxed) >= POLLS_MAX
         {
             return Err(Error::Busy("no background work can end the stall"));
         }
@@ -87,7 +87,7 @@ impl<V: Vfs, I: MemIndex> Target<'_, V, I> {
         let Some(work) = self.engine.next_work(false).or_else(|| self.engine.next_collection()) else {
             return Ok(false);
         };
-        let listener = self.rounds.and_then(|rounds| rounds.listener.as_deref());
+        let listener = self.periodic.and_then(|periodic| periodic.listener.as_deref());
         if run_step(self.engine, self.signals, work, listener) {
             return Ok(true);
         }
@@ -97,7 +97,7 @@ impl<V: Vfs, I: MemIndex> Target<'_, V, I> {
 }
 
 /// The time of the next poll, but no later than `deadline`.
-fn next_look(deadline: Option<Instant>) -> Instant {
-    let soon = now() + LOOK;
+fn next_poll(deadline: Option<Instant>) -> Instant {
+    let soon = now() + POLL_INTERVAL;
     deadline.map_or(soon, |d| d.min(soon))
 }

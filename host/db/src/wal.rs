@@ -13,7 +13,7 @@ use nokv_core::write::WriteBatch;
 use nokv_core::{Error, MemIndex, Result, Vfs};
 use nokv_vfs_std::StdFs;
 
-use super::commit::Ask;
+use super::commit::CommitParams;
 use super::{Db, WriteOptions};
 use crate::index::BuiltinIndex;
 
@@ -106,8 +106,8 @@ impl<V: Vfs, I: MemIndex> Wal<V, I> {
         inner.queue.check(batch)?;
         let sync = options.sync.unwrap_or(inner.options.sync_writes);
         // Bypass hot-key throttling: the write has already been committed by Raft and must be applied.
-        let ask = Ask { sync, scale: 1, at_once: false };
-        inner.queue.commit_with_sections(&self.db.target(), batch, sections, options.deadline, ask)
+        let params = CommitParams { sync, scale: 1, no_wait: false };
+        inner.queue.commit_with_sections(&self.db.target(), batch, sections, options.deadline, params)
     }
 
     /// Calls `visit` with the kind, WAL position and payload of each retained record of `group`, in log order. Records

@@ -4,7 +4,7 @@ use nokv_core::formats::{CfId, Seq, Version};
 use nokv_core::write::WriteBatch;
 use nokv_core::{Error, MemIndex, Result, Vfs};
 
-use super::commit::Ask;
+use super::commit::CommitParams;
 use super::{Db, Expiry, SCRATCH, Transaction, WriteOptions, WriteSnapshot};
 
 impl<V: Vfs, I: MemIndex> Db<V, I> {
@@ -189,14 +189,19 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.apply_batch(batch, true)
     }
 
-    fn apply_batch(&self, batch: &WriteBatch, at_once: bool) -> Result<Seq> {
+    fn apply_batch(&self, batch: &WriteBatch, no_wait: bool) -> Result<Seq> {
         let _entered = self.enter()?;
         if batch.is_conditional() {
             let text = "a batch with preconditions cannot be applied: use Db::write";
             return Err(Error::InvalidArgument(text.to_string()));
         }
         let options = WriteOptions { disable_wal: true, ..WriteOptions::default() };
-        self.inner.queue.commit(&self.target(), batch, &options, Ask { sync: false, scale: 1, at_once })
+        self.inner.queue.commit(
+            &self.target(),
+            batch,
+            &options,
+            CommitParams { sync: false, scale: 1, no_wait },
+        )
     }
 
     #[inline]
@@ -208,13 +213,13 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         }
         let sync = options.sync.unwrap_or(self.inner.options.sync_writes) && !options.disable_wal;
         let inner = &*self.inner;
-        let ask = Ask { sync, scale: inner.hot.admit(batch)?, at_once: false };
+        let params = CommitParams { sync, scale: inner.hot.admit(batch)?, no_wait: false };
         inner.queue.check(batch)?;
         if !inner.engine.times_next_write() {
-            return inner.queue.commit(&self.target(), batch, options, ask);
+            return inner.queue.commit(&self.target(), batch, options, params);
         }
         let started = inner.engine.monotonic_ns();
-        let result = inner.queue.commit(&self.target(), batch, options, ask);
+        let result = inner.queue.commit(&self.target(), batch, options, params);
         inner.engine.note_write_time(inner.engine.monotonic_ns().saturating_sub(started));
         result
     }

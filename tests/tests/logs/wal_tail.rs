@@ -21,7 +21,7 @@ fn payload(i: u64) -> Vec<u8> {
 /// A log that tells the watch, and counts how often it does.
 fn watched(fs: &MemFs, options: LogOptions) -> (Log<MemFs>, Arc<LogWatch>) {
     let watch = LogWatch::new();
-    (Log::open(fs.clone(), "log", watch.told_by(options)).unwrap(), watch)
+    (Log::open(fs.clone(), "log", watch.attach_to(options)).unwrap(), watch)
 }
 
 fn index(found: Tailed<'_>) -> u64 {

@@ -46,7 +46,8 @@ impl<V: Vfs> BatchLog<V> {
         let (mut position, mut part) = (at, 0);
         loop {
             let path = self.segment_path(position.segment);
-            let corrupt = || Error::corrupt(&path, position.offset, "expected a whole batch of this database");
+            let corrupt =
+                || Error::corrupt(&path, position.offset, "expected a whole batch of this database");
             let mut frames = Frames::open(&self.tail.fs, &path)?;
             let Look::Record(found) = frames.look(position.offset)? else { return Err(corrupt()) };
             let payload = frames.payload(&found)?.ok_or_else(corrupt)?;

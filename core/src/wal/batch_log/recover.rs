@@ -250,7 +250,11 @@ impl Walk {
             if self.broken.is_none()
                 && sealed.is_some_and(|h| (h.write_offset, h.entry_count) != (s.end, s.entries))
             {
-                return Err(Error::corrupt(&s.path, s.end, "the records of a sealed segment do not match its header"));
+                return Err(Error::corrupt(
+                    &s.path,
+                    s.end,
+                    "the records of a sealed segment do not match its header",
+                ));
             }
         }
         self.is_open_start |= self.expected.is_none() && !s.is_sealed();
@@ -399,10 +403,18 @@ fn walk<V: Vfs>(
     for found in live {
         if found.file_bytes < HEADER_BYTES as u64 {
             // A segment gets its name when it is whole, and no crash makes it shorter than its header.
-            return Err(Error::corrupt(&found.path, found.file_bytes, "expected a segment header of 64 bytes"));
+            return Err(Error::corrupt(
+                &found.path,
+                found.file_bytes,
+                "expected a segment header of 64 bytes",
+            ));
         }
         if found.file_bytes > SEGMENT_BYTES_MAX {
-            return Err(Error::corrupt(&found.path, SEGMENT_BYTES_MAX, "expected a segment of at most 4 GiB"));
+            return Err(Error::corrupt(
+                &found.path,
+                SEGMENT_BYTES_MAX,
+                "expected a segment of at most 4 GiB",
+            ));
         }
         let mut frames = Frames::open(fs, &found.path)?;
         let header = SegmentHeader::decode(frames.bytes(0, HEADER_BYTES)?);

@@ -65,7 +65,7 @@ impl Options {
     /// # Errors
     /// [`Error::InvalidArgument`] starts with the field's name.
     pub fn validate(&self) -> Result<()> {
-        self.check_place_and_log()?;
+        self.check_directory_and_log()?;
         self.check_writes()?;
         self.check_value_log()?;
         self.check_tables()?;
@@ -79,7 +79,7 @@ impl Options {
         })
     }
 
-    fn check_place_and_log(&self) -> Result<()> {
+    fn check_directory_and_log(&self) -> Result<()> {
         self.dir()?;
         whole("mem_table_bytes", self.mem_table_bytes as u64, 64 * KIB, 64 * GIB, false)?;
         whole("sealed_mem_tables_max", self.sealed_mem_tables_max as u64, 1, 1024, false)?;

@@ -82,7 +82,7 @@ impl Condvar {
 
 /// A model of `parking_lot::RwLock<()>` with recursive read locking.
 #[derive(Debug)]
-pub(crate) struct Gate {
+pub(crate) struct CloseLock {
     state: Mutex<Calls>,
     left: model::Condvar,
 }
@@ -93,19 +93,19 @@ struct Calls {
     is_taken: bool,
 }
 
-impl Gate {
+impl CloseLock {
     pub(crate) fn new((): ()) -> Self {
         Self { state: Mutex::new(Calls::default()), left: model::Condvar::new() }
     }
 
     /// Takes a shared lock. Waits for a writer that holds the lock, but not for writers that are only queued.
-    pub(crate) fn read_recursive(&self) -> Inside<'_> {
+    pub(crate) fn read_recursive(&self) -> CallGuard<'_> {
         let mut state = self.state.lock();
         while state.is_taken {
             self.left.wait(&mut state);
         }
         state.inside += 1;
-        Inside(self)
+        CallGuard(self)
     }
 
     /// Takes the exclusive lock once all other holders have released it.
@@ -120,9 +120,9 @@ impl Gate {
 }
 
 /// The shared guard of a [`CloseLock`].
-pub(crate) struct Inside<'a>(&'a Gate);
+pub(crate) struct CallGuard<'a>(&'a CloseLock);
 
-impl Drop for Inside<'_> {
+impl Drop for CallGuard<'_> {
     fn drop(&mut self) {
         self.0.state.lock().inside -= 1;
         self.0.left.notify_all();
@@ -130,7 +130,7 @@ impl Drop for Inside<'_> {
 }
 
 /// The exclusive guard of a [`CloseLock`].
-pub(crate) struct Taken<'a>(&'a Gate);
+pub(crate) struct Taken<'a>(&'a CloseLock);
 
 impl Drop for Taken<'_> {
     fn drop(&mut self) {

@@ -25,7 +25,11 @@ pub struct Broken {
 
 impl fmt::Display for Broken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the text is in UTF-16 and has an incomplete character after {} bytes: save it as UTF-8", self.at)
+        write!(
+            f,
+            "the text is in UTF-16 and has an incomplete character after {} bytes: save it as UTF-8",
+            self.at
+        )
     }
 }
 

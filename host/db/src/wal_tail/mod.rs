@@ -12,7 +12,7 @@
 //!
 //! let dir = std::env::temp_dir().join(format!("nokv-tail-{}", std::process::id()));
 //! let watch = LogWatch::new();
-//! let log = Log::open(StdFs::new(), dir.to_str().unwrap(), watch.told_by(LogOptions::default()))?;
+//! let log = Log::open(StdFs::new(), dir.to_str().unwrap(), watch.attach_to(LogOptions::default()))?;
 //! std::thread::scope(|scope| {
 //!     let follower = scope.spawn(|| {
 //!         let mut tail = TailReader::new(log.reader(), &watch);

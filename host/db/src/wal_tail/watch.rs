@@ -19,7 +19,7 @@ use crate::sync::{Condvar, Mutex, now};
 pub struct LogWatch {
     epoch: AtomicU64,
     waiters: AtomicUsize,
-    gate: Mutex<()>,
+    lock: Mutex<()>,
     changed: Condvar,
 }
 
@@ -30,7 +30,7 @@ impl LogWatch {
     }
 
     /// Returns `options` with a change hook that notifies this watch. An existing hook is kept and runs first.
-    pub fn told_by(self: &Arc<Self>, mut options: LogOptions) -> LogOptions {
+    pub fn attach_to(self: &Arc<Self>, mut options: LogOptions) -> LogOptions {
         let watch = Arc::clone(self);
         let before = options.on_change.take();
         options.on_change = Some(Arc::new(move || {
@@ -47,7 +47,7 @@ impl LogWatch {
         // Waker and waiter each write and then read with `SeqCst`, so at least one sees the other's write.
         self.epoch.fetch_add(1, Ordering::SeqCst);
         if self.waiters.load(Ordering::SeqCst) > 0 {
-            drop(self.gate.lock());
+            drop(self.lock.lock());
             self.changed.notify_all();
         }
     }
@@ -59,15 +59,15 @@ impl LogWatch {
     /// Sleeps until the epoch differs from `seen`. Returns false if `until` passes first.
     fn wait(&self, seen: u64, until: Option<Instant>) -> bool {
         self.waiters.fetch_add(1, Ordering::SeqCst);
-        let mut gate = self.gate.lock();
+        let mut lock = self.lock.lock();
         let mut in_time = true;
         while in_time && self.epoch() == seen {
             match until {
-                None => self.changed.wait(&mut gate),
-                Some(until) => in_time = !self.changed.wait_until(&mut gate, until).timed_out(),
+                None => self.changed.wait(&mut lock),
+                Some(until) => in_time = !self.changed.wait_until(&mut lock, until).timed_out(),
             }
         }
-        drop(gate);
+        drop(lock);
         self.waiters.fetch_sub(1, Ordering::SeqCst);
         self.epoch() != seen
     }

@@ -18,10 +18,10 @@ use crate::sync::Mutex;
 use crate::sync::atomic::AtomicU64;
 
 /// The timers and state of the periodic tasks.
-pub(crate) struct Rounds {
+pub(crate) struct PeriodicTasks {
     pub(crate) listener: Option<Arc<dyn EventListener>>,
     /// The number of consecutive times that a caller timed out waiting for another thread's background step.
-    pub(crate) fruitless: AtomicU64,
+    pub(crate) idle_waits: AtomicU64,
     hot: Arc<HotRings>,
     due: Mutex<Due>,
 }
@@ -56,7 +56,7 @@ impl Timer {
     }
 }
 
-impl Rounds {
+impl PeriodicTasks {
     pub(crate) fn new(options: &Options, hot: Arc<HotRings>, now_ns: u64) -> Self {
         let interval = options.value_log_gc_interval;
         let due = Due {
@@ -65,7 +65,7 @@ impl Rounds {
             collections: Timer::new((!interval.is_zero()).then_some(interval), now_ns),
             hot: Timer::new(hot.step_interval(), now_ns),
         };
-        Self { listener: options.listener.clone(), fruitless: AtomicU64::new(0), hot, due: Mutex::new(due) }
+        Self { listener: options.listener.clone(), idle_waits: AtomicU64::new(0), hot, due: Mutex::new(due) }
     }
 
     /// Runs the tasks that are due. Returns true if they may have created new background work.
