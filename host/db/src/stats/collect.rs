@@ -1,7 +1,7 @@
-//! Fills a snapshot: one function for each object of it.
+//! Builds a [`StatsSnapshot`], with one function per section.
 //!
-//! Who may call it: anyone, through [`Db::stats`]. It waits for no background step and no sync;
-//! for a writer only while that makes a segment.
+//! Called through [`Db::stats`] from any thread. It never waits for background work or a sync, and waits for a writer
+//! only while that writer creates a WAL or value-log segment.
 
 use nokv_core::engine::{
     CompactionStats, EngineStats, FlushStages as Stages, IngestStats, LevelStats, StageValues, Stall,
@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{Db, HotReport, HotRingReport, Options};
 
-/// Numbers of the original are signed: what is larger than they can say is the largest.
+/// Converts to the signed type that the original NoKV's statistics use, saturating at `i64::MAX`.
 pub(super) fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
@@ -28,13 +28,13 @@ pub(super) fn ms(ns: u64) -> f64 {
     ns as f64 / 1e6
 }
 
-/// `part / of`, and 0 where there is nothing.
+/// `part / of`, or 0 if `of` is 0.
 pub(super) fn ratio(part: u64, of: u64) -> f64 {
     if of == 0 { 0.0 } else { part as f64 / of as f64 }
 }
 
 impl<V: Vfs, I: MemIndex> Db<V, I> {
-    /// The database at this moment.
+    /// Computes a snapshot of the database's statistics. Does not wait for background work or syncs.
     pub fn stats(&self) -> StatsSnapshot {
         let e = self.engine().stats();
         let hot_report = self.hot_report();
@@ -107,10 +107,10 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         };
         ValueLogStatsSnapshot {
             segments: signed(e.segments.len() as u64),
-            // Segments alone; tables are in `engine.pins`.
+            // Value-log segments only; SSTables awaiting deletion are counted in `engine.pins`.
             pending_deletes: signed(e.retired_segments),
             discard_queue: signed(gc.discard_queue),
-            // Segments are in order: the newest of each bucket is its head, open or not.
+            // Segments are sorted, so the map keeps the newest of each bucket, even if it no longer accepts appends.
             heads: e.segments.iter().map(head).collect(),
             gc: ValueLogGcSnapshot {
                 gc_runs: gc.gc_runs,
@@ -184,7 +184,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         }
     }
 
-    /// Every family that lives; what was counted for dropped ones is gone.
+    /// Read and write counts of every existing column family. Counts of dropped ones are not reported.
     fn families(&self, e: &EngineStats) -> std::collections::BTreeMap<String, ColumnFamilySnapshot> {
         let counts = |id| e.families.iter().find(|(cf, _)| *cf == id).map(|(_, c)| *c).unwrap_or_default();
         let row = |(name, id)| {
@@ -196,12 +196,14 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
 }
 
 impl StatsSnapshot {
-    /// What the files of the database in `dir` tell: nothing is written, no lock is taken, a process may have it
-    /// open. Counters, latencies and memory are 0; what depends on options is judged by `options`, of which the
-    /// directory is not used.
+    /// Computes statistics from the files of the database in `dir`. Writes nothing and takes no lock, so another
+    /// process may have the database open.
+    ///
+    /// The result has sizes, entries, levels and segments, and `engine.recovery` shows what the next open will replay.
+    /// Counters, latencies and memory usage are 0. Thresholds come from `options`, whose `work_dir` is ignored.
     ///
     /// # Errors
-    /// As opening it read-only.
+    /// The errors of opening the database read-only.
     pub fn offline<V: Vfs>(fs: V, dir: &str, options: &Options) -> Result<Self> {
         let options = Options {
             read_only: true,
@@ -216,7 +218,7 @@ impl StatsSnapshot {
         Ok(stats)
     }
 
-    /// Without what tells of the process that took it: for a database that was opened only to look.
+    /// Clears the fields that describe this process. For a database that was opened only to inspect its files.
     #[doc(hidden)]
     pub fn of_files(mut self) -> Self {
         self.engine.offline = true;
@@ -247,7 +249,7 @@ fn level(l: &LevelStats, ingest: &IngestStats, level: i64) -> LsmLevelStats {
     }
 }
 
-/// The hot rings, and the one that chooses value-log buckets.
+/// The statistics of the read and write hot-key trackers, and of the tracker that selects value-log buckets.
 fn hot(report: HotReport) -> (HotStatsSnapshot, ValueLogHotSnapshot) {
     let parts = |ring: Option<HotRingReport>| match ring {
         None => (Vec::new(), None),
@@ -311,7 +313,7 @@ fn flush(e: &EngineStats) -> FlushStatsSnapshot {
     }
 }
 
-/// The stages that the original does not tell apart.
+/// Timings of the flush stages that the original NoKV does not report separately.
 pub(super) fn more_flush_stages(e: &EngineStats) -> super::FlushStages {
     let (value_sync_ms, last_value_sync_ms, max_value_sync_ms) = stage(&e.flush.value_sync);
     let (install_ms, last_install_ms, max_install_ms) = stage(&e.flush.install);

@@ -1,7 +1,7 @@
-//! Statistics that the original does not have: the object `engine` of a [`super::StatsSnapshot`]. Each number is
-//! defined in `docs/stats.md`.
+//! The `engine` object of a [`super::StatsSnapshot`]: statistics that the original NoKV does not have.
 //!
-//! Who may call it: anyone; these are plain values. Sizes are in bytes, times in the unit that a name ends in.
+//! The doc comment of each field is its definition. Sizes are in bytes, and times are in the unit that the name ends
+//! in.
 
 use std::collections::BTreeMap;
 
@@ -10,298 +10,343 @@ use serde::{Deserialize, Serialize};
 use super::hot_key::HotKeyStat;
 use super::snapshot::RingSnapshot;
 
-/// What is on top of the original's statistics.
+/// Statistics beyond those of the original NoKV.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct EngineSnapshot {
-    /// Made from files alone: nothing runs, counters are 0.
+    /// Whether this snapshot was computed from files alone, in which case all counters are 0.
     pub offline: bool,
-    /// Events since the open, by name.
+    /// Event counters since the database was opened, by name:
+    ///
+    /// - `reads`: point reads; each key of a multi-get counts as one.
+    /// - `writes`: operations written.
+    /// - `batches`: batches written.
+    /// - `written_bytes`: encoded size of those batches, with pointers in place of separated values.
+    /// - `separated_bytes`: batch bytes that went to the value log instead.
+    /// - `value_log_bytes`: bytes that writers appended to the value log, including record headers.
+    /// - `log_records`: WAL records with batches; one record holds a commit group.
+    /// - `log_bytes`: size of those records in the WAL, including framing.
+    /// - `syncs`: WAL syncs that a caller waited for.
+    /// - `background_errors`: background steps that failed.
+    /// - `flushes`: completed memtable flushes.
+    /// - `flushed_bytes`: SSTable bytes written by flushes.
+    /// - `compactions`: compactions, including failed ones.
+    /// - `compaction_read_bytes`: SSTable bytes read by compactions and value-log GC.
+    /// - `compaction_written_bytes`: SSTable bytes written by compactions and value-log GC.
+    /// - `dropped_entries`: overwritten, expired and deleted entries that compactions and value-log GC dropped.
+    /// - `skipped_keys`: keys that iterators skipped because they were deleted, expired or newer than the snapshot.
+    /// - `gc_runs`: completed value-log GC runs.
+    /// - `gc_segments`: value-log segments freed by GC.
+    /// - `iterators_reused`: iterators that reused the buffers of an earlier one.
     pub counters: BTreeMap<String, u64>,
-    /// Places in commit order.
+    /// The visible, durable and flushed sequence numbers.
     pub seqs: SeqSnapshot,
-    /// Memtables.
+    /// The number and size of memtables.
     pub memtables: MemtableSnapshot,
-    /// The stages of a flush that the original does not tell apart.
+    /// Timings of the flush stages that the top-level `flush` object omits.
     pub flush: FlushStages,
-    /// Every level, from 0: what its bytes are.
+    /// Live and reclaimable bytes of every level, starting at level 0.
     pub levels: Vec<LevelBytes>,
-    /// Every value-log segment: what its bytes are.
+    /// Live and reclaimable bytes of every value-log segment.
     pub value_log_segments: Vec<SegmentBytes>,
-    /// Amplification.
+    /// Disk usage, write amplification and space amplification.
     pub space: SpaceSnapshot,
-    /// Back-pressure, now and ahead.
+    /// The current write stall and a forecast of the next one.
     pub stall: StallSnapshot,
-    /// Memory against its bounds.
+    /// Memory usage and configured limits.
     pub memory: MemorySnapshot,
-    /// Block cache and file handles.
+    /// Block cache usage and open SSTable files.
     pub cache: CacheDetail,
-    /// How long operations take, by name.
+    /// Latency distributions since the database was opened, by operation:
+    ///
+    /// - `get`: a point read.
+    /// - `set`: the commit of a batch, including its wait. Batches written with Raft records are not timed.
+    /// - `scan_step`: one step of an iterator.
+    /// - `sync`: a sync of the WAL and the value log.
+    /// - `flush`: a memtable flush, excluding its time in the queue.
     pub latency: BTreeMap<String, LatencySnapshot>,
-    /// What keeps files and entries from going.
+    /// Open snapshots and iterators, and the data that they keep from being deleted.
     pub pins: PinsSnapshot,
-    /// What the open found and did.
+    /// The recovery that ran when the database was opened.
     pub recovery: RecoverySnapshot,
-    /// The ring that chooses value-log buckets.
+    /// The hot-key tracker that routes large values to hot value-log buckets.
     pub value_log_hot: ValueLogHotSnapshot,
 }
 
-/// Places in commit order.
+/// Sequence numbers that mark how far writes have progressed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SeqSnapshot {
-    /// The highest that reads see.
+    /// The sequence number of the last write visible to reads.
     pub published: u64,
-    /// Every logged write up to here survives power loss.
+    /// Every logged write up to this sequence number survives a power failure.
     pub durable: u64,
-    /// Every write up to here is in tables.
+    /// Every write up to this sequence number has been flushed to SSTables.
     pub flushed: u64,
 }
 
-/// Memtables.
+/// The current number and size of memtables.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MemtableSnapshot {
-    /// Those that wait for their flush.
+    /// Immutable memtables that are not yet flushed; equal to `flush.pending`.
     pub sealed: u64,
-    /// Memory of all.
+    /// Memory of all memtables, including flushed ones that readers still hold.
     pub bytes: u64,
-    /// Entries of all.
+    /// Entries in the memtables that are not yet flushed.
     pub entries: u64,
 }
 
-/// Stages of a flush beside waiting, building and releasing.
+/// Timings of flush stages 2 and 4 since the database was opened. [`super::FlushStatsSnapshot`] has stages 1, 3 and 5.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FlushStages {
-    /// Time to make the value log durable first: mean.
+    /// Mean time to sync the value log before the new SSTable may point into it (stage 2).
     pub value_sync_ms: f64,
-    /// The last one.
+    /// Value-log sync time of the last flush.
     pub last_value_sync_ms: f64,
-    /// The longest.
+    /// Longest value-log sync time of any flush.
     pub max_value_sync_ms: f64,
-    /// Time to record the table in the manifest, waiting for other changes of the tree included: mean.
+    /// Mean time to record the new SSTable in the manifest, including the wait for other manifest edits (stage 4).
     pub install_ms: f64,
-    /// The last one.
+    /// Manifest update time of the last flush.
     pub last_install_ms: f64,
-    /// The longest.
+    /// Longest manifest update time of any flush.
     pub max_install_ms: f64,
 }
 
-/// The bytes of a level's tables by what they are; live, dead and expired add up to the level's size.
+/// A breakdown of one level's SSTable bytes. Live, dead and expired bytes add up to the size of the level including its
+/// ingest set.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LevelBytes {
-    /// Its number.
+    /// The level number, starting at 0.
     pub level: u64,
-    /// Entries of its tables.
+    /// Entries in the level's SSTables, including its ingest set.
     pub entries: u64,
-    /// Puts and pointers that did not expire. Some may be hidden by newer levels.
+    /// Bytes of unexpired puts and value pointers. Newer levels may have overwritten some of them.
     pub live_bytes: u64,
-    /// Deletes and purges.
+    /// Bytes of tombstones (deletes and purges), estimated from their share of the entries.
     pub dead_bytes: u64,
-    /// At most so much has expired.
+    /// Estimated bytes of expired entries. If an SSTable has any expiry time, the estimate assumes that all its entries
+    /// have one, spread evenly between the earliest and the latest.
     pub expired_bytes: u64,
-    /// Tables that left the level and that readers still hold; not part of the level's size.
+    /// Bytes of SSTables that have left this level but are still held by readers. Not part of the level's size.
     pub pinned_bytes: u64,
 }
 
-/// The bytes of a value-log segment by what they are; live, dead, expired and pinned add up to its size without
-/// its header.
+/// A breakdown of one value-log segment. Live, dead, expired and pinned bytes add up to the file size without its
+/// header. Only the split between live and expired bytes is an estimate.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SegmentBytes {
-    /// Bucket.
+    /// The value-log bucket that the segment belongs to.
     pub bucket: u32,
-    /// Segment in the bucket.
+    /// The segment's number within its bucket.
     pub segment: u32,
-    /// Does it take appends?
+    /// Whether the segment accepts appends.
     pub head: bool,
-    /// Length of the file.
+    /// The size of the segment file.
     pub size_bytes: u64,
-    /// Named by tables or memtables.
+    /// Bytes of unexpired records that SSTables or memtables point to.
     pub live_bytes: u64,
-    /// Named by nothing.
+    /// Bytes of records that nothing points to. An overwritten value becomes dead when a compaction drops its pointer.
     pub dead_bytes: u64,
-    /// At most so much of what is named has expired.
+    /// Estimated bytes of records that are still referenced but have expired.
     pub expired_bytes: u64,
-    /// Named only by tables and memtables that readers still hold.
+    /// Bytes of records referenced only by obsolete SSTables and memtables that readers still hold.
     pub pinned_bytes: u64,
 }
 
-/// Amplification.
+/// Disk usage and amplification.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SpaceSnapshot {
-    /// Table files.
+    /// Total size of all SSTable files.
     pub table_bytes: u64,
-    /// Value-log files.
+    /// Total size of all value-log files.
     pub value_log_bytes: u64,
-    /// Records in them that tables or memtables name.
+    /// Bytes of value-log records that SSTables or memtables point to, including expired ones.
     pub value_log_live_bytes: u64,
-    /// Log files.
+    /// Bytes of headers and records in all WAL segments; whole file sizes if the database is read-only.
     pub wal_bytes: u64,
-    /// About how much of tables and value log a database with nothing hidden would take.
+    /// Estimated size of the SSTables and value log after a full compaction: the SSTables that overlap no deeper one,
+    /// without tombstones and expired entries, plus the values that they point to.
     pub live_bytes: u64,
-    /// Bytes written to files for each byte that was written by the user; 0 before the first.
+    /// Bytes written to the WAL, value log and SSTables per byte of user batches, since the database was opened. Values
+    /// moved by value-log GC are not counted. 0 before the first write.
     pub write_amplification: f64,
-    /// Bytes in tables and value log for each live one; 0 without data.
+    /// Size of the SSTable and value-log files divided by `live_bytes`; 0 for an empty database.
     pub space_amplification: f64,
 }
 
-/// Back-pressure.
+/// The write stall state. Rates compare this snapshot with the oldest of up to 16 earlier ones, taken at least a second
+/// apart; they are 0 in the first snapshot.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StallSnapshot {
-    /// `none`, `slow` or `stop`.
+    /// `none`, `slow` (each write is delayed) or `stop` (writes wait for background work).
     pub state: String,
-    /// How long a writer waits for each KiB, in nanoseconds.
+    /// The delay per KiB written, in nanoseconds; 0 unless the state is `slow`.
     pub delay_ns_per_kib: u64,
-    /// Bytes that compactions have yet to move.
+    /// Estimated bytes that compactions must move until no level's score is above 1.
     pub debt_bytes: u64,
-    /// How fast they have grown since the snapshot before; negative when they shrink.
+    /// The growth rate of `debt_bytes`; negative while the debt shrinks.
     pub debt_bytes_per_second: f64,
-    /// Level-0 tables now.
+    /// The current number of SSTables in level 0.
     pub level0_tables: u64,
-    /// From how many on writers are slowed down.
+    /// Writes are delayed when level 0 has more SSTables than this.
     pub level0_slowdown_tables: u64,
-    /// From how many on writers wait.
+    /// Writes stop when level 0 has this many SSTables.
     pub level0_stop_tables: u64,
-    /// At the rates since the snapshot before: seconds until writers are slowed down; 0 = not in sight.
+    /// Seconds until level 0 or unflushed memtables delay writes, at the current growth rate. 0 if neither is growing
+    /// or the threshold has already been reached.
     pub seconds_to_slowdown: f64,
-    /// Seconds until writers wait; 0 = not in sight.
+    /// Seconds until writes stop, estimated like `seconds_to_slowdown`.
     pub seconds_to_stop: f64,
 }
 
-/// Memory against its bounds.
+/// Memory usage and configured limits.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MemorySnapshot {
-    /// All consumers.
+    /// Memory used by all consumers together.
     pub used_bytes: u64,
-    /// The sum of the bounds that are configured.
+    /// The sum of the consumers' configured limits.
     pub budget_bytes: u64,
-    /// By name.
+    /// Usage and limit of each consumer:
+    ///
+    /// - `memtables`: active and immutable memtables, and flushed ones that readers hold. The limit is `mem_table_bytes
+    ///   * (sealed_mem_tables_max + 1)`.
+    /// - `block_cache`: cached blocks, limited by `block_cache_bytes`.
+    /// - `filters`: Bloom filters of open SSTables, limited by `bloom_cache_bytes`.
+    /// - `indexes`: indexes and range tombstones of open SSTables.
+    /// - `open_files`: SSTable file handles at about 1 KiB each, limited by `open_files_max`.
+    /// - `iterators`: about one block per source of each open iterator.
+    /// - `commit_queue`: batches waiting in the commit queue.
+    /// - `hot_rings`: keys in the hot-key trackers.
     pub consumers: BTreeMap<String, MemoryUse>,
 }
 
-/// What one consumer holds.
+/// The memory usage of one consumer.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MemoryUse {
-    /// Now.
+    /// The memory currently in use.
     pub used_bytes: u64,
-    /// At most; 0 = no bound of its own.
+    /// The configured limit; 0 if the consumer has none.
     pub budget_bytes: u64,
 }
 
-/// Block cache and file handles.
+/// Block cache usage and open SSTable files. Lookups are counted since the database was opened; compactions bypass the
+/// cache and are not counted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CacheDetail {
-    /// Blocks.
+    /// Blocks currently in the block cache.
     pub blocks: u64,
-    /// Their bytes.
+    /// The total size of the cached blocks.
     pub bytes: u64,
-    /// Look-ups of level-0 blocks that found one.
+    /// Lookups of level-0 blocks that hit the cache.
     pub l0_hits: u64,
-    /// Those that did not.
+    /// Lookups of level-0 blocks that had to read a file.
     pub l0_misses: u64,
-    /// Look-ups of deeper blocks that found one.
+    /// Lookups of blocks in level 1 and deeper that hit the cache.
     pub l1_hits: u64,
-    /// Those that did not.
+    /// Lookups of blocks in level 1 and deeper that had to read a file.
     pub l1_misses: u64,
-    /// Blocks that had to leave.
+    /// Blocks evicted from the cache.
     pub evictions: u64,
-    /// Open table files.
+    /// SSTable files that are currently open.
     pub open_files: u64,
 }
 
-/// How long an operation takes. Percentiles are upper ends of buckets, at most an eighth too high.
+/// The latency distribution of one operation since the database was opened. A percentile is the upper bound of a
+/// histogram bucket: never too low, and at most 12.5% too high.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LatencySnapshot {
-    /// One of so many operations is measured.
+    /// One operation in this many is timed; 1 means all.
     pub sampled_one_in: u64,
-    /// Measured operations.
+    /// The number of timed operations.
     pub count: u64,
-    /// Their time.
+    /// The total duration of the timed operations.
     pub sum_ns: u64,
-    /// Half are at most as long.
+    /// The median latency.
     pub p50_ns: u64,
-    /// 90 % are at most as long.
+    /// The 90th percentile latency.
     pub p90_ns: u64,
-    /// 99 % are at most as long.
+    /// The 99th percentile latency.
     pub p99_ns: u64,
-    /// 99.9 % are at most as long.
+    /// The 99.9th percentile latency.
     pub p999_ns: u64,
-    /// The longest.
+    /// The exact maximum latency of the timed operations.
     pub max_ns: u64,
 }
 
-/// What keeps files and entries from going.
+/// Open snapshots and iterators, which keep obsolete files and entries from being deleted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PinsSnapshot {
-    /// Open snapshots.
+    /// Open snapshots, including those of transactions.
     pub snapshots: u64,
-    /// Open iterators.
+    /// Open iterators, including internal ones.
     pub iterators: u64,
-    /// Tables that left the tree and that readers still hold.
+    /// SSTables that have left the LSM tree but are still held by readers.
     pub retired_tables: u64,
-    /// Their bytes.
+    /// The total size of the `retired_tables`.
     pub retired_table_bytes: u64,
-    /// Who, oldest first.
+    /// Every open snapshot and iterator, oldest first.
     pub list: Vec<PinSnapshot>,
 }
 
-/// A snapshot or an iterator.
+/// One open snapshot or iterator.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PinSnapshot {
-    /// `snapshot`, `iterator` or `internal_iterator`.
+    /// The kind of reader: `snapshot`, `iterator` or `internal_iterator`.
     pub owner: String,
-    /// The last write that it sees.
+    /// The sequence number of the last write visible to the reader.
     pub seq: u64,
-    /// How long it has been open.
+    /// How long the reader has been open.
     pub age_ms: u64,
-    /// Iterators: bytes of files and memtables that only readers hold, this one among them. Snapshots: at most so
-    /// many bytes of hidden entries are kept for it.
+    /// For an iterator: the size of the obsolete SSTables, memtables and value-log segments that it holds, possibly
+    /// shared with other readers. For a snapshot: an upper bound on the overwritten entries retained for it.
     pub bytes: u64,
 }
 
-/// What the open found and did.
+/// The recovery that ran when the database was opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RecoverySnapshot {
-    /// It was closed cleanly before.
+    /// Whether the database had been closed cleanly.
     pub clean: bool,
-    /// Log segments that hold records.
+    /// WAL segments that had records to replay.
     pub segments: u64,
-    /// Log records in them.
+    /// WAL records that were replayed.
     pub records: u64,
-    /// Operations that went into memtables.
+    /// Operations that the replay inserted into memtables.
     pub operations: u64,
-    /// Log bytes that were read.
+    /// The size of the records in the replayed segments, including framing.
     pub bytes_replayed: u64,
-    /// Torn tails that were cut, of log and manifest.
+    /// Torn tails that were truncated, counting the WAL and the manifest.
     pub tails_cut: u64,
-    /// Log bytes that were cut.
+    /// Bytes truncated from the end of the WAL.
     pub cut_bytes: u64,
-    /// Unnamed files that were removed.
+    /// Unreferenced files that were deleted.
     pub swept_files: u64,
-    /// How long the open took.
+    /// How long opening the database took.
     pub duration_ms: u64,
 }
 
-/// The ring that chooses value-log buckets. Left out when it is off.
+/// The hot-key tracker that routes large values to hot value-log buckets. Its fields are omitted when it is disabled.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ValueLogHotSnapshot {
-    /// Its hottest keys.
+    /// The keys whose values are most often written to the value log, hottest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub keys: Vec<HotKeyStat>,
-    /// Itself.
+    /// The tracker's configuration and counters.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ring: Option<RingSnapshot>,
 }

@@ -1,16 +1,14 @@
-//! When will writers be slowed down? Rates over the last snapshots, and where they lead.
+//! Forecasts write stalls from the growth rates between recent statistics snapshots. Used by [`super::section`].
 //!
-//! Who may call it: [`super::section`]. Pure but for the loads that it remembers.
-//!
-//! Loads are remembered at most once a second, sixteen of them, so that several observers do not shorten the time that
-//! rates are taken over.
+//! The last 16 samples are kept, at least a second apart, so that several observers do not shorten the measurement
+//! window.
 
 use std::collections::VecDeque;
 
 const KEPT: usize = 16;
 const SPACING_NS: u64 = 1_000_000_000;
 
-/// What back-pressure depends on, at one moment.
+/// One sample of the quantities that trigger write stalls.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Load {
     pub(super) at_ns: u64,
@@ -19,7 +17,7 @@ pub(super) struct Load {
     pub(super) sealed: u64,
 }
 
-/// Growth of each, per second.
+/// The growth per second of each quantity in a [`Load`].
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(super) struct Rates {
     pub(super) debt_bytes: f64,
@@ -27,12 +25,13 @@ pub(super) struct Rates {
     pub(super) sealed: f64,
 }
 
-/// The last loads, oldest first.
+/// The most recent samples, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Loads(VecDeque<Load>);
 
 impl Loads {
-    /// Growth from the oldest load that is remembered to `now`, which is remembered too.
+    /// Returns the growth rates from the oldest sample to `now`, and keeps `now` if the previous sample is at least a
+    /// second old.
     pub(super) fn rates(&mut self, now: Load) -> Rates {
         let rates = self.0.front().map_or_else(Rates::default, |then| {
             let seconds = now.at_ns.saturating_sub(then.at_ns) as f64 / 1e9;
@@ -56,7 +55,7 @@ impl Loads {
     }
 }
 
-/// When `now` will have grown to `mark`; `None` if it does not grow, or is there.
+/// Seconds until the value `now` reaches `mark`; `None` if it is not growing or has already reached it.
 pub(super) fn seconds_until(now: u64, mark: u64, per_second: f64) -> Option<f64> {
     (now < mark && per_second > 0.0).then(|| (mark - now) as f64 / per_second)
 }

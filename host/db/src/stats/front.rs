@@ -1,50 +1,51 @@
-//! What the Redis front tells beside its counters: which commands are called most, and which were slow. Whoever reads the
-//! statistics needs no password, so there are keys in it and no values.
+//! The Redis server's command statistics: the most frequent commands and recent slow ones.
+//!
+//! Reading statistics needs no password, so they contain keys but never values.
 
 use serde::{Deserialize, Serialize};
 
-/// What the front tells of its commands.
+/// Call counts, latencies and the slow log of the Redis server.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RedisCommands {
-    /// Commands since the start.
+    /// Commands executed since the server started.
     pub calls: u64,
-    /// Time in all of them, in nanoseconds.
+    /// Total execution time of all commands, in nanoseconds.
     pub busy_ns: u64,
-    /// The commands with the most calls, the first one with most of them.
+    /// The most frequently called commands, in descending order of calls.
     pub top: Vec<CommandTimes>,
-    /// From how many microseconds on a command is slow; `None`: none is.
+    /// The slow log threshold in microseconds; `None` if the slow log is disabled.
     pub slow_from_micros: Option<u64>,
     /// The latest slow commands, newest first.
     pub slow: Vec<SlowCommand>,
 }
 
-/// How long a command takes. Percentiles are at most 3 % too high.
+/// The call count and latency of one Redis command. Percentiles are at most 3% too high.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CommandTimes {
-    /// Its name: `get`, `config|set`.
+    /// The command name, such as `get` or `config|set`.
     pub command: String,
-    /// Calls since the start.
+    /// Calls since the server started.
     pub calls: u64,
-    /// Half of them took at most so many nanoseconds.
+    /// The median latency in nanoseconds.
     pub p50_ns: u64,
-    /// 99 % did.
+    /// The 99th percentile latency in nanoseconds.
     pub p99_ns: u64,
 }
 
-/// A slow command.
+/// A slow log entry without the command's values.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SlowCommand {
-    /// When it ended, in seconds since the Unix epoch.
+    /// When the command finished, in seconds since the Unix epoch.
     pub at_unix: u64,
-    /// How long it took, in microseconds.
+    /// The command's execution time in microseconds.
     pub micros: u64,
-    /// Its name: `get`, `config|set`.
+    /// The command name, such as `get` or `config|set`.
     pub command: String,
-    /// Its first keys, long ones cut. A byte that is no text reads `\xff`.
+    /// The command's first few keys, truncated if long. Bytes that are not text are escaped, as in `\xff`.
     pub keys: Vec<String>,
-    /// How many arguments are not shown.
+    /// The number of arguments that were omitted.
     pub hidden: u64,
 }

@@ -1,4 +1,4 @@
-//! Is the database well?
+//! The health report of a database.
 
 use nokv_core::{MemIndex, Vfs};
 use serde::Serialize;
@@ -7,30 +7,30 @@ use super::PinSnapshot;
 use super::section::pin;
 use crate::Db;
 
-/// Is the database well?
+/// Whether a database accepts writes, and the conditions that an operator should know about.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Health {
-    /// Takes writes.
+    /// Whether the database accepts writes.
     pub writable: bool,
-    /// Why it does not.
+    /// The failure that made the database read-only, if any.
     pub cause: Option<String>,
-    /// What keeps background work from going on just now, and may pass, such as a full disk.
+    /// A transient error that is currently blocking background work, such as a full disk.
     pub hindrance: Option<String>,
-    /// Value-log segments that are not collected, because their account of live bytes is not what a sample shows:
-    /// which, and both figures.
+    /// Value-log segments that GC refuses to collect because their recorded live bytes disagree with a sample. Each
+    /// entry names the segment and gives both figures.
     pub value_log_refusals: Vec<String>,
-    /// Open snapshots: (seq, age in milliseconds).
+    /// The sequence number and the age in milliseconds of each open snapshot.
     pub snapshots: Vec<(u64, u64)>,
-    /// Open iterators.
+    /// The number of open iterators.
     pub iterators: u64,
-    /// Iterators and snapshots with age and bytes, oldest first.
+    /// Open iterators and snapshots with their age and pinned bytes, oldest first.
     pub pins: Vec<PinSnapshot>,
-    /// Log bytes behind the last durable mark that the open cut; 0 if it cut nothing.
+    /// Unsynced bytes that recovery truncated from the end of the WAL; 0 if none.
     pub cut_bytes: u64,
 }
 
 impl<V: Vfs, I: MemIndex> Db<V, I> {
-    /// Is the database well?
+    /// Returns the database's current health report.
     pub fn health(&self) -> Health {
         let engine = self.engine();
         let cause = engine.failure().map(|e| e.to_string());

@@ -1,15 +1,13 @@
-//! A hot key in JSON: `key` if it is text, `key_hex` if not.
-//!
-//! Who may call it: [`super::snapshot`], and tools that read it.
+//! The JSON form of a hot key: the field is `key` if the key is UTF-8, and `key_hex` otherwise.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// One hot key.
+/// A frequently accessed key and its count.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HotKeyStat {
-    /// The key.
+    /// The key. In JSON, a key that is not UTF-8 appears in hexadecimal as `key_hex` instead.
     pub key: Vec<u8>,
-    /// How often it was touched, as its ring counts.
+    /// The key's access count, after the tracker's window, decay and rotation.
     pub count: i32,
 }
 

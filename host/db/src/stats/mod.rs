@@ -1,7 +1,7 @@
-//! Statistics and health of the handle.
+//! Statistics and health of a database. The doc comments of [`StatsSnapshot`] and its parts define every number.
 //!
-//! Who may call it: anyone, at any time; a snapshot is computed when it is asked for. Counting costs no shared cache
-//! line per operation: see `nokv_core::engine::stats`.
+//! A snapshot is computed on request, from any thread. Counters are sharded by thread, so operations do not contend on
+//! a shared cache line; see `nokv_core::engine::stats`.
 
 use std::sync::Arc;
 
@@ -37,29 +37,31 @@ pub use snapshot::{
     WalStatsSnapshot, WriteStatsSnapshot,
 };
 
-/// Where region counts come from: whoever keeps regions attaches it to [`StatsCollector::set_region_metrics`].
+/// The source of the `region.*` statistics. The owner of the regions registers it with
+/// [`StatsCollector::set_region_metrics`].
 pub trait RegionMetrics: Send + Sync {
-    /// Regions by state, now. Called for each snapshot of the statistics.
+    /// The current number of regions in each state. Called for each statistics snapshot.
     fn counts(&self) -> RegionStatsSnapshot;
 
-    /// Group ids under which it logs records of its own beside those of any replica. `raft.group_count` leaves them out.
+    /// How many WAL group ids the store uses for its own records rather than for replicas. `raft.group_count` excludes
+    /// them.
     fn own_log_groups(&self) -> u64 {
         0
     }
 }
 
-/// Where `redis.*` comes from: the front attaches it to [`StatsCollector::set_redis_metrics`].
+/// The source of the `redis.*` statistics. The Redis server registers it with [`StatsCollector::set_redis_metrics`].
 pub trait RedisMetrics: Send + Sync {
-    /// The front's counters, now. Called for each snapshot of the statistics.
+    /// The Redis server's current counters. Called for each statistics snapshot.
     fn counts(&self) -> RedisSnapshot;
 
-    /// Which commands are called most, and which were slow; none by default.
+    /// The most frequent commands and recent slow ones. Empty by default.
     fn commands(&self) -> RedisCommands {
         RedisCommands::default()
     }
 }
 
-/// What statistics keep beside the engine's own counters.
+/// Statistics state outside the engine: the registered metric sources, and the samples for the write stall forecast.
 #[derive(Default)]
 pub(super) struct HostStats {
     regions: RwLock<Option<Arc<dyn RegionMetrics>>>,
@@ -67,9 +69,9 @@ pub(super) struct HostStats {
     loads: Mutex<forecast::Loads>,
 }
 
-/// The statistics of a database that stays open for it.
+/// A handle for reading a database's statistics repeatedly. It keeps the database open.
 ///
-/// Nothing is collected in the background: a snapshot is computed when it is asked for, so there is nothing to start.
+/// There is no background collection: each snapshot is computed on request.
 pub struct StatsCollector<V: Vfs = StdFs, I: MemIndex = BuiltinIndex> {
     db: Db<V, I>,
 }
@@ -81,35 +83,35 @@ impl<V: Vfs, I: MemIndex> Clone for StatsCollector<V, I> {
 }
 
 impl<V: Vfs, I: MemIndex> StatsCollector<V, I> {
-    /// The database at this moment. Changes nothing.
+    /// Computes a snapshot of the statistics, as [`Db::stats`] does.
     pub fn snapshot(&self) -> StatsSnapshot {
         self.db.stats()
     }
 
-    /// Attaches the source of `region.*`; the one before is let go.
+    /// Registers the source of the `region.*` statistics, replacing any previous one.
     pub fn set_region_metrics(&self, regions: Arc<dyn RegionMetrics>) {
         *self.db.inner.stats.regions.write() = Some(regions);
     }
 
-    /// What the Redis front tells of its commands; `None` without a front.
+    /// The Redis server's command statistics; `None` if no server is registered.
     pub fn redis_commands(&self) -> Option<RedisCommands> {
         let redis = self.db.inner.stats.redis.read().clone();
         redis.map(|redis| redis.commands())
     }
 
-    /// Attaches the source of `redis.*`; the one before is let go.
+    /// Registers the source of the `redis.*` statistics, replacing any previous one.
     pub fn set_redis_metrics(&self, redis: Arc<dyn RedisMetrics>) {
         *self.db.inner.stats.redis.write() = Some(redis);
     }
 }
 
 impl<V: Vfs, I: MemIndex> Db<V, I> {
-    /// The statistics, to keep and to ask often.
+    /// Returns a handle for reading statistics and registering metric sources.
     pub fn info(&self) -> StatsCollector<V, I> {
         StatsCollector { db: self.clone() }
     }
 
-    /// What the manifest says: families, tables, floors.
+    /// The current state of the manifest: column families, SSTables and the WAL replay point.
     pub fn manifest(&self) -> ManifestState {
         self.engine().manifest_state()
     }

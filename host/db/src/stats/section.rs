@@ -1,6 +1,4 @@
-//! Fills the object `engine` of a snapshot: what the original does not have.
-//!
-//! Who may call it: [`super::collect`].
+//! Builds the `engine` object of a statistics snapshot, for [`super::collect`].
 
 use std::collections::BTreeMap;
 
@@ -16,7 +14,7 @@ use super::{
 };
 use crate::Db;
 
-/// About what an open file takes in this process.
+/// The estimated memory of one open file handle.
 const OPEN_FILE_BYTES: u64 = 1 << 10;
 
 impl<V: Vfs, I: MemIndex> Db<V, I> {
@@ -142,7 +140,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     }
 }
 
-/// A pin as it is shown.
+/// Converts the engine's record of an open snapshot or iterator to its reported form.
 pub(super) fn pin(pin: &PinStats) -> PinSnapshot {
     let owner = match pin.owner {
         PinOwner::Snapshot => "snapshot",

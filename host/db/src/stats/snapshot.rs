@@ -1,13 +1,10 @@
-//! The statistics of a database at one moment, under the names of the original: what [`crate::Db::stats`] gives and
-//! what goes out as JSON. Each number is defined in `docs/stats.md`.
+//! The statistics snapshot that [`crate::Db::stats`] returns and that is served as JSON. The doc comment of each field
+//! is its definition.
 //!
-//! Who may call it: anyone; these are plain values.
-//!
-//! 1. Field names in JSON are those of the original, exactly; what is on top of them stands below `engine`.
-//! 2. A field that the original leaves out when it is empty is left out only then; all others are always there. No
-//!    number is NaN or infinite.
-//! 3. Reading is tolerant: fields that are missing are 0, fields that are unknown are passed over, so that a tool
-//!    can look at an older or newer process.
+//! 1. JSON field names are exactly those of the original NoKV (the Go implementation). Additions are under `engine`.
+//! 2. A field is omitted only where the original omits it when empty. No number is NaN or infinite.
+//! 3. Deserialisation treats missing fields as 0 and ignores unknown ones, so a tool can read an older or newer
+//!    process.
 
 use std::collections::BTreeMap;
 
@@ -20,480 +17,497 @@ fn is_zero(number: &f64) -> bool {
     *number == 0.0
 }
 
-/// The database at one moment. Counters start at 0 with each open.
+/// A snapshot of a database's statistics.
+///
+/// Counters, totals, means and maxima cover the time since the database was opened, and are 0 before the first event.
+/// Other fields describe the current state. Sources are read one after another, so under load two numbers may be a few
+/// operations apart.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StatsSnapshot {
-    /// Entries in tables and memtables, hidden ones included.
+    /// Entries in SSTables and memtables, including all versions, tombstones, and overwritten and expired entries. This
+    /// is not a key count.
     pub entries: i64,
-    /// Flushes.
+    /// The memtable flush queue and flush timings.
     pub flush: FlushStatsSnapshot,
-    /// Compactions.
+    /// The compaction backlog and compaction counters.
     pub compaction: CompactionStatsSnapshot,
-    /// Value log.
+    /// Value-log segments and garbage collection.
     pub value_log: ValueLogStatsSnapshot,
-    /// Log.
+    /// WAL segments and their contents.
     pub wal: WalStatsSnapshot,
-    /// Raft groups in the log.
+    /// Raft groups that store records in the WAL.
     pub raft: RaftStatsSnapshot,
-    /// Writers.
+    /// The group-commit queue.
     pub write: WriteStatsSnapshot,
-    /// Regions, as the attached [`super::RegionMetrics`] says.
+    /// Region counts from the registered [`super::RegionMetrics`]; 0 without one.
     pub region: RegionStatsSnapshot,
-    /// Hot keys.
+    /// The most frequently read and written keys.
     pub hot: HotStatsSnapshot,
-    /// Caches.
+    /// Cache hit rates.
     pub cache: CacheStatsSnapshot,
-    /// The tree.
+    /// The levels of the LSM tree.
     pub lsm: LsmStatsSnapshot,
-    /// Messages between stores; 0 without a cluster.
+    /// Raft traffic between stores. Filled in only at the metrics address of a cluster node; otherwise 0.
     pub transport: TransportSnapshot,
-    /// Redis gateway; 0 without one.
+    /// The Redis server's counters; 0 if the database serves no Redis clients.
     pub redis: RedisSnapshot,
-    /// What the original does not have.
+    /// Statistics that the original NoKV does not have.
     pub engine: EngineSnapshot,
 }
 
 impl StatsSnapshot {
-    /// Bytes of all table files.
+    /// The total size of all SSTable files in bytes.
     pub fn table_bytes(&self) -> u64 {
         let bytes = |l: &LsmLevelStats| l.size_bytes.saturating_add(l.ingest_size_bytes);
         self.lsm.levels.iter().map(|l| u64::try_from(bytes(l)).unwrap_or(0)).sum()
     }
 
-    /// The counter of this name in `engine.counters`; 0 if there is none.
+    /// The value of `name` in `engine.counters`; 0 if there is no such counter.
     pub fn counter(&self, name: &str) -> u64 {
         self.engine.counters.get(name).copied().unwrap_or(0)
     }
 }
 
-/// Flush queue and the time that its stages take.
+/// The memtable flush queue and the timings of flush stages 1, 3 and 5. [`super::FlushStages`] has stages 2 and 4.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FlushStatsSnapshot {
-    /// Sealed memtables that are not yet in tables.
+    /// Immutable (sealed) memtables that are not yet flushed.
     pub pending: i64,
-    /// Those of them that wait for their turn.
+    /// Immutable memtables whose flush has not started.
     pub queue_length: i64,
-    /// Those that are being written.
+    /// Memtables being flushed: 0 or 1.
     pub active: i64,
-    /// Time from sealing to the start of the flush: mean.
+    /// Mean time from sealing a memtable to the start of its flush, spent waiting for earlier flushes or for a batch
+    /// that is still being inserted (stage 1).
     pub wait_ms: f64,
-    /// The last one.
+    /// Wait time of the last flush.
     pub last_wait_ms: f64,
-    /// The longest.
+    /// Longest wait time of any flush.
     pub max_wait_ms: f64,
-    /// Time to write a table and make it durable: mean.
+    /// Mean time to write the SSTable and sync it and its directory entry (stage 3).
     pub build_ms: f64,
-    /// The last one.
+    /// SSTable build time of the last flush.
     pub last_build_ms: f64,
-    /// The longest.
+    /// Longest SSTable build time of any flush.
     pub max_build_ms: f64,
-    /// Time to let go of log segments: mean.
+    /// Mean time to remove obsolete WAL segments after a flush (stage 5); 0 if the WAL watchdog removes them instead.
     pub release_ms: f64,
-    /// The last one.
+    /// WAL removal time of the last flush.
     pub last_release_ms: f64,
-    /// The longest.
+    /// Longest WAL removal time of any flush.
     pub max_release_ms: f64,
-    /// Flushes that are done.
+    /// Completed flushes; equal to `engine.counters.flushes`.
     pub completed: i64,
 }
 
-/// Compactions.
+/// Compaction statistics for all levels. A level's *ingest set* holds overlapping SSTables that were moved to the level
+/// but are not yet merged into its sorted run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CompactionStatsSnapshot {
-    /// Levels and ingest sets whose score makes a compaction due.
+    /// Levels and ingest sets with a compaction score of at least 1.
     pub backlog: i64,
-    /// The highest score; from 1 on a compaction is due.
+    /// The highest compaction score; a compaction is due at 1 or more. Inputs of running compactions are excluded,
+    /// except while the manifest is being updated.
     pub max_score: f64,
-    /// How long the last one took.
+    /// Duration of the last compaction.
     pub last_duration_ms: f64,
-    /// How long the longest took.
+    /// Duration of the longest compaction.
     pub max_duration_ms: f64,
-    /// Compactions that are done, of any kind.
+    /// Successful compactions of any kind, including trivial moves.
     pub runs: u64,
-    /// Those that drained an ingest set into its level.
+    /// Compactions that merged SSTables of an ingest set into its level.
     pub ingest_runs: i64,
-    /// Those that merged tables of an ingest set among themselves.
+    /// Compactions that merged SSTables within an ingest set that could not be drained into its level.
     #[serde(rename = "ingest_merge_runs")]
     pub merge_runs: i64,
-    /// Time in draining.
+    /// Total duration of the `ingest_runs` compactions.
     pub ingest_ms: f64,
-    /// Time in merging ingest sets.
+    /// Total duration of the compactions within ingest sets.
     #[serde(rename = "ingest_merge_ms")]
     pub merge_ms: f64,
-    /// Ingest tables that were drained.
+    /// Ingest-set SSTables consumed by the `ingest_runs` compactions.
     pub ingest_tables: i64,
-    /// Ingest tables that were merged among themselves.
+    /// SSTables consumed by the compactions within ingest sets.
     #[serde(rename = "ingest_merge_tables")]
     pub merge_tables: i64,
-    /// `Options::compaction_value_weight`.
+    /// The configured `Options::compaction_value_weight`.
     pub value_weight: f64,
-    /// A weight that would bring a value-dense level under its alert threshold sooner; 0 and left out without an
-    /// alert.
+    /// A value weight that would compact the level with the highest value density sooner. The last level and inputs of
+    /// running compactions are ignored. 0, and omitted from JSON, unless a density exceeds
+    /// `compaction_value_alert_threshold`.
     #[serde(skip_serializing_if = "is_zero")]
     pub value_weight_suggested: f64,
 }
 
-/// Value log.
+/// Statistics of the value log, which stores large values outside the LSM tree.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ValueLogStatsSnapshot {
-    /// Segments.
+    /// Value-log segment files, including the active ones.
     pub segments: i64,
-    /// Segments that nothing live names, kept for readers of older views.
+    /// Segments that GC has collected but that readers, such as an open iterator, still hold.
     pub pending_deletes: i64,
-    /// Segments, heads included, whose dead share makes them worth collecting.
+    /// Segments, including active ones, whose dead share is at least `value_log_gc_discard_ratio`. Segments that GC
+    /// refused after sampling are excluded.
     pub discard_queue: i64,
-    /// Where the next append of each bucket goes.
+    /// The newest segment of each non-empty bucket, by bucket number.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub heads: BTreeMap<u32, ValueLogHead>,
-    /// Collections.
+    /// Counters of value-log garbage collection.
     pub gc: ValueLogGcSnapshot,
 }
 
-/// The head of a bucket.
+/// The newest segment of a value-log bucket. It receives the bucket's appends, except that each open starts a new
+/// segment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ValueLogHead {
-    /// Always 0: a head is a place, not a value.
+    /// Always 0. The field exists for compatibility with the original NoKV.
     #[serde(rename = "Len")]
     pub len: u32,
-    /// Bytes in the segment.
+    /// The segment's length in bytes.
     #[serde(rename = "Offset")]
     pub offset: u64,
-    /// The segment.
+    /// The segment's number within its bucket.
     #[serde(rename = "Fid")]
     pub fid: u32,
 }
 
-/// Value-log collections.
+/// Counters of value-log garbage collection (GC).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ValueLogGcSnapshot {
-    /// Collections that are done.
+    /// Completed GC runs; equal to `engine.counters.gc_runs`.
     pub gc_runs: u64,
-    /// Segments that they freed.
+    /// Segments freed by GC; equal to `engine.counters.gc_segments`.
     pub segments_removed: u64,
-    /// Heads that were left for a new segment.
+    /// How often a bucket rotated to a new segment.
     pub head_updates: u64,
-    /// Collections that run.
+    /// GC jobs that are currently running.
     pub gc_active: i64,
-    /// Collections that wait to be started.
+    /// GC jobs that are waiting to start.
     pub gc_scheduled: u64,
-    /// Automatic rounds that ran fewer jobs for the sake of compactions.
+    /// Automatic GC passes that ran fewer jobs because compaction was behind (the `value_log_gc_reduce_*` options).
     pub gc_throttled: u64,
-    /// Automatic rounds that were left out for the sake of compactions.
+    /// Automatic GC passes that were skipped because compaction was behind (the `value_log_gc_skip_*` options).
     pub gc_skipped: u64,
-    /// Calls that were refused because one was running.
+    /// Calls of `run_value_log_gc` that were rejected because GC was already running.
     pub gc_rejected: u64,
-    /// How many may run at once.
+    /// The number of automatic GC jobs that may run at once, given the options and the current load.
     pub gc_parallelism: i64,
 }
 
-/// Log.
+/// Statistics of the write-ahead log (WAL).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct WalStatsSnapshot {
-    /// The segment that takes appends.
+    /// The number of the WAL segment being appended to.
     pub active_segment: i64,
-    /// Segments in files.
+    /// WAL segment files, excluding preallocated ones.
     pub segment_count: i64,
-    /// Bytes written to the active segment.
+    /// Bytes of header and records in the active segment.
     pub active_size: i64,
-    /// Segments that were removed.
+    /// WAL segments removed by flushes and by the watchdog.
     pub segments_removed: u64,
-    /// Records by kind.
+    /// The contents of the live WAL, counted by kind.
     pub record_counts: RecordCounts,
-    /// Segments that hold raft records.
+    /// WAL segments that hold Raft records.
     pub segments_with_raft_records: i64,
-    /// Those of them that nothing needs.
+    /// Segments with Raft records that neither memtables nor Raft groups still need.
     pub removable_raft_segments: i64,
-    /// Raft records among all records, from 0 to 1.
+    /// The share of Raft records among all records of the live WAL, from 0 to 1.
     pub typed_record_ratio: f64,
-    /// Are they more than the options allow?
+    /// Whether `typed_record_ratio` is at least `wal_typed_record_warn_ratio`, or more than
+    /// `wal_typed_record_warn_segments` segments hold Raft records. Always false if the watchdog is disabled.
     pub typed_record_warning: bool,
-    /// Why.
+    /// The reason for `typed_record_warning`; omitted if there is no warning.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub typed_record_reason: String,
-    /// Watchdog passes that removed segments.
+    /// WAL watchdog passes that removed segments.
     pub auto_gc_runs: u64,
-    /// Segments that they removed.
+    /// WAL segments removed by the watchdog.
     pub auto_gc_removed: u64,
-    /// When the last one was, in seconds since the Unix epoch; 0 = never.
+    /// When the watchdog last removed segments, in seconds since the Unix epoch; 0 if it never has.
     pub auto_gc_last_unix: i64,
 }
 
-/// Log records by kind.
+/// The contents of the live WAL by kind. One WAL record can hold several sections, and each is counted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RecordCounts {
-    /// With batches of entries.
+    /// Sections with a commit group of write batches.
     pub entries: u64,
-    /// With raft entries.
+    /// Sections with Raft log entries.
     pub raft_entries: u64,
-    /// With raft states.
+    /// Sections with a Raft hard state.
     pub raft_states: u64,
-    /// With raft snapshots.
+    /// Sections with a Raft snapshot marker.
     pub raft_snapshots: u64,
-    /// With anything else.
+    /// Sections of any other kind.
     pub other: u64,
 }
 
-/// Raft groups in the log.
+/// How far the Raft groups that store records in the WAL lag behind its end.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RaftStatsSnapshot {
-    /// Groups.
+    /// Raft groups that have records or a pointer in the WAL.
     pub group_count: i64,
-    /// Those that lag behind more than the options allow.
+    /// Groups that lag by more than `lag_warn_threshold` segments.
     pub lagging_groups: i64,
-    /// The oldest segment that a group needs.
+    /// The oldest WAL segment that any group still needs; 0 without groups.
     pub min_log_segment: u32,
-    /// The newest segment that a group starts in.
+    /// The newest WAL segment in which a group's needed records start; 0 without groups.
     pub max_log_segment: u32,
-    /// Segments between the active one and the oldest that a group needs.
+    /// The largest lag of any group behind the active WAL segment, in segments.
     pub max_lag_segments: i64,
-    /// `Options::raft_lag_warn_segments`.
+    /// The configured `Options::raft_lag_warn_segments`.
     pub lag_warn_threshold: i64,
-    /// Does any group lag behind more than that?
+    /// Whether any group lags by more than `lag_warn_threshold` segments.
     pub lag_warning: bool,
 }
 
-/// Writers.
+/// Statistics of the group-commit queue. A commit group is a set of batches that are logged together.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct WriteStatsSnapshot {
-    /// Batches in the commit queue.
+    /// Batches waiting in the commit queue, excluding those that the group leader is committing.
     pub queue_depth: i64,
-    /// Their operations.
+    /// Operations in the queued batches.
     pub queue_entries: i64,
-    /// Their encoded bytes.
+    /// Encoded size of the queued batches, with pointers in place of separated values.
     pub queue_bytes: i64,
-    /// Operations in one group: mean.
+    /// Mean number of operations per commit group.
     pub avg_batch_entries: f64,
-    /// Encoded bytes of one group: mean.
+    /// Mean encoded size of a commit group in bytes.
     pub avg_batch_bytes: f64,
-    /// Time that a batch waits in the queue: mean.
+    /// Mean time that a batch waits in the queue, for `write_batch_wait` or for full memtables, over all batches.
     pub avg_request_wait_ms: f64,
-    /// Time that a batch with large values needs for the value log: mean.
+    /// Mean time to append large values to the value log, over the batches that have any.
     #[serde(rename = "avg_vlog_ms")]
     pub avg_value_log_ms: f64,
-    /// Time to insert a batch into its memtable: mean.
+    /// Mean time to insert a batch into its memtable, sampled for about one batch in 64.
     pub avg_apply_ms: f64,
-    /// Groups that were logged.
+    /// Commit groups that were logged.
     pub batches_total: i64,
-    /// Are writers slowed down or stopped now?
+    /// Whether writes are currently delayed or stopped by a write stall.
     pub throttle_active: bool,
-    /// Writes that were refused because of a hot key.
+    /// Batches rejected because of `write_hot_key_limit`.
     pub hot_key_limited: u64,
 }
 
-/// Regions by state.
+/// Regions by state. A cluster node counts its replicas once a second, including that of the control region.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RegionStatsSnapshot {
-    /// All.
+    /// Regions in any state.
     pub total: i64,
-    /// Not yet running.
+    /// Regions that are waiting for their data.
     pub new: i64,
-    /// Running.
+    /// Regions that are running normally.
     pub running: i64,
-    /// On their way out.
+    /// Regions that are being removed.
     pub removing: i64,
-    /// Gone, remembered.
+    /// Removed regions of which a tombstone remains.
     pub tombstone: i64,
-    /// In any other state.
+    /// Regions in any other state.
     pub other: i64,
 }
 
-/// Hot keys. Rings that are off are left out.
+/// The most frequently accessed keys. All fields are omitted unless `hot_ring_enabled` is set.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HotStatsSnapshot {
-    /// The keys that are read most, hottest first.
+    /// The most frequently read keys, hottest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub read_keys: Vec<HotKeyStat>,
-    /// Their ring.
+    /// The configuration and counters of the read tracker.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read_ring: Option<RingSnapshot>,
-    /// The keys that are written most, hottest first.
+    /// The most frequently written keys, hottest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub write_keys: Vec<HotKeyStat>,
-    /// Their ring.
+    /// The configuration and counters of the write tracker.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub write_ring: Option<RingSnapshot>,
 }
 
-/// A hot-key ring.
+/// The configuration and counters of one hot-key tracker (hot ring). With rotation, the configuration and key count are
+/// those of the active generation, and `touches` to `sample_drops` cover both generations.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RingSnapshot {
-    /// Hash buckets.
+    /// The number of hash buckets.
     pub buckets: u64,
-    /// Keys that it tracks.
+    /// The number of keys currently tracked.
     pub nodes: u64,
-    /// Keys for each bucket.
+    /// Tracked keys per hash bucket.
     pub load_factor: f64,
-    /// Slots of the sliding window.
+    /// Slots in the sliding window; 0 if there is no window.
     pub window_slots: u64,
-    /// Length of a slot, in nanoseconds.
+    /// The duration of one window slot, in nanoseconds.
     pub window_slot_duration: u64,
-    /// Time between decays, in nanoseconds.
+    /// The interval between decays, in nanoseconds; 0 if counts do not decay.
     pub decay_interval: u64,
-    /// Counts are divided by 2^shift then.
+    /// Each decay divides all counts by `2^decay_shift`.
     pub decay_shift: u32,
-    /// Most keys that it tracks.
+    /// The maximum number of tracked keys; 0 means unlimited.
     pub node_cap: u64,
-    /// At the cap, hashes with these bits 0 still come in.
+    /// When the tracker is full, only keys whose hash has none of these bits set may replace a tracked key.
     pub sample_mask: u64,
-    /// Counted accesses.
+    /// Key accesses, including those of untracked keys.
     pub touches: u64,
-    /// Keys that came in.
+    /// Keys added to the tracker.
     pub inserts: u64,
-    /// Keys that went.
+    /// Keys removed from the tracker, by a hotter key or by rotation.
     pub removes: u64,
-    /// Accesses that met a limit.
+    /// Accesses rejected at `write_hot_key_limit`.
     pub clamps: u64,
-    /// Accesses of keys that the cap kept out.
+    /// Accesses of keys that are not tracked.
     pub sample_drops: u64,
-    /// Decays.
+    /// The number of completed decays.
     pub decay_runs: u64,
-    /// The last one, in seconds since the Unix epoch; 0 = never.
+    /// The time of the last decay, in seconds since the Unix epoch; 0 if there was none.
     pub last_decay_unix: i64,
 }
 
-/// Shares of look-ups that were answered from memory, each from 0 to 1; 0 before the first look-up.
+/// Cache hit rates since the database was opened, from 0 to 1; 0 before the first lookup. Compactions bypass the block
+/// cache and are not counted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CacheStatsSnapshot {
-    /// Blocks of level 0.
+    /// The block cache hit rate for level 0.
     pub block_l0_hit_rate: f64,
-    /// Blocks of all other levels.
+    /// The block cache hit rate for level 1 and all deeper levels.
     pub block_l1_hit_rate: f64,
-    /// Filters.
+    /// The share of Bloom filter lookups that found the filter in memory. It is low if `bloom_cache_bytes` is too
+    /// small.
     pub bloom_hit_rate: f64,
-    /// Table indexes.
+    /// The share of SSTable index lookups that found the index in memory. The first read of each SSTable misses.
     pub index_hit_rate: f64,
-    /// Iterators that took over the memory of an earlier one.
+    /// Iterators that reused the buffers of an earlier one; equal to `engine.counters.iterators_reused`.
     pub iterator_reused: u64,
 }
 
-/// The tree.
+/// Statistics of the LSM tree.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LsmStatsSnapshot {
-    /// Every level, from 0.
+    /// Every level, starting at level 0.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub levels: Vec<LsmLevelStats>,
-    /// Value-log bytes that tables name.
+    /// Bytes of value-log records that any SSTable points to.
     pub value_bytes_total: i64,
-    /// The highest density of any level.
+    /// The highest value density of any level or ingest set, from 0 to 1.
     pub value_density_max: f64,
-    /// Is it above `Options::compaction_value_alert_threshold`?
+    /// Whether `value_density_max` exceeds `Options::compaction_value_alert_threshold`. Always false if that option is
+    /// 0.
     pub value_density_alert: bool,
-    /// Operations by column family.
+    /// Read and write counts of every existing column family, by name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub column_families: BTreeMap<String, ColumnFamilySnapshot>,
 }
 
-/// One level. Sizes in bytes.
+/// Statistics of one level, with sizes in bytes. A level consists of a sorted run and an *ingest set* of overlapping
+/// SSTables that are not yet merged into the run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LsmLevelStats {
-    /// Its number.
+    /// The level number, starting at 0.
     pub level: i64,
-    /// Sorted tables (level 0: all tables).
+    /// SSTables in the sorted run; for level 0, all SSTables.
     #[serde(rename = "tables")]
     pub table_count: i64,
-    /// Their bytes.
+    /// The total file size of the sorted run.
     pub size_bytes: i64,
-    /// Value-log bytes that they name.
+    /// Bytes of value-log records that the sorted run points to.
     pub value_bytes: i64,
-    /// Bytes of their entries that a compaction would drop for sure: deletes, purges and expired entries, about.
+    /// Estimated bytes of tombstones and expired entries in the sorted run and the ingest set.
     pub stale_bytes: i64,
-    /// Tables of the ingest set.
+    /// SSTables in the ingest set.
     pub ingest_tables: i64,
-    /// Their bytes.
+    /// The total file size of the ingest set.
     pub ingest_size_bytes: i64,
-    /// Value-log bytes that they name.
+    /// Bytes of value-log records that the ingest set points to.
     pub ingest_value_bytes: i64,
-    /// Value-log bytes among all bytes of the sorted tables, from 0 to 1.
+    /// The value density of the sorted run: `value_bytes / (value_bytes + size_bytes)`.
     pub value_density: f64,
-    /// The same of the ingest set.
+    /// The value density of the ingest set: `ingest_value_bytes / (ingest_value_bytes + ingest_size_bytes)`.
     pub ingest_value_density: f64,
-    /// Compactions that drained its ingest set.
+    /// Compactions that merged SSTables of the ingest set into the sorted run.
     pub ingest_runs: i64,
-    /// Time in them.
+    /// Total duration of the `ingest_runs` compactions.
     pub ingest_ms: f64,
-    /// Ingest tables that they took.
+    /// Ingest-set SSTables consumed by the `ingest_runs` compactions.
     pub ingest_tables_compacted: i64,
-    /// Compactions that merged its ingest set's tables among themselves.
+    /// Compactions that merged SSTables within the ingest set because it could not be drained.
     #[serde(rename = "ingest_merge_runs")]
     pub merge_runs: i64,
-    /// Time in them.
+    /// Total duration of the compactions within the ingest set.
     #[serde(rename = "ingest_merge_ms")]
     pub merge_ms: f64,
-    /// Ingest tables that they took.
+    /// SSTables consumed by the compactions within the ingest set.
     #[serde(rename = "ingest_merge_tables")]
     pub merge_tables: i64,
 }
 
-/// Operations of one column family.
+/// Read and write counts of one column family.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ColumnFamilySnapshot {
-    /// Operations written.
+    /// Operations written to the column family.
     pub writes: u64,
-    /// Point reads.
+    /// Point reads of the column family.
     pub reads: u64,
 }
 
-/// Messages between stores.
+/// Raft traffic from this node to other stores. A message is one batch of Raft traffic for one store.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TransportSnapshot {
-    /// Connections that were tried.
+    /// Connection attempts to other stores.
     pub dials_total: u64,
-    /// Those that failed.
+    /// Connection attempts that failed.
     pub dial_failures: u64,
-    /// Messages that were tried.
+    /// Messages submitted for sending.
     pub send_attempts: u64,
-    /// Those that arrived.
+    /// Messages accepted by a connection. This does not imply delivery.
     pub send_successes: u64,
-    /// Those that did not.
+    /// Messages that were dropped; Raft retransmits as needed.
     pub send_failures: u64,
-    /// Messages that were tried again.
+    /// Connection attempts made after a failure.
     pub retries: u64,
-    /// Those that were given up.
+    /// Messages dropped because there was no connection. The other send failures met a full queue.
     pub retry_exhausted: u64,
-    /// Peers that are cut off.
+    /// Stores that are currently unreachable, including permanently stopped ones.
     pub blocked_peers: u64,
-    /// The last failure, in seconds since the Unix epoch; 0 = never.
+    /// The time of the last failure, in seconds since the Unix epoch; 0 if there was none.
     pub last_failure_unix: i64,
-    /// Does the watchdog call the transport sick?
+    /// Whether any store is currently unreachable.
     pub watchdog_active: bool,
-    /// Failures in a row.
+    /// The highest current count of consecutive failures to any one store.
     pub watchdog_consecutive_fails: u64,
-    /// From how many on it does.
+    /// The number of consecutive failures (3) after which a store counts as unreachable, until the next success.
     pub watchdog_threshold: u64,
-    /// Why.
+    /// A text that names the unreachable stores.
     pub watchdog_reason: String,
 }
 
-/// Redis gateway.
+/// Counters of the Redis server.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RedisSnapshot {
-    /// Commands.
+    /// Commands received from clients.
     pub commands_total: u64,
-    /// Those that failed.
+    /// Commands answered with an error.
     pub errors_total: u64,
-    /// Open connections.
+    /// Client connections that are currently open.
     pub connections_active: i64,
-    /// Connections since the start.
+    /// Client connections accepted so far.
     pub connections_accepted: u64,
-    /// Commands by name.
+    /// Commands received, by command name.
     pub commands_per_operation: BTreeMap<String, u64>,
 }
