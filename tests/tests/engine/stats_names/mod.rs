@@ -1,7 +1,7 @@
 //! The names of the statistics: those of the reference, all of them, and nothing else beside `engine`.
 #![allow(missing_docs)]
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use nokv::stats::{HotKeyStat, LsmLevelStats, RingSnapshot, StatsSnapshot};
 use nokv::{Db, Options};
@@ -152,31 +152,114 @@ fn full_with_engine() -> StatsSnapshot {
     full
 }
 
-const PAGE: &str = include_str!("../../../../docs/stats.md");
+/// The source files whose doc comments define the statistics.
+const SOURCES: [&str; 3] = [
+    include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../host/db/src/stats/snapshot.rs")),
+    include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../host/db/src/stats/extra.rs")),
+    include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../host/db/src/stats/hot_key.rs")),
+];
+
+/// Maps whose keys are fixed. The doc comment of the map defines each key in a list item.
+const KEYED: [&str; 3] = ["engine.counters", "engine.latency", "engine.memory.consumers"];
+
+struct Field {
+    json_name: String,
+    ty: &'static str,
+    doc: String,
+}
+
+/// The public fields of each public struct in `SOURCES`.
+fn structs() -> BTreeMap<&'static str, Vec<Field>> {
+    let mut structs: BTreeMap<_, Vec<Field>> = BTreeMap::new();
+    let (mut current, mut is_pascal) = ("", false);
+    let (mut doc, mut attribute) = (String::new(), "");
+    for line in SOURCES.iter().flat_map(|source| source.lines()).map(str::trim) {
+        if let Some(text) = line.strip_prefix("///") {
+            doc.push_str(text);
+            continue;
+        } else if line.starts_with("#[") {
+            attribute = line;
+            continue;
+        } else if let Some(name) = line.strip_prefix("pub struct ") {
+            (current, is_pascal) = (name.trim_end_matches(" {"), attribute.contains("PascalCase"));
+        } else if let Some((name, ty)) = line.strip_prefix("pub ").and_then(|rest| rest.split_once(": "))
+            && !name.contains(' ')
+        {
+            let json_name = match attribute.strip_prefix("#[serde(rename = \"") {
+                Some(renamed) => renamed.trim_end_matches("\")]").to_string(),
+                None if is_pascal => {
+                    name.split('_').map(|word| word[..1].to_uppercase() + &word[1..]).collect()
+                }
+                None => name.to_string(),
+            };
+            let field = Field { json_name, ty: ty.trim_end_matches(','), doc: doc.clone() };
+            structs.entry(current).or_default().push(field);
+        }
+        (doc, attribute) = (String::new(), "");
+    }
+    structs
+}
+
+/// The doc comment of each statistic, by JSON path, and of each key of the `KEYED` maps.
+fn definitions() -> BTreeMap<String, String> {
+    fn walk(
+        structs: &BTreeMap<&str, Vec<Field>>,
+        name: &str,
+        prefix: &str,
+        found: &mut BTreeMap<String, String>,
+    ) {
+        for field in &structs[name] {
+            let path = format!("{prefix}{}", field.json_name);
+            if KEYED.contains(&path.as_str()) {
+                let items = field.doc.split(" - `").skip(1).filter_map(|item| item.split_once("`: "));
+                found.extend(items.map(|(key, doc)| (format!("{path}.{key}"), doc.to_string())));
+            }
+            let inner = field.ty.trim_end_matches('>').rsplit(['<', ' ']).next().unwrap();
+            if structs.contains_key(inner) {
+                let each = match field.ty.split('<').next() {
+                    Some("Vec") => "[]",
+                    Some("BTreeMap") => ".*",
+                    _ => "",
+                };
+                walk(structs, inner, &format!("{path}{each}."), found);
+            } else {
+                if field.doc.contains("`key_hex`") {
+                    found.insert(format!("{prefix}key_hex"), field.doc.clone());
+                }
+                found.insert(path, field.doc.clone());
+            }
+        }
+    }
+    let mut found = BTreeMap::new();
+    walk(&structs(), "StatsSnapshot", "", &mut found);
+    found
+}
+
+/// The JSON path of each statistic, and of each key that a live database has in the `KEYED` maps.
+fn reported_names() -> BTreeSet<String> {
+    let mut names = paths(&serde_json::to_value(full_with_engine()).unwrap());
+    let db = Db::open_on(MemFs::new(), Options::new("db")).unwrap();
+    let live = serde_json::to_value(db.stats()).unwrap();
+    for path in KEYED {
+        let map = path.split('.').fold(&live, |json, name| &json[name]);
+        names.extend(map.as_object().unwrap().keys().map(|key| format!("{path}.{key}")));
+    }
+    assert!(names.len() > 280, "{}", names.len());
+    names
+}
 
 #[test]
 fn every_number_is_defined_in_the_docs() {
-    let mut names = paths(&serde_json::to_value(full_with_engine()).unwrap());
-    names.remove("engine.counters");
-    let db = Db::open_on(MemFs::new(), Options::new("db")).unwrap();
-    let live = db.stats();
-    names.extend(live.engine.counters.keys().map(|name| format!("engine.counters.{name}")));
-    names.extend(live.engine.latency.keys().cloned());
-    names.extend(live.engine.memory.consumers.keys().cloned());
-    assert!(names.len() > 280, "{}", names.len());
-    let missing: Vec<_> = names.iter().filter(|name| !PAGE.contains(&format!("`{name}`"))).collect();
-    assert!(missing.is_empty(), "not in docs/stats.md: {missing:#?}");
+    let definitions = definitions();
+    let is_defined =
+        |name: &String| definitions.get(name).is_some_and(|doc| doc.split_whitespace().count() > 1);
+    let missing: Vec<_> = reported_names().into_iter().filter(|name| !is_defined(name)).collect();
+    assert!(missing.is_empty(), "not defined by a doc comment in host/db/src/stats: {missing:#?}");
 }
 
 #[test]
 fn the_docs_define_nothing_that_is_not_there() {
-    let mut names = paths(&serde_json::to_value(full_with_engine()).unwrap());
-    names.insert("redis.commands_per_operation".to_string());
-    let db = Db::open_on(MemFs::new(), Options::new("db")).unwrap();
-    names.extend(db.stats().engine.counters.keys().map(|name| format!("engine.counters.{name}")));
-    let defined = PAGE.lines().filter_map(|line| line.strip_prefix("| `")?.split_once('`'));
-    // Rows of four cells define numbers.
-    let defined = defined.filter(|(_, rest)| rest.matches(" | ").count() == 3).map(|(name, _)| name);
-    let unknown: Vec<_> = defined.filter(|name| !names.contains(*name)).collect();
+    let names = reported_names();
+    let unknown: Vec<_> = definitions().into_keys().filter(|name| !names.contains(name)).collect();
     assert!(unknown.is_empty(), "not in the statistics: {unknown:#?}");
 }
