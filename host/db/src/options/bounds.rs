@@ -1,6 +1,6 @@
-//! The bounds of each option, and the rules that bind two of them.
+//! Validates the range of each option and the constraints between options.
 //!
-//! An error starts with the option's name. What has no line here is fine with every value of its type.
+//! Each error message starts with the option's name. An option without a check here accepts every value of its type.
 
 use std::time::Duration;
 
@@ -14,18 +14,18 @@ const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
 
-/// The longest time that an option takes: ten years. Longer ones do not fit every system's clock.
+/// The maximum of any duration option: ten years. Longer durations overflow the clock on some systems.
 const DURATION_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
-/// The longest that one write may be held back for company.
+/// The maximum of `write_batch_wait`, for which a write may be delayed to form a commit group.
 const WRITE_BATCH_WAIT_MAX: Duration = Duration::from_secs(60);
-/// The most threads that one kind of work gets.
+/// The maximum number of threads for one kind of background work.
 const THREADS_MAX: u64 = 256;
 
 fn bad(text: String) -> Result<()> {
     Err(Error::InvalidArgument(text))
 }
 
-/// A whole number from `least` to `most`; with `or_zero` also 0.
+/// Checks that `value` is in `least..=most`, or is 0 if `or_zero` is set.
 fn whole(name: &str, value: u64, least: u64, most: u64, or_zero: bool) -> Result<()> {
     if (least..=most).contains(&value) || (or_zero && value == 0) {
         return Ok(());
@@ -43,7 +43,7 @@ fn whole(name: &str, value: u64, least: u64, most: u64, or_zero: bool) -> Result
     bad(text)
 }
 
-/// A number from 0 to `most`; neither a NaN nor infinite.
+/// Checks that `value` is in `0..=most`, which also rejects NaN and infinity.
 fn ratio(name: &str, value: f64, most: f64) -> Result<()> {
     if value >= 0.0 && value <= most {
         return Ok(());
@@ -60,10 +60,10 @@ fn time(name: &str, value: Duration, most: Duration) -> Result<()> {
 }
 
 impl Options {
-    /// Checks every field, and what binds two of them.
+    /// Checks the range of every option and the constraints between options.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] starts with the field's name.
+    /// [`Error::InvalidArgument`], with a message that starts with the option's name.
     pub fn validate(&self) -> Result<()> {
         self.check_directory_and_log()?;
         self.check_writes()?;
@@ -72,7 +72,7 @@ impl Options {
         self.check_tree()?;
         self.check_hot_keys()?;
         self.check_watchdog()?;
-        // The engine checks what it needs; the names are its own.
+        // The engine has its own checks. Translate its option names in their messages.
         self.to_engine((), 1).validate().map_err(|error| match error {
             Error::InvalidArgument(text) => Error::InvalidArgument(our_names(&text)),
             other => other,
@@ -135,7 +135,7 @@ impl Options {
         if stop < slowdown || stop < compaction {
             return bad(format!(
                 "level0_stop_tables must not be below num_level_zero_tables ({slowdown}) or \
-                 level0_compaction_tables ({compaction}), as {stop} is"
+                 level0_compaction_tables ({compaction}), but is {stop}"
             ));
         }
         whole("level0_stop_tables", stop as u64, 1, 1 << 20, false)?;
@@ -145,7 +145,7 @@ impl Options {
         whole("ingest_shard_parallelism", self.ingest_shard_parallelism as u64, 0, THREADS_MAX, false)?;
         ratio("compaction_value_weight", self.compaction_value_weight, 1000.0)?;
         ratio("compaction_value_alert_threshold", self.compaction_value_alert_threshold, 1.0)?;
-        // Less than a block a second would hold a flush up for longer than anyone waits for it.
+        // A lower rate limit would delay a flush for an unreasonably long time.
         whole("background_bytes_per_second", self.background_bytes_per_second, 64 * KIB, u64::MAX, true)
     }
 
@@ -180,7 +180,7 @@ impl Options {
     }
 }
 
-/// What the engine calls otherwise.
+/// Options that have a different name in the engine, as (engine name, public name).
 const ENGINE_NAMES: [(&str, &str); 8] = [
     ("memtable_bytes", "mem_table_bytes"),
     ("sealed_memtables_max", "sealed_mem_tables_max"),
@@ -192,7 +192,7 @@ const ENGINE_NAMES: [(&str, &str); 8] = [
     ("multiplier", "level_multiplier"),
 ];
 
-/// A message of the engine's with the names of these options in it.
+/// Replaces the engine's option names in a message with the public names.
 fn our_names(text: &str) -> String {
     let word = |word: &str| {
         let known = OPTION_FIELDS.iter().any(|field| field.name == word);

@@ -1,4 +1,4 @@
-//! What the options mean to value-log collection and to ingest sets.
+//! Translates [`Options`] into the engine's settings for value-log GC and ingest sets.
 
 use nokv_core::compact::PickOptions;
 use nokv_core::vlog::GcOptions;
@@ -6,7 +6,7 @@ use nokv_core::vlog::GcOptions;
 use super::Options;
 
 impl Options {
-    /// Options of the picker about ingest sets and values; 0 means the default.
+    /// The compaction picker's settings for ingest sets and value weighting, with 0 resolved to its documented meaning.
     pub(super) fn to_ingest_pick(&self) -> PickOptions {
         let default = PickOptions::default();
         let batch = self.ingest_compact_batch_size;
@@ -42,7 +42,7 @@ impl Options {
         }
     }
 
-    /// Value-log collections at once.
+    /// The number of value-log GC jobs that may run concurrently.
     pub(crate) fn gc_parallelism(&self) -> usize {
         match self.value_log_gc_parallelism {
             0 => (self.compactor_threads() / 2).max(1),

@@ -1,4 +1,4 @@
-//! What the options mean to the engine, the commit queue and the threads.
+//! Translates [`Options`] into the settings of the engine, the commit queue and the background threads.
 
 use nokv_core::compact::PickOptions;
 use nokv_core::engine::{EngineOptions, WatchdogOptions};
@@ -8,11 +8,11 @@ use nokv_core::{Error, Result};
 use super::Options;
 use crate::commit::QueueOptions;
 
-/// What 0 means for `num_level_zero_tables`.
+/// The value used when `num_level_zero_tables` is 0.
 pub(super) const LEVEL0_SLOWDOWN_TABLES: usize = 12;
 
 impl Options {
-    /// The directory as the file system is given it.
+    /// `work_dir` as the UTF-8 path that is passed to the file system; an empty path becomes `.`.
     pub(crate) fn dir(&self) -> Result<String> {
         match self.work_dir.to_str() {
             Some("") => Ok(".".to_string()),
@@ -51,7 +51,8 @@ impl Options {
             filter_cache_bytes: self.bloom_cache_bytes,
             open_files_max: self.open_files_max,
             pick: PickOptions {
-                // Writers are never slowed down before a compaction is due.
+                // Trigger level-0 compaction no later than the write slowdown, or writes would be delayed with no
+                // compaction to help.
                 l0_tables: self.level0_compaction_tables.min(self.level0_slowdown_tables()).max(1),
                 base_bytes: self.level_base_bytes,
                 multiplier: self.level_multiplier,
@@ -85,14 +86,14 @@ impl Options {
         }
     }
 
-    /// Level-0 tables from which writers are slowed down.
+    /// The number of level-0 SSTables above which writes are delayed.
     pub(crate) const fn level0_slowdown_tables(&self) -> usize {
         if self.num_level_zero_tables == 0 { LEVEL0_SLOWDOWN_TABLES } else { self.num_level_zero_tables }
     }
 
     pub(crate) fn compactor_threads(&self) -> usize {
         match self.num_compactors {
-            // What is chosen must not depend on the machine then.
+            // Without background threads, behaviour must be deterministic and so cannot depend on the CPU count.
             0 if !self.background_threads => 1,
             0 => std::thread::available_parallelism().map_or(1, |n| n.get() / 2).clamp(1, 4),
             n => n,

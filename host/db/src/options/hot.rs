@@ -1,6 +1,5 @@
-//! The options of the hot rings: the rings' own options, and what binds some of them.
-//!
-//! Who may call it: the checks of all options, and an open.
+//! Translates [`Options`] into the settings of the hot-key trackers, and validates the constraints between those
+//! options.
 
 use std::time::Duration;
 
@@ -10,7 +9,7 @@ use nokv_core::{Error, Result};
 use super::Options;
 use crate::hot::{HotOptions, RotatingOptions};
 
-/// A slot where none is given.
+/// The window slot duration used when the option is zero.
 const WINDOW_SLOT_DEFAULT: Duration = Duration::from_millis(250);
 
 fn ns(duration: Duration) -> u64 {
@@ -21,7 +20,7 @@ fn slot_ns(duration: Duration) -> u64 {
     ns(if duration.is_zero() { WINDOW_SLOT_DEFAULT } else { duration })
 }
 
-/// What binds the limit of writes to the rings.
+/// Checks that `write_hot_key_limit` is only set with a tracker whose counts decrease over time.
 pub(super) fn check_limit(options: &Options) -> Result<()> {
     let refuse = |text: &str| Err(Error::InvalidArgument(text.to_string()));
     if options.write_hot_key_limit > 0 && !options.hot_ring_enabled {
@@ -36,7 +35,7 @@ pub(super) fn check_limit(options: &Options) -> Result<()> {
 }
 
 impl Options {
-    /// What the rings are made from; `seed` makes their hash differ from that of other databases.
+    /// The settings of the hot-key trackers. `seed` gives each database a different hash function.
     pub(crate) fn to_hot(&self, seed: u64) -> HotOptions {
         let slots = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
         let shape = RotatingOptions {

@@ -1,8 +1,8 @@
-//! Options of the database: one table of fields, from which the struct, its defaults, its TOML form and the
-//! listing of the command line are made.
+//! Database options. One table of fields generates the struct, its defaults, its TOML form, the command line's listing
+//! and the manual's configuration page.
 //!
-//! Who may call it: anyone. Every option may differ at the next open. Types say the unit ([`Duration`]) or names do
-//! (`_bytes`); where the original took negative numbers for "off" or "default", 0 does that here.
+//! Any option may change between opens. The unit is in the type ([`Duration`]) or the name (`_bytes`). Where the
+//! original NoKV uses a negative number for "off" or "default", 0 is used here.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -28,41 +28,41 @@ use value::Setting;
 pub use page::page;
 pub use value::OptionKind;
 
-/// What is known of an option beside its value.
+/// The metadata of one option: its name, type and documentation.
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct OptionField {
-    /// Its name, in code and in TOML.
+    /// The option's name, in code and in TOML.
     pub name: &'static str,
-    /// What it is about: the options of a group stand together.
+    /// The heading under which the option is listed. Options of one group are adjacent.
     pub group: &'static str,
-    /// What sort of value it has.
+    /// The type of the option's value.
     pub kind: OptionKind,
-    /// The original's name of it; empty for one that the original does not have.
+    /// The option's name in the original NoKV; empty if it has no counterpart there.
     pub original: &'static str,
-    /// Its documentation, line by line.
+    /// The option's documentation, line by line.
     pub doc: &'static [&'static str],
     show: fn(&Options, OptionKind) -> String,
     parse: fn(&mut Options, &DeValue<'_>, OptionKind) -> Result<(), String>,
 }
 
 impl OptionField {
-    /// The field of this name.
+    /// Looks up an option by name.
     pub fn find(name: &str) -> Option<&'static Self> {
         OPTION_FIELDS.iter().find(|field| field.name == name)
     }
 
-    /// Its value in `options`, as it stands in TOML.
+    /// The option's value in `options`, formatted as TOML.
     pub fn value(&self, options: &Options) -> String {
         (self.show)(options, self.kind)
     }
 
-    /// Its default, as it stands in TOML.
+    /// The option's default value, formatted as TOML.
     pub fn default_value(&self) -> String {
         self.value(&Options::default())
     }
 
-    /// It is checked, and otherwise without effect: something better took its place.
+    /// Whether the option is obsolete: it is still accepted and validated, but has no effect.
     pub fn is_superseded(&self) -> bool {
         self.doc.first().is_some_and(|line| line.trim_start().starts_with("Superseded:"))
     }
@@ -88,19 +88,20 @@ macro_rules! options {
             $($( $(#[doc = $doc])+ pub $name: $ty, )+)+
             /// Source of the time; `None` = the system clock.
             pub clock: Option<Arc<dyn Clock>>,
-            /// Is told about background events.
+            /// Receives notifications of background events.
             pub listener: Option<Arc<dyn EventListener>>,
-            /// Start threads for background work. Without them whoever would wait for such work does it, and
-            /// [`crate::Db::run_background_work`] does all that is due. One thread with a clock and a seed of its own then
-            /// gets the same files from the same calls, byte by byte: for simulations, and for hosts that schedule work
-            /// themselves. Nobody sleeps then: `background_bytes_per_second`, `write_batch_wait` and deadlines of writes
-            /// have no effect.
+            /// Whether to start background threads. If false, a call that would wait for background work runs that work
+            /// itself, and [`crate::Db::run_background_work`] runs all pending work.
+            ///
+            /// With a single thread, a manual `clock` and a `seed`, the same calls then produce byte-identical files.
+            /// This is for simulations and for hosts with their own scheduler. Nothing sleeps in this mode, so
+            /// `background_bytes_per_second`, `write_batch_wait` and write deadlines have no effect.
             pub background_threads: bool,
-            /// Where numbers come from that must only differ, as that of a new database; `None`: from chance. Databases
-            /// that may meet, as copies or in one cluster, need different seeds.
+            /// The seed for generated ids, such as that of a new database; `None` uses system entropy. Databases whose
+            /// files may be mixed, as copies or in one cluster, need different seeds.
             pub seed: Option<u64>,
-            /// No merge removes expired entries until [`crate::Db::keep_expired_from`] says which ones may go: for hosts that
-            /// decide by themselves when an entry is gone.
+            /// Keeps compactions from dropping expired entries until [`crate::Db::keep_expired_from`] allows it. For
+            /// hosts that implement expiry themselves.
             #[doc(hidden)]
             pub keep_expired: bool,
         }
@@ -150,198 +151,192 @@ options! {
     ["Directory"]
     /// Directory of the database.
     work_dir: PathBuf = PathBuf::from("nokv-data"), "WorkDir";
-    /// Open for reading only: writes nothing, takes no lock and starts no thread.
+    /// Open read-only: write nothing, take no lock, start no threads.
     read_only: bool = false, "";
-    /// Create a new database if there is none.
+    /// Create the database if it does not exist.
     create_if_missing: bool = true, "";
 
     ["Memtables and log"]
-    /// Size at which a memtable is sealed, in bytes. Also the largest size of a batch.
+    /// Size in bytes at which a memtable becomes immutable. Also the maximum batch size.
     mem_table_bytes: usize = 64 << 20, "MemTableSize";
-    /// Index of new memtables: `art` or `skiplist`, if compiled in.
+    /// Memtable index: `art` (adaptive radix tree) or `skiplist`.
     mem_table_engine: MemTableEngine = MemTableEngine::default(), "MemTableEngine";
-    /// Number of sealed memtables at which writers wait. At least 1.
+    /// Number of unflushed immutable memtables at which writes stop. At least 1.
     sealed_mem_tables_max: usize = 3, "";
-    /// Size of a log segment, in bytes: at least 256 KiB, below 4 GiB.
+    /// WAL segment size in bytes: at least 256 KiB, below 4 GiB.
     wal_segment_bytes: u64 = 64 << 20, "";
-    /// Default of `WriteOptions::sync`: whether a write survives power loss once it has returned.
+    /// Sync the WAL before each write returns, so that it survives a power failure. `WriteOptions::sync` overrides
+    /// this.
     sync_writes: bool = false, "SyncWrites";
-    /// Sync every manifest edit. If off, the sync is delayed, at most until the first deletion or log release that
-    /// needs the edit.
+    /// Sync every manifest edit. If off, an edit is synced at the latest before a file deletion that depends on it.
     manifest_sync: bool = true, "ManifestSync";
-    /// Size above which the manifest is rewritten, in bytes; 0 = never.
+    /// Manifest size in bytes that triggers a rewrite; 0 = never.
     manifest_rewrite_threshold_bytes: u64 = 4 << 20, "ManifestRewriteThreshold";
 
     ["Writes"]
-    /// Largest number of operations in a batch. A larger batch fails with `BatchTooLarge` and writes nothing. 0 = no
-    /// limit except the size of the memtable.
+    /// Maximum operations per batch; more fail with `BatchTooLarge`. 0 = no limit.
     max_batch_count: u64 = 0, "MaxBatchCount";
-    /// Largest encoded size of a batch, in bytes. A larger batch fails with `BatchTooLarge` and writes nothing. 0 = the
-    /// size of the memtable, which always applies.
+    /// Maximum encoded batch size in bytes; larger batches fail with `BatchTooLarge`. 0 = the memtable size, which
+    /// always applies.
     max_batch_bytes: u64 = 0, "MaxBatchSize";
-    /// Largest number of batches that one log record combines. It never refuses a batch. At least 1.
+    /// Maximum batches that group commit combines into one WAL record. At least 1.
     write_batch_max_count: usize = 64, "WriteBatchMaxCount";
-    /// Encoded size from which a log record takes no more batches, in bytes. It never refuses a batch.
+    /// Size in bytes at which group commit adds no more batches to a WAL record.
     write_batch_max_bytes: usize = 1 << 20, "WriteBatchMaxSize";
-    /// How long a writer waits for others to share its log record, if that would hold only one batch; zero = not at
-    /// all.
+    /// How long a lone writer waits for others to join its group commit.
     write_batch_wait: Duration = Duration::ZERO, "WriteBatchWait";
-    /// Accept batches with preconditions, which transactions need. If off, such a batch fails with `InvalidArgument`.
+    /// Allow transactions and batches with preconditions. If off, they fail with `InvalidArgument`.
     detect_conflicts: bool = true, "DetectConflicts";
 
     ["Value log"]
-    /// Values of at least this size go to the value log, in bytes. Those above an eighth of a log segment always do; 0
-    /// = only those.
+    /// Values of at least this many bytes go to the value log. Values above an eighth of a WAL segment always do; 0 =
+    /// only those.
     value_threshold_bytes: usize = 4 << 10, "ValueThreshold";
-    /// Size at which a new value-log segment is started, in bytes.
+    /// Value-log segment size in bytes.
     value_log_segment_bytes: u64 = 256 << 20, "ValueLogFileSize";
-    /// Number of values at which a new value-log segment is started; 0 = no limit.
+    /// Maximum values per value-log segment; 0 = no limit.
     value_log_max_entries: u32 = 0, "ValueLogMaxEntries";
-    /// Number of value-log buckets; a hash of the key selects one. 0 and 1 = one bucket.
+    /// Number of value-log buckets (partitions by key hash); 0 = 1.
     value_log_bucket_count: u16 = 4, "ValueLogBucketCount";
-    /// Number of buckets, counted from the first, for the values of hot keys; 0 = hot keys are not separated.
+    /// How many of those buckets are reserved for hot keys.
     value_log_hot_bucket_count: u16 = 1, "ValueLogHotBucketCount";
-    /// Count in the hot ring from which the value log treats a key as hot; 0 = never.
+    /// Write count at which a key's values go to a hot bucket; 0 = never.
     value_log_hot_key_threshold: u32 = 8, "ValueLogHotKeyThreshold";
-    /// How often to look for value-log segments that are worth collecting; zero = never automatically.
+    /// Interval of automatic value-log garbage collection (GC); zero = off.
     value_log_gc_interval: Duration = Duration::from_secs(30), "ValueLogGCInterval";
-    /// Share of dead bytes from which automatic garbage collection takes a segment, above 0 and below 1.
+    /// Share of dead bytes at which automatic GC collects a segment: above 0, below 1.
     value_log_gc_discard_ratio: f64 = 0.5, "ValueLogGCDiscardRatio";
-    /// Number of garbage collections at a time, each in its own bucket; 0 = half the compaction threads, at least 1.
+    /// Concurrent GC jobs, one per bucket; 0 = half the compaction threads, at least 1.
     value_log_gc_parallelism: usize = 0, "ValueLogGCParallelism";
-    /// Compaction score from which only half as many garbage collections run; 0 = the default.
+    /// Compaction score at which GC runs half as many jobs; 0 = default.
     value_log_gc_reduce_score: f64 = 2.0, "ValueLogGCReduceScore";
-    /// Compaction score from which automatic garbage collection pauses; 0 = the default.
+    /// Compaction score at which automatic GC pauses; 0 = default.
     value_log_gc_skip_score: f64 = 4.0, "ValueLogGCSkipScore";
-    /// Number of waiting flushes and compactions from which only half as many garbage collections run; 0 = the default.
+    /// Pending flushes and compactions at which GC runs half as many jobs; 0 = default.
     value_log_gc_reduce_backlog: usize = 4, "ValueLogGCReduceBacklog";
-    /// Number of waiting flushes and compactions from which automatic garbage collection pauses; 0 = the default.
+    /// Pending flushes and compactions at which automatic GC pauses; 0 = default.
     value_log_gc_skip_backlog: usize = 8, "ValueLogGCSkipBacklog";
-    /// Share of a segment that is read to verify its count of dead bytes before it is collected; 0 = the default. At
-    /// most 1.
+    /// Share of a segment that GC samples to verify its dead-byte count: at most 1; 0 = default.
     value_log_gc_sample_size_ratio: f64 = 0.01, "ValueLogGCSampleSizeRatio";
-    /// The sample also ends at this share of the values that `value_log_max_entries` allows; 0 = the default. At most
-    /// 1.
+    /// Limits that sample to this share of `value_log_max_entries`: at most 1; 0 = default.
     value_log_gc_sample_count_ratio: f64 = 0.01, "ValueLogGCSampleCountRatio";
-    /// Sample from the start of the segment instead of a place that varies from collection to collection.
+    /// Sample from the segment's start instead of a varying offset.
     value_log_gc_sample_from_head: bool = false, "ValueLogGCSampleFromHead";
-    /// Log every step of the value log at level `info`.
+    /// Log value-log activity at level `info`.
     value_log_verbose: bool = false, "ValueLogVerbose";
-    /// Superseded: dead bytes are part of every manifest edit and always exact. The value is checked but has no effect.
+    /// Superseded: has no effect, because every manifest edit records dead bytes exactly.
     discard_stats_flush_threshold: u32 = 100, "DiscardStatsFlushThreshold";
 
     ["Tables and caches"]
-    /// Size at which a compaction starts a new output table, in bytes.
+    /// Target SSTable size of compactions, in bytes.
     table_bytes: u64 = 64 << 20, "SSTableMaxSz";
-    /// Size of a data block before compression, in bytes.
+    /// Uncompressed data block size in bytes.
     block_bytes: usize = 4 << 10, "";
     /// Bloom filter bits per user key; 0 = no filter.
     bloom_bits_per_key: u32 = 10, "";
-    /// Compression of data blocks: `none`, `lz4` or `zstd`, if compiled in.
+    /// Block compression: `none`, `lz4` or `zstd`, if compiled in.
     compression: Compression = if cfg!(feature = "lz4") { Compression::Lz4 } else { Compression::None }, "";
-    /// Size limit of the block cache, in bytes.
+    /// Block cache capacity in bytes.
     block_cache_bytes: usize = 256 << 20, "BlockCacheSize";
-    /// Memory limit for the filters of open tables, in bytes. Filters of tables that were not read for a while are
-    /// dropped and read again on demand. 0 = no limit.
+    /// Memory limit for Bloom filters in bytes. Evicted filters are reloaded on demand. 0 = no limit.
     bloom_cache_bytes: usize = 64 << 20, "BloomCacheSize";
-    /// Largest number of table files that are open at the same time.
+    /// Maximum number of open SSTable files.
     open_files_max: usize = 512, "";
 
     ["Levels and compaction"]
-    /// Number of compaction threads, in addition to those for flushes and the log; 0 = one for every two processors, at most 4.
+    /// Compaction threads, besides the flush and WAL threads; 0 = one per two CPUs, from 1 to 4.
     num_compactors: usize = 0, "NumCompactors";
-    /// Number of level-0 tables above which writers are slowed down; 0 = the default.
+    /// Number of level-0 SSTables above which writes are delayed; 0 = default.
     num_level_zero_tables: usize = engine::LEVEL0_SLOWDOWN_TABLES, "NumLevelZeroTables";
-    /// Number of level-0 tables from which a compaction is due.
+    /// Number of level-0 SSTables that triggers a compaction.
     level0_compaction_tables: usize = 4, "";
-    /// Number of level-0 tables at which writers wait. Not below `num_level_zero_tables`.
+    /// Number of level-0 SSTables at which writes stop. At least `num_level_zero_tables` and
+    /// `level0_compaction_tables`.
     level0_stop_tables: usize = 24, "";
-    /// Smallest target size of the first sorted level, in bytes.
+    /// Minimum target size of the first sorted level, in bytes.
     level_base_bytes: u64 = 128 << 20, "";
-    /// Each level's target size is this many times that of the level above.
+    /// Ratio between the target sizes of adjacent levels.
     level_multiplier: u64 = 10, "";
-    /// Largest number of level-0 tables that move into an ingest set in one step; 0 = the default.
+    /// Maximum level-0 SSTables moved at once into an ingest set, a level's buffer of overlapping, unmerged SSTables; 0
+    /// = default.
     ingest_compact_batch_size: usize = 4, "IngestCompactBatchSize";
-    /// Score from which the tables of an ingest set are merged with each other when they cannot move down; 0 = the
-    /// default.
+    /// Compaction score at which an ingest set that cannot be drained is compacted in place; 0 = default.
     ingest_backlog_merge_score: f64 = 2.0, "IngestBacklogMergeScore";
-    /// Number of shards of one ingest set that can be compacted at the same time; 0 = 1.
+    /// Concurrent compactions per ingest set; 0 = 1.
     ingest_shard_parallelism: usize = 2, "IngestShardParallelism";
-    /// How much the value-log bytes that a level refers to add to its compaction score; 0 = nothing.
+    /// Weight of a level's referenced value-log bytes in its compaction score.
     compaction_value_weight: f64 = 0.5, "CompactionValueWeight";
-    /// Share of value-log bytes in a level's bytes above which statistics show an alert; 0 = never.
+    /// Share of value-log bytes in a level above which statistics show an alert; 0 = never.
     compaction_value_alert_threshold: f64 = 0.6, "CompactionValueAlertThreshold";
-    /// Largest number of bytes per second that background work writes; 0 = no limit.
+    /// Rate limit for background writes in bytes per second; 0 = no limit.
     background_bytes_per_second: u64 = 0, "";
 
     ["Hot keys"]
-    /// Count how often keys are read and written. Every read and write then also reads the clock and updates a counter
-    /// that threads share.
+    /// Count reads and writes per key in hot-key trackers (hot rings). Costs a clock read and a shared counter update
+    /// per operation.
     hot_ring_enabled: bool = false, "HotRingEnabled";
-    /// The rings have 2^bits hash buckets; 0 = the default. At most 24.
+    /// Each tracker has 2^bits hash buckets: at most 24; 0 = default.
     hot_ring_bits: u8 = 12, "HotRingBits";
-    /// Number of hottest keys that statistics list and whose blocks stay cached; 0 = the default.
+    /// Number of hottest keys to report and keep cached; 0 = default.
     hot_ring_top_k: usize = 16, "HotRingTopK";
-    /// How often a ring starts a new generation; it keeps the previous one as well. Zero = never.
+    /// How often a tracker starts a new generation, keeping the previous one; zero = never.
     hot_ring_rotation_interval: Duration = Duration::from_secs(1800), "HotRingRotationInterval";
-    /// Largest number of keys that a ring tracks; 0 = no limit.
+    /// Maximum keys per tracker; 0 = no limit.
     hot_ring_node_cap: u64 = 1 << 16, "HotRingNodeCap";
-    /// Once a ring tracks `hot_ring_node_cap` keys, one in 2^bits new keys is still accepted, always the same ones; 0 = only keys
-    /// that turn out hotter than the coldest one.
+    /// A full tracker still admits one in 2^bits new keys, chosen by hash; 0 = only keys hotter than its coldest.
     hot_ring_node_sample_bits: u8 = 0, "HotRingNodeSampleBits";
-    /// How often all counts of a ring are reduced; zero = never.
+    /// How often all counts decay; zero = never.
     hot_ring_decay_interval: Duration = Duration::ZERO, "HotRingDecayInterval";
-    /// Each time, counts are divided by 2^shift. 0 counts as 1 if there is an interval.
+    /// Each decay divides counts by 2^shift; 0 = 1.
     hot_ring_decay_shift: u32 = 1, "HotRingDecayShift";
-    /// Number of slots in the sliding window in which accesses count; 0 = they count forever.
+    /// Slots in the sliding window over which accesses are counted; 0 = no window.
     hot_ring_window_slots: usize = 8, "HotRingWindowSlots";
-    /// Length of a slot; zero = the default.
+    /// Duration of one window slot; zero = default.
     hot_ring_window_slot_duration: Duration = Duration::from_millis(250), "HotRingWindowSlotDuration";
-    /// Number of writes to one key within the window after which the next one fails with `HotKeyWriteThrottle`; 0 =
-    /// never.
+    /// Maximum writes to one key within the window; more fail with `HotKeyWriteThrottle`. 0 = no limit.
     write_hot_key_limit: u32 = 0, "WriteHotKeyLimit";
-    /// Number of writes to one key within the window above which its writers get larger log records; 0 = never.
+    /// Writes to one key within the window above which its writers get larger group commits; 0 = never.
     hot_write_burst_threshold: u32 = 8, "HotWriteBurstThreshold";
-    /// Factor for `write_batch_max_count` and `write_batch_max_bytes` in that case; 0 and 1 = no change.
+    /// Multiplier of `write_batch_max_count` and `write_batch_max_bytes` for those writers; 0 = 1.
     hot_write_batch_multiplier: u32 = 2, "HotWriteBatchMultiplier";
-    /// Give the ring of the value log its own options, which follow.
+    /// Configure the value log's tracker with the `value_log_hot_ring_*` options.
     value_log_hot_ring_override: bool = false, "ValueLogHotRingOverride";
-    /// Like `hot_ring_bits`; 0 = the same value.
+    /// Overrides `hot_ring_bits`; 0 = inherit.
     value_log_hot_ring_bits: u8 = 0, "ValueLogHotRingBits";
-    /// Like `hot_ring_rotation_interval`; zero = never.
+    /// Overrides `hot_ring_rotation_interval`.
     value_log_hot_ring_rotation_interval: Duration = Duration::ZERO, "ValueLogHotRingRotationInterval";
-    /// Like `hot_ring_node_cap`.
+    /// Overrides `hot_ring_node_cap`.
     value_log_hot_ring_node_cap: u64 = 1 << 16, "ValueLogHotRingNodeCap";
-    /// Like `hot_ring_node_sample_bits`.
+    /// Overrides `hot_ring_node_sample_bits`.
     value_log_hot_ring_node_sample_bits: u8 = 0, "ValueLogHotRingNodeSampleBits";
-    /// Like `hot_ring_decay_interval`; zero = never.
+    /// Overrides `hot_ring_decay_interval`.
     value_log_hot_ring_decay_interval: Duration = Duration::ZERO, "ValueLogHotRingDecayInterval";
-    /// Like `hot_ring_decay_shift`.
+    /// Overrides `hot_ring_decay_shift`.
     value_log_hot_ring_decay_shift: u32 = 1, "ValueLogHotRingDecayShift";
-    /// Like `hot_ring_window_slots`.
+    /// Overrides `hot_ring_window_slots`.
     value_log_hot_ring_window_slots: usize = 8, "ValueLogHotRingWindowSlots";
-    /// Like `hot_ring_window_slot_duration`.
+    /// Overrides `hot_ring_window_slot_duration`.
     value_log_hot_ring_window_slot_duration: Duration = Duration::from_millis(250), "ValueLogHotRingWindowSlotDuration";
 
     ["Log watchdog"]
-    /// Watch the log: warn about typed records and remove segments that nothing needs any more.
+    /// Run the WAL watchdog, which removes obsolete segments and warns when Raft records pile up.
     enable_wal_watchdog: bool = true, "EnableWALWatchdog";
-    /// How often the watchdog runs; zero = never automatically.
+    /// Interval between watchdog passes; zero = no automatic passes.
     wal_auto_gc_interval: Duration = Duration::from_secs(15), "WALAutoGCInterval";
-    /// Number of removable segments from which the watchdog removes any; 0 = 1.
+    /// Minimum number of obsolete segments before a pass removes any; 0 = 1.
     wal_auto_gc_min_removable: usize = 1, "WALAutoGCMinRemovable";
-    /// Largest number of segments that it removes at a time; 0 = the default.
+    /// Maximum segments removed per pass; 0 = default.
     wal_auto_gc_max_batch: usize = 4, "WALAutoGCMaxBatch";
-    /// Share of Raft records in the log from which statistics warn; 0 = never.
+    /// Share of Raft records in the WAL at which statistics warn; 0 = never.
     wal_typed_record_warn_ratio: f64 = 0.35, "WALTypedRecordWarnRatio";
     /// Number of segments with Raft records above which statistics warn; 0 = never.
     wal_typed_record_warn_segments: u64 = 6, "WALTypedRecordWarnSegments";
-    /// Number of segments that a Raft group can lag behind the active one before statistics warn; 0 = never.
+    /// Lag of a Raft group, in WAL segments, above which statistics warn; 0 = never.
     raft_lag_warn_segments: u64 = 8, "RaftLagWarnSegments";
 }
 
 impl Options {
-    /// The defaults, in `work_dir`.
+    /// The default options for a database in `work_dir`.
     pub fn new(work_dir: impl Into<PathBuf>) -> Self {
         Self { work_dir: work_dir.into(), ..Self::default() }
     }

@@ -1,57 +1,51 @@
-//! The page about the options, `docs/options.md`: made from the table, so that it cannot fall behind.
+//! Generates the manual's `docs/configuration.md` from the option table, so that the page cannot go out of date.
 
 use std::fmt::Write;
 
 use super::OPTION_FIELDS;
 
 const HEAD: &str = "\
-# Options
+# Configuration
 
-This page is generated from the table of options in the code. `NOKV_BLESS=1 cargo test -p nokv-tests --test repository
-options_page` updates it.
+These are the options of the storage engine. Each is a field of `nokv::Options` and a key in a TOML file, and may change
+between opens. For server settings, see [Redis server](redis.md) and [Deploy a cluster](deploy.md); for tuning advice, see
+[Operate](operate.md).
 
-All options are fields of `nokv::Options`, and each can have another value the next time the database is opened.
-`nokv options` shows the current values. `nokv options --toml` prints a file with all options, which `--config FILE` and
-`Options::from_toml_file` read. Environment variables are not used.
+`nokv options` lists the current values, with their names in the original NoKV. `nokv options --toml` prints a complete
+file; load it with `--config FILE` or `Options::from_toml_file`. Environment variables are not read. The clock, the event
+listener, the file system, `background_threads` and `seed` can only be set in code.
 
-Some settings exist only in code: the clock, the event listener, the file system, and `background_threads` and `seed`, with
-which a simulation runs a database in one thread.
+- **bytes**: an integer, or a string with a unit: `\"64KiB\"`, `\"64MiB\"`, `\"1GiB\"`.
+- **duration**: a string with a unit: `\"250ms\"`, `\"30s\"`, `\"5m\"`, `\"1h\"`.
+- **ratio**: a finite, non-negative number.
+- **count**: a non-negative integer.
 
-- **bytes**: a whole number, or one with a unit: `\"64KiB\"`, `\"64MiB\"`, `\"1GiB\"`.
-- **duration**: always with a unit: `\"250ms\"`, `\"30s\"`, `\"5m\"`, `\"1h\"`.
-- **ratio**: a number with a fraction. NaN and infinities are errors.
-- **count**: a whole number. Negative numbers are errors; where the original uses them for \"off\" or \"default\", 0 has that
-  meaning here.
+An unknown key, a wrong type or unit, or a value out of range is an error that names the option and the line. For a key
+from the original NoKV, the error gives the new name.
 
-An unknown option, a wrong type or unit, or a value out of range is an error that names the option and the line. If an option
-has another name here than in the original, the error for the old name gives the new one.
+<!-- Generated from host/db/src/options. To update, run the `options_page` test with NOKV_BLESS=1. -->
 ";
 
-/// The page about the options.
+/// Renders the manual's configuration page as Markdown.
 pub fn page() -> String {
     let mut out = String::from(HEAD);
     let mut group = "";
     for field in OPTION_FIELDS {
         if field.group != group {
             group = field.group;
-            let _ = write!(
-                out,
-                "\n## {group}\n\n| option | type | default | meaning | name in the original |\n|---|---|---|---|---|\n"
-            );
+            let _ = write!(out, "\n## {group}\n\n| option | type | default | meaning |\n|---|---|---|---|\n");
         }
         let doc: Vec<&str> = field.doc.iter().map(|line| line.trim()).collect();
         let doc = doc.join(" ").replace('|', "\\|");
-        let original =
-            if field.original.is_empty() { "-".to_string() } else { format!("`{}`", field.original) };
         let default = match field.name {
-            // These depend on what is compiled in.
+            // These defaults depend on Cargo features, and the page must be the same in every build.
             "mem_table_engine" => "`\"art\"`, or `\"skiplist\"` if that is not compiled in".to_string(),
             "compression" => "`\"lz4\"`, or `\"none\"` if that is not compiled in".to_string(),
             _ => format!("`{}`", field.default_value()),
         };
         let kind = field.kind.name();
         // Writing to a string cannot fail.
-        let _ = writeln!(out, "| `{}` | {kind} | {default} | {doc} | {original} |", field.name);
+        let _ = writeln!(out, "| `{}` | {kind} | {default} | {doc} |", field.name);
     }
     out
 }

@@ -3,7 +3,7 @@
 //! The clock, the listener, the file system, background threads and the seed are set in code only. Environment variables
 //! are not used.
 //!
-//! 1. Nothing is guessed: an unknown or repeated key, a wrong type or unit, or a value out of range is an error that names
+//! 1. Parsing is strict: an unknown or repeated key, a wrong type or unit, or a value out of range is an error that names
 //!    the key, the file and the line.
 //! 2. [`Options::from_toml_str`] reads back what [`Options::to_toml`] writes.
 
@@ -19,12 +19,12 @@ use toml::de::DeTable;
 
 use super::{OPTION_FIELDS, OptionField, Options};
 
-/// A file of options is shorter than this.
+/// The maximum size of an options file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
-/// What a program sets in code.
+/// Settings that can only be made in code, not in a file.
 const NOT_TEXT: [&str; 6] = ["clock", "listener", "fs", "file_system", "background_threads", "seed"];
 
-/// Where an error is.
+/// The TOML text and its name, for locating errors by line.
 struct Source<'a> {
     text: &'a str,
     name: &'a str,
@@ -41,12 +41,12 @@ impl Source<'_> {
     }
 }
 
-/// A name without what spelling adds to it.
+/// Normalises a name for comparison: lower case, letters and digits only.
 fn folded(name: &str) -> String {
     name.chars().filter(|c| c.is_ascii_alphanumeric()).map(|c| c.to_ascii_lowercase()).collect()
 }
 
-/// Insertions, removals and exchanges that make `b` of `a`.
+/// The Levenshtein edit distance between `a` and `b`.
 fn distance(a: &str, b: &str) -> usize {
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, x) in a.bytes().enumerate() {
@@ -64,7 +64,7 @@ fn distance(a: &str, b: &str) -> usize {
     row.last().copied().unwrap_or(0)
 }
 
-/// What to say of a key that no option has.
+/// The error message for an unknown key, with a suggestion if an option has a similar or former name.
 fn unknown(key: &str) -> String {
     let same = |name: &str| folded(name) == folded(key);
     if NOT_TEXT.iter().any(|name| same(name)) {
@@ -85,10 +85,10 @@ fn unknown(key: &str) -> String {
 }
 
 impl Options {
-    /// The options in a TOML file; what it does not name has its default.
+    /// Reads options from a TOML file. Options that the file omits keep their defaults.
     ///
-    /// Sizes are integers or texts with a unit (`"64MiB"`), times are texts with a unit (`"30s"`, `"250ms"`). The
-    /// clock, the listener and the file system are not text: set them afterwards.
+    /// Sizes are integers or strings with a unit (`"64MiB"`); durations are strings with a unit (`"30s"`, `"250ms"`).
+    /// The clock, the listener and the file system can only be set in code.
     ///
     /// ```
     /// # use nokv_db as nokv;
@@ -101,7 +101,8 @@ impl Options {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Io`]; [`Error::InvalidArgument`] names key, file and line.
+    /// [`Error::Io`] if the file cannot be read; [`Error::InvalidArgument`], with the key, file and line, for invalid
+    /// content.
     pub fn from_toml_file(path: impl AsRef<Path>) -> Result<Self> {
         let path = path.as_ref();
         let name = path.display().to_string();
@@ -118,10 +119,10 @@ impl Options {
         Self::from_toml_str(&text, &name)
     }
 
-    /// The options in a TOML text; errors call it `name`.
+    /// Parses options from TOML text. Error messages refer to the text as `name`.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] names key and line.
+    /// [`Error::InvalidArgument`], with the key and line, for invalid content.
     pub fn from_toml_str(text: &str, name: &str) -> Result<Self> {
         let source = Source { text, name };
         let table = DeTable::parse(text).map_err(|error| {
@@ -129,7 +130,7 @@ impl Options {
             source.error(line, &syntax_error(text, &error))
         })?;
         let table = table.get_ref();
-        // In the order of the file, so that the first error is told.
+        // Process the keys in file order, so that the first error in the file is the one reported.
         let mut entries: Vec<_> = table.iter().collect();
         entries.sort_by_key(|(key, _)| key.span().start);
         let mut options = Self::default();
@@ -147,7 +148,7 @@ impl Options {
         }
         options.validate().map_err(|error| match error {
             Error::InvalidArgument(what) => {
-                // The rule may bind two options of which the file names the second.
+                // A constraint may involve two options. Report the line of the first one that the file sets.
                 let words = || what.split(|c: char| !(c.is_ascii_alphanumeric() || c == '_'));
                 let line = words().find_map(|word| lines.get(word)).copied();
                 let what = format!("{what}{}", defaults_among(words(), &lines));
@@ -161,9 +162,9 @@ impl Options {
         Ok(options)
     }
 
-    /// A TOML text with every option and its documentation, which [`Options::from_toml_str`] takes. The clock, the
-    /// listener and the file system are not in it. A name of a directory that is not UTF-8, which
-    /// [`Options::validate`] refuses, has its odd bytes replaced.
+    /// Renders every option with its documentation as TOML that [`Options::from_toml_str`] accepts. The clock, the
+    /// listener and the file system are omitted. Non-UTF-8 bytes in `work_dir`, which [`Options::validate`] rejects,
+    /// are replaced.
     pub fn to_toml(&self) -> String {
         let mut out = String::from(
             "# Options of a NoKV database. An option that is missing here has its default value.\n\
@@ -190,7 +191,7 @@ fn push(out: &mut String, text: std::fmt::Arguments<'_>) {
     let _ = out.write_fmt(text);
 }
 
-/// Which of the options that a message names are not in the file, and what they are by default.
+/// A suffix for an error message: the defaults of the options that the message names and the file omits.
 fn defaults_among<'a>(words: impl Iterator<Item = &'a str>, lines: &BTreeMap<&str, usize>) -> String {
     let mut absent: Vec<String> = Vec::new();
     for field in words.filter_map(OptionField::find).filter(|field| !lines.contains_key(field.name)) {
@@ -205,7 +206,7 @@ fn defaults_among<'a>(words: impl Iterator<Item = &'a str>, lines: &BTreeMap<&st
     }
 }
 
-/// What the parser says, with the key where it does not name it.
+/// The TOML parser's error message, followed by the offending text if that is a single line.
 fn syntax_error(text: &str, error: &toml::de::Error) -> String {
     let message = error.message();
     let at = error.span().and_then(|span| text.get(span)).map(str::trim).filter(|at| !at.is_empty());

@@ -1,7 +1,6 @@
-//! The types that options have: how each is read from TOML and shown.
+//! Parses and formats option values in TOML, for the option table.
 //!
-//! Who may call it: the table of options. A message of this module says what the value must be; its caller puts the
-//! option's name and its line before it.
+//! An error message here says what the value must be. The caller prefixes the option's name and line.
 //!
 //! ```text
 //! bytes     := integer | "integer unit"    unit: B, KiB, MiB, GiB, TiB (powers of 1024)
@@ -17,7 +16,7 @@ use toml::de::DeValue;
 
 use crate::index::MemTableEngine;
 
-/// What sort of value an option has.
+/// The type of an option's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OptionKind {
@@ -29,16 +28,16 @@ pub enum OptionKind {
     Bytes,
     /// A number with a fraction.
     Ratio,
-    /// A time with its unit, such as `"30s"`.
+    /// A duration with its unit, such as `"30s"`.
     Duration,
     /// A path.
     Path,
-    /// One of a few words.
+    /// One of a fixed set of strings.
     Word,
 }
 
 impl OptionKind {
-    /// The kind as the listings name it.
+    /// The name of this type in option listings.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Bool => "bool",
@@ -51,7 +50,7 @@ impl OptionKind {
         }
     }
 
-    /// A whole number is a size if the option's name says so.
+    /// Turns `Count` into `Bytes` if the option's name ends in `_bytes` or `_bytes_per_second`.
     pub(crate) const fn named(self, name: &str) -> Self {
         let is_bytes = ends_with(name, "_bytes") || ends_with(name, "_bytes_per_second");
         if matches!(self, Self::Count) && is_bytes { Self::Bytes } else { self }
@@ -75,19 +74,19 @@ const fn ends_with(name: &str, end: &str) -> bool {
 
 type Parsed<T> = Result<T, String>;
 
-/// A type that options have.
+/// A Rust type that an option can have.
 pub(crate) trait Setting: Sized {
-    /// Its kind; [`OptionKind::named`] makes it more exact.
+    /// The option kind of this type, before [`OptionKind::named`] refines it.
     const KIND: OptionKind;
 
-    /// Reads a TOML value, or says what it must be.
+    /// Parses a TOML value. The error text says what the value must be.
     fn parse(value: &DeValue<'_>, kind: OptionKind) -> Parsed<Self>;
 
-    /// The value as it stands in TOML.
+    /// Formats the value as TOML.
     fn show(&self, kind: OptionKind) -> String;
 }
 
-/// What a value is, for a message about one of the wrong type.
+/// Describes a TOML value for a wrong-type error message.
 fn describe(value: &DeValue<'_>) -> String {
     match value {
         DeValue::String(text) => format!("the string {text:?}"),
@@ -116,7 +115,7 @@ const TIME_UNITS: [(&str, u128); 7] = [
     ("ns", 1),
 ];
 
-/// A whole number and its unit, multiplied out.
+/// Parses an integer with a unit suffix and converts it to the base unit.
 fn with_unit(text: &str, units: &[(&str, u128)], example: &str) -> Parsed<u128> {
     let wanted = || {
         let names: Vec<&str> = units.iter().rev().map(|(name, _)| *name).collect();
@@ -137,7 +136,7 @@ fn with_unit(text: &str, units: &[(&str, u128)], example: &str) -> Parsed<u128> 
     number.checked_mul(*times).ok_or_else(|| format!("{text:?} is too large"))
 }
 
-/// The number in the largest unit that divides it.
+/// Formats `number` in the largest unit that divides it exactly.
 fn in_units(number: u128, units: &[(&str, u128)]) -> String {
     let unit = units.iter().find(|(_, times)| number.is_multiple_of(*times));
     unit.map_or_else(|| number.to_string(), |(name, times)| format!("{}{name}", number / times))
@@ -209,7 +208,7 @@ impl Setting for f64 {
     }
 
     fn show(&self, _: OptionKind) -> String {
-        // TOML writes nan and inf in small letters.
+        // TOML spells `nan` and `inf` in lower case.
         format!("{self:?}").to_lowercase()
     }
 }
@@ -223,7 +222,7 @@ impl Setting for Duration {
         };
         let ns = with_unit(text, &TIME_UNITS, "30s")?;
         let seconds = u64::try_from(ns / 1_000_000_000).map_err(|_| format!("{text:?} is too large"))?;
-        // A remainder of 10^9 fits.
+        // The remainder is below 10^9, so it fits in a `u32`.
         Ok(Self::new(seconds, (ns % 1_000_000_000) as u32))
     }
 
@@ -250,7 +249,7 @@ impl Setting for PathBuf {
     }
 }
 
-/// Finds the word that `value` is, among those that this build knows.
+/// Parses a string against `words`, a list of (name, value, whether this build supports it).
 fn word<T: Copy>(value: &DeValue<'_>, words: &[(&str, T, bool)]) -> Parsed<T> {
     let names = || {
         let here: Vec<&str> = words.iter().filter(|(_, _, here)| *here).map(|(name, ..)| *name).collect();
