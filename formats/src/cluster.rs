@@ -125,7 +125,7 @@ pub fn begin_step(out: &mut Vec<u8>) {
     out.extend_from_slice(&[0; CHANGE_HEAD_BYTES - 1]);
 }
 
-/// Says for which place a change was computed.
+/// Writes into the header of `change` the Raft term and index that it was computed for.
 pub fn set_change_position(change: &mut [u8], term: u64, index: u64) {
     change[1..9].copy_from_slice(&term.to_le_bytes());
     change[9..CHANGE_HEAD_BYTES].copy_from_slice(&index.to_le_bytes());

@@ -120,7 +120,7 @@ impl SegmentHeader {
     }
 }
 
-/// Where a record stands; part of its checksum.
+/// The location of a value-log record. The record's checksum covers it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordLocation {
     /// Bucket of the value log.

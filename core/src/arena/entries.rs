@@ -126,7 +126,7 @@ impl EntryList {
     }
 }
 
-/// A place in an [`EntryList`] without a lifetime, for cursors that own the arena.
+/// A position in an [`EntryList`] without a lifetime, for cursors that own the arena.
 #[derive(Clone, Copy)]
 pub struct EntryPosition(*const Entry);
 

@@ -85,7 +85,7 @@ impl BusySet {
     }
 
     /// May data of `smallest..=largest` go from `from` to `to` beside the running compactions? Not if one of them
-    /// will put data of that range between the two places, which would then stand above newer data, nor if both
+    /// will put data of that range between the two level sets, which would then stand above newer data, nor if both
     /// write into the same sorted level there.
     pub(super) fn leaves_free(
         &self,

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use nokv_formats::TableId;
 
-/// A set of tables in the tree. Ordered as reads go: the ingest set of a level comes before the level.
+/// A level's sorted run or its ingest set. Ordered as reads search them: a level's ingest set comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LevelSet {
     /// The level.
@@ -66,7 +66,7 @@ pub enum Reason {
 pub enum Choice {
     /// Nothing.
     Idle,
-    /// Tables change their place, as they are: a manifest edit and no more.
+    /// Tables change their level set, as they are: a manifest edit and no more.
     Move {
         /// The tables.
         tables: Vec<TableId>,

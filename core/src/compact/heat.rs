@@ -1,9 +1,9 @@
-//! How much of what is read most lies in each place of the tree.
+//! How much of what is read most lies in each level set of the tree.
 //!
 //! Who may call it: whoever asks the picker. Pure: a version and a list of keys.
 //!
-//! A read looks into every place whose range holds its key until it finds it, so a place with hot keys costs more than
-//! its bytes say. Its score rises by up to a quarter ([`Scores::heated`]): of two places that want compaction about as
+//! A read looks into every level set whose range holds its key until it finds it, so a level set with hot keys costs more than
+//! its bytes say. Its score rises by up to a quarter ([`Scores::heated`]): of two level sets that want compaction about as
 //! much the hot one goes first, and a sorted level with nothing but hot keys is emptied down to 4/5 of its target.
 //! It cannot make work for ever: what a heated score starts moves data deeper as ever, until the raw score is below 4/5.
 
@@ -13,10 +13,10 @@ use super::score::Scores;
 use crate::level::{TableInfo, Version};
 use crate::limits::LEVELS;
 
-/// A place whose ranges hold all hot keys has a score that is higher by so many thousandths.
+/// A level set whose ranges hold all hot keys has a score that is higher by so many thousandths.
 const BONUS_MAX: u64 = 250;
 
-/// For each place, how many thousandths of the hot keys its ranges hold.
+/// For each level set, how many thousandths of the hot keys its ranges hold.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LevelHeat {
     /// Levels.
@@ -26,14 +26,14 @@ pub struct LevelHeat {
 }
 
 impl LevelHeat {
-    /// The heat of each place of `version`, for these hot keys.
+    /// The heat of each level set of `version`, for these hot keys.
     pub fn of<T: TableInfo>(version: &Version<T>, hot: &[KeyBuf]) -> Self {
         let mut held = Self::default();
         for key in hot {
             let mut last = None;
             for source in version.sources_for_key(key.as_ref()) {
                 let level_set = (source.level, source.ingest);
-                // Tables of one place come one after the other.
+                // Tables of one level set come one after the other.
                 if last.replace(level_set) != Some(level_set) {
                     let set = if source.ingest { &mut held.ingest } else { &mut held.level };
                     if let Some(count) = set.get_mut(usize::from(source.level)) {
@@ -51,7 +51,7 @@ impl LevelHeat {
 }
 
 impl Scores {
-    /// The scores with the bonus of hot places.
+    /// The scores with the bonus of hot level sets.
     #[must_use]
     pub fn heated(mut self, heat: &LevelHeat) -> Self {
         let level_sets =

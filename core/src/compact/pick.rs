@@ -4,7 +4,7 @@
 //!
 //! # Why the source invariant survives
 //! For one key, seqs fall from each source to the next: level 0 (by seq), ingest 1, level 1, ingest 2, ... A choice takes
-//! data of key range R from place `from` to a deeper place `to`. It keeps the invariant if no source between the two, and
+//! data of key range R from level set `from` to a deeper level set `to`. It keeps the invariant if no source between the two, and
 //! none at `to`, is left with data of R older than what moves:
 //! - *Within the set that is drained* (level 0 or an ingest set), a table leaves only with every table of the set that
 //!   overlaps it and may hold a lower seq: `seq_min` of the one below `seq_max` of the other ([`close`]).
@@ -19,7 +19,7 @@
 //! Hulls grow only by tables at `to`; what lies above them in the grown part is newer and stays above.
 //!
 //! # Why it comes to an end
-//! Each choice moves data to a deeper place, or merges several tables of an ingest set into one, or rewrites a table
+//! Each choice moves data to a deeper level set, or merges several tables of an ingest set into one, or rewrites a table
 //! of which something goes: expired or dead, with nothing below it and no snapshot that still sees it. A table that was
 //! rewritten has to be stepped over anew before that counts again.
 
@@ -306,7 +306,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         let mut taken = Vec::from([*set.get(seed)?]);
         close(&set, &mut taken);
         let to = self.ingest_target(from, &taken)?;
-        // More of them, the oldest first, as long as they go to the same place.
+        // More of them, the oldest first, as long as they go to the same level set.
         for meta in set.iter().take(seed).rev() {
             if taken.len() >= self.opts.ingest_batch {
                 break;
@@ -413,7 +413,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         (u128::from(steps) >= merged).then_some(reason)
     }
 
-    /// Holds no place below `level` anything in the range of the table?
+    /// Holds no level set below `level` anything in the range of the table?
     fn is_lowest(&self, level: u8, meta: &TableMeta) -> bool {
         let below = self.version.levels().iter().skip(usize::from(level) + 1);
         below.flat_map(|l| l.ingest.iter().chain(&*l.tables)).all(|other| !meet(other.meta(), meta))

@@ -129,7 +129,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 } else {
                     self.poison(error);
                 }
-                // ORDER: behind the hindrance, which keeps other threads from making the segment again.
+                // ORDER: after recording the transient error, which keeps other threads from making the segment again.
                 if error.is_no_space() {
                     self.give_back_space();
                 }

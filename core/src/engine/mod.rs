@@ -295,7 +295,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.failure.lock().clone()
     }
 
-    /// What keeps background work from going on just now, and may pass: a full disk, a want of file handles.
+    /// The transient error that currently blocks background work, such as a full disk or too many open files.
     pub fn transient_error(&self) -> Option<Error> {
         self.transient_error.lock().clone()
     }

@@ -47,7 +47,7 @@ fn prefix_of(key: &[u8]) -> u128 {
     }
 }
 
-/// Memory that a merge works in.
+/// The heap allocations of a merge cursor, which a later cursor can reuse.
 #[derive(Debug, Default)]
 pub struct MergeBuffers {
     heap: Vec<Slot>,
@@ -75,14 +75,14 @@ impl<C: Cursor> MergeCursor<C> {
         Self { sources, heap: Vec::new(), at: Vec::new(), direction: Direction::Forward }
     }
 
-    /// Works in `buffers` from now on. Not on a key afterwards.
+    /// Reuses `buffers`. The cursor is invalid until the next seek.
     pub fn use_buffers(&mut self, mut buffers: MergeBuffers) {
         buffers.heap.clear();
         buffers.at.clear();
         (self.heap, self.at) = (buffers.heap, buffers.at);
     }
 
-    /// Gives its room away. Not on a key afterwards.
+    /// Takes the buffers for reuse. The cursor is invalid until the next seek.
     pub fn take_buffers(&mut self) -> MergeBuffers {
         MergeBuffers { heap: core::mem::take(&mut self.heap), at: core::mem::take(&mut self.at) }
     }

@@ -174,7 +174,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         self.resolver = Resolver::new(self.bounds);
     }
 
-    /// Works in the room of an earlier scan. Stands on nothing afterwards.
+    /// Reuses the buffers of an earlier scan. The scan is invalid until the next seek.
     #[must_use]
     pub fn with_buffers(mut self, buffers: MergeBuffers) -> Self {
         self.stands = None;
@@ -182,7 +182,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         self
     }
 
-    /// Gives its room away; it stands on nothing afterwards.
+    /// Takes the buffers for reuse. The scan is invalid until the next seek.
     pub fn take_buffers(&mut self) -> MergeBuffers {
         self.stands = None;
         self.merge.take_buffers()

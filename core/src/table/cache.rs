@@ -2,13 +2,13 @@
 //!
 //! Cached blocks are found in the [`BlockSlots`] of their table. What the cache itself holds only decides who comes and who leaves.
 //!
-//! While a shard has room it takes every block. A full one turns a block away at its first miss: most are not asked for again, and
-//! making room costs about as much as reading. So a scan pushes out nothing. A block that is soon missed again is taken; one that
+//! While a shard has free space it takes every block. A full one turns a block away at its first miss: most are not asked for again, and
+//! eviction costs about as much as reading. So a scan pushes out nothing. A block that is soon missed again is taken; one that
 //! is missed again late, only in place of one that is not used. Blocks leave in the order in which they came; each hit, up to a
 //! bound, is worth another round.
 //!
 //! 1. A shard's `bytes` are those of its blocks, and at most its share of the capacity after each insert.
-//! 2. A full place stands in the queue of its shard. The places go with their table and give their bytes back: the queue only
+//! 2. A full slot stands in the queue of its shard. The slots go with their table and give their bytes back: the queue only
 //!    knows where they were.
 //! 3. The hash is fixed: the same calls give the same content.
 
@@ -31,7 +31,7 @@ const SOON_SHARE: usize = 8;
 const SOON_MIN: usize = 16;
 /// Blocks that are read together, see [`BlockCache::worth_reading`].
 const NEIGHBOURS: usize = 16;
-/// That needs one in so many bytes to be free, and room for two blocks.
+/// That needs one in so many bytes to be free, and free space for two blocks.
 const FREE_SHARE: usize = 16;
 
 /// Hits and misses of one class of reads.
@@ -63,12 +63,12 @@ struct Queued {
     number: usize,
 }
 
-/// What is charged for a block: its own bytes, and its place in a queue.
+/// What is charged for a block: its own bytes, and its slot in a queue.
 fn charge(block: &Block) -> usize {
     block.memory_bytes() + size_of::<Queued>()
 }
 
-/// What is freed outside the lock: a block that left, and its places if their table went meanwhile.
+/// What is freed outside the lock: a block that left, and its slots if their table went meanwhile.
 type Freed = (Arc<BlockSlots>, Option<Arc<Block>>);
 
 #[derive(PartialEq, Eq)]
@@ -137,7 +137,7 @@ impl BlockCache {
         self.capacity
     }
 
-    /// Empty places for a table of `blocks` blocks. No other table ever has the number `table`.
+    /// Empty slots for a table of `blocks` blocks. No other table ever has the number `table`.
     pub(super) fn slots(&self, table: u64, blocks: usize) -> Arc<BlockSlots> {
         BlockSlots::new(self.shards.clone(), table, if self.capacity == 0 { 0 } else { blocks })
     }
@@ -151,7 +151,7 @@ impl BlockCache {
         found.inspect(|block| block.note_use())
     }
 
-    /// The blocks to read because `number` is missing. While there is room, the second miss among neighbours brings them all: one
+    /// The blocks to read because `number` is missing. While there is free space, the second miss among neighbours brings them all: one
     /// read of many blocks costs a fraction of many reads.
     pub(super) fn worth_reading(&self, slots: &BlockSlots, number: usize) -> Range<usize> {
         let first = number - number % NEIGHBOURS;
@@ -216,7 +216,7 @@ impl Shard {
         bytes <= self.capacity - self.bytes
     }
 
-    /// Is a block of `bytes` taken into this place? Then there is room for it. If not, the place remembers.
+    /// Is a block of `bytes` taken into this slot? Then there is free space for it. If not, the slot remembers.
     fn admit(&mut self, slot: &BlockSlot, bytes: usize, freed: &mut Vec<Freed>) -> bool {
         let refused_at = slot.refused_at.swap(0, Ordering::Relaxed);
         if refused_at != 0 && bytes <= self.capacity {

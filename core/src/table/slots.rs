@@ -1,10 +1,10 @@
-//! Where a table's cached blocks are found: one place for each of its blocks.
+//! Where a table's cached blocks are found: one slot for each of its blocks.
 //!
-//! A hit takes one load and writes nothing that threads share. Which places are full is decided by [`super::cache`], under
+//! A hit takes one load and writes nothing that threads share. Which slots are full is decided by [`super::cache`], under
 //! the lock of the block's shard.
 //!
-//! Filling or emptying a place makes sure that no thread is just looking at it, which costs by the threads there are. So it is
-//! done for blocks that come and go alone, and never for a place that stayed empty.
+//! Filling or emptying a slot makes sure that no thread is just looking at it, which costs by the threads there are. So it is
+//! done for blocks that come and go alone, and never for a slot that stayed empty.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -15,7 +15,7 @@ use super::cache::Shards;
 use crate::prefetch::{self, LINE_BYTES};
 use crate::sync::{ArcSlot, AtomicU32, AtomicUsize, Held, Ordering};
 
-/// The cached blocks of one open table, each in the place of its number.
+/// The cached blocks of one open table, each in the slot of its number.
 pub(super) struct BlockSlots {
     /// No other table ever has it.
     pub(super) table: u64,
@@ -24,7 +24,7 @@ pub(super) struct BlockSlots {
     shards: Arc<Shards>,
 }
 
-/// The place of one block. Its addresses are hints: with them, a block is asked for without a look at it.
+/// The slot of one block. Its addresses are hints: with them, a block is asked for without a look at it.
 #[derive(Default)]
 #[cfg_attr(feature = "std", repr(align(32)))]
 pub(crate) struct BlockSlot {
@@ -123,14 +123,14 @@ impl BlockSlots {
         self.blocks.get(numbers.start..numbers.end.min(self.blocks.len())).unwrap_or_default()
     }
 
-    /// Asks for the places of `numbers`.
+    /// Asks for the slots of `numbers`.
     #[inline]
     pub(super) fn prefetch(&self, numbers: Range<usize>) {
         let slots = self.within(numbers);
         prefetch::lines(slots.as_ptr().addr(), size_of_val(slots));
     }
 
-    /// Bytes of memory that the places take, without the blocks.
+    /// Bytes of memory that the slots take, without the blocks.
     pub(super) fn memory_bytes(&self) -> usize {
         size_of_val(&*self.blocks)
     }

@@ -1,4 +1,4 @@
-//! Batches by their place: is one there, and what does it hold?
+//! Reads batches by WAL position, and checks whether a position is a batch boundary.
 //!
 //! Who may call it: the engine, which sees to it that nothing is released meanwhile.
 

@@ -1,4 +1,4 @@
-//! Asking for memory ahead of reads is not seen from outside.
+//! CPU prefetching ahead of reads has no observable effect.
 
 use nokv_db::CfId;
 use nokv_db::core::formats::KeyRef;

@@ -1,4 +1,5 @@
-//! Writes that were decided on elsewhere: no log record, no throttling, and no waiting where the caller cannot wait.
+//! `Db::apply` and `Db::try_apply`, for writes already committed by Raft: no WAL record, no throttling, and no blocking
+//! in `try_apply`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -85,7 +86,7 @@ fn full_memtables_are_told_at_once_and_nothing_is_written() {
     let values = value_bytes();
     assert!(matches!(db.try_apply(&large), Err(Error::Busy(_))));
     assert_eq!((db.published_seq(), value_bytes()), (before, values));
-    // Who may wait does the work itself here.
+    // The blocking `apply` runs the background work itself, since there are no background threads.
     db.apply(large.clone()).unwrap();
     db.run_background_work().unwrap();
     write(i).unwrap();
@@ -93,7 +94,8 @@ fn full_memtables_are_told_at_once_and_nothing_is_written() {
     assert!((0..=i).all(|i| db.get(format!("key {i}").as_bytes()).unwrap().is_some()));
 }
 
-/// As many batches as can be on their way have a place in the log and are not inserted yet: no background work ends that.
+/// The maximum number of batches is logged but not yet inserted. Background work cannot end that state, so the writer
+/// must wait for the inserts.
 #[test]
 fn writers_that_are_still_inserting_are_waited_for() {
     let db = open(&MemFs::new(), options());
@@ -138,7 +140,8 @@ fn level_0_at_its_stop_mark_is_told_at_once() {
     db.try_apply(&batch("k", b"3")).unwrap();
 }
 
-/// A writer leads the queue and waits for an ingest, another one waits behind it: whoever cannot wait is told so.
+/// The commit leader waits for an ingest and another writer is queued behind it. `try_apply` must still return `Busy`
+/// immediately.
 #[test]
 fn an_ingest_is_told_at_once_also_behind_a_writer_that_waits() {
     let fs = MemFs::new();
@@ -165,7 +168,7 @@ fn an_ingest_is_told_at_once_also_behind_a_writer_that_waits() {
     let ingest = run(|db| assert!(db.ingest(&["foreign"], None).is_ok()));
     begun.recv_timeout(LONG).unwrap();
     let writers = [run(|db| db.set(b"a", b"1").unwrap()), run(|db| db.set(b"b", b"2").unwrap())];
-    // The one is the leader, the other waits for it.
+    // Wait until one writer is the leader and the other is queued.
     while db.write_snapshot().queue_depth < 1 {
         std::thread::yield_now();
     }

@@ -1,6 +1,6 @@
-//! Data that was deleted or has expired is not in the way of reads for long, and reads say the same with and without it.
+//! Tombstones and expired entries do not slow down reads for long, and removing them does not change any result.
 //!
-//! What a scan costs is counted in keys that it steps over, not in time.
+//! The cost of a scan is measured in skipped keys, not in time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,25 +8,25 @@ use std::sync::Arc;
 use nokv_db::{CfId, Db, Error, Expiry, IterOptions, ManualClock, Options, WriteBatch, WriteOptions};
 use nokv_vfs_mem::MemFs;
 
-use crate::{Dice, open, options};
+use crate::{Rng, open, options};
 
-/// Keys that were written and went.
+/// The number of keys that a test writes and then deletes or lets expire.
 const MANY: u64 = 30_000;
-/// A scan may step over so many of them: what takes about a millisecond.
+/// The number of keys that a scan may skip: about a millisecond of work.
 const FEW: u64 = 6_000;
 
-/// Enough memory for all of it: no memtable is full.
-fn roomy(clock: &Arc<ManualClock>) -> Options {
+/// Options with a memtable large enough that it never fills up.
+fn large_memtable(clock: &Arc<ManualClock>) -> Options {
     Options { mem_table_bytes: 64 << 20, wal_segment_bytes: 8 << 20, clock: Some(clock.clone()), ..options() }
 }
 
-/// Runs `step` many times beside background work; gives the database with one more key.
+/// Runs `step` `MANY` times with background work in between, and returns the database.
 fn after(step: impl Fn(&Db<MemFs>, u64)) -> (Db<MemFs>, Arc<ManualClock>) {
     let clock = Arc::new(ManualClock::new(1_000_000));
-    let db = open(&MemFs::new(), roomy(&clock));
+    let db = open(&MemFs::new(), large_memtable(&clock));
     db.set(b"a first key", b"1").unwrap();
     db.set(b"zebra", b"1").unwrap();
-    // Both in a table, with all that follows between them.
+    // Flush the two initial keys to an SSTable; all later keys sort between them.
     db.flush().unwrap();
     for n in 0..MANY {
         step(&db, n);
@@ -38,7 +38,7 @@ fn after(step: impl Fn(&Db<MemFs>, u64)) -> (Db<MemFs>, Arc<ManualClock>) {
     (db, clock)
 }
 
-/// The keys of a scan, and how many it stepped over.
+/// Scans from `lower`. Returns the keys found and the number of keys skipped.
 fn scan(db: &Db<MemFs>, lower: &str) -> (Vec<String>, u64) {
     let before = db.stats().counter("skipped_keys");
     let options = IterOptions { lower: Some(lower.into()), ..IterOptions::default() };
@@ -48,8 +48,8 @@ fn scan(db: &Db<MemFs>, lower: &str) -> (Vec<String>, u64) {
 
 #[test]
 fn locks_that_were_given_back() {
-    let mut dice = Dice::new(3);
-    let names: Vec<u64> = (0..MANY).map(|_| dice.below(u64::MAX)).collect();
+    let mut rng = Rng::new(3);
+    let names: Vec<u64> = (0..MANY).map(|_| rng.below(u64::MAX)).collect();
     let (db, _) = after(|db, n| {
         let name = format!("lock:{}", names[n as usize]);
         db.set(name.as_bytes(), b"mine").unwrap();
@@ -60,7 +60,8 @@ fn locks_that_were_given_back() {
     assert!(skipped <= FEW, "{skipped} keys");
 }
 
-/// A key that came and went since a transaction began has changed for it, and no other one has: a flush leaves both known.
+/// A key that was written and deleted after a transaction began counts as changed, and an untouched key does not, even
+/// across a flush.
 #[test]
 fn a_transaction_knows_its_keys_over_a_flush() {
     let db = open(&MemFs::new(), options());
@@ -78,12 +79,12 @@ fn a_transaction_knows_its_keys_over_a_flush() {
     }
 }
 
-/// A walk over deleted keys of a memtable costs once, in the index that marks them.
+/// The radix tree marks runs of deleted keys, so only the first scan of a memtable pays for skipping them.
 #[cfg(feature = "art")]
 #[test]
 fn the_second_scan_steps_over_few_keys() {
     let clock = Arc::new(ManualClock::new(1_000_000));
-    let db = open(&MemFs::new(), roomy(&clock));
+    let db = open(&MemFs::new(), large_memtable(&clock));
     db.set(b"zebra", b"1").unwrap();
     let name = |n: u64| format!("lock:{n}").into_bytes();
     for n in 0..4000 {
@@ -95,7 +96,7 @@ fn the_second_scan_steps_over_few_keys() {
         assert_eq!(keys, ["zebra"]);
         assert!(skipped <= 20, "{skipped} keys");
     }
-    // One that comes back is seen, from both sides.
+    // A deleted key that is written again is visible in both directions.
     db.set(&name(1234), b"mine").unwrap();
     assert_eq!(scan(&db, "").0, ["lock:1234", "zebra"]);
     let options = IterOptions { reverse: true, upper: Some(b"z".to_vec()), ..IterOptions::default() };
@@ -104,7 +105,7 @@ fn the_second_scan_steps_over_few_keys() {
 
 #[test]
 fn a_queue_that_moved_on() {
-    // Ten wait at any time; each step adds one, takes the first, and notes the ends.
+    // A queue of ten items: each step appends one, removes the first, and updates the end markers.
     let (db, _) = after(|db, n| {
         let mut batch = WriteBatch::new();
         batch.put(CfId::DEFAULT, format!("job:{:08}", n + 10).as_bytes(), b"work").unwrap();
@@ -140,7 +141,7 @@ fn sessions_that_expired() {
         db.set_with_ttl(format!("session:{n:08}").as_bytes(), b"who", Expiry::At(1_000_001 + n)).unwrap();
     });
     clock.advance_ms(2 * MANY);
-    // Nobody says that time has passed: the first scan finds out, and what it cost is not paid again.
+    // No event signals expiry. The first scan discovers the expired keys, and later scans do not pay for them again.
     let (keys, first) = scan(&db, "");
     db.run_background_work().unwrap();
     let (again, skipped) = scan(&db, "");
@@ -148,11 +149,11 @@ fn sessions_that_expired() {
     assert!(skipped <= FEW, "{skipped} keys");
 }
 
-/// Old data is in tables, where its deletes have to go: they take their place there, and then go as well.
+/// Tombstones for data in SSTables must be flushed to shadow that data, and are then compacted away with it.
 #[test]
 fn deletes_of_what_tables_hold() {
     let clock = Arc::new(ManualClock::new(1_000_000));
-    let db = open(&MemFs::new(), roomy(&clock));
+    let db = open(&MemFs::new(), large_memtable(&clock));
     let key = |n: u64| format!("k{n:08}").into_bytes();
     (0..MANY).for_each(|n| db.set(&key(n), b"value").unwrap());
     db.flush().unwrap();
@@ -164,11 +165,11 @@ fn deletes_of_what_tables_hold() {
     assert_eq!(scan(&db, ""), (keys, 0));
 }
 
-/// The same without a single read: the host has nothing to do, and says so.
+/// Tombstones are also removed without any read, when the host reports that it is idle.
 #[test]
 fn deletes_go_when_no_more_writes_come() {
     let clock = Arc::new(ManualClock::new(1_000_000));
-    let db = open(&MemFs::new(), roomy(&clock));
+    let db = open(&MemFs::new(), large_memtable(&clock));
     let key = |n: u64| format!("k{n:08}").into_bytes();
     (0..10_000).for_each(|n| db.set(&key(n), b"value").unwrap());
     db.flush().unwrap();
@@ -181,20 +182,20 @@ fn deletes_go_when_no_more_writes_come() {
     assert_eq!(scan(&db, ""), (vec!["k00000000".to_string()], 0));
 }
 
-/// Flushes that come early, and deletes that they leave out, change no answer, at no snapshot.
+/// Early flushes, and the tombstones that they drop, change no result at any snapshot.
 #[test]
 fn answers_are_those_of_a_map() {
     let clock = Arc::new(ManualClock::new(1_000_000));
-    let db = open(&MemFs::new(), roomy(&clock));
-    let (mut dice, mut model) = (Dice::new(11), BTreeMap::new());
+    let db = open(&MemFs::new(), large_memtable(&clock));
+    let (mut rng, mut model) = (Rng::new(11), BTreeMap::new());
     let all = |db: &Db<MemFs>| -> BTreeMap<Vec<u8>, Vec<u8>> {
         let items = db.iter(IterOptions::default()).unwrap().map(Result::unwrap);
         items.map(|(key, value)| (key, value.to_vec())).collect()
     };
     let mut held = None;
     for step in 0..40_000u64 {
-        let key = format!("key {:05}", dice.below(3000)).into_bytes();
-        if dice.below(100) < 45 {
+        let key = format!("key {:05}", rng.below(3000)).into_bytes();
+        if rng.below(100) < 45 {
             db.set(&key, &step.to_le_bytes()).unwrap();
             model.insert(key, step.to_le_bytes().to_vec());
         } else {
@@ -216,11 +217,11 @@ fn answers_are_those_of_a_map() {
     assert!(flushes >= 3, "{flushes} flushes");
 }
 
-/// A clock that was ahead for a while takes what expired by it, and nothing that is written when it is right again.
+/// A clock that jumps ahead expires existing entries, but not entries written after the clock is corrected.
 #[test]
 fn a_clock_that_was_ahead_does_not_cost_later_entries_their_time() {
     let (fs, clock) = (MemFs::new(), Arc::new(ManualClock::new(1_000_000)));
-    let db = open(&fs, roomy(&clock));
+    let db = open(&fs, large_memtable(&clock));
     clock.set_unix_ms(9_000_000);
     db.set_with_ttl(b"old", b"1", Expiry::At(9_000_100)).unwrap();
     clock.advance_ms(200);
@@ -230,14 +231,14 @@ fn a_clock_that_was_ahead_does_not_cost_later_entries_their_time() {
     assert!(db.get(b"session").unwrap().is_some());
     db.compact_range(CfId::DEFAULT, None, None).unwrap();
     drop(db);
-    let db = open(&fs, roomy(&clock));
+    let db = open(&fs, large_memtable(&clock));
     assert!(db.get(b"session").unwrap().is_some(), "after a merge and a reopening");
     assert!(db.get(b"old").unwrap().is_none());
     clock.set_unix_ms(2_000_000);
     assert!(db.get(b"session").unwrap().is_none(), "its own time");
 }
 
-/// A thread that looks for dead values as long as a look is due would never sleep.
+/// A GC check that stayed due after it had run would keep the GC thread from ever sleeping.
 #[test]
 fn no_look_is_due_where_it_changes_nothing() {
     let db = open(&MemFs::new(), options());

@@ -1,5 +1,5 @@
-//! What a store of a cluster asks of the embedded database: writes without a log of their own, one thread for all, typed
-//! records of many groups, copies of ranges.
+//! Tests of the database features that a cluster store needs: writes that skip the WAL, single-threaded operation, Raft
+//! records of many groups, and copying key ranges.
 #![allow(missing_docs)]
 
 mod ahead;
@@ -18,7 +18,7 @@ use std::time::Duration;
 use nokv_db::{Db, ManualClock, Options};
 use nokv_vfs_mem::MemFs;
 
-/// Little memory, so that everything happens with little data; all work is done by the callers.
+/// Small memtables and files, so that little data triggers flushes and compactions, and no background threads.
 pub(crate) fn options() -> Options {
     Options {
         mem_table_bytes: 64 << 10,
@@ -39,18 +39,18 @@ pub(crate) fn open(fs: &MemFs, options: Options) -> Db<MemFs> {
     Db::open_on(fs.clone(), options).expect("a database")
 }
 
-/// Times that only time passes in.
+/// A duration that no test should reach.
 pub(crate) const LONG: Duration = Duration::from_secs(60);
 
-/// Numbers that look random and are the same each time.
-pub(crate) struct Dice(u64);
+/// A seeded xorshift generator.
+pub(crate) struct Rng(u64);
 
-impl Dice {
+impl Rng {
     pub(crate) const fn new(seed: u64) -> Self {
         Self(seed.wrapping_mul(2).wrapping_add(1))
     }
 
-    /// Below `n`.
+    /// A random number below `n`.
     pub(crate) const fn below(&mut self, n: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;

@@ -1,4 +1,5 @@
-//! A database without threads: the callers do its work, and the same calls leave the same bytes.
+//! A database without background threads is deterministic: callers run the background work, and the same calls produce
+//! the same files.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -11,9 +12,9 @@ use nokv_db::{
 };
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
-use crate::{Dice, open, options};
+use crate::{Rng, open, options};
 
-/// What a run did: its file calls, what it was told, and the files that it left.
+/// The trace of one run: its file system calls, the results it got, and the files that it left.
 #[derive(Debug, PartialEq, Eq)]
 struct Run {
     calls: Vec<String>,
@@ -33,7 +34,7 @@ fn files(fs: &MemFs, dir: &str, found: &mut BTreeMap<String, Vec<u8>>) {
     }
 }
 
-/// Every kind of call, over and over, with reopenings and power cuts in between.
+/// Runs a random mix of all kinds of calls, with reopens and simulated power failures in between.
 fn run(seed: u64) -> Run {
     let mut fs = MemFs::new();
     let calls = Arc::new(Mutex::new(Vec::new()));
@@ -41,7 +42,7 @@ fn run(seed: u64) -> Run {
     let options = Options {
         seed: Some(seed),
         clock: Some(clock.clone()),
-        // All that could put somebody to sleep, or look at a clock.
+        // Enable every option that could sleep or read a clock.
         background_bytes_per_second: 64 << 10,
         write_batch_wait: Duration::from_secs(1),
         hot_ring_enabled: true,
@@ -54,12 +55,12 @@ fn run(seed: u64) -> Run {
         fs.set_call_hook(Box::new(move |_, op, path| calls.lock().unwrap().push(format!("{op} {path}"))));
     };
     watch(&fs);
-    let (mut dice, mut answers) = (Dice::new(7), Vec::new());
+    let (mut rng, mut answers) = (Rng::new(7), Vec::new());
     for life in 0..3 {
         let db = open(&fs, options.clone());
         for step in 0..1500 {
-            clock.advance_ms(dice.below(10));
-            answers.push(call(&fs, &db, &mut dice, life * 10_000 + step));
+            clock.advance_ms(rng.below(10));
+            answers.push(call(&fs, &db, &mut rng, life * 10_000 + step));
         }
         if life == 1 {
             db.close().unwrap();
@@ -78,11 +79,11 @@ fn run(seed: u64) -> Run {
     Run { calls, answers, files: found }
 }
 
-fn call(fs: &MemFs, db: &Db<MemFs>, dice: &mut Dice, step: u64) -> String {
-    let key = format!("key {:03}", dice.below(300)).into_bytes();
-    let len = if dice.below(10) == 0 { 3000 } else { 50 + dice.below(300) };
+fn call(fs: &MemFs, db: &Db<MemFs>, rng: &mut Rng, step: u64) -> String {
+    let key = format!("key {:03}", rng.below(300)).into_bytes();
+    let len = if rng.below(10) == 0 { 3000 } else { 50 + rng.below(300) };
     let value = vec![step as u8; len as usize];
-    match dice.below(200) {
+    match rng.below(200) {
         0..50 => format!("{:?}", db.set(&key, &value)),
         50..100 => {
             let mut batch = WriteBatch::new();
@@ -102,9 +103,9 @@ fn call(fs: &MemFs, db: &Db<MemFs>, dice: &mut Dice, step: u64) -> String {
         130..145 => format!("{:?}", db.del(&key)),
         145..150 => format!("{:?}", db.delete_range(CfId::DEFAULT, &key, b"key 150")),
         150..165 => {
-            let group = dice.below(5);
-            let at = db.wal().append_typed(RecordKind::RaftEntries, group, &value, dice.below(3) == 0);
-            if dice.below(4) == 0 {
+            let group = rng.below(5);
+            let at = db.wal().append_typed(RecordKind::RaftEntries, group, &value, rng.below(3) == 0);
+            if rng.below(4) == 0 {
                 db.wal().release_typed_before(at.clone().unwrap()).unwrap();
             }
             format!("{at:?}")
@@ -198,7 +199,7 @@ fn a_full_disk_is_told_to_writers_and_passes() {
     assert_eq!(db.health().cause, None);
 }
 
-/// The log watchdog and the search for dead values go by the database's clock.
+/// The WAL watchdog and value-log GC are scheduled by the database's clock.
 #[test]
 fn what_is_due_at_intervals_is_due_by_the_clock_that_was_given() {
     let clock = Arc::new(ManualClock::new(1_000_000));

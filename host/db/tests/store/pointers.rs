@@ -1,5 +1,5 @@
-//! Pointers of raft groups beside writes without a log record: whatever the moment of a crash, an entry is in the log or
-//! its effects are in a table, and no group forgets whom it voted for.
+//! Raft group pointers combined with writes that skip the WAL. After a crash at any point, each Raft entry is either in
+//! the WAL or applied in an SSTable, and no group loses its vote.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use nokv_db::{CfId, Db, Options, Position, RaftPointer, RecordKind, WriteBatch};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
-use crate::{Dice, open, options};
+use crate::{Rng, open, options};
 
 const ENTRIES: RecordKind = RecordKind::RaftEntries;
 const STATE: RecordKind = RecordKind::RaftState;
@@ -33,7 +33,7 @@ fn apply(db: &Db<MemFs>, group: u64, index: u64) {
     db.apply(batch).unwrap();
 }
 
-/// The indexes of a group's entries that the log gives, and its votes.
+/// Replays a group from the WAL. Returns its entry indexes and its votes.
 fn replay(db: &Db<MemFs>, group: u64) -> (Vec<u64>, Vec<u64>) {
     let (mut entries, mut votes) = (Vec::new(), Vec::new());
     let take = |kind, _, bytes: &[u8]| {
@@ -56,7 +56,7 @@ fn what_a_pointer_calls_applied_is_in_a_table() {
     let wal = db.wal();
     let first = wal.append_typed(ENTRIES, 7, &1u64.to_le_bytes(), true).unwrap();
     apply(&db, 7, 1);
-    // Says nothing new but what is committed: no reason to flush.
+    // This pointer changes only the commit index, so it needs no flush.
     wal.set_raft_pointer(RaftPointer { group: 7, committed: 1, ..RaftPointer::default() }).unwrap();
     assert_eq!(db.engine().flushed_seq().0, 0);
     assert_eq!(replay(&power_cut(&fs), 7).0, [1]);
@@ -102,13 +102,13 @@ fn a_pointer_passes_no_vote() {
             assert_eq!((replay(db, 7), replay(db, 8)), ((vec![], vec![3]), (vec![], vec![13])));
         }
     }
-    // Removed, it has voted for nobody.
+    // A removed group has no vote.
     wal.remove_raft_group(7).unwrap();
     wal.set_raft_pointer(pointer(7, wal.end().unwrap(), 0)).unwrap();
     assert_eq!(replay(&power_cut(&fs), 7), (vec![], vec![]));
 }
 
-/// A vote longer than a segment, within a batch of several groups.
+/// A hard-state record larger than a WAL segment, appended together with records of other groups.
 #[test]
 fn a_vote_in_parts_is_carried_on_whole() {
     let fs = MemFs::new();
@@ -128,7 +128,7 @@ fn a_vote_in_parts_is_carried_on_whole() {
     assert!(found == [(STATE, long)]);
 }
 
-/// While the old vote is carried on behind a pointer, a new one comes.
+/// A new vote arrives while the old one is being copied forward past a new pointer.
 #[test]
 fn a_vote_that_comes_meanwhile_stays_the_newest() {
     let fs = MemFs::new();
@@ -147,11 +147,11 @@ fn a_vote_that_comes_meanwhile_stays_the_newest() {
     }
 }
 
-/// What a group did, as far as it was begun, and as far as it must outlive a power cut.
+/// The model of one Raft group: the writes that were started, and those that must survive a power failure.
 #[derive(Debug, Clone, Default)]
 struct Group {
-    /// Where the entries start, from index 1 on.
-    places: Vec<Position>,
+    /// The WAL position of each entry, starting with index 1.
+    positions: Vec<Position>,
     applied: u64,
     synced: u64,
     votes: u64,
@@ -160,23 +160,23 @@ struct Group {
 
 type Books = BTreeMap<u64, Group>;
 
-fn step(db: &Db<MemFs>, dice: &mut Dice, books: &Mutex<Books>) {
+fn step(db: &Db<MemFs>, rng: &mut Rng, books: &Mutex<Books>) {
     let wal = db.wal();
-    let id = 1 + dice.below(3);
+    let id = 1 + rng.below(3);
     let group = books.lock().unwrap().entry(id).or_default().clone();
     let change = |change: &dyn Fn(&mut Group)| change(books.lock().unwrap().get_mut(&id).unwrap());
     let all_synced = || {
         for group in books.lock().unwrap().values_mut() {
-            (group.synced, group.synced_votes) = (group.places.len() as u64, group.votes);
+            (group.synced, group.synced_votes) = (group.positions.len() as u64, group.votes);
         }
     };
-    let next = group.places.get(group.applied as usize).copied();
-    match dice.below(20) {
+    let next = group.positions.get(group.applied as usize).copied();
+    match rng.below(20) {
         0..7 => {
-            let mut entry = (group.places.len() as u64 + 1).to_le_bytes().to_vec();
-            entry.resize(8 + dice.below(4000) as usize, 7);
+            let mut entry = (group.positions.len() as u64 + 1).to_le_bytes().to_vec();
+            entry.resize(8 + rng.below(4000) as usize, 7);
             let at = wal.append_typed(ENTRIES, id, &entry, false).unwrap();
-            change(&|group| group.places.push(at));
+            change(&|group| group.positions.push(at));
         }
         7..13 if next.is_some() => {
             apply(db, id, group.applied + 1);
@@ -195,7 +195,7 @@ fn step(db: &Db<MemFs>, dice: &mut Dice, books: &Mutex<Books>) {
             wal.rewrite_forward(id).unwrap();
             all_synced();
             let at = wal.raft_pointers().iter().find(|p| p.group == id).and_then(RaftPointer::position);
-            change(&|group| group.places.iter_mut().for_each(|place| *place = at.unwrap().max(*place)));
+            change(&|group| group.positions.iter_mut().for_each(|place| *place = at.unwrap().max(*place)));
         }
         18 => {
             wal.sync().unwrap();
@@ -235,15 +235,15 @@ fn at_no_moment_is_an_entry_or_a_vote_gone() {
             let image = disk.crash_clone(call, CrashMode::Hostile, image);
             taken.lock().unwrap().push((image, now.lock().unwrap().clone(), what));
         }));
-        let mut dice = Dice::new(seed);
-        (0..250).for_each(|_| step(&db, &mut dice, &books));
+        let mut rng = Rng::new(seed);
+        (0..250).for_each(|_| step(&db, &mut rng, &books));
         fs.clear_call_hook();
         let images = std::mem::take(&mut *images.lock().unwrap());
         assert!(images.len() > 300, "{}", images.len());
         for (image, books, what) in images {
             let db = open(&image, watched.clone());
             verify(&db, &books, &what);
-            // Copies that no pointer names may lie in the log: votes outlive the next pointer all the same.
+            // The WAL may hold copies that no pointer references. Votes must still survive the next pointer update.
             let newest: Vec<_> = books.keys().map(|id| replay(&db, *id).1.last().copied()).collect();
             let end = db.wal().end().unwrap();
             books.iter().for_each(|(id, group)| {

@@ -1,4 +1,4 @@
-//! The catalog of regions: a split changes two of them as one.
+//! The region catalog: a split updates two regions atomically.
 
 use std::sync::{Arc, Mutex};
 

@@ -1,4 +1,4 @@
-//! The tree of tables as a store of a cluster asks about it, and what a tree that breaks its rules leads to.
+//! Size estimates and split keys of the LSM tree, and the handling of a tree that violates its invariants.
 
 use nokv_db::core::formats::manifest::{Edit, Group};
 use nokv_db::core::vfs::{OpenMode, Vfs, VfsFile};
@@ -14,7 +14,7 @@ fn fill(db: &Db<MemFs>, keys: std::ops::Range<u32>) {
 }
 
 fn number(key: &[u8]) -> u32 {
-    // A boundary may be shorter than the keys that it parts.
+    // A split key may be shorter than the keys that it separates.
     let mut bytes = [0; 4];
     let len = key.len().min(4);
     bytes[..len].copy_from_slice(&key[..len]);
@@ -42,7 +42,7 @@ fn a_middle_key_halves_a_range() {
     assert_eq!(between(10, 12), None);
 }
 
-/// Two tables with the same keys stand in level 0, and the manifest is made to say that both are in level 1.
+/// Writes two overlapping SSTables to level 0, then edits the manifest to put both in level 1.
 #[test]
 fn a_tree_that_breaks_a_rule_is_read_and_takes_no_writes() {
     let fs = MemFs::new();
@@ -52,7 +52,7 @@ fn a_tree_that_breaks_a_rule_is_read_and_takes_no_writes() {
         fill(&db, 0..50);
         db.flush().expect("a flush");
     }
-    // After a clean end the manifest's length is known elsewhere, too.
+    // Simulate a kill: after a clean close, `CURRENT` would record the manifest's length and reject the edit.
     let fs = fs.kill_clone();
     let entries = fs.list("db").expect("a listing");
     let name = entries.iter().map(|entry| &entry.name).find(|name| name.starts_with("MANIFEST"));

@@ -1,4 +1,4 @@
-//! Typed records of many groups in one log: replay in one pass, and release without pointers.
+//! Raft records of many groups in one WAL: replay in one pass, and release without pointers.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -25,7 +25,7 @@ fn replay_all(db: &Db<MemFs>) -> Found {
     found
 }
 
-/// Replay of all groups gives of each what its own replay gives, in the order of the log.
+/// Checks that replaying all groups returns each group's own replay, in WAL order.
 fn check_replay(db: &Db<MemFs>, groups: std::ops::Range<u64>) -> Found {
     let all = replay_all(db);
     assert!(all.is_sorted_by_key(|(_, _, at, _)| *at));
@@ -46,7 +46,7 @@ fn append(db: &Db<MemFs>, group: u64, bytes: &[u8]) -> Position {
     db.wal().append_typed(ENTRIES, group, bytes, false).unwrap()
 }
 
-/// Fills the log with records of a group until `segment` is the active one.
+/// Appends records of `group` until `segment` is the active WAL segment.
 fn fill_to(db: &Db<MemFs>, group: u64, segment: u32) {
     while db.wal().active_segment() < segment {
         append(db, group, &[group as u8; 20_000]);
@@ -67,7 +67,8 @@ fn one_pass_over_the_log_gives_the_records_of_all_groups() {
         db.set(&[i], b"v").unwrap();
     }
     assert_eq!(check_replay(&db, 0..8).len(), 120);
-    // Copies that count, copies that no pointer names any more, a group that went and one that came back.
+    // Covers live copies, copies that no pointer references any more, a removed group, and a removed group that is
+    // recreated.
     let at = append(&db, 1, b"from here on");
     wal.set_raft_pointer(RaftPointer {
         group: 1,
@@ -109,7 +110,7 @@ fn released_records_hold_the_log_no_longer_and_pointers_do() {
     wal.release_typed_before(at).unwrap();
     assert_eq!(first_segment(&db), at.segment);
     assert_eq!(replay_all(&db).last().unwrap().3, b"needed");
-    // Back, or within the segment: nothing changes, and nothing is written.
+    // Releasing an earlier position, or one in the same segment, changes and writes nothing.
     let calls = fs.calls();
     wal.release_typed_before(pointed).unwrap();
     wal.release_typed_before(wal.end().unwrap()).unwrap();
@@ -117,7 +118,7 @@ fn released_records_hold_the_log_no_longer_and_pointers_do() {
     let error = wal.release_typed_before(Position { segment: 99, offset: 64 }).unwrap_err();
     assert!(matches!(error, Error::InvalidArgument(_)), "{error}");
 
-    // A group with a pointer keeps what it names.
+    // A group with a pointer keeps its records from that pointer on.
     let pointed = append(&db, 9, b"pointed at");
     wal.set_raft_pointer(RaftPointer {
         group: 9,
@@ -138,7 +139,7 @@ fn point(db: &Db<MemFs>, group: u64, at: Position) {
     db.wal().set_raft_pointer(pointer).unwrap();
 }
 
-/// A flush syncs typed records first. A release made it forget those that a pointer still keeps.
+/// Regression test: a flush must sync Raft records first, including those that only a pointer retains after a release.
 #[test]
 fn records_behind_a_pointer_are_durable_before_a_table_also_after_a_release() {
     let fs = MemFs::new();
@@ -189,7 +190,7 @@ fn a_log_of_raft_records_alone_warns_of_nothing_once_its_owner_says_what_it_need
     assert!(!raft.lag_warning && raft.group_count <= 1, "{raft:?}");
 }
 
-/// The crash table of a release, a row for each call of the file system.
+/// Crashes a release at each of its file system calls.
 #[test]
 fn a_crash_during_a_release_leaves_all_that_is_needed() {
     for watchdog in [false, true] {

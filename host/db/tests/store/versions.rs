@@ -1,4 +1,4 @@
-//! Reads at a version and copies of ranges, against point reads.
+//! Checks versioned iterators and range copies against point reads.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use nokv_db::{
 };
 use nokv_vfs_mem::MemFs;
 
-use crate::{Dice, open, options};
+use crate::{Rng, open, options};
 
 const CF: CfId = CfId::WRITE;
 const KEYS: u64 = 12;
@@ -22,18 +22,18 @@ fn key(n: u64) -> Vec<u8> {
     format!("key {n:02}").into_bytes()
 }
 
-/// The versions that a key may have: some, and the plain entry.
+/// Maps `n` to one of a few MVCC versions, or to the unversioned entry.
 fn version(n: u64) -> Version {
     if n == VERSIONS { Version::MAX } else { Version(n * 10) }
 }
 
-fn write(fs: &MemFs, db: &Db<MemFs>, dice: &mut Dice, clock: &ManualClock, step: u64) {
-    let (at, v) = (key(dice.below(KEYS)), version(dice.below(VERSIONS + 1)));
+fn write(fs: &MemFs, db: &Db<MemFs>, rng: &mut Rng, clock: &ManualClock, step: u64) {
+    let (at, v) = (key(rng.below(KEYS)), version(rng.below(VERSIONS + 1)));
     let mut batch = WriteBatch::new();
-    match dice.below(40) {
+    match rng.below(40) {
         0..22 => {
-            let len = if dice.below(8) == 0 { 3000 } else { 300 };
-            let expires_at = if dice.below(5) == 0 { db.engine().now_ms() + dice.below(100) } else { 0 };
+            let len = if rng.below(8) == 0 { 3000 } else { 300 };
+            let expires_at = if rng.below(5) == 0 { db.engine().now_ms() + rng.below(100) } else { 0 };
             let value = vec![step as u8; len];
             let op = Op {
                 key: nokv_db::core::formats::KeyRef::new(CF, &at),
@@ -48,8 +48,8 @@ fn write(fs: &MemFs, db: &Db<MemFs>, dice: &mut Dice, clock: &ManualClock, step:
         22..26 if v == Version::MAX => batch.delete(CF, &at).unwrap(),
         22..28 if v != Version::MAX => batch.delete_versioned(CF, &at, v).unwrap(),
         26..31 => batch.purge(CF, &at, v).unwrap(),
-        31..33 => batch.delete_range(CF, &at, &key(dice.below(KEYS))).unwrap(),
-        33..35 => clock.advance_ms(dice.below(60)),
+        31..33 => batch.delete_range(CF, &at, &key(rng.below(KEYS))).unwrap(),
+        33..35 => clock.advance_ms(rng.below(60)),
         35..37 => db.flush().unwrap(),
         37 => db.run_background_work().unwrap(),
         38 => db.compact_range(CF, None, None).unwrap(),
@@ -65,7 +65,7 @@ fn write(fs: &MemFs, db: &Db<MemFs>, dice: &mut Dice, clock: &ManualClock, step:
     db.apply(batch).unwrap();
 }
 
-/// What [`Db::get_at`] finds of each key and version.
+/// The expected result: every key and version that [`Db::get_at`] finds.
 fn by_points(db: &Db<MemFs>, snapshot: &Held) -> Vec<StoredVersion> {
     let versions: BTreeSet<_> = (0..=VERSIONS).map(version).chain([Version(15)]).collect();
     let mut found = Vec::new();
@@ -84,13 +84,13 @@ fn all(db: &Db<MemFs>, held: &Held, lower: &[u8], upper: Option<&[u8]>) -> Vec<S
     db.versions(&held.0, CF, lower, upper).unwrap().collect::<nokv_db::Result<_>>().unwrap()
 }
 
-fn check(db: &Db<MemFs>, held: &Held, dice: &mut Dice) {
+fn check(db: &Db<MemFs>, held: &Held, rng: &mut Rng) {
     let (found, want) = (all(db, held, b"", None), by_points(db, held));
     assert_eq!(found, want);
-    let (lower, upper) = (key(dice.below(KEYS)), key(dice.below(KEYS)));
+    let (lower, upper) = (key(rng.below(KEYS)), key(rng.below(KEYS)));
     let inside: Vec<_> = want.iter().filter(|v| lower <= v.key && v.key < upper).cloned().collect();
     assert_eq!(all(db, held, &lower, Some(&upper)), inside);
-    // The newest up to a version, of each key, both ways.
+    // Check the newest version of each key at or below a bound, in both directions.
     for bound in [Version(0), Version(15), Version(33), Version::MAX] {
         let mut points = Vec::new();
         for key in (0..KEYS).map(key) {
@@ -121,20 +121,20 @@ fn a_copy_and_a_scan_at_a_version_have_what_point_reads_find() {
         let fs = MemFs::new();
         let clock = Arc::new(ManualClock::new(1_000_000));
         let db = open(&fs, Options { clock: Some(clock.clone()), ..options() });
-        let mut dice = Dice::new(seed);
+        let mut rng = Rng::new(seed);
         let mut held: Vec<Held> = Vec::new();
         for step in 0..500 {
-            write(&fs, &db, &mut dice, &clock, step);
+            write(&fs, &db, &mut rng, &clock, step);
             if step % 25 == 0 {
                 let now = (db.snapshot().unwrap(), Vec::new());
-                check(&db, &now, &mut dice);
+                check(&db, &now, &mut rng);
                 let copy = all(&db, &now, b"", None);
                 held.push((now.0, copy));
             }
             if step % 100 == 99 {
-                // As it was when it was taken.
-                let old = held.remove(dice.below(held.len() as u64) as usize);
-                check(&db, &old, &mut dice);
+                // An old snapshot must still show the state at the time it was taken.
+                let old = held.remove(rng.below(held.len() as u64) as usize);
+                check(&db, &old, &mut rng);
                 assert_eq!(all(&db, &old, b"", None), old.1);
             }
         }
@@ -142,13 +142,13 @@ fn a_copy_and_a_scan_at_a_version_have_what_point_reads_find() {
     }
 }
 
-/// A copy that is written elsewhere gives the same copy again.
+/// Writing a copied range into another database and copying it again gives the same versions.
 #[test]
 fn another_database_gets_the_same_versions() {
     let (fs, clock) = (MemFs::new(), ManualClock::new(1_000_000));
     let (from, to) = (open(&fs, options()), open(&MemFs::new(), options()));
-    let mut dice = Dice::new(3);
-    (0..300).for_each(|step| write(&fs, &from, &mut dice, &clock, step));
+    let mut rng = Rng::new(3);
+    (0..300).for_each(|step| write(&fs, &from, &mut rng, &clock, step));
     let copy_of = |db: &Db<MemFs>| all(db, &(db.snapshot().unwrap(), Vec::new()), b"", None);
     let copy = copy_of(&from);
     assert!(copy.len() > 10);
