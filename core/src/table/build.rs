@@ -10,8 +10,8 @@ use nokv_formats::filter::Filter;
 use nokv_formats::key::{KEY_BYTES_MAX, VALUE_BYTES_MAX, key_hash};
 use nokv_formats::table::{Footer, IndexBuilder, encode_range_deletes};
 use nokv_formats::{
-    CfId, EntryRef, KeyBuf, KeyRef, Kind, RangeDelete, Seq, TableId, TableMeta, TableProps, ValuePtr,
-    Version, VlogLive, crc,
+    EntryRef, KeyBuf, KeyRef, Kind, RangeDelete, Seq, TableId, TableMeta, TableProps, ValuePtr, Version,
+    VlogLive, crc,
 };
 
 use super::compress::{self, Compression, Tries};
