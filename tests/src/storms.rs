@@ -2,7 +2,7 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use nokv_sim::storm::{Plan, Tally};
+use nokv_sim::simulation::{Plan, Stats};
 
 use crate::campaign::{Scale, run_cases, say};
 
@@ -16,13 +16,13 @@ const FOUND: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../host/sim/tests/scen
 /// When something does not hold in one. It is shrunk first, and left as a test.
 pub fn run_all(scale: Scale) -> u64 {
     let seeds: Vec<u64> = (1..=scale.pick(20, 20_000)).collect();
-    let tally = Mutex::new(Tally::default());
+    let tally = Mutex::new(Stats::default());
     let count =
-        run_cases("cluster", &seeds, u64::to_string, |seed| match Plan::drawn(*seed, OPERATIONS).run() {
+        run_cases("cluster", &seeds, u64::to_string, |seed| match Plan::from_seed(*seed, OPERATIONS).run() {
             Ok(report) => tally.lock().unwrap_or_else(PoisonError::into_inner).merge(&report.tally),
             Err(failure) => {
                 let failure = failure.shrunk(Plan::run);
-                panic!("{failure}\nits test, in {FOUND}: {:?}", failure.leave_test(FOUND));
+                panic!("{failure}\nits test, in {FOUND}: {:?}", failure.append_test(FOUND));
             }
         });
     say(&tally.into_inner().unwrap_or_else(PoisonError::into_inner).to_string());

@@ -1,42 +1,7 @@
-//! `storm FIRST [LAST]`: the storms of these seeds, on all cores. Prints each that fails, and a table of what happened in the others.
-//!
-//! Unlike `campaigns cluster` it goes on after a failure and changes no file: it is for work on the cluster, and builds much faster.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "a tool, not a simulation")]
+//! The former name of the example `simulate`, kept so that existing commands work.
 
-use std::process::ExitCode;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
+mod simulate;
 
-use nokv_sim::storm::{Plan, Tally};
-
-/// Operations of each storm.
-const OPERATIONS: u64 = 2_000;
-
-fn main() -> ExitCode {
-    let numbers: Vec<u64> = std::env::args().skip(1).filter_map(|arg| arg.parse().ok()).collect();
-    let (Some(&first), Some(&last)) = (numbers.first(), numbers.last()) else {
-        eprintln!("storm FIRST [LAST]: runs the storms of these seeds");
-        return ExitCode::from(2);
-    };
-    let (next, failed) = (AtomicU64::new(first), AtomicU64::new(0));
-    let (tally, since) = (Mutex::new(Tally::default()), Instant::now());
-    let work = || {
-        while let seed = next.fetch_add(1, Ordering::Relaxed)
-            && seed <= last
-        {
-            match Plan::drawn(seed, OPERATIONS).run() {
-                Ok(report) => tally.lock().expect("nobody fails with it").merge(&report.tally),
-                Err(failure) => {
-                    failed.fetch_add(1, Ordering::Relaxed);
-                    println!("{failure}");
-                }
-            }
-        }
-    };
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));
-    let (tally, failed) = (tally.into_inner().expect("nobody failed with it"), failed.into_inner());
-    println!("{tally}{failed} failed, in {:.1} s", since.elapsed().as_secs_f64());
-    ExitCode::from(u8::from(failed > 0))
+fn main() -> std::process::ExitCode {
+    simulate::main()
 }

@@ -20,7 +20,7 @@ use nokv_client::{Cluster, ClusterOptions, Job, Net, Unreachable};
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::{Request, Response};
 
-use crate::dice::Dice;
+use crate::rng::Rng;
 use crate::world::{Call, World};
 
 type Answer = Result<Response, Unreachable>;
@@ -34,7 +34,7 @@ struct Shared {
     now: u64,
     /// Of the stores, in the order of their numbers.
     addresses: Vec<String>,
-    dice: Option<Dice>,
+    rng: Option<Rng>,
     calls: Vec<(u64, Request, oneshot::Sender<Answer>)>,
     timers: BTreeMap<(u64, u64), oneshot::Sender<()>>,
     jobs: Vec<Job>,
@@ -79,9 +79,11 @@ impl Net for SimNet {
         {
             left.fetch_sub(1, Ordering::Relaxed);
         }
-        let (give, given) = oneshot::channel();
-        self.shared().calls.push((crate::node::store_at(address), request, give));
-        given.await.unwrap_or_else(|_| Err(Unreachable { sent: true, why: "the world has ended".to_owned() }))
+        let (sender, receiver) = oneshot::channel();
+        self.shared().calls.push((crate::node::store_at(address), request, sender));
+        receiver
+            .await
+            .unwrap_or_else(|_| Err(Unreachable { sent: true, why: "the world has ended".to_owned() }))
     }
 
     fn now_ms(&self) -> u64 {
@@ -89,20 +91,20 @@ impl Net for SimNet {
     }
 
     async fn sleep(&self, ms: u64) {
-        let (give, given) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let _timer = {
             let mut shared = self.shared();
             let (at, count) = (shared.now.saturating_add(ms.max(1)), shared.count);
             shared.count += 1;
-            shared.timers.insert((at, count), give);
+            shared.timers.insert((at, count), sender);
             Timer(self, (at, count))
         };
         // It is over when time is.
-        let _ = given.await;
+        let _ = receiver.await;
     }
 
     fn random(&self) -> u64 {
-        self.shared().dice.as_mut().map_or(0, Dice::next)
+        self.shared().rng.as_mut().map_or(0, Rng::next)
     }
 
     fn spawn(&self, job: Job) {
@@ -128,10 +130,10 @@ impl Wake for Woken {
 }
 
 /// Who waits for an answer: the store that was asked, and its life then.
-struct Asked {
+struct PendingCall {
     store: u64,
-    life: u64,
-    give: oneshot::Sender<Answer>,
+    incarnation: u64,
+    sender: oneshot::Sender<Answer>,
 }
 
 /// A world with clients.
@@ -140,8 +142,8 @@ pub struct Clients {
     pub world: World,
     net: SimNet,
     jobs: FuturesUnordered<Job>,
-    asked: BTreeMap<Call, Asked>,
-    /// Stores that had died when `asked` was last looked through.
+    pending: BTreeMap<Call, PendingCall>,
+    /// Stores that had died when `pending` was last looked through.
     deaths: u64,
     woken: Arc<Woken>,
 }
@@ -149,12 +151,12 @@ pub struct Clients {
 impl Clients {
     /// Clients of this world.
     pub fn new(mut world: World) -> Self {
-        let dice = Some(Dice::new(world.dice().next()));
+        let rng = Some(Rng::new(world.rng().next()));
         let addresses = world.stores().into_iter().map(|store| store.address).collect();
-        let shared = Shared { now: world.time(), addresses, dice, ..Shared::default() };
+        let shared = Shared { now: world.time(), addresses, rng, ..Shared::default() };
         let net = SimNet { shared: Arc::new(Mutex::new(shared)), steps_left: None };
         let woken = Arc::new(Woken(AtomicBool::new(true)));
-        Self { world, net, jobs: FuturesUnordered::new(), asked: BTreeMap::new(), deaths: 0, woken }
+        Self { world, net, jobs: FuturesUnordered::new(), pending: BTreeMap::new(), deaths: 0, woken }
     }
 
     /// A client that knows nothing but the stores' addresses.
@@ -174,15 +176,15 @@ impl Clients {
         ms: u64,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Option<T> {
-        let (give, mut given) = oneshot::channel();
+        let (sender, mut receiver) = oneshot::channel();
         self.spawn(async move {
             // Nobody may wait any more.
-            let _ = give.send(work.await);
+            let _ = sender.send(work.await);
         });
         let end = self.world.time() + ms;
         while self.world.time() < end {
             self.step(end);
-            if let Ok(Some(result)) = given.try_recv() {
+            if let Ok(Some(result)) = receiver.try_recv() {
                 return Some(result);
             }
         }
@@ -225,9 +227,9 @@ impl Clients {
     pub fn step(&mut self, end: u64) {
         self.poll();
         let calls = std::mem::take(&mut self.net.shared().calls);
-        for (id, request, give) in calls {
-            match self.world.life(id) {
-                Some(life) => {
+        for (id, request, sender) in calls {
+            match self.world.incarnation(id) {
+                Some(incarnation) => {
                     let commits = matches!(
                         request.command,
                         Some(Command::Write(_) | Command::Run(_) | Command::Commit(_))
@@ -235,27 +237,28 @@ impl Clients {
                     let doubled = self.world.counts().doubled;
                     let call = self.world.call(id, request);
                     if commits && self.world.counts().doubled > doubled {
-                        let _ = give.send(Err(reset()));
+                        let _ = sender.send(Err(reset()));
                     } else {
-                        self.asked.insert(call, Asked { store: id, life, give });
+                        self.pending.insert(call, PendingCall { store: id, incarnation, sender });
                     }
                 }
                 None => {
                     // It may have stopped waiting.
-                    let _ = give.send(Err(Unreachable { sent: false, why: "connection refused".to_owned() }));
+                    let _ =
+                        sender.send(Err(Unreachable { sent: false, why: "connection refused".to_owned() }));
                 }
             }
         }
         let timer = self.net.shared().timers.keys().next().map_or(end, |(at, _)| *at);
         self.world.step(end.min(timer).max(self.world.time()));
-        while self.world.is_by_itself() {
+        while self.world.has_internal_event() {
             self.world.step(self.world.time());
         }
         let now = self.world.time();
         for (call, answer) in self.world.answers() {
-            if let Some(asked) = self.asked.remove(&call) {
+            if let Some(pending) = self.pending.remove(&call) {
                 // As above.
-                let _ = asked.give.send(Ok(Response { id: call, answer: Some(answer) }));
+                let _ = pending.sender.send(Ok(Response { id: call, answer: Some(answer) }));
             }
         }
         if std::mem::replace(&mut self.deaths, self.world.counts().deaths) != self.deaths {
@@ -270,13 +273,13 @@ impl Clients {
     }
 
     fn reset_connections(&mut self) {
-        let (broken, open): (BTreeMap<_, _>, _) = std::mem::take(&mut self.asked)
+        let (broken, open): (BTreeMap<_, _>, _) = std::mem::take(&mut self.pending)
             .into_iter()
-            .partition(|(_, asked)| self.world.life(asked.store) != Some(asked.life));
-        self.asked = open;
-        for asked in broken.into_values() {
+            .partition(|(_, pending)| self.world.incarnation(pending.store) != Some(pending.incarnation));
+        self.pending = open;
+        for pending in broken.into_values() {
             // It may have stopped waiting.
-            let _ = asked.give.send(Err(reset()));
+            let _ = pending.sender.send(Err(reset()));
         }
     }
 }

@@ -7,16 +7,18 @@
 #![forbid(unsafe_code)]
 
 mod clients;
-mod dice;
+mod deprecated;
 mod faults;
 pub mod history;
 mod node;
 mod old_build;
 mod replicas;
-pub mod storm;
+mod rng;
+pub mod simulation;
 mod world;
 
 pub use clients::{Clients, SimNet};
-pub use dice::Dice;
+pub use deprecated::*;
 pub use faults::{Disk, Faults};
+pub use rng::Rng;
 pub use world::{Call, Counts, World, WorldOptions};

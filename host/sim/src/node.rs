@@ -30,7 +30,7 @@ pub(crate) struct Node {
     pub(crate) step_ms: i64,
     pub(crate) store: Option<Store<MemFs>>,
     /// Counts its starts: what was sent to an earlier life is lost.
-    pub(crate) life: u64,
+    pub(crate) incarnation: u64,
     pub(crate) inbox: VecDeque<Box<Event>>,
     /// A turn is under way: its records are on their way to the disk.
     pub(crate) syncing: bool,
@@ -76,7 +76,7 @@ impl Node {
             skew_ms: 0,
             step_ms: 0,
             store: None,
-            life: 0,
+            incarnation: 0,
             inbox: VecDeque::new(),
             syncing: false,
             paused: false,
@@ -106,7 +106,7 @@ impl Node {
         let &WorldOptions { split_bytes, split_load, history_ms, .. } = world;
         // A start needs room: the operator has made some.
         self.set_disk(Disk::Well);
-        self.life += 1;
+        self.incarnation += 1;
         let db: Db<MemFs, BuiltinIndex> =
             Db::open_on(self.fs.clone(), options(self.clock.clone(), seed, world.mem_table_bytes))?;
         // So little that those who were away need snapshots.

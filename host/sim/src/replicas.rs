@@ -113,7 +113,7 @@ pub(crate) fn compare(world: &World) -> Result<(), String> {
 }
 
 /// What is amiss with regions and replicas.
-fn out_of_shape(world: &World) -> Option<String> {
+fn layout_error(world: &World) -> Option<String> {
     let regions = newest(world);
     let mut by_start: Vec<&Region> = regions.values().collect();
     by_start.sort_by(|a, b| a.start.cmp(&b.start));
@@ -163,8 +163,8 @@ fn old_version(db: &Db<MemFs>) -> Result<Option<Row>, String> {
 }
 
 /// See [`World::unfinished`]. `is_swept`: outcomes and old versions have to go, too.
-pub(crate) fn left_behind(world: &World, is_swept: bool) -> Result<Option<String>, String> {
-    if let Some(what) = out_of_shape(world) {
+pub(crate) fn leftovers(world: &World, is_swept: bool) -> Result<Option<String>, String> {
+    if let Some(what) = layout_error(world) {
         return Ok(Some(what));
     }
     let families: &[CfId] = if is_swept { &[CfId::WRITE, CfId::LOCK] } else { &[CfId::LOCK] };

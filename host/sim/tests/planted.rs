@@ -7,8 +7,8 @@
 use std::panic::{catch_unwind, set_hook, take_hook};
 
 use nokv_raftstore::planted::{ALL, Bug, plant};
-use nokv_sim::storm::Part::{self, *};
-use nokv_sim::storm::{Failure, Plan};
+use nokv_sim::simulation::Part::{self, *};
+use nokv_sim::simulation::{Failure, Plan};
 
 #[path = "scenarios/cases.rs"]
 #[allow(dead_code, reason = "some are for no single bug")]
@@ -88,7 +88,7 @@ fn found(bug: Bug) -> Option<String> {
     }
     let swarm = std::env::var("NOKV_SWARM").ok().map(|count| count.parse().expect("a number"));
     let plan = |seed| match swarm {
-        Some(_) => Plan::drawn(seed, 2_000),
+        Some(_) => Plan::from_seed(seed, 2_000),
         None => Plan { seed, operations: 300, parts: parts_for(bug).to_vec() },
     };
     let Failure { plan, symptom, details } =
@@ -109,7 +109,7 @@ fn a_failure_is_shrunk_to_what_it_needs() {
     assert!(shrunk.test().contains("fn a_panic_"), "{}", shrunk.test());
     let path = concat!(env!("CARGO_TARGET_TMPDIR"), "/found.rs");
     std::fs::write(path, "").expect("a file");
-    (0..2).for_each(|_| shrunk.leave_test(path).expect("it is appended"));
+    (0..2).for_each(|_| shrunk.append_test(path).expect("it is appended"));
     assert_eq!(std::fs::read_to_string(path).expect("text"), shrunk.test());
 }
 

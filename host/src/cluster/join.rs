@@ -14,11 +14,11 @@ use nokv_raftstore::server::Server;
 use super::{Client, ClusterError, ClusterOptions, Credentials, NodeError, StoreInfo};
 
 /// How long the cluster may take until one of the addresses answers: it may be starting, too.
-const PATIENCE: Duration = Duration::from_secs(30);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the leader of the control region may take to say who the others are.
 const OVERVIEW_MS: u64 = 10_000;
 /// How often the addresses are asked.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A store that was heard of so lately runs.
 const ALIVE_MS: u64 = 5_000;
 
@@ -40,7 +40,7 @@ pub(super) fn join(
     credentials: &Credentials,
 ) -> Result<(), NodeError> {
     let joiner =
-        Joiner { id, server, own: super::node::from_inside(server.address()), addresses, credentials };
+        Joiner { id, server, own: super::node::self_address(server.address()), addresses, credentials };
     let client = joiner.client(addresses)?;
     let joined = joiner.run(&client);
     client.close();
@@ -79,7 +79,7 @@ impl Joiner<'_> {
     /// Asks until a node answers that belongs to a cluster. Returns none if there is nothing to join: all nodes are new, or this
     /// one has become a member meanwhile.
     fn find_members(&self, client: &Client) -> Result<Vec<StoreInfo>, NodeError> {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + JOIN_TIMEOUT;
         loop {
             let asked = self.addresses.iter().map(|address| async {
                 let StatusAnswer { cluster, store, .. } = client.cluster().status(address).await?;
@@ -108,7 +108,7 @@ impl Joiner<'_> {
             if Instant::now() >= end || denials == answers.len() {
                 return Err(self.refused(error));
             }
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -129,11 +129,11 @@ impl Joiner<'_> {
         }
         members.retain(|member| member.id != self.id);
         self.server.add_hints(members);
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + JOIN_TIMEOUT;
         let cluster = loop {
             match self.own_cluster(client)? {
                 0 if Instant::now() >= end => return Err(self.refused("its nodes do not answer the new one")),
-                0 => std::thread::sleep(LOOK_EVERY),
+                0 => std::thread::sleep(POLL_INTERVAL),
                 cluster => break cluster,
             }
         };
@@ -146,7 +146,7 @@ impl Joiner<'_> {
             if stores.any(|store| store.id == self.id) || Instant::now() >= end {
                 break;
             }
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
         Ok(())
     }

@@ -23,12 +23,12 @@ use nokv_vfs_std::StdFs;
 use serde_json::{Value as Json, json};
 
 /// A node that dies sooner than this after its start is started again only after a pause.
-const LIVES_AT_LEAST: Duration = Duration::from_secs(2);
+const UPTIME_MIN: Duration = Duration::from_secs(2);
 /// That pause. It doubles while the node goes on dying.
-const PAUSE: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(16);
+const BACKOFF: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(16);
 /// Bytes at the end of a log in which its last line is looked for.
-const LAST_WORDS: usize = 4096;
+const LOG_TAIL_BYTES: usize = 4096;
 /// Nodes of a new cluster if nobody says how many.
 const NODES: u64 = 3;
 /// The file that tells scripts where everything is.
@@ -36,7 +36,7 @@ pub const FILE: &str = "cluster.json";
 
 /// What a node is started with.
 #[derive(Debug, Clone)]
-pub struct Place {
+pub struct NodeSpec {
     /// Its number.
     pub id: u64,
     /// Where it listens.
@@ -47,27 +47,27 @@ pub struct Place {
     pub metrics: Option<String>,
 }
 
-impl Place {
+impl NodeSpec {
     /// What the node prints goes here.
     fn log(&self) -> PathBuf {
         self.dir.with_extension("log")
     }
 
     /// What it said last, unless that is where it listens.
-    fn last_words(&self) -> Option<String> {
+    fn last_log_line(&self) -> Option<String> {
         let log = fs::read(self.log()).unwrap_or_default();
-        let end = log.get(log.len().saturating_sub(LAST_WORDS)..).unwrap_or_default();
+        let end = log.get(log.len().saturating_sub(LOG_TAIL_BYTES)..).unwrap_or_default();
         let said = String::from_utf8_lossy(end).lines().last()?.to_owned();
         (!said.starts_with("nokv node ")).then_some(said)
     }
 }
 
 struct Process {
-    place: Place,
+    spec: NodeSpec,
     child: Option<Child>,
     since: Instant,
     /// Zero until it has ended once.
-    pause: Duration,
+    backoff: Duration,
 }
 
 /// The processes of a cluster.
@@ -93,7 +93,7 @@ fn free_port(before: Option<&str>) -> io::Result<String> {
 }
 
 /// The nodes as [`FILE`] has them; none if it cannot be read.
-pub fn told(dir: &Path) -> Vec<Json> {
+pub fn read_nodes(dir: &Path) -> Vec<Json> {
     let text = fs::read(dir.join(FILE)).unwrap_or_default();
     let mut file: Json = serde_json::from_slice(&text).unwrap_or_default();
     match file.get_mut("nodes").map(Json::take) {
@@ -105,7 +105,7 @@ pub fn told(dir: &Path) -> Vec<Json> {
 /// The addresses of the nodes when the file was written last.
 fn addresses(dir: &Path) -> Vec<(u64, String)> {
     let address = |node: &Json| Some((node["id"].as_u64()?, node["addr"].as_str()?.to_owned()));
-    told(dir).iter().filter_map(address).collect()
+    read_nodes(dir).iter().filter_map(address).collect()
 }
 
 impl Local {
@@ -159,13 +159,13 @@ impl Local {
         for id in 1..=nodes {
             let old = before.iter().find(|(of, _)| *of == id).map(|(_, addr)| addr.as_str());
             let metrics = metrics.then(|| free_port(None)).transpose()?;
-            taken.push(Place { id, addr: free_port(old)?, dir: dir.join(format!("node-{id}")), metrics });
+            taken.push(NodeSpec { id, addr: free_port(old)?, dir: dir.join(format!("node-{id}")), metrics });
         }
-        let nodes = taken.into_iter().map(|place| Process {
-            place,
+        let nodes = taken.into_iter().map(|spec| Process {
+            spec,
             child: None,
             since: Instant::now(),
-            pause: Duration::ZERO,
+            backoff: Duration::ZERO,
         });
         let config = config.map(std::path::absolute).transpose()?;
         let config = config.into_iter().flat_map(|path| [OsString::from("--config"), path.into()]);
@@ -187,33 +187,33 @@ impl Local {
     }
 
     /// The nodes.
-    pub fn places(&self) -> impl Iterator<Item = &Place> {
-        self.nodes.iter().map(|node| &node.place)
+    pub fn nodes(&self) -> impl Iterator<Item = &NodeSpec> {
+        self.nodes.iter().map(|node| &node.spec)
     }
 
     /// How many of them have ended since the start.
     pub fn ended(&self) -> usize {
-        self.nodes.iter().filter(|node| !node.pause.is_zero()).count()
+        self.nodes.iter().filter(|node| !node.backoff.is_zero()).count()
     }
 
     fn spawn(&mut self, at: usize) -> io::Result<()> {
-        let others: Vec<Place> = self.places().cloned().collect();
+        let others: Vec<NodeSpec> = self.nodes().cloned().collect();
         let Some(node) = self.nodes.get_mut(at) else { return Ok(()) };
-        fs::create_dir_all(&node.place.dir)?;
-        let log = fs::File::options().create(true).append(true).open(node.place.log())?;
+        fs::create_dir_all(&node.spec.dir)?;
+        let log = fs::File::options().create(true).append(true).open(node.spec.log())?;
         let mut command = Command::new(&self.program);
-        command.args(&self.config).arg("serve").arg("--workdir").arg(&node.place.dir);
+        command.args(&self.config).arg("serve").arg("--workdir").arg(&node.spec.dir);
         command.args([
             "--store-id",
-            &node.place.id.to_string(),
+            &node.spec.id.to_string(),
             "--addr",
-            &node.place.addr,
+            &node.spec.addr,
             "--end-with-stdin",
         ]);
-        if let Some(addr) = &node.place.metrics {
+        if let Some(addr) = &node.spec.metrics {
             command.args(["--metrics-addr", addr]);
         }
-        for other in others.iter().filter(|other| other.id != node.place.id) {
+        for other in others.iter().filter(|other| other.id != node.spec.id) {
             command.args(["--peer", &format!("{}={}", other.id, other.addr)]);
         }
         let super::CredentialFiles { ca, cert, key, .. } = super::Credentials::of_process().files().clone();
@@ -242,43 +242,43 @@ impl Local {
     /// # Errors
     /// A process cannot be started, or the file not written.
     pub fn watch(&mut self) -> io::Result<Vec<String>> {
-        let mut news = Vec::new();
+        let mut events = Vec::new();
         for at in 0..self.nodes.len() {
             let Some(node) = self.nodes.get_mut(at) else { continue };
             if let Some(child) = &mut node.child {
                 let Some(status) = child.try_wait()? else { continue };
                 node.child = None;
-                news.push(format!("node {} has ended ({status})", node.place.id));
+                events.push(format!("node {} has ended ({status})", node.spec.id));
                 // Being killed says nothing about the next start.
-                let fails = node.since.elapsed() < LIVES_AT_LEAST && status.code().is_some();
-                node.pause = if fails { (2 * node.pause).clamp(PAUSE, PAUSE_MAX) } else { PAUSE };
-                if node.since.elapsed() < LIVES_AT_LEAST {
+                let fails = node.since.elapsed() < UPTIME_MIN && status.code().is_some();
+                node.backoff = if fails { (2 * node.backoff).clamp(BACKOFF, BACKOFF_MAX) } else { BACKOFF };
+                if node.since.elapsed() < UPTIME_MIN {
                     node.since = Instant::now();
-                    news.extend(node.place.last_words().map(|words| format!("its last words: {words}")));
+                    events.extend(node.spec.last_log_line().map(|words| format!("its last words: {words}")));
                     self.write()?;
                     continue;
                 }
-            } else if node.since.elapsed() < node.pause {
+            } else if node.since.elapsed() < node.backoff {
                 continue;
             }
             // If it cannot be started now, it is tried again after the pause.
             node.since = Instant::now();
-            node.place.addr = free_port(Some(&node.place.addr))?;
-            if let Some(addr) = &mut node.place.metrics {
+            node.spec.addr = free_port(Some(&node.spec.addr))?;
+            if let Some(addr) = &mut node.spec.metrics {
                 *addr = free_port(Some(addr))?;
             }
-            let id = node.place.id;
+            let id = node.spec.id;
             self.spawn(at)?;
-            news.push(format!("node {id} was started again"));
+            events.push(format!("node {id} was started again"));
             self.write()?;
         }
-        Ok(news)
+        Ok(events)
     }
 
     /// Writes the file: whole or not at all.
     fn write(&self) -> io::Result<()> {
         let nodes: Vec<Json> = self.nodes.iter().map(describe).collect();
-        let pd: Vec<&str> = self.places().map(|place| place.addr.as_str()).collect();
+        let pd: Vec<&str> = self.nodes().map(|spec| spec.addr.as_str()).collect();
         let file = json!({"pd": pd, "redis": self.redis, "nodes": nodes});
         let new = self.dir.join(format!("{FILE}.new"));
         fs::write(&new, format!("{file:#}\n"))?;
@@ -315,14 +315,32 @@ impl Drop for Local {
 }
 
 fn describe(node: &Process) -> Json {
-    let mut told = json!({
-        "id": node.place.id,
+    let mut entry = json!({
+        "id": node.spec.id,
         "pid": node.child.as_ref().map(Child::id),
-        "addr": node.place.addr,
-        "workdir": node.place.dir.to_string_lossy(),
+        "addr": node.spec.addr,
+        "workdir": node.spec.dir.to_string_lossy(),
     });
-    if let Some(addr) = &node.place.metrics {
-        told["metrics"] = addr.as_str().into();
+    if let Some(addr) = &node.spec.metrics {
+        entry["metrics"] = addr.as_str().into();
     }
-    told
+    entry
+}
+
+/// Former name of [`NodeSpec`].
+#[deprecated(note = "renamed to `NodeSpec`")]
+pub type Place = NodeSpec;
+
+/// Former name of [`read_nodes`].
+#[deprecated(note = "renamed to `read_nodes`")]
+pub fn told(dir: &Path) -> Vec<Json> {
+    read_nodes(dir)
+}
+
+impl Local {
+    /// Former name of [`Self::nodes`].
+    #[deprecated(note = "renamed to `nodes`")]
+    pub fn places(&self) -> impl Iterator<Item = &NodeSpec> {
+        self.nodes()
+    }
 }

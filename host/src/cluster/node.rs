@@ -214,7 +214,7 @@ impl Node {
         };
         let server = Server::start_with(db.clone(), server, |runtime, address| {
             let wire = || Wire::with_credentials(runtime.clone(), credentials.clone());
-            let own = from_inside(address);
+            let own = self_address(address);
             let all: Vec<String> = [own.clone()].into_iter().chain(seeds).collect();
             runtime.spawn(resolver::run(Cluster::new(wire(), &all, ClusterOptions::default()), locks));
             super::tinykv::serve(wire(), own, all, (db.clone(), options.first_id))
@@ -270,7 +270,7 @@ impl Node {
 }
 
 /// Where a node that listens at `address` reaches itself.
-pub(super) fn from_inside(address: SocketAddr) -> String {
+pub(super) fn self_address(address: SocketAddr) -> String {
     let own = match address.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => SocketAddr::new(Ipv4Addr::LOCALHOST.into(), address.port()),
         IpAddr::V6(ip) if ip.is_unspecified() => SocketAddr::new(Ipv6Addr::LOCALHOST.into(), address.port()),

@@ -1,4 +1,4 @@
-//! A cluster as the store of a Redis server. A command runs at the leader of its keys (`lanes`, `evaluator`), or as a
+//! A cluster as the store of a Redis server. A command runs at the leader of its keys (`batcher`, `evaluator`), or as a
 //! transaction of the client (this file). `layout` says where rows lie, and `news` connects the servers.
 //!
 //! Keys of space 0 are the plain keys of the family `default`: strings of the server are plain values to other programs, and the
@@ -28,22 +28,22 @@ use nokv_redis::store::backend::{
 use nokv_redis::store::changes::{Changes, DeletedRange};
 use parking_lot::Mutex;
 
+use self::batcher::Batcher;
+use self::cursor::PageCursor;
 pub use self::evaluator::Commands;
-use self::hints::Hints;
-use self::lanes::Lanes;
+use self::events::EventBus;
+use self::expiry_index::ExpiryIndex;
 use self::layout::{Layout, key_of};
-use self::news::Exchange;
 use self::outage::Outage;
-use self::walk::Walk;
 
+mod batcher;
+mod cursor;
 mod evaluator;
-mod hints;
-mod lanes;
+mod events;
+mod expiry_index;
 mod layout;
 mod messages;
-mod news;
 mod outage;
-mod walk;
 
 /// Bytes of keys and values in one commit.
 const COMMIT_BYTES_MAX: u64 = 32 << 20;
@@ -65,7 +65,7 @@ pub struct Gateway<N: Net = Wire> {
     /// The transaction that the next commit ends. It holds back the removal of old versions until [`Cluster::rest`].
     txn: Mutex<Option<Txn<N>>>,
     /// Why there is no snapshot: then nothing can be read.
-    trouble: Mutex<Option<ClusterError>>,
+    snapshot_error: Mutex<Option<ClusterError>>,
     /// What is read now: its snapshot, or the last write after that.
     at: AtomicU64,
     /// Expiries that were read ahead, by timestamp and key.
@@ -80,9 +80,9 @@ pub struct Gateway<N: Net = Wire> {
     layout: Arc<Layout>,
     /// No collection is moved before this time.
     full_until_ms: AtomicU64,
-    hints: Hints<N>,
-    lanes: Arc<Lanes<N>>,
-    exchange: Exchange<N>,
+    expiry_index: ExpiryIndex<N>,
+    batcher: Arc<Batcher<N>>,
+    event_bus: EventBus<N>,
     /// The counters of the server.
     metrics: Mutex<Option<Arc<dyn RedisMetrics>>>,
 }
@@ -102,10 +102,10 @@ fn read(
 }
 
 /// A range that a flush deletes after its commit.
-struct Left {
+struct DeferredRange {
     span: Span,
     /// Its keys are gone by then, and others may have made them anew.
-    attached_only: bool,
+    colocated_only: bool,
 }
 
 /// Does nobody find what is in a table without its key in another one?
@@ -122,16 +122,16 @@ impl<N: BlockingNet> Gateway<N> {
     /// On the cluster of `client`.
     pub fn new(client: Client<N>) -> Self {
         let outage = Outage::default();
-        let (layout, hints) = (Arc::<Layout>::default(), Hints::new(client.cluster().clone()));
+        let (layout, expiry_index) = (Arc::<Layout>::default(), ExpiryIndex::new(client.cluster().clone()));
         Self {
-            lanes: Lanes::new(client.clone(), outage.clone(), layout.clone(), hints.clone()),
-            exchange: Exchange::new(client.cluster().clone(), layout.clone()),
+            batcher: Batcher::new(client.clone(), outage.clone(), layout.clone(), expiry_index.clone()),
+            event_bus: EventBus::new(client.cluster().clone(), layout.clone()),
             layout,
             full_until_ms: AtomicU64::new(0),
-            hints,
+            expiry_index,
             client,
             txn: Mutex::default(),
-            trouble: Mutex::default(),
+            snapshot_error: Mutex::default(),
             at: AtomicU64::new(0),
             expiries: Mutex::default(),
             ahead_ms: AtomicI64::new(0),
@@ -157,7 +157,7 @@ impl<N: BlockingNet> Gateway<N> {
 
     /// What is read now.
     fn at(&self) -> Result<u64> {
-        match &*self.trouble.lock() {
+        match &*self.snapshot_error.lock() {
             Some(cause) => Err(cause.clone().into()),
             None => Ok(self.at.load(Ordering::Relaxed)),
         }
@@ -185,7 +185,7 @@ impl<N: BlockingNet> Gateway<N> {
     }
 
     /// Is each key, as of `at`, certain to be unwritten since its timestamp?
-    fn hold(&self, at: u64, conditions: &[(Bytes, u64)]) -> std::result::Result<bool, ClusterError> {
+    fn are_unchanged(&self, at: u64, conditions: &[(Bytes, u64)]) -> std::result::Result<bool, ClusterError> {
         let keys: Vec<Bytes> = conditions.iter().map(|(key, _)| key.clone()).collect();
         let cluster = self.client.cluster();
         let now = self.wait(cluster.stored(at, &keys))?;
@@ -205,9 +205,9 @@ impl<N: BlockingNet> Gateway<N> {
     /// Why a commit failed. Full disks may have refused only the move of a collection, so the command gets a try without that.
     fn refused(&self, error: ClusterError) -> CommitError {
         let now_ms = self.steady_ms();
-        let is_news = matches!(error, ClusterError::DisksFull(_))
+        let is_first = matches!(error, ClusterError::DisksFull(_))
             && self.full_until_ms.swap(now_ms + FULL_MS, Ordering::Relaxed) <= now_ms;
-        if is_news { CommitError::Conflict } else { failed(error) }
+        if is_first { CommitError::Conflict } else { failed(error) }
     }
 
     /// Adds what deletes a range, as it is read now. Gives what a flush leaves for after the commit.
@@ -234,7 +234,7 @@ impl<N: BlockingNet> Gateway<N> {
     }
 
     /// Deletes what a flush found at `at` and left, but for what its own command wrote, and what others are writing ahead.
-    fn finish_flush(&self, at: u64, left: Vec<Left>, own: &HashSet<Bytes>) -> Result<()> {
+    fn finish_flush(&self, at: u64, left: Vec<DeferredRange>, own: &HashSet<Bytes>) -> Result<()> {
         let mut ahead = Vec::new();
         let mut records = self.scan(Table::System, SYSTEM_BUILDING, None, false)?;
         while records.advance()? && records.key().starts_with(SYSTEM_BUILDING) {
@@ -245,12 +245,12 @@ impl<N: BlockingNet> Gateway<N> {
                 ahead.push(self.layout.key(table, &collection_prefix(space, number))?);
             }
         }
-        for Left { span, attached_only } in left {
+        for DeferredRange { span, colocated_only } in left {
             let mut rest = Some(span);
             while let Some(span) = rest {
                 let page = self.wait(self.client.cluster().scan(at, &span, 0))?;
                 let keys = page.pairs.into_iter().map(|pair| pair.key);
-                let keys = keys.filter(|key| !attached_only || attached::split(key).is_some());
+                let keys = keys.filter(|key| !colocated_only || attached::split(key).is_some());
                 let keys = keys.filter(|key| !own.contains(key) && !ahead.iter().any(|a| key.starts_with(a)));
                 let deletes: Vec<Mutation> = keys.map(nokv_client::delete).collect();
                 if !deletes.is_empty() {
@@ -263,17 +263,18 @@ impl<N: BlockingNet> Gateway<N> {
     }
 
     /// What a commit writes, and what a flush leaves for after it: keys first.
-    fn mutations(&self, changes: &Changes, at: u64) -> Result<(Vec<Mutation>, Vec<Left>)> {
+    fn mutations(&self, changes: &Changes, at: u64) -> Result<(Vec<Mutation>, Vec<DeferredRange>)> {
         let (mut mutations, mut keys, mut hidden) = (Vec::new(), Vec::new(), Vec::new());
         for range in changes.ranges() {
-            let left =
-                self.delete_range(range, at, &mut mutations)?.map(|span| Left { span, attached_only: false });
+            let left = self
+                .delete_range(range, at, &mut mutations)?
+                .map(|span| DeferredRange { span, colocated_only: false });
             if is_hidden(range.table) { &mut hidden } else { &mut keys }.extend(left);
             if matches!(range.table, Table::Keys(_)) {
                 let (span, _) = self.layout.span(range.table, &range.lower, range.upper.as_deref())?;
-                hidden.push(Left {
+                hidden.push(DeferredRange {
                     span: Span { keys_only: true, with_attached: true, ..span },
-                    attached_only: true,
+                    colocated_only: true,
                 });
             }
         }
@@ -298,7 +299,7 @@ impl<N: BlockingNet> Gateway<N> {
             }
             txn.check(key);
         }
-        if !earlier.is_empty() && !self.hold(txn.start(), &earlier).map_err(failed)? {
+        if !earlier.is_empty() && !self.are_unchanged(txn.start(), &earlier).map_err(failed)? {
             return Err(CommitError::Conflict);
         }
         mutations.into_iter().for_each(|mutation| txn.write(mutation));
@@ -332,18 +333,18 @@ impl<N: BlockingNet> Backend for Gateway<N> {
     }
 
     fn catch_up(&self) {
-        let (txn, trouble) = match self.begin_txn() {
+        let (txn, snapshot_error) = match self.begin_txn() {
             Ok(txn) => (Some(txn), None),
             Err(error) => (None, Some(error)),
         };
         if let Some(txn) = &txn {
             self.at.store(txn.start(), Ordering::Relaxed);
         }
-        (*self.txn.lock(), *self.trouble.lock()) = (txn, trouble);
+        (*self.txn.lock(), *self.snapshot_error.lock()) = (txn, snapshot_error);
     }
 
     fn place_collection(&self, number: u64, key: &[u8]) -> u64 {
-        self.layout.place(number, key)
+        self.layout.assign_number(number, key)
     }
 
     fn is_away(&self, number: u64, key: &[u8]) -> bool {
@@ -415,12 +416,12 @@ impl<N: BlockingNet> Backend for Gateway<N> {
         reverse: bool,
     ) -> Result<Box<dyn Cursor>> {
         let (span, skip) = self.layout.span(table, lower, upper)?;
-        self.walk(table, Span { reverse, ..span }, skip)
+        self.cursor(table, Span { reverse, ..span }, skip)
     }
 
     fn scan_keys(&self, table: Table, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor>> {
         let (span, skip) = self.layout.span(table, lower, upper)?;
-        self.walk(table, Span { keys_only: true, ..span }, skip)
+        self.cursor(table, Span { keys_only: true, ..span }, skip)
     }
 
     fn commit(&self, changes: &Changes, unchanged: &Conditions) -> std::result::Result<u64, CommitError> {
@@ -431,12 +432,12 @@ impl<N: BlockingNet> Backend for Gateway<N> {
         } else {
             mutations.iter().map(|mutation| mutation.key.clone()).collect()
         };
-        let hints = self.hints.waiting(&mutations);
+        let entries = self.expiry_index.waiting(&mutations);
         let commit = match unchanged.iter().next() {
             Some(_) => self.commit_after(mutations, unchanged)?,
             None => self.wait(self.client.cluster().write(mutations)).map_err(failed)?,
         };
-        hints.iter().for_each(|(key, exists)| self.hints.want(key, *exists));
+        entries.iter().for_each(|(key, exists)| self.expiry_index.want(key, *exists));
         if !left.is_empty() {
             // The command is committed: nobody may believe that nothing was done, and run it again.
             let unfinished =
@@ -449,7 +450,7 @@ impl<N: BlockingNet> Backend for Gateway<N> {
 
     fn is_unchanged(&self, condition: &Unchanged) -> Result<bool> {
         let key = key_of(condition.table, &condition.key)?;
-        Ok(self.hold(0, &[(key, condition.since)])?)
+        Ok(self.are_unchanged(0, &[(key, condition.since)])?)
     }
 
     fn sync(&self) -> Result<u64> {
@@ -473,18 +474,18 @@ impl<N: BlockingNet> Backend for Gateway<N> {
 }
 
 impl<N: BlockingNet> Gateway<N> {
-    fn walk(&self, table: Table, span: Span, skip: usize) -> Result<Box<dyn Cursor>> {
+    fn cursor(&self, table: Table, span: Span, skip: usize) -> Result<Box<dyn Cursor>> {
         let (client, outage, at) = (self.client.clone(), self.outage.clone(), self.at()?);
         let (mut rest, mut limit) = (Some(span), FIRST_PAGE);
         let hold = client.cluster().hold(at);
-        let hints = self.hints.clone();
-        Ok(Walk::over(self.layout.clone(), table, skip, move || {
+        let expiry_index = self.expiry_index.clone();
+        Ok(PageCursor::over(self.layout.clone(), table, skip, move || {
             // A cursor may outlive its transaction.
             let _held = &hold;
             let Some(span) = &rest else { return Ok(None) };
             let mut page = outage.wait(&client, client.cluster().scan(at, span, limit))?;
             if table == Table::Expiries && !span.keys_only {
-                hints.resolve(&mut page.pairs, &mut |keys| read(&client, &outage, at, keys))?;
+                expiry_index.resolve(&mut page.pairs, &mut |keys| read(&client, &outage, at, keys))?;
             }
             (rest, limit) = (page.rest, limit.saturating_mul(PAGE_GROWTH));
             Ok(Some(page.pairs.into_iter().map(|pair| (pair.key, pair.value.unwrap_or_default())).collect()))
@@ -498,10 +499,10 @@ impl<N: BlockingNet> Cluster for Gateway<N> {
     }
 
     fn place(&self, space: u8, key: &[u8]) -> Option<Place> {
-        let key = key_of(Table::Keys(space), key).ok().filter(|_| self.lanes.are_open())?;
+        let key = key_of(Table::Keys(space), key).ok().filter(|_| self.batcher.is_enabled())?;
         let region = self.client.cluster().known_region(&key)?;
         // Elements that are not attached lie behind all keys, and those of new collections last.
-        let has_elements = self.layout.attaches()
+        let has_elements = self.layout.colocates()
             || region.end.is_empty()
             || region.end >= key_of(Table::Elements, &[space + 1]).ok()?;
         Some(Place { region: region.id, has_elements })
@@ -509,7 +510,7 @@ impl<N: BlockingNet> Cluster for Gateway<N> {
 
     fn forward(&self, region: u64, key: &[u8], writes: bool, batch: Batch) -> Later<Result<Report>> {
         match key_of(Table::Keys(batch.space), key) {
-            Ok(key) => self.lanes.send((region, writes), key, batch),
+            Ok(key) => self.batcher.send((region, writes), key, batch),
             Err(error) => Box::pin(std::future::ready(Err(error))),
         }
     }
@@ -520,16 +521,16 @@ impl<N: BlockingNet> Cluster for Gateway<N> {
 
     fn leave(&self) {
         if self.outage.check().is_ok() {
-            self.client.cluster().net().block_on(self.hints.drain());
+            self.client.cluster().net().block_on(self.expiry_index.drain());
         }
     }
 
     fn new_expiries(&self) -> Vec<(u8, u64)> {
-        self.hints.take_written()
+        self.expiry_index.take_written()
     }
 
     fn find_lost_expiries(&self) {
-        self.hints.find_lost();
+        self.expiry_index.find_lost();
     }
 
     fn used_spaces(&self) -> Result<Vec<u8>> {
@@ -551,15 +552,15 @@ impl<N: BlockingNet> Cluster for Gateway<N> {
     }
 
     fn introduce(&self, card: &Card) {
-        self.exchange.introduce(card);
+        self.event_bus.register(card);
     }
 
     fn tell(&self, news: News) {
-        self.exchange.tell(news);
+        self.event_bus.publish(news);
     }
 
     fn hear(&self) -> Later<Heard> {
-        self.exchange.hear()
+        self.event_bus.receive()
     }
 
     fn keep_note(&self, name: &[u8], note: &[u8], expires_at: u64) -> Result<()> {

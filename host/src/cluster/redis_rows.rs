@@ -1,7 +1,7 @@
 //! The rows of Redis keys in a cluster, as far as other programs than the Redis server need them. [`attached`] has the bytes.
 //!
 //! Elements, scores and expiries are *attached* to a key, or lie *apart* in the spaces of their tables. The rows of a collection
-//! whose number has [`ATTACHED`] lie behind its *home*: the key for which it was made. Each value that names such a collection names
+//! whose number has [`COLOCATED`] lie behind its *home*: the key for which it was made. Each value that names such a collection names
 //! the home, too. Such a head also has [`HOMED_KIND`] in its kind byte.
 
 use nokv_client::space::{cluster_key, default_key, front};
@@ -13,7 +13,7 @@ use nokv_proto::attached::{self, HOME_BYTES_MAX};
 use crate::{CfId, Error, Result};
 
 /// The bit in the number of a collection whose rows are attached. Timestamps, which serve as numbers, reach it in 500 years.
-pub(super) const ATTACHED: u64 = 1 << 62;
+pub(super) const COLOCATED: u64 = 1 << 62;
 
 /// The plain kind byte, if this is that of a homed head.
 pub(super) fn homed_kind(value: &Value) -> Option<u8> {
@@ -37,18 +37,18 @@ pub(super) fn name_of(key: &[u8]) -> Option<(u8, &[u8])> {
 
 /// The number in the key of an element or a score, if that row is attached.
 pub(super) fn number_of_row(row: &[u8]) -> Option<u64> {
-    Some(u64::from_be_bytes(*row.get(1..)?.first_chunk()?)).filter(|number| number & ATTACHED != 0)
+    Some(u64::from_be_bytes(*row.get(1..)?.first_chunk()?)).filter(|number| number & COLOCATED != 0)
 }
 
 /// An entry that may name a collection, with its key in its table.
 #[derive(Clone, Copy)]
-pub(super) enum Naming<'a> {
+pub(super) enum CollectionRef<'a> {
     Head(&'a [u8]),
     Expiry(&'a [u8]),
     Build(&'a [u8]),
 }
 
-impl<'a> Naming<'a> {
+impl<'a> CollectionRef<'a> {
     /// The collection in a plain value, if its rows are attached.
     pub(super) fn number(self, kind: u8, value: &[u8]) -> Option<u64> {
         let number = match self {
@@ -57,7 +57,7 @@ impl<'a> Naming<'a> {
             Self::Expiry(_) => redis::split_expiry_value(value).ok()?.1,
             Self::Build(name) => redis::split_building(name, value).ok()?.1,
         };
-        (number & ATTACHED != 0).then_some(number)
+        (number & COLOCATED != 0).then_some(number)
     }
 
     /// The Redis key that the entry is about.
@@ -91,7 +91,7 @@ pub(super) struct Elements<'a> {
 
 /// The elements of the Redis key `name`, if its stored `value` is the head of a collection.
 pub(super) fn elements_of<'a>(space: u8, name: &'a [u8], value: &'a Value) -> Result<Option<Elements<'a>>> {
-    if let Some((number, home, _)) = Naming::Head(name).homed(value) {
+    if let Some((number, home, _)) = CollectionRef::Head(name).homed(value) {
         let owner = owner_of(space, home)?;
         let at = |tag, number| attached::key(&owner, tag, &redis::collection_prefix(space, number)).into();
         let spans = [attached::ELEMENT, attached::SCORE].map(|tag| Span {
@@ -112,19 +112,19 @@ pub(super) fn elements_of<'a>(space: u8, name: &'a [u8], value: &'a Value) -> Re
 
 /// The two places in the cluster for a row in the order of expiry.
 pub(super) struct Expiry {
-    pub attached: Bytes,
-    pub apart: Bytes,
+    pub colocated: Bytes,
+    pub separate: Bytes,
 }
 
 impl Expiry {
     pub(super) fn of(row: &[u8]) -> Result<Self> {
         let (time, key) = redis::split_expiry_key(row).map_err(|m| Error::malformed("an expiry", 0, m))?;
-        let attached = attached::key(&owner_of(row[0], key)?, attached::EXPIRY, &time.to_be_bytes()).into();
-        Ok(Self { attached, apart: front::EXPIRIES.key(row)? })
+        let colocated = attached::key(&owner_of(row[0], key)?, attached::EXPIRY, &time.to_be_bytes()).into();
+        Ok(Self { colocated, separate: front::EXPIRIES.key(row)? })
     }
 
     /// From the key of an attached expiry.
-    pub(super) fn of_attached(key: &[u8]) -> Option<Self> {
+    pub(super) fn of_colocated(key: &[u8]) -> Option<Self> {
         let (time, (space, name)) = (attached::expiry(key)?, name_of(attached::owner(key))?);
         Self::of(&redis::expiry_key(space, time, name)).ok().filter(|_| name.len() <= redis::NAME_BYTES_MAX)
     }

@@ -115,7 +115,7 @@ struct List<'a> {
     reads: Vec<(usize, &'a [u64])>,
     longest: (usize, &'a [u64]),
     /// The place of each value in the longest read.
-    places: BTreeMap<u64, usize>,
+    positions: BTreeMap<u64, usize>,
     /// The writer of each place.
     order: Vec<usize>,
 }
@@ -149,16 +149,16 @@ impl<'a> List<'a> {
 
     fn find_order(&mut self) -> Result<(), Anomaly> {
         let (reader, list) = self.longest;
-        for (place, value) in list.iter().enumerate() {
+        for (position, value) in list.iter().enumerate() {
             let writer = self.writer_of(*value, reader)?;
-            if self.places.insert(*value, place).is_some() {
+            if self.positions.insert(*value, position).is_some() {
                 return self.refuse("doubled element", &format!("{value} is there twice"), &[writer, reader]);
             }
             self.order.push(writer);
         }
         for (writer, values) in &self.appends {
             for pair in values.windows(2) {
-                let name = match (self.places.get(&pair[0]), self.places.get(&pair[1])) {
+                let name = match (self.positions.get(&pair[0]), self.positions.get(&pair[1])) {
                     (None, Some(_)) => "lost element",
                     (Some(first), Some(second)) if first > second => "incompatible order",
                     _ => continue,
@@ -202,7 +202,7 @@ impl<'a> List<'a> {
 
     /// The appends that are in no snapshot, as (value, writer).
     fn unread(&self) -> impl Iterator<Item = (&u64, &usize)> {
-        self.writers.iter().filter(|(value, _)| !self.places.contains_key(value))
+        self.writers.iter().filter(|(value, _)| !self.positions.contains_key(value))
     }
 
     fn check_losses(&self, committed: &[bool]) -> Result<(), Anomaly> {

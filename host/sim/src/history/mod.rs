@@ -6,4 +6,8 @@ pub(crate) mod leases;
 pub mod lists;
 mod register;
 
-pub use register::{Did, Op, is_linearizable};
+pub use register::{Op, OpKind, is_linearizable};
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `OpKind`")]
+pub use register::OpKind as Did;

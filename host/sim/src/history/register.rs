@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// What was done to a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Did {
+pub enum OpKind {
     /// This value was set.
     Set(u64),
     /// This value was found; 0: none.
@@ -24,7 +24,7 @@ pub enum Did {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Op {
     /// What it did.
-    pub did: Did,
+    pub did: OpKind,
     /// When it was begun.
     pub begun: u64,
     /// When it was answered. `None`: never, so it may have happened or not, or may still.
@@ -37,9 +37,9 @@ pub fn is_linearizable(history: &[Op]) -> bool {
     let mut events = Vec::new();
     for (at, op) in history.iter().enumerate() {
         let (last, value) = match op.did {
-            Did::Found(_) if op.ended.is_none() => continue,
-            Did::Found(value) => (&mut ahead.last_read, value),
-            Did::Set(value) => (&mut ahead.last_write, value),
+            OpKind::Found(_) if op.ended.is_none() => continue,
+            OpKind::Found(value) => (&mut ahead.last_read, value),
+            OpKind::Set(value) => (&mut ahead.last_write, value),
         };
         last.entry(value).and_modify(|last| *last = op.begun.max(*last)).or_insert(op.begun);
         events.push((op.begun, false, at));
@@ -91,10 +91,10 @@ struct State {
 impl State {
     fn begin(&mut self, op: Op) {
         let (list, entry) = match (op.did, op.ended) {
-            (Did::Set(value), None) => return *self.spare.entry(value).or_default() += 1,
-            (Did::Set(value), Some(end)) => (&mut self.writes, (end, value)),
-            (Did::Found(value), Some(end)) if value != self.value => (&mut self.reads, (end, value)),
-            (Did::Found(_), _) => return,
+            (OpKind::Set(value), None) => return *self.spare.entry(value).or_default() += 1,
+            (OpKind::Set(value), Some(end)) => (&mut self.writes, (end, value)),
+            (OpKind::Found(value), Some(end)) if value != self.value => (&mut self.reads, (end, value)),
+            (OpKind::Found(_), _) => return,
         };
         list.insert(list.partition_point(|other| *other < entry), entry);
     }

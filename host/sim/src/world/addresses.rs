@@ -20,7 +20,7 @@ impl World {
 
     /// Gives a store that is down a new address.
     pub fn move_store(&mut self, id: u64) {
-        self.note(format!("store {id} moves"));
+        self.log(format!("store {id} moves"));
         if let Some(node) = self.nodes.get_mut(&id).filter(|node| node.store.is_none()) {
             node.port += 1;
         }

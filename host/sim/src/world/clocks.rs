@@ -32,7 +32,7 @@ impl ControlWatch {
 impl World {
     /// Sets the wall clocks of all stores forward or back, as a time service does. A [skew](World::skew) comes on top.
     pub fn step_clocks(&mut self, ms: i64) {
-        self.note(format!("all clocks are set by {ms} ms"));
+        self.log(format!("all clocks are set by {ms} ms"));
         self.nodes.values_mut().for_each(|node| node.step_ms += ms);
     }
 

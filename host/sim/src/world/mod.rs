@@ -13,13 +13,13 @@ use nokv_raftstore::snapshot::Install;
 use nokv_raftstore::store::{Event, Store};
 use nokv_vfs_mem::MemFs;
 
-use crate::dice::Dice;
 use crate::faults::Faults;
 use crate::node::Node;
+use crate::rng::Rng;
 
-mod accidents;
 mod addresses;
 mod clocks;
+mod injection;
 mod network;
 mod turns;
 
@@ -116,7 +116,7 @@ pub struct Counts {
     pub deaths: u64,
     /// Those of them by a loss of power in the middle of a step.
     pub torn_steps: u64,
-    /// Stores that ended by themselves after [`World::set_disk_back`].
+    /// Stores that ended by themselves after [`World::roll_back_disk`].
     pub refused_disks: u64,
 }
 
@@ -124,7 +124,7 @@ pub struct Counts {
 pub type Call = u64;
 
 /// What happens at some time.
-enum Due {
+enum Scheduled {
     Tick,
     /// The records of a turn are on the disk.
     Synced,
@@ -135,13 +135,13 @@ enum Due {
     Install(u64, Box<Install<MemFs, nokv_db::BuiltinIndex>>),
 }
 
-impl Due {
+impl Scheduled {
     fn event(event: Event) -> Self {
         Self::Event(Box::new(event))
     }
 
     /// A number that follows from what is seen of it outside of its store.
-    fn print(&self) -> u64 {
+    fn fingerprint(&self) -> u64 {
         match self {
             Self::Tick => 1,
             Self::Synced => 2,
@@ -168,10 +168,10 @@ impl Due {
 /// See the crate.
 pub struct World {
     options: WorldOptions,
-    dice: Dice,
+    rng: Rng,
     time: u64,
     /// Events by time and order: the store, its life, and what.
-    due: BTreeMap<u64, VecDeque<(u64, u64, Due)>>,
+    due: BTreeMap<u64, VecDeque<(u64, u64, Scheduled)>>,
     nodes: BTreeMap<u64, Node>,
     /// Nothing gets from the first to the second.
     cuts: BTreeSet<(u64, u64)>,
@@ -184,12 +184,12 @@ pub struct World {
     /// Who led, by region and term: never two.
     leaders: BTreeMap<(u64, u64), u64>,
     /// Follows from all that happened.
-    print: u64,
+    fingerprint: u64,
     counts: Counts,
     /// Each region as its leaders last had it.
     regions: BTreeMap<u64, Region>,
     /// The last delicate thing that a store has begun, and the store.
-    stage: Option<(&'static str, u64)>,
+    phase: Option<(&'static str, u64)>,
     control: clocks::ControlWatch,
 }
 
@@ -223,7 +223,7 @@ impl World {
     /// A store cannot start.
     pub fn empty(options: WorldOptions) -> Self {
         let mut world = Self {
-            dice: Dice::new(options.seed),
+            rng: Rng::new(options.seed),
             time: 0,
             due: BTreeMap::new(),
 
@@ -234,10 +234,10 @@ impl World {
             history: VecDeque::new(),
             ended: Vec::new(),
             leaders: BTreeMap::new(),
-            print: 0,
+            fingerprint: 0,
             counts: Counts::default(),
             regions: BTreeMap::new(),
-            stage: None,
+            phase: None,
             control: Default::default(),
             options,
         };
@@ -261,8 +261,8 @@ impl World {
     }
 
     /// The chance of this world.
-    pub const fn dice(&mut self) -> &mut Dice {
-        &mut self.dice
+    pub const fn rng(&mut self) -> &mut Rng {
+        &mut self.rng
     }
 
     /// What goes wrong by itself from now on.
@@ -280,17 +280,17 @@ impl World {
         self.nodes.values().filter_map(|node| node.store.as_ref())
     }
 
-    pub(crate) const fn take_stage(&mut self) -> Option<(&'static str, u64)> {
-        self.stage.take()
+    pub(crate) const fn take_phase(&mut self) -> Option<(&'static str, u64)> {
+        self.phase.take()
     }
 
     /// Which life a store is in; `None` while it is down.
-    pub fn life(&self, id: u64) -> Option<u64> {
-        self.nodes.get(&id).filter(|node| node.store.is_some()).map(|node| node.life)
+    pub fn incarnation(&self, id: u64) -> Option<u64> {
+        self.nodes.get(&id).filter(|node| node.store.is_some()).map(|node| node.incarnation)
     }
 
     /// Does more happen in this millisecond, while clients have nothing to hear of?
-    pub(crate) fn is_by_itself(&self) -> bool {
+    pub(crate) fn has_internal_event(&self) -> bool {
         self.answers.is_empty() && self.due.first_key_value().is_some_and(|(time, _)| *time == self.time)
     }
 
@@ -305,8 +305,8 @@ impl World {
     }
 
     /// A number that follows from all that happened: two equal ones are two equal runs.
-    pub const fn print(&self) -> u64 {
-        self.print
+    pub const fn fingerprint(&self) -> u64 {
+        self.fingerprint
     }
 
     /// What has happened so far, by kind.
@@ -326,19 +326,19 @@ impl World {
     /// What can never come right: replicas that differ.
     pub fn unfinished(&self) -> Result<Option<String>, String> {
         crate::replicas::compare(self)?;
-        crate::replicas::left_behind(self, false)
+        crate::replicas::leftovers(self, false)
     }
 
-    fn note(&mut self, what: String) {
+    fn log(&mut self, what: String) {
         if self.history.len() == 1000 {
             self.history.pop_front();
         }
         self.history.push_back(format!("{:>7} {what}", self.time));
     }
 
-    fn push(&mut self, after: u64, to: u64, due: Due) {
-        let life = self.nodes.get(&to).map_or(0, |node| node.life);
-        self.due.entry(self.time + after).or_default().push_back((to, life, due));
+    fn push(&mut self, after: u64, to: u64, due: Scheduled) {
+        let incarnation = self.nodes.get(&to).map_or(0, |node| node.incarnation);
+        self.due.entry(self.time + after).or_default().push_back((to, incarnation, due));
     }
 
     /// Sends a request to a store.
@@ -348,8 +348,8 @@ impl World {
         let [first, double] = self.arrivals(self.options.faults.calls_lost);
         let double = double.map(|late| (late, request.clone()));
         for (late, request) in first.map(|late| (late, request)).into_iter().chain(double) {
-            let after = 1 + self.dice.below(2) + late;
-            self.push(after, to, Due::event(Event::Call(self.calls, request)));
+            let after = 1 + self.rng.below(2) + late;
+            self.push(after, to, Scheduled::event(Event::Call(self.calls, request)));
         }
         self.calls
     }
@@ -387,16 +387,18 @@ impl World {
             return false;
         };
         let time = *entry.key();
-        let (to, life, due) = entry.get_mut().pop_front().expect("no list is empty");
+        let (to, incarnation, due) = entry.get_mut().pop_front().expect("no list is empty");
         if entry.get().is_empty() {
             entry.remove();
         }
         self.time = time;
-        self.print = Dice::new(self.print ^ time << 8 ^ to ^ due.print().rotate_left(17)).next();
-        let lives = self.nodes.get(&to).is_some_and(|node| node.life == life && node.store.is_some());
-        if lives && let Err(error) = self.happen(to, due) {
+        self.fingerprint =
+            Rng::new(self.fingerprint ^ time << 8 ^ to ^ due.fingerprint().rotate_left(17)).next();
+        let lives =
+            self.nodes.get(&to).is_some_and(|node| node.incarnation == incarnation && node.store.is_some());
+        if lives && let Err(error) = self.handle(to, due) {
             // A store that cannot go on ends, as its process would.
-            self.note(format!("store {to} ends: {error}"));
+            self.log(format!("store {to} ends: {error}"));
             if self.nodes.get(&to).is_some_and(|node| node.set_aside.is_some())
                 && error.to_string().contains("older copy")
             {

@@ -7,7 +7,7 @@ use nokv_raftstore::group::{Now, Reply, Ticket};
 use nokv_raftstore::store::{Event, LEVEL, Outbox, Reclaim};
 use nokv_vfs_mem::MemFs;
 
-use super::{Due, World};
+use super::{Scheduled, World};
 use crate::node::Node;
 use crate::old_build;
 
@@ -29,16 +29,16 @@ impl World {
             match reply {
                 Reply::Answer(answer) => self.reply(ticket, answer),
                 Reply::Read(permit) => {
-                    let after = self.dice.below(3);
-                    self.push(after, from, Due::Read(ticket, Box::new(permit)));
+                    let after = self.rng.below(3);
+                    self.push(after, from, Scheduled::Read(ticket, Box::new(permit)));
                 }
             }
         }
         out.reclaims.into_iter().for_each(Reclaim::run);
         for (region, install) in out.installs {
-            self.stage = Some(("a snapshot", from));
-            let after = 1 + self.dice.below(20);
-            self.push(after, from, Due::Install(region, Box::new(install)));
+            self.phase = Some(("a snapshot", from));
+            let after = 1 + self.rng.below(20);
+            self.push(after, from, Scheduled::Install(region, Box::new(install)));
         }
         for (message, export) in out.snapshots {
             let mut frames = Vec::new();
@@ -49,27 +49,24 @@ impl World {
             let to = message.to.unwrap_or_default().store;
             let (region, peer) = (message.region, message.to.unwrap_or_default().id);
             // Large ones take their time.
-            let late = if self.dice.chance(self.options.faults.late) {
-                10 * self.options.faults.late_ms
-            } else {
-                20
-            };
-            let after = 2 + self.dice.below(late);
+            let late =
+                if self.rng.chance(self.options.faults.late) { 10 * self.options.faults.late_ms } else { 20 };
+            let after = 2 + self.rng.below(late);
             let event = if self.arrives(from, to) {
                 let now = self.now(from);
                 let Some(store) = self.store(from) else { return Ok(()) };
                 let batch = store.batch_to(to, vec![message], now);
-                self.push(after, to, Due::Snapshot(Box::new(batch), frames));
+                self.push(after, to, Scheduled::Snapshot(Box::new(batch), frames));
                 Event::SnapshotLeft { region, to: peer }
             } else {
                 Event::SnapshotLost { region, to: peer }
             };
-            self.push(after, from, Due::event(event));
+            self.push(after, from, Scheduled::event(event));
         }
         for batch in letters {
             match self.has_address(from, batch.to_store) {
                 true => self.send_batch(from, batch.to_store, batch),
-                false => self.push(1, from, Due::event(Event::Unreachable(batch.to_store))),
+                false => self.push(1, from, Scheduled::event(Event::Unreachable(batch.to_store))),
             }
         }
         Ok(())
@@ -86,7 +83,7 @@ impl World {
     }
 
     fn loses(&mut self, thousandths: u64) -> bool {
-        let is_lost = self.dice.chance(thousandths);
+        let is_lost = self.rng.chance(thousandths);
         self.counts.lost += u64::from(is_lost);
         is_lost
     }
@@ -94,13 +91,13 @@ impl World {
     /// How late a message arrives, and its double; `None`: never.
     pub(super) fn arrivals(&mut self, lost: u64) -> [Option<u64>; 2] {
         let faults = self.options.faults;
-        let is_doubled = self.dice.chance(faults.doubled);
+        let is_doubled = self.rng.chance(faults.doubled);
         self.counts.doubled += u64::from(is_doubled);
         [true, is_doubled].map(|is_sent| {
             if !is_sent || self.loses(lost) {
                 return None;
             }
-            let late = if self.dice.chance(faults.late) { self.dice.below(faults.late_ms) } else { 0 };
+            let late = if self.rng.chance(faults.late) { self.rng.below(faults.late_ms) } else { 0 };
             self.counts.late += u64::from(late > 0);
             Some(late)
         })
@@ -114,19 +111,19 @@ impl World {
             }
             old_build::strip(&mut batch, self.options.old_level);
         }
-        if self.life(to).is_none() {
+        if self.incarnation(to).is_none() {
             // Its machine says that nobody listens.
-            return self.push(1, from, Due::event(Event::Unreachable(to)));
+            return self.push(1, from, Scheduled::event(Event::Unreachable(to)));
         }
         if self.cuts.contains(&(from, to)) {
             return;
         }
         let [first, double] = self.arrivals(self.options.faults.lost);
         if let Some(late) = double {
-            self.push(1 + late, to, Due::event(Event::Raft(batch.clone())));
+            self.push(1 + late, to, Scheduled::event(Event::Raft(batch.clone())));
         }
         if let Some(late) = first {
-            self.push(1 + late, to, Due::event(Event::Raft(batch)));
+            self.push(1 + late, to, Scheduled::event(Event::Raft(batch)));
         }
     }
 }

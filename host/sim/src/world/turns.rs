@@ -9,11 +9,11 @@ use nokv_raftstore::snapshot::Receive;
 use nokv_raftstore::store::{Event, Outbox, Store};
 use nokv_vfs_mem::MemFs;
 
-use super::{Due, TICK_MS, World};
+use super::{Scheduled, TICK_MS, World};
 use crate::faults::Disk;
 
 impl World {
-    pub(super) fn happen(&mut self, id: u64, due: Due) -> Result<()> {
+    pub(super) fn handle(&mut self, id: u64, due: Scheduled) -> Result<()> {
         let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };
         let Some(store) = &mut node.store else { return Ok(()) };
         if node.paused {
@@ -21,7 +21,7 @@ impl World {
             return Ok(());
         }
         match due {
-            Due::Tick => {
+            Scheduled::Tick => {
                 if node.disk != Disk::Stalled
                     && let Err(error) = store.db().run_background_work()
                     && !error.is_no_space()
@@ -32,30 +32,30 @@ impl World {
                 if !node.inbox.iter().any(|event| matches!(**event, Event::Tick)) {
                     node.inbox.push_back(Box::new(Event::Tick));
                 }
-                self.push(TICK_MS, id, Due::Tick);
+                self.push(TICK_MS, id, Scheduled::Tick);
             }
-            Due::Event(event) => node.inbox.push_back(event),
-            Due::Read(ticket, permit) => {
+            Scheduled::Event(event) => node.inbox.push_back(event),
+            Scheduled::Read(ticket, permit) => {
                 let answer = read::run(store.db(), &permit)?;
                 self.counts.follower_reads += u64::from(
                     store.groups().any(|group| group.peer() == permit.peer && group.reign().is_none()),
                 );
                 self.reply(ticket, answer);
             }
-            Due::Snapshot(batch, frames) => match receive(store, &batch, &frames) {
+            Scheduled::Snapshot(batch, frames) => match receive(store, &batch, &frames) {
                 Ok(()) => node.inbox.push_back(Box::new(Event::Raft(*batch))),
                 Err(error) if error.is_no_space() => {}
                 Err(error) => return Err(error),
             },
-            Due::Install(region, install) => match install.run() {
-                Err(error) if error.is_no_space() => self.push(1000, id, Due::Install(region, install)),
+            Scheduled::Install(region, install) => match install.run() {
+                Err(error) if error.is_no_space() => self.push(1000, id, Scheduled::Install(region, install)),
                 result => {
                     self.counts.snapshots += 1;
                     node.inbox.push_back(Box::new(Event::Installed(region, result)));
                 }
             },
-            Due::Synced if !store.persist()? => self.push(200, id, Due::Synced),
-            Due::Synced => {
+            Scheduled::Synced if !store.persist()? => self.push(200, id, Scheduled::Synced),
+            Scheduled::Synced => {
                 node.syncing = false;
                 let now = node.now(self.time);
                 let store = node.store.as_mut().expect("it lives");
@@ -87,7 +87,7 @@ impl World {
             }
         }
         if store.level() > level {
-            self.stage = Some(("an upgrade", id));
+            self.phase = Some(("an upgrade", id));
         }
         for group in store.groups() {
             let Some(term) = group.reign() else { continue };
@@ -103,14 +103,14 @@ impl World {
                 self.counts.freezes += u64::from(group.is_frozen());
                 self.counts.changes += new.members_version - old.members_version;
                 let is_merge = new.version > old.version;
-                let stage = if growth.is_lt() {
+                let phase = if growth.is_lt() {
                     "a split"
                 } else if is_merge {
                     "a merge"
                 } else {
                     "a change of members"
                 };
-                self.stage = Some((stage, id));
+                self.phase = Some((phase, id));
                 old.clone_from(new);
             }
             let leader = *self.leaders.entry((group.region().id, term)).or_insert(id);
@@ -125,15 +125,15 @@ impl World {
         let sync_ms = match node.disk {
             _ if !syncs => self.options.turn_ms,
             Disk::Slow(ms) => ms,
-            _ if self.dice.chance(faults.slow_sync) => {
+            _ if self.rng.chance(faults.slow_sync) => {
                 self.counts.slow_syncs += 1;
-                self.dice.below(faults.slow_sync_ms)
+                self.rng.below(faults.slow_sync_ms)
             }
             _ => self.options.turn_ms,
         };
         self.send_probes(id, probes);
         self.send(id, out)?;
-        self.push(sync_ms, id, Due::Synced);
+        self.push(sync_ms, id, Scheduled::Synced);
         Ok(())
     }
 }

@@ -195,7 +195,7 @@ pub fn an_old_leader_hands_out_no_timestamps() -> Outcome {
     lab.next_leader(CONTROL, old);
     lab.write("1");
     let now = lab.times_of_others(old);
-    lab.0.world.go_on(old);
+    lab.0.world.resume(old);
     match lab.ask(old, CONTROL, Command::Time(Time { count: 1, above: 0 })) {
         Some(Answer::TimeRange(range)) if range.first <= now => {
             Err(format!("{} was handed out after {now}", range.first))

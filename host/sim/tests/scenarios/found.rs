@@ -2,8 +2,8 @@
 //!
 //! A change of the cluster's timing makes another run of the same plan. So a fault that is understood also gets a scenario.
 
-use nokv_sim::storm::Part::{self, *};
-use nokv_sim::storm::Plan;
+use nokv_sim::simulation::Part::{self, *};
+use nokv_sim::simulation::Plan;
 
 fn holds(seed: u64, operations: u64, parts: &[Part]) {
     if let Err(failure) = (Plan { seed, operations, parts: parts.to_vec() }).run() {

@@ -4,7 +4,7 @@
 mod cases;
 mod found;
 
-use nokv_sim::storm::{Part, Plan};
+use nokv_sim::simulation::{Part, Plan};
 
 macro_rules! scenarios {
     ($($name:ident)*) => {
@@ -68,7 +68,7 @@ scenarios! {
 
 #[test]
 fn storms_end_well_and_repeat_exactly() {
-    let storm = |seed| Plan::drawn(seed, 400).run().unwrap_or_else(|what| panic!("{what}"));
+    let storm = |seed| Plan::from_seed(seed, 400).run().unwrap_or_else(|what| panic!("{what}"));
     let reports: Vec<_> = (1..=6).map(storm).collect();
     assert!(reports.iter().all(|report| report.tally.get("all: operations") >= 400));
     assert_eq!(storm(1), reports[0]);

@@ -4,7 +4,7 @@ use nokv_client::ClusterOptions;
 use nokv_db::core::vfs::{OpenMode, Vfs, VfsFile};
 use nokv_db::{Db, Options};
 use nokv_raftstore::store::trust_disks;
-use nokv_sim::{Clients, Dice, Disk, World, WorldOptions};
+use nokv_sim::{Clients, Disk, Rng, World, WorldOptions};
 use nokv_vfs_mem::MemFs;
 
 use super::{DATA, KEY, Lab, Outcome};
@@ -158,7 +158,7 @@ pub fn a_manifest_that_lost_its_end_makes_no_majority() -> Outcome {
 
 /// Each file in turn is missing, cut, zeroed from some byte on, rotten, or yesterday's.
 pub fn a_damaged_disk_gives_no_wrong_answer() -> Outcome {
-    let (mut outage, mut dice, mut refused) = (Outage::new(), Dice::new(1), 0);
+    let (mut outage, mut dice, mut refused) = (Outage::new(), Rng::new(1), 0);
     for path in files(&outage.disks[1].1, "db") {
         // What is lost reaches back to before the third store failed: nobody who is there can know of a younger loss.
         let older = outage.older.contents(&path).unwrap_or_default();

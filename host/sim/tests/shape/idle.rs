@@ -44,6 +44,6 @@ fn an_idle_leader_that_was_replaced_while_it_stood_still_goes() {
     (1..=4).for_each(|store| clients.world.cut(store, away));
     clients.run(90_000);
     clients.world.heal();
-    clients.world.go_on(away);
+    clients.world.resume(away);
     until(&mut clients, 60, is_whole);
 }

@@ -7,7 +7,7 @@ use nokv_client::{
     Bytes, Cluster, ClusterError, ClusterOptions, Net, ReadFrom, Span, StoreState, delete, put,
 };
 use nokv_db::CfId;
-use nokv_sim::{Clients, Dice, SimNet, World, WorldOptions};
+use nokv_sim::{Clients, Rng, SimNet, World, WorldOptions};
 
 mod disks;
 mod forming;
@@ -24,7 +24,7 @@ fn key(number: u64) -> Bytes {
 
 /// 1000 bytes that no compression makes smaller.
 fn value(number: u64) -> Vec<u8> {
-    let mut dice = Dice::new(number);
+    let mut dice = Rng::new(number);
     (0..125).flat_map(|_| dice.next().to_le_bytes()).collect()
 }
 

@@ -11,7 +11,7 @@ use super::view::{View, hot};
 use crate::BuiltinIndex;
 use crate::cli::service::{ServiceArgs, not_served};
 use crate::cli::store::{Failure, Result};
-use crate::cluster::local::told;
+use crate::cluster::local::read_nodes;
 use crate::cluster::{ClusterError, Node, SnapshotCounters, StoreInfo};
 use crate::metrics::prometheus::total;
 use crate::metrics::{
@@ -69,7 +69,7 @@ pub(super) fn serve_cluster(
 ) -> Result<MetricsServer> {
     let dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
     let name = dir.display().to_string();
-    let view = View::new(addresses, Box::new(move || told(&dir))).map_err(no_client)?;
+    let view = View::new(addresses, Box::new(move || read_nodes(&dir))).map_err(no_client)?;
     start(listener, ClusterSource { view, dir: name, since: Instant::now(), redis })
 }
 

@@ -16,7 +16,7 @@ use crate::cli::Session;
 use crate::cli::args::{Cli, Command};
 use crate::cli::db::Files;
 use crate::cli::store::{Backend, Exit, Failure, Result};
-use crate::cluster::local::{FILE, Local, told};
+use crate::cluster::local::{FILE, Local, read_nodes};
 use crate::cluster::{Client, ClusterError, ClusterOptions, StoreInfo};
 
 /// How often a node looks whether it is to end, and `nokv cluster` after its nodes.
@@ -66,7 +66,7 @@ pub(super) fn split_list(addresses: &str) -> Vec<String> {
 
 /// The nodes of the cluster that runs in a directory of this machine.
 fn nodes_in(dir: &Path) -> Result<Vec<String>> {
-    let nodes = told(dir).into_iter().filter_map(|node| node["addr"].as_str().map(str::to_owned));
+    let nodes = read_nodes(dir).into_iter().filter_map(|node| node["addr"].as_str().map(str::to_owned));
     let nodes: Vec<String> = nodes.collect();
     if nodes.is_empty() {
         let next = "name a node with --pd-addr HOST:PORT, or the directory of nokv cluster with --workdir";
@@ -83,7 +83,7 @@ pub(super) fn signals() -> Result<Signals> {
 /// without a minority that ends.
 fn form(client: &Client, local: &mut Local, signals: &mut Signals, place: &str) -> Result<()> {
     let stores: Vec<StoreInfo> = local
-        .places()
+        .nodes()
         .map(|node| StoreInfo { id: node.id, address: node.addr.clone(), ..StoreInfo::default() })
         .collect();
     let refused = |error: ClusterError| Failure::new(error.to_string(), place, "see the logs of the nodes");
@@ -141,7 +141,7 @@ impl<B: Backend> Session<'_, B> {
         let config = self.config_path.clone();
         let mut local = Local::start_with(dir, args.nodes, &program, config.as_deref(), page.is_some())
             .map_err(system)?;
-        let addresses: Vec<String> = local.places().map(|node| node.addr.clone()).collect();
+        let addresses: Vec<String> = local.nodes().map(|node| node.addr.clone()).collect();
         let client = Client::new(&addresses, ClusterOptions::default())
             .map_err(|error| Failure::new(error.to_string(), place(), ""))?;
         form(&client, &mut local, &mut signals, &place())?;

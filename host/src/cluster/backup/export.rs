@@ -15,10 +15,10 @@ use nokv_core::formats::KeyRef;
 use nokv_core::formats::batch::Op;
 use nokv_core::vfs::{IoError, IoErrorKind};
 
-use super::detach::{detached, has_fence, rows_of};
-use super::families::{REDIS, is_server_note, numbered};
-use super::restore::check_whole;
-use super::retime::retimed;
+use super::families::{REDIS, is_server_metadata, numbered};
+use super::restore::check_not_restoring;
+use super::separate::{has_fence, rows_of, separated};
+use super::shift_expiry::shift_expiry;
 use super::{BATCH_BYTES, BackupError, Progress, Result, create_dir, lock, scan, sync_dir};
 use crate::{CfId, Db, Error, Kind, Options, StdFs, Version, WriteBatch};
 
@@ -35,7 +35,7 @@ pub fn export(client: &Client, span: &Span, dir: &Path, progress: Progress<'_>) 
     }
     let at = client.wait(client.cluster().timestamps(1))?;
     let _hold = client.cluster().hold(at);
-    check_whole(client, at)?;
+    check_not_restoring(client, at)?;
     let (files, partial) = (StdFs::new(), format!("{}.nokv-export", dir.display()));
     create_dir(&files, &partial)?;
     // An export that still runs holds this lock.
@@ -163,10 +163,10 @@ impl Export<'_, '_> {
     }
 
     fn put(&mut self, pair: Pair) -> Result<()> {
-        let Some(Pair { key, value: Some(value) }) = detached(pair) else { return Ok(()) };
-        let (key, value) = retimed(key, value, self.offset);
-        let place = self.families.iter().find_map(|(space, cf)| Some(KeyRef::new(*cf, space.strip(&key)?)));
-        let Some(key) = place.filter(|_| !is_server_note(&key)) else { return Ok(()) };
+        let Some(Pair { key, value: Some(value) }) = separated(pair) else { return Ok(()) };
+        let (key, value) = shift_expiry(key, value, self.offset);
+        let target = self.families.iter().find_map(|(space, cf)| Some(KeyRef::new(*cf, space.strip(&key)?)));
+        let Some(key) = target.filter(|_| !is_server_metadata(&key)) else { return Ok(()) };
         let (meta, expires_at, value) = (value.meta as u8, value.expires_at, &value.value[..]);
         self.batch.push(&Op { kind: Kind::Put, key, version: Version::MAX, meta, expires_at, value })?;
         self.keys += 1;

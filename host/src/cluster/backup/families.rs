@@ -28,7 +28,7 @@ pub(super) fn space_of(name: &str, family: CfId) -> nokv_client::Result<Space> {
 }
 
 /// Is this a row that a Redis server writes without any command, and makes again if it is missing?
-pub(super) fn is_server_note(key: &[u8]) -> bool {
+pub(super) fn is_server_metadata(key: &[u8]) -> bool {
     let notes = [redis::SYSTEM_COUNTS, redis::SYSTEM_SIZES, redis::SYSTEM_STARTED];
     NOTES.strip(key).is_some() || SYSTEM.strip(key).is_some_and(|name| notes.contains(&name))
 }

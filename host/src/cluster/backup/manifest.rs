@@ -15,7 +15,7 @@ use crate::Error;
 
 const FORMAT: u64 = 1;
 /// That of a backup that may have attached rows or homed values, which earlier releases must not restore.
-pub(super) const FORMAT_ATTACHED: u64 = 2;
+pub(super) const FORMAT_COLOCATED: u64 = 2;
 /// Enough for the tables of 100 TiB.
 const BYTES_MAX: u64 = 64 << 20;
 
@@ -69,11 +69,11 @@ impl Backup {
     fn decode(bytes: &[u8], path: &str) -> crate::Result<Self> {
         let damaged = |what| Error::corrupt(path, 0, what);
         let json = bytes.split(|byte| *byte == b'\n').next().unwrap_or_default();
-        if sealed(json) != bytes {
+        if with_checksum(json) != bytes {
             return Err(damaged("the checksum of a backup's manifest"));
         }
         let json: serde_json::Value = serde_json::from_slice(json).map_err(|_| damaged("JSON"))?;
-        if json["format"] != FORMAT && json["format"] != FORMAT_ATTACHED {
+        if json["format"] != FORMAT && json["format"] != FORMAT_COLOCATED {
             let what = format!("backup format {}", json["format"]);
             return Err(Error::Unsupported { what, file: path.to_owned() });
         }
@@ -81,7 +81,7 @@ impl Backup {
     }
 }
 
-fn sealed(json: &[u8]) -> Vec<u8> {
+fn with_checksum(json: &[u8]) -> Vec<u8> {
     [json, format!("\n{:08x}\n", crc32c(json)).as_bytes()].concat()
 }
 
@@ -149,6 +149,6 @@ impl<V: Vfs> Backups<V> {
 
     pub(super) fn write_manifest(&self, backup: &Backup) -> Result<()> {
         let json = serde_json::to_vec(backup).expect("numbers and strings are JSON");
-        Ok(write_file(&self.fs, &self.dir, &file_name(backup.number, "manifest"), &sealed(&json))?)
+        Ok(write_file(&self.fs, &self.dir, &file_name(backup.number, "manifest"), &with_checksum(&json))?)
     }
 }

@@ -13,13 +13,13 @@ use nokv_core::vfs::{Vfs, VfsFile, join};
 
 use crate::{Error, StdFs};
 
-mod detach;
 mod export;
 mod families;
 mod manifest;
 mod promote;
 mod restore;
-mod retime;
+mod separate;
+mod shift_expiry;
 mod tables;
 mod take;
 

@@ -23,7 +23,7 @@ use nokv_raftstore::rows;
 use nokv_raftstore::server::ServerOptions;
 use nokv_raftstore::store::{Event, Outbox, Store};
 
-use super::families::{is_server_note, space_of};
+use super::families::{is_server_metadata, space_of};
 use super::{BATCH_BYTES, BackupError, Progress, Result, create_dir, lock, read_file, sync_dir, write_file};
 use crate::{CfId, Db, Error, IterOptions, Options, StdFs, Version, WriteBatch};
 
@@ -134,7 +134,7 @@ fn copy<V: Vfs>(source: &Db<V>, db: &Db<V>, progress: Progress<'_>) -> Result<()
             if MUTATION_BYTES + key.len() + entry.value.len() > PAIR_BYTES_MAX {
                 return Err(unfit(format!("with its value it is above a cluster's {PAIR_BYTES_MAX} bytes")));
             }
-            if !is_server_note(&key) {
+            if !is_server_metadata(&key) {
                 row.clear();
                 let expires_at = entry.expires_at.unwrap_or_default();
                 cluster::Version::Value { value: &entry.value, expires_at }.encode(&mut row);

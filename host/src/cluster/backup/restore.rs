@@ -17,9 +17,9 @@ use nokv_client::{
 };
 use nokv_core::vfs::Vfs;
 
-use super::families::is_server_note;
-use super::manifest::FORMAT_ATTACHED;
-use super::retime::retimed;
+use super::families::is_server_metadata;
+use super::manifest::FORMAT_COLOCATED;
+use super::shift_expiry::shift_expiry;
 use super::tables::Content;
 use super::{BATCH_BYTES, Backup, BackupError, Backups, Progress, Result, scan};
 
@@ -45,7 +45,7 @@ fn unfinished(mark: &[u8]) -> BackupError {
 }
 
 /// Refuses a snapshot that shows a part of a backup.
-pub(super) fn check_whole(client: &Client<impl BlockingNet>, at: u64) -> Result<()> {
+pub(super) fn check_not_restoring(client: &Client<impl BlockingNet>, at: u64) -> Result<()> {
     let mark = client.wait(client.cluster().get_many_at(at, &[RESTORE_MARK]))?.pop().flatten();
     mark.map_or(Ok(()), |mark| Err(unfinished(&mark.value)))
 }
@@ -59,7 +59,7 @@ fn claim(client: &Client<impl BlockingNet>, backup: &Backup) -> Result<(u64, Clo
     match client.wait(txn.get(RESTORE_MARK))? {
         Some(mark) => shift_ms = shift_in(&mark.value, &name).ok_or_else(|| unfinished(&mark.value))?,
         None => scan(client, txn.start(), Span { keys_only: true, ..Span::default() }, |pair| {
-            if !is_server_note(&pair.key) {
+            if !is_server_metadata(&pair.key) {
                 return Err(BackupError::HasData(describe(&pair.key)));
             }
             txn.delete(pair.key);
@@ -85,7 +85,7 @@ async fn write_batch(
     run: u64,
     batch: Vec<Mutation>,
 ) -> nokv_client::Result<bool> {
-    let is_rivalry = |error: &ClusterError| {
+    let is_conflict = |error: &ClusterError| {
         error.next_step() == NextStep::BeginAgain || matches!(error, ClusterError::Locked { .. })
     };
     let mut retries = 0;
@@ -96,7 +96,7 @@ async fn write_batch(
         }
         batch.iter().for_each(|mutation| txn.write(mutation.clone()));
         match txn.commit().await {
-            Err(error) if retries < RETRIES && is_rivalry(&error) => retries += 1,
+            Err(error) if retries < RETRIES && is_conflict(&error) => retries += 1,
             result => return result.map(|_| true),
         }
     }
@@ -113,7 +113,7 @@ fn next_batch<V: Vfs>(content: &mut Content<'_, V>, shift: ClockOffset) -> Resul
     while bytes < BATCH_BYTES
         && let Some((key, value)) = content.next()?
     {
-        let (key, value) = retimed(key, value, shift);
+        let (key, value) = shift_expiry(key, value, shift);
         bytes += ROW_BYTES + key.len() + value.value.len();
         batch.push(Mutation { meta: value.meta, expires_at: value.expires_at, ..put(key, value.value) });
     }
@@ -132,7 +132,7 @@ impl<V: Vfs> Backups<V> {
         progress: Progress<'_>,
     ) -> Result<Backup> {
         let backup = self.verify(number, &mut |_| {})?;
-        if backup.format == FORMAT_ATTACHED {
+        if backup.format == FORMAT_COLOCATED {
             client.wait(client.cluster().allow_attached())?;
         }
         let (run, shift) = claim(client, &backup)?;

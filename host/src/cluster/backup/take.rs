@@ -11,9 +11,9 @@
 use nokv_client::{BlockingNet, Client, Pair, Span};
 use nokv_core::vfs::{Vfs, join};
 
-use super::detach::has_fence;
-use super::manifest::{FORMAT_ATTACHED, file_name};
-use super::restore::check_whole;
+use super::manifest::{FORMAT_COLOCATED, file_name};
+use super::restore::check_not_restoring;
+use super::separate::has_fence;
 use super::tables::{Content, Writer};
 use super::{Backup, BackupError, Backups, Progress, Result, create_dir, lock, scan, sync_dir};
 use crate::Error;
@@ -48,7 +48,7 @@ impl<V: Vfs> Backups<V> {
         let _lock = lock(&self.fs, &self.dir)?;
         let at = client.wait(client.cluster().timestamps(1))?;
         let _hold = client.cluster().hold(at);
-        check_whole(client, at)?;
+        check_not_restoring(client, at)?;
         let cluster = client.cluster().id();
         let base = match self.get(None) {
             Ok(last) if last.cluster != cluster || last.timestamp >= at => {
@@ -120,7 +120,7 @@ impl<V: Vfs> Backups<V> {
         let mut backup = tables.finish()?;
         backup.keys = keys;
         if has_fence(client, at)? {
-            backup.format = FORMAT_ATTACHED;
+            backup.format = FORMAT_COLOCATED;
         }
         Ok(backup)
     }

@@ -16,10 +16,10 @@ use nokv_redis::store::backend::{Backend, CommitError, Conditions, Cursor, Store
 use nokv_redis::store::changes::Changes;
 use parking_lot::Mutex;
 
-use super::lanes::{COMMANDS_MAX, PROGRAM_BYTES_MAX};
+use super::batcher::{COMMANDS_MAX, PROGRAM_BYTES_MAX};
+use super::cursor::PageCursor;
 use super::layout::Layout;
 use super::messages;
-use super::walk::Walk;
 
 /// Rows of the first page of a scan. Each next page has twice as many.
 const FIRST_PAGE: usize = 4;
@@ -57,17 +57,17 @@ fn run_batches(
     rows: ProgramRows,
 ) -> Option<(ProgramRows, Bytes)> {
     let now = rows.unix_ms();
-    let lent = Lent { rows: Some(rows), has_missed: false, hints: Vec::new() };
-    let region = Region { lent: Arc::new(Mutex::new(lent)), layout: Arc::default() };
-    region.layout.set_attaches(program.attaches);
-    let has_room = || region.lent.lock().rows.as_ref().is_some_and(ProgramRows::has_room);
+    let state = ProgramState { rows: Some(rows), has_missed: false, hints: Vec::new() };
+    let region = Region { state: Arc::new(Mutex::new(state)), layout: Arc::default() };
+    region.layout.set_colocates(program.attaches);
+    let has_room = || region.state.lock().rows.as_ref().is_some_and(ProgramRows::has_room);
     let (mut reports, mut number) = (Vec::new(), start.checked_add(2)?);
     for batch in program.batches {
         let batch = messages::read_batch(batch)?;
         let numbers = number..number.checked_add(batch.commands.len() as u64)?;
         number = numbers.end;
         let mut report = runner.run(&batch, Arc::new(region.clone()), (now, numbers), has_room);
-        let obstacle = region.lent.lock().rows.as_mut()?.take_obstacle();
+        let obstacle = region.state.lock().rows.as_mut()?.take_obstacle();
         let mut lock = Bytes::new();
         match obstacle.filter(|_| report.is_declined) {
             Some(Obstacle::Locked(met)) => lock = met.encode_to_vec().into(),
@@ -76,12 +76,12 @@ fn run_batches(
         }
         reports.push(RedisReport { lock, ..messages::write_report(report) });
     }
-    let rows = region.lent.lock().rows.take()?;
-    let hints = std::mem::take(&mut region.lent.lock().hints);
+    let rows = region.state.lock().rows.take()?;
+    let hints = std::mem::take(&mut region.state.lock().hints);
     Some((rows, RedisReports { reports, hints }.encode_to_vec().into()))
 }
 
-struct Lent {
+struct ProgramState {
     rows: Option<ProgramRows>,
     /// The command under way asked for something that it did not get.
     has_missed: bool,
@@ -92,15 +92,15 @@ struct Lent {
 /// The rows of a region as a backend. Nobody else writes while a program runs, so every condition holds.
 #[derive(Clone)]
 struct Region {
-    lent: Arc<Mutex<Lent>>,
+    state: Arc<Mutex<ProgramState>>,
     layout: Arc<Layout>,
 }
 
 impl Region {
     fn with<T>(&self, work: impl FnOnce(&mut ProgramRows) -> std::result::Result<T, NotAlone>) -> Result<T> {
-        let mut lent = self.lent.lock();
-        let result = lent.rows.as_mut().ok_or(NotAlone).and_then(work);
-        lent.has_missed |= result.is_err();
+        let mut state = self.state.lock();
+        let result = state.rows.as_mut().ok_or(NotAlone).and_then(work);
+        state.has_missed |= result.is_err();
         result.map_err(|NotAlone| Error::Conflict)
     }
 }
@@ -124,12 +124,12 @@ impl Backend for Region {
     }
 
     fn begin(&self) -> u64 {
-        self.lent.lock().has_missed = false;
+        self.state.lock().has_missed = false;
         self.seq()
     }
 
     fn place_collection(&self, number: u64, key: &[u8]) -> u64 {
-        self.layout.place(number, key)
+        self.layout.assign_number(number, key)
     }
 
     fn is_shared(&self) -> bool {
@@ -137,7 +137,7 @@ impl Backend for Region {
     }
 
     fn clock_offset_ms(&self) -> i64 {
-        self.lent.lock().rows.as_ref().map_or(0, ProgramRows::clock_offset_ms)
+        self.state.lock().rows.as_ref().map_or(0, ProgramRows::clock_offset_ms)
     }
 
     fn has_range_deletes(&self) -> bool {
@@ -161,7 +161,7 @@ impl Backend for Region {
     ) -> Result<Box<dyn Cursor>> {
         let (span, skip) = self.with(|_| Ok(self.layout.span(reach_range(table)?, lower, upper)?))?;
         let (region, mut rest, mut limit) = (self.clone(), Some((span.start, span.end)), FIRST_PAGE);
-        Ok(Walk::over(self.layout.clone(), table, skip, move || {
+        Ok(PageCursor::over(self.layout.clone(), table, skip, move || {
             let Some(range) = rest.clone() else { return Ok(None) };
             let page = region.with(|rows| rows.scan(range, reverse, limit))?;
             (rest, limit) = (page.rest, limit.saturating_mul(2));
@@ -191,7 +191,7 @@ impl Backend for Region {
             rows.write(here).map(|()| hints)
         });
         let hints = written.map_err(CommitError::Store)?.into_iter();
-        self.lent
+        self.state
             .lock()
             .hints
             .extend(hints.map(|m| RedisHint { exists: m.kind() == MutationKind::Put, key: m.key }));
@@ -209,6 +209,6 @@ impl Backend for Region {
     fn keep_expired_from(&self, _: u64) {}
 
     fn failure(&self) -> Option<String> {
-        self.lent.lock().has_missed.then(|| "the command needs a transaction".to_owned())
+        self.state.lock().has_missed.then(|| "the command needs a transaction".to_owned())
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! 1. A transaction reads a value that names a collection before its rows, and so learns their home.
 //! 2. An expiry has exactly one row, written with its key. If that row is attached, the order of expiry has only a hint: see
-//!    [`super::hints`].
+//!    [`super::expiry_index`].
 //! 3. A collection that lies apart has its expiry apart. Servers of earlier releases can change it, and must find that row.
 
 use std::collections::HashMap;
@@ -18,7 +18,7 @@ use nokv_redis::store::backend::{Stored, Table};
 use nokv_redis::store::changes::{Changes, Put};
 use parking_lot::Mutex;
 
-use crate::cluster::redis_rows::{ATTACHED, Expiry, HOMED_KIND, Naming, homed_kind, number_of_row};
+use crate::cluster::redis_rows::{COLOCATED, CollectionRef, Expiry, HOMED_KIND, homed_kind, number_of_row};
 
 /// The longest key of an element or a score that fits behind any home.
 const ROW_BYTES_MAX: usize = 65_000;
@@ -29,7 +29,7 @@ const _: () = assert!(HOME_BYTES_MAX + MARK.len() + ROW_BYTES_MAX + 4 <= KEY_BYT
 pub(super) type Read<'a> = &'a mut dyn FnMut(&[Bytes]) -> Result<Vec<Option<Value>>>;
 
 /// The space of a table, and the byte before its keys if it shares that space.
-fn place_of(table: Table) -> Result<(Space, Option<u8>)> {
+fn space_of(table: Table) -> Result<(Space, Option<u8>)> {
     Ok(match table {
         Table::Keys(0) => (Space::of_family(nokv_db::CfId::DEFAULT)?, None),
         Table::Keys(space) => (front::KEYS, Some(space)),
@@ -42,7 +42,7 @@ fn place_of(table: Table) -> Result<(Space, Option<u8>)> {
 
 /// The cluster's key for a row that is not attached.
 pub(super) fn key_of(table: Table, key: &[u8]) -> Result<Bytes> {
-    let (space, shared) = place_of(table)?;
+    let (space, shared) = space_of(table)?;
     Ok(match shared {
         Some(byte) => space.key(&[&[byte], key].concat())?,
         None => space.key(key)?,
@@ -54,11 +54,11 @@ pub(super) fn fits(row: &[u8]) -> bool {
     row.len() <= ROW_BYTES_MAX || number_of_row(row).is_none()
 }
 
-const fn naming(table: Table, key: &[u8]) -> Option<Naming<'_>> {
+const fn collection_ref(table: Table, key: &[u8]) -> Option<CollectionRef<'_>> {
     match table {
-        Table::Keys(_) => Some(Naming::Head(key)),
-        Table::Expiries => Some(Naming::Expiry(key)),
-        Table::System => Some(Naming::Build(key)),
+        Table::Keys(_) => Some(CollectionRef::Head(key)),
+        Table::Expiries => Some(CollectionRef::Expiry(key)),
+        Table::System => Some(CollectionRef::Build(key)),
         Table::Elements | Table::Scores => None,
     }
 }
@@ -67,18 +67,18 @@ const fn naming(table: Table, key: &[u8]) -> Option<Naming<'_>> {
 #[derive(Default)]
 pub(super) struct Layout {
     /// New collections and expiries get attached rows.
-    attaches: AtomicBool,
+    colocates: AtomicBool,
     /// The homes of the collections that this transaction has met.
     homes: Mutex<HashMap<u64, Vec<u8>>>,
 }
 
 impl Layout {
-    pub(super) fn attaches(&self) -> bool {
-        self.attaches.load(Ordering::Relaxed)
+    pub(super) fn colocates(&self) -> bool {
+        self.colocates.load(Ordering::Relaxed)
     }
 
-    pub(super) fn set_attaches(&self, attaches: bool) {
-        self.attaches.store(attaches, Ordering::Relaxed);
+    pub(super) fn set_colocates(&self, colocates: bool) {
+        self.colocates.store(colocates, Ordering::Relaxed);
     }
 
     /// A transaction begins.
@@ -86,22 +86,22 @@ impl Layout {
         *self.homes.lock() = HashMap::new();
     }
 
-    fn attaches_to(&self, key: &[u8]) -> bool {
-        self.attaches() && key.len() <= HOME_BYTES_MAX
+    fn colocates_with(&self, key: &[u8]) -> bool {
+        self.colocates() && key.len() <= HOME_BYTES_MAX
     }
 
     /// The number of a new collection of `key`.
-    pub(super) fn place(&self, number: u64, key: &[u8]) -> u64 {
-        if !self.attaches_to(key) {
+    pub(super) fn assign_number(&self, number: u64, key: &[u8]) -> u64 {
+        if !self.colocates_with(key) {
             return number;
         }
-        self.homes.lock().insert(number | ATTACHED, key.to_vec());
-        number | ATTACHED
+        self.homes.lock().insert(number | COLOCATED, key.to_vec());
+        number | COLOCATED
     }
 
     /// Could the rows of a collection lie behind `key`, though they do not?
     pub(super) fn is_away(&self, number: u64, key: &[u8]) -> bool {
-        self.attaches_to(key) && self.homes.lock().get(&number).is_none_or(|home| home != key)
+        self.colocates_with(key) && self.homes.lock().get(&number).is_none_or(|home| home != key)
     }
 
     fn home(&self, number: u64) -> Result<Vec<u8>> {
@@ -137,7 +137,7 @@ impl Layout {
                 prefix.len(),
             ));
         }
-        let (space, shared) = place_of(table)?;
+        let (space, shared) = space_of(table)?;
         let shared = shared.as_slice();
         let within = |key: &[u8]| [shared, key].concat();
         let Span { start, end, .. } = space.span(shared, &within(lower), upper.map(within).as_deref());
@@ -146,13 +146,14 @@ impl Layout {
 
     /// An entry as the command code sees it. With `learns`, the rows of its collection can be used afterwards.
     pub(super) fn open(&self, table: Table, key: &[u8], value: Value, learns: bool) -> Stored {
-        let plain =
-            naming(table, key).and_then(|naming| naming.homed(&value)).map(|(number, home, plain)| {
+        let plain = collection_ref(table, key).and_then(|reference| reference.homed(&value)).map(
+            |(number, home, plain)| {
                 if learns {
                     self.homes.lock().insert(number, home.to_vec());
                 }
                 plain
-            });
+            },
+        );
         // A scan of keys brings no values.
         let kind = homed_kind(&value)
             .filter(|_| plain.is_some() || value.value.is_empty())
@@ -163,7 +164,7 @@ impl Layout {
 
     pub(super) fn get(&self, table: Table, key: &[u8], read: Read<'_>) -> Result<Option<Stored>> {
         let mut one = |key| read(&[key]).map(|mut found| found.pop().flatten());
-        let mut found = if table == Table::Expiries { one(Expiry::of(key)?.attached)? } else { None };
+        let mut found = if table == Table::Expiries { one(Expiry::of(key)?.colocated)? } else { None };
         if found.is_none() {
             found = one(self.key(table, key)?)?;
         }
@@ -175,11 +176,12 @@ impl Layout {
         if matches!(table, Table::Elements | Table::Scores) && !fits(key) {
             return Err(Error::KeyTooLarge(key.len()));
         }
-        let (kind, value) = if let Some(naming) = naming(table, key)
-            && let Some(number) = naming.number(put.kind, &put.value)
+        let (kind, value) = if let Some(reference) = collection_ref(table, key)
+            && let Some(number) = reference.number(put.kind, &put.value)
         {
-            let home = Some(self.home(number)?).filter(|home| naming.own_key() != Some(home));
-            let kind = if matches!(naming, Naming::Head(_)) { put.kind | HOMED_KIND } else { put.kind };
+            let home = Some(self.home(number)?).filter(|home| reference.own_key() != Some(home));
+            let kind =
+                if matches!(reference, CollectionRef::Head(_)) { put.kind | HOMED_KIND } else { put.kind };
             (kind, attached::with_home(home.as_deref(), &put.value))
         } else {
             (put.kind, put.value.clone())
@@ -204,46 +206,49 @@ impl Layout {
 
     fn expiry_writes(&self, changes: &Changes, read: Read<'_>) -> Result<Vec<Mutation>> {
         let rows: Vec<_> = changes.range(Table::Expiries, &[], None).collect();
-        let places = rows.iter().map(|(row, _)| Expiry::of(row)).collect::<Result<Vec<_>>>()?;
-        let stored = read(&places.iter().map(|at| at.attached.clone()).collect::<Vec<_>>())?;
+        let locations = rows.iter().map(|(row, _)| Expiry::of(row)).collect::<Result<Vec<_>>>()?;
+        let stored = read(&locations.iter().map(|at| at.colocated.clone()).collect::<Vec<_>>())?;
         let (mut mutations, mut added) = (Vec::new(), Vec::new());
-        for (((row, put), at), old) in rows.into_iter().zip(places).zip(stored) {
-            if let Some(put) = put.as_ref().filter(|put| self.attaches_expiry(&put.value)) {
-                let new = self.put(Table::Expiries, row, put, at.attached.clone())?;
+        for (((row, put), at), old) in rows.into_iter().zip(locations).zip(stored) {
+            if let Some(put) = put.as_ref().filter(|put| self.colocates_expiry(&put.value)) {
+                let new = self.put(Table::Expiries, row, put, at.colocated.clone())?;
                 if old.as_ref().is_none_or(|old| old.value != new.value)
                     || changes.hides(Table::Expiries, row)
                 {
-                    mutations.extend([new, nokv_client::put(attached::hint(&at.apart), "")]);
+                    mutations.extend([new, nokv_client::put(attached::hint(&at.separate), "")]);
                 }
                 added.extend(old.is_none().then_some(at));
                 continue;
             }
             if old.is_some() {
-                mutations.extend([delete(attached::hint(&at.apart)), delete(at.attached)]);
+                mutations.extend([delete(attached::hint(&at.separate)), delete(at.colocated)]);
             }
             match put {
-                Some(put) => mutations.push(self.put(Table::Expiries, row, put, at.apart)?),
-                None if old.is_none() => mutations.push(delete(at.apart)),
+                Some(put) => mutations.push(self.put(Table::Expiries, row, put, at.separate)?),
+                None if old.is_none() => mutations.push(delete(at.separate)),
                 None => {}
             }
         }
         // A key that already had this expiry had its row apart.
         let owners = read(
-            &added.iter().map(|at| at.attached.slice_ref(attached::owner(&at.attached))).collect::<Vec<_>>(),
+            &added
+                .iter()
+                .map(|at| at.colocated.slice_ref(attached::owner(&at.colocated)))
+                .collect::<Vec<_>>(),
         )?;
         for (at, owner) in added.into_iter().zip(owners) {
             mutations.extend(
                 owner
-                    .filter(|owner| Some(owner.expires_at) == attached::expiry(&at.attached))
-                    .map(|_| delete(at.apart)),
+                    .filter(|owner| Some(owner.expires_at) == attached::expiry(&at.colocated))
+                    .map(|_| delete(at.separate)),
             );
         }
         Ok(mutations)
     }
 
-    fn attaches_expiry(&self, value: &[u8]) -> bool {
+    fn colocates_expiry(&self, value: &[u8]) -> bool {
         redis::split_expiry_value(value).is_ok_and(|(kind, number)| {
-            if kind.is_single() { self.attaches() } else { number & ATTACHED != 0 }
+            if kind.is_single() { self.colocates() } else { number & COLOCATED != 0 }
         })
     }
 }

@@ -64,7 +64,7 @@ pub(super) fn read_report(report: RedisReport) -> Report {
     Report { replies: each(replies), is_declined: declined, events, first_expiry, hits, misses, expired }
 }
 
-pub(super) fn write_card(card: &Card) -> Bytes {
+pub(super) fn write_member_info(card: &Card) -> Bytes {
     let Card { run_id, host, port, tls_port, events, blocks } = card.clone();
     RedisCard {
         run_id,
@@ -80,14 +80,14 @@ pub(super) fn write_card(card: &Card) -> Bytes {
 }
 
 /// A card, and whether its server can read attached rows.
-pub(super) fn read_card(bytes: Bytes) -> Option<(Card, bool)> {
+pub(super) fn read_member_info(bytes: Bytes) -> Option<(Card, bool)> {
     let RedisCard { run_id, host, port, tls_port, events, blocks, knows_attached } =
         RedisCard::decode(bytes).ok()?;
     let (port, tls_port) = (port.try_into().ok()?, tls_port.try_into().ok()?);
     Some((Card { run_id, host, port, tls_port, events: Class(events), blocks }, knows_attached))
 }
 
-pub(super) fn write_news(news: News) -> Bytes {
+pub(super) fn write_event(news: News) -> Bytes {
     let news = match news {
         News::Message(to, channel, message) => {
             let sharded = to == Listeners::Shards;
@@ -104,7 +104,7 @@ pub(super) fn write_news(news: News) -> Bytes {
 }
 
 /// `None` for news that this release does not know.
-pub(super) fn read_news(bytes: Bytes) -> Option<News> {
+pub(super) fn read_event(bytes: Bytes) -> Option<News> {
     Some(match RedisNews::decode(bytes).ok()?.news? {
         redis_news::News::Message(RedisMessage { channel, message, sharded }) => {
             let to = if sharded { Listeners::Shards } else { Listeners::Channels };

@@ -16,8 +16,8 @@ use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{Get, IdRange, Ids, Locate, Location, Refusal, Request};
 
 use super::errors::status_of;
-use super::here::{ELECTION_MS, PATIENCE_MS};
 use super::keys;
+use super::local_store::{ELECTION_MS, REQUEST_TIMEOUT_MS};
 
 /// How long one store may take to answer.
 const TRY_MS: u64 = 500;
@@ -57,7 +57,7 @@ impl Control {
     /// The region of a key of the cluster.
     async fn locate(&self, cluster: u64, key: &Bytes) -> Result<Location, Status> {
         let net = self.cluster.net();
-        let until_ms = net.now_ms() + PATIENCE_MS;
+        let until_ms = net.now_ms() + REQUEST_TIMEOUT_MS;
         while net.now_ms() < until_ms {
             let command = Some(Command::Locate(Locate { key: key.clone() }));
             let request = Request { cluster, command, ..Request::default() };
@@ -87,7 +87,7 @@ impl Control {
         if cluster == 0 {
             return Ok(None);
         }
-        let (net, key) = (self.cluster.net(), keys::inward(key)?);
+        let (net, key) = (self.cluster.net(), keys::to_cluster_key(key)?);
         let until_ms = net.now_ms() + ELECTION_MS;
         loop {
             let location = self.locate(cluster, &key).await?;
@@ -147,7 +147,7 @@ impl Control {
 
     async fn next_ids(&self, count: u32) -> Result<IdRange, Status> {
         let net = self.cluster.net();
-        let until_ms = net.now_ms() + PATIENCE_MS;
+        let until_ms = net.now_ms() + REQUEST_TIMEOUT_MS;
         let cluster = self.id().await?;
         while cluster != 0 && net.now_ms() < until_ms {
             let Location { region, stores, leader } = self.locate(cluster, &OWN_KEY).await?;

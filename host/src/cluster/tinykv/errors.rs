@@ -12,11 +12,11 @@ use nokv_proto::pb::{
 use nokv_proto::tonic::Status;
 use nokv_proto::v1::{Conflict, Lock, Peer, Region};
 
-use super::keys::{self, outward};
+use super::keys::{self, to_client_key};
 
 /// Why a request has no response.
 #[derive(Debug)]
-pub enum Stop {
+pub enum RequestError {
     /// The client is to ask elsewhere, or anew.
     Region(Box<RegionError>),
     /// The client gives up.
@@ -24,27 +24,27 @@ pub enum Stop {
 }
 
 /// What a request comes to.
-pub type Answered<T> = Result<T, Stop>;
+pub type RequestResult<T> = Result<T, RequestError>;
 
-impl From<Status> for Stop {
+impl From<Status> for RequestError {
     fn from(status: Status) -> Self {
         Self::Status(status)
     }
 }
 
-impl From<ClusterError> for Stop {
+impl From<ClusterError> for RequestError {
     fn from(error: ClusterError) -> Self {
         Self::Status(status_of(&error))
     }
 }
 
-impl From<crate::Error> for Stop {
+impl From<crate::Error> for RequestError {
     fn from(error: crate::Error) -> Self {
         Self::Status(Status::internal(error.to_string()))
     }
 }
 
-impl From<RegionError> for Stop {
+impl From<RegionError> for RequestError {
     fn from(error: RegionError) -> Self {
         Self::Region(Box::new(error))
     }
@@ -108,8 +108,8 @@ pub fn locked(lock: &Lock, row: Option<&nokv_percolator::Lock>) -> KeyError {
         Some(MutationKind::Check) => Op::Lock,
     };
     let locked = Locked {
-        primary_lock: outward(&lock.primary),
-        key: outward(&lock.key),
+        primary_lock: to_client_key(&lock.primary),
+        key: to_client_key(&lock.key),
         lock_version: lock.start,
         lock_ttl: lock.ttl_ms,
         lock_type: lock_type.into(),

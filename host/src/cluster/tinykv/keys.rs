@@ -18,7 +18,7 @@ const FIRST: &[u8] = &[1];
 const END: &[u8] = &[2];
 
 /// The cluster's key.
-pub fn inward(key: &[u8]) -> Result<Bytes, Status> {
+pub fn to_cluster_key(key: &[u8]) -> Result<Bytes, Status> {
     cluster_key(CfId::DEFAULT, key).map_err(|error: ClusterError| Status::invalid_argument(error.to_string()))
 }
 
@@ -30,7 +30,7 @@ pub fn require(caller: &Caller, level: Level, keys: &[&Bytes]) -> Result<(), Sta
 }
 
 /// The client's key; empty for a key that it cannot name.
-pub fn outward(key: &Bytes) -> Bytes {
+pub fn to_client_key(key: &Bytes) -> Bytes {
     default_key(key).map(|own| key.slice_ref(own)).unwrap_or_default()
 }
 
@@ -69,9 +69,9 @@ pub fn meta(region: &Region, leader: u64) -> Option<RegionMeta> {
     peers.sort_by_key(|peer| peer.peer_id != leader);
     Some(RegionMeta {
         id: region.id,
-        start_key: outward(&start),
+        start_key: to_client_key(&start),
         // The end of the family is the end of all keys.
-        end_key: outward(&end),
+        end_key: to_client_key(&end),
         epoch_version: region.version,
         epoch_conf_version: region.members_version,
         peers,
@@ -129,12 +129,12 @@ mod tests {
     #[test]
     fn keys_go_there_and_back() {
         for key in [&b""[..], b"a", b"\xff\x00"] {
-            assert_eq!(&outward(&inward(key).expect("a key"))[..], key);
+            assert_eq!(&to_client_key(&to_cluster_key(key).expect("a key"))[..], key);
         }
         assert_eq!(
-            inward(&[0; 65_535]).expect_err("too long").code(),
+            to_cluster_key(&[0; 65_535]).expect_err("too long").code(),
             nokv_proto::tonic::Code::InvalidArgument
         );
-        assert!(outward(&Bytes::from_static(b"\xc9k")).is_empty());
+        assert!(to_client_key(&Bytes::from_static(b"\xc9k")).is_empty());
     }
 }

@@ -27,26 +27,26 @@
 use nokv_client::{Cluster, ClusterOptions, Wire};
 use nokv_net::Service;
 
+mod commit;
+mod commit_ts;
 mod control;
-mod decide;
-mod ends;
 mod errors;
-mod here;
 pub(crate) mod keys;
+mod local_store;
 mod pd;
 mod prewrite;
 mod reads;
-mod recent;
+mod recent_reads;
 mod rows;
 mod service;
 mod status;
 mod unary;
 
 use control::Control;
-use here::{Here, PATIENCE_MS};
+use local_store::{LocalStore, REQUEST_TIMEOUT_MS};
 
 /// Requests of one caller's request that are under way at the same time.
-const AT_ONCE: usize = 64;
+const CONCURRENCY_MAX: usize = 64;
 /// Keys in one command.
 const KEYS_MAX: usize = 1024;
 /// The largest answer: these clients take 4 MiB unless they are told otherwise.
@@ -60,9 +60,13 @@ pub(super) fn serve(
     addresses: Vec<String>,
     (db, first_id): (crate::Db, u64),
 ) -> Vec<Box<dyn Service>> {
-    let options = ClusterOptions { deadline_ms: PATIENCE_MS, try_ms: PATIENCE_MS / 3, ..Default::default() };
+    let options = ClusterOptions {
+        deadline_ms: REQUEST_TIMEOUT_MS,
+        try_ms: REQUEST_TIMEOUT_MS / 3,
+        ..Default::default()
+    };
     let cluster = Cluster::new(wire, &addresses, options);
     let control = Control::new(cluster.clone(), addresses, first_id);
-    let here = Here::new(cluster, own, rows::Rows(db));
-    vec![Box::new(service::Service(here)), Box::new(pd::Service(control))]
+    let store = LocalStore::new(cluster, own, rows::Rows(db));
+    vec![Box::new(service::Service(store)), Box::new(pd::Service(control))]
 }

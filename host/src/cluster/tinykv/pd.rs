@@ -75,15 +75,16 @@ impl Service {
         request: RegionHeartbeatRequest,
     ) -> Result<RegionHeartbeatResponse, Status> {
         require_admin(call)?;
-        let told = request.region.unwrap_or_default();
-        check(told.id, "region")?;
-        if let Some(known) = self.0.region(&told.start_key).await? {
-            let is_longer =
-                !known.end_key.is_empty() && (told.end_key.is_empty() || told.end_key > known.end_key);
-            if known.id != told.id || is_longer {
+        let reported = request.region.unwrap_or_default();
+        check(reported.id, "region")?;
+        if let Some(known) = self.0.region(&reported.start_key).await? {
+            let is_longer = !known.end_key.is_empty()
+                && (reported.end_key.is_empty() || reported.end_key > known.end_key);
+            if known.id != reported.id || is_longer {
                 return Err(Status::failed_precondition("the range overlaps another region"));
             }
-            if (told.epoch_version, told.epoch_conf_version) < (known.epoch_version, known.epoch_conf_version)
+            if (reported.epoch_version, reported.epoch_conf_version)
+                < (known.epoch_version, known.epoch_conf_version)
             {
                 return Err(Status::failed_precondition("the region has a newer epoch"));
             }

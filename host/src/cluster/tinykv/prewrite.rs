@@ -13,28 +13,28 @@ use nokv_proto::v1::{self, CheckTxn, MutationKind, Prewrite};
 use nokv_proto::{Bytes, Message};
 use nokv_raftstore::limits::LOCK_MS_MAX;
 
-use super::errors::{self, Answered, Refused, abort};
-use super::here::Visit;
+use super::errors::{self, Refused, RequestResult, abort};
+use super::local_store::RequestContext;
 use super::unary::AnswerSize;
-use super::{AT_ONCE, KEYS_MAX, keys};
+use super::{CONCURRENCY_MAX, KEYS_MAX, keys};
 
 /// Bytes of keys and values in one command.
 const BYTES_MAX: usize = 1 << 20;
 
 /// A mutation that is to be locked, by its place in the request.
-type Open = (usize, v1::Mutation);
+type Pending = (usize, v1::Mutation);
 
 /// The errors of a request, by the place of their mutations. Each may repeat a long primary key.
 #[derive(Default)]
 struct Errors {
-    by_place: BTreeMap<usize, KeyError>,
+    by_index: BTreeMap<usize, KeyError>,
     size: AnswerSize,
 }
 
 impl Errors {
-    fn insert(&mut self, at: usize, error: KeyError) -> Answered<()> {
+    fn insert(&mut self, at: usize, error: KeyError) -> RequestResult<()> {
         self.size.add(error.encoded_len())?;
-        self.by_place.insert(at, error);
+        self.by_index.insert(at, error);
         Ok(())
     }
 }
@@ -53,8 +53,8 @@ fn translate(mutation: &Mutation) -> Result<MutationKind, &'static str> {
 }
 
 /// Cuts mutations into commands.
-fn commands(open: Vec<Open>) -> Vec<Vec<Open>> {
-    let mut commands: Vec<Vec<Open>> = Vec::new();
+fn commands(open: Vec<Pending>) -> Vec<Vec<Pending>> {
+    let mut commands: Vec<Vec<Pending>> = Vec::new();
     let mut bytes = 0;
     for (at, mutation) in open {
         let own = mutation.key.len() + mutation.value.len();
@@ -71,7 +71,7 @@ fn commands(open: Vec<Open>) -> Vec<Vec<Open>> {
 }
 
 /// What is left to try of a command that was refused, and the mutations that are in the way.
-fn without(refused: &Refused, mut command: Vec<Open>) -> (Vec<Vec<Open>>, Vec<Open>) {
+fn without(refused: &Refused, mut command: Vec<Pending>) -> (Vec<Vec<Pending>>, Vec<Pending>) {
     let key = match refused {
         Refused::Locked(lock) => Some(&lock.key),
         Refused::Conflict(conflict) => Some(&conflict.key),
@@ -81,7 +81,8 @@ fn without(refused: &Refused, mut command: Vec<Open>) -> (Vec<Vec<Open>>, Vec<Op
         return (Vec::new(), command);
     }
     if let Some(key) = key {
-        let (failed, rest): (Vec<Open>, Vec<Open>) = command.into_iter().partition(|(_, m)| m.key == *key);
+        let (failed, rest): (Vec<Pending>, Vec<Pending>) =
+            command.into_iter().partition(|(_, m)| m.key == *key);
         // A key that is not among them cannot be in their way: nothing would be left out.
         return if failed.is_empty() { (Vec::new(), rest) } else { (vec![rest], failed) };
     }
@@ -89,9 +90,9 @@ fn without(refused: &Refused, mut command: Vec<Open>) -> (Vec<Vec<Open>>, Vec<Op
     (vec![second, command], Vec::new())
 }
 
-impl Visit<'_> {
+impl RequestContext<'_> {
     /// KvPrewrite.
-    pub async fn prewrite(&self, request: &PrewriteRequest) -> Answered<PrewriteResponse> {
+    pub async fn prewrite(&self, request: &PrewriteRequest) -> RequestResult<PrewriteResponse> {
         let start = request.start_version;
         let mut errors = Errors::default();
         let mut open = Vec::with_capacity(request.mutations.len());
@@ -103,12 +104,12 @@ impl Visit<'_> {
                 (_, Some(error)) if mutation.assertion_not_exist => errors.insert(at, error.clone())?,
                 (Ok(kind), _) => {
                     let value = if kind == MutationKind::Put { mutation.value.clone() } else { Bytes::new() };
-                    let key = keys::inward(&mutation.key)?;
+                    let key = keys::to_cluster_key(&mutation.key)?;
                     open.push((at, v1::Mutation { kind: kind.into(), key, value, ..Default::default() }));
                 }
             }
         }
-        let primary = keys::inward(&request.primary_lock)?;
+        let primary = keys::to_cluster_key(&request.primary_lock)?;
         let mut commands = commands(open);
         while let Some(command) = commands.pop() {
             if command.is_empty() {
@@ -125,7 +126,7 @@ impl Visit<'_> {
                 commands.extend(rest);
                 // A request may repeat a key, and its lock may hold a large value.
                 for same in failed.chunk_by(|a, b| a.1.key == b.1.key) {
-                    let key = keys::outward(&same[0].1.key);
+                    let key = keys::to_client_key(&same[0].1.key);
                     let error = self.not_prewritten(&refused, key, request.primary_lock.clone(), start)?;
                     same.iter().try_for_each(|(at, _)| errors.insert(*at, error.clone()))?;
                 }
@@ -135,9 +136,9 @@ impl Visit<'_> {
             .mutations
             .iter()
             .enumerate()
-            .filter(|(at, _)| !errors.by_place.contains_key(at))
+            .filter(|(at, _)| !errors.by_index.contains_key(at))
             .collect();
-        for some in locked.chunks(AT_ONCE) {
+        for some in locked.chunks(CONCURRENCY_MAX) {
             let settled =
                 join_all(some.iter().map(|(_, mutation)| self.settle(&mutation.key, request))).await;
             for ((at, _), error) in some.iter().zip(settled) {
@@ -146,16 +147,16 @@ impl Visit<'_> {
                 }
             }
         }
-        if errors.by_place.len() < request.mutations.len() {
+        if errors.by_index.len() < request.mutations.len() {
             // ORDER: after the locks, before the answer.
             self.raise_min_commit(&primary, start, request.min_commit_ts).await?;
         }
-        Ok(PrewriteResponse { errors: errors.by_place.into_values().collect() })
+        Ok(PrewriteResponse { errors: errors.by_index.into_values().collect() })
     }
 
     /// What is left to do for a key that the store has locked.
-    async fn settle(&self, own_key: &Bytes, request: &PrewriteRequest) -> Answered<Option<KeyError>> {
-        let (key, start) = (keys::inward(own_key)?, request.start_version);
+    async fn settle(&self, own_key: &Bytes, request: &PrewriteRequest) -> RequestResult<Option<KeyError>> {
+        let (key, start) = (keys::to_cluster_key(own_key)?, request.start_version);
         // A committed `Lock` leaves no version, so the store saw no conflict. None can commit behind the lock that is there now.
         let last = self.rows().last_commit(&key, u64::MAX)?;
         let mut conflict = last.filter(|(of, at)| *of != start && *at > start).map(|(_, at)| at);
@@ -163,7 +164,7 @@ impl Visit<'_> {
             conflict = conflict.or(Some(self.rows().newest(&key)?).filter(|newest| *newest > read_at));
         }
         if let Some(version) = conflict {
-            self.give_up(std::slice::from_ref(&key), start).await?;
+            self.roll_back_keys(std::slice::from_ref(&key), start).await?;
             let refused = Refused::Conflict(v1::Conflict { key, version });
             return self
                 .not_prewritten(&refused, own_key.clone(), request.primary_lock.clone(), start)
@@ -185,7 +186,7 @@ impl Visit<'_> {
         key: Bytes,
         primary: Bytes,
         start: u64,
-    ) -> Answered<KeyError> {
+    ) -> RequestResult<KeyError> {
         let mut error = errors::not_prewritten(refused, key, primary, start);
         match (refused, &mut error.write_conflict) {
             (Refused::Locked(lock), _) => return self.rows().locked(lock),
@@ -200,14 +201,14 @@ impl Visit<'_> {
     }
 
     /// The errors of keys that must have no value. They are looked at as of the start: the prewrite refuses what was written after it.
-    async fn failed_assertions(&self, request: &PrewriteRequest) -> Answered<BTreeMap<Bytes, KeyError>> {
+    async fn failed_assertions(&self, request: &PrewriteRequest) -> RequestResult<BTreeMap<Bytes, KeyError>> {
         let start = request.start_version;
         let asserted =
             request.mutations.iter().filter(|m| m.assertion_not_exist && start != 0 && translate(m).is_ok());
         let own_keys = Vec::from_iter(asserted.map(|mutation| mutation.key.clone()).collect::<BTreeSet<_>>());
         let (mut failed, mut size) = (BTreeMap::new(), AnswerSize::default());
-        for some in own_keys.chunks(AT_ONCE) {
-            let keys = some.iter().map(|key| keys::inward(key)).collect::<Result<Vec<_>, _>>()?;
+        for some in own_keys.chunks(CONCURRENCY_MAX) {
+            let keys = some.iter().map(|key| keys::to_cluster_key(key)).collect::<Result<Vec<_>, _>>()?;
             let found = join_all(keys.into_iter().map(|key| self.exists(key, start))).await;
             for (key, found) in some.iter().zip(found) {
                 let error = match found? {
@@ -229,7 +230,7 @@ mod tests {
 
     use super::*;
 
-    fn open(keys: std::ops::Range<usize>, value: usize) -> Vec<Open> {
+    fn open(keys: std::ops::Range<usize>, value: usize) -> Vec<Pending> {
         let of = |at: usize| {
             (
                 at,
@@ -243,7 +244,7 @@ mod tests {
         keys.map(of).collect()
     }
 
-    fn places(commands: &[Vec<Open>]) -> Vec<Vec<usize>> {
+    fn indexes(commands: &[Vec<Pending>]) -> Vec<Vec<usize>> {
         commands.iter().map(|command| command.iter().map(|(at, _)| *at).collect()).collect()
     }
 
@@ -262,19 +263,19 @@ mod tests {
     #[test]
     fn commands_are_bounded() {
         assert_eq!(commands(open(0..3000, 1)).iter().map(Vec::len).collect::<Vec<_>>(), [1024, 1024, 952]);
-        assert_eq!(places(&commands(open(0..3, BYTES_MAX / 2))), [vec![0], vec![1], vec![2]]);
-        assert_eq!(places(&commands(open(0..2, 2 * BYTES_MAX))), [vec![0], vec![1]]);
+        assert_eq!(indexes(&commands(open(0..3, BYTES_MAX / 2))), [vec![0], vec![1], vec![2]]);
+        assert_eq!(indexes(&commands(open(0..2, 2 * BYTES_MAX))), [vec![0], vec![1]]);
     }
 
     #[test]
     fn what_is_in_the_way_is_left_out_or_looked_for_in_halves() {
         let conflict = |key: &'static str| Refused::Conflict(Conflict { key: key.into(), version: 9 });
         let (rest, failed) = without(&conflict("1"), open(0..3, 1));
-        assert_eq!((places(&rest), places(&[failed])), (vec![vec![0, 2]], vec![vec![1]]));
+        assert_eq!((indexes(&rest), indexes(&[failed])), (vec![vec![0, 2]], vec![vec![1]]));
         let (rest, failed) = without(&Refused::RolledBack, open(0..3, 1));
-        assert_eq!((places(&rest), failed.len()), (vec![vec![1, 2], vec![0]], 0));
+        assert_eq!((indexes(&rest), failed.len()), (vec![vec![1, 2], vec![0]], 0));
         let (rest, failed) = without(&Refused::RolledBack, open(0..1, 1));
-        assert_eq!((rest.len(), places(&[failed])), (0, vec![vec![0]]));
+        assert_eq!((rest.len(), indexes(&[failed])), (0, vec![vec![0]]));
         let (rest, failed) = without(&conflict("x"), open(0..2, 1));
         assert_eq!((rest.len(), failed.len()), (0, 2), "it ends");
     }

@@ -20,8 +20,8 @@ use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{Get, Scan, Value};
 use nokv_proto::{Bytes, Message};
 
-use super::errors::{self, Answered, Stop};
-use super::here::Visit;
+use super::errors::{self, RequestError, RequestResult};
+use super::local_store::RequestContext;
 use super::unary::{self, AnswerSize};
 use super::{KEYS_MAX, keys};
 
@@ -37,12 +37,12 @@ const fn is_there(value: &Value, at: u64) -> bool {
 }
 
 /// How the store's `RolledBack` to a read is told.
-pub fn too_old() -> Stop {
+pub fn too_old() -> RequestError {
     Status::out_of_range("the version is older than the cluster's history or its restore").into()
 }
 
 /// The store answered another question.
-pub fn nonsense() -> Stop {
+pub fn unexpected_response() -> RequestError {
     Status::internal("the store gave an answer without sense").into()
 }
 
@@ -60,9 +60,9 @@ fn response(key: &[u8], value: Value, at: u64) -> GetResponse {
     }
 }
 
-impl Visit<'_> {
+impl RequestContext<'_> {
     /// Whether a key has a value at `at`; or the lock in the way. A scan, unlike a get, can leave out the value.
-    pub async fn exists(&self, key: Bytes, at: u64) -> Answered<Result<bool, errors::Refused>> {
+    pub async fn exists(&self, key: Bytes, at: u64) -> RequestResult<Result<bool, errors::Refused>> {
         let end = [&key[..], &[0]].concat().into();
         let scan = Scan { start: key, end, limit: 1, at, keys_only: true, ..Scan::default() };
         match self.ask(&Command::Scan(scan)).await? {
@@ -71,24 +71,24 @@ impl Visit<'_> {
                 .iter()
                 .filter_map(|pair| pair.value.as_ref())
                 .any(|value| is_there(value, at)))),
-            Ok(_) => Err(nonsense()),
+            Ok(_) => Err(unexpected_response()),
             Err(refused) => Ok(Err(refused)),
         }
     }
 
-    /// Reads distinct keys at `at`, one answer of the store at a time. `give` takes each response, in any order.
+    /// Reads distinct keys at `at`, one answer of the store at a time. `emit` takes each response, in any order.
     async fn get_each(
         &self,
         keys: Vec<Bytes>,
         at: u64,
-        mut give: impl FnMut(&Bytes, GetResponse) -> Answered<()>,
-    ) -> Answered<()> {
+        mut emit: impl FnMut(&Bytes, GetResponse) -> RequestResult<()>,
+    ) -> RequestResult<()> {
         let failed = |error| GetResponse { error: Some(error), ..GetResponse::default() };
-        let met = |key: &Bytes| self.rows().met_at(self.caller(), key.clone(), at);
+        let met = |key: &Bytes| self.rows().blocking_lock(self.caller(), key.clone(), at);
         let mut open = VecDeque::new();
         for key in keys {
             match met(&key)? {
-                Some(locked) => give(&key, failed(locked))?,
+                Some(locked) => emit(&key, failed(locked))?,
                 None => open.push_back(key),
             }
         }
@@ -99,15 +99,17 @@ impl Visit<'_> {
             match self.ask(&Command::Get(Get { keys, at, pushed: Vec::new() })).await? {
                 Ok(Answer::Values(found)) if expected.contains(&found.values.len()) => {
                     for (key, value) in open.drain(..found.values.len()).zip(found.values) {
-                        give(&key, met(&key)?.map_or_else(|| response(&key, value, at), failed))?;
+                        emit(&key, met(&key)?.map_or_else(|| response(&key, value, at), failed))?;
                     }
                 }
                 Err(errors::Refused::Locked(lock)) => {
-                    open.remove(open.iter().position(|key| *key == lock.key).ok_or_else(nonsense)?);
-                    give(&lock.key, failed(self.rows().locked(&lock)?))?;
+                    open.remove(
+                        open.iter().position(|key| *key == lock.key).ok_or_else(unexpected_response)?,
+                    );
+                    emit(&lock.key, failed(self.rows().locked(&lock)?))?;
                 }
                 Err(errors::Refused::RolledBack) => return Err(too_old()),
-                _ => return Err(nonsense()),
+                _ => return Err(unexpected_response()),
             }
             if open.is_empty() {
                 return Ok(());
@@ -115,56 +117,61 @@ impl Visit<'_> {
         }
     }
 
-    async fn get_all(&self, requests: &[GetRequest]) -> Answered<Vec<GetResponse>> {
+    async fn get_all(&self, requests: &[GetRequest]) -> RequestResult<Vec<GetResponse>> {
         // The places in the request, by version and key.
-        let mut places = BTreeMap::<u64, BTreeMap<Bytes, Vec<usize>>>::new();
-        for (place, get) in requests.iter().enumerate() {
+        let mut indexes = BTreeMap::<u64, BTreeMap<Bytes, Vec<usize>>>::new();
+        for (index, get) in requests.iter().enumerate() {
             if get.key.is_empty() {
                 return Err(Status::internal("an empty key").into());
             }
-            places.entry(get.version).or_default().entry(keys::inward(&get.key)?).or_default().push(place);
+            indexes
+                .entry(get.version)
+                .or_default()
+                .entry(keys::to_cluster_key(&get.key)?)
+                .or_default()
+                .push(index);
         }
         // Nothing is as old as version 0.
-        if places.remove(&0).is_some() {
+        if indexes.remove(&0).is_some() {
             self.confirm().await?;
         }
         let missing = GetResponse { not_found: true, ..GetResponse::default() };
         let (mut responses, mut size) = (vec![missing; requests.len()], AnswerSize::default());
-        for (version, places) in places {
+        for (version, indexes) in indexes {
             let at = if version == NEWEST { self.now().await? } else { version };
-            let give = |key: &Bytes, response: GetResponse| {
+            let emit = |key: &Bytes, response: GetResponse| {
                 if response.error.is_none() {
                     self.note_read(key, at);
                 }
-                for place in &places[key] {
+                for index in &indexes[key] {
                     size.add(response.value.len() + response.error.as_ref().map_or(0, Message::encoded_len))?;
-                    responses[*place] = response.clone();
+                    responses[*index] = response.clone();
                 }
                 Ok(())
             };
-            self.get_each(places.keys().cloned().collect(), at, give).await?;
+            self.get_each(indexes.keys().cloned().collect(), at, emit).await?;
         }
         Ok(responses)
     }
 
     /// KvGet.
-    pub async fn get(&self, request: &GetRequest) -> Answered<GetResponse> {
-        self.get_all(std::slice::from_ref(request)).await?.pop().ok_or_else(nonsense)
+    pub async fn get(&self, request: &GetRequest) -> RequestResult<GetResponse> {
+        self.get_all(std::slice::from_ref(request)).await?.pop().ok_or_else(unexpected_response)
     }
 
     /// KvBatchGet.
-    pub async fn batch_get(&self, request: &BatchGetRequest) -> Answered<BatchGetResponse> {
+    pub async fn batch_get(&self, request: &BatchGetRequest) -> RequestResult<BatchGetResponse> {
         Ok(BatchGetResponse { responses: self.get_all(&request.requests).await? })
     }
 
     /// KvScan.
-    pub async fn scan(&self, request: &ScanRequest) -> Answered<ScanResponse> {
+    pub async fn scan(&self, request: &ScanRequest) -> RequestResult<ScanResponse> {
         let (at, version) = match request.version {
             0 | NEWEST => (self.now().await?, NEWEST),
             version => (version, version),
         };
-        let Some((first, end)) = keys::span(self.region()) else { return Err(nonsense()) };
-        let mut start = keys::inward(&request.start_key)?;
+        let Some((first, end)) = keys::span(self.region()) else { return Err(unexpected_response()) };
+        let mut start = keys::to_cluster_key(&request.start_key)?;
         // These scans name no end: they stop where the caller's right to read does.
         let end = match self.caller().reach(nokv_net::Level::Read, &start).unwrap_or(&start) {
             [] => end,
@@ -193,7 +200,7 @@ impl Visit<'_> {
                     continue;
                 }
                 Err(errors::Refused::RolledBack) => return Err(too_old()),
-                _ => return Err(nonsense()),
+                _ => return Err(unexpected_response()),
             };
             for pair in page.pairs {
                 let Some(value) = pair.value.filter(|value| is_there(value, at)) else { continue };
@@ -206,7 +213,7 @@ impl Visit<'_> {
                     let what = format!("the answer is above the limit of {PAIRS_MAX} pairs: ask for less");
                     return Err(Status::resource_exhausted(what).into());
                 }
-                let (key, value) = (keys::outward(&pair.key), value.value);
+                let (key, value) = (keys::to_client_key(&pair.key), value.value);
                 kvs.push(Kv { key, value, version, ..Kv::default() });
             }
             if !page.more {

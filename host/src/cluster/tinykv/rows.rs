@@ -12,7 +12,7 @@ use nokv_proto::tonic::Status;
 use nokv_proto::v1;
 use nokv_raftstore::data::Data;
 
-use super::errors::{self, Answered, Stop};
+use super::errors::{self, RequestError, RequestResult};
 use crate::{CfId, Db, Version};
 
 /// Outcomes or versions of one key that a search may step over.
@@ -23,12 +23,13 @@ pub struct Rows(pub Db);
 
 /// The lock as a reader at `at` is told of it. NoKV 0.7 tells of all that began by then, also of those that cannot change the answer.
 fn met(caller: &Caller, key: Bytes, lock: &Lock, at: u64) -> Option<KeyError> {
-    let told = v1::Lock { key, primary: lock.primary.clone().into(), start: lock.start, ttl_ms: lock.ttl_ms };
-    let can_ask = default_key(&lock.primary).is_some() && caller.may_resolve(&told.key, &lock.primary);
-    (lock.start <= at && can_ask).then(|| errors::locked(&told, Some(lock)))
+    let reported =
+        v1::Lock { key, primary: lock.primary.clone().into(), start: lock.start, ttl_ms: lock.ttl_ms };
+    let can_ask = default_key(&lock.primary).is_some() && caller.may_resolve(&reported.key, &lock.primary);
+    (lock.start <= at && can_ask).then(|| errors::locked(&reported, Some(lock)))
 }
 
-fn too_many_steps() -> Stop {
+fn too_many_steps() -> RequestError {
     Status::resource_exhausted(format!(
         "a key has more than {STEPS_MAX} recent writes or rollbacks to look through"
     ))
@@ -37,23 +38,23 @@ fn too_many_steps() -> Stop {
 
 impl Rows {
     /// The cluster's level, as far as this store knows.
-    pub fn level(&self) -> Answered<u32> {
+    pub fn level(&self) -> RequestResult<u32> {
         Ok(nokv_raftstore::rows::identity(&self.0)?.map_or(0, |identity| identity.form))
     }
 
     /// The newest commit timestamp of a key; 0 if it has none.
-    pub fn newest(&self, key: &[u8]) -> Answered<u64> {
+    pub fn newest(&self, key: &[u8]) -> RequestResult<u64> {
         Ok(Data::newest(&self.0, key)?)
     }
 
     /// Was the transaction rolled back at this key?
-    pub fn is_rolled_back(&self, key: &[u8], start: u64) -> Answered<bool> {
+    pub fn is_rolled_back(&self, key: &[u8], start: u64) -> RequestResult<bool> {
         Ok(self.0.outcome(key, start)? == Some(Outcome::RolledBack))
     }
 
     /// For a key without a lock or an outcome of the transaction: did a native client commit its lock, at `least` or later? That
     /// leaves only a version, which is the first one after the start. A rollback would have left an outcome.
-    pub fn was_resolved(&self, key: &[u8], start: u64, least: u64) -> Answered<bool> {
+    pub fn was_resolved(&self, key: &[u8], start: u64, least: u64) -> RequestResult<bool> {
         let (mut first, mut below) = (0, Version::MAX);
         for _ in 0..STEPS_MAX {
             match self.0.get_versioned_entry(CfId::DEFAULT, key, below)? {
@@ -67,23 +68,23 @@ impl Rows {
     }
 
     /// The lock that a transaction has on a key.
-    pub fn lock_of(&self, key: &[u8], start: u64) -> Answered<Option<Lock>> {
+    pub fn lock_of(&self, key: &[u8], start: u64) -> RequestResult<Option<Lock>> {
         Ok(self.0.lock(key)?.filter(|lock| lock.start == start))
     }
 
     /// A lock that the store told of.
-    pub fn locked(&self, lock: &v1::Lock) -> Answered<KeyError> {
+    pub fn locked(&self, lock: &v1::Lock) -> RequestResult<KeyError> {
         Ok(errors::locked(lock, self.lock_of(&lock.key, lock.start)?.as_ref()))
     }
 
     /// The lock that a reader of this key meets.
-    pub fn met_at(&self, caller: &Caller, key: Bytes, at: u64) -> Answered<Option<KeyError>> {
+    pub fn blocking_lock(&self, caller: &Caller, key: Bytes, at: u64) -> RequestResult<Option<KeyError>> {
         Ok(self.0.lock(&key)?.and_then(|lock| met(caller, key, &lock, at)))
     }
 
     /// Start and commit of the last transaction up to `start_max` that committed at this key and left its outcome there. Native
     /// clients leave one only under their first key.
-    pub fn last_commit(&self, key: &[u8], start_max: u64) -> Answered<Option<(u64, u64)>> {
+    pub fn last_commit(&self, key: &[u8], start_max: u64) -> RequestResult<Option<(u64, u64)>> {
         let mut below = Version(start_max);
         for _ in 0..STEPS_MAX {
             let Some(entry) = self.0.get_versioned_entry(CfId::WRITE, key, below)? else { return Ok(None) };

@@ -12,12 +12,12 @@ use nokv_proto::pb::{
 use nokv_proto::tonic::Status;
 use nokv_proto::{Bytes, pb};
 
-use super::errors::{Answered, Stop};
-use super::here::Here;
+use super::errors::{RequestError, RequestResult};
+use super::local_store::LocalStore;
 use super::unary;
 
 /// See the module.
-pub struct Service(pub Here);
+pub struct Service(pub LocalStore);
 
 /// Both parts of a request have to be there.
 fn parts<T>(context: Option<Context>, request: Option<T>) -> Result<(Context, T), Status> {
@@ -28,11 +28,11 @@ fn parts<T>(context: Option<Context>, request: Option<T>) -> Result<(Context, T)
 }
 
 /// A response, or why there is none.
-fn split<T>(answered: Answered<T>) -> Result<(Option<T>, Option<RegionError>), Status> {
+fn split<T>(answered: RequestResult<T>) -> Result<(Option<T>, Option<RegionError>), Status> {
     match answered {
         Ok(response) => Ok((Some(response), None)),
-        Err(Stop::Region(error)) => Ok((None, Some(*error))),
-        Err(Stop::Status(status)) => Err(status),
+        Err(RequestError::Region(error)) => Ok((None, Some(*error))),
+        Err(RequestError::Status(status)) => Err(status),
     }
 }
 
@@ -42,7 +42,7 @@ impl Service {
         caller: Caller,
         context: &Context,
         request: &pb::GetRequest,
-    ) -> Answered<pb::GetResponse> {
+    ) -> RequestResult<pb::GetResponse> {
         self.0.enter(caller, Read, context, &[&request.key]).await?.get(request).await
     }
 
@@ -51,7 +51,7 @@ impl Service {
         caller: Caller,
         context: &Context,
         request: &pb::BatchGetRequest,
-    ) -> Answered<BatchGetResponse> {
+    ) -> RequestResult<BatchGetResponse> {
         if request.requests.is_empty() {
             return Ok(BatchGetResponse::default());
         }
@@ -64,7 +64,7 @@ impl Service {
         caller: Caller,
         context: &Context,
         request: &pb::ScanRequest,
-    ) -> Answered<pb::ScanResponse> {
+    ) -> RequestResult<pb::ScanResponse> {
         if request.reverse {
             return Err(Status::unimplemented("a scan goes forward").into());
         }
@@ -76,12 +76,12 @@ impl Service {
         caller: Caller,
         context: &Context,
         request: &pb::PrewriteRequest,
-    ) -> Answered<pb::PrewriteResponse> {
+    ) -> RequestResult<pb::PrewriteResponse> {
         super::keys::require(&caller, Write, &[&request.primary_lock])?;
         let keys: Vec<&Bytes> = request.mutations.iter().map(|mutation| &mutation.key).collect();
-        let visit = self.0.enter(caller, Write, context, &keys).await?;
-        visit.confirm().await?;
-        visit.prewrite(request).await
+        let admitted = self.0.enter(caller, Write, context, &keys).await?;
+        admitted.confirm().await?;
+        admitted.prewrite(request).await
     }
 
     async fn commit(
@@ -89,10 +89,10 @@ impl Service {
         caller: Caller,
         context: &Context,
         request: &pb::CommitRequest,
-    ) -> Answered<pb::CommitResponse> {
-        let visit = self.0.enter(caller, Write, context, &request.keys.iter().collect::<Vec<_>>()).await?;
-        visit.confirm().await?;
-        visit.commit(request).await
+    ) -> RequestResult<pb::CommitResponse> {
+        let admitted = self.0.enter(caller, Write, context, &request.keys.iter().collect::<Vec<_>>()).await?;
+        admitted.confirm().await?;
+        admitted.commit(request).await
     }
 
     async fn rollback(
@@ -100,10 +100,10 @@ impl Service {
         caller: Caller,
         context: &Context,
         request: &pb::BatchRollbackRequest,
-    ) -> Answered<pb::BatchRollbackResponse> {
-        let visit = self.0.enter(caller, Write, context, &request.keys.iter().collect::<Vec<_>>()).await?;
-        visit.confirm().await?;
-        visit.rollback(request).await
+    ) -> RequestResult<pb::BatchRollbackResponse> {
+        let admitted = self.0.enter(caller, Write, context, &request.keys.iter().collect::<Vec<_>>()).await?;
+        admitted.confirm().await?;
+        admitted.rollback(request).await
     }
 
     async fn resolve(
@@ -111,10 +111,10 @@ impl Service {
         caller: Caller,
         context: &Context,
         request: &pb::ResolveLockRequest,
-    ) -> Answered<pb::ResolveLockResponse> {
-        let visit = self.0.enter(caller, Write, context, &request.keys.iter().collect::<Vec<_>>()).await?;
-        visit.confirm().await?;
-        visit.resolve(request).await
+    ) -> RequestResult<pb::ResolveLockResponse> {
+        let admitted = self.0.enter(caller, Write, context, &request.keys.iter().collect::<Vec<_>>()).await?;
+        admitted.confirm().await?;
+        admitted.resolve(request).await
     }
 
     async fn check_txn(
@@ -122,7 +122,7 @@ impl Service {
         caller: Caller,
         context: &Context,
         request: &pb::CheckTxnStatusRequest,
-    ) -> Answered<pb::CheckTxnStatusResponse> {
+    ) -> RequestResult<pb::CheckTxnStatusResponse> {
         self.0.enter(caller, Write, context, &[&request.primary_key]).await?.check_txn(request).await
     }
 }

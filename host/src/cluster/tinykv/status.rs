@@ -11,13 +11,13 @@ use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::txn_status::Status;
 use nokv_proto::v1::{CheckTxn, TxnStatus};
 
-use super::errors::{Answered, abort};
-use super::here::Visit;
+use super::errors::{RequestResult, abort};
 use super::keys;
-use super::reads::nonsense;
+use super::local_store::RequestContext;
+use super::reads::unexpected_response;
 
 /// How long a first key without a lock is waited for: for ever, so that the question changes nothing.
-const FOR_EVER: u64 = u64::MAX;
+const NO_TIMEOUT: u64 = u64::MAX;
 
 fn ended(action: Action) -> CheckTxnStatusResponse {
     CheckTxnStatusResponse { action: action.into(), ..CheckTxnStatusResponse::default() }
@@ -31,28 +31,28 @@ fn committed(commit_version: u64) -> CheckTxnStatusResponse {
     CheckTxnStatusResponse { commit_version, ..CheckTxnStatusResponse::default() }
 }
 
-impl Visit<'_> {
-    async fn status(&self, check: CheckTxn) -> Answered<Status> {
+impl RequestContext<'_> {
+    async fn status(&self, check: CheckTxn) -> RequestResult<Status> {
         match self.ask(&Command::CheckTxn(check)).await? {
             Ok(Answer::TxnStatus(TxnStatus { status: Some(status) })) => Ok(status),
-            _ => Err(nonsense()),
+            _ => Err(unexpected_response()),
         }
     }
 
     /// The lock or outcome that a transaction has at one key. It changes nothing.
-    pub async fn look_up(&self, key: &Bytes, start: u64) -> Answered<Status> {
-        self.status(CheckTxn { primary: key.clone(), start, now: start, push: 0, ttl_ms: FOR_EVER }).await
+    pub async fn look_up(&self, key: &Bytes, start: u64) -> RequestResult<Status> {
+        self.status(CheckTxn { primary: key.clone(), start, now: start, push: 0, ttl_ms: NO_TIMEOUT }).await
     }
 
     /// KvCheckTxnStatus.
-    pub async fn check_txn(&self, request: &CheckTxnStatusRequest) -> Answered<CheckTxnStatusResponse> {
+    pub async fn check_txn(&self, request: &CheckTxnStatusRequest) -> RequestResult<CheckTxnStatusResponse> {
         if request.primary_key.is_empty() || request.lock_ts == 0 {
             let error = Some(abort("a transaction has a first key and a start"));
             return Ok(CheckTxnStatusResponse { error, ..CheckTxnStatusResponse::default() });
         }
         let start = request.lock_ts;
-        let primary = keys::inward(&request.primary_key)?;
-        let look = CheckTxn { primary, start, now: start, push: 0, ttl_ms: FOR_EVER };
+        let primary = keys::to_cluster_key(&request.primary_key)?;
+        let look = CheckTxn { primary, start, now: start, push: 0, ttl_ms: NO_TIMEOUT };
         let ttl_ms = match self.status(look.clone()).await? {
             Status::Committed(at) => return Ok(committed(at)),
             Status::RolledBack(_) => return Ok(ended(Action::CheckTxnStatusLockNotExistRollback)),

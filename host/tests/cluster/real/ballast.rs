@@ -1,7 +1,7 @@
 //! A fixed set of large values, overwritten all the time. They give snapshots, compaction and the value log work.
 
 use nokv::cluster::ReadFrom;
-use nokv_sim::Dice;
+use nokv_sim::Rng;
 
 use super::clients::{Failure, Rust, SLOTS, Session};
 use super::{in_seconds, until};
@@ -22,7 +22,7 @@ fn name(write: u64) -> String {
 
 /// Up to 16 KiB, on both sides of the value log's threshold.
 fn value(write: u64) -> String {
-    let mut dice = Dice::new(write);
+    let mut dice = Rng::new(write);
     let words = if write == 0 { 0 } else { 1 + dice.below(1024) };
     (0..words).map(|_| format!("{:016x}", dice.next())).collect()
 }

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 
-use nokv_sim::Dice;
+use nokv_sim::Rng;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use rustix::process::Signal;
 
@@ -38,14 +38,14 @@ pub struct Fault {
     form: usize,
 }
 
-fn shuffled<T>(dice: &mut Dice, items: impl IntoIterator<Item = T>) -> Vec<T> {
+fn shuffled<T>(dice: &mut Rng, items: impl IntoIterator<Item = T>) -> Vec<T> {
     let mut items: Vec<T> = items.into_iter().collect();
     items.sort_by_cached_key(|_| dice.next());
     items
 }
 
 /// One to three faults of different kinds. Every kind has its turn within ten rounds.
-pub fn draw(dice: &mut Dice, round: u64, spared: &[u64]) -> Vec<Fault> {
+pub fn draw(dice: &mut Rng, round: u64, spared: &[u64]) -> Vec<Fault> {
     let mut kinds = shuffled(dice, KINDS);
     if let Ok(names) = std::env::var("NOKV_FAULTS") {
         kinds.retain(|kind| names.split(',').any(|name| name == format!("{kind:?}")));

@@ -6,7 +6,7 @@ use nokv::cluster::{Client, ClusterOptions};
 use nokv_client::NextStep;
 use nokv_proto::v1::Region;
 use nokv_raftstore::group::control;
-use nokv_sim::Dice;
+use nokv_sim::Rng;
 
 use super::clients::{SLOTS, cluster_key};
 use super::hosts::{self, STORES};
@@ -63,7 +63,7 @@ impl Operator {
         Some(())
     }
 
-    fn draw(&self, dice: &mut Dice) -> Option<Change> {
+    fn draw(&self, dice: &mut Rng) -> Option<Change> {
         let (region, _) = self.regions.values().nth(dice.below(self.regions.len() as u64) as usize)?;
         let (members, others): (Vec<u64>, Vec<u64>) =
             STORES.partition(|store| region.peers.iter().any(|peer| peer.store == *store));
@@ -78,7 +78,7 @@ impl Operator {
     }
 
     /// Asks for a new change, or again for the last one.
-    pub fn act(&mut self, dice: &mut Dice) -> Option<()> {
+    pub fn act(&mut self, dice: &mut Rng) -> Option<()> {
         self.look();
         let (change, tries) = self.unfinished.take().or_else(|| Some((self.draw(dice)?, 1)))?;
         let (client, cluster) = (&self.client, self.client.cluster());

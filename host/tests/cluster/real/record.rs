@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use nokv_sim::Dice;
+use nokv_sim::Rng;
 use nokv_sim::history::lists::{self, End, Step, Txn};
-use nokv_sim::history::{Did, Op, is_linearizable};
+use nokv_sim::history::{Op, OpKind, is_linearizable};
 use parking_lot::Mutex;
 
 use super::clients::{Answer, Failure, SLOTS, Session, list_name};
@@ -71,7 +71,7 @@ impl Record {
         let answer = session.get(&self.register_name(register));
         let ended = Some(self.next());
         let found = self.count(session, begun, answer)?;
-        let did = Did::Found(if found.is_empty() { 0 } else { found.parse().expect(&found) });
+        let did = OpKind::Found(if found.is_empty() { 0 } else { found.parse().expect(&found) });
         self.registers[register].lock().push(Op { did, begun, ended });
         Ok(())
     }
@@ -82,7 +82,7 @@ impl Record {
         let answer = session.set(&self.register_name(register), (value != 0).then(|| value.to_string()));
         if !matches!(answer, Err(Failure::Refused(_))) {
             let ended = answer.is_ok().then(|| self.next());
-            self.registers[register].lock().push(Op { did: Did::Set(value), begun, ended });
+            self.registers[register].lock().push(Op { did: OpKind::Set(value), begun, ended });
         }
         self.count(session, begun, answer)
     }
@@ -100,7 +100,7 @@ impl Record {
     }
 
     /// Some operation. It may fail.
-    pub fn draw(&self, session: &mut dyn Session, dice: &mut Dice) {
+    pub fn draw(&self, session: &mut dyn Session, dice: &mut Rng) {
         let (register, lists) = (dice.below(REGISTERS as u64) as usize, session.lists());
         let _ = match dice.below(20) {
             0 => self.set(session, register, 0),

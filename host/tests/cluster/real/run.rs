@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use nokv::cluster::{Client, ClusterOptions, ReadFrom};
-use nokv_sim::Dice;
+use nokv_sim::Rng;
 use parking_lot::Mutex;
 
 use super::ballast::Ballast;
@@ -26,7 +26,7 @@ pub struct Run {
     pub hosts: Hosts,
     seed: u64,
     /// Draws the faults, and seeds everything else.
-    dice: Dice,
+    dice: Rng,
     sessions: Vec<Box<dyn Session>>,
     /// Reads and deletes all keys of a round: only a Redis client sees them all.
     auditor: Redis,
@@ -56,7 +56,7 @@ impl Run {
         Self {
             hosts: Hosts::new(sandbox, spared),
             seed,
-            dice: Dice::new(seed),
+            dice: Rng::new(seed),
             sessions: vec![
                 Box::new(Rust::new(ReadFrom::Leader)),
                 Box::new(Rust::new(ReadFrom::Any)),
@@ -104,7 +104,7 @@ impl Run {
         std::thread::scope(|scope| {
             // A panic drops it too, and so ends the threads.
             let running = Arc::new(Instant::now());
-            let mut worker = || (Arc::downgrade(&running), Dice::new(dice.next()));
+            let mut worker = || (Arc::downgrade(&running), Rng::new(dice.next()));
             for session in sessions {
                 let (running, mut dice) = worker();
                 scope.spawn(move || paced(running, beat_ms, || record.draw(&mut **session, &mut dice)));

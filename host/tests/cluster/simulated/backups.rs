@@ -161,7 +161,7 @@ impl Scene {
             Some(Ok(backup)) if backup.since.is_some() => visit.count("backups: incremental", 1),
             Some(Ok(_)) => visit.count("backups: full", 1),
             Some(Err(BackupError::Cluster(_))) => visit.count("backups: given up", 1),
-            Some(Err(error)) => visit.wrong("no fault explains why a backup fails", error.to_string()),
+            Some(Err(error)) => visit.fail("no fault explains why a backup fails", error.to_string()),
         }
         let at = result?.ok()?.timestamp;
         let snapshot = self.snapshot(at).await;

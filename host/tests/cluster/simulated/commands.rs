@@ -2,7 +2,7 @@
 
 use nokv_client::{Net, unix_ms};
 use nokv_sim::history::lists::{End, Step, Txn};
-use nokv_sim::history::{Did, Op};
+use nokv_sim::history::{Op, OpKind};
 
 use super::ensure;
 use super::gateway::{Answer, Connection, Failed, Reply};
@@ -49,7 +49,7 @@ impl Scene {
                 self.rest(300).await;
             } else {
                 self.visit.count(&format!("Redis operations: {kind:?}"), 1);
-                self.visit.answered();
+                self.visit.count_operation();
                 self.history.lock().answered += 1;
             }
         }
@@ -58,7 +58,7 @@ impl Scene {
     /// Reads everything once more, when nobody writes.
     pub async fn read_redis(&self) -> Answer<()> {
         let redis = &mut self.connect()?;
-        self.use_strings(redis, (0..GROUPS).map(|key| (key, Did::Found(0))).collect()).await?;
+        self.use_strings(redis, (0..GROUPS).map(|key| (key, OpKind::Found(0))).collect()).await?;
         let reads = (0..self.first_list() + GROUPS).map(|key| Step::Read { key, list: Vec::new() });
         self.use_lists(redis, reads.collect(), true).await?;
         for key in 0..COUNTERS {
@@ -73,27 +73,27 @@ impl Scene {
         (0..=self.below(8).saturating_sub(3)).map(|_| make()).collect()
     }
 
-    fn string_step(&self) -> (u64, Did) {
+    fn string_step(&self) -> (u64, OpKind) {
         let did = match self.below(10) {
-            0 => Did::Set(0),
-            1..5 => Did::Set(self.visit.tick()),
-            _ => Did::Found(0),
+            0 => OpKind::Set(0),
+            1..5 => OpKind::Set(self.visit.tick()),
+            _ => OpKind::Found(0),
         };
         (self.below(GROUPS), did)
     }
 
-    async fn use_strings(&self, redis: &mut Connection, steps: Vec<(u64, Did)>) -> Answer<()> {
-        let command = |(key, did): &(u64, Did)| match (self.name("string", *key), did) {
-            (name, Did::Set(0)) => format!("DEL {name}"),
-            (name, Did::Set(value)) => format!("SET {name} {value}"),
-            (name, Did::Found(_)) => format!("GET {name}"),
+    async fn use_strings(&self, redis: &mut Connection, steps: Vec<(u64, OpKind)>) -> Answer<()> {
+        let command = |(key, did): &(u64, OpKind)| match (self.name("string", *key), did) {
+            (name, OpKind::Set(0)) => format!("DEL {name}"),
+            (name, OpKind::Set(value)) => format!("SET {name} {value}"),
+            (name, OpKind::Found(_)) => format!("GET {name}"),
         };
         let (begun, commands) = (self.visit.tick(), Vec::from_iter(steps.iter().map(command)));
         let answers = redis.pipeline(&commands).await;
         for ((key, did), answer) in steps.into_iter().zip(&answers) {
             let did = match (did, answer) {
-                (Did::Found(_), Ok(reply)) => Did::Found(reply.number()),
-                (Did::Set(_), Ok(_) | Err(Failed::Unknown)) => did,
+                (OpKind::Found(_), Ok(reply)) => OpKind::Found(reply.number()),
+                (OpKind::Set(_), Ok(_) | Err(Failed::Unknown)) => did,
                 _ => continue,
             };
             let ended = answer.is_ok().then(|| self.visit.tick());

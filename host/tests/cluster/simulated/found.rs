@@ -1,7 +1,7 @@
 //! Storms that once failed, named by their symptoms. `.ci/campaigns gateways` appends them.
 
-use nokv_sim::storm::Part::{self, *};
-use nokv_sim::storm::Plan;
+use nokv_sim::simulation::Part::{self, *};
+use nokv_sim::simulation::Plan;
 
 fn holds(seed: u64, operations: u64, parts: &[Part]) {
     super::run(&Plan { seed, operations, parts: parts.to_vec() })

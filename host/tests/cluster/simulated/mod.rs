@@ -13,8 +13,8 @@ mod time;
 use std::fmt::Debug;
 
 use nokv_client::{Client, Cluster, ClusterOptions};
-use nokv_sim::storm::{Failure, Part, Plan, Report, Tally};
-use nokv_sim::{Clients, Dice, SimNet, World, WorldOptions};
+use nokv_sim::simulation::{Failure, Part, Plan, Report, Stats};
+use nokv_sim::{Clients, Rng, SimNet, World, WorldOptions};
 use parking_lot::Mutex;
 
 use self::commands::KINDS;
@@ -54,7 +54,7 @@ impl Calm {
 
 /// A storm with the kinds of commands that its seed draws.
 fn run(plan: &Plan) -> Result<Report, Failure> {
-    let (mut dice, mut kinds) = (Dice::new(plan.seed.rotate_left(32)), Vec::new());
+    let (mut dice, mut kinds) = (Rng::new(plan.seed.rotate_left(32)), Vec::new());
     while kinds.is_empty() {
         kinds.extend(KINDS.iter().filter(|_| dice.chance(650)));
     }
@@ -62,11 +62,11 @@ fn run(plan: &Plan) -> Result<Report, Failure> {
 }
 
 /// Runs the storms of all seeds, prints those that fail and the tally of the others, and leaves a test of the first failure.
-fn storms(seeds: impl Iterator<Item = u64> + Send, operations: u64) -> Tally {
-    let (seeds, tally, failed) = (Mutex::new(seeds), Mutex::new(Tally::default()), Mutex::new(Vec::new()));
+fn storms(seeds: impl Iterator<Item = u64> + Send, operations: u64) -> Stats {
+    let (seeds, tally, failed) = (Mutex::new(seeds), Mutex::new(Stats::default()), Mutex::new(Vec::new()));
     let work = || {
         for seed in std::iter::from_fn(|| seeds.lock().next()) {
-            match run(&Plan::drawn(seed, operations)) {
+            match run(&Plan::from_seed(seed, operations)) {
                 Ok(report) => tally.lock().merge(&report.tally),
                 Err(failure) => {
                     println!("{failure}");
@@ -81,7 +81,7 @@ fn storms(seeds: impl Iterator<Item = u64> + Send, operations: u64) -> Tally {
     if let Some(first) = failed.into_inner().into_iter().next() {
         let (shrunk, path) =
             (first.shrunk(run), concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/simulated/found.rs"));
-        panic!("{shrunk}\nits test, in {path}: {:?}", shrunk.leave_test(path));
+        panic!("{shrunk}\nits test, in {path}: {:?}", shrunk.append_test(path));
     }
     tally.into_inner()
 }

@@ -8,7 +8,7 @@ use nokv::cluster::redis::Commands;
 use nokv_client::{Bytes, Cluster, Job, Net, delete};
 use nokv_raftstore::group::run::Evaluator;
 use nokv_sim::SimNet;
-use nokv_sim::storm::{Failure, Guests, Plan, Report, Visit};
+use nokv_sim::simulation::{Failure, Plan, Report, Workload, WorkloadContext};
 use parking_lot::Mutex;
 use tokio::sync::mpsc::unbounded_channel;
 
@@ -51,12 +51,12 @@ struct Party {
     kinds: Vec<Kind>,
 }
 
-impl Guests for Party {
+impl Workload for Party {
     fn evaluator(&self) -> Arc<dyn Evaluator> {
         Arc::new(Commands)
     }
 
-    fn work(&self, visit: Visit) -> Job {
+    fn work(&self, visit: WorkloadContext) -> Job {
         let cluster = Cluster::new(visit.net.clone(), &visit.addresses, options());
         let (history, ports) = (Mutex::default(), Mutex::new(Some(BTreeMap::new())));
         Box::pin(
@@ -68,7 +68,7 @@ impl Guests for Party {
 
 /// What the guests share.
 pub struct Scene {
-    pub visit: Visit,
+    pub visit: WorkloadContext,
     pub cluster: Cluster<SimNet>,
     pub archive: Arc<Archive>,
     pub history: Mutex<History>,
@@ -102,7 +102,7 @@ impl Scene {
     }
 
     pub fn report(&self, verdict: Verdict) {
-        verdict.unwrap_or_else(|(symptom, details)| self.visit.wrong(symptom, details));
+        verdict.unwrap_or_else(|(symptom, details)| self.visit.fail(symptom, details));
     }
 
     async fn play(self: Arc<Self>, kinds: Vec<Kind>) {

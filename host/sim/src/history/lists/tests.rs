@@ -2,7 +2,7 @@
 //! Transactions with `|` between them overlap. Those after a `;` begin when those before it have ended.
 
 use super::*;
-use crate::Dice;
+use crate::Rng;
 
 const WRONG: &[(&str, &str)] = &[
     ("G0", "x+1 y+1 | x+2 y+2 ; x=12 y=21"),
@@ -178,9 +178,9 @@ fn brute_force(left: &[&Txn], done: &mut Vec<(End, Lists)>) -> bool {
     left.is_empty() || (0..left.len()).any(fits)
 }
 
-fn draw_steps(dice: &mut Dice, txn: u64, keys: u64) -> Vec<Step> {
-    let values = 4 * txn..=4 * txn + dice.below(3);
-    let step = |value| match (dice.below(keys), dice.chance(500)) {
+fn draw_steps(rng: &mut Rng, txn: u64, keys: u64) -> Vec<Step> {
+    let values = 4 * txn..=4 * txn + rng.below(3);
+    let step = |value| match (rng.below(keys), rng.chance(500)) {
         (key, true) => Step::Append { key, value },
         (key, false) => Step::Read { key, list: Vec::new() },
     };
@@ -188,21 +188,21 @@ fn draw_steps(dice: &mut Dice, txn: u64, keys: u64) -> Vec<Step> {
 }
 
 /// A history of a database that takes old snapshots, mixes them, ignores conflicts and sometimes lies.
-fn draw_sloppy(dice: &mut Dice) -> Vec<Txn> {
+fn draw_sloppy(rng: &mut Rng) -> Vec<Txn> {
     let mut versions = vec![Lists::new()];
     let mut history = Vec::new();
     for at in 0..4 {
-        let mut old = |key| Some((key, versions[(at - dice.below(at + 1) / 2) as usize].get(&key)?.clone()));
+        let mut old = |key| Some((key, versions[(at - rng.below(at + 1) / 2) as usize].get(&key)?.clone()));
         let mut snapshot = (0..2).filter_map(&mut old).collect();
-        let steps = run(&draw_steps(dice, at, 2), &mut snapshot);
-        let begun = at + dice.below(4);
-        let (end, takes_effect) = match dice.below(8) {
+        let steps = run(&draw_steps(rng, at, 2), &mut snapshot);
+        let begun = at + rng.below(4);
+        let (end, takes_effect) = match rng.below(8) {
             0 => (End::Aborted, 100),
             1 => (End::Unknown, 500),
-            _ => (End::Committed(begun + dice.below(4)), 970),
+            _ => (End::Committed(begun + rng.below(4)), 970),
         };
         let mut now = versions[at as usize].clone();
-        if dice.chance(takes_effect) {
+        if rng.chance(takes_effect) {
             run(&steps, &mut now);
         }
         versions.push(now);
@@ -221,7 +221,7 @@ fn brute_force_agrees() {
         assert_eq!(check(history).is_ok(), expected, "{history:?}");
         expected
     };
-    let right = (0..3000).filter(|seed| agreed(&draw_sloppy(&mut Dice::new(*seed)))).count();
+    let right = (0..3000).filter(|seed| agreed(&draw_sloppy(&mut Rng::new(*seed)))).count();
     assert!((600..2400).contains(&right), "{right}");
     assert!(RIGHT.iter().all(|text| agreed(&parse(text))));
     assert!(WRONG.iter().all(|(name, text)| *name == "bad history" || !agreed(&parse(text))));
@@ -229,9 +229,9 @@ fn brute_force_agrees() {
 
 #[test]
 fn one_stale_read_among_thousands_is_found_and_shown_briefly() {
-    let (mut dice, mut lists) = (Dice::new(1), Lists::new());
+    let (mut rng, mut lists) = (Rng::new(1), Lists::new());
     let txn = |at| {
-        let steps = run(&draw_steps(&mut dice, at, 50), &mut lists);
+        let steps = run(&draw_steps(&mut rng, at, 50), &mut lists);
         Txn { steps, begun: at, end: End::Committed(at + 5) }
     };
     let mut history: Vec<Txn> = (0..5000).map(txn).collect();

@@ -1,19 +1,19 @@
 //! `w1 0-3` writes 1 from time 0 to 3, `r1 4-5` reads it, `w2 6-` gets no answer.
 
 use super::*;
-use crate::Dice;
+use crate::Rng;
 
 fn parse(text: &str) -> Vec<Op> {
     let op = |text: &str| {
         let words: Vec<_> = text[1..].split([' ', '-']).map(|word| word.parse().ok()).collect();
-        let did = if text.starts_with('w') { Did::Set } else { Did::Found };
+        let did = if text.starts_with('w') { OpKind::Set } else { OpKind::Found };
         Op { did: did(words[0].unwrap()), begun: words[1].unwrap(), ended: words[2] }
     };
     text.split(", ").map(op).collect()
 }
 
 #[test]
-fn one_copy_could_have_answered_so() {
+fn linearizable_histories_are_accepted() {
     for text in [
         "w1 0-9, r1 2-3, r1 4-5",
         "w1 0-1, w2 2-, r1 3-4",
@@ -29,7 +29,7 @@ fn one_copy_could_have_answered_so() {
 }
 
 #[test]
-fn no_single_copy_answers_so() {
+fn other_histories_are_rejected() {
     for text in [
         "w1 0-1, w2 2-3, r1 4-5",
         "w1 0-9, r1 2-3, r0 4-5",
@@ -50,26 +50,26 @@ fn brute_force(left: &[Op], value: u64) -> bool {
     (0..left.len()).filter(|at| left[*at].begun <= end).any(|at| {
         let rest = [&left[..at], &left[at + 1..]].concat();
         match left[at].did {
-            Did::Set(value) => brute_force(&rest, value),
-            Did::Found(found) => found == value && brute_force(&rest, value),
+            OpKind::Set(value) => brute_force(&rest, value),
+            OpKind::Found(found) => found == value && brute_force(&rest, value),
         }
     })
 }
 
 /// A right history. About `overlap` operations run at a time, and a fifth get no answer.
-fn draw(dice: &mut Dice, ops: u64, values: u64, overlap: u64) -> Vec<Op> {
+fn draw(rng: &mut Rng, ops: u64, values: u64, overlap: u64) -> Vec<Op> {
     let mut value = 0;
     let op = |now| {
-        let ended = dice.chance(800).then(|| now + dice.below(overlap));
-        let mut did = Did::Found(value);
-        if dice.chance(500) {
-            let new = if dice.chance(100) { 0 } else { dice.below(values) };
-            did = Did::Set(new);
-            if ended.is_some() || dice.chance(500) {
+        let ended = rng.chance(800).then(|| now + rng.below(overlap));
+        let mut did = OpKind::Found(value);
+        if rng.chance(500) {
+            let new = if rng.chance(100) { 0 } else { rng.below(values) };
+            did = OpKind::Set(new);
+            if ended.is_some() || rng.chance(500) {
                 value = new;
             }
         }
-        Op { did, begun: now - dice.below(overlap), ended }
+        Op { did, begun: now - rng.below(overlap), ended }
     };
     (overlap..overlap + ops).map(op).collect()
 }
@@ -78,10 +78,10 @@ fn draw(dice: &mut Dice, ops: u64, values: u64, overlap: u64) -> Vec<Op> {
 fn brute_force_agrees() {
     let mut right = 0;
     for seed in 0..5000 {
-        let (mut dice, values) = (Dice::new(seed), 2 + seed % 3);
-        let mut history = draw(&mut dice, 10, values, 1 + seed % 4);
+        let (mut rng, values) = (Rng::new(seed), 2 + seed % 3);
+        let mut history = draw(&mut rng, 10, values, 1 + seed % 4);
         for _ in 0..2 {
-            history[dice.below(10) as usize].did = Did::Found(dice.below(values));
+            history[rng.below(10) as usize].did = OpKind::Found(rng.below(values));
         }
         let expected = brute_force(&history, 0);
         assert_eq!(is_linearizable(&history), expected, "{history:?}");
@@ -91,8 +91,8 @@ fn brute_force_agrees() {
 }
 
 #[test]
-fn a_long_history_with_open_writes_is_judged() {
-    let mut history = draw(&mut Dice::new(1), 10_000, u64::MAX, 8);
+fn a_long_history_with_open_writes_is_checked() {
+    let mut history = draw(&mut Rng::new(1), 10_000, u64::MAX, 8);
     assert!(is_linearizable(&history));
     history.extend(parse("w1 0-1, r1 20000-20001"));
     assert!(!is_linearizable(&history));

@@ -21,13 +21,13 @@ use nokv_proto::v1::{Get, Lock, Peer, Region, Request};
 use nokv_proto::{Bytes, Message};
 use parking_lot::Mutex;
 
-use super::errors::{self, Answered, Refused, Stop};
+use super::errors::{self, Refused, RequestError, RequestResult};
 use super::keys;
-use super::recent::Recent;
+use super::recent_reads::RecentReads;
 use super::rows::Rows;
 
 /// How long a request may take.
-pub const PATIENCE_MS: u64 = 3_000;
+pub const REQUEST_TIMEOUT_MS: u64 = 3_000;
 /// How long a new leader, or news of a region, is waited for.
 pub const ELECTION_MS: u64 = 1_000;
 /// How long the list of regions is good for, unless something speaks against it.
@@ -47,17 +47,17 @@ struct Map {
 }
 
 /// See the module.
-pub struct Here {
+pub struct LocalStore {
     cluster: Cluster<Wire>,
     address: String,
     rows: Rows,
     map: Mutex<Option<Arc<Map>>>,
-    recent: Mutex<Recent>,
+    recent: Mutex<RecentReads>,
 }
 
 /// A request that was let in: its region, and how long it may take.
-pub struct Visit<'a> {
-    here: &'a Here,
+pub struct RequestContext<'a> {
+    store: &'a LocalStore,
     caller: Caller,
     cluster: u64,
     region: Region,
@@ -68,14 +68,14 @@ fn age_of(epoch: RegionEpoch) -> (u64, u64) {
     (epoch.version, epoch.conf_ver)
 }
 
-impl Here {
+impl LocalStore {
     /// The store at `address`, which is one of `cluster`.
     pub fn new(cluster: Cluster<Wire>, address: String, rows: Rows) -> Self {
         Self { cluster, address, rows, map: Mutex::default(), recent: Mutex::default() }
     }
 
     /// The regions as they were at most so long ago.
-    async fn map(&self, age_ms: u64) -> Answered<Arc<Map>> {
+    async fn map(&self, age_ms: u64) -> RequestResult<Arc<Map>> {
         let now = self.cluster.net().now_ms();
         let known = self.map.lock().clone();
         if let Some(map) = known.filter(|map| now.saturating_sub(map.read_ms) < age_ms) {
@@ -93,7 +93,13 @@ impl Here {
         Ok(map)
     }
 
-    async fn call(&self, map: &Map, region: &Region, command: Command, timeout_ms: u64) -> Answered<Answer> {
+    async fn call(
+        &self,
+        map: &Map,
+        region: &Region,
+        command: Command,
+        timeout_ms: u64,
+    ) -> RequestResult<Answer> {
         let request = Request {
             cluster: map.cluster,
             region: region.id,
@@ -138,7 +144,7 @@ impl Here {
 
     /// What a client is told whose description of a region is not right: the region as it is now, and the one behind it, which
     /// may have been a part of it.
-    async fn changed(&self, id: u64) -> Stop {
+    async fn changed(&self, id: u64) -> RequestError {
         let map = match self.map(0).await {
             Ok(map) => map,
             Err(stop) => return stop,
@@ -163,7 +169,7 @@ impl Here {
         level: Level,
         context: &Context,
         keys: &[&Bytes],
-    ) -> Answered<Visit<'_>> {
+    ) -> RequestResult<RequestContext<'_>> {
         keys::require(&caller, level, keys)?;
         let net = self.cluster.net();
         let begun_ms = net.now_ms();
@@ -177,13 +183,13 @@ impl Here {
             match (region, order) {
                 (Some(region), Some(Ordering::Equal)) => {
                     for key in keys.iter().filter(|key| !key.is_empty()) {
-                        if !keys::covers(region, &keys::inward(key)?) {
+                        if !keys::covers(region, &keys::to_cluster_key(key)?) {
                             return Err(self.changed(id).await);
                         }
                     }
-                    let until_ms = begun_ms + PATIENCE_MS;
-                    return Ok(Visit {
-                        here: self,
+                    let until_ms = begun_ms + REQUEST_TIMEOUT_MS;
+                    return Ok(RequestContext {
+                        store: self,
                         caller,
                         cluster: map.cluster,
                         region: region.clone(),
@@ -205,7 +211,7 @@ impl Here {
     }
 
     /// A timestamp from now.
-    pub async fn now(&self) -> Answered<u64> {
+    pub async fn now(&self) -> RequestResult<u64> {
         Ok(self.cluster.timestamps(1).await?)
     }
 
@@ -215,25 +221,25 @@ impl Here {
     }
 }
 
-impl Visit<'_> {
+impl RequestContext<'_> {
     /// The rows of the store.
     pub const fn rows(&self) -> &Rows {
-        &self.here.rows
+        &self.store.rows
     }
 
     /// A client with the node's own rights, for keys in other regions.
     pub const fn client(&self) -> &Cluster<Wire> {
-        &self.here.cluster
+        &self.store.cluster
     }
 
-    /// See [`Recent::note_read`].
+    /// See [`RecentReads::note_read`].
     pub fn note_read(&self, key: &[u8], at: u64) {
-        self.here.recent.lock().note_read(key, super::unary::connection(), at, self.client().net().now_ms());
+        self.store.recent.lock().note_read(key, super::unary::connection(), at, self.client().net().now_ms());
     }
 
-    /// See [`Recent::note_lock`].
+    /// See [`RecentReads::note_lock`].
     pub fn note_lock(&self, key: &[u8]) -> Option<u64> {
-        self.here.recent.lock().note_lock(key, super::unary::connection(), self.client().net().now_ms())
+        self.store.recent.lock().note_lock(key, super::unary::connection(), self.client().net().now_ms())
     }
 
     /// Who asks.
@@ -247,19 +253,19 @@ impl Visit<'_> {
     }
 
     /// A timestamp from now.
-    pub async fn now(&self) -> Answered<u64> {
-        self.here.now().await
+    pub async fn now(&self) -> RequestResult<u64> {
+        self.store.now().await
     }
 
     /// Makes sure that this store leads the region.
-    pub async fn confirm(&self) -> Answered<()> {
+    pub async fn confirm(&self) -> RequestResult<()> {
         self.ask(&Command::Get(Get::default())).await.map(drop)
     }
 
     /// Waits until the transaction of a lock is over, and removes the lock. False: the time is up.
     /// The transaction is not pushed: at a node of an earlier release, the commit of a Go client would fail.
-    async fn outwait(&self, lock: &Lock) -> bool {
-        let cluster = &self.here.cluster;
+    async fn wait_for_lock(&self, lock: &Lock) -> bool {
+        let cluster = &self.store.cluster;
         let mut pause_ms = PAUSE_MS;
         // `ask` has waited for a lock whose first key it hides.
         while !lock.primary.is_empty() && cluster.net().now_ms() + LOCK_LEFT_MS < self.until_ms {
@@ -273,8 +279,8 @@ impl Visit<'_> {
     }
 
     /// Gets a lock out of the way of a reader at `at`: waits for it, and then pushes its transaction above the reader.
-    pub async fn read_past(&self, lock: Lock, at: u64, pushed: &mut Vec<u64>) -> Answered<()> {
-        if self.outwait(&lock).await {
+    pub async fn read_past(&self, lock: Lock, at: u64, pushed: &mut Vec<u64>) -> RequestResult<()> {
+        if self.wait_for_lock(&lock).await {
             return Ok(());
         }
         // `ask` may have hidden the primary.
@@ -286,8 +292,8 @@ impl Visit<'_> {
     }
 
     /// Sends a command, which may be carried out twice, until it is answered or refused by the rules of transactions.
-    pub async fn ask(&self, command: &Command) -> Answered<Result<Answer, Refused>> {
-        let net = self.here.cluster.net();
+    pub async fn ask(&self, command: &Command) -> RequestResult<Result<Answer, Refused>> {
+        let net = self.store.cluster.net();
         let leaderless_ms = net.now_ms() + ELECTION_MS;
         let mut why_not = "the store is busy";
         loop {
@@ -304,7 +310,7 @@ impl Visit<'_> {
                 command: Some(command.clone()),
                 ..Request::default()
             };
-            let response = net.call(&self.here.address, request).await;
+            let response = net.call(&self.store.address, request).await;
             super::unary::count(response.as_ref().map_or(0, Message::encoded_len));
             let why = match response.map(|response| response.answer) {
                 Ok(Some(Answer::Refusal(refusal))) => refusal.why,
@@ -321,7 +327,7 @@ impl Visit<'_> {
                     why_not = "nobody leads the region";
                 }
                 Some(Why::RegionChanged(_) | Why::UnknownRegion(_) | Why::OtherCluster(_)) => {
-                    return Err(self.here.changed(self.region.id).await);
+                    return Err(self.store.changed(self.region.id).await);
                 }
                 // The client cannot ask about a transaction that began in another space, or beyond its rights: it is waited for.
                 Some(Why::Locked(mut lock)) => {
@@ -329,7 +335,7 @@ impl Visit<'_> {
                         lock.primary.clear();
                     }
                     let can_ask = default_key(&lock.primary).is_some();
-                    if can_ask || left_ms < LOCK_LEFT_MS || !self.here.clean(lock.key.clone()).await {
+                    if can_ask || left_ms < LOCK_LEFT_MS || !self.store.clean(lock.key.clone()).await {
                         return Ok(Err(Refused::Locked(lock)));
                     }
                 }

@@ -2,7 +2,7 @@
 
 use nokv_client::{Bytes, Result, Span, put};
 
-use super::{Client, bytes_of, is_open, key, number};
+use super::{Client, bytes_of, is_outcome_unknown, key, number};
 
 pub(super) const ACCOUNTS: u64 = 10;
 const BALANCE: u64 = 100;
@@ -16,30 +16,30 @@ impl Client {
     }
 
     pub(super) async fn transfer(&mut self) -> Result<()> {
-        let from = self.dice.below(ACCOUNTS);
-        let to = (from + 1 + self.dice.below(ACCOUNTS - 1)) % ACCOUNTS;
-        let keys = [key('a', from), key('a', to), key('c', self.who)];
+        let from = self.rng.below(ACCOUNTS);
+        let to = (from + 1 + self.rng.below(ACCOUNTS - 1)) % ACCOUNTS;
+        let keys = [key('a', from), key('a', to), key('c', self.id)];
         let mut txn = self.cluster.begin().await?;
         let old: Vec<u64> = txn.get_many(&keys).await?.into_iter().map(number).collect();
-        let sum = self.dice.below(10).min(old[0]);
+        let sum = self.rng.below(10).min(old[0]);
         for (key, new) in keys.into_iter().zip([old[0] - sum, old[1] + sum, old[2] + 1]) {
             txn.put(key, bytes_of(new));
         }
         // No reader resolves the lock of a mere check: stores do, once it is older than the history.
-        if self.plan.has(super::Part::ShortHistory) && self.dice.chance(200) {
-            txn.check(key('a', self.dice.below(ACCOUNTS)));
+        if self.plan.has(super::Part::ShortHistory) && self.rng.chance(200) {
+            txn.check(key('a', self.rng.below(ACCOUNTS)));
         }
         let result = txn.commit().await;
-        let mut seen = self.notes.seen();
-        let (done, open) = seen.transfers.entry(self.who).or_default();
+        let mut observed = self.recorder.observed();
+        let (done, open) = observed.transfers.entry(self.id).or_default();
         *done += u64::from(result.is_ok());
-        *open += u64::from(result.as_ref().is_err_and(is_open));
+        *open += u64::from(result.as_ref().is_err_and(is_outcome_unknown));
         result.map(drop)
     }
 
     /// Reads all accounts at one moment: by their names, or as a range.
     pub(super) async fn add_up(&mut self) -> Result<()> {
-        if self.dice.chance(600) {
+        if self.rng.chance(600) {
             let at = self.cluster.timestamps(1).await?;
             return self.scan(at, 0).await;
         }
@@ -51,11 +51,11 @@ impl Client {
 
     async fn scan(&mut self, at: u64, pause_ms: u64) -> Result<()> {
         let span =
-            Span { start: key('a', 0), end: key('b', 0), reverse: self.dice.chance(500), ..Span::default() };
+            Span { start: key('a', 0), end: key('b', 0), reverse: self.rng.chance(500), ..Span::default() };
         let (mut rest, mut found) = (Some(span), Vec::new());
         while let Some(span) = rest {
             self.pause(pause_ms).await;
-            let page = self.cluster.scan(at, &span, 1 + self.dice.below(ACCOUNTS) as u32).await?;
+            let page = self.cluster.scan(at, &span, 1 + self.rng.below(ACCOUNTS) as u32).await?;
             found.extend(page.pairs.into_iter().map(|pair| number(pair.value)));
             rest = page.rest;
         }
@@ -65,7 +65,7 @@ impl Client {
 
     fn check_sum(&self, found: &[u64]) {
         if (found.len() as u64, found.iter().sum()) != (ACCOUNTS, ACCOUNTS * BALANCE) {
-            self.notes.wrong("accounts do not add up", format!("{found:?}"));
+            self.recorder.fail("accounts do not add up", format!("{found:?}"));
         }
     }
 
@@ -73,22 +73,22 @@ impl Client {
     pub async fn back_up(mut self) {
         while self.rest(1_000).await {
             let Ok(at) = self.cluster.timestamps(1).await else { continue };
-            let _hold = self.dice.chance(500).then(|| self.cluster.hold(at));
-            self.notes.seen().is_backing_up = true;
+            let _hold = self.rng.chance(500).then(|| self.cluster.hold(at));
+            self.recorder.observed().is_backing_up = true;
             if self.scan(at, 4_000).await.is_ok() {
-                self.notes.count("clients: slow snapshots read whole");
+                self.recorder.count("clients: slow snapshots read whole");
             }
-            self.notes.seen().is_backing_up = false;
+            self.recorder.observed().is_backing_up = false;
         }
     }
 
     pub(super) async fn count_transfers(&self) -> Result<()> {
-        let transfers = self.notes.seen().transfers.clone();
-        for (who, (done, open)) in transfers {
-            let found = number(self.cluster.get(key('c', who)).await?);
+        let transfers = self.recorder.observed().transfers.clone();
+        for (id, (done, open)) in transfers {
+            let found = number(self.cluster.get(key('c', id)).await?);
             if !(done..=done + open).contains(&found) {
                 let details = format!("{found} are there, {done} were acknowledged and {open} are open");
-                self.notes.wrong("transfers are lost or doubled", details);
+                self.recorder.fail("transfers are lost or doubled", details);
             }
         }
         Ok(())

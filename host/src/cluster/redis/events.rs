@@ -35,7 +35,7 @@ const ANSWERS_MAX: usize = 16;
 /// Members of the old board have so long to come to a new one.
 const GATHER_MS: u64 = 3000;
 /// A region begins in term 1 without a leader, so no board came before this one.
-const FIRST_BOARD: u64 = 2;
+const FIRST_BUS_TERM: u64 = 2;
 /// How long the last number of a sender that is gone is remembered.
 const SENDER_MS: u64 = 600_000;
 /// The pause after a failure, and between two warnings.
@@ -90,38 +90,39 @@ struct Shared<N: Net> {
     id: u64,
     layout: Arc<Layout>,
     outbox: Mutex<Outbox>,
-    card: Mutex<Bytes>,
-    card_changed: Notify,
+    member_info: Mutex<Bytes>,
+    member_info_changed: Notify,
     /// Closed when the server is gone: the tasks end then.
     answers: mpsc::Sender<Heard>,
 }
 
 /// See the module.
-pub(super) struct Exchange<N: Net> {
+pub(super) struct EventBus<N: Net> {
     shared: Arc<Shared<N>>,
     answers: Arc<tokio::sync::Mutex<mpsc::Receiver<Heard>>>,
 }
 
-impl<N: Net> Exchange<N> {
+impl<N: Net> EventBus<N> {
     pub(super) fn new(cluster: Cluster<N>, layout: Arc<Layout>) -> Self {
         let (id, (answers, receiver)) = (cluster.net().random(), mpsc::channel(ANSWERS_MAX));
-        let (outbox, card, card_changed) = Default::default();
-        let shared = Arc::new(Shared { cluster, id, layout, outbox, card, card_changed, answers });
+        let (outbox, member_info, member_info_changed) = Default::default();
+        let shared =
+            Arc::new(Shared { cluster, id, layout, outbox, member_info, member_info_changed, answers });
         Self { shared, answers: Arc::new(receiver.into()) }
     }
 
     /// The first call begins to listen.
-    pub(super) fn introduce(&self, card: &Card) {
-        let old = std::mem::replace(&mut *self.shared.card.lock(), messages::write_card(card));
+    pub(super) fn register(&self, card: &Card) {
+        let old = std::mem::replace(&mut *self.shared.member_info.lock(), messages::write_member_info(card));
         if old.is_empty() {
             self.shared.cluster.net().spawn(Box::pin(self.shared.clone().listen()));
         } else {
-            self.shared.card_changed.notify_one();
+            self.shared.member_info_changed.notify_one();
         }
     }
 
-    pub(super) fn tell(&self, news: News) {
-        let body = messages::write_news(news);
+    pub(super) fn publish(&self, news: News) {
+        let body = messages::write_event(news);
         let (bytes, outbox) = (NOTICE_BYTES + body.len(), &mut *self.shared.outbox.lock());
         while body.len() <= BODY_BYTES_MAX
             && outbox.bytes + bytes > OUTBOX_BYTES_MAX
@@ -146,7 +147,7 @@ impl<N: Net> Exchange<N> {
         self.shared.start_posting(outbox);
     }
 
-    pub(super) fn hear(&self) -> Later<Heard> {
+    pub(super) fn receive(&self) -> Later<Heard> {
         let answers = self.answers.clone();
         Box::pin(async move {
             match answers.lock().await.recv().await {
@@ -201,9 +202,10 @@ impl<N: Net> Shared<N> {
     async fn listen(self: Arc<Self>) {
         let (mut inbox, mut is_allowed, mut asks_at_ms) = (Inbox::default(), false, 0);
         while !self.answers.is_closed() {
-            let member = Some(Member { id: self.id, card: self.card.lock().clone() });
-            let listening = pin!(self.cluster.listen(Listen { member, ..inbox.place.clone() }));
-            let Either::Left((answer, _)) = select(listening, pin!(self.card_changed.notified())).await
+            let member = Some(Member { id: self.id, card: self.member_info.lock().clone() });
+            let listening = pin!(self.cluster.listen(Listen { member, ..inbox.position.clone() }));
+            let Either::Left((answer, _)) =
+                select(listening, pin!(self.member_info_changed.notified())).await
             else {
                 continue;
             };
@@ -229,7 +231,7 @@ impl<N: Net> Shared<N> {
                     _ => (false, now_ms + 2 * ALLOW_MS),
                 };
             }
-            self.layout.set_attaches(is_known && is_allowed);
+            self.layout.set_colocates(is_known && is_allowed);
             if let Some(heard) = heard {
                 let _ = self.answers.send(heard).await;
             }
@@ -240,7 +242,7 @@ impl<N: Net> Shared<N> {
 /// What a listener knows.
 #[derive(Default)]
 struct Inbox {
-    place: Listen,
+    position: Listen,
     /// It has passed what was posted before it came.
     has_caught_up: bool,
     /// The last number of each sender, and when that came.
@@ -253,27 +255,28 @@ struct Inbox {
 impl Inbox {
     /// Have the members of earlier boards had time to come?
     const fn has_gathered(&self, now_ms: u64) -> bool {
-        self.place.board == FIRST_BOARD || self.gathers_until_ms <= now_ms
+        self.position.board == FIRST_BUS_TERM || self.gathers_until_ms <= now_ms
     }
 
     /// What is new in an answer; `None` while it catches up.
     fn take(&mut self, heard: v1::Heard, now_ms: u64) -> Option<Heard> {
         let v1::Heard { board, next, more, notices, members_version, members, .. } = heard;
-        if board != self.place.board {
+        if board != self.position.board {
             self.gathers_until_ms = now_ms + GATHER_MS;
         }
-        self.place = Listen { member: None, board, next, members_version };
+        self.position = Listen { member: None, board, next, members_version };
         if self.gathers_until_ms <= now_ms {
             self.members.clear();
             self.senders.retain(|_, (_, at_ms)| *at_ms + SENDER_MS > now_ms);
         }
-        self.members.extend(members.into_iter().filter_map(|m| Some((m.id, messages::read_card(m.card)?))));
+        self.members
+            .extend(members.into_iter().filter_map(|m| Some((m.id, messages::read_member_info(m.card)?))));
         let mut news = Vec::new();
         for notice in notices {
             let last = self.senders.entry(notice.sender).or_default();
             if notice.number > last.0 {
                 *last = (notice.number, now_ms);
-                news.extend(messages::read_news(notice.body).filter(|_| self.has_caught_up));
+                news.extend(messages::read_event(notice.body).filter(|_| self.has_caught_up));
             }
         }
         self.has_caught_up |= !more;

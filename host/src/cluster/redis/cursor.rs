@@ -13,7 +13,7 @@ use super::layout::Layout;
 type Page = Vec<(Bytes, Value)>;
 
 /// See the module.
-pub(super) struct Walk<F> {
+pub(super) struct PageCursor<F> {
     next_page: F,
     layout: Arc<Layout>,
     table: Table,
@@ -23,14 +23,14 @@ pub(super) struct Walk<F> {
     current: Option<(Bytes, Value)>,
 }
 
-impl<F: FnMut() -> Result<Option<Page>> + Send + 'static> Walk<F> {
+impl<F: FnMut() -> Result<Option<Page>> + Send + 'static> PageCursor<F> {
     /// Over pages of a table, until `next_page` gives none.
     pub(super) fn over(layout: Arc<Layout>, table: Table, skip: usize, next_page: F) -> Box<dyn Cursor> {
         Box::new(Self { next_page, layout, table, skip, page: Vec::new().into_iter(), current: None })
     }
 }
 
-impl<F: FnMut() -> Result<Option<Page>> + Send> Cursor for Walk<F> {
+impl<F: FnMut() -> Result<Option<Page>> + Send> Cursor for PageCursor<F> {
     fn advance(&mut self) -> Result<bool> {
         loop {
             self.current = self.page.next();

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use nokv_client::{Bytes, ClusterError, Result, Value, put};
 use nokv_raftstore::group::run::{Evaluator, ProgramRows};
 
-use super::{Client, is_open, key, number_in};
+use super::{Client, is_outcome_unknown, key, number_in};
 use crate::history::lists::{End, Step, Txn};
 
 /// Lists that are in use at a time, and the transactions after which one gives way to a new one.
@@ -40,29 +40,29 @@ impl Evaluator for Appender {
 
 impl Client {
     fn any_list(&mut self) -> u64 {
-        self.notes.seen().lists.len() as u64 / TURN + self.dice.below(LISTS)
+        self.recorder.observed().lists.len() as u64 / TURN + self.rng.below(LISTS)
     }
 
     fn note_txn(&self, steps: Vec<Step>, begun: u64, result: Result<()>) -> Result<()> {
-        let mut seen = self.notes.seen();
+        let mut observed = self.recorder.observed();
         let end = match &result {
-            Ok(()) => End::Committed(seen.tick()),
-            Err(error) if is_open(error) => End::Unknown,
+            Ok(()) => End::Committed(observed.tick()),
+            Err(error) if is_outcome_unknown(error) => End::Unknown,
             Err(_) => End::Aborted,
         };
-        seen.lists.push(Txn { steps, begun, end });
+        observed.lists.push(Txn { steps, begun, end });
         result
     }
 
     pub(super) async fn use_lists(&mut self) -> Result<()> {
-        let (begun, mut steps) = (self.notes.seen().tick(), Vec::new());
+        let (begun, mut steps) = (self.recorder.observed().tick(), Vec::new());
         let mut txn = self.cluster.begin().await?;
-        for _ in 0..=self.dice.below(3) {
+        for _ in 0..=self.rng.below(3) {
             let key = self.any_list();
             let old = content(txn.get(key_of(key)).await?);
             steps.push(read(key, &old));
-            if self.dice.chance(500) {
-                let value = self.notes.seen().tick();
+            if self.rng.chance(500) {
+                let value = self.recorder.observed().tick();
                 txn.put(key_of(key), [&old[..], &value.to_le_bytes()].concat().into());
                 steps.push(Step::Append { key, value });
             }
@@ -74,12 +74,12 @@ impl Client {
     /// As a gateway does it: where the leader declines, a transaction follows.
     pub(super) async fn append_at_leader(&mut self) -> Result<()> {
         let key = self.any_list();
-        let value = self.notes.seen().tick();
+        let value = self.recorder.observed().tick();
         let (append, program) =
             (Step::Append { key, value }, [&value.to_le_bytes()[..], &key_of(key)].concat());
         match self.cluster.run(key_of(key), program.into(), true, 0).await {
             Ok(Some(old)) => {
-                self.notes.count("clients: programs that ran at a leader");
+                self.recorder.count("clients: programs that ran at a leader");
                 self.note_txn(vec![read(key, &old), append], value, Ok(()))
             }
             Ok(None) => {
@@ -93,8 +93,8 @@ impl Client {
     pub(super) async fn read_lists(&self) -> Result<()> {
         let list_of = |(Step::Append { key, .. } | Step::Read { key, .. }): &Step| *key;
         let lists: BTreeSet<u64> =
-            self.notes.seen().lists.iter().flat_map(|txn| &txn.steps).map(list_of).collect();
-        let begun = self.notes.seen().tick();
+            self.recorder.observed().lists.iter().flat_map(|txn| &txn.steps).map(list_of).collect();
+        let begun = self.recorder.observed().tick();
         let keys: Vec<Bytes> = lists.iter().copied().map(key_of).collect();
         let found = self.cluster.get_many(&keys).await?;
         let steps = lists.into_iter().zip(found).map(|(key, value)| read(key, &content(value)));

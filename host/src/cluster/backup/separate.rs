@@ -6,7 +6,9 @@ use nokv_core::formats::redis::{self, SYSTEM_BUILDING};
 use nokv_proto::attached;
 
 use crate::Result;
-use crate::cluster::redis_rows::{ATTACHED, Expiry, Naming, elements_of, homed_kind, name_of, number_of_row};
+use crate::cluster::redis_rows::{
+    COLOCATED, CollectionRef, Expiry, elements_of, homed_kind, name_of, number_of_row,
+};
 
 /// Where the number of the collection stands in a head, and in the value of an expiry.
 const NUMBER_IN_HEAD: usize = 8;
@@ -24,37 +26,37 @@ pub(super) fn rows_of(pair: &Pair) -> Result<Vec<Span>> {
     let span = |start, end| Span { start, end, with_attached: true, ..Span::default() };
     let mut rows = Vec::new();
     if value.expires_at != 0 && key.len() <= redis::NAME_BYTES_MAX {
-        let Expiry { attached, apart } = Expiry::of(&redis::expiry_key(space, value.expires_at, key))?;
-        rows.extend([attached, apart].map(|row| span(row.clone(), [&row[..], &[0]].concat().into())));
+        let Expiry { colocated, separate } = Expiry::of(&redis::expiry_key(space, value.expires_at, key))?;
+        rows.extend([colocated, separate].map(|row| span(row.clone(), [&row[..], &[0]].concat().into())));
     }
     rows.extend(elements_of(space, key, value)?.into_iter().flat_map(|elements| elements.spans));
     Ok(rows)
 }
 
 /// A row as it would be if nothing were attached. `None` for a hint.
-pub(super) fn detached(Pair { mut key, value }: Pair) -> Option<Pair> {
+pub(super) fn separated(Pair { mut key, value }: Pair) -> Option<Pair> {
     let mut value = value?;
     if let Some((_, rest)) = attached::split(&key) {
         key = match rest.split_first()? {
-            (&attached::EXPIRY, _) => Expiry::of_attached(&key)?.apart,
+            (&attached::EXPIRY, _) => Expiry::of_colocated(&key)?.separate,
             (&tag, row) => {
                 let table = if tag == attached::SCORE { SCORES } else { ELEMENTS };
-                table.key(&replaced(row, 1, (number_of_row(row)? ^ ATTACHED).to_be_bytes())).ok()?
+                table.key(&replaced(row, 1, (number_of_row(row)? ^ COLOCATED).to_be_bytes())).ok()?
             }
         };
     }
-    let head = name_of(&key).map(|(_, name)| (Naming::Head(name), NUMBER_IN_HEAD));
-    let expiry = EXPIRIES.strip(&key).map(|row| (Naming::Expiry(row), NUMBER_IN_EXPIRY));
-    if let Some((naming, at)) = head.or(expiry)
-        && let Some((number, _, plain)) = naming.homed(&value)
+    let head = name_of(&key).map(|(_, name)| (CollectionRef::Head(name), NUMBER_IN_HEAD));
+    let expiry = EXPIRIES.strip(&key).map(|row| (CollectionRef::Expiry(row), NUMBER_IN_EXPIRY));
+    if let Some((reference, at)) = head.or(expiry)
+        && let Some((number, _, plain)) = reference.homed(&value)
     {
-        value.value = replaced(&plain, at, (number ^ ATTACHED).to_le_bytes());
+        value.value = replaced(&plain, at, (number ^ COLOCATED).to_le_bytes());
         value.meta = homed_kind(&value).map_or(value.meta, u32::from);
     } else if let Some((number, _, plain)) =
-        SYSTEM.strip(&key).and_then(|name| Naming::Build(name).homed(&value))
+        SYSTEM.strip(&key).and_then(|name| CollectionRef::Build(name).homed(&value))
     {
         (key, value.value) =
-            (replaced(&key, 1 + SYSTEM_BUILDING.len(), (number ^ ATTACHED).to_be_bytes()), plain);
+            (replaced(&key, 1 + SYSTEM_BUILDING.len(), (number ^ COLOCATED).to_be_bytes()), plain);
     }
     Some(Pair { key, value: Some(value) })
 }

@@ -5,7 +5,7 @@ use nokv_proto::v1::StoreInfo;
 use nokv_raftstore::store::LEVEL;
 use nokv_vfs_mem::MemFs;
 
-use super::{Due, TICK_MS, World};
+use super::{Scheduled, TICK_MS, World};
 use crate::faults::Disk;
 use crate::node::Node;
 
@@ -32,21 +32,21 @@ impl World {
     }
 
     pub(super) fn open_with(&mut self, id: u64, others: Vec<StoreInfo>) -> Result<()> {
-        let seed = self.dice.next();
+        let seed = self.rng.next();
         let Some(node) = self.nodes.get_mut(&id).filter(|node| node.store.is_none()) else { return Ok(()) };
         node.now(self.time);
         node.level = if self.options.old_builds.contains(&id) { self.options.old_level } else { LEVEL };
         node.start(others, seed, &self.options)?;
-        self.note(format!("store {id} starts"));
-        let first = self.dice.below(TICK_MS);
-        self.push(first, id, Due::Tick);
+        self.log(format!("store {id} starts"));
+        let first = self.rng.below(TICK_MS);
+        self.push(first, id, Scheduled::Tick);
         self.end_if_crashed(id);
         Ok(())
     }
 
     pub(super) fn end_if_crashed(&mut self, id: u64) {
         if self.nodes.get_mut(&id).is_some_and(Node::end_if_crashed) {
-            self.note(format!("store {id} has no power"));
+            self.log(format!("store {id} has no power"));
             self.counts.deaths += 1;
             self.counts.torn_steps += 1;
         }
@@ -54,7 +54,7 @@ impl World {
 
     /// Ends the process of a store. Its disk keeps what was written.
     pub fn kill(&mut self, id: u64) {
-        self.note(format!("store {id} is killed"));
+        self.log(format!("store {id} is killed"));
         if let Some(node) = self.nodes.get_mut(&id) {
             node.kill();
             self.counts.deaths += 1;
@@ -63,8 +63,8 @@ impl World {
 
     /// Takes the power from a store. Its disk keeps what was synced, and perhaps more.
     pub fn power_cut(&mut self, id: u64) {
-        self.note(format!("store {id} has no power"));
-        let seed = self.dice.next();
+        self.log(format!("store {id} has no power"));
+        let seed = self.rng.next();
         if let Some(node) = self.nodes.get_mut(&id) {
             node.power_cut(seed);
             self.counts.deaths += 1;
@@ -73,9 +73,9 @@ impl World {
 
     /// The power of a store fails at one of the next changes of its disk.
     pub fn power_cut_soon(&mut self, id: u64) {
-        self.note(format!("store {id} will have no power"));
-        let most = if self.dice.chance(500) { 30 } else { 200 };
-        let (changes, seed) = (1 + self.dice.below(most), self.dice.next());
+        self.log(format!("store {id} will have no power"));
+        let most = if self.rng.chance(500) { 30 } else { 200 };
+        let (changes, seed) = (1 + self.rng.below(most), self.rng.next());
         if let Some(node) = self.nodes.get_mut(&id).filter(|node| node.store.is_some()) {
             node.power_cut_within(changes, seed);
         }
@@ -87,7 +87,7 @@ impl World {
     /// It cannot start.
     pub fn power_cut_twice(&mut self, id: u64) {
         self.power_cut(id);
-        let (changes, seed) = (1 + self.dice.below(30), self.dice.next());
+        let (changes, seed) = (1 + self.rng.below(30), self.rng.next());
         if let Some(node) = self.nodes.get_mut(&id) {
             node.power_cut_within(changes, seed);
         }
@@ -101,15 +101,15 @@ impl World {
 
     /// Ends the process of a store, and gives it another disk.
     pub fn replace_disk(&mut self, id: u64, disk: MemFs) {
-        self.note(format!("store {id} gets another disk"));
+        self.log(format!("store {id} gets another disk"));
         if let Some(node) = self.nodes.get_mut(&id) {
             node.stop(disk);
             self.counts.deaths += 1;
         }
     }
 
-    /// Restarts a store on an older copy of its disk, until [`World::return_disk`]. That it refuses the copy is no failure.
-    pub fn set_disk_back(&mut self, id: u64, older: MemFs) {
+    /// Restarts a store on an older copy of its disk, until [`World::restore_disk`]. That it refuses the copy is no failure.
+    pub fn roll_back_disk(&mut self, id: u64, older: MemFs) {
         let own = self.copy_disk(id);
         self.replace_disk(id, older);
         self.nodes.entry(id).and_modify(|node| node.set_aside = Some(own));
@@ -117,16 +117,16 @@ impl World {
     }
 
     /// Restarts it on its own disk.
-    pub fn return_disk(&mut self, id: u64) {
+    pub fn restore_disk(&mut self, id: u64) {
         if let Some(own) = self.nodes.get_mut(&id).and_then(|node| node.set_aside.take()) {
             self.replace_disk(id, own);
             self.start(id);
         }
     }
 
-    /// The process of a store stands still until [`World::go_on`]. What comes for it waits.
+    /// The process of a store stands still until [`World::resume`]. What comes for it waits.
     pub fn pause(&mut self, id: u64) {
-        self.note(format!("store {id} stands still"));
+        self.log(format!("store {id} stands still"));
         if let Some(node) = self.nodes.get_mut(&id) {
             node.paused = true;
         }
@@ -139,8 +139,8 @@ impl World {
     }
 
     /// The process of a store goes on, as if no time had passed.
-    pub fn go_on(&mut self, id: u64) {
-        self.note(format!("store {id} goes on"));
+    pub fn resume(&mut self, id: u64) {
+        self.log(format!("store {id} goes on"));
         if let Some(node) = self.nodes.get_mut(&id) {
             node.paused = false;
             node.lost_ms += node.frozen_since.take().map_or(0, |since| self.time - since);
@@ -154,7 +154,7 @@ impl World {
 
     /// Changes the state of a store's disk, until the store starts again.
     pub fn set_disk(&mut self, id: u64, disk: Disk) {
-        self.note(format!("the disk of store {id} is {disk:?}"));
+        self.log(format!("the disk of store {id} is {disk:?}"));
         if let Some(node) = self.nodes.get_mut(&id) {
             node.set_disk(disk);
         }
@@ -162,7 +162,7 @@ impl World {
 
     /// Moves the wall clock of a store.
     pub fn skew(&mut self, id: u64, ms: i64) {
-        self.note(format!("the clock of store {id} is {ms} ms off"));
+        self.log(format!("the clock of store {id} is {ms} ms off"));
         if let Some(node) = self.nodes.get_mut(&id) {
             node.skew_ms = ms;
         }
@@ -170,13 +170,13 @@ impl World {
 
     /// From now on nothing gets from one store to another.
     pub fn cut(&mut self, from: u64, to: u64) {
-        self.note(format!("nothing gets from {from} to {to}"));
+        self.log(format!("nothing gets from {from} to {to}"));
         self.cuts.insert((from, to));
     }
 
     /// All stores reach each other again.
     pub fn heal(&mut self) {
-        self.note("the network is whole".to_owned());
+        self.log("the network is whole".to_owned());
         self.cuts.clear();
     }
 }

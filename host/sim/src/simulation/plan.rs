@@ -1,6 +1,6 @@
 //! What a storm consists of. Each seed switches on other parts: a fault that is always there hides those that need calm.
 
-use crate::dice::Dice;
+use crate::rng::Rng;
 
 macro_rules! parts {
     ($($list:ident { $($(#[$doc:meta])* $name:ident,)* })*) => {
@@ -30,7 +30,7 @@ parts! {
         /// Locks with a time to live.
         Leases,
     }
-    ORDERS {
+    ADMIN_OPERATIONS {
         /// An operator cuts regions,
         Splits,
         /// merges them,
@@ -42,7 +42,7 @@ parts! {
         /// drains stores and takes them back.
         Drains,
     }
-    TROUBLES {
+    FAULTS {
         /// A process is killed.
         Kill,
         /// A store loses its power between two steps,
@@ -78,7 +78,7 @@ parts! {
         /// All lose their power, and come back in any order, with any hints, some at new addresses.
         ColdStart,
     }
-    CIRCUMSTANCES {
+    CONDITIONS {
         /// Messages between stores are lost.
         Loss,
         /// Messages and requests arrive twice,
@@ -127,12 +127,12 @@ pub struct Plan {
 
 impl Plan {
     /// The parts that `seed` draws.
-    pub fn drawn(seed: u64, operations: u64) -> Self {
-        let mut dice = Dice::new(!seed);
+    pub fn from_seed(seed: u64, operations: u64) -> Self {
+        let mut rng = Rng::new(!seed);
         let mut parts = Vec::new();
         for list in ALL {
-            let thousandths = 300 + dice.below(500);
-            parts.extend(list.iter().filter(|_| dice.chance(thousandths)));
+            let thousandths = 300 + rng.below(500);
+            parts.extend(list.iter().filter(|_| rng.chance(thousandths)));
         }
         Self { seed, operations, parts }
     }
@@ -142,8 +142,8 @@ impl Plan {
     }
 
     /// Any part of `list` that is switched on.
-    pub(super) fn pick(&self, list: &[Part], dice: &mut Dice) -> Option<Part> {
+    pub(super) fn pick(&self, list: &[Part], rng: &mut Rng) -> Option<Part> {
         let on = || list.iter().copied().filter(|part| self.has(*part));
-        on().nth(dice.below(on().count() as u64) as usize)
+        on().nth(rng.below(on().count() as u64) as usize)
     }
 }

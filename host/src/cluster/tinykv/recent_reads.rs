@@ -26,14 +26,14 @@ struct Generation {
 
 /// The recent reads and updates of a node's clients.
 #[derive(Default)]
-pub struct Recent {
+pub struct RecentReads {
     hasher: RandomState,
     begun_ms: u64,
     new: Generation,
     old: Generation,
 }
 
-impl Recent {
+impl RecentReads {
     fn rotate(&mut self, now_ms: u64) {
         let age_ms = now_ms.saturating_sub(self.begun_ms);
         if age_ms >= GENERATION_MS || self.new.reads.len() + self.new.updaters.len() >= GENERATION_ENTRIES_MAX
@@ -72,7 +72,7 @@ mod tests {
     #[test]
     fn a_read_counts_once_and_for_a_bounded_time() {
         for (later_ms, expected) in [(0, Some(7)), (GENERATION_MS, Some(7)), (2 * GENERATION_MS, None)] {
-            let mut recent = Recent::default();
+            let mut recent = RecentReads::default();
             recent.note_read(b"k", 1, 7, 0);
             recent.note_read(b"k", 2, 8, 0);
             assert_eq!(recent.note_lock(b"k", 2, 0), None);

@@ -1,35 +1,35 @@
 //! The oracles that need the whole storm, or a look into the stores.
 
 use super::client::Client;
-use super::{Part, STANDSTILL_MS, Storm, Wrong};
-use crate::history::{Did, is_linearizable, lists};
+use super::{Part, STALL_MS_MAX, Simulation, Violation};
+use crate::history::{OpKind, is_linearizable, lists};
 use crate::replicas;
 
 /// After so long, all is tidy. An operator may have left a store that gives everything away.
-const TIDY_MS: u64 = 120_000;
+const CLEANUP_MS: u64 = 120_000;
 
 /// Absolute times are right so long after the wall clocks agree.
 const CORRECTION_MS: u64 = 10_000;
 
-impl Storm {
+impl Simulation {
     /// What stores and clients have noticed by themselves.
-    pub(super) fn check(&self) -> Result<(), Wrong> {
+    pub(super) fn check(&self) -> Result<(), Violation> {
         let ended = self.clients.world.ended().first().map(|why| ("a store ends", why.clone()));
-        ended.or_else(|| self.notes.seen().wrong.take()).map_or(Ok(()), Err)
+        ended.or_else(|| self.recorder.observed().violation.take()).map_or(Ok(()), Err)
     }
 
-    pub(super) fn compare(&self) -> Result<(), Wrong> {
+    pub(super) fn compare(&self) -> Result<(), Violation> {
         replicas::compare(&self.clients.world).map_err(|what| ("replicas differ", what))
     }
 
     /// After the last fault: all goes on, and nothing is missing or too much.
-    pub(super) fn judge(&mut self, has_guests: bool) -> Result<(), Wrong> {
+    pub(super) fn check_final_state(&mut self, has_workload: bool) -> Result<(), Violation> {
         // Stores tell each other within a beat that their disks have room again.
         self.clients.run(1_200);
-        self.in_time(|mut client| async move { client.write_key().await })?;
+        self.within_deadline(|mut client| async move { client.write_key().await })?;
         // What clients did after the last reads would look lost.
-        self.wait_until("clients do not finish", STANDSTILL_MS, |storm| {
-            Ok(storm.clients.is_busy().then(String::new))
+        self.wait_until("clients do not finish", STALL_MS_MAX, |simulation| {
+            Ok(simulation.clients.is_busy().then(String::new))
         })?;
         // With a short history the stores have to clean up alone. Else readers resolve the locks that they meet.
         let world = &self.clients.world;
@@ -38,28 +38,28 @@ impl Storm {
         if is_short && !sweeps {
             self.upgrade_all();
         }
-        self.wait_until("something is left behind", TIDY_MS, |storm| {
-            let world = &storm.clients.world;
+        self.wait_until("something is left behind", CLEANUP_MS, |simulation| {
+            let world = &simulation.clients.world;
             let left =
-                replicas::left_behind(world, is_short).map_err(|what| ("a disk cannot be read", what))?;
+                replicas::leftovers(world, is_short).map_err(|what| ("a disk cannot be read", what))?;
             if left.is_some() && !is_short {
-                storm.in_time(Client::read_all)?;
-                if has_guests {
-                    storm.in_time(Client::scan_all)?;
+                simulation.within_deadline(Client::read_all)?;
+                if has_workload {
+                    simulation.within_deadline(Client::scan_all)?;
                 }
             }
             Ok(left)
         })?;
         self.compare()?;
-        self.in_time(Client::read_all)?;
-        self.judge_histories()?;
-        self.judge_time()
+        self.within_deadline(Client::read_all)?;
+        self.check_histories()?;
+        self.check_time()
     }
 
     /// Expiry and absolute times, against true time. Older builds make no promise about either.
-    fn judge_time(&mut self) -> Result<(), Wrong> {
+    fn check_time(&mut self) -> Result<(), Violation> {
         let keeps_time = !self.plan.has(Part::OldBuilds);
-        for lease in self.notes.seen().leases.values() {
+        for lease in self.recorder.observed().leases.values() {
             lease.check_no_return()?;
             if keeps_time {
                 lease.check_durations(self.clients.world.outages())?;
@@ -70,7 +70,7 @@ impl Storm {
         }
         self.clients.run(CORRECTION_MS);
         let before = self.clients.world.wall_ms();
-        let wall = self.in_time(Client::wall_ms)?;
+        let wall = self.within_deadline(Client::wall_ms)?;
         if wall + 1_000 < before || wall > self.clients.world.wall_ms() + 1_000 {
             return Err(("absolute times are wrong", format!("{wall} while all clocks show {before}")));
         }
@@ -90,8 +90,8 @@ impl Storm {
         &mut self,
         symptom: &'static str,
         ms: u64,
-        open: impl Fn(&mut Self) -> Result<Option<String>, Wrong>,
-    ) -> Result<(), Wrong> {
+        open: impl Fn(&mut Self) -> Result<Option<String>, Violation>,
+    ) -> Result<(), Violation> {
         let since = self.clients.world.time();
         while let Some(what) = open(self)? {
             let waited_ms = self.clients.world.time() - since;
@@ -104,21 +104,24 @@ impl Storm {
         Ok(())
     }
 
-    fn judge_histories(&self) -> Result<(), Wrong> {
-        let seen = self.notes.seen();
-        if let Some((key, history)) = seen.keys.iter().find(|(_, history)| !is_linearizable(history)) {
+    fn check_histories(&self) -> Result<(), Violation> {
+        let observed = self.recorder.observed();
+        if let Some((key, history)) = observed.keys.iter().find(|(_, history)| !is_linearizable(history)) {
             return Err(("a key is not linearizable", format!("key {key}: {history:?}")));
         }
-        lists::check(&seen.lists)
+        lists::check(&observed.lists)
             .map_err(|anomaly| ("transactions are not isolated", anomaly.to_string()))?;
-        let is_written = |value: u64| seen.keys.values().flatten().any(|op| op.did == Did::Set(value));
-        if let Some(invented) =
-            seen.fed.iter().find(|(change, value)| !seen.written.contains_key(change) && !is_written(**value))
+        let is_written = |value: u64| observed.keys.values().flatten().any(|op| op.did == OpKind::Set(value));
+        if let Some(invented) = observed
+            .feed_changes
+            .iter()
+            .find(|(change, value)| !observed.written.contains_key(change) && !is_written(**value))
         {
             return Err(("a feed invents a change", format!("{invented:?}")));
         }
-        let mut due = seen.written.iter().take_while(|((commit, _), _)| *commit <= seen.fed_to);
-        let missed = due.find(|(change, value)| seen.fed.get(change) != Some(value));
+        let mut due =
+            observed.written.iter().take_while(|((commit, _), _)| *commit <= observed.feed_resolved_ts);
+        let missed = due.find(|(change, value)| observed.feed_changes.get(change) != Some(value));
         missed.map_or(Ok(()), |missed| Err(("a feed misses a change", format!("{missed:?}"))))
     }
 }

@@ -1,6 +1,6 @@
 //! KvCommit, KvBatchRollback and KvResolveLock.
 //!
-//! 1. The primary key decides, and every other key commits at its timestamp: see [`super::decide`].
+//! 1. The primary key decides, and every other key commits at its timestamp: see [`super::commit_ts`].
 //! 2. Each key is committed as if it were the primary, so that it has an outcome of its own.
 //! 3. No key of a committed transaction is rolled back.
 
@@ -16,10 +16,10 @@ use nokv_proto::v1::request::Command;
 use nokv_proto::v1::txn_status::Status;
 use nokv_proto::v1::{Commit, Rollback};
 
-use super::decide::not_locked;
-use super::errors::{Answered, Refused, abort};
-use super::here::Visit;
-use super::{AT_ONCE, KEYS_MAX, keys};
+use super::commit_ts::not_locked;
+use super::errors::{Refused, RequestResult, abort};
+use super::local_store::RequestContext;
+use super::{CONCURRENCY_MAX, KEYS_MAX, keys};
 
 /// The distinct keys of a request, by whether its transaction has locked them.
 #[derive(Default)]
@@ -30,11 +30,11 @@ struct Keys {
 }
 
 /// The first error of a step that runs for each key.
-async fn first_error<'a, F: Future<Output = Answered<Option<KeyError>>>>(
+async fn first_error<'a, F: Future<Output = RequestResult<Option<KeyError>>>>(
     keys: &'a [Bytes],
     step: impl Fn(&'a Bytes) -> F,
-) -> Answered<Option<KeyError>> {
-    for some in keys.chunks(AT_ONCE) {
+) -> RequestResult<Option<KeyError>> {
+    for some in keys.chunks(CONCURRENCY_MAX) {
         for error in join_all(some.iter().map(&step)).await {
             if let Some(error) = error? {
                 return Ok(Some(error));
@@ -45,7 +45,7 @@ async fn first_error<'a, F: Future<Output = Answered<Option<KeyError>>>>(
 }
 
 /// What is wrong with the timestamps of a transaction?
-fn flaw(start: u64, commit: u64) -> Option<KeyError> {
+fn check_timestamps(start: u64, commit: u64) -> Option<KeyError> {
     if start == 0 {
         Some(abort("0 is no start"))
     } else if commit <= start {
@@ -55,11 +55,11 @@ fn flaw(start: u64, commit: u64) -> Option<KeyError> {
     }
 }
 
-impl Visit<'_> {
-    fn classify(&self, own_keys: &[Bytes], start: u64) -> Answered<Keys> {
+impl RequestContext<'_> {
+    fn classify(&self, own_keys: &[Bytes], start: u64) -> RequestResult<Keys> {
         let mut sorted = Keys::default();
         for key in own_keys.iter().filter(|key| !key.is_empty()).collect::<BTreeSet<_>>() {
-            let key = keys::inward(key)?;
+            let key = keys::to_cluster_key(key)?;
             match self.rows().lock_of(&key, start)? {
                 Some(lock) => sorted.locked.entry(lock.primary.into()).or_default().push(key),
                 None => sorted.unlocked.push(key),
@@ -75,7 +75,7 @@ impl Visit<'_> {
         primary: &Bytes,
         start: u64,
         commit: u64,
-    ) -> Answered<Option<KeyError>> {
+    ) -> RequestResult<Option<KeyError>> {
         if key == primary {
             return Ok(None);
         }
@@ -102,7 +102,7 @@ impl Visit<'_> {
         keys: &[Bytes],
         start: u64,
         least: u64,
-    ) -> Answered<Option<KeyError>> {
+    ) -> RequestResult<Option<KeyError>> {
         match self.decide(primary, keys, start, least).await? {
             Ok(at) => first_error(keys, |key| self.commit_key(key, primary, start, at)).await,
             Err(error) => Ok(Some(error)),
@@ -110,22 +110,22 @@ impl Visit<'_> {
     }
 
     /// A key without a lock of the transaction is an error, unless it is committed already.
-    async fn check_committed(&self, key: &Bytes, start: u64, least: u64) -> Answered<Option<KeyError>> {
+    async fn check_committed(&self, key: &Bytes, start: u64, least: u64) -> RequestResult<Option<KeyError>> {
         Ok(match self.look_up(key, start).await? {
             Status::Committed(_) => None,
             Status::RolledBack(_) | Status::AliveMs(_) => Some(not_locked()),
             Status::NotLockedYet(_) if self.rows().was_resolved(key, start, least)? => None,
-            Status::NotLockedYet(_) => {
-                Some(self.rows().met_at(self.caller(), key.clone(), u64::MAX)?.unwrap_or_else(not_locked))
-            }
+            Status::NotLockedYet(_) => Some(
+                self.rows().blocking_lock(self.caller(), key.clone(), u64::MAX)?.unwrap_or_else(not_locked),
+            ),
         })
     }
 
     /// KvCommit.
-    pub async fn commit(&self, request: &CommitRequest) -> Answered<CommitResponse> {
+    pub async fn commit(&self, request: &CommitRequest) -> RequestResult<CommitResponse> {
         let &CommitRequest { ref keys, start_version: start, commit_version: least } = request;
         let answer = |error| Ok(CommitResponse { error });
-        if let Some(error) = flaw(start, least) {
+        if let Some(error) = check_timestamps(start, least) {
             return answer(Some(error));
         }
         // Those before an empty key are committed.
@@ -144,7 +144,7 @@ impl Visit<'_> {
     }
 
     /// Gives the transaction up at these keys, but for those where it has committed.
-    pub async fn give_up(&self, keys: &[Bytes], start: u64) -> Answered<()> {
+    pub async fn roll_back_keys(&self, keys: &[Bytes], start: u64) -> RequestResult<()> {
         let rollback = |keys: &[Bytes]| {
             let primary = keys.first().cloned().unwrap_or_default();
             Command::Rollback(Rollback { start, primary, keys: keys.to_vec() })
@@ -153,7 +153,7 @@ impl Visit<'_> {
             if self.ask(&rollback(some)).await?.is_ok() {
                 continue;
             }
-            for some in some.chunks(AT_ONCE) {
+            for some in some.chunks(CONCURRENCY_MAX) {
                 let commands: Vec<Command> = some.chunks(1).map(rollback).collect();
                 for ended in join_all(commands.iter().map(|command| self.ask(command))).await {
                     // One that has committed stays so.
@@ -170,18 +170,18 @@ impl Visit<'_> {
         primary: &Bytes,
         keys: &[Bytes],
         start: u64,
-    ) -> Answered<Option<KeyError>> {
+    ) -> RequestResult<Option<KeyError>> {
         if keys.contains(primary) {
-            self.give_up(std::slice::from_ref(primary), start).await?;
+            self.roll_back_keys(std::slice::from_ref(primary), start).await?;
         }
         match self.committed_at(primary, start).await? {
             Some(at) => first_error(keys, |key| self.commit_key(key, primary, start, at)).await,
-            None => self.give_up(keys, start).await.map(|()| None),
+            None => self.roll_back_keys(keys, start).await.map(|()| None),
         }
     }
 
     /// KvBatchRollback.
-    pub async fn rollback(&self, request: &BatchRollbackRequest) -> Answered<BatchRollbackResponse> {
+    pub async fn rollback(&self, request: &BatchRollbackRequest) -> RequestResult<BatchRollbackResponse> {
         let &BatchRollbackRequest { ref keys, start_version: start } = request;
         if start == 0 {
             return Ok(BatchRollbackResponse { error: Some(abort("0 is no start")) });
@@ -193,15 +193,15 @@ impl Visit<'_> {
                 return Ok(BatchRollbackResponse { error: Some(error) });
             }
         }
-        self.give_up(&unlocked, start).await?;
+        self.roll_back_keys(&unlocked, start).await?;
         Ok(BatchRollbackResponse { error: (named < keys.len()).then(|| abort("an empty key")) })
     }
 
     /// KvResolveLock.
-    pub async fn resolve(&self, request: &ResolveLockRequest) -> Answered<ResolveLockResponse> {
+    pub async fn resolve(&self, request: &ResolveLockRequest) -> RequestResult<ResolveLockResponse> {
         let &ResolveLockRequest { start_version: start, commit_version: least, ref keys } = request;
         let mut resolved_locks = 0;
-        if let Some(error) = flaw(start, if least == 0 { u64::MAX } else { least }) {
+        if let Some(error) = check_timestamps(start, if least == 0 { u64::MAX } else { least }) {
             return Ok(ResolveLockResponse { error: Some(error), resolved_locks });
         }
         for (primary, keys) in &self.classify(keys, start)?.locked {
@@ -224,7 +224,7 @@ mod tests {
 
     #[test]
     fn a_transaction_ends_after_its_start() {
-        let of = |start, commit| flaw(start, commit).map(|error| !error.abort.is_empty());
+        let of = |start, commit| check_timestamps(start, commit).map(|error| !error.abort.is_empty());
         assert_eq!([of(0, 5), of(5, 5), of(5, 4), of(5, 6)], [Some(true), Some(true), Some(true), None]);
     }
 }

@@ -3,18 +3,18 @@
 use nokv_vfs_mem::MemFs;
 
 use super::cold_start::ColdStart;
-use super::notes::Notes;
-use super::plan::{Part, Plan, TROUBLES};
+use super::plan::{FAULTS, Part, Plan};
+use super::recorder::Recorder;
 use crate::clients::Clients;
-use crate::dice::Dice;
 use crate::faults::Disk;
+use crate::rng::Rng;
 use crate::world::World;
 
 const YEAR_MS: i64 = 365 * 24 * 3600 * 1000;
 /// Within this time a store has synced again, and all others have noted that on their disks.
-const NOTED_MS: u64 = 7_500;
+const SYNC_RECORDED_MS: u64 = 7_500;
 /// Within this time all stores of a new cluster have heard each other.
-const MET_MS: u64 = 2_000;
+const DISCOVERY_MS: u64 = 2_000;
 
 /// What a trouble hits. A store has one of each kind at a time.
 #[derive(PartialEq, Eq)]
@@ -34,10 +34,10 @@ const fn kind_of(part: Part) -> Kind {
     }
 }
 
-pub(super) struct Troubles<'a> {
+pub(super) struct FaultInjector<'a> {
     plan: &'a Plan,
-    notes: Notes,
-    dice: Dice,
+    recorder: Recorder,
+    rng: Rng,
     stores: u64,
     at_once: usize,
     /// Those that last, with their stores.
@@ -47,13 +47,13 @@ pub(super) struct Troubles<'a> {
     cold_start: ColdStart,
 }
 
-impl<'a> Troubles<'a> {
-    pub fn new(plan: &'a Plan, notes: Notes, mut dice: Dice, stores: u64) -> Self {
+impl<'a> FaultInjector<'a> {
+    pub fn new(plan: &'a Plan, recorder: Recorder, mut rng: Rng, stores: u64) -> Self {
         Self {
             plan,
-            notes,
-            at_once: 1 + dice.below(3) as usize,
-            dice,
+            recorder,
+            at_once: 1 + rng.below(3) as usize,
+            rng,
             stores,
             active: Vec::new(),
             older: Vec::new(),
@@ -64,48 +64,48 @@ impl<'a> Troubles<'a> {
     /// Takes the copies for [`Part::OlderDisk`], and lets them age.
     pub fn copy_disks(&mut self, clients: &mut Clients) {
         if self.plan.has(Part::ColdStart) {
-            clients.run(MET_MS);
+            clients.run(DISCOVERY_MS);
         }
         if self.plan.has(Part::OlderDisk) && !self.plan.has(Part::OldBuilds) {
             self.older = (1..=self.stores).map(|id| clients.world.copy_disk(id)).collect();
-            clients.run(NOTED_MS);
+            clients.run(SYNC_RECORDED_MS);
         }
     }
 
-    /// One trouble begins or ends. `stage`: what a store has just begun.
-    pub fn step(&mut self, world: &mut World, stage: Option<(&str, u64)>) {
-        self.cold_start.start_one(world, &mut self.dice);
+    /// One trouble begins or ends. `phase`: what a store has just begun.
+    pub fn step(&mut self, world: &mut World, phase: Option<(&str, u64)>) {
+        self.cold_start.start_one(world, &mut self.rng);
         let is_full = self.active.len() >= self.at_once;
-        if is_full || stage.is_none() && !self.active.is_empty() && self.dice.chance(550) {
-            let at = self.dice.below(self.active.len() as u64);
-            return self.mend(world, at as usize);
+        if is_full || phase.is_none() && !self.active.is_empty() && self.rng.chance(550) {
+            let at = self.rng.below(self.active.len() as u64);
+            return self.repair(world, at as usize);
         }
-        let Some(part) = self.plan.pick(TROUBLES, &mut self.dice) else { return };
-        let any = 1 + self.dice.below(self.stores);
-        let store = stage.filter(|_| self.dice.chance(700)).map_or(any, |(_, store)| store);
+        let Some(part) = self.plan.pick(FAULTS, &mut self.rng) else { return };
+        let any = 1 + self.rng.below(self.stores);
+        let store = phase.filter(|_| self.rng.chance(700)).map_or(any, |(_, store)| store);
         // Two older disks would vouch for each other.
         let is_unseen = part == Part::OlderDisk
             && (self.older.is_empty() || self.active.iter().any(|(other, _)| *other == part));
-        let mut there = self.active.iter().filter(|(_, troubled)| *troubled == store).peekable();
+        let mut there = self.active.iter().filter(|(_, target)| *target == store).peekable();
         let is_second = there.peek().is_some();
         if is_unseen || there.any(|(other, _)| kind_of(*other) == kind_of(part)) {
             return;
         }
         if is_second {
-            self.notes.count("faults of a store that had another one");
+            self.recorder.count("faults of a store that had another one");
         }
-        self.cause(world, part, store);
+        self.inject(world, part, store);
         self.active.push((part, store));
-        self.notes.count(&format!("fault: {part:?}"));
-        self.notes.count(&format!("faults at a time: {}", self.active.len()));
-        let backup = self.notes.seen().is_backing_up.then_some("a slow snapshot");
-        for stage in stage.map(|(stage, _)| stage).into_iter().chain(backup) {
-            self.notes.count(&format!("faults during: {stage}"));
+        self.recorder.count(&format!("fault: {part:?}"));
+        self.recorder.count(&format!("faults at a time: {}", self.active.len()));
+        let backup = self.recorder.observed().is_backing_up.then_some("a slow snapshot");
+        for phase in phase.map(|(phase, _)| phase).into_iter().chain(backup) {
+            self.recorder.count(&format!("faults during: {phase}"));
         }
     }
 
-    fn cause(&mut self, world: &mut World, part: Part, store: u64) {
-        let dice = &mut self.dice;
+    fn inject(&mut self, world: &mut World, part: Part, store: u64) {
+        let rng = &mut self.rng;
         let next = |steps: u64| (store - 1 + steps) % self.stores + 1;
         match part {
             Part::Kill => world.kill(store),
@@ -113,16 +113,17 @@ impl<'a> Troubles<'a> {
             Part::PowerCutInWrite => world.power_cut_soon(store),
             Part::PowerCutInRecovery => world.power_cut_twice(store),
             Part::Blackout => {
-                let running: Vec<u64> = (1..=self.stores).filter(|id| world.life(*id).is_some()).collect();
+                let running: Vec<u64> =
+                    (1..=self.stores).filter(|id| world.incarnation(*id).is_some()).collect();
                 running.iter().for_each(|id| world.power_cut(*id));
                 running.iter().for_each(|id| world.start(*id));
             }
-            Part::ColdStart => self.cold_start.begin(world, dice, self.stores),
-            Part::OlderDisk => world.set_disk_back(store, self.older[store as usize - 1].kill_clone()),
+            Part::ColdStart => self.cold_start.begin(world, rng, self.stores),
+            Part::OlderDisk => world.roll_back_disk(store, self.older[store as usize - 1].kill_clone()),
             Part::Pause => world.pause(store),
-            Part::OneWayCut => world.cut(store, next(1 + dice.below(self.stores - 1))),
+            Part::OneWayCut => world.cut(store, next(1 + rng.below(self.stores - 1))),
             Part::Partition | Part::Bridge => {
-                let side = 1 + dice.below(self.stores / 2);
+                let side = 1 + rng.below(self.stores / 2);
                 for near in (0..side).map(next) {
                     for far in (side + u64::from(part == Part::Bridge)..self.stores).map(next) {
                         world.cut(near, far);
@@ -132,30 +133,30 @@ impl<'a> Troubles<'a> {
             }
             // The cluster believes most clocks, so only one is ever far off.
             Part::ClockJump if store == 1 => {
-                world.skew(store, if dice.chance(500) { YEAR_MS } else { -YEAR_MS })
+                world.skew(store, if rng.chance(500) { YEAR_MS } else { -YEAR_MS })
             }
-            Part::ClockJump => world.skew(store, dice.below(8_000) as i64 - 4_000),
+            Part::ClockJump => world.skew(store, rng.below(8_000) as i64 - 4_000),
             Part::ClockStep => {
-                let ms = if dice.chance(500) { 3_600_000 } else { dice.below(10_000) as i64 };
-                world.step_clocks(if dice.chance(500) { ms } else { -ms });
+                let ms = if rng.chance(500) { 3_600_000 } else { rng.below(10_000) as i64 };
+                world.step_clocks(if rng.chance(500) { ms } else { -ms });
             }
-            Part::SlowDisk => world.set_disk(store, Disk::Slow(20 + dice.below(300))),
-            Part::HungDisk => world.set_disk(store, Disk::Slow(1_000 + dice.below(5_000))),
+            Part::SlowDisk => world.set_disk(store, Disk::Slow(20 + rng.below(300))),
+            Part::HungDisk => world.set_disk(store, Disk::Slow(1_000 + rng.below(5_000))),
             Part::StalledDisk => world.set_disk(store, Disk::Stalled),
-            _ => world.set_disk(store, Disk::Free(dice.below(150).saturating_sub(50))),
+            _ => world.set_disk(store, Disk::Free(rng.below(150).saturating_sub(50))),
         }
     }
 
-    fn mend(&mut self, world: &mut World, at: usize) {
+    fn repair(&mut self, world: &mut World, at: usize) {
         let is_cut = |part: Part| kind_of(part) == Kind::Network;
         match self.active.remove(at) {
             (part, _) if is_cut(part) => {
                 world.heal();
                 self.active.retain(|(part, _)| !is_cut(*part));
             }
-            (Part::OlderDisk, store) => world.return_disk(store),
-            (Part::ColdStart, _) => self.cold_start.start_all(world, &mut self.dice),
-            (Part::Pause, store) => world.go_on(store),
+            (Part::OlderDisk, store) => world.restore_disk(store),
+            (Part::ColdStart, _) => self.cold_start.start_all(world, &mut self.rng),
+            (Part::Pause, store) => world.resume(store),
             (Part::ClockJump, store) => world.skew(store, 0),
             (Part::ClockStep, _) => {}
             (part, store) if kind_of(part) == Kind::Disk => world.set_disk(store, Disk::Well),
@@ -166,9 +167,9 @@ impl<'a> Troubles<'a> {
         }
     }
 
-    pub fn mend_all(&mut self, world: &mut World) {
+    pub fn repair_all(&mut self, world: &mut World) {
         while !self.active.is_empty() {
-            self.mend(world, 0);
+            self.repair(world, 0);
         }
     }
 }

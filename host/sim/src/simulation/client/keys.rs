@@ -2,37 +2,37 @@
 
 use nokv_client::{Bytes, ClusterError, Position, Result, Span, delete, put};
 
-use super::{Client, Part, is_open, key, number, number_in};
-use crate::history::{Did, Op};
+use super::{Client, Part, is_outcome_unknown, key, number, number_in};
+use crate::history::{Op, OpKind};
 
 pub(super) const KEYS: u64 = 12;
 
 impl Client {
-    fn note(&self, at: u64, did: Did, begun: u64, is_answered: bool) {
-        let mut seen = self.notes.seen();
-        let ended = is_answered.then(|| seen.tick());
-        seen.keys.entry(at).or_default().push(Op { did, begun, ended });
+    fn note(&self, at: u64, did: OpKind, begun: u64, is_answered: bool) {
+        let mut observed = self.recorder.observed();
+        let ended = is_answered.then(|| observed.tick());
+        observed.keys.entry(at).or_default().push(Op { did, begun, ended });
     }
 
     pub async fn write_key(&mut self) -> Result<()> {
-        let (at, begun) = (self.dice.below(KEYS), self.notes.seen().tick());
-        let value = if self.dice.chance(100) { 0 } else { begun };
+        let (at, begun) = (self.rng.below(KEYS), self.recorder.observed().tick());
+        let value = if self.rng.chance(100) { 0 } else { begun };
         let mut bytes = value.to_le_bytes().to_vec();
-        if self.plan.has(Part::LargeValues) && self.dice.chance(300) {
-            bytes.resize(8 + self.dice.below(16 << 10) as usize, 7);
+        if self.plan.has(Part::LargeValues) && self.rng.chance(300) {
+            bytes.resize(8 + self.rng.below(16 << 10) as usize, 7);
         }
         let write = if value == 0 { delete(key('k', at)) } else { put(key('k', at), bytes) };
         let result = self.cluster.write(vec![write]).await;
         // After any other error nobody may find it.
-        if result.as_ref().err().is_none_or(is_open) {
-            self.note(at, Did::Set(value), begun, result.is_ok());
+        if result.as_ref().err().is_none_or(is_outcome_unknown) {
+            self.note(at, OpKind::Set(value), begun, result.is_ok());
         }
-        self.notes.seen().written.insert((result?, key('k', at)), value);
+        self.recorder.observed().written.insert((result?, key('k', at)), value);
         Ok(())
     }
 
     pub(super) async fn read_any_key(&mut self) -> Result<()> {
-        let at = self.dice.below(KEYS);
+        let at = self.rng.below(KEYS);
         self.read_key(at).await
     }
 
@@ -44,13 +44,13 @@ impl Client {
     }
 
     async fn read_key(&mut self, at: u64) -> Result<()> {
-        let begun = self.notes.seen().tick();
-        let found = if self.dice.chance(500) {
+        let begun = self.recorder.observed().tick();
+        let found = if self.rng.chance(500) {
             number(self.cluster.get(key('k', at)).await?)
         } else {
             self.read_twice(key('k', at)).await?
         };
-        self.note(at, Did::Found(found), begun, true);
+        self.note(at, OpKind::Found(found), begun, true);
         Ok(())
     }
 
@@ -61,7 +61,7 @@ impl Client {
         self.pause(50).await;
         let again = number(self.cluster.get_many_at(at, &keys).await?.remove(0));
         if first != again {
-            self.notes.wrong("a snapshot changes", format!("{keys:?} at {at} was {first}, then {again}"));
+            self.recorder.fail("a snapshot changes", format!("{keys:?} at {at} was {first}, then {again}"));
         }
         Ok(first)
     }
@@ -72,29 +72,37 @@ impl Client {
         while !self.has_followed() {
             self.rest(100).await;
             if let Err(ClusterError::HistoryGone(_)) = self.follow_from(&mut position).await {
-                return self.notes.count("clients: feeds that fell behind the history");
+                return self.recorder.count("clients: feeds that fell behind the history");
             }
         }
     }
 
     fn has_followed(&self) -> bool {
-        let seen = self.notes.seen();
-        seen.is_over && seen.written.last_key_value().is_none_or(|((commit, _), _)| *commit <= seen.fed_to)
+        let observed = self.recorder.observed();
+        observed.is_over
+            && observed
+                .written
+                .last_key_value()
+                .is_none_or(|((commit, _), _)| *commit <= observed.feed_resolved_ts)
     }
 
     async fn follow_from(&mut self, position: &mut Position) -> Result<()> {
         let span = Span { start: key('k', 0), end: key('k', KEYS), ..Span::default() };
         let mut feed = self.cluster.changes_since(&span, position.clone()).await?;
-        while self.dice.chance(950) && !self.has_followed() {
+        while self.rng.chance(950) && !self.has_followed() {
             for change in feed.next().await? {
                 if Position::behind(&change) <= *position {
-                    self.notes.wrong("a feed goes back", format!("{} came after {position}", change.commit));
+                    self.recorder
+                        .fail("a feed goes back", format!("{} came after {position}", change.commit));
                 }
                 *position = Position::behind(&change);
-                self.notes.seen().fed.insert((change.commit, change.key), number_in(&change.value));
+                self.recorder
+                    .observed()
+                    .feed_changes
+                    .insert((change.commit, change.key), number_in(&change.value));
             }
             position.clone_from(feed.position());
-            self.notes.seen().fed_to = position.timestamp();
+            self.recorder.observed().feed_resolved_ts = position.timestamp();
             self.rest(300).await;
         }
         Ok(())

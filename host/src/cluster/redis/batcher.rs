@@ -16,7 +16,7 @@ use nokv_redis::cluster::{Batch, Later, Report};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use super::hints::Hints;
+use super::expiry_index::ExpiryIndex;
 use super::layout::Layout;
 use super::messages;
 use super::outage::Outage;
@@ -27,131 +27,142 @@ pub(super) const PROGRAM_BYTES_MAX: usize = 512 << 10;
 /// What a batch takes in a program beside its own bytes.
 const FRAME_BYTES: usize = 8;
 /// Programs of a lane that are under way: one gets its timestamp while the other is replicated.
-const AT_ONCE: usize = 2;
+const IN_FLIGHT_MAX: usize = 2;
 /// After a store declined a whole program, as those of an earlier release do, none is sent for so long.
 const PAUSE_MS: u64 = 1000;
 
 /// A region, and whether the batches may write.
-type Name = (u64, bool);
-type Give = oneshot::Sender<Result<Report>>;
+type QueueId = (u64, bool);
+type ReplySender = oneshot::Sender<Result<Report>>;
 
 struct Waiter {
     key: Bytes,
     batch: RedisBatch,
-    give: Give,
+    sender: ReplySender,
 }
 
 #[derive(Default)]
-struct Lane {
+struct Queue {
     waiting: VecDeque<Waiter>,
     running: usize,
 }
 
 /// See the module.
-pub(super) struct Lanes<N: Net> {
+pub(super) struct Batcher<N: Net> {
     client: Client<N>,
     outage: Outage,
     layout: Arc<Layout>,
-    hints: Hints<N>,
-    lanes: Mutex<BTreeMap<Name, Lane>>,
+    expiry_index: ExpiryIndex<N>,
+    queues: Mutex<BTreeMap<QueueId, Queue>>,
     paused_until_ms: AtomicU64,
 }
 
-impl<N: BlockingNet> Lanes<N> {
-    pub(super) fn new(client: Client<N>, outage: Outage, layout: Arc<Layout>, hints: Hints<N>) -> Arc<Self> {
+impl<N: BlockingNet> Batcher<N> {
+    pub(super) fn new(
+        client: Client<N>,
+        outage: Outage,
+        layout: Arc<Layout>,
+        expiry_index: ExpiryIndex<N>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             client,
             outage,
             layout,
-            hints,
-            lanes: Mutex::default(),
+            expiry_index,
+            queues: Mutex::default(),
             paused_until_ms: AtomicU64::new(0),
         })
     }
 
     /// Do the stores run programs, for all that is known?
-    pub(super) fn are_open(&self) -> bool {
+    pub(super) fn is_enabled(&self) -> bool {
         self.paused_until_ms.load(Ordering::Relaxed) <= self.client.cluster().net().now_ms()
     }
 
     /// Queues a batch that has the cluster's key `key`.
-    pub(super) fn send(self: &Arc<Self>, name: Name, key: Bytes, batch: Batch) -> Later<Result<Report>> {
-        let (give, given) = oneshot::channel();
+    pub(super) fn send(
+        self: &Arc<Self>,
+        queue_id: QueueId,
+        key: Bytes,
+        batch: Batch,
+    ) -> Later<Result<Report>> {
+        let (sender, receiver) = oneshot::channel();
         let batch = messages::write_batch(batch);
-        let mut lanes = self.lanes.lock();
-        let lane = lanes.entry(name).or_default();
-        lane.waiting.push_back(Waiter { key, batch, give });
-        if lane.running < AT_ONCE {
-            lane.running += 1;
-            self.client.cluster().net().spawn(Box::pin(self.clone().drain(name)));
+        let mut queues = self.queues.lock();
+        let queue = queues.entry(queue_id).or_default();
+        queue.waiting.push_back(Waiter { key, batch, sender });
+        if queue.running < IN_FLIGHT_MAX {
+            queue.running += 1;
+            self.client.cluster().net().spawn(Box::pin(self.clone().drain(queue_id)));
         }
-        Box::pin(async { given.await.unwrap_or(Err(Error::Closed)) })
+        Box::pin(async { receiver.await.unwrap_or(Err(Error::Closed)) })
     }
 
-    async fn drain(self: Arc<Self>, name: Name) {
-        while let Some(waiters) = self.next_program(name) {
+    async fn drain(self: Arc<Self>, queue_id: QueueId) {
+        while let Some(waiters) = self.next_program(queue_id) {
             let key = waiters[0].key.clone();
-            let (batches, gives): (Vec<_>, Vec<_>) = waiters.into_iter().map(|w| (w.batch, w.give)).unzip();
+            let (batches, senders): (Vec<_>, Vec<_>) =
+                waiters.into_iter().map(|w| (w.batch, w.sender)).unzip();
             // The server may have ended.
-            match self.run(key, name.1, batches).await {
-                Ok(reports) => self.deliver(name.1, gives, reports),
-                Err(error) => gives.into_iter().for_each(|give| drop(give.send(Err(error.clone())))),
+            match self.run(key, queue_id.1, batches).await {
+                Ok(reports) => self.deliver(queue_id.1, senders, reports),
+                Err(error) => senders.into_iter().for_each(|sender| drop(sender.send(Err(error.clone())))),
             }
         }
     }
 
-    fn deliver(&self, writes: bool, gives: Vec<Give>, reports: Vec<RedisReport>) {
-        let mut locked = BTreeMap::<Bytes, Vec<Give>>::new();
-        for (give, mut report) in gives.into_iter().zip(reports) {
+    fn deliver(&self, writes: bool, senders: Vec<ReplySender>, reports: Vec<RedisReport>) {
+        let mut locked = BTreeMap::<Bytes, Vec<ReplySender>>::new();
+        for (sender, mut report) in senders.into_iter().zip(reports) {
             // A reader gets past a lock in a transaction. A writer would wait there, and the whole server with it.
             let waits = writes && !report.lock.is_empty();
             report.declined &= !waits;
             if waits && report.replies.is_empty() {
-                locked.entry(report.lock).or_default().push(give);
+                locked.entry(report.lock).or_default().push(sender);
             } else {
-                drop(give.send(Ok(messages::read_report(report))));
+                drop(sender.send(Ok(messages::read_report(report))));
             }
         }
-        for (lock, gives) in locked {
+        for (lock, senders) in locked {
             let cluster = self.client.cluster().clone();
             self.client.cluster().net().spawn(Box::pin(async move {
                 let gone = match Lock::decode(lock) {
                     Ok(lock) => cluster.wait_for_lock(lock).await.map_err(Error::from),
                     Err(_) => Err(Error::Unavailable("the leader's reply is malformed".to_owned())),
                 };
-                for give in gives {
-                    drop(give.send(gone.clone().map(|()| Report::default())));
+                for sender in senders {
+                    drop(sender.send(gone.clone().map(|()| Report::default())));
                 }
             }));
         }
     }
 
     /// The batches of the next program, at least one; `None` ends the task that asks.
-    fn next_program(&self, name: Name) -> Option<Vec<Waiter>> {
-        let mut lanes = self.lanes.lock();
-        let lane = lanes.get_mut(&name)?;
-        if lane.waiting.is_empty() {
-            lane.running -= 1;
-            if lane.running == 0 {
-                lanes.remove(&name);
+    fn next_program(&self, queue_id: QueueId) -> Option<Vec<Waiter>> {
+        let mut queues = self.queues.lock();
+        let queue = queues.get_mut(&queue_id)?;
+        if queue.waiting.is_empty() {
+            queue.running -= 1;
+            if queue.running == 0 {
+                queues.remove(&queue_id);
             }
             return None;
         }
         let (mut commands, mut bytes) = (0, 0);
-        let fit = lane.waiting.iter().take_while(|waiter| {
+        let fit = queue.waiting.iter().take_while(|waiter| {
             commands += waiter.batch.commands.len();
             bytes += FRAME_BYTES + waiter.batch.encoded_len();
             commands <= COMMANDS_MAX && bytes <= PROGRAM_BYTES_MAX
         });
         let count = fit.count().max(1);
-        Some(lane.waiting.drain(..count).collect())
+        Some(queue.waiting.drain(..count).collect())
     }
 
     async fn run(&self, key: Bytes, writes: bool, batches: Vec<RedisBatch>) -> Result<Vec<RedisReport>> {
         self.outage.check()?;
         let (cluster, count) = (self.client.cluster(), batches.len());
         let commands = batches.iter().map(|batch| batch.commands.len() as u32).sum();
-        let program = RedisProgram { batches, attaches: self.layout.attaches() }.encode_to_vec().into();
+        let program = RedisProgram { batches, attaches: self.layout.colocates() }.encode_to_vec().into();
         let ran = cluster.run(key, program, writes, if writes { commands } else { 0 }).await;
         let Some(reply) = ran.inspect_err(|error| self.outage.note(error, cluster))? else {
             self.paused_until_ms.store(cluster.net().now_ms() + PAUSE_MS, Ordering::Relaxed);
@@ -160,7 +171,7 @@ impl<N: BlockingNet> Lanes<N> {
         let decoded = RedisReports::decode(reply).ok().filter(|decoded| decoded.reports.len() == count);
         let decoded =
             decoded.ok_or_else(|| Error::OutcomeUnknown("the leader's reply is malformed".to_owned()))?;
-        decoded.hints.iter().for_each(|hint| self.hints.want(&hint.key, hint.exists));
+        decoded.hints.iter().for_each(|hint| self.expiry_index.want(&hint.key, hint.exists));
         Ok(decoded.reports)
     }
 }

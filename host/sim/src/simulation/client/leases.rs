@@ -2,7 +2,7 @@
 
 use nokv_client::{Bytes, Mutation, Net, Result, Value, put, unix_ms};
 
-use super::{Client, bytes_of, is_open, key, number_in};
+use super::{Client, bytes_of, is_outcome_unknown, key, number_in};
 use crate::history::leases::{Lease, Read, Write};
 
 /// The time to live of each lock.
@@ -20,7 +20,7 @@ impl Client {
 
     fn record(&self, lock: u64, note: impl FnOnce(&mut Lease)) {
         let new = || Lease { ttl_ms: TTL_MS[lock as usize], ..Lease::default() };
-        note(self.notes.seen().leases.entry(lock).or_insert_with(new));
+        note(self.recorder.observed().leases.entry(lock).or_insert_with(new));
     }
 
     /// Notes what a read found, and gives the owner.
@@ -31,7 +31,7 @@ impl Client {
     }
 
     pub(super) async fn watch_lock(&mut self) -> Result<()> {
-        let (lock, sent) = (self.dice.below(TTL_MS.len() as u64), self.now_ms());
+        let (lock, sent) = (self.rng.below(TTL_MS.len() as u64), self.now_ms());
         let value = self.cluster.get(key('e', lock)).await?;
         self.saw(lock, sent, value);
         Ok(())
@@ -39,14 +39,14 @@ impl Client {
 
     /// Takes a lock if it is free. Otherwise it sometimes acts for the owner, and renews it: rather when it is about to expire.
     pub(super) async fn take_lock(&mut self) -> Result<()> {
-        let (lock, sent) = (self.dice.below(TTL_MS.len() as u64), self.now_ms());
+        let (lock, sent) = (self.rng.below(TTL_MS.len() as u64), self.now_ms());
         let mut txn = self.cluster.begin().await?;
         let (stamped, now) = (self.now_ms(), unix_ms(txn.start()));
         let value = txn.get(key('e', lock)).await?;
         let is_ending = value.as_ref().is_some_and(|value| value.expires_at < now + 50);
         let owner = match self.saw(lock, sent, value) {
-            None => self.notes.seen().tick(),
-            Some(owner) if is_ending && self.dice.chance(700) => {
+            None => self.recorder.observed().tick(),
+            Some(owner) if is_ending && self.rng.chance(700) => {
                 self.pause(150).await;
                 owner
             }
@@ -56,19 +56,19 @@ impl Client {
             expires_at: now + TTL_MS[lock as usize],
             ..put(key('e', lock), bytes_of(owner))
         });
-        if self.dice.chance(400) {
+        if self.rng.chance(400) {
             txn.put(guarded(lock), bytes_of(owner));
         }
         let result = txn.commit().await;
-        if result.as_ref().err().is_none_or(is_open) {
+        if result.as_ref().err().is_none_or(is_outcome_unknown) {
             let committed = result.as_ref().ok().map(|commit| (self.now_ms(), *commit));
             self.record(lock, |lease| lease.writes.push(Write { owner, sent, stamped, committed }));
         }
-        result.map(|_| self.notes.count("clients: locks taken or renewed"))
+        result.map(|_| self.recorder.count("clients: locks taken or renewed"))
     }
 
     pub(super) async fn read_locks(&mut self) -> Result<()> {
-        let used: Vec<u64> = self.notes.seen().leases.keys().copied().collect();
+        let used: Vec<u64> = self.recorder.observed().leases.keys().copied().collect();
         for lock in used {
             let sent = self.now_ms();
             let mut values = self.cluster.get_many(&[key('e', lock), guarded(lock)]).await?;

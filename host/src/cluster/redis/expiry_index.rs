@@ -27,7 +27,7 @@ use crate::cluster::redis_rows::Expiry;
 
 /// Bytes of the hints that wait, and what each takes beside its key.
 const QUEUE_BYTES_MAX: usize = 32 << 20;
-const HINT_BYTES: usize = 64;
+const ENTRY_BYTES: usize = 64;
 /// A write takes no further hint from this size on.
 const WRITE_BYTES: usize = 512 << 10;
 /// The pause after a write that had room for more, and after one that failed.
@@ -53,7 +53,7 @@ impl Queue {
         let mut bytes = 0;
         let fit = self.wanted.iter().take_while(|(key, _)| {
             let has_room = bytes < WRITE_BYTES;
-            bytes += HINT_BYTES + key.len();
+            bytes += ENTRY_BYTES + key.len();
             has_room
         });
         let mutation =
@@ -62,14 +62,14 @@ impl Queue {
         self.is_writing.then(|| fit.map(mutation).collect())
     }
 
-    fn note_written(&mut self, hints: &[Mutation]) {
-        for hint in hints {
-            let exists = hint.kind() == MutationKind::Put;
-            if self.wanted.get(&hint.key) == Some(&exists) {
-                self.wanted.remove(&hint.key);
-                self.bytes -= HINT_BYTES + hint.key.len();
+    fn note_written(&mut self, entries: &[Mutation]) {
+        for entry in entries {
+            let exists = entry.kind() == MutationKind::Put;
+            if self.wanted.get(&entry.key) == Some(&exists) {
+                self.wanted.remove(&entry.key);
+                self.bytes -= ENTRY_BYTES + entry.key.len();
             }
-            if let Some(row) = EXPIRIES.strip(&hint.key).filter(|_| exists)
+            if let Some(row) = EXPIRIES.strip(&entry.key).filter(|_| exists)
                 && let Ok((time, _)) = split_expiry_key(row)
             {
                 let first = self.written.entry(row[0]).or_insert(time);
@@ -80,18 +80,18 @@ impl Queue {
 }
 
 /// See the module.
-pub(super) struct Hints<N: Net> {
+pub(super) struct ExpiryIndex<N: Net> {
     cluster: Cluster<N>,
     queue: Arc<Mutex<Queue>>,
 }
 
-impl<N: Net> Clone for Hints<N> {
+impl<N: Net> Clone for ExpiryIndex<N> {
     fn clone(&self) -> Self {
         Self { cluster: self.cluster.clone(), queue: self.queue.clone() }
     }
 }
 
-impl<N: Net> Hints<N> {
+impl<N: Net> ExpiryIndex<N> {
     pub(super) fn new(cluster: Cluster<N>) -> Self {
         Self { cluster, queue: Arc::default() }
     }
@@ -102,7 +102,7 @@ impl<N: Net> Hints<N> {
         if let Some(wanted) = queue.wanted.get_mut(key) {
             *wanted = exists;
         } else if queue.bytes < QUEUE_BYTES_MAX && attached::is_hint(key) {
-            queue.bytes += HINT_BYTES + key.len();
+            queue.bytes += ENTRY_BYTES + key.len();
             queue.wanted.insert(Bytes::copy_from_slice(key), exists);
             if !std::mem::replace(&mut queue.is_writing, true) {
                 self.cluster.net().spawn(Box::pin(self.clone().write()));
@@ -113,8 +113,8 @@ impl<N: Net> Hints<N> {
     /// The hints of a transaction for which an older write waits. It may come later, so they are to be wanted after the commit.
     pub(super) fn waiting(&self, mutations: &[Mutation]) -> Vec<(Bytes, bool)> {
         let wanted = &self.queue.lock().wanted;
-        let hints = mutations.iter().filter(|hint| wanted.contains_key(&hint.key));
-        hints.map(|hint| (hint.key.clone(), hint.kind() == MutationKind::Put)).collect()
+        let entries = mutations.iter().filter(|entry| wanted.contains_key(&entry.key));
+        entries.map(|entry| (entry.key.clone(), entry.kind() == MutationKind::Put)).collect()
     }
 
     /// The spaces that got hints since the last call, each with the earliest time.
@@ -133,9 +133,9 @@ impl<N: Net> Hints<N> {
 
     async fn write(self) {
         loop {
-            let Some(hints) = self.queue.lock().next_write() else { return };
-            match self.cluster.write(hints.clone()).await {
-                Ok(_) => self.queue.lock().note_written(&hints),
+            let Some(entries) = self.queue.lock().next_write() else { return };
+            match self.cluster.write(entries.clone()).await {
+                Ok(_) => self.queue.lock().note_written(&entries),
                 // The server is gone.
                 Err(_) if Arc::strong_count(&self.queue) == 1 => return,
                 Err(error) => {
@@ -151,15 +151,15 @@ impl<N: Net> Hints<N> {
 
     /// Gives each hint in a page of the order of expiry the value of its row. One without a row is left out, and deleted.
     pub(super) fn resolve(&self, pairs: &mut Vec<Pair>, read: Read<'_>) -> Result<()> {
-        let hints: Vec<&mut Pair> = pairs.iter_mut().filter(|pair| attached::is_hint(&pair.key)).collect();
-        let rows = hints.iter().map(|hint| Ok(Expiry::of(&attached::owner(&hint.key)[1..])?.attached));
+        let entries: Vec<&mut Pair> = pairs.iter_mut().filter(|pair| attached::is_hint(&pair.key)).collect();
+        let rows = entries.iter().map(|entry| Ok(Expiry::of(&attached::owner(&entry.key)[1..])?.colocated));
         let rows = read(&rows.collect::<Result<Vec<_>>>()?)?;
-        for (hint, row) in hints.into_iter().zip(rows) {
+        for (entry, row) in entries.into_iter().zip(rows) {
             // What waits is newer than this page.
-            if row.is_none() && !self.queue.lock().wanted.contains_key(&hint.key) {
-                self.want(&hint.key, false);
+            if row.is_none() && !self.queue.lock().wanted.contains_key(&entry.key) {
+                self.want(&entry.key, false);
             }
-            hint.value = row;
+            entry.value = row;
         }
         pairs.retain(|pair| pair.value.is_some());
         Ok(())
@@ -170,12 +170,12 @@ impl<N: Net> Hints<N> {
         if std::mem::replace(&mut self.queue.lock().is_searching, true) {
             return;
         }
-        let hints = self.clone();
+        let index = self.clone();
         self.cluster.net().spawn(Box::pin(async move {
-            if let Err(error) = hints.search().await {
+            if let Err(error) = index.search().await {
                 tracing::debug!(%error, "the search for overdue expiries ends early");
             }
-            hints.queue.lock().is_searching = false;
+            index.queue.lock().is_searching = false;
         }));
     }
 
@@ -193,8 +193,8 @@ impl<N: Net> Hints<N> {
                 let page = self.cluster.scan(0, &span, 0).await?;
                 let is_over = |time| time <= nokv_client::unix_ms(page.at);
                 let over = page.pairs.iter().filter(|pair| attached::expiry(&pair.key).is_some_and(is_over));
-                over.filter_map(|pair| Expiry::of_attached(&pair.key))
-                    .for_each(|at| self.want(&attached::hint(&at.apart), true));
+                over.filter_map(|pair| Expiry::of_colocated(&pair.key))
+                    .for_each(|at| self.want(&attached::hint(&at.separate), true));
                 rest = page.rest;
             }
         }

@@ -2,9 +2,9 @@
 
 /// Numbers that look random and are the same each time.
 #[derive(Debug, Clone)]
-pub struct Dice(u64);
+pub struct Rng(u64);
 
-impl Dice {
+impl Rng {
     /// The same seed gives the same numbers.
     pub const fn new(seed: u64) -> Self {
         Self(seed)

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use nokv_client::space::FIRST_KEY;
 use nokv_client::{Bytes, Cluster, ClusterError, Net, NextStep, Result, Span, Value};
 
-use super::notes::Notes;
 use super::plan::{OPERATIONS, Part, Plan};
+use super::recorder::Recorder;
 use crate::clients::SimNet;
-use crate::dice::Dice;
+use crate::rng::Rng;
 
 mod accounts;
 mod keys;
@@ -24,11 +24,11 @@ const WORK_MS: u64 = 4_000;
 
 #[derive(Clone)]
 pub(super) struct Client {
-    pub who: u64,
+    pub id: u64,
     pub cluster: Cluster<SimNet>,
     pub plan: Arc<Plan>,
-    pub notes: Notes,
-    pub dice: Dice,
+    pub recorder: Recorder,
+    pub rng: Rng,
 }
 
 pub(super) fn key(kind: char, number: u64) -> Bytes {
@@ -49,7 +49,7 @@ fn bytes_of(number: u64) -> Bytes {
 }
 
 /// Did an error leave open whether the write happened?
-const fn is_open(error: &ClusterError) -> bool {
+const fn is_outcome_unknown(error: &ClusterError) -> bool {
     matches!(error.next_step(), NextStep::Look)
 }
 
@@ -57,32 +57,32 @@ impl Client {
     /// Works until the storm is over, with pauses below `pause_ms`.
     pub async fn work(mut self, pause_ms: u64) {
         while self.rest(pause_ms).await {
-            let part = self.plan.pick(OPERATIONS, &mut self.dice).unwrap_or(Part::Keys);
+            let part = self.plan.pick(OPERATIONS, &mut self.rng).unwrap_or(Part::Keys);
             let commits = matches!(part, Part::Transfers | Part::Lists);
-            if commits && self.plan.has(Part::DyingClients) && self.dice.chance(15) {
+            if commits && self.plan.has(Part::DyingClients) && self.rng.chance(15) {
                 self.spawn_dying(part);
             } else if self.operation(part).await.is_ok() {
-                self.notes.seen().answered += 1;
+                self.recorder.observed().answered += 1;
             } else {
-                self.notes.count("clients: operations that failed or were aborted");
+                self.recorder.count("clients: operations that failed or were aborted");
             }
         }
     }
 
     fn spawn_dying(&mut self, part: Part) {
-        let cluster = self.cluster.net().dying_after(1 + self.dice.below(3)).client(super::options());
-        let mut dying = Self { cluster, dice: Dice::new(self.dice.next()), ..self.clone() };
+        let cluster = self.cluster.net().dying_after(1 + self.rng.below(3)).client(super::options());
+        let mut dying = Self { cluster, rng: Rng::new(self.rng.next()), ..self.clone() };
         self.cluster.net().spawn(Box::pin(async move {
             // What came of it is in the notes.
             let _ = dying.operation(part).await;
             if dying.cluster.net().is_dead() {
-                dying.notes.count("fault: clients that died in a commit");
+                dying.recorder.count("fault: clients that died in a commit");
             }
         }));
     }
 
     async fn operation(&mut self, part: Part) -> Result<()> {
-        let writes = self.dice.chance(550);
+        let writes = self.rng.chance(550);
         match part {
             Part::Transfers if writes => self.transfer().await,
             Part::Transfers => self.add_up().await,
@@ -97,13 +97,13 @@ impl Client {
     }
 
     async fn take_timestamps(&mut self) -> Result<()> {
-        let (before, count) = (self.notes.seen().timestamp, 1 + self.dice.below(100));
+        let (before, count) = (self.recorder.observed().timestamp, 1 + self.rng.below(100));
         let first = self.cluster.timestamps(count as u32).await?;
         if first <= before {
-            self.notes.wrong("timestamps fall back", format!("{first} came after {before}"));
+            self.recorder.fail("timestamps fall back", format!("{first} came after {before}"));
         }
-        let mut seen = self.notes.seen();
-        seen.timestamp = seen.timestamp.max(first + count - 1);
+        let mut observed = self.recorder.observed();
+        observed.timestamp = observed.timestamp.max(first + count - 1);
         Ok(())
     }
 
@@ -111,14 +111,14 @@ impl Client {
     async fn rest(&mut self, ms: u64) -> bool {
         self.pause(ms).await;
         let into_ms = self.cluster.net().now_ms() % PERIOD_MS;
-        if into_ms > WORK_MS && self.plan.has(Part::Lulls) && !self.notes.is_over() {
+        if into_ms > WORK_MS && self.plan.has(Part::Lulls) && !self.recorder.is_over() {
             self.cluster.net().sleep(PERIOD_MS - into_ms).await;
         }
-        !self.notes.is_over()
+        !self.recorder.is_over()
     }
 
     async fn pause(&mut self, below_ms: u64) {
-        self.cluster.net().sleep(self.dice.below(below_ms)).await;
+        self.cluster.net().sleep(self.rng.below(below_ms)).await;
     }
 
     /// Reads everything once more, when nobody writes.

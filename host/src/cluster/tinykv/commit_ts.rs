@@ -19,9 +19,9 @@ use nokv_proto::Bytes;
 use nokv_proto::pb::KeyError;
 use nokv_proto::v1::txn_status::Status;
 
-use super::errors::{Answered, abort, commit_expired};
-use super::here::Visit;
+use super::errors::{RequestResult, abort, commit_expired};
 use super::keys;
+use super::local_store::RequestContext;
 
 /// The cluster levels at which nodes of earlier releases may run. They commit each key at the client's timestamp, so all nodes must.
 /// A new cluster has level 1 only until its stores have reported.
@@ -32,13 +32,13 @@ pub fn not_locked() -> KeyError {
     abort("the transaction holds no lock on the key: it was rolled back")
 }
 
-impl Visit<'_> {
-    fn may_raise_commits(&self) -> Answered<bool> {
+impl RequestContext<'_> {
+    fn may_raise_commits(&self) -> RequestResult<bool> {
         Ok(!EXACT_LEVELS.contains(&self.rows().level()?))
     }
 
     /// Step b. `least` is the minimum commit timestamp that the client asked for.
-    pub async fn raise_min_commit(&self, primary: &Bytes, start: u64, least: u64) -> Answered<()> {
+    pub async fn raise_min_commit(&self, primary: &Bytes, start: u64, least: u64) -> RequestResult<()> {
         if self.may_raise_commits()? {
             let push = self.now().await?.max(least.saturating_sub(1));
             self.client().check_primary(primary, start, push).await?;
@@ -47,7 +47,7 @@ impl Visit<'_> {
     }
 
     /// The commit timestamp of a transaction, if its primary has committed.
-    pub async fn committed_at(&self, primary: &Bytes, start: u64) -> Answered<Option<u64>> {
+    pub async fn committed_at(&self, primary: &Bytes, start: u64) -> RequestResult<Option<u64>> {
         Ok(match self.client().check_primary(primary, start, 0).await? {
             Status::Committed(at) => Some(at),
             _ => None,
@@ -62,7 +62,7 @@ impl Visit<'_> {
         locked: &[Bytes],
         start: u64,
         least: u64,
-    ) -> Answered<Result<u64, KeyError>> {
+    ) -> RequestResult<Result<u64, KeyError>> {
         if !locked.contains(primary) {
             if let Some(at) = self.committed_at(primary, start).await? {
                 return Ok(Ok(at));
@@ -84,7 +84,7 @@ impl Visit<'_> {
         }
         Ok(match decision {
             Decision::Committed(at) => Ok(at),
-            Decision::TooLow(minimum) => Err(commit_expired(keys::outward(primary), least, minimum)),
+            Decision::TooLow(minimum) => Err(commit_expired(keys::to_client_key(primary), least, minimum)),
             Decision::Aborted => Err(not_locked()),
         })
     }

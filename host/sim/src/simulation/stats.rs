@@ -7,9 +7,9 @@ use crate::world::Counts;
 
 /// Counts by name. It prints as a table.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Tally(BTreeMap<String, u64>);
+pub struct Stats(BTreeMap<String, u64>);
 
-impl Tally {
+impl Stats {
     /// Adds those of another storm.
     pub fn merge(&mut self, other: &Self) {
         other.0.iter().for_each(|(what, count)| self.add(what, *count));
@@ -44,7 +44,7 @@ impl Tally {
     }
 }
 
-impl fmt::Display for Tally {
+impl fmt::Display for Stats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|(what, count)| writeln!(f, "{count:>12}  {what}"))
     }

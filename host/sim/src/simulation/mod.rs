@@ -18,44 +18,44 @@ use std::sync::Arc;
 use nokv_client::{ClusterOptions, ReadFrom};
 
 use self::client::{Appender, Client, key};
-use self::notes::Notes;
-use self::troubles::Troubles;
+use self::injector::FaultInjector;
+use self::recorder::Recorder;
 use crate::clients::Clients;
-use crate::dice::Dice;
 use crate::faults::Faults;
 use crate::replicas;
+use crate::rng::Rng;
 use crate::world::{World, WorldOptions};
 
+mod checker;
 mod client;
 mod cold_start;
 mod failure;
-mod guests;
-mod judge;
-mod notes;
+mod injector;
 mod plan;
-mod tally;
-mod troubles;
+mod recorder;
+mod stats;
+mod workload;
 
 pub use self::failure::Failure;
-pub use self::guests::{Guests, Visit};
 pub use self::plan::{Part, Plan};
-pub use self::tally::Tally;
+pub use self::stats::Stats;
+pub use self::workload::{Workload, WorkloadContext};
 
 /// A cluster that is whole again answers within this time.
 const PROGRESS_MS: u64 = 15_000;
 /// All troubles end when nothing was answered for so long. Messages are still lost and late then, so the cluster gets more time.
-const PATIENCE_MS: u64 = 3_500;
-const STANDSTILL_MS: u64 = 60_000;
+const REPAIR_AFTER_MS: u64 = 3_500;
+const STALL_MS_MAX: u64 = 60_000;
 
 /// A symptom, and what was seen.
-type Wrong = (&'static str, String);
+type Violation = (&'static str, String);
 
 /// What came of a storm.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
     /// What happened in it.
-    pub tally: Tally,
-    /// See [`World::print`].
+    pub tally: Stats,
+    /// See [`World::fingerprint`].
     pub print: u64,
 }
 
@@ -69,50 +69,55 @@ impl Plan {
     /// # Errors
     /// What did not hold.
     pub fn run(&self) -> Result<Report, Failure> {
-        self.host(None)
+        self.execute(None)
     }
 
-    fn host(&self, guests: Option<&dyn Guests>) -> Result<Report, Failure> {
-        let mut dice = Dice::new(self.seed);
-        let mut world = self.world(&mut dice);
-        world.evaluator = guests.map(Guests::evaluator).or(world.evaluator);
+    fn execute(&self, workload: Option<&dyn Workload>) -> Result<Report, Failure> {
+        let mut rng = Rng::new(self.seed);
+        let mut world = self.world(&mut rng);
+        world.evaluator = workload.map(Workload::evaluator).or(world.evaluator);
         let (plan, stores) = (Arc::new(self.clone()), world.stores);
-        let mut storm =
-            Storm { plan, stores, clients: Clients::new(World::new(world)), notes: Notes::default(), dice };
-        let result = catch_unwind(AssertUnwindSafe(|| storm.run(guests)));
+        let mut simulation = Simulation {
+            plan,
+            stores,
+            clients: Clients::new(World::new(world)),
+            recorder: Recorder::default(),
+            rng,
+        };
+        let result = catch_unwind(AssertUnwindSafe(|| simulation.run(workload)));
         let text =
             |panic: Box<dyn std::any::Any + Send>| panic.downcast().map(|text| *text).unwrap_or_default();
-        result.unwrap_or_else(|panic| Err(("a panic", text(panic)))).map_err(|(symptom, seen)| {
-            let last: Vec<&str> = storm.clients.world.history().collect();
+        result.unwrap_or_else(|panic| Err(("a panic", text(panic)))).map_err(|(symptom, observed)| {
+            let last: Vec<&str> = simulation.clients.world.history().collect();
             let last = last[last.len().saturating_sub(40)..].join("\n  ");
-            let details = format!("{seen}\n  {last}{}", replicas::describe(&storm.clients.world));
+            let details = format!("{observed}\n  {last}{}", replicas::describe(&simulation.clients.world));
             Failure { plan: self.clone(), symptom, details }
         })
     }
 
-    fn world(&self, dice: &mut Dice) -> WorldOptions {
-        let (stores, replicas) = [(3, 0), (3, 0), (5, 0), (4, 3), (5, 3)][dice.below(5) as usize];
-        let cuts = [key('a', 4), key('k', 5), key('l', 5)].into_iter().filter(|_| dice.chance(500));
+    fn world(&self, rng: &mut Rng) -> WorldOptions {
+        let (stores, replicas) = [(3, 0), (3, 0), (5, 0), (4, 3), (5, 3)][rng.below(5) as usize];
+        let cuts = [key('a', 4), key('k', 5), key('l', 5)].into_iter().filter(|_| rng.chance(500));
         WorldOptions {
             cuts: cuts.map(Vec::from).collect(),
-            seed: dice.next(),
+            seed: rng.next(),
             stores,
             replicas,
             history_ms: if self.has(Part::ShortHistory) { 3_000 } else { 900_000 },
-            old_builds: (1..=stores).filter(|_| dice.chance(250) && self.has(Part::OldBuilds)).collect(),
-            old_level: 1 + dice.below(2) as u32,
-            turn_ms: [1, 1, 2, 5][dice.below(4) as usize],
+            old_builds: (1..=stores).filter(|_| rng.chance(250) && self.has(Part::OldBuilds)).collect(),
+            old_level: 1 + rng.below(2) as u32,
+            turn_ms: [1, 1, 2, 5][rng.below(4) as usize],
             split_bytes: if self.has(Part::SmallRegions) { 128 << 10 } else { u64::MAX },
             split_load: if self.has(Part::SmallRegions) { 50 } else { 0 },
-            zones: (0..stores).filter(|_| self.has(Part::Zones)).map(|_| dice.below(3).to_string()).collect(),
+            zones: (0..stores).filter(|_| self.has(Part::Zones)).map(|_| rng.below(3).to_string()).collect(),
             mem_table_bytes: 256 << 10,
             evaluator: Some(Arc::new(Appender)),
             ..WorldOptions::default()
         }
     }
 
-    fn faults(&self, dice: &mut Dice) -> Faults {
-        let mut rate = |part, most| (1 + dice.below(most)) * u64::from(self.has(part));
+    fn faults(&self, rng: &mut Rng) -> Faults {
+        let mut rate = |part, most| (1 + rng.below(most)) * u64::from(self.has(part));
         Faults {
             lost: rate(Part::Loss, 40),
             doubled: rate(Part::Doubling, 40),
@@ -124,46 +129,50 @@ impl Plan {
     }
 }
 
-struct Storm {
+struct Simulation {
     plan: Arc<Plan>,
     stores: u64,
     clients: Clients,
-    notes: Notes,
-    dice: Dice,
+    recorder: Recorder,
+    rng: Rng,
 }
 
-impl Storm {
-    fn run(&mut self, guests: Option<&dyn Guests>) -> Result<Report, Wrong> {
-        let opened = self.in_time(Client::open_accounts)?;
+impl Simulation {
+    fn run(&mut self, workload: Option<&dyn Workload>) -> Result<Report, Violation> {
+        let opened = self.within_deadline(Client::open_accounts)?;
         let plan = self.plan.clone();
-        let mut troubles = Troubles::new(&plan, self.notes.clone(), Dice::new(self.dice.next()), self.stores);
-        troubles.copy_disks(&mut self.clients);
-        match guests {
-            Some(guests) => self.start_guests(guests),
+        let mut injector =
+            FaultInjector::new(&plan, self.recorder.clone(), Rng::new(self.rng.next()), self.stores);
+        injector.copy_disks(&mut self.clients);
+        match workload {
+            Some(workload) => self.start_workload(workload),
             None => self.start_clients(opened),
         }
-        self.clients.world.set_faults(self.plan.faults(&mut self.dice));
-        self.rage(troubles)?;
-        self.notes.seen().is_over = true;
+        self.clients.world.set_faults(self.plan.faults(&mut self.rng));
+        self.inject_faults(injector)?;
+        self.recorder.observed().is_over = true;
         self.clients.world.set_faults(Faults::NONE);
-        self.judge(guests.is_some())?;
-        let (seen, world) = (self.notes.seen(), &self.clients.world);
-        let mut tally = seen.tally.clone();
+        self.check_final_state(workload.is_some())?;
+        let (observed, world) = (self.recorder.observed(), &self.clients.world);
+        let mut tally = observed.stats.clone();
         tally.add("all: storms", 1);
-        tally.add("all: operations", seen.answered);
+        tally.add("all: operations", observed.answered);
         tally.add("all: simulated seconds", world.time() / 1000);
-        tally.add("clients: changes from feeds", seen.fed.len() as u64);
+        tally.add("clients: changes from feeds", observed.feed_changes.len() as u64);
         tally.add_world(world.counts());
-        Ok(Report { tally, print: world.print() })
+        Ok(Report { tally, print: world.fingerprint() })
     }
 
-    fn client(&mut self, who: u64, options: ClusterOptions) -> Client {
-        let (cluster, dice) = (self.clients.client(options), Dice::new(self.dice.next()));
-        Client { who, cluster, plan: self.plan.clone(), notes: self.notes.clone(), dice }
+    fn client(&mut self, id: u64, options: ClusterOptions) -> Client {
+        let (cluster, rng) = (self.clients.client(options), Rng::new(self.rng.next()));
+        Client { id, cluster, plan: self.plan.clone(), recorder: self.recorder.clone(), rng }
     }
 
     /// Work of a new client that has to succeed within the bound.
-    fn in_time<T: Send + 'static, F>(&mut self, work: impl FnOnce(Client) -> F) -> Result<T, Wrong>
+    fn within_deadline<T: Send + 'static, F>(
+        &mut self,
+        work: impl FnOnce(Client) -> F,
+    ) -> Result<T, Violation>
     where
         F: Future<Output = nokv_client::Result<T>> + Send + 'static,
     {
@@ -176,20 +185,19 @@ impl Storm {
     }
 
     fn start_clients(&mut self, opened: u64) {
-        let pause_ms = [2, 20, 100, 200][self.dice.below(4) as usize];
+        let pause_ms = [2, 20, 100, 200][self.rng.below(4) as usize];
         // The workers of one process share its routes and its requests for timestamps.
-        let (processes, workers) = [(12, 1), (6, 3), (4, 6), (3, 12), (2, 16)][self.dice.below(5) as usize];
+        let (processes, workers) = [(12, 1), (6, 3), (4, 6), (3, 12), (2, 16)][self.rng.below(5) as usize];
         for process in 0..processes {
-            let follows = self.dice.chance(600) && self.plan.has(Part::FollowerReads);
+            let follows = self.rng.chance(600) && self.plan.has(Part::FollowerReads);
             let read_from = if follows { ReadFrom::Any } else { ReadFrom::Leader };
             let client = self.client(0, ClusterOptions { read_from, ..options() });
-            for who in process * workers..(process + 1) * workers {
-                self.clients.spawn(
-                    Client { who, dice: Dice::new(self.dice.next()), ..client.clone() }.work(pause_ms),
-                );
+            for id in process * workers..(process + 1) * workers {
+                self.clients
+                    .spawn(Client { id, rng: Rng::new(self.rng.next()), ..client.clone() }.work(pause_ms));
             }
         }
-        for _ in 0..=self.dice.below(3) {
+        for _ in 0..=self.rng.below(3) {
             let operator = self.client(0, options());
             self.clients.spawn(operator.operate(self.stores));
         }
@@ -203,45 +211,45 @@ impl Storm {
     }
 
     fn answered(&self) -> u64 {
-        self.notes.seen().answered
+        self.recorder.observed().answered
     }
 
     /// Troubles come and go until enough operations are answered.
-    fn rage(&mut self, mut troubles: Troubles<'_>) -> Result<(), Wrong> {
+    fn inject_faults(&mut self, mut injector: FaultInjector<'_>) -> Result<(), Violation> {
         let mut progress_ms = self.clients.world.time();
         while let before = self.answered()
             && before < self.plan.operations
         {
-            let stage = self.wait_for_trouble();
+            let phase = self.wait_for_next_fault();
             self.check()?;
-            if self.dice.chance(200) {
+            if self.rng.chance(200) {
                 self.compare()?;
             }
             let (has_progress, world) = (self.answered() > before, &mut self.clients.world);
             progress_ms = if has_progress { world.time() } else { progress_ms };
             match world.time() - progress_ms {
-                ..PATIENCE_MS => troubles.step(world, stage),
-                PATIENCE_MS..STANDSTILL_MS => troubles.mend_all(world),
+                ..REPAIR_AFTER_MS => injector.step(world, phase),
+                REPAIR_AFTER_MS..STALL_MS_MAX => injector.repair_all(world),
                 ms => return Err(("the cluster stands still", format!("for {ms} ms"))),
             }
         }
-        troubles.mend_all(&mut self.clients.world);
+        injector.repair_all(&mut self.clients.world);
         Ok(())
     }
 
     /// Lets some time or some operations pass; less if a store begins something that is worth aiming at.
-    fn wait_for_trouble(&mut self) -> Option<(&'static str, u64)> {
-        let end = self.clients.world.time() + 50 + self.dice.below(2_000);
-        let enough = self.answered() + 10 + self.dice.below(250);
-        self.clients.world.take_stage();
+    fn wait_for_next_fault(&mut self) -> Option<(&'static str, u64)> {
+        let end = self.clients.world.time() + 50 + self.rng.below(2_000);
+        let enough = self.answered() + 10 + self.rng.below(250);
+        self.clients.world.take_phase();
         while self.clients.world.time() < end && self.answered() < enough {
             self.clients.step(end);
-            if let Some(stage) = self.clients.world.take_stage()
+            if let Some(phase) = self.clients.world.take_phase()
                 && self.plan.has(Part::Aim)
-                && self.dice.chance(500)
+                && self.rng.chance(500)
             {
-                self.clients.run(self.dice.below(4));
-                return Some(stage);
+                self.clients.run(self.rng.below(4));
+                return Some(phase);
             }
         }
         None

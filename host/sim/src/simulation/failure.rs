@@ -52,7 +52,7 @@ impl Failure {
     /// # Errors
     /// What the file system gives.
     #[allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "the simulation is over")]
-    pub fn leave_test(&self, path: &str) -> std::io::Result<()> {
+    pub fn append_test(&self, path: &str) -> std::io::Result<()> {
         if !std::fs::read_to_string(path)?.contains(&self.test()) {
             let mut file = std::fs::OpenOptions::new().append(true).open(path)?;
             std::io::Write::write_all(&mut file, self.test().as_bytes())?;

@@ -6,7 +6,7 @@ use nokv_core::formats::redis;
 use nokv_proto::attached;
 
 /// Moves the expiry of a row by `shift`. The Redis server's rows about an expiry have it in their keys.
-pub(super) fn retimed(key: Bytes, value: Value, shift: ClockOffset) -> (Bytes, Value) {
+pub(super) fn shift_expiry(key: Bytes, value: Value, shift: ClockOffset) -> (Bytes, Value) {
     if shift == ClockOffset::default() {
         return (key, value);
     }
@@ -31,11 +31,12 @@ mod tests {
     #[test]
     fn all_rows_of_an_expiry_move_together() {
         let rows = |time| {
-            let Expiry { attached, apart } = Expiry::of(&redis::expiry_key(3, time, b"k")).expect("a row");
-            [attached::hint(&apart).into(), attached, apart, Bytes::from_static(b"\x01k")]
+            let Expiry { colocated, separate } =
+                Expiry::of(&redis::expiry_key(3, time, b"k")).expect("a row");
+            [attached::hint(&separate).into(), colocated, separate, Bytes::from_static(b"\x01k")]
         };
         let moved =
-            |key, expires_at| retimed(key, Value { expires_at, ..Value::default() }, ClockOffset(-400));
+            |key, expires_at| shift_expiry(key, Value { expires_at, ..Value::default() }, ClockOffset(-400));
         assert_eq!(rows(1_000).map(|key| moved(key, 0).0), rows(600));
         assert_eq!([0, 100, 1_000].map(|at| moved("\x01k".into(), at).1.expires_at), [0, 1, 600]);
     }

@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use nokv_client::Bytes;
 
-use super::{Tally, Wrong};
+use super::{Stats, Violation};
 use crate::history::{Op, leases, lists};
 
 #[derive(Default)]
-pub(super) struct Seen {
+pub(super) struct Observations {
     clock: u64,
     pub answered: u64,
     pub keys: BTreeMap<u64, Vec<Op>>,
@@ -21,17 +21,17 @@ pub(super) struct Seen {
     pub timestamp: u64,
     /// Values by commit timestamp and key: those that were acknowledged, and those that the feed gave.
     pub written: BTreeMap<(u64, Bytes), u64>,
-    pub fed: BTreeMap<(u64, Bytes), u64>,
+    pub feed_changes: BTreeMap<(u64, Bytes), u64>,
     /// The feed has given all commits up to here.
-    pub fed_to: u64,
+    pub feed_resolved_ts: u64,
     pub is_backing_up: bool,
-    pub wrong: Option<Wrong>,
+    pub violation: Option<Violation>,
     /// The storm has passed.
     pub is_over: bool,
-    pub tally: Tally,
+    pub stats: Stats,
 }
 
-impl Seen {
+impl Observations {
     /// A moment after all earlier ones. It also serves as a value that nobody else writes.
     pub const fn tick(&mut self) -> u64 {
         self.clock += 1;
@@ -40,22 +40,22 @@ impl Seen {
 }
 
 #[derive(Clone, Default)]
-pub(super) struct Notes(Arc<Mutex<Seen>>);
+pub(super) struct Recorder(Arc<Mutex<Observations>>);
 
-impl Notes {
-    pub fn seen(&self) -> MutexGuard<'_, Seen> {
+impl Recorder {
+    pub fn observed(&self) -> MutexGuard<'_, Observations> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn is_over(&self) -> bool {
-        self.seen().is_over
+        self.observed().is_over
     }
 
     pub fn count(&self, what: &str) {
-        self.seen().tally.add(what, 1);
+        self.observed().stats.add(what, 1);
     }
 
-    pub fn wrong(&self, symptom: &'static str, details: String) {
-        self.seen().wrong.get_or_insert((symptom, details));
+    pub fn fail(&self, symptom: &'static str, details: String) {
+        self.observed().violation.get_or_insert((symptom, details));
     }
 }

@@ -6,7 +6,7 @@ use super::accounts::ACCOUNTS;
 use super::keys::KEYS;
 use super::lists::LISTS;
 use super::{Client, Part, key};
-use crate::storm::plan::ORDERS;
+use crate::simulation::plan::ADMIN_OPERATIONS;
 
 /// No more are cut.
 const REGIONS_MAX: usize = 7;
@@ -14,21 +14,21 @@ const REGIONS_MAX: usize = 7;
 impl Client {
     pub async fn operate(mut self, stores: u64) {
         let mut away = None;
-        while let Some(order) = self.plan.pick(ORDERS, &mut self.dice)
+        while let Some(operation) = self.plan.pick(ADMIN_OPERATIONS, &mut self.rng)
             && self.rest(1_200).await
         {
-            let (cluster, dice) = (&self.cluster, &mut self.dice);
+            let (cluster, rng) = (&self.cluster, &mut self.rng);
             let Ok(overview) = cluster.overview().await else { continue };
-            let Some(region) = dice.pick(&overview.regions).and_then(|region| region.region.as_ref()) else {
+            let Some(region) = rng.pick(&overview.regions).and_then(|region| region.region.as_ref()) else {
                 continue;
             };
-            let (from, to) = (dice.pick(&region.peers).map_or(0, |peer| peer.store), 1 + dice.below(stores));
+            let (from, to) = (rng.pick(&region.peers).map_or(0, |peer| peer.store), 1 + rng.below(stores));
             // What becomes of it shows at the end: regions and replicas must be whole whatever was begun.
-            let _ = match order {
+            let _ = match operation {
                 Part::Splits if overview.regions.len() >= REGIONS_MAX => continue,
                 Part::Splits => {
-                    let (kind, count) = [('a', ACCOUNTS), ('k', KEYS), ('l', LISTS)][dice.below(3) as usize];
-                    cluster.split_at(key(kind, dice.below(count))).await
+                    let (kind, count) = [('a', ACCOUNTS), ('k', KEYS), ('l', LISTS)][rng.below(3) as usize];
+                    cluster.split_at(key(kind, rng.below(count))).await
                 }
                 Part::Merges => cluster.merge(region.id).await,
                 Part::LeaderMoves => cluster.move_leader(region.id, to).await,
