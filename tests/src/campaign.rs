@@ -17,7 +17,7 @@ pub enum Scale {
     Quarter,
     /// What runs with every change: seconds.
     Slice,
-    /// The counts that `docs/reliability.md` promises.
+    /// The full volume: at least the case counts listed in `campaigns.rs`.
     Full,
 }
 

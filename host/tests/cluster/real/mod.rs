@@ -1,4 +1,4 @@
-//! Five stores and two Redis gateways under real faults, judged by what their clients saw. See `docs/cluster-faults.md`.
+//! Five stores and two Redis gateways under real faults, judged by what their clients saw. See `tests/README.md`.
 //!
 //! Who may call it: `.ci/campaigns real soak`, as root.
 

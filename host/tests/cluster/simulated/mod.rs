@@ -1,4 +1,4 @@
-//! The real Redis gateways and backups in the simulator's storms. See docs/cluster-faults.md.
+//! The real Redis gateways and backups in the simulator's storms. See tests/README.md.
 
 mod backups;
 mod commands;
