@@ -209,10 +209,6 @@ fn every_command_and_flag_that_a_page_names_is_there() {
     let mut wrong = Vec::new();
     let mut seen = 0;
     for (name, page) in pages() {
-        // The table of the original's names has names of the original.
-        if name == "parity.md" {
-            continue;
-        }
         let mut in_block = false;
         for (number, line) in (1..).zip(page.lines()) {
             if line.starts_with("```") {

@@ -1,39 +1,34 @@
-//! `docs/redis.md` and the server say the same: commands and settings.
+//! Checks the commands and settings in `docs/redis-compatibility.md` against the server.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use nokv::redis::Config;
 use nokv::redis::commands::Table;
 use nokv::redis::settings::SETTINGS;
 
+const PAGE: &str = "docs/redis-compatibility.md";
+
 fn page() -> (std::path::PathBuf, String) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/redis.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(PAGE);
     let text = std::fs::read_to_string(&path).unwrap_or_default();
     (path, text)
 }
 
-/// Command, or command and subcommand, with its state.
-fn matrix(page: &str) -> BTreeMap<String, String> {
+/// The commands listed in the section `heading`, with subcommands as `command|subcommand`.
+///
+/// Each code span holds either several commands, or one command followed by its subcommands.
+fn listed(page: &str, heading: &str) -> BTreeSet<String> {
+    let (_, rest) = page.split_once(&format!("\n## {heading}\n")).expect("the section");
+    let section = rest.split("\n## ").next().unwrap_or_default();
     let table = Table::shared();
-    let mut all = BTreeMap::new();
-    for line in page.lines().filter(|line| line.starts_with("| `")) {
-        let cells: Vec<&str> = line.split('|').map(str::trim).collect();
-        let state = cells[2];
-        if !["done", "in work", "later", "never"].contains(&state) {
-            continue;
-        }
-        let names: Vec<&str> = cells[1].trim_matches('`').split(' ').collect();
+    let mut all = BTreeSet::new();
+    for span in section.split('`').skip(1).step_by(2) {
+        let names: Vec<&str> = span.split_whitespace().collect();
         let has_subs = table.find(names[0].as_bytes()).is_some_and(|command| !command.subcommands.is_empty());
-        if has_subs {
-            for sub in &names[1..] {
-                let old = all.insert(format!("{}|{sub}", names[0]), state.to_owned());
-                assert_eq!(old, None, "{} {sub} stands twice", names[0]);
-            }
-        } else {
-            for name in names {
-                assert_eq!(all.insert(name.to_owned(), state.to_owned()), None, "{name} stands twice");
-            }
+        for name in &names[usize::from(has_subs)..] {
+            let full = if has_subs { format!("{}|{name}", names[0]) } else { (*name).to_owned() };
+            assert!(all.insert(full), "{name} is listed twice");
         }
     }
     all
@@ -41,18 +36,21 @@ fn matrix(page: &str) -> BTreeMap<String, String> {
 
 #[test]
 fn the_matrix_has_the_commands_of_the_server_and_no_others() {
-    let matrix = matrix(&page().1);
-    assert!(matrix.len() > 200, "the matrix is gone");
-    for entry in Table::shared().entries() {
-        if !entry.command.subcommands.is_empty() || entry.command.name == "help" {
-            continue;
+    let (_, page) = page();
+    let supported = listed(&page, "Commands");
+    assert!(supported.len() > 200, "the list of commands is gone");
+    let entries = Table::shared().entries();
+    for entry in entries {
+        if entry.command.subcommands.is_empty() && entry.command.name != "help" {
+            assert!(supported.contains(&entry.full), "{PAGE} does not list {}", entry.full);
         }
-        let state = matrix.get(&entry.full).map(String::as_str);
-        assert_eq!(state, Some("done"), "{} in docs/redis.md", entry.full);
     }
-    for (name, _) in matrix.iter().filter(|(_, state)| *state == "done") {
-        let is_there = Table::shared().entries().iter().any(|entry| entry.full == *name);
-        assert!(is_there, "docs/redis.md says that {name} is done");
+    let exists = |name: &str| entries.iter().any(|entry| entry.full == name);
+    for name in &supported {
+        assert!(exists(name), "{PAGE} lists {name}, which the server lacks");
+    }
+    for name in listed(&page, "Unsupported commands") {
+        assert!(!exists(&name), "{PAGE} calls {name} unsupported");
     }
 }
 
@@ -81,25 +79,29 @@ fn every_command_says_what_it_is() {
 #[test]
 fn the_page_has_the_settings() {
     let config = Config::default();
-    let (path, text) = page();
-    let rows: Vec<String> = SETTINGS
-        .iter()
-        .map(|setting| {
-            let value = setting.get(&config);
-            let value = if value.is_empty() { String::new() } else { format!("`{value}`") };
-            let is_mutable = if setting.is_mutable { "yes" } else { "no" };
-            format!("| `{}` | {} | {value} | {is_mutable} |\n", setting.name, setting.help)
-        })
-        .collect();
-    let head = "| setting | what it is for | default | CONFIG SET |\n|---|---|---|---|\n";
-    let start = text.find(head).expect("the table of settings") + head.len();
-    let end = start + text[start..].find("\n\n").expect("its end") + 1;
-    if std::env::var_os("NOKV_BLESS").is_some() {
-        let new = format!("{}{}{}", &text[..start], rows.concat(), &text[end..]);
-        std::fs::write(path, new).expect("a writable page");
-        return;
+    for (is_mutable, intro) in [
+        (true, "`CONFIG SET` can change these settings:"),
+        (false, "These settings are read only at startup:"),
+    ] {
+        let lines: Vec<String> = SETTINGS
+            .iter()
+            .filter(|setting| setting.is_mutable == is_mutable)
+            .map(|setting| {
+                let value = setting.get(&config);
+                format!("{} {}\n", setting.name, if value.is_empty() { "\"\"" } else { value.as_str() })
+            })
+            .collect();
+        let (path, text) = page();
+        let head = format!("{intro}\n\n```text\n");
+        let start = text.find(&head).expect("the list of settings") + head.len();
+        let end = start + text[start..].find("```").expect("its end");
+        if std::env::var_os("NOKV_BLESS").is_some() {
+            let new = format!("{}{}{}", &text[..start], lines.concat(), &text[end..]);
+            std::fs::write(path, new).expect("a writable page");
+        } else {
+            assert_eq!(&text[start..end], lines.concat(), "NOKV_BLESS=1 rewrites {PAGE}");
+        }
     }
-    assert_eq!(&text[start..end], rows.concat(), "NOKV_BLESS=1 rewrites docs/redis.md");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! `docs/parity.md` against the original's names and our tests.
+//! `tests/parity/README.md` against the original's names and our tests.
 //!
 //! A row has one or more names of the original in its first cell, each in backticks.
 //! - Every name of `tests/parity/names.txt` (all public names of the original's reference texts) is in its section exactly
@@ -59,7 +59,7 @@ fn sections(page: &str) -> BTreeMap<String, Vec<Row>> {
 }
 
 fn page() -> BTreeMap<String, Vec<Row>> {
-    sections(&fs::read_to_string(root().join("docs/parity.md")).expect("docs/parity.md"))
+    sections(&fs::read_to_string(root().join("tests/parity/README.md")).expect("tests/parity/README.md"))
 }
 
 fn names() -> Vec<(String, String)> {
