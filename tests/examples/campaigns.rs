@@ -7,13 +7,13 @@
 
 use std::process::ExitCode;
 
-use nokv_tests::campaign::{Campaign, Ended, Scale, picked, print};
-use nokv_tests::campaigns::CAMPAIGNS;
+use nokv_harness::campaign::{Campaign, Ended, Scale, picked, print};
+use nokv_harness::campaigns::CAMPAIGNS;
 
 fn main() -> ExitCode {
     // The real processes of some campaigns are this program again.
     #[cfg(not(shuttle))]
-    if let Some(code) = nokv_tests::real::child_main() {
+    if let Some(code) = nokv_harness::real::child_main() {
         return code;
     }
     let mut scale = Scale::Full;

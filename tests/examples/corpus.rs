@@ -9,9 +9,9 @@ use std::fs;
 use std::path::Path;
 use std::process::ExitCode;
 
-use nokv_tests::hostile::corpus::{folder, kept, name_of};
-use nokv_tests::hostile::seeds::seeds;
-use nokv_tests::hostile::{TARGETS, target};
+use nokv_harness::hostile::corpus::{folder, kept, name_of};
+use nokv_harness::hostile::seeds::seeds;
+use nokv_harness::hostile::{TARGETS, target};
 
 /// Kept files are shorter.
 const FILE_BYTES_MAX: usize = 64 << 10;

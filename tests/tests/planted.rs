@@ -8,8 +8,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind, set_hook, take_hook};
 use std::time::Instant;
 
 use nokv_core::planted::{ALL, Bug, plant};
-use nokv_tests::campaign::{be_quiet, text_of};
-use nokv_tests::planted::{PLANTED, Probe};
+use nokv_harness::campaign::{be_quiet, text_of};
+use nokv_harness::planted::{PLANTED, Probe};
 
 /// Runs a probe with a bug planted, quietly. Gives the number of cases or what it found, and how long it took.
 fn outcome(bug: Bug, probe: Probe) -> (Result<u64, String>, f64) {

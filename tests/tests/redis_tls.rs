@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nokv::redis::{Bound, Config, conf_file};
-use nokv_tests::redis::oracle::OurRedis;
-use nokv_tests::redis::wire::{Client, Wire};
+use nokv_harness::redis::oracle::OurRedis;
+use nokv_harness::redis::wire::{Client, Wire};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject;

@@ -24,7 +24,11 @@ fn compare(name: &str, made: &str) {
         fs::write(&kept, made).expect("the source tree can be written");
     }
     let there = fs::read_to_string(&kept).unwrap_or_default();
-    assert!(there == made, "NOKV_BLESS=1 cargo test -p nokv-proto writes {} again", kept.display());
+    assert!(
+        there == made,
+        "NOKV_BLESS=1 cargo test -p nokv-proto --test generated writes {} again",
+        kept.display()
+    );
 }
 
 #[test]

@@ -7,6 +7,8 @@ mod hints;
 #[cfg(feature = "redis")]
 mod manual;
 mod metrics;
+#[cfg(all(feature = "cluster", feature = "redis"))]
+mod smoke;
 mod tools;
 mod wal;
 mod wal_reference;

@@ -1,5 +1,4 @@
-//! Parts that reads and writes are made of: checksum, filter, block. Table lookup, merge and hot ring have theirs in
-//! the main workspace (`cargo bench -p nokv-tests`).
+//! Parts that reads and writes are made of: checksum, filter, block.
 
 use std::hint::black_box;
 

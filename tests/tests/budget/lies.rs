@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use nokv::core::formats::crc::crc32c;
 use nokv::{CfId, Db, IterOptions, Result};
-use nokv_tests::small_db::{fill, options, read_only};
+use nokv_harness::small_db::{fill, options, read_only};
 
 use super::alone;
 use super::counting::peak_of;

@@ -11,7 +11,7 @@ use nokv_core::clock::ManualClock;
 use nokv_core::engine::{Engine, EngineOptions, Environment, Member};
 use nokv_core::formats::{KeyRef, Version};
 use nokv_core::heat::{NoHeat, NoSignals};
-use nokv_tests::foreign::TreeIndex;
+use nokv_harness::foreign::TreeIndex;
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
 fn open(fs: &MemFs) -> Arc<Engine<MemFs, TreeIndex>> {

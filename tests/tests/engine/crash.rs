@@ -1,13 +1,13 @@
 //! Crash at every call of every workload, on one disk after another.
 #![cfg(feature = "skiplist")]
 
+use nokv_harness::campaign::Scale;
+use nokv_harness::crash::drive::{Drive, tiny};
+use nokv_harness::crash::suite::{all, run_named};
+use nokv_harness::crash::trace::TracedFs;
+use nokv_harness::crash::track::Track;
+use nokv_harness::crash::{points, workloads};
 use nokv_index_skiplist::Skiplist;
-use nokv_tests::campaign::Scale;
-use nokv_tests::crash::drive::{Drive, tiny};
-use nokv_tests::crash::suite::{all, run_named};
-use nokv_tests::crash::trace::TracedFs;
-use nokv_tests::crash::track::Track;
-use nokv_tests::crash::{points, workloads};
 use nokv_vfs_mem::MemFs;
 
 /// One test for each workload, so that they run side by side.
@@ -15,7 +15,8 @@ macro_rules! workloads {
     ($($test:ident $name:literal),* $(,)?) => {
         $(#[test]
         fn $test() {
-            run_named($name, Scale::Quarter);
+            // A prime, so that every kind of image has its turn.
+            run_named($name, Scale::of_suite(17));
         })*
 
         #[test]
@@ -48,8 +49,9 @@ workloads! {
 
 #[test]
 fn a_death_before_any_call_of_a_history_of_the_log_loses_nothing() {
-    let points = points::run_all(Scale::Slice);
-    assert!(points > 1_000, "{points}");
+    let scale = Scale::of_suite(4);
+    let points = points::run_all(scale);
+    assert!(points > scale.share(1_000), "{points}");
 }
 
 /// Every call with its arguments, of a history of this seed.

@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex};
 use nokv_core::engine::{Engine, EngineOptions, GcStep};
 use nokv_core::formats::{CfId, KeyRef, Version};
 use nokv_core::vfs::{OpenMode, Vfs, VfsFile};
+use nokv_harness::crash::drive::{DIR, environment, tiny, write};
+use nokv_harness::crash::track::Op;
 use nokv_index_skiplist::Skiplist;
-use nokv_tests::crash::drive::{DIR, environment, tiny, write};
-use nokv_tests::crash::track::Op;
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
 fn open(fs: &MemFs, dir: &str) -> Arc<Engine<MemFs, Skiplist>> {

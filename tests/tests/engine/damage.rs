@@ -2,5 +2,6 @@
 
 #[test]
 fn damage_is_harmless_or_noticed() {
-    assert!(nokv_tests::damage::run_all(nokv_tests::campaign::Scale::Slice) > 10_000);
+    let scale = nokv_harness::campaign::Scale::of_suite(7);
+    assert!(nokv_harness::damage::run_all(scale) > scale.share(10_000));
 }

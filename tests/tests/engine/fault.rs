@@ -1,22 +1,25 @@
 //! Every call fails, every sync fails, the disk is full at every call: a slice of each.
 #![cfg(feature = "skiplist")]
 
-use nokv_tests::campaign::Scale;
-use nokv_tests::faults::{calls, space, syncs};
+use nokv_harness::campaign::Scale;
+use nokv_harness::faults::{calls, space, syncs};
 
 #[test]
 fn any_call_fails() {
-    assert!(calls::run_all(Scale::Slice) > 500);
+    let scale = Scale::of_suite(5);
+    assert!(calls::run_all(scale) > scale.share(500));
 }
 
 #[test]
 fn a_full_disk_is_clean_and_passes() {
-    assert!(space::run_all(Scale::Slice) > 100);
+    let scale = Scale::of_suite(5);
+    assert!(space::run_all(scale) > scale.share(100));
 }
 
 #[test]
 fn a_failed_sync_is_for_good() {
-    assert!(syncs::run_all(Scale::Slice) > 100);
+    let scale = Scale::of_suite(5);
+    assert!(syncs::run_all(scale) > scale.share(100));
 }
 
 /// The header of a value-log segment went with a failed sync when the first value in it had no log record: the next

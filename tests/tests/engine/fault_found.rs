@@ -9,11 +9,11 @@ use nokv_core::engine::{Engine, Member};
 use nokv_core::formats::CfId;
 use nokv_core::vfs::{Capabilities, IoErrorKind};
 use nokv_core::write::WriteBatch;
+use nokv_harness::crash::USUAL;
+use nokv_harness::crash::drive::{DIR, environment, tiny, write};
+use nokv_harness::crash::track::Op;
+use nokv_harness::crash::verify::content_of;
 use nokv_index_skiplist::Skiplist;
-use nokv_tests::crash::USUAL;
-use nokv_tests::crash::drive::{DIR, environment, tiny, write};
-use nokv_tests::crash::track::Op;
-use nokv_tests::crash::verify::content_of;
 use nokv_vfs_mem::{CrashImage, CrashMode, FaultFs, MemFs, Op as Call, Rule};
 
 type Db = Arc<Engine<FaultFs<MemFs>, Skiplist>>;

@@ -1,8 +1,8 @@
 //! A reader, and a kill, in the middle of writes.
 #![cfg(feature = "skiplist")]
 
-use nokv_tests::campaign::Scale;
-use nokv_tests::glimpse::run_all;
+use nokv_harness::campaign::Scale;
+use nokv_harness::glimpse::run_all;
 
 #[test]
 fn a_reader_sees_whole_batches_at_any_moment() {

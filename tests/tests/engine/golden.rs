@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use nokv::{Db, Options, StdFs};
-use nokv_tests::small_db::{Content, fill, options, read, read_only};
+use nokv_harness::small_db::{Content, fill, options, read, read_only};
 use nokv_vfs_mem::MemFs;
 
 fn golden(name: &str) -> PathBuf {
@@ -56,7 +56,7 @@ fn write_golden(name: &str, clean: bool) {
         mem.kill_clone()
     };
     let _ = fs::remove_dir_all(golden(name));
-    for path in nokv_tests::small_db::files(&files, "db") {
+    for path in nokv_harness::small_db::files(&files, "db") {
         if path.ends_with("LOCK") {
             continue;
         }

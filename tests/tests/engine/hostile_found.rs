@@ -6,7 +6,7 @@ use nokv_core::formats::current::Current;
 use nokv_core::formats::manifest::{Edit, Group};
 use nokv_core::manifest::manifest_name;
 use nokv_core::vfs::{OpenMode, Vfs, VfsFile};
-use nokv_tests::small_db::options;
+use nokv_harness::small_db::options;
 use nokv_vfs_mem::MemFs;
 
 const DIR: &str = "db";
@@ -81,5 +81,5 @@ fn numbers_that_are_used_up_are_errors() {
 /// An index in which each separator is a family of its own took a whole cache line for each.
 #[test]
 fn an_index_of_many_families_takes_little_memory() {
-    nokv_tests::hostile::blocks::table_index(&[6, 0x27, 0, 8, 3, 1, 0, 0x40, 0, 0x10, 0, 0x32, 0]);
+    nokv_harness::hostile::blocks::table_index(&[6, 0x27, 0, 8, 3, 1, 0, 0x40, 0, 0x10, 0, 0x32, 0]);
 }

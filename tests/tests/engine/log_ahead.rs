@@ -6,8 +6,8 @@ use std::sync::{Arc, RwLock};
 use nokv::{CfId, Db, Event, EventListener, Options, Vfs, WriteBatch};
 use nokv_core::engine::{Engine, Environment, Member};
 use nokv_core::heat::Signals;
+use nokv_harness::crash::drive::{environment, tiny};
 use nokv_index_skiplist::Skiplist;
-use nokv_tests::crash::drive::{environment, tiny};
 use nokv_vfs_mem::MemFs;
 
 #[derive(Default)]

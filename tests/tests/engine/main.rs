@@ -27,6 +27,8 @@ mod smoke;
 mod stats_causes;
 mod stats_names;
 mod stats_reference;
+#[cfg(feature = "skiplist")]
+mod store;
 mod typed_crash;
 mod typed_golden;
 mod typed_records;

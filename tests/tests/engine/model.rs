@@ -1,7 +1,7 @@
 //! Random operations on the database equal a naive model: on memory and on files, with each index.
 
 use nokv::{BuiltinIndex, MemTableEngine, Options};
-use nokv_tests::model::{Setup, run};
+use nokv_harness::model::{Setup, run};
 use nokv_vfs_mem::MemFs;
 use nokv_vfs_std::StdFs;
 
@@ -65,5 +65,5 @@ fn radix_tree_on_files() {
 
 #[test]
 fn one_history_under_many_option_sets() {
-    nokv_tests::model::metamorphic::run_all(nokv_tests::campaign::Scale::Slice);
+    nokv_harness::model::metamorphic::run_all(nokv_harness::campaign::Scale::Slice);
 }

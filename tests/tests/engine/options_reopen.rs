@@ -2,7 +2,7 @@
 #![cfg(all(feature = "skiplist", feature = "art"))]
 
 use nokv::{CfId, Db, IterOptions, OPTION_FIELDS, Options, Version};
-use nokv_tests::other_options::other_toml;
+use nokv_harness::other_options::other_toml;
 use nokv_vfs_mem::MemFs;
 
 /// All options differ from the defaults, but for those that would end the test: it writes, in one place.

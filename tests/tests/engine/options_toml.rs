@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use nokv::{Error, OPTION_FIELDS, OptionField, Options};
-use nokv_tests::other_options::{OTHER_VALUES, other_toml};
+use nokv_harness::other_options::{OTHER_VALUES, other_toml};
 
 fn parse(text: &str) -> Options {
     Options::from_toml_str(text, "t.toml").unwrap_or_else(|e| panic!("{text}: {e}"))

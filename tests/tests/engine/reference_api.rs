@@ -9,7 +9,7 @@ use nokv::{
     CfId, CoreApi, Db, Error, Expiry, IterOptions, Kind, ManualClock, MemTableEngine, Options, Version,
     split_internal_key,
 };
-use nokv_tests::small_db;
+use nokv_harness::small_db;
 use nokv_vfs_mem::MemFs;
 
 fn open() -> Db<MemFs> {

@@ -4,7 +4,7 @@
 
 use nokv::{Db, Error, Options, repair};
 use nokv_core::vfs::{OpenMode, Vfs, VfsFile};
-use nokv_tests::small_db::{Content, files, fill, options, read, read_only};
+use nokv_harness::small_db::{Content, files, fill, options, read, read_only};
 use nokv_vfs_mem::MemFs;
 
 const DIR: &str = "db";

@@ -11,9 +11,9 @@ use nokv_core::manifest::RaftPointer;
 use nokv_core::vfs::Capabilities;
 use nokv_core::wal::Position;
 use nokv_core::write::WriteBatch;
+use nokv_harness::crash::USUAL;
+use nokv_harness::crash::drive::{DIR, environment, tiny};
 use nokv_index_skiplist::Skiplist;
-use nokv_tests::crash::USUAL;
-use nokv_tests::crash::drive::{DIR, environment, tiny};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
 type Store = Arc<Engine<MemFs, Skiplist>>;

@@ -89,7 +89,7 @@ fn write_golden() {
     db.sync().unwrap();
     let files = mem.kill_clone();
     let _ = fs::remove_dir_all(golden());
-    for path in nokv_tests::small_db::files(&files, "db") {
+    for path in nokv_harness::small_db::files(&files, "db") {
         if path.ends_with("LOCK") {
             continue;
         }
@@ -171,7 +171,7 @@ fn damage_of_a_database_with_raft_groups_is_noticed() {
     let db = Db::open_on(mem.clone(), options("db")).unwrap();
     fill(&db);
     db.close().unwrap();
-    let files = nokv_tests::small_db::files(&mem, "db");
+    let files = nokv_harness::small_db::files(&mem, "db");
     let mut refused = 0;
     for path in files.iter().filter(|p| p.ends_with(".wal") || p.contains("MANIFEST")) {
         let bytes = mem.contents(path).unwrap();

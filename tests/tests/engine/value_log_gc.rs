@@ -12,8 +12,8 @@ use nokv_core::formats::vlog::record_len;
 use nokv_core::heat::Signals;
 use nokv_core::table::TableOptions;
 use nokv_core::vfs::{OpenMode, VfsFile};
+use nokv_harness::crash::drive::{environment, tiny};
 use nokv_index_skiplist::Skiplist;
-use nokv_tests::crash::drive::{environment, tiny};
 use nokv_vfs_mem::MemFs;
 
 const KEYS: u32 = 400;

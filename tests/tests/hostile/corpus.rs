@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use nokv_tests::hostile::corpus::{kept, name_of};
-use nokv_tests::hostile::seeds::seeds;
-use nokv_tests::hostile::{TARGETS, image};
+use nokv_harness::hostile::corpus::{kept, name_of};
+use nokv_harness::hostile::seeds::seeds;
+use nokv_harness::hostile::{TARGETS, image};
 
 const FILE_BYTES_MAX: usize = 64 << 10;
 const BYTES_MAX: usize = 1_500_000;

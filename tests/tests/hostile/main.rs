@@ -9,7 +9,7 @@ mod corpus;
 mod meter;
 mod targets;
 
-use nokv_tests::hostile::{suite, target};
+use nokv_harness::hostile::{suite, target};
 
 #[test]
 fn one_input() {

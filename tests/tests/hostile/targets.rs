@@ -1,7 +1,7 @@
 //! One test for each target, so that they run side by side.
 
-use nokv_tests::campaign::Scale;
-use nokv_tests::hostile::{TARGETS, suite, target};
+use nokv_harness::campaign::Scale;
+use nokv_harness::hostile::{TARGETS, suite, target};
 
 use crate::meter::meter;
 
@@ -9,7 +9,7 @@ macro_rules! targets {
     ($($(#[$if:meta])* $name:ident),* $(,)?) => {
         $($(#[$if])* #[test]
         fn $name() {
-            suite::run_target(target(stringify!($name)), Scale::Slice, meter);
+            suite::run_target(target(stringify!($name)), Scale::of_suite(5), meter);
         })*
 
         #[test]

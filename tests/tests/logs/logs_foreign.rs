@@ -6,7 +6,7 @@ use nokv_core::vfs::{OpenMode, Vfs, VfsFile};
 use nokv_core::wal::journal::{Entry, Op};
 use nokv_core::wal::record_log::Record;
 use nokv_core::wal::{Journal, Log, LogOptions, Next, RecordLog, SyncMode};
-use nokv_tests::foreign::MapFs;
+use nokv_harness::foreign::MapFs;
 
 fn options(segment_bytes: u64) -> LogOptions {
     LogOptions { segment_bytes, ..LogOptions::default() }

@@ -4,7 +4,7 @@
 use nokv::{Db, Error, Vfs};
 use nokv_core::wal::{BatchLog, BatchLogConfig, Log, LogOptions, RecordLog, Section, SegmentFile};
 use nokv_core::wal::{Next, dump};
-use nokv_tests::small_db::{files, options};
+use nokv_harness::small_db::{files, options};
 use nokv_vfs_mem::MemFs;
 
 fn image(fs: &MemFs) -> Vec<(String, Vec<u8>)> {

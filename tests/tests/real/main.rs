@@ -3,8 +3,8 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use nokv_tests::campaign::Scale;
-use nokv_tests::real;
+use nokv_harness::campaign::Scale;
+use nokv_harness::real;
 
 /// One campaign at a time: what one leaves open, another would count.
 static TURN: Mutex<()> = Mutex::new(());

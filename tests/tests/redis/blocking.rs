@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use nokv::redis::Config;
-use nokv_tests::redis::oracle::OurRedis;
-use nokv_tests::redis::wire::{Client, Wire};
+use nokv_harness::redis::oracle::OurRedis;
+use nokv_harness::redis::wire::{Client, Wire};
 
 fn client(at: SocketAddr) -> Client {
     Client::connect(at).expect("a connection")

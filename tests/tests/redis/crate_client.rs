@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use nokv::redis::Config;
-use nokv_tests::redis::oracle::OurRedis;
+use nokv_harness::redis::oracle::OurRedis;
 use redis::{Commands, ConnectionLike, RedisResult};
 
 fn walk(url: &str) -> RedisResult<()> {

@@ -1,8 +1,8 @@
 //! The same random commands to a real Redis and to ours.
 
 use nokv::redis::Config;
-use nokv_tests::redis::compare;
-use nokv_tests::redis::oracle::{OurRedis, RealRedis};
+use nokv_harness::redis::compare;
+use nokv_harness::redis::oracle::{OurRedis, RealRedis};
 
 /// Commands with every change; `NOKV_REDIS_COMMANDS` sets another number.
 const COMMANDS: u64 = 20_000;

@@ -1,6 +1,6 @@
 //! The server is killed under load; nothing that was acknowledged is lost.
 
-use nokv_tests::redis::{kill, kill_large};
+use nokv_harness::redis::{kill, kill_large};
 
 /// Kills with every change; `NOKV_REDIS_KILLS` sets another number, `NOKV_REDIS_SEED` another seed.
 const KILLS: u64 = 8;
@@ -10,7 +10,7 @@ fn number(name: &str) -> Option<u64> {
 }
 
 fn killed(sync: &str, seed: u64) {
-    nokv_tests::real::process::child_is_test("child");
+    nokv_harness::real::process::child_is_test("child");
     let kills = number("NOKV_REDIS_KILLS").unwrap_or(KILLS);
     let done = kill::run(number("NOKV_REDIS_SEED").unwrap_or(seed), sync, kills);
     eprintln!(
@@ -37,7 +37,7 @@ fn without_syncs_nothing_acknowledged_is_lost_by_sigkill() {
 
 #[test]
 fn a_copy_that_is_killed_half_way_does_not_show() {
-    nokv_tests::real::process::child_is_test("child");
+    nokv_harness::real::process::child_is_test("child");
     let kills = number("NOKV_REDIS_KILLS").unwrap_or(KILLS);
     let (copying, acknowledged) = kill_large::run(number("NOKV_REDIS_SEED").unwrap_or(14), "always", kills);
     eprintln!("{kills} kills, {copying} of them in a copy, {acknowledged} commands acknowledged");

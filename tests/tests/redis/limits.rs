@@ -8,19 +8,19 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use nokv::redis::Config;
-use nokv_tests::redis::oracle::OurRedis;
-use nokv_tests::redis::process::{ServerProcess, Shape};
-use nokv_tests::redis::wire::{Client, Wire};
+use nokv_harness::redis::oracle::OurRedis;
+use nokv_harness::redis::process::{ServerProcess, Shape};
+use nokv_harness::redis::wire::{Client, Wire};
 
 const MIB: u64 = 1 << 20;
 
 fn server(place: &Path, conf: &str) -> ServerProcess {
-    nokv_tests::real::process::child_is_test("child");
+    nokv_harness::real::process::child_is_test("child");
     ServerProcess::start(place, conf, Shape::Usual).expect("a server")
 }
 
 fn place() -> tempfile::TempDir {
-    nokv_tests::real::image::place("nokv-redis-limits-")
+    nokv_harness::real::image::place("nokv-redis-limits-")
 }
 
 fn client(at: SocketAddr) -> Client {

@@ -17,6 +17,6 @@ mod limits;
 #[test]
 #[ignore = "the other tests run it"]
 fn child() -> std::process::ExitCode {
-    nokv_tests::real::process::child_is_test("child");
-    nokv_tests::real::child_main().unwrap_or_default()
+    nokv_harness::real::process::child_is_test("child");
+    nokv_harness::real::child_main().unwrap_or_default()
 }

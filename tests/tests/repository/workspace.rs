@@ -25,8 +25,9 @@ pub(crate) const PACKAGES: &[(&str, &str, u8)] = &[
     ("host/redis", "nokv-redis", 5),
     ("host/sim", "nokv-sim", 6),
     ("host", "nokv", 7),
-    ("tests", "nokv-tests", 8),
-    ("tests/pages", "nokv-pages", 8),
+    ("tests/harness", "nokv-harness", 8),
+    ("tests", "nokv-tests", 9),
+    ("tests/pages", "nokv-pages", 9),
 ];
 
 /// Packages of the workspace that stand in for those of others below the Raft crate: see `[patch.crates-io]`.
@@ -60,7 +61,6 @@ const SET_DEPENDENCIES: &[(&str, &str, &str)] = &[
     ("proptest", "host", "round trips of the text formats"),
     ("proptest", "host/redis", "packed values, scores, patterns"),
     ("proptest", "tests", "laws and models"),
-    ("criterion", "tests", "benches"),
 ];
 
 /// The files where unsafe code may stand, each with the reason at its top.

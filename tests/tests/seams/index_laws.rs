@@ -5,7 +5,7 @@
 //! and the law `random_operations` does the same with a generator of its own.
 
 use nokv_core::MemIndex;
-use nokv_tests::each_index_law;
+use nokv_harness::each_index_law;
 
 /// An empty index. Under Miri its chunks stay small: large allocations are slow there.
 fn make<I: MemIndex<Config = ()>>() -> I {
@@ -16,7 +16,7 @@ macro_rules! tests {
     ($($law:ident)*) => {
         $(#[test]
         fn $law() {
-            nokv_tests::laws::index::$law(&super::make::<Index>);
+            nokv_harness::laws::index::$law(&super::make::<Index>);
         })*
     };
 }
@@ -36,7 +36,7 @@ mod art {
 #[cfg(not(miri))]
 mod generated {
     use nokv_core::MemIndex;
-    use nokv_tests::laws::index::{Op, check_ops};
+    use nokv_harness::laws::index::{Op, check_ops};
     use proptest::prelude::*;
 
     fn ops() -> impl Strategy<Value = Vec<Op>> {

@@ -4,10 +4,10 @@
 use nokv::BuiltinIndex;
 use nokv_core::MemIndex;
 use nokv_core::vfs::Vfs;
-use nokv_tests::foreign::{MapFs, TreeIndex};
-use nokv_tests::laws::index::check_index;
-use nokv_tests::laws::vfs::check_vfs;
-use nokv_tests::model::{Setup, run};
+use nokv_harness::foreign::{MapFs, TreeIndex};
+use nokv_harness::laws::index::check_index;
+use nokv_harness::laws::vfs::check_vfs;
+use nokv_harness::model::{Setup, run};
 use nokv_vfs_mem::MemFs;
 
 #[test]

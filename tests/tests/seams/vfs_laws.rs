@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 
 use nokv_core::vfs::{Capabilities, Vfs};
-use nokv_tests::laws::vfs::check_vfs;
+use nokv_harness::laws::vfs::check_vfs;
 use nokv_vfs_mem::{FaultFs, MemFs};
 use nokv_vfs_std::StdFs;
 use tempfile::TempDir;

@@ -140,5 +140,5 @@ fn run_works(only: Option<&str>, scale: Scale) -> u64 {
         }
         cases.extend((80..700).step_by(scale.pick(230, 9)).map(|kib| Case { work, full: Full::At(kib) }));
     }
-    run_cases("space", &cases, |case| format!("{}/{:?}", case.work.name, case.full), fill)
+    run_cases("space", &scale.sample(cases), |case| format!("{}/{:?}", case.work.name, case.full), fill)
 }

@@ -8,7 +8,7 @@ use crate::campaign::{Scale, run_cases, say};
 
 /// Operations of each storm.
 const OPERATIONS: u64 = 2_000;
-const FOUND: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../host/sim/tests/scenarios/found.rs");
+const FOUND: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../host/sim/tests/scenarios/found.rs");
 
 /// Runs the storms of the first seeds, and prints what happened in them; gives their number.
 ///

@@ -13,19 +13,42 @@ use std::time::{Duration, Instant};
 /// How much of a campaign runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scale {
-    /// A quarter of a slice, where one takes long: a suite runs it, while the test of planted bugs runs the slice.
-    Quarter,
-    /// What runs with every change: seconds.
+    /// One in so many cases of a slice. The suites run it by default.
+    Sample(u64),
+    /// Enough cases to find every planted bug: seconds.
     Slice,
     /// The full volume: at least the case counts listed in `campaigns.rs`.
     Full,
 }
 
 impl Scale {
+    /// The scale of a test in a suite: one in `every` cases of a slice, or the whole slice if `NOKV_WHOLE_SLICES` is set.
+    pub fn of_suite(every: u64) -> Self {
+        if std::env::var_os("NOKV_WHOLE_SLICES").is_some() { Self::Slice } else { Self::Sample(every) }
+    }
+
+    /// One in how many cases runs. A case that `NOKV_CASE` picks always runs.
+    pub fn stride(self) -> u64 {
+        match self {
+            Self::Sample(every) if picked().is_none() => every,
+            _ => 1,
+        }
+    }
+
+    /// How many of `count` cases run.
+    pub fn share(self, count: u64) -> u64 {
+        count / self.stride()
+    }
+
+    /// Those of `cases` that run.
+    pub fn sample<T>(self, cases: Vec<T>) -> Vec<T> {
+        cases.into_iter().step_by(self.stride() as usize).collect()
+    }
+
     /// The one of two that belongs to this scale.
     pub fn pick<T>(self, slice: T, full: T) -> T {
         match self {
-            Self::Quarter | Self::Slice => slice,
+            Self::Sample(_) | Self::Slice => slice,
             Self::Full => full,
         }
     }

@@ -3,20 +3,20 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use nokv_db::core::formats::batch::Op;
-use nokv_db::{
+use nokv::core::formats::batch::Op;
+use nokv::{
     CfId, Compression, Db, Entry, IterOptions, Kind, ManualClock, Options, Snapshot, StoredVersion,
     TableWriter, Version, WriteBatch,
 };
 use nokv_vfs_mem::MemFs;
 
-use crate::{Rng, open, options};
+use super::{Rng, open, options};
 
 const CF: CfId = CfId::WRITE;
 const KEYS: u64 = 12;
 const VERSIONS: u64 = 6;
 
-type Held = (Snapshot<MemFs, nokv_db::BuiltinIndex>, Vec<StoredVersion>);
+type Held = (Snapshot<MemFs, nokv::BuiltinIndex>, Vec<StoredVersion>);
 
 fn key(n: u64) -> Vec<u8> {
     format!("key {n:02}").into_bytes()
@@ -36,7 +36,7 @@ fn write(fs: &MemFs, db: &Db<MemFs>, rng: &mut Rng, clock: &ManualClock, step: u
             let expires_at = if rng.below(5) == 0 { db.engine().now_ms() + rng.below(100) } else { 0 };
             let value = vec![step as u8; len];
             let op = Op {
-                key: nokv_db::core::formats::KeyRef::new(CF, &at),
+                key: nokv::core::formats::KeyRef::new(CF, &at),
                 kind: Kind::Put,
                 version: v,
                 meta: step as u8,
@@ -81,7 +81,7 @@ fn by_points(db: &Db<MemFs>, snapshot: &Held) -> Vec<StoredVersion> {
 }
 
 fn all(db: &Db<MemFs>, held: &Held, lower: &[u8], upper: Option<&[u8]>) -> Vec<StoredVersion> {
-    db.versions(&held.0, CF, lower, upper).unwrap().collect::<nokv_db::Result<_>>().unwrap()
+    db.versions(&held.0, CF, lower, upper).unwrap().collect::<nokv::Result<_>>().unwrap()
 }
 
 fn check(db: &Db<MemFs>, held: &Held, rng: &mut Rng) {
@@ -155,7 +155,7 @@ fn another_database_gets_the_same_versions() {
     let mut batch = WriteBatch::new();
     for v in &copy {
         let op = Op {
-            key: nokv_db::core::formats::KeyRef::new(CF, &v.key),
+            key: nokv::core::formats::KeyRef::new(CF, &v.key),
             kind: Kind::Put,
             version: v.version,
             meta: v.meta,

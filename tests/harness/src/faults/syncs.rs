@@ -149,7 +149,7 @@ fn run_works(only: Option<&str>, scale: Scale) -> u64 {
         let often = if case.sticky { "sticky" } else { "once" };
         format!("{}/{:?}/{often}/{}", case.work.name, case.model, case.skip)
     };
-    run_cases("syncs", &cases, name, fail)
+    run_cases("syncs", &scale.sample(cases), name, fail)
 }
 
 /// The syncs of files, directories and maps that the work makes: is it one of a directory, and of the last close?

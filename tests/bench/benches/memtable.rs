@@ -15,7 +15,6 @@ use nokv_core::sync::RwLock;
 use nokv_core::{Cursor, MemIndex};
 use nokv_index_art::Art;
 use nokv_index_skiplist::Skiplist;
-use nokv_tests::laws::index::Course;
 
 const KEYS: usize = 200_000;
 const VALUE: [u8; 256] = [7; 256];
@@ -77,16 +76,21 @@ impl Rival for LockedBtree {
     }
 }
 
+fn shuffle<T>(items: &mut [T], mut seed: u64) {
+    for i in (1..items.len()).rev() {
+        items.swap(i, (nokv_core::splitmix::next(&mut seed) % (i as u64 + 1)) as usize);
+    }
+}
+
 /// `user` and 20 digits, in random order; odd numbers are in the index, even ones are not.
 fn keys(odd: u64) -> Vec<[u8; 24]> {
-    let mut course = Course::new(1);
     let mut keys: Vec<[u8; 24]> = (0..KEYS as u64)
         .map(|i| {
             let number = (i.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 1) & !1 | odd;
             format!("user{number:020}").into_bytes().try_into().unwrap()
         })
         .collect();
-    course.shuffle(&mut keys);
+    shuffle(&mut keys, 1);
     keys
 }
 
@@ -109,7 +113,7 @@ fn on_threads(threads: usize, keys: &[[u8; 24]], each: impl Fn(usize, &[u8; 24])
 fn measure<R: Rival>(c: &mut Criterion, name: &str) {
     let (present, absent) = (keys(1), keys(0));
     let mut probes = present.clone();
-    Course::new(9).shuffle(&mut probes);
+    shuffle(&mut probes, 9);
     let full = Arc::new(R::new());
     on_threads(1, &present, |i, key| full.insert(key, i as u64 + 1));
     for threads in [1, 2] {

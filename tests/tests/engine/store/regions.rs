@@ -2,10 +2,10 @@
 
 use std::sync::{Arc, Mutex};
 
-use nokv_db::{Error, RegionEpoch, RegionMeta};
+use nokv::{Error, RegionEpoch, RegionMeta};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
-use crate::{open, options};
+use super::{open, options};
 
 fn region(id: u64, start: &[u8], end: &[u8], version: u64) -> RegionMeta {
     RegionMeta {

@@ -75,7 +75,7 @@ pub fn run_target(target: &Target, scale: Scale, meter: Meter) -> u64 {
     for input in &inputs {
         one(target, input, meter, keep.as_ref());
     }
-    let mutations = scale.pick(target.mutations, target.mutations * FULL);
+    let mutations = scale.pick(scale.share(target.mutations), target.mutations * FULL);
     for i in 0..mutations {
         let mut random = Random::new(i);
         let (input, other) = (&inputs[random.below(inputs.len())], &inputs[random.below(inputs.len())]);

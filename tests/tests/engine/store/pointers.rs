@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use nokv_db::{CfId, Db, Options, Position, RaftPointer, RecordKind, WriteBatch};
+use nokv::{CfId, Db, Options, Position, RaftPointer, RecordKind, WriteBatch};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
-use crate::{Rng, open, options};
+use super::{Rng, open, options};
 
 const ENTRIES: RecordKind = RecordKind::RaftEntries;
 const STATE: RecordKind = RecordKind::RaftState;
@@ -116,7 +116,7 @@ fn a_vote_in_parts_is_carried_on_whole() {
     let db = open(&fs, small);
     let long: Vec<u8> = (0..700_000u32).map(|i| i as u8).collect();
     let sections = [(8, &b"8"[..]), (7, b"old"), (7, &long), (9, b"9")]
-        .map(|(group, bytes)| nokv_db::TypedSection { kind: STATE, group, bytes });
+        .map(|(group, bytes)| nokv::TypedSection { kind: STATE, group, bytes });
     db.wal().append_sections(&sections, false).unwrap();
     db.wal().set_raft_pointer(pointer(7, db.wal().end().unwrap(), 0)).unwrap();
     let mut found = Vec::new();

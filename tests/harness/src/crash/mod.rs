@@ -38,8 +38,8 @@ const DEPTH_MAX: usize = 3;
 const FAILURES_MAX: usize = 5;
 /// After so many failures no more images are made: they say nothing new.
 const FAILURES_ENOUGH: usize = 20;
-/// Every workload gives at least so many images: the fourteen of the suite are above 20,000 together.
-const IMAGES_MIN: usize = 1_600;
+/// A slice of any workload has at least so many images.
+const IMAGES_MIN: u64 = 1_600;
 
 /// A workload and the disk it runs on.
 pub struct Workload<I: MemIndex> {
@@ -282,14 +282,14 @@ pub fn run<I: MemIndex>(workload: &Workload<I>, scale: Scale) -> u64 {
         let hook = {
             let (fs, track, mode, seed) = (fs.clone(), track.clone(), workload.mode, seed());
             let (kinds, failed) = (checker.kinds, Arc::clone(&checker.failed));
-            let is_quarter = scale == Scale::Quarter && !alone;
+            let stride = if alone { 1 } else { scale.stride() };
             move |call: u64, op: &str, path: &str| {
                 if failed.load(Ordering::Relaxed) >= FAILURES_ENOUGH {
                     return;
                 }
                 let mark = track.mark();
                 for (n, &(name, kind)) in kinds.iter().enumerate() {
-                    if is_quarter && !(call + n as u64).is_multiple_of(4) {
+                    if !(call * kinds.len() as u64 + n as u64).is_multiple_of(stride) {
                         continue;
                     }
                     let seed = mix(seed, call * 16 + n as u64);
@@ -320,7 +320,6 @@ pub fn run<I: MemIndex>(workload: &Workload<I>, scale: Scale) -> u64 {
     say(&format!("{}: {} calls, {} steps, {images} images", workload.name, fs.calls(), track.len()));
     let failures = checker.failures.into_inner().unwrap_or_else(PoisonError::into_inner);
     assert!(failures.is_empty(), "{failed} of {images} images break a rule:\n{}", failures.join("\n"));
-    let least = if scale == Scale::Quarter { IMAGES_MIN / 5 } else { IMAGES_MIN };
-    assert!(images >= least || alone, "only {images} images");
+    assert!(images as u64 >= scale.share(IMAGES_MIN) || alone, "only {images} images");
     images as u64
 }

@@ -1,10 +1,10 @@
 //! CPU prefetching ahead of reads has no observable effect.
 
-use nokv_db::CfId;
-use nokv_db::core::formats::KeyRef;
+use nokv::CfId;
+use nokv::core::formats::KeyRef;
 use nokv_vfs_mem::MemFs;
 
-use crate::{open, options};
+use super::{open, options};
 
 #[test]
 fn a_prefetch_loads_nothing_and_many_keys_are_read_as_each_alone() {

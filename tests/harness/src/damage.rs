@@ -296,7 +296,7 @@ fn run(image: &Image, case: &Case, counts: &Counts) {
 fn run_some(scale: Scale, wanted: impl Fn(&Image, &Case) -> bool) -> u64 {
     let images = [Image::closed(), Image::killed()];
     let counts = Counts::default();
-    let mut cases = cases_of(&images, scale);
+    let mut cases = scale.sample(cases_of(&images, scale));
     cases.retain(|case| wanted(&images[case.image], case));
     let name = |case: &Case| {
         let image = &images[case.image];

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use nokv_db::{
+use nokv::{
     CfId, Db, Error, IterOptions, Options, Position, RaftPointer, RecordKind, TypedSection, WriteBatch,
     WriteOptions,
 };
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
-use crate::{open, options};
+use super::{open, options};
 
 const ENTRIES: RecordKind = RecordKind::RaftEntries;
 

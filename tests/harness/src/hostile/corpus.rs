@@ -10,7 +10,7 @@ use super::seeds::seeds;
 
 /// Where the files of a target are.
 pub fn folder(target: &Target) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz").join("corpus").join(target.name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz").join("corpus").join(target.name)
 }
 
 /// The name of an input: a hash of its bytes.

@@ -181,5 +181,5 @@ fn run_works(only: Option<&str>, scale: Scale) -> u64 {
         let often = if case.sticky { "sticky" } else { "once" };
         format!("{}/{:?}/{often}/{}", case.work.name, case.how, case.call)
     };
-    run_cases("faults", &cases, name, fail)
+    run_cases("faults", &scale.sample(cases), name, fail)
 }

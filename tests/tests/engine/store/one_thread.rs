@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use nokv_db::stats::LsmLevelStats;
-use nokv_db::{
+use nokv::stats::LsmLevelStats;
+use nokv::{
     CfId, Compression, Db, Error, IterOptions, ManualClock, Options, RecordKind, TableWriter, Version,
     WriteBatch, WriteOptions,
 };
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
-use crate::{Rng, open, options};
+use super::{Rng, open, options};
 
 /// The trace of one run: its file system calls, the results it got, and the files that it left.
 #[derive(Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ struct Run {
 }
 
 fn files(fs: &MemFs, dir: &str, found: &mut BTreeMap<String, Vec<u8>>) {
-    use nokv_db::Vfs;
+    use nokv::Vfs;
     for entry in fs.list(dir).unwrap() {
         let path = format!("{dir}/{}", entry.name);
         if entry.is_dir {

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::channel;
 
-use nokv_db::core::engine::Member;
-use nokv_db::{CfId, Compression, Db, Error, Options, TableWriter, WriteBatch};
+use nokv::core::engine::Member;
+use nokv::{CfId, Compression, Db, Error, Options, TableWriter, WriteBatch};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
-use crate::{LONG, open, options};
+use super::{LONG, open, options};
 
 fn batch(key: &str, value: &[u8]) -> WriteBatch {
     let mut batch = WriteBatch::new();

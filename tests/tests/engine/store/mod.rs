@@ -1,6 +1,5 @@
 //! Tests of the database features that a cluster store needs: writes that skip the WAL, single-threaded operation, Raft
 //! records of many groups, and copying key ranges.
-#![allow(missing_docs)]
 
 mod ahead;
 mod apply;
@@ -15,7 +14,7 @@ mod versions;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nokv_db::{Db, ManualClock, Options};
+use nokv::{Db, ManualClock, Options};
 use nokv_vfs_mem::MemFs;
 
 /// Small memtables and files, so that little data triggers flushes and compactions, and no background threads.

@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use nokv_db::{CfId, Db, Error, Expiry, IterOptions, ManualClock, Options, WriteBatch, WriteOptions};
+use nokv::{CfId, Db, Error, Expiry, IterOptions, ManualClock, Options, WriteBatch, WriteOptions};
 use nokv_vfs_mem::MemFs;
 
-use crate::{Rng, open, options};
+use super::{Rng, open, options};
 
 /// The number of keys that a test writes and then deletes or lets expire.
 const MANY: u64 = 30_000;
