@@ -11,7 +11,7 @@ use nokv_percolator::{Lock, MutationKind, Outcome};
 use nokv_proto::v1::{OldLock, StoredLock};
 use nokv_proto::{Message, attached};
 
-use crate::group::run::Applied;
+use crate::group::coprocessor::Applied;
 use crate::planted::{self, Bug};
 
 /// What evaluation looks up.

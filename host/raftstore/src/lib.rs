@@ -5,14 +5,16 @@
 #![forbid(unsafe_code)]
 
 pub mod data;
+mod deprecated;
 pub mod group;
 pub mod limits;
-mod log_use;
+mod log_retention;
 pub mod planted;
 pub mod read;
 mod refusal;
 mod region;
 pub mod rows;
+mod scheduler;
 #[cfg(feature = "server")]
 pub mod server;
 pub mod snapshot;

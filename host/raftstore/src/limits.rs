@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+pub use crate::deprecated::limits::*;
+
 /// The largest command, encoded. Above it: `too_large`.
 pub const COMMAND_BYTES_MAX: usize = 8 << 20;
 /// What the rows of one command take beside its values.
@@ -63,7 +65,7 @@ pub const CLIENT_BYTES: usize = 1 << 30;
 /// The least such memory: the largest request and the largest answer fit.
 pub const CLIENT_BYTES_MIN: usize = 128 << 20;
 /// One program may be in the store for so much of that memory: twice its largest reply.
-pub const CLIENT_BYTES_PER_PROGRAM: usize = 8 << 20;
+pub const CLIENT_BYTES_PER_COPROCESSOR: usize = 8 << 20;
 /// One large read may run for so much of it.
 pub const CLIENT_BYTES_PER_READ: usize = 32 << 20;
 /// File descriptors that a store keeps beside those of its tables: logs, compactions, snapshots, metrics, its own connections.
@@ -81,9 +83,9 @@ pub const READS_AT_ONCE: usize = 16;
 /// The longest time that a caller can be kept waiting.
 pub const TIMEOUT_MS_MAX: u64 = 600_000;
 /// How long a snapshot can be read that nobody holds. More than [`LOCK_MS_MAX`].
-pub const HISTORY: Duration = Duration::from_secs(900);
+pub const GC_LIFETIME: Duration = Duration::from_secs(900);
 /// The age up to which an open snapshot is held.
-pub const HOLD_MS_MAX: u64 = 24 * 3_600_000;
+pub const SNAPSHOT_PIN_MS_MAX: u64 = 24 * 3_600_000;
 /// A region is split when its data takes more on a disk.
 pub const SPLIT_BYTES: u64 = 256 << 20;
 /// A region is split when it gets more commands in a second, for some time.
@@ -91,6 +93,6 @@ pub const SPLIT_LOAD: u64 = 3000;
 /// A disk counts as full when less is free. Deletes, flushes and compactions live on the rest.
 pub const RESERVE_BYTES: u64 = 512 << 20;
 /// The longest key at which a region starts. Its row in the control region has a key that is a little longer.
-pub const BORDER_BYTES_MAX: usize = nokv_db::core::formats::key::KEY_BYTES_MAX - 16;
+pub const BOUNDARY_BYTES_MAX: usize = nokv_db::core::formats::key::KEY_BYTES_MAX - 16;
 /// Regions of a cluster. Beyond that they grow instead of splitting.
 pub const REGIONS_MAX: usize = 20_000;

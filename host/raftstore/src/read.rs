@@ -51,7 +51,7 @@ pub fn run<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Result<Answer
         Some(region) => return Ok(refused(Why::RegionChanged(RegionChanged { regions: vec![region] }))),
         None => return Ok(refused(Why::UnknownRegion(permit.region.0))),
     };
-    let look = Look { db, snapshot: &snapshot, handed: permit.handed };
+    let look = SnapshotReader { db, snapshot: &snapshot, max_issued_ts: permit.handed };
     if look.is_foreign(&permit.read)? {
         return Ok(refused(Why::RolledBack(true)));
     }
@@ -62,10 +62,10 @@ pub fn run<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Result<Answer
     }
 }
 
-struct Look<'a, V: Vfs, I: MemIndex> {
+struct SnapshotReader<'a, V: Vfs, I: MemIndex> {
     db: &'a Db<V, I>,
     snapshot: &'a Snapshot<V, I>,
-    handed: u64,
+    max_issued_ts: u64,
 }
 
 pub(crate) fn value_of(stored: &[u8], version: u64, meta: u8) -> Result<v1::Value> {
@@ -89,7 +89,7 @@ const fn bound(at: u64) -> Version {
     if at == 0 { Version::MAX } else { Version(at) }
 }
 
-impl<V: Vfs, I: MemIndex> Look<'_, V, I> {
+impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
     fn get(&self, get: &v1::Get) -> Result<Answer> {
         let reader = Reader { at: (get.at != 0).then_some(get.at), pushed: &get.pushed };
         let mut values = Values::default();
@@ -110,7 +110,7 @@ impl<V: Vfs, I: MemIndex> Look<'_, V, I> {
                 .map(|entry| value_of(&entry.value, entry.version.0, entry.meta))
                 .transpose()?
                 .unwrap_or_default();
-            if value.version > self.handed && !planted::is(Bug::NobodyPasses) {
+            if value.version > self.max_issued_ts && !planted::is(Bug::NobodyPasses) {
                 values.pass = values.pass.max(value.version);
             }
             bytes += limits::ROW_BYTES + value.value.len();

@@ -8,7 +8,7 @@ use nokv_db::{BuiltinIndex, Clock, Db, ManualClock, Options, Result};
 use nokv_proto::v1::StoreInfo;
 use nokv_raftstore::group::Now;
 use nokv_raftstore::group::raft::RaftOptions;
-use nokv_raftstore::store::{Event, LEVEL, Store, StoreOptions};
+use nokv_raftstore::store::{CLUSTER_VERSION, Event, Store, StoreOptions};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
 use crate::faults::Disk;
@@ -82,7 +82,7 @@ impl Node {
             paused: false,
             frozen_since: None,
             lost_ms: 0,
-            level: LEVEL,
+            level: CLUSTER_VERSION,
             disk: Disk::Well,
             set_aside: None,
             crash: Arc::default(),

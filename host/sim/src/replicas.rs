@@ -128,7 +128,7 @@ fn layout_error(world: &World) -> Option<String> {
             if regions.get(&region.id) != Some(region) || group.is_removed() || group.is_frozen() {
                 return Some(format!("store {} has an old replica: {region:?}", store.info().id));
             }
-            applied.entry(region.id).or_default().push(group.applied_place().index);
+            applied.entry(region.id).or_default().push(group.applied_position().index);
         }
     }
     let lags = |(region, all): &(&Region, &Vec<u64>)| {

@@ -10,15 +10,15 @@ use nokv_proto::Message;
 use nokv_proto::v1::region_step::Step;
 use nokv_proto::v1::{AppliedState, Epoch, PeerState, RaftEntry, RaftEntryKind, RegionStep};
 
-use super::raft::Place;
-use super::{Around, Group, Reply};
+use super::raft::LogPosition;
+use super::{Group, Reply, StoreContext};
 use crate::rows;
 
 /// What a batch of entries holds.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Applying {
     /// The last one of them.
-    pub last: Place,
+    pub last: LogPosition,
     /// The region or its members change with it.
     pub changes_region: bool,
     /// A region that comes or goes with it: its rows belong into the same batch.
@@ -48,7 +48,7 @@ impl Group {
         let entries = self.raft.entries(self.applied.index + 1, committed, bytes_max);
         let (mut last, mut neighbour) = (self.applied, None);
         for entry in &entries {
-            last = Place { term: entry.term, index: entry.index };
+            last = LogPosition { term: entry.term, index: entry.index };
             if entry.kind != RaftEntryKind::Normal as i32 {
                 self.change_members(entry)?;
             } else if !entry.data.is_empty() {
@@ -91,7 +91,7 @@ impl Group {
                         return Ok(self.split_off(split).map(Box::new).map(Neighbour::Born));
                     }
                     Step::Merge(right) => return Ok(self.take_over(right).map(Neighbour::Merged)),
-                    Step::Forget(from) => self.history_is_forgotten(from, step.outcomes_from),
+                    Step::Forget(from) => self.apply_safe_point(from, step.outcomes_from),
                     Step::Freeze(left) => self.set_frozen(Some(left)),
                     Step::GiveUp(_) => self.set_frozen(None),
                 }
@@ -104,11 +104,11 @@ impl Group {
     ///
     /// # Errors
     /// What the store met.
-    pub fn applied(&mut self, last: Place, around: &Around<'_>) -> Result<()> {
+    pub fn applied(&mut self, last: LogPosition, ctx: &StoreContext<'_>) -> Result<()> {
         if let Some(state) = self.next_state.take() {
             if state.region.as_ref().is_some_and(|next| next.end != self.region().end) {
                 // What is known of its keys is known of other keys.
-                (self.history, self.load) = Default::default();
+                (self.gc, self.load) = Default::default();
             }
             self.state = state;
         }
@@ -121,8 +121,8 @@ impl Group {
         }
         self.lift_barrier();
         if let Some(control) = &mut self.control {
-            for (ticket, count, above) in control.applied(around.data)? {
-                self.hand_out(ticket, (count, above), around.now);
+            for (ticket, count, above) in control.applied(ctx.data)? {
+                self.issue_timestamps(ticket, (count, above), ctx.now);
             }
         }
         Ok(())

@@ -11,7 +11,7 @@ use nokv_proto::{Bytes, Message};
 
 use super::evaluate::Evaluation;
 use super::raft::Role;
-use super::{Around, Group, Read, Reply, Rest, Ticket, control};
+use super::{AfterReadIndex, Group, Read, Reply, StoreContext, Ticket, control};
 use crate::limits;
 use crate::planted::{self, Bug};
 use crate::refusal::{refusal_of, refused};
@@ -19,7 +19,7 @@ use crate::region::covers;
 
 /// What a request says of time, beside its command.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Times {
+pub(super) struct RequestTime {
     /// Its transaction must commit before this cluster time; 0 = at any.
     deadline_ms: u64,
     /// Wall time minus cluster time.
@@ -79,7 +79,7 @@ const fn is_for_control(command: &Command) -> bool {
 }
 
 /// What makes a command senseless, whatever is stored. What passes can be written, and read again, by every replica.
-fn flaw(command: &Command, is_control: bool, time_limit: u64) -> Option<&'static str> {
+fn defect(command: &Command, is_control: bool, time_limit: u64) -> Option<&'static str> {
     if is_control != is_for_control(command) {
         return Some("this region does not take such a command");
     }
@@ -132,12 +132,12 @@ impl Group {
     ///
     /// # Errors
     /// What the store met: it must not go on.
-    pub fn call(&mut self, ticket: Ticket, request: Request, around: &Around<'_>) -> Result<()> {
-        self.watch_reign();
+    pub fn call(&mut self, ticket: Ticket, request: Request, ctx: &StoreContext<'_>) -> Result<()> {
+        self.check_leadership();
         let token = request.time_token;
         let deadline_ms = if planted::is(Bug::ExpiredKeysAreRenewed) { 0 } else { request.commit_before_ms };
-        let times = Times { deadline_ms, clock_offset_ms: request.clock_offset_ms };
-        let command = match self.check(&request, around) {
+        let times = RequestTime { deadline_ms, clock_offset_ms: request.clock_offset_ms };
+        let command = match self.check(&request, ctx) {
             Err(why) => {
                 self.replies.push((ticket, Reply::Answer(refused(why))));
                 return Ok(());
@@ -145,8 +145,8 @@ impl Group {
             Ok(()) => request.command,
         };
         let Some(command) = command else { return Ok(()) };
-        self.named = self.named.max(timestamp_of(&command));
-        self.handed = self.handed.max(self.named.min(self.reached));
+        self.max_request_ts = self.max_request_ts.max(timestamp_of(&command));
+        self.max_issued_ts = self.max_issued_ts.max(self.max_request_ts.min(self.cluster_time_ts));
         // A program counts when its rows are known.
         if !matches!(command, Command::Run(_)) {
             self.load.count(&keys_of(&command).collect::<Vec<_>>());
@@ -156,9 +156,11 @@ impl Group {
             Command::Scan(scan) => self.read(ticket, scan.at, Read::Scan(scan)),
             Command::Changes(changes) => self.read(ticket, changes.at, Read::Changes(changes)),
             Command::Time(time) if planted::is(Bug::TimeWithoutRound) => {
-                self.hand_out(ticket, (time.count, time.above), around.now);
+                self.issue_timestamps(ticket, (time.count, time.above), ctx.now);
             }
-            Command::Time(time) => self.rounds.push(ticket, 0, Rest::Time(time.count, time.above)),
+            Command::Time(time) => {
+                self.read_queue.push(ticket, 0, AfterReadIndex::Time(time.count, time.above))
+            }
             Command::Write(write)
                 if self.fresh_token != self.time_token()
                     && token != self.time_token()
@@ -166,35 +168,35 @@ impl Group {
             {
                 // Earlier leaders may have served readers above its timestamp.
                 let why = Why::StaleTime(self.time_token());
-                debug_assert!(write.start <= around.time_limit);
+                debug_assert!(write.start <= ctx.time_limit);
                 self.replies.push((ticket, Reply::Answer(refused(why))));
             }
             Command::Run(run) if run.writes && self.fresh_token != self.time_token() => {
                 self.replies.push((ticket, Reply::Answer(refused(Why::StaleTime(self.time_token())))));
             }
             Command::Post(post) => {
-                self.board.note_level(around.level);
-                let answer = self.board.post(post, self.reign.1, around.now.mono_ms);
+                self.message_bus.set_cluster_version(ctx.level);
+                let answer = self.message_bus.post(post, self.leadership.1, ctx.now.mono_ms);
                 self.replies.push((ticket, Reply::Answer(answer)));
             }
             Command::Listen(listen) => {
-                self.board.note_level(around.level);
-                let refusal = self.board.listen(ticket, listen, self.reign.1, around.now.mono_ms);
+                self.message_bus.set_cluster_version(ctx.level);
+                let refusal = self.message_bus.listen(ticket, listen, self.leadership.1, ctx.now.mono_ms);
                 self.replies.extend(refusal.map(|answer| (ticket, Reply::Answer(answer))));
             }
-            command => self.evaluate(ticket, &command, times, around)?,
+            command => self.evaluate(ticket, &command, times, ctx)?,
         }
         Ok(())
     }
 
-    fn check(&self, request: &Request, around: &Around<'_>) -> std::result::Result<(), Why> {
+    fn check(&self, request: &Request, ctx: &StoreContext<'_>) -> std::result::Result<(), Why> {
         let is_read = matches!(request.command, Some(Command::Get(_) | Command::Scan(_)));
-        let follows = request.any_replica && is_read && around.level >= 2 && self.raft.leader().is_some();
+        let follows = request.any_replica && is_read && ctx.level >= 2 && self.raft.leader().is_some();
         let leads = self.raft.role() == Role::Leader;
         if !leads && !follows {
             return Err(self.not_leader());
         }
-        if leads && !self.serves() || self.is_crowded() {
+        if leads && !self.serves() || self.is_overloaded() {
             return Err(Why::Busy(2));
         }
         if self.is_frozen() && !planted::is(Bug::FrozenRegionsAnswer) {
@@ -203,8 +205,8 @@ impl Group {
         let Some(command) = &request.command else {
             return Err(Why::Invalid("a command that this release does not know".to_owned()));
         };
-        if let Some(flaw) = flaw(command, self.region().id == control::REGION, around.time_limit) {
-            return Err(Why::Invalid(flaw.to_owned()));
+        if let Some(defect) = defect(command, self.region().id == control::REGION, ctx.time_limit) {
+            return Err(Why::Invalid(defect.to_owned()));
         }
         let fits = request.region_version == self.region().version
             && keys_of(command).all(|key| covers(self.region(), key));
@@ -214,12 +216,12 @@ impl Group {
         if command_len(command) > limits::COMMAND_BYTES_MAX || rows_len(command) > limits::ROWS_BYTES_MAX {
             return Err(Why::TooLarge(limits::COMMAND_BYTES_MAX as u64));
         }
-        if timestamp_of(command) > around.time_limit && !planted::is(Bug::AnyTimestampIsServed) {
-            return Err(Why::TimeAhead(around.time_limit));
+        if timestamp_of(command) > ctx.time_limit && !planted::is(Bug::AnyTimestampIsServed) {
+            return Err(Why::TimeAhead(ctx.time_limit));
         }
         if let Command::Write(v1::Write { mutations, .. }) | Command::Prewrite(v1::Prewrite { mutations, .. }) =
             command
-            && self.is_full(around)
+            && self.is_full(ctx)
             && adds_data(mutations)
         {
             return Err(Why::DisksFull(true));
@@ -228,10 +230,10 @@ impl Group {
     }
 
     /// Is there no majority of replicas with room for more data?
-    pub(super) fn is_full(&self, around: &Around<'_>) -> bool {
+    pub(super) fn is_full(&self, ctx: &StoreContext<'_>) -> bool {
         let learners = &self.raft.members().learners;
         let voters = || self.region().peers.iter().filter(|peer| !learners.contains(&peer.id));
-        voters().filter(|peer| around.full.contains(&peer.store)).count() * 2 >= voters().count()
+        voters().filter(|peer| ctx.full.contains(&peer.store)).count() * 2 >= voters().count()
     }
 
     fn read(&mut self, ticket: Ticket, at: u64, read: Read) {
@@ -243,31 +245,31 @@ impl Group {
         }
         // From now on nothing is committed at or below `at`; what was proposed before may be, and is waited for.
         if !(matches!(read, Read::Changes(_)) && planted::is(Bug::FeedsAreNoReaders)) {
-            self.served = self.served.max(at);
+            self.max_read_ts = self.max_read_ts.max(at);
         }
         if planted::is(Bug::ReadsWithoutRound) {
             let region = (self.region().id, self.region().version);
-            let permit = super::Permit { region, peer: self.peer(), read, handed: self.handed };
+            let permit = super::Permit { region, peer: self.peer(), read, handed: self.max_issued_ts };
             return self.replies.push((ticket, Reply::Read(permit)));
         }
         let waits = at != 0 && !planted::is(Bug::ReadsPassProposals);
         let need = if waits { self.last_proposed() } else { 0 };
         let version = self.region().version;
-        self.rounds.push(ticket, need, Rest::Read(read, version));
+        self.read_queue.push(ticket, need, AfterReadIndex::Read(read, version));
     }
 
     pub(super) fn evaluate(
         &mut self,
         ticket: Ticket,
         command: &Command,
-        times: Times,
-        around: &Around<'_>,
+        times: RequestTime,
+        ctx: &StoreContext<'_>,
     ) -> Result<()> {
         self.begin();
         let before = self.change.len();
-        let answer = match self.control_command(command, around)? {
+        let answer = match self.control_command(command, ctx)? {
             Some(answer) => answer,
-            None => self.data_command(command, times, around)?,
+            None => self.data_command(command, times, ctx)?,
         };
         if self.change.len() > before {
             self.staged.push((ticket, answer));
@@ -280,7 +282,7 @@ impl Group {
                 return Ok(());
             }
             let need = self.last_proposed();
-            self.rounds.push(ticket, need, Rest::Answer(answer));
+            self.read_queue.push(ticket, need, AfterReadIndex::Answer(answer));
         }
         if self.change.len() >= limits::ENTRY_BYTES {
             self.propose_change();
@@ -288,7 +290,7 @@ impl Group {
         Ok(())
     }
 
-    fn control_command(&mut self, command: &Command, around: &Around<'_>) -> Result<Option<Answer>> {
+    fn control_command(&mut self, command: &Command, ctx: &StoreContext<'_>) -> Result<Option<Answer>> {
         if !is_for_control(command) {
             return Ok(None);
         }
@@ -296,22 +298,27 @@ impl Group {
         if let Command::Ids(ids) = command {
             return Ok(Some(Answer::IdRange(control.ids(ids.count, &mut self.change))));
         }
-        control.operate(command, around, &mut self.change)
+        control.admin_command(command, ctx, &mut self.change)
     }
 
-    fn data_command(&mut self, command: &Command, times: Times, around: &Around<'_>) -> Result<Answer> {
+    fn data_command(
+        &mut self,
+        command: &Command,
+        times: RequestTime,
+        ctx: &StoreContext<'_>,
+    ) -> Result<Answer> {
         if let Command::Run(run) = command {
-            return self.run(run, times.clock_offset_ms, around);
+            return self.run_coprocessor(run, times.clock_offset_ms, ctx);
         }
-        if let Some(why) = self.too_old(command, around)? {
+        if let Some(why) = self.too_old(command, ctx)? {
             return Ok(refused(why));
         }
-        self.history.written = self.history.written.max(Some(around.time_limit));
+        self.gc.written = self.gc.written.max(Some(ctx.time_limit));
         let token = self.time_token();
         let index = self.next_index();
         let rows = &mut Evaluation {
             overlay: &mut self.overlay,
-            data: around.data,
+            data: ctx.data,
             ops: &mut self.change,
             index,
             reply: Bytes::new(),
@@ -324,23 +331,25 @@ impl Group {
                     Err(what) => return invalid(what),
                 };
                 // The first write of a leader brings the timestamp that covers its predecessors.
-                self.served =
-                    if self.fresh_token == token { self.served } else { self.served.max(write.start) };
+                self.max_read_ts = if self.fresh_token == token {
+                    self.max_read_ts
+                } else {
+                    self.max_read_ts.max(write.start)
+                };
                 self.fresh_token = token;
-                let served = if planted::is(Bug::CommitsBelowReads) { 0 } else { self.served };
+                let max_read_ts = if planted::is(Bug::CommitsBelowReads) { 0 } else { self.max_read_ts };
                 let blind = write.blind || planted::is(Bug::ConflictsAreIgnored);
-                rules::write_before(rows, write.start, &list, blind, (served, times.deadline_ms)).and_then(
-                    |written| {
+                rules::write_before(rows, write.start, &list, blind, (max_read_ts, times.deadline_ms))
+                    .and_then(|written| {
                         let Some(rules::Written { commit, .. }) = written else {
                             return expire(rows, write.start, list[0].key);
                         };
                         if !write.blind && list.iter().any(|m| m.kind == MutationKind::Check) {
-                            count_as_read(&mut self.served, commit);
+                            count_as_read(&mut self.max_read_ts, commit);
                         }
-                        let is_new = commit > self.handed && !planted::is(Bug::NobodyPasses);
+                        let is_new = commit > self.max_issued_ts && !planted::is(Bug::NobodyPasses);
                         Ok(Answer::Written(v1::Written { commit, pass: if is_new { commit } else { 0 } }))
-                    },
-                )
+                    })
             }
             Command::Prewrite(prewrite) => {
                 let list = match mutations(&prewrite.mutations) {
@@ -360,11 +369,11 @@ impl Group {
                     let bounds = (commit.commit, times.deadline_ms);
                     rules::commit_first_before(rows, start, primary, &keys, bounds).and_then(|at| {
                         let Some(at) = at else { return expire(rows, start, primary) };
-                        count_as_read(&mut self.served, at);
+                        count_as_read(&mut self.max_read_ts, at);
                         Ok(txn_answer(txn_status::Status::Committed(at)))
                     })
                 } else {
-                    count_as_read(&mut self.served, commit.commit);
+                    count_as_read(&mut self.max_read_ts, commit.commit);
                     rules::commit(rows, start, primary, &keys, commit.commit)
                         .map(|()| Answer::Done(v1::Done {}))
                 }
@@ -388,17 +397,17 @@ impl Group {
             _ => return invalid("this region does not take such a command"),
         };
         if let Err(rules::Refusal::Conflict { key, version }) = &result {
-            let age_ms = rules::unix_ms(self.handed.saturating_sub(timestamp_of(command)));
-            self.contended.note(key, *version, age_ms, around.now.mono_ms);
+            let age_ms = rules::unix_ms(self.max_issued_ts.saturating_sub(timestamp_of(command)));
+            self.contended.note(key, *version, age_ms, ctx.now.mono_ms);
         }
         result.or_else(refusal_of)
     }
 }
 
 /// Later writes commit above `commit`. A key that was only checked gets no version that would see to that.
-pub(super) fn count_as_read(served: &mut u64, commit: u64) {
+pub(super) fn count_as_read(max_read_ts: &mut u64, commit: u64) {
     if !planted::is(Bug::CommitsAreNoReads) {
-        *served = commit.max(*served);
+        *max_read_ts = commit.max(*max_read_ts);
     }
 }
 

@@ -7,13 +7,13 @@ use super::{Group, control};
 use crate::planted::{self, Bug};
 
 /// A learner calls after so many ticks without a leader, and then again. A group that it calls in vain can sleep in between.
-const CALL_TICKS: u64 = 96;
+const WAKE_TICKS: u64 = 96;
 
 impl Group {
     /// Its term and last entry, if it has applied everything and nobody waits for it.
-    pub fn at_rest(&self) -> Option<Idle> {
+    pub fn idle_state(&self) -> Option<Idle> {
         let is_done = self.applied.index == self.last_proposed() && self.waiting() == 0;
-        let has_duties = self.region().id == control::REGION || self.is_frozen() || self.sweeps();
+        let has_duties = self.region().id == control::REGION || self.is_frozen() || self.needs_gc();
         (is_done && !has_duties).then(|| Idle { term: self.raft.term(), index: self.applied.index })
     }
 
@@ -22,23 +22,23 @@ impl Group {
         let peers = &self.region().peers;
         let heard = || peers.iter().filter(|peer| !is_silent(peer.store));
         self.serves()
-            && self.at_rest().is_some()
-            && self.raft.next_place().is_some()
-            && !self.raft.changes_members()
+            && self.idle_state().is_some()
+            && self.raft.next_position().is_some()
+            && !self.raft.has_pending_conf_change()
             && heard().count() * 2 > peers.len()
-            && heard().all(|peer| self.raft.has_all(peer.id))
+            && heard().all(|peer| self.raft.is_caught_up(peer.id))
     }
 
     /// A voter that hears of no leader asks for votes, and so wakes the others. A learner has to call them.
     pub fn misses_leader(&self) -> bool {
-        self.silence > 0
-            && self.silence.is_multiple_of(CALL_TICKS)
+        self.ticks_without_leader > 0
+            && self.ticks_without_leader.is_multiple_of(WAKE_TICKS)
             && self.raft.members().learners.contains(&self.peer())
             && !planted::is(Bug::LearnersDoNotCall)
     }
 
     /// Sends a note to all other members.
-    pub fn tell_all(&mut self, note: Note) {
+    pub fn broadcast(&mut self, note: Note) {
         let own = self.peer();
         let peers = self.state.region.iter().flat_map(|region| &region.peers);
         self.notes.extend(peers.filter(|peer| peer.id != own).map(|peer| (peer.id, note)));

@@ -8,7 +8,7 @@ use nokv_proto::{Bytes, attached};
 /// Windows that a cut has to be good for.
 const WINDOWS: u32 = 10;
 /// A region is calm below this part of the load at which it would be split.
-const CALM: u64 = 8;
+const LOW_LOAD_DIVISOR: u64 = 8;
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -18,7 +18,7 @@ pub struct Load {
     all: u64,
     left: u64,
     right: u64,
-    cut: Option<Bytes>,
+    split_key: Option<Bytes>,
     good_windows: u32,
     is_busy: bool,
 }
@@ -27,28 +27,29 @@ impl Load {
     /// Counts a command on these keys.
     pub fn count(&mut self, keys: &[&[u8]]) {
         let Some(first) = keys.first() else { return };
-        let cut = &self.cut.get_or_insert_with(|| Bytes::copy_from_slice(attached::owner(first)))[..];
+        let split_key =
+            &self.split_key.get_or_insert_with(|| Bytes::copy_from_slice(attached::owner(first)))[..];
         self.all += 1;
-        self.left += u64::from(keys.iter().all(|key| *key < cut));
-        self.right += u64::from(keys.iter().all(|key| *key >= cut));
+        self.left += u64::from(keys.iter().all(|key| *key < split_key));
+        self.right += u64::from(keys.iter().all(|key| *key >= split_key));
     }
 
     /// Ends a window. `limit`: commands in a second that call for a split; 0 = none do.
-    pub fn turn(&mut self, now_ms: u64, limit: u64) {
+    pub fn end_window(&mut self, now_ms: u64, limit: u64) {
         let rate = self.all * 1000 / now_ms.saturating_sub(self.since_ms).max(1);
         let is_good = limit > 0 && rate >= limit && self.left.min(self.right) * 4 >= self.all;
         *self = Self {
             since_ms: now_ms,
-            cut: self.cut.take().filter(|_| is_good),
+            split_key: self.split_key.take().filter(|_| is_good),
             good_windows: if is_good { self.good_windows.saturating_add(1) } else { 0 },
-            is_busy: limit > 0 && rate * CALM >= limit,
+            is_busy: limit > 0 && rate * LOW_LOAD_DIVISOR >= limit,
             ..Self::default()
         };
     }
 
     /// Where the region should be split; empty if nowhere.
-    pub fn cut(&self) -> Bytes {
-        self.cut.clone().filter(|_| self.good_windows >= WINDOWS).unwrap_or_default()
+    pub fn split_key(&self) -> Bytes {
+        self.split_key.clone().filter(|_| self.good_windows >= WINDOWS).unwrap_or_default()
     }
 
     /// Is it too busy to be merged?
@@ -62,24 +63,24 @@ mod tests {
     use super::*;
 
     /// The cut after 30 seconds of 101 commands each.
-    fn cut_of(limit: u64, keys: impl Fn(u32) -> [u32; 2]) -> Option<u32> {
+    fn split_key_of(limit: u64, keys: impl Fn(u32) -> [u32; 2]) -> Option<u32> {
         let mut load = Load::default();
         for second in 0..30 {
             for [a, b] in (second * 101..).take(101).map(&keys) {
                 load.count(&[&a.to_be_bytes(), &b.to_be_bytes()]);
             }
-            load.turn(u64::from(second + 1) * 1000, limit);
+            load.end_window(u64::from(second + 1) * 1000, limit);
         }
-        load.cut()[..].try_into().ok().map(u32::from_be_bytes)
+        load.split_key()[..].try_into().ok().map(u32::from_be_bytes)
     }
 
     #[test]
-    fn only_a_load_that_a_cut_would_divide_gets_one() {
+    fn only_a_load_that_a_split_would_divide_gets_a_split_key() {
         let spread = |n| [n * 7 % 100; 2];
-        assert!(cut_of(100, spread).is_some_and(|cut| (25..=75).contains(&cut)));
-        assert_eq!((cut_of(200, spread), cut_of(0, spread)), (None, None));
-        assert_eq!(cut_of(100, |_| [7; 2]), None, "one hot key");
-        assert_eq!(cut_of(100, |n| [n; 2]), None, "keys in order");
-        assert_eq!(cut_of(100, |n| [n * 7 % 100, 1000]), None, "commands that span it");
+        assert!(split_key_of(100, spread).is_some_and(|split_key| (25..=75).contains(&split_key)));
+        assert_eq!((split_key_of(200, spread), split_key_of(0, spread)), (None, None));
+        assert_eq!(split_key_of(100, |_| [7; 2]), None, "one hot key");
+        assert_eq!(split_key_of(100, |n| [n; 2]), None, "keys in order");
+        assert_eq!(split_key_of(100, |n| [n * 7 % 100, 1000]), None, "commands that span it");
     }
 }

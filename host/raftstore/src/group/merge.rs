@@ -32,12 +32,12 @@ impl Group {
     }
 
     /// Proposes to take over `right`, the state of that region's replica in this store, if the order still fits.
-    pub fn merge(&mut self, order: &Order, right: PeerState) {
+    pub fn merge(&mut self, operator: &Order, right: PeerState) {
         let own = self.region();
         let is_next =
             right.region.as_ref().is_some_and(|right| right.start == own.end && share_stores(own, right));
         let waits = right.borders.unwrap_or_default().frozen_for == Some(epoch(own));
-        if is_next && waits && self.takes(order) {
+        if is_next && waits && self.accepts_operator(operator) {
             self.propose_step(Step::Merge(right), 0);
         }
     }

@@ -26,35 +26,36 @@ use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{self, NotLeader, PeerState, RaftMessage, RaftVote, RegionChanged};
 
 use self::control::Control;
-use self::follow::Readers;
-use self::history::History;
+use self::follower_read::FollowerReads;
+use self::gc::GcState;
 use self::load::Load;
 use self::overlay::Overlay;
-use self::raft::{After, BadMessage, Place, Raft, Role, Work};
-use self::rounds::Rounds;
+use self::raft::{AfterPersist, BadMessage, LogPosition, Raft, Role, Work};
+use self::read_index::ReadIndexQueue;
 use crate::data::Data;
 use crate::limits;
 use crate::planted::{self, Bug};
 use crate::refusal::refused;
 
 mod apply;
-mod board;
 mod call;
 pub mod control;
+pub mod coprocessor;
 mod evaluate;
-mod follow;
-mod history;
+mod follower_read;
+mod gc;
 mod idle;
-mod load;
+pub(crate) mod load;
 mod merge;
-mod old_locks;
-mod orders;
+mod message_bus;
+mod operators;
 mod overlay;
 pub mod raft;
-mod rounds;
-pub mod run;
+mod read_index;
+mod resolve_locks;
 
 pub use self::apply::{Applying, Neighbour};
+pub use crate::deprecated::group::*;
 
 /// The driver's number of a request.
 pub type Ticket = u64;
@@ -69,7 +70,7 @@ pub struct Now {
 }
 
 /// What a step is told of the store around it.
-pub struct Around<'a> {
+pub struct StoreContext<'a> {
     /// The time.
     pub now: Now,
     /// No timestamp above this one was handed out, as far as the store knows.
@@ -79,7 +80,7 @@ pub struct Around<'a> {
     /// The rows that are applied.
     pub data: &'a dyn Data,
     /// What runs programs.
-    pub evaluator: Option<&'a dyn run::Evaluator>,
+    pub evaluator: Option<&'a dyn coprocessor::Evaluator>,
     /// Snapshots can be read for so many milliseconds.
     pub history_ms: u64,
     /// Stores whose disks are full.
@@ -123,7 +124,7 @@ pub enum Read {
 
 /// What waits for a confirmed leader.
 #[derive(Debug)]
-enum Rest {
+enum AfterReadIndex {
     /// With the version of the region that the caller knew.
     Read(Read, u64),
     Answer(Answer),
@@ -133,7 +134,7 @@ enum Rest {
 }
 
 /// The ticket of what the group asks of itself.
-const NOBODY: Ticket = Ticket::MAX;
+const INTERNAL_TICKET: Ticket = Ticket::MAX;
 
 /// A replica of a region.
 pub struct Group {
@@ -142,38 +143,38 @@ pub struct Group {
     next_state: Option<PeerState>,
     raft: Raft,
     overlay: Overlay,
-    contended: run::Contended,
-    board: board::Board,
+    contended: coprocessor::Contended,
+    message_bus: message_bus::MessageBus,
     /// The entry of this turn, and who gets which answer once it is applied.
     change: Vec<u8>,
     staged: Vec<(Ticket, Answer)>,
     /// Answers that wait for an entry: its index, and theirs.
     proposed: VecDeque<(u64, Ticket, Answer)>,
-    rounds: Rounds<Rest>,
+    read_queue: ReadIndexQueue<AfterReadIndex>,
     replies: Vec<(Ticket, Reply)>,
     /// Leader and term that the fields above belong to.
-    reign: (bool, u64),
+    leadership: (bool, u64),
     /// A proposal was dropped: nothing is evaluated until all before it is applied.
     barrier: Option<u64>,
     /// The highest timestamp that was served to a reader. It may be one that nobody was given yet.
-    served: u64,
+    max_read_ts: u64,
     /// The highest timestamp that is known to have been handed out.
-    handed: u64,
+    max_issued_ts: u64,
     /// The highest timestamp that a command has named. It may be invented, so it counts as handed out only up to `reached`.
-    named: u64,
+    max_request_ts: u64,
     /// Cluster time is past this timestamp. Without an estimate of that, callers are believed.
-    reached: u64,
+    cluster_time_ts: u64,
     /// The [`Group::time_token`] for which `served` covers what others served, and the merges that it counts.
     fresh_token: u64,
     merges: u64,
     control: Option<Control>,
     vote: RaftVote,
-    applied: Place,
+    applied: LogPosition,
     /// Ticks since a leader was heard of.
-    silence: u64,
-    history: History,
+    ticks_without_leader: u64,
+    gc: GcState,
     load: Load,
-    readers: Readers,
+    readers: FollowerReads,
     /// For other members, beside the messages of Raft.
     notes: Vec<(u64, Note)>,
     /// The last entry that changes the map of the cluster.
@@ -182,34 +183,34 @@ pub struct Group {
 
 impl Group {
     /// A replica that starts from its stored state.
-    pub fn new(state: PeerState, raft: Raft, vote: RaftVote, applied: Place) -> Self {
+    pub fn new(state: PeerState, raft: Raft, vote: RaftVote, applied: LogPosition) -> Self {
         Self {
             state,
             next_state: None,
             raft,
             overlay: Overlay::default(),
-            contended: run::Contended::default(),
-            board: board::Board::default(),
+            contended: coprocessor::Contended::default(),
+            message_bus: message_bus::MessageBus::default(),
             change: Vec::new(),
             staged: Vec::new(),
             proposed: VecDeque::new(),
-            rounds: Rounds::default(),
+            read_queue: ReadIndexQueue::default(),
             replies: Vec::new(),
-            reign: (false, 0),
+            leadership: (false, 0),
             barrier: None,
-            served: 0,
-            handed: 0,
-            named: 0,
-            reached: u64::MAX,
+            max_read_ts: 0,
+            max_issued_ts: 0,
+            max_request_ts: 0,
+            cluster_time_ts: u64::MAX,
             fresh_token: 0,
             merges: 0,
             control: None,
             vote,
             applied,
-            silence: 0,
-            history: History::default(),
+            ticks_without_leader: 0,
+            gc: GcState::default(),
             load: Load::default(),
-            readers: Readers::default(),
+            readers: FollowerReads::default(),
             notes: Vec::new(),
             map_index: 0,
         }
@@ -266,7 +267,7 @@ impl Group {
     }
 
     /// A snapshot replaced the data.
-    pub fn installed(&mut self, state: PeerState, applied: Place) {
+    pub fn installed(&mut self, state: PeerState, applied: LogPosition) {
         self.state = state;
         self.next_state = None;
         self.applied = applied;
@@ -276,14 +277,14 @@ impl Group {
     ///
     /// # Errors
     /// What the store met.
-    pub fn hear(
+    pub fn on_store_heartbeat(
         &mut self,
         from: &v1::StoreInfo,
-        beat: &v1::Beat,
-        around: &Around<'_>,
+        heartbeat: &v1::Beat,
+        ctx: &StoreContext<'_>,
         is_own: bool,
     ) -> Result<()> {
-        self.watch_reign();
+        self.check_leadership();
         if !self.serves() {
             return Ok(());
         }
@@ -291,12 +292,12 @@ impl Group {
         let mut ops = Vec::new();
         // The map is compared with what is applied: while a change of it is under way, the next beat has to do.
         if self.applied.index >= self.map_index {
-            control.learn(from, beat, around, &mut ops)?;
+            control.update_map(from, heartbeat, ctx, &mut ops)?;
             if !ops.is_empty() {
                 self.map_index = self.raft.last_index() + 1;
             }
         }
-        control.hear(from, beat, around, is_own, &mut ops)?;
+        control.on_store_heartbeat(from, heartbeat, ctx, is_own, &mut ops)?;
         if !ops.is_empty() {
             self.begin();
             self.change.extend_from_slice(&ops);
@@ -305,13 +306,13 @@ impl Group {
     }
 
     /// Does it lead the control region, and has it heard of all others?
-    pub fn knows_all(&self) -> bool {
-        self.control.as_ref().is_some_and(Control::knows_all)
+    pub fn knows_all_regions(&self) -> bool {
+        self.control.as_ref().is_some_and(Control::knows_all_regions)
     }
 
     /// What the control region asks of stores now.
-    pub fn orders(&mut self) -> Vec<(u64, v1::Order)> {
-        self.control.as_mut().map(Control::orders).unwrap_or_default()
+    pub fn take_operators(&mut self) -> Vec<(u64, v1::Order)> {
+        self.control.as_mut().map(Control::take_operators).unwrap_or_default()
     }
 
     /// The id of this replica.
@@ -320,12 +321,12 @@ impl Group {
     }
 
     /// The last entry that is applied.
-    pub const fn applied_place(&self) -> Place {
+    pub const fn applied_position(&self) -> LogPosition {
         self.applied
     }
 
     /// Are committed entries not applied yet?
-    pub fn is_late(&self) -> bool {
+    pub fn has_unapplied(&self) -> bool {
         self.raft.committed() > self.applied.index
     }
 
@@ -335,13 +336,14 @@ impl Group {
     }
 
     /// The term in which it leads, if it does. No other member ever leads in that term.
-    pub fn reign(&self) -> Option<u64> {
+    pub fn leader_term(&self) -> Option<u64> {
         (self.raft.role() == Role::Leader).then(|| self.raft.term())
     }
 
     /// A tick of the Raft clock.
     pub fn tick(&mut self) {
-        self.silence = if self.raft.role() == Role::Leader { 0 } else { self.silence + 1 };
+        self.ticks_without_leader =
+            if self.raft.role() == Role::Leader { 0 } else { self.ticks_without_leader + 1 };
         self.raft.tick();
         self.tick_readers();
     }
@@ -364,16 +366,20 @@ impl Group {
     /// Callers that wait for an answer.
     fn waiting(&self) -> usize {
         let timestamps = self.control.as_ref().map_or(0, |control| control.oracle.waiting());
-        self.rounds.len() + self.readers.rounds.len() + self.proposed.len() + self.staged.len() + timestamps
+        self.read_queue.len()
+            + self.readers.read_queue.len()
+            + self.proposed.len()
+            + self.staged.len()
+            + timestamps
     }
 
-    fn is_crowded(&self) -> bool {
+    fn is_overloaded(&self) -> bool {
         self.lags() || self.waiting() >= limits::WAITING_MAX
     }
 
     /// Ticks since it heard of a leader of its region.
-    pub const fn silence(&self) -> u64 {
-        self.silence
+    pub const fn ticks_without_leader(&self) -> u64 {
+        self.ticks_without_leader
     }
 
     /// A message of another member. One that cannot keep up with applying takes no more entries for a while.
@@ -384,10 +390,10 @@ impl Group {
         if !message.entries.is_empty() && self.lags() {
             return Ok(());
         }
-        let is_of_leader = self.raft.is_of_leader(&message);
+        let is_from_leader = self.raft.is_from_leader(&message);
         match self.raft.step(message) {
             Ok(()) => {
-                self.silence = if is_of_leader { 0 } else { self.silence };
+                self.ticks_without_leader = if is_from_leader { 0 } else { self.ticks_without_leader };
                 Ok(())
             }
             Err(bad @ BadMessage::LostLog { .. }) => Err(Error::InvalidArgument(format!(
@@ -404,19 +410,19 @@ impl Group {
 
     /// Does too much wait to be applied? What is not known to be committed waits for others.
     fn lags(&self) -> bool {
-        self.is_late() && self.raft.lags(limits::UNAPPLIED_BYTES_MAX)
+        self.has_unapplied() && self.raft.lags(limits::UNAPPLIED_BYTES_MAX)
     }
 
     /// Ends what belongs to a reign that is over.
-    fn watch_reign(&mut self) {
-        let reign = (self.raft.role() == Role::Leader, self.raft.term());
-        if reign == self.reign {
+    fn check_leadership(&mut self) {
+        let leadership = (self.raft.role() == Role::Leader, self.raft.term());
+        if leadership == self.leadership {
             return;
         }
-        self.reign = reign;
+        self.leadership = leadership;
         self.barrier = None;
         // Nobody knows how far earlier leaders came.
-        (self.history, self.load, self.map_index) = Default::default();
+        (self.gc, self.load, self.map_index) = Default::default();
         self.overlay.clear();
         self.change.clear();
         for (_, ticket, _) in std::mem::take(&mut self.proposed) {
@@ -424,9 +430,9 @@ impl Group {
             self.replies.push((ticket, Reply::Answer(refused(Why::UnknownOutcome(true)))));
         }
         let mut open: Vec<Ticket> = self.staged.drain(..).map(|(ticket, _)| ticket).collect();
-        open.extend(self.rounds.take_from(0));
-        open.extend(self.board.close());
-        open.extend(self.control.take().map(Control::leave).unwrap_or_default());
+        open.extend(self.read_queue.take_from(0));
+        open.extend(self.message_bus.close());
+        open.extend(self.control.take().map(Control::step_down).unwrap_or_default());
         for ticket in open {
             let answer = refused(self.not_leader());
             self.replies.push((ticket, Reply::Answer(answer)));
@@ -455,13 +461,13 @@ impl Group {
 
     /// Takes the store's estimate of cluster time, before a command.
     pub(crate) const fn set_time_ms(&mut self, time_ms: u64) {
-        self.reached = time_ms << control::COUNTER_BITS;
+        self.cluster_time_ts = time_ms << control::COUNTER_BITS;
     }
 
     /// The term in which it serves commands, if it does.
     pub(crate) fn serving_term(&mut self) -> Option<u64> {
-        self.watch_reign();
-        self.serves().then_some(self.reign.1)
+        self.check_leadership();
+        self.serves().then_some(self.leadership.1)
     }
 
     /// The leader of the control region begins its work, with `start.unix_ms` as cluster time.
@@ -479,13 +485,13 @@ impl Group {
     ///
     /// # Errors
     /// What the store met.
-    pub fn propose(&mut self, around: &Around<'_>) -> Result<()> {
-        self.watch_reign();
+    pub fn propose(&mut self, ctx: &StoreContext<'_>) -> Result<()> {
+        self.check_leadership();
         if self.serves() {
             if let Some(control) = &mut self.control {
                 let mut ops = Vec::new();
-                (control.oracle.term, control.oracle.level) = (self.reign.1, around.level);
-                control.renew(around.now, &mut ops);
+                (control.oracle.term, control.oracle.cluster_version) = (self.leadership.1, ctx.level);
+                control.renew_window(ctx.now, &mut ops);
                 if !ops.is_empty() {
                     self.begin();
                     self.change.extend_from_slice(&ops);
@@ -496,7 +502,7 @@ impl Group {
         // Nobody waits for followers to apply data. But others go by their regions, and by their copy of the map.
         self.raft.announce_commits(self.barrier.is_some() || self.region().id == control::REGION);
         let raft = &mut self.raft;
-        self.rounds.start(|| raft.read_round());
+        self.read_queue.start(|| raft.read_index());
         Ok(())
     }
 
@@ -504,8 +510,8 @@ impl Group {
     pub fn has_work(&self) -> bool {
         let controls = self.region().id == control::REGION && self.serves();
         self.raft.has_work()
-            || self.rounds.is_due()
-            || self.readers.rounds.is_due()
+            || self.read_queue.is_due()
+            || self.readers.read_queue.is_due()
             || controls && self.control.as_ref().is_none_or(Control::has_waiters)
     }
 
@@ -521,26 +527,26 @@ impl Group {
             return;
         }
         let mut change = std::mem::take(&mut self.change);
-        let place = self.raft.next_place();
-        if let Some(place) = place {
-            set_change_position(&mut change, place.term, place.index);
+        let position = self.raft.next_position();
+        if let Some(position) = position {
+            set_change_position(&mut change, position.term, position.index);
         }
-        match place.map(|place| (place, self.raft.propose(change.into()))) {
-            Some((place, Ok(at))) if at == place => {
+        match position.map(|position| (position, self.raft.propose(change.into()))) {
+            Some((position, Ok(at))) if at == position => {
                 self.proposed
                     .extend(self.staged.drain(..).map(|(ticket, answer)| (at.index, ticket, answer)));
             }
             // It stands nowhere, or elsewhere, where all replicas skip it. What was evaluated on top of it is wrong.
             other => {
-                let from = place.map_or(0, |place| place.index);
+                let from = position.map_or(0, |position| position.index);
                 tracing::debug!(region = self.region().id, ?other, "a proposal was dropped");
                 let mut open: Vec<Ticket> = self.staged.drain(..).map(|(ticket, _)| ticket).collect();
-                open.extend(self.rounds.take_from(from));
+                open.extend(self.read_queue.take_from(from));
                 self.replies
                     .extend(open.into_iter().map(|ticket| (ticket, Reply::Answer(refused(Why::Busy(10))))));
                 self.barrier = Some(self.raft.last_index());
                 // It may have held the deletes of a sweep.
-                self.history = History::default();
+                self.gc = GcState::default();
                 if let Some(control) = &mut self.control {
                     control.dropped();
                 }
@@ -568,11 +574,11 @@ impl Group {
 
     /// The work is durable: gives what may be sent now.
     pub fn stored(&mut self) -> Vec<RaftMessage> {
-        let After { messages, reads, .. } = self.raft.stored();
+        let AfterPersist { messages, reads, .. } = self.raft.stored();
         for (round, index) in reads {
-            self.rounds.done(round, index);
+            self.read_queue.done(round, index);
         }
-        self.watch_reign();
+        self.check_leadership();
         messages
     }
 
@@ -581,12 +587,12 @@ impl Group {
         self.vote
     }
 
-    fn hand_out(&mut self, ticket: Ticket, request: (u32, u64), now: Now) {
+    fn issue_timestamps(&mut self, ticket: Ticket, request: (u32, u64), now: Now) {
         let Some(control) = &mut self.control else {
             let answer = refused(self.not_leader());
             return self.replies.push((ticket, Reply::Answer(answer)));
         };
-        let answer = match control.ask(now, ticket, request) {
+        let answer = match control.request_timestamps(now, ticket, request) {
             Ok(None) => return,
             Ok(Some(range)) => Answer::TimeRange(range),
             Err(limit) => refused(Why::TimeAhead(limit)),
@@ -598,30 +604,33 @@ impl Group {
     pub fn replies(&mut self, now: Now) -> Vec<(Ticket, Reply)> {
         for (ticket, count, above) in self.control.iter().flat_map(|c| c.oracle.waiters()).collect::<Vec<_>>()
         {
-            self.hand_out(ticket, (count, above), now);
+            self.issue_timestamps(ticket, (count, above), now);
         }
-        let readers = self.readers.rounds.ready(self.applied.index);
+        let readers = self.readers.read_queue.ready(self.applied.index);
         if !readers.is_empty() {
             self.readers.ticks = 0;
         }
-        for waiter in self.rounds.ready(self.applied.index).into_iter().chain(readers) {
+        for waiter in self.read_queue.ready(self.applied.index).into_iter().chain(readers) {
             match waiter.what {
-                Rest::Follower(peer, id) => {
+                AfterReadIndex::Follower(peer, id) => {
                     self.raft.announce_commit(peer, waiter.need);
-                    let permission = v1::ReadPermission { id, index: waiter.need, handed: self.handed };
+                    let permission =
+                        v1::ReadPermission { id, index: waiter.need, handed: self.max_issued_ts };
                     self.notes.push((peer, Note::ReadPermission(permission)));
                 }
-                Rest::Time(count, above) => self.hand_out(waiter.ticket, (count, above), now),
-                Rest::Answer(answer) => self.replies.push((waiter.ticket, Reply::Answer(answer))),
-                Rest::Read(read, version) => {
+                AfterReadIndex::Time(count, above) => {
+                    self.issue_timestamps(waiter.ticket, (count, above), now)
+                }
+                AfterReadIndex::Answer(answer) => self.replies.push((waiter.ticket, Reply::Answer(answer))),
+                AfterReadIndex::Read(read, version) => {
                     let region = (self.region().id, version);
-                    let permit = Permit { region, peer: self.peer(), read, handed: self.handed };
+                    let permit = Permit { region, peer: self.peer(), read, handed: self.max_issued_ts };
                     self.replies.push((waiter.ticket, Reply::Read(permit)));
                 }
             }
         }
-        self.board.answer(self.reign.1, now.mono_ms, &mut self.replies);
-        self.replies.retain(|(ticket, _)| *ticket != NOBODY);
+        self.message_bus.answer(self.leadership.1, now.mono_ms, &mut self.replies);
+        self.replies.retain(|(ticket, _)| *ticket != INTERNAL_TICKET);
         std::mem::take(&mut self.replies)
     }
 }

@@ -24,7 +24,7 @@ use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{self, Change, ChangeList, Changes, FeedHint, FeedPosition, Region};
 use nokv_proto::{Bytes, attached};
 
-use super::{Look, is_hidden, value_of};
+use super::{SnapshotReader, is_hidden, value_of};
 use crate::refusal::refused;
 use crate::{limits, rows};
 
@@ -32,7 +32,7 @@ use crate::{limits, rows};
 const OLD_VERSIONS: usize = 8;
 
 /// A commit timestamp and a key: the order of a feed.
-type Place = (u64, Vec<u8>);
+type CommitKey = (u64, Vec<u8>);
 
 /// A version as it is stored: its value may be a pointer into the value log.
 struct Stored {
@@ -46,12 +46,12 @@ struct Stored {
 
 /// The oldest versions from `from` on that fit `room`.
 struct Page {
-    from: Place,
+    from: CommitKey,
     /// All versions from here on are left for later pages.
-    next: Place,
+    next: CommitKey,
     /// Their sequence numbers are above this one.
     seq: u64,
-    versions: BTreeMap<Place, Stored>,
+    versions: BTreeMap<CommitKey, Stored>,
     bytes: usize,
     room: usize,
     with_attached: bool,
@@ -76,9 +76,9 @@ impl Page {
         while self.bytes > self.room
             && let Some(last) = self.versions.last_entry().filter(|last| *last.key() != self.from)
         {
-            let (place, stored) = last.remove_entry();
+            let (position, stored) = last.remove_entry();
             self.bytes -= stored.bytes;
-            self.next = place;
+            self.next = position;
             self.leave(stored.seq);
         }
     }
@@ -116,7 +116,7 @@ fn without_head(change: Change) -> Change {
     }
 }
 
-impl<V: Vfs, I: MemIndex> Look<'_, V, I> {
+impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
     pub(super) fn changes(&self, asked: &Changes, region: &Region, peer: u64) -> Result<Answer> {
         let from = asked.from.clone().unwrap_or_default();
         if from.after >= asked.at {
@@ -151,8 +151,8 @@ impl<V: Vfs, I: MemIndex> Look<'_, V, I> {
             end = self.walk(&view, (&asked.start, &end), seen, &mut page)?.unwrap_or(end);
         }
         let is_plain = !asked.with_attached() && !asked.end.is_empty();
-        let changes = page.versions.into_iter().map(|(place, stored)| {
-            self.change(place, &stored).map(|change| if is_plain { without_head(change) } else { change })
+        let changes = page.versions.into_iter().map(|(position, stored)| {
+            self.change(position, &stored).map(|change| if is_plain { without_head(change) } else { change })
         });
         let cluster = self.cluster()?;
         Ok(Answer::ChangeList(ChangeList {
@@ -208,7 +208,7 @@ impl<V: Vfs, I: MemIndex> Look<'_, V, I> {
         Ok(None)
     }
 
-    fn change(&self, (commit, key): Place, stored: &Stored) -> Result<Change> {
+    fn change(&self, (commit, key): CommitKey, stored: &Stored) -> Result<Change> {
         let &Stored { seq, kind, meta, ref value, .. } = stored;
         let entry = EntryRef { version: Version(commit), seq, kind, meta, expires_at: NEVER, value };
         let row = self.db.engine().value_of(KeyRef::new(CfId::DEFAULT, &key), &entry)?;

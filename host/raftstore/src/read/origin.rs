@@ -12,11 +12,11 @@ use nokv_db::{CfId, Entry, MemIndex, Result, Version, Vfs};
 use nokv_proto::RESTORE_MARK;
 use nokv_proto::v1::{Changes, FeedPosition, Get, Scan, Value};
 
-use super::{Look, value_of};
+use super::{SnapshotReader, value_of};
 use crate::group::Read;
 use crate::rows;
 
-impl<V: Vfs, I: MemIndex> Look<'_, V, I> {
+impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
     /// Does the read start in another cluster's history, or before a restore?
     pub(super) fn is_foreign(&self, read: &Read) -> Result<bool> {
         Ok(match read {

@@ -17,9 +17,9 @@ use nokv_proto::v1::{Lock, Request, Response};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinSet, spawn_blocking};
 
-use super::guard::{self, Screen};
-use super::input::{Input, Inputs, Pool, Room};
-use super::messages::{Arrived, OVERHEAD_BYTES, pack};
+use super::authorize::{self, ResponseFilter};
+use super::input::{Input, Inputs, Pool, Quota};
+use super::messages::{OVERHEAD_BYTES, RawMessage, pack};
 use crate::group::{Permit, Read, Reply};
 use crate::refusal::refused;
 use crate::{limits, read};
@@ -34,7 +34,7 @@ pub(super) struct Calls<V: Vfs, I: MemIndex> {
     resolver: Option<mpsc::Sender<Lock>>,
     /// Bytes of commands in the store, places for those with large answers, and threads for large reads.
     commands: Pool,
-    places: Pool,
+    slots: Pool,
     readers: Pool,
 }
 
@@ -44,7 +44,7 @@ struct Share {
     held: Held,
     /// Bytes of the stream's large answers that have not left; `None` if this answer is not among them.
     backlog: Option<watch::Sender<usize>>,
-    _room: Room,
+    _quota: Quota,
 }
 
 /// Where a reply goes.
@@ -69,9 +69,10 @@ impl ReplyTo {
 impl<V: Vfs, I: MemIndex> Calls<V, I> {
     /// For a store whose clients may take so many bytes.
     pub fn new(db: Db<V, I>, inputs: Inputs, resolver: Option<mpsc::Sender<Lock>>, bytes: usize) -> Self {
-        let (commands, places) = (Pool::new(bytes / 4), Pool::new(bytes / limits::CLIENT_BYTES_PER_PROGRAM));
+        let (commands, slots) =
+            (Pool::new(bytes / 4), Pool::new(bytes / limits::CLIENT_BYTES_PER_COPROCESSOR));
         let readers = Pool::new(bytes / limits::CLIENT_BYTES_PER_READ);
-        Self { db, inputs, resolver, commands, places, readers }
+        Self { db, inputs, resolver, commands, slots, readers }
     }
 
     pub async fn serve(&self, call: &Call) -> Result<(), Status> {
@@ -84,29 +85,29 @@ impl<V: Vfs, I: MemIndex> Calls<V, I> {
     async fn take(&self, call: &Call, stream: mpsc::UnboundedSender<(Reply, Share)>) -> Result<(), Status> {
         let own = Pool::new(limits::STREAM_BYTES_WAITING);
         let (backlog, mut unsent) = watch::channel(0);
-        while let Some(arrived) = Arrived::next(call, limits::REQUEST_LISTS_BYTES_MAX).await? {
-            let (came, weight) = (Instant::now(), arrived.weight());
-            let _room =
+        while let Some(raw) = RawMessage::next(call, limits::REQUEST_LISTS_BYTES_MAX).await? {
+            let (came, weight) = (Instant::now(), raw.weight());
+            let _quota =
                 own.take(weight.max(limits::STREAM_BYTES_WAITING / limits::STREAM_CALLS_WAITING)).await;
             if *unsent.borrow() > limits::STREAM_BACKLOG_BYTES {
                 let _ = unsent.wait_for(|bytes| *bytes <= limits::STREAM_BACKLOG_BYTES).await;
             }
-            let room = self.commands.take(weight).await;
-            let (request, held) = arrived.decode::<Request>()?;
+            let quota = self.commands.take(weight).await;
+            let (request, held) = raw.decode::<Request>()?;
             let is_large =
                 matches!(request.command, Some(Command::Run(_) | Command::Status(_) | Command::Overview(_)));
-            let share = Share { id: request.id, held, backlog: is_large.then(|| backlog.clone()), _room };
+            let share = Share { id: request.id, held, backlog: is_large.then(|| backlog.clone()), _quota };
             let to = ReplyTo { stream: stream.clone(), share };
             if let Some(Err(lack)) =
-                request.command.as_ref().map(|command| guard::check(call.caller(), command))
+                request.command.as_ref().map(|command| authorize::check(call.caller(), command))
             {
                 to.send(Reply::Answer(refused(Why::Denied(lack))));
                 continue;
             }
-            let place = if is_large { Some(self.places.take(1).await) } else { None };
+            let slot = if is_large { Some(self.slots.take(1).await) } else { None };
             let timeout =
                 Duration::from_millis(u64::from(request.timeout_ms).clamp(1, limits::TIMEOUT_MS_MAX));
-            if !self.inputs.send(Input::Call { request, to, rooms: (room, place), deadline: came + timeout })
+            if !self.inputs.send(Input::Call { request, to, quotas: (quota, slot), deadline: came + timeout })
             {
                 break;
             }
@@ -119,7 +120,7 @@ impl<V: Vfs, I: MemIndex> Calls<V, I> {
         call: &Call,
         mut replies: mpsc::UnboundedReceiver<(Reply, Share)>,
     ) -> Result<(), Status> {
-        let screen = Screen { caller: call.caller().clone(), resolver: self.resolver.clone() };
+        let filter = ResponseFilter { caller: call.caller().clone(), resolver: self.resolver.clone() };
         let mut reads = JoinSet::new();
         let may_read = |running: usize| {
             running == 0 || (running < limits::READS_AT_ONCE && !call.account().is_crowded())
@@ -138,7 +139,7 @@ impl<V: Vfs, I: MemIndex> Calls<V, I> {
                     backlog.send_modify(|bytes| *bytes -= share.held.bytes());
                 }
                 let mut give =
-                    |id, answer| pack(&mut parcel, &Response { id, answer: Some(screen.pass(answer)) });
+                    |id, answer| pack(&mut parcel, &Response { id, answer: Some(filter.pass(answer)) });
                 match reply {
                     Reply::Answer(answer) => give(share.id, answer),
                     // A key or two are in memory most of the time.
@@ -149,8 +150,8 @@ impl<V: Vfs, I: MemIndex> Calls<V, I> {
                         drop(reads.spawn(self.read(permit, Share { backlog: None, ..share })))
                     }
                 }
-                let has_room = parcel.as_ref().len() < PARCEL_BYTES && may_read(reads.len());
-                next = if has_room { replies.try_recv().ok() } else { None };
+                let has_space = parcel.as_ref().len() < PARCEL_BYTES && may_read(reads.len());
+                next = if has_space { replies.try_recv().ok() } else { None };
             }
             if !parcel.as_ref().is_empty() {
                 call.send(parcel)?;

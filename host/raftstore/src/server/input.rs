@@ -13,10 +13,10 @@ use crate::limits;
 use crate::store::Event;
 
 /// The bytes that something holds until it is done.
-pub(super) type Room = OwnedSemaphorePermit;
+pub(super) type Quota = OwnedSemaphorePermit;
 
 /// What a command holds of the store: its bytes, and a place if its answer can be large.
-pub(super) type Rooms = (Room, Option<Room>);
+pub(super) type Quotas = (Quota, Option<Quota>);
 
 /// Bytes or places that are handed out in the order of the requests.
 #[derive(Clone)]
@@ -32,7 +32,7 @@ impl Pool {
     }
 
     /// Waits for so much, or for the whole pool if that is less.
-    pub async fn take(&self, count: usize) -> Room {
+    pub async fn take(&self, count: usize) -> Quota {
         let count = u32::try_from(count.min(self.size)).unwrap_or(u32::MAX);
         self.free.clone().acquire_many_owned(count).await.expect("nobody closes it")
     }
@@ -40,8 +40,8 @@ impl Pool {
 
 /// See the module.
 pub(super) enum Input {
-    Call { request: Request, to: ReplyTo, rooms: Rooms, deadline: Instant },
-    Event(Event, Option<(Room, Held)>),
+    Call { request: Request, to: ReplyTo, quotas: Quotas, deadline: Instant },
+    Event(Event, Option<(Quota, Held)>),
     Hints(Vec<StoreInfo>),
     Stop,
 }

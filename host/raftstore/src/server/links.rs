@@ -89,10 +89,10 @@ impl Links {
     }
 
     /// Sends what a step gave out.
-    pub fn send<V: Vfs, I: MemIndex>(&mut self, store: &Store<V, I>, letters: Vec<RaftBatch>) {
+    pub fn send<V: Vfs, I: MemIndex>(&mut self, store: &Store<V, I>, raft_batches: Vec<RaftBatch>) {
         let addresses: BTreeMap<u64, &str> = store.others().collect();
         let mut broken = None;
-        for batch in letters {
+        for batch in raft_batches {
             let to = batch.to_store;
             let Some(address) = addresses.get(&to).filter(|_| broken != Some(to)) else { continue };
             let is_queued = self.link(to, address).batches.try_send(batch).is_ok();

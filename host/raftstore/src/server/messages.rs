@@ -4,11 +4,13 @@ use nokv_net::{Call, Held, Parcel};
 use nokv_proto::tonic::Status;
 use nokv_proto::{Bytes, Message, weight};
 
+pub use crate::deprecated::messages::*;
+
 /// What a message takes on its way through the store, beside its bytes and lists.
 pub(super) const OVERHEAD_BYTES: usize = 1024;
 
 /// A message that is not decoded yet.
-pub struct Arrived {
+pub struct RawMessage {
     bytes: Bytes,
     lists: usize,
     held: Held,
@@ -18,7 +20,7 @@ fn malformed() -> Status {
     Status::invalid_argument("the message is malformed")
 }
 
-impl Arrived {
+impl RawMessage {
     /// The next message of a call; `None` after the last one.
     ///
     /// # Errors

@@ -37,20 +37,20 @@ use tokio::sync::mpsc;
 
 use crate::group::raft::RaftOptions;
 use crate::limits;
-use crate::store::{LEVEL, Store, StoreOptions};
+use crate::store::{CLUSTER_VERSION, Store, StoreOptions};
 
+mod authorize;
 mod calls;
-mod census;
-mod guard;
+mod event_loop;
 mod input;
 mod links;
 pub mod messages;
-mod sense;
+mod region_stats;
 mod service;
 mod snapshots;
 mod traffic;
 mod transfer;
-mod turns;
+mod validate;
 
 use calls::Calls;
 use input::Inputs;
@@ -74,7 +74,7 @@ pub struct ServerOptions {
     /// Any number that no other start of a store has.
     pub seed: u64,
     /// See [`StoreOptions::evaluator`].
-    pub evaluator: Option<std::sync::Arc<dyn crate::group::run::Evaluator>>,
+    pub evaluator: Option<std::sync::Arc<dyn crate::group::coprocessor::Evaluator>>,
     /// The unit of [`RaftOptions`].
     pub tick: Duration,
     /// How groups behave.
@@ -124,10 +124,10 @@ impl ServerOptions {
             gate: Gate::default(),
             resolver: None,
             split_bytes: limits::SPLIT_BYTES,
-            history: limits::HISTORY,
+            history: limits::GC_LIFETIME,
             zone: String::new(),
             no_data: false,
-            level: LEVEL,
+            level: CLUSTER_VERSION,
             reserve_bytes: limits::RESERVE_BYTES,
             split_load: limits::SPLIT_LOAD,
             clients: limits::CLIENTS,
@@ -227,7 +227,7 @@ impl Server {
         let own = inputs.clone();
         let run = move || {
             runtime.spawn(nokv_net::serve(listener, options.gate, services, bounds));
-            let result = runtime.block_on(turns::run(store, receiver, own, links, options.tick));
+            let result = runtime.block_on(event_loop::run(store, receiver, own, links, options.tick));
             runtime.shutdown_timeout(Duration::from_secs(1));
             result
         };

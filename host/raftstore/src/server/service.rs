@@ -9,9 +9,9 @@ use nokv_proto::v1::{RaftBatch, Received, store_server};
 
 use super::calls::Calls;
 use super::input::{Input, Inputs};
-use super::messages::{Arrived, send};
-use super::sense;
+use super::messages::{RawMessage, send};
 use super::transfer::Parts;
+use super::validate;
 use crate::limits;
 use crate::store::Event;
 
@@ -46,16 +46,16 @@ impl<V: Vfs, I: MemIndex> nokv_net::Service for Service<V, I> {
 impl<V: Vfs, I: MemIndex> Service<V, I> {
     async fn raft(&self, call: &Call) -> Result<(), Status> {
         call.require_store()?;
-        while let Some(arrived) = Arrived::next(call, limits::BATCH_LISTS_BYTES_MAX).await? {
-            let room = self.inputs.messages.take(arrived.weight()).await;
-            let (batch, held) = arrived.decode::<RaftBatch>()?;
+        while let Some(raw) = RawMessage::next(call, limits::BATCH_LISTS_BYTES_MAX).await? {
+            let quota = self.inputs.messages.take(raw.weight()).await;
+            let (batch, held) = raw.decode::<RaftBatch>()?;
             let own = self.inputs.cluster();
             // A store that belongs to none yet may say hello.
             if batch.to_store != self.id || (own != 0 && ![0, own].contains(&batch.cluster)) {
                 return Err(Status::failed_precondition("this is another store, or one of another cluster"));
             }
-            sense::check(&batch).map_err(Status::invalid_argument)?;
-            if !self.inputs.send(Input::Event(Event::Raft(batch), Some((room, held)))) {
+            validate::check(&batch).map_err(Status::invalid_argument)?;
+            if !self.inputs.send(Input::Event(Event::Raft(batch), Some((quota, held)))) {
                 return Err(Status::unavailable("the store has ended"));
             }
         }

@@ -13,7 +13,7 @@ const FAILURES: u64 = 3;
 
 /// The way to one store.
 #[derive(Debug, Default)]
-struct Way {
+struct PeerTraffic {
     /// Messages in its queue.
     waiting: u64,
     /// Failures since the last message that left.
@@ -23,7 +23,7 @@ struct Way {
 #[derive(Debug, Default)]
 struct Counts {
     total: TransportSnapshot,
-    ways: BTreeMap<u64, Way>,
+    peers: BTreeMap<u64, PeerTraffic>,
 }
 
 /// What happens on the way to a store.
@@ -51,12 +51,12 @@ impl Traffic {
     }
 
     pub(super) fn count(&self, store: u64, step: Step) {
-        let Counts { total, ways } = &mut *self.counts();
-        let way = ways.entry(store).or_default();
+        let Counts { total, peers } = &mut *self.counts();
+        let peer = peers.entry(store).or_default();
         match step {
             Step::Queued => {
                 total.send_attempts += 1;
-                way.waiting += 1;
+                peer.waiting += 1;
             }
             Step::Overflow => {
                 total.send_attempts += 1;
@@ -65,19 +65,19 @@ impl Traffic {
             Step::Dialed(is_made) => {
                 total.dials_total += 1;
                 total.dial_failures += u64::from(!is_made);
-                total.retries += u64::from(way.failures > 0);
+                total.retries += u64::from(peer.failures > 0);
             }
             Step::Sent => {
                 total.send_successes += 1;
-                *way = Way { waiting: way.waiting.saturating_sub(1), failures: 0 };
+                *peer = PeerTraffic { waiting: peer.waiting.saturating_sub(1), failures: 0 };
             }
             Step::Broken => {
-                total.send_failures += way.waiting;
-                total.retry_exhausted += std::mem::take(&mut way.waiting);
+                total.send_failures += peer.waiting;
+                total.retry_exhausted += std::mem::take(&mut peer.waiting);
             }
         }
         if matches!(step, Step::Overflow | Step::Broken) {
-            way.failures += 1;
+            peer.failures += 1;
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             total.last_failure_unix = now.as_secs().cast_signed();
         }
@@ -86,13 +86,13 @@ impl Traffic {
     /// The numbers of this moment.
     pub fn snapshot(&self) -> TransportSnapshot {
         let counts = self.counts();
-        let blocked = counts.ways.iter().filter(|(_, way)| way.failures >= FAILURES);
+        let blocked = counts.peers.iter().filter(|(_, peer)| peer.failures >= FAILURES);
         let blocked: Vec<String> =
             blocked.map(|(store, _)| format!("store {store} is out of reach")).collect();
         TransportSnapshot {
             blocked_peers: blocked.len() as u64,
             watchdog_active: !blocked.is_empty(),
-            watchdog_consecutive_fails: counts.ways.values().map(|way| way.failures).max().unwrap_or(0),
+            watchdog_consecutive_fails: counts.peers.values().map(|peer| peer.failures).max().unwrap_or(0),
             watchdog_threshold: FAILURES,
             watchdog_reason: blocked.join("; "),
             ..counts.total.clone()

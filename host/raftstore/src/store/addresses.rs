@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use nokv_db::{Db, MemIndex, Result, Vfs, WriteBatch};
 use nokv_proto::v1::{KnownStore, RaftBatch, StoreInfo};
 
-use super::beat::BEAT_TICKS;
+use super::heartbeat::HEARTBEAT_TICKS;
 use super::{Store, StoreOptions};
 use crate::group::{Now, control};
 use crate::rows;
@@ -22,9 +22,9 @@ use crate::rows;
 /// Each probe opens a connection, so a round has at most this many. The next round continues where it stopped.
 const PROBES_MAX: usize = 32;
 /// For so many ticks after a start or a new address, every heartbeat has a round of probes.
-const EAGER_TICKS: u64 = 40 * BEAT_TICKS;
+const EAGER_TICKS: u64 = 40 * HEARTBEAT_TICKS;
 /// Ticks between later rounds: a store that is gone for good stays silent.
-const LAZY_TICKS: u64 = 8 * BEAT_TICKS;
+const LAZY_TICKS: u64 = 8 * HEARTBEAT_TICKS;
 /// Reported addresses that are kept for one store.
 const REPORTED_MAX: usize = 4;
 
@@ -69,11 +69,11 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.addresses.entry(id).or_insert_with(|| address.clone());
             self.book.hints.insert((id, address));
         }
-        (self.has_news, self.book.changed) = (true, self.ticks);
+        (self.heartbeat_is_due, self.book.changed) = (true, self.ticks);
     }
 
     /// Takes an address that no member has confirmed as its own.
-    pub(super) fn hear_of_address(&mut self, store: u64, address: &str) {
+    pub(super) fn add_reported_address(&mut self, store: u64, address: &str) {
         if store == 0 || store == self.options.id || address.is_empty() {
             return;
         }
@@ -98,7 +98,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     /// The probes that are due, each with its address. To be called after each [`super::Event::Tick`].
     pub fn probes(&mut self, now: Now) -> Vec<(String, RaftBatch)> {
-        let period = if self.ticks < self.book.changed + EAGER_TICKS { BEAT_TICKS } else { LAZY_TICKS };
+        let period = if self.ticks < self.book.changed + EAGER_TICKS { HEARTBEAT_TICKS } else { LAZY_TICKS };
         if self.identity.is_none() || !self.ticks.is_multiple_of(period) {
             return Vec::new();
         }

@@ -41,7 +41,7 @@ const WITNESS_MS: u64 = 3000;
 /// A command may name a timestamp so far above the estimate. Writes would have to wait for the time of an invented one.
 const LEAD_MS: u64 = 500;
 /// The cluster level from which all leaders send readings.
-const LEVEL: u32 = 4;
+const MIN_CLUSTER_VERSION: u32 = 4;
 
 /// The estimate of cluster time.
 #[derive(Debug, Default)]
@@ -63,12 +63,12 @@ impl Clock {
     }
 
     /// The highest timestamp that a command may name now, in a cluster of this level.
-    pub fn timestamp_bound(&self, mono_ms: u64, level: u32) -> u64 {
-        let estimate = self.reading(mono_ms).filter(|_| level >= LEVEL);
+    pub fn timestamp_bound(&self, mono_ms: u64, cluster_version: u32) -> u64 {
+        let estimate = self.reading(mono_ms).filter(|_| cluster_version >= MIN_CLUSTER_VERSION);
         estimate.map_or(u64::MAX, |estimate| (estimate.time_ms + LEAD_MS) << control::COUNTER_BITS)
     }
 
-    pub fn hear(&mut self, mono_ms: u64, heard: ClockReading) {
+    pub fn on_reading(&mut self, mono_ms: u64, heard: ClockReading) {
         // Both sides round to milliseconds. Without the subtraction two stores could drive each other ahead.
         let time_ms = heard.time_ms.saturating_sub(1);
         let counts = match self.reading(mono_ms).zip(self.base) {
@@ -87,19 +87,19 @@ impl Clock {
     }
 
     /// Starts the clock of `term`, and gives its time. `None`: not yet.
-    fn start(&mut self, mono_ms: u64, term: u64, last: &TimeWindow, walls: &Walls) -> Option<u64> {
+    fn start(&mut self, mono_ms: u64, term: u64, last: &TimeWindow, wall_clocks: &WallClocks) -> Option<u64> {
         let time_ms = match self.reading(mono_ms).filter(|_| last.term != 0) {
-            _ if planted::is(Bug::NewLeadersFollowWallClocks) => walls.nearest_to(0),
+            _ if planted::is(Bug::NewLeadersFollowWallClocks) => wall_clocks.nearest_to(0),
             Some(estimate) if estimate.term >= last.term => estimate.time_ms.max(last.time_ms),
             Some(_) => last.time_ms,
             None => {
                 let since_ms = self.waits_since.filter(|(_, of)| *of == term).map_or(mono_ms, |(ms, _)| ms);
                 self.waits_since = Some((since_ms, term));
-                if walls.is_disputed() && mono_ms < since_ms + WITNESS_MS {
+                if wall_clocks.is_disputed() && mono_ms < since_ms + WITNESS_MS {
                     return None;
                 }
                 // In doubt the stop was short: keys live longer then.
-                last.time_ms + walls.nearest_to(last.wall_ms).saturating_sub(last.wall_ms)
+                last.time_ms + wall_clocks.nearest_to(last.wall_ms).saturating_sub(last.wall_ms)
             }
         };
         self.base = Some((ClockReading { term, time_ms, is_source: true }, mono_ms));
@@ -109,13 +109,13 @@ impl Clock {
 
 /// The wall clocks of all stores that were heard lately, this one included.
 #[derive(Clone)]
-struct Walls {
+struct WallClocks {
     by_store: BTreeMap<u64, u64>,
     /// Stores that count for a majority and are not among them.
     missing: usize,
 }
 
-impl Walls {
+impl WallClocks {
     /// The lowest and the highest time that is possible if only a minority of all clocks is wrong. With all of an odd number heard,
     /// both are the median.
     fn range(&self) -> (u64, u64) {
@@ -155,7 +155,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.clock.reading(now.mono_ms).map(|reading| reading.time_ms)
     }
 
-    fn walls(&self, now: Now) -> Walls {
+    fn wall_clocks(&self, now: Now) -> WallClocks {
         let age = |heard: &Now| now.mono_ms.saturating_sub(heard.mono_ms);
         let others = self.clocks.iter().filter(|(_, heard)| age(heard) < WALL_MS);
         let others = others.map(|(store, heard)| (*store, heard.unix_ms.saturating_add(age(heard))));
@@ -166,7 +166,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             voters.filter(|peer| !by_store.contains_key(&peer.store)).count()
         });
         // Stores without a vote may be away for long, and must not keep the offset from changing.
-        Walls { by_store, missing }
+        WallClocks { by_store, missing }
     }
 
     /// Before each turn of the control region: a new leader here gets its clock. Gives `now` with the wall time of the majority.
@@ -174,28 +174,28 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let Some(term) = self.groups.get_mut(&control::REGION).and_then(|group| group.serving_term()) else {
             return Ok(now);
         };
-        let walls = self.walls(now);
+        let wall_clocks = self.wall_clocks(now);
         let Some(group) = self.groups.get_mut(&control::REGION) else { return Ok(now) };
         if group.expected_wall_ms(now).is_none() {
             let last = control::tso::last_window(&self.db)?;
             // A jump of cluster time cannot be undone, so it takes a majority of all stores. The first clock has nothing else to go by.
-            let missing = if last.term == 0 { walls.missing } else { walls.absent(&self.db)? };
-            let all = Walls { missing, ..walls.clone() };
+            let missing = if last.term == 0 { wall_clocks.missing } else { wall_clocks.absent(&self.db)? };
+            let all = WallClocks { missing, ..wall_clocks.clone() };
             if let Some(time_ms) = self.clock.start(now.mono_ms, term, &last, &all) {
                 group.take_control(&self.db, Now { unix_ms: time_ms, ..now })?;
             }
         }
-        Ok(Now { unix_ms: walls.nearest_to(group.expected_wall_ms(now).unwrap_or(now.unix_ms)), ..now })
+        Ok(Now { unix_ms: wall_clocks.nearest_to(group.expected_wall_ms(now).unwrap_or(now.unix_ms)), ..now })
     }
 
     /// Adds to an overview of the cluster which wall clocks are wrong.
     pub(super) fn report_skews(&self, now: Now, reply: &mut Reply) {
         let Reply::Answer(Answer::OverviewAnswer(overview)) = reply else { return };
         let expected = self.groups.get(&control::REGION).and_then(|group| group.expected_wall_ms(now));
-        let walls = self.walls(now);
-        let majority = walls.nearest_to(expected.unwrap_or(now.unix_ms));
+        let wall_clocks = self.wall_clocks(now);
+        let majority = wall_clocks.nearest_to(expected.unwrap_or(now.unix_ms));
         for store in &mut overview.stores {
-            let wall = store.store.as_ref().and_then(|info| walls.by_store.get(&info.id));
+            let wall = store.store.as_ref().and_then(|info| wall_clocks.by_store.get(&info.id));
             let wrong = wall.filter(|wall| wall.abs_diff(majority) >= SKEW_MS);
             store.clock_skew_ms = wrong.map_or(0, |wall| wall.wrapping_sub(majority).cast_signed());
         }
@@ -208,8 +208,8 @@ mod tests {
 
     const YEAR: u64 = 365 * 24 * 3_600_000;
 
-    fn walls(clocks: &[u64], missing: usize) -> Walls {
-        Walls { by_store: (1..).zip(clocks.iter().copied()).collect(), missing }
+    fn wall_clocks(clocks: &[u64], missing: usize) -> WallClocks {
+        WallClocks { by_store: (1..).zip(clocks.iter().copied()).collect(), missing }
     }
 
     fn reading(term: u64, time_ms: u64, is_source: bool) -> ClockReading {
@@ -218,22 +218,22 @@ mod tests {
 
     #[test]
     fn only_a_majority_moves_the_wall_time() {
-        assert_eq!(walls(&[0, YEAR, 2 * YEAR], 0).nearest_to(7), YEAR);
+        assert_eq!(wall_clocks(&[0, YEAR, 2 * YEAR], 0).nearest_to(7), YEAR);
         for wrong in [0, 2 * YEAR] {
-            assert_eq!(walls(&[wrong, YEAR], 1).nearest_to(YEAR), YEAR);
-            assert_eq!(walls(&[wrong], 2).nearest_to(YEAR), YEAR);
+            assert_eq!(wall_clocks(&[wrong, YEAR], 1).nearest_to(YEAR), YEAR);
+            assert_eq!(wall_clocks(&[wrong], 2).nearest_to(YEAR), YEAR);
         }
-        assert_eq!(walls(&[5, 6], 1).nearest_to(YEAR), 6);
+        assert_eq!(wall_clocks(&[5, 6], 1).nearest_to(YEAR), 6);
     }
 
     #[test]
     fn estimates_that_pass_between_followers_do_not_run_ahead() {
         let (mut a, mut b) = (Clock::default(), Clock::default());
-        a.hear(0, reading(3, YEAR, true));
+        a.on_reading(0, reading(3, YEAR, true));
         // The monotonic clock of `b` is fast by the allowed drift.
         for ms in (0..100_000).step_by(7) {
-            b.hear(ms + ms / DRIFT, a.reading(ms).expect("an estimate"));
-            a.hear(ms, b.reading(ms + ms / DRIFT).expect("an estimate"));
+            b.on_reading(ms + ms / DRIFT, a.reading(ms).expect("an estimate"));
+            a.on_reading(ms, b.reading(ms + ms / DRIFT).expect("an estimate"));
             assert!(a.reading(ms).expect("an estimate").time_ms <= YEAR + ms);
         }
     }
@@ -241,27 +241,27 @@ mod tests {
     #[test]
     fn a_late_reading_is_ignored_and_a_later_term_is_not() {
         let mut clock = Clock::default();
-        clock.hear(0, reading(3, 10_001, true));
-        clock.hear(100, reading(3, 9_000, true));
-        clock.hear(100, reading(2, 99_000, true));
+        clock.on_reading(0, reading(3, 10_001, true));
+        clock.on_reading(100, reading(3, 9_000, true));
+        clock.on_reading(100, reading(2, 99_000, true));
         assert_eq!(clock.reading(100), Some(reading(3, 10_100, false)));
-        clock.hear(100, reading(4, 9_001, false));
+        clock.on_reading(100, reading(4, 9_001, false));
         assert_eq!(clock.reading(100), Some(reading(4, 9_000, false)));
     }
 
     #[test]
     fn a_new_leader_starts_as_the_table_says() {
         let last = TimeWindow { term: 3, time_ms: 5_000, wall_ms: YEAR, ..TimeWindow::default() };
-        let start = |estimate: Option<ClockReading>, walls: Walls| {
+        let start = |estimate: Option<ClockReading>, wall_clocks: WallClocks| {
             let mut clock = Clock::default();
-            estimate.into_iter().for_each(|estimate| clock.hear(0, estimate));
-            [0, WITNESS_MS].map(|mono_ms| clock.start(mono_ms, 4, &last, &walls))
+            estimate.into_iter().for_each(|estimate| clock.on_reading(0, estimate));
+            [0, WITNESS_MS].map(|mono_ms| clock.start(mono_ms, 4, &last, &wall_clocks))
         };
-        let later = || walls(&[YEAR + 60_000; 3], 0);
+        let later = || wall_clocks(&[YEAR + 60_000; 3], 0);
         assert_eq!(start(Some(reading(3, 5_401, true)), later())[0], Some(5_400));
         assert_eq!(start(Some(reading(2, 9_000, true)), later())[0], Some(5_000));
         assert_eq!(start(None, later())[0], Some(65_000));
-        assert_eq!(start(None, walls(&[1; 3], 0))[0], Some(5_000));
-        assert_eq!(start(None, walls(&[YEAR + 60_000, 2 * YEAR], 1)), [None, Some(65_000)]);
+        assert_eq!(start(None, wall_clocks(&[1; 3], 0))[0], Some(5_000));
+        assert_eq!(start(None, wall_clocks(&[YEAR + 60_000, 2 * YEAR], 1)), [None, Some(65_000)]);
     }
 }

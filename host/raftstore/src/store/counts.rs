@@ -12,7 +12,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let new =
             regions.filter(|region| region.version == 0 || self.installing.contains_key(&region.id)).count();
         let gone = self.removed.keys().filter(|region| !self.groups.contains_key(region)).count();
-        let removing = self.buried.len().min(gone);
+        let removing = self.tombstoned.len().min(gone);
         let [here, new, gone, removing] = [self.groups.len(), new, gone, removing].map(|count| count as i64);
         RegionStatsSnapshot {
             total: here + gone,

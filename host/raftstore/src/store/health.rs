@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use nokv_db::{MemIndex, Vfs};
 use nokv_proto::v1::{Beat, Sickness};
 
-use super::beat::SILENT_TICKS;
+use super::heartbeat::SILENT_TICKS;
 use super::{Store, StoreOptions};
 use crate::group::{Group, Now, control};
 
@@ -28,15 +28,15 @@ const STALL_MS: u64 = 3000;
 /// A store that was slow or stalled counts as that for so long: without leaders it may look better than it is.
 const RECOVERY_MS: u64 = 30_000;
 
-struct Other {
+struct PeerHealth {
     tick: u64,
-    sick: Sickness,
+    state: Sickness,
     sync_ms: u64,
 }
 
 #[derive(Default)]
 pub(super) struct Health {
-    sick: Sickness,
+    state: Sickness,
     free_bytes: Option<u64>,
     /// Slow or stalled, and until when.
     recovering: Option<(Sickness, u64)>,
@@ -48,7 +48,7 @@ pub(super) struct Health {
     window: (u64, u64, u64),
     sync_ms: u64,
     slow_windows: u32,
-    others: BTreeMap<u64, Other>,
+    others: BTreeMap<u64, PeerHealth>,
     /// One of them has fallen silent, or is back.
     pub has_changed: bool,
     /// Stores whose disks are full, this one too.
@@ -87,15 +87,17 @@ impl Health {
         }
     }
 
-    pub fn hear(&mut self, store: u64, beat: &Beat, tick: u64) {
-        self.has_changed |=
-            self.others.insert(store, Other { tick, sick: beat.sick(), sync_ms: beat.sync_ms }).is_none();
+    pub fn on_store_heartbeat(&mut self, store: u64, heartbeat: &Beat, tick: u64) {
+        self.has_changed |= self
+            .others
+            .insert(store, PeerHealth { tick, state: heartbeat.sick(), sync_ms: heartbeat.sync_ms })
+            .is_none();
     }
 
     /// Its part of a beat.
-    pub fn beat(&self, options: &StoreOptions) -> Beat {
+    pub fn heartbeat(&self, options: &StoreOptions) -> Beat {
         Beat {
-            sick: self.sick.into(),
+            sick: self.state.into(),
             // A store without data has so little to write that any other would look slow.
             sync_ms: if options.no_data { 0 } else { self.sync_ms.max(1) },
             free_bytes: self.free_bytes.map_or(0, |free| free.max(1)),
@@ -105,15 +107,15 @@ impl Health {
     }
 
     fn of(&self, store: u64) -> Option<Sickness> {
-        self.others.get(&store).map(|other| other.sick)
+        self.others.get(&store).map(|other| other.state)
     }
 
     /// Is `store` to get no data of this region?
-    pub fn spares(&self, store: u64, group: &Group) -> bool {
+    pub fn withholds_data(&self, store: u64, group: &Group) -> bool {
         let (region, members) = (group.region(), group.raft().members());
-        let has_room = |store: u64| self.of(store).is_some_and(|sick| sick != Sickness::Exhausted);
+        let has_space = |store: u64| self.of(store).is_some_and(|state| state != Sickness::Exhausted);
         let can_commit = |voters: &[u64]| {
-            let able = region.peers.iter().filter(|peer| peer.id == group.peer() || has_room(peer.store));
+            let able = region.peers.iter().filter(|peer| peer.id == group.peer() || has_space(peer.store));
             voters.is_empty() || able.filter(|peer| voters.contains(&peer.id)).count() * 2 > voters.len()
         };
         self.of(store) == Some(Sickness::Exhausted)
@@ -125,8 +127,8 @@ impl Health {
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Why it should not lead, if there is a reason.
-    pub const fn sickness(&self) -> Sickness {
-        self.health.sick
+    pub const fn disk_health(&self) -> Sickness {
+        self.health.state
     }
 
     /// Have several beats of another store failed to come?
@@ -135,47 +137,52 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 
     /// Looks at the disk, and at what is known of the others.
-    pub(super) fn examine(&mut self, now: Now) {
+    pub(super) fn check_health(&mut self, now: Now) {
         let (engine, health) = (self.db.engine(), &mut self.health);
         let heard = health.others.len();
         health.others.retain(|_, other| self.ticks < other.tick + SILENT_TICKS);
         if health.others.len() < heard {
-            (health.has_changed, self.has_news) = (true, true);
+            (health.has_changed, self.heartbeat_is_due) = (true, true);
         }
         health.free_bytes = engine.fs().free_space(engine.dir()).ok().filter(|free| *free != u64::MAX);
-        let sick = match (health.free_bytes, health.recovering) {
+        let state = match (health.free_bytes, health.recovering) {
             (Some(free), _) if free < self.options.reserve_bytes / 2 => Sickness::Exhausted,
             (Some(free), _) if free < self.options.reserve_bytes => Sickness::Full,
-            (_, Some((sick, until_ms))) if now.mono_ms < until_ms => sick,
+            (_, Some((state, until_ms))) if now.mono_ms < until_ms => state,
             _ => Sickness::Well,
         };
-        if sick != health.sick {
-            tracing::warn!(store = self.options.id, state = ?sick, free_bytes = health.free_bytes, "the health of the disk changed");
-            (health.sick, self.has_news) = (sick, true);
+        if state != health.state {
+            tracing::warn!(store = self.options.id, state = ?state, free_bytes = health.free_bytes, "the health of the disk changed");
+            (health.state, self.heartbeat_is_due) = (state, true);
         }
-        let all = health.others.iter().map(|(id, other)| (*id, other.sick)).chain([(self.options.id, sick)]);
-        health.full = all.filter(|(_, sick)| *sick >= Sickness::Full).map(|(id, _)| id).collect();
+        let all =
+            health.others.iter().map(|(id, other)| (*id, other.state)).chain([(self.options.id, state)]);
+        health.full = all.filter(|(_, state)| *state >= Sickness::Full).map(|(id, _)| id).collect();
     }
 
     /// If it is sick: hands each region that it leads to a store that is well.
-    pub(super) fn leave_leaders(&mut self) {
-        if self.health.sick == Sickness::Well {
+    pub(super) fn evict_leaders(&mut self) {
+        if self.health.state == Sickness::Well {
             return;
         }
         let mut moves = Vec::new();
-        for (region, group) in self.groups.iter().filter(|(_, group)| group.reign().is_some()) {
+        for (region, group) in self.groups.iter().filter(|(_, group)| group.leader_term().is_some()) {
             let (ready, voters) = (group.raft().ready(), &group.raft().members().voters);
-            let well =
+            let healthy =
                 group.region().peers.iter().filter(|peer| self.health.of(peer.store) == Some(Sickness::Well));
-            let heirs: Vec<u64> =
-                well.map(|peer| peer.id).filter(|id| ready.contains(id) && voters.contains(id)).collect();
-            moves.extend(heirs.get(moves.len() % heirs.len().max(1)).map(|heir| (*region, *heir)));
+            let transferees: Vec<u64> =
+                healthy.map(|peer| peer.id).filter(|id| ready.contains(id) && voters.contains(id)).collect();
+            moves.extend(
+                transferees
+                    .get(moves.len() % transferees.len().max(1))
+                    .map(|transferee| (*region, *transferee)),
+            );
         }
-        for (region, heir) in moves {
+        for (region, transferee) in moves {
             if self.wake(region)
                 && let Some(group) = self.groups.get_mut(&region)
             {
-                group.hand_over(heir);
+                group.transfer_leader(transferee);
             }
         }
     }

@@ -5,8 +5,8 @@ use nokv_proto::Message;
 use nokv_proto::v1::RaftVote;
 use nokv_proto::v1::group_message::Note;
 
-use super::beat::BEAT_TICKS;
-use super::{Outbox, Record, Store, marks};
+use super::heartbeat::HEARTBEAT_TICKS;
+use super::{Outbox, Record, Store, sync_counters};
 use crate::group::Now;
 use crate::group::raft::Role;
 use crate::planted::{self, Bug};
@@ -21,7 +21,7 @@ const FLUSH_TICKS: u64 = 300;
 /// A received snapshot waits for its message for at least so many ticks.
 const FILE_TICKS: u64 = 400;
 /// Rows that the sweeps of all regions look at in a tick.
-const SWEEP_ROWS: usize = 1000;
+const GC_ROWS_PER_TICK: usize = 1000;
 /// All groups together keep as much of their logs in memory as so many may by themselves.
 const LOGS_KEPT: usize = 4;
 /// ... and no more than so many, however far members lag.
@@ -31,7 +31,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     pub(super) fn tick(&mut self, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
         self.ticks += 1;
         if self.ticks.is_multiple_of(HEALTH_TICKS) {
-            self.examine(now);
+            self.check_health(now);
         }
         self.watch_idle();
         self.tick_groups(now)?;
@@ -39,22 +39,22 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let groups = &self.groups;
         self.exports
             .retain(|(region, _), _| groups.get(region).is_some_and(|g| g.raft().role() == Role::Leader));
-        let is_due = self.ticks.is_multiple_of(BEAT_TICKS);
+        let is_due = self.ticks.is_multiple_of(HEARTBEAT_TICKS);
         if is_due {
             self.give_up_empty();
             self.age_sizes();
-            self.leave_leaders();
+            self.evict_leaders();
             self.save_addresses()?;
         }
-        if self.has_news || is_due {
-            self.beat(now, out)?;
+        if self.heartbeat_is_due || is_due {
+            self.heartbeat(now, out)?;
         }
-        self.give_orders(now, out)?;
+        self.dispatch_operators(now, out)?;
         if self.ticks.is_multiple_of(LOG_TICKS) {
             self.trim_logs(LOGS_KEPT, true);
             self.trim_logs(LOGS_KEPT_MAX, false);
             self.clean_log()?;
-            self.marks.is_due = self.identity.is_some();
+            self.sync_counters.is_due = self.identity.is_some();
         }
         if self.ticks.is_multiple_of(FILE_TICKS) && !planted::is(Bug::SnapshotFilesStay) {
             self.remove_unused_files();
@@ -81,31 +81,31 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 
     fn tick_groups(&mut self, now: Now) -> Result<()> {
-        let (campaigns, mut sweeping) = (std::mem::take(&mut self.campaigns), Vec::new());
+        let (campaigns, mut collecting) = (std::mem::take(&mut self.campaigns), Vec::new());
         for region in self.running.keys().filter(|region| !self.installing.contains_key(region)) {
             let Some(group) = self.groups.get_mut(region) else { continue };
             group.tick();
-            if self.level >= 2 && group.misses_leader() {
-                group.tell_all(Note::Wake(true));
+            if self.cluster_version >= 2 && group.misses_leader() {
+                group.broadcast(Note::Wake(true));
             }
             if campaigns.contains(region) {
                 group.campaign();
             }
-            if self.ticks.is_multiple_of(BEAT_TICKS) {
-                group.load().turn(now.mono_ms, self.options.split_load);
+            if self.ticks.is_multiple_of(HEARTBEAT_TICKS) {
+                group.load().end_window(now.mono_ms, self.options.split_load);
             }
-            if group.sweeps() {
-                sweeping.push(*region);
+            if group.needs_gc() {
+                collecting.push(*region);
             }
             self.awake.insert(*region);
         }
-        let (mut rows, first) = (0, self.ticks as usize % sweeping.len().max(1));
-        sweeping.rotate_left(first);
-        for region in sweeping {
-            while rows < SWEEP_ROWS
-                && let Some(group) = self.groups.get_mut(&region).filter(|group| group.sweeps())
+        let (mut rows, first) = (0, self.ticks as usize % collecting.len().max(1));
+        collecting.rotate_left(first);
+        for region in collecting {
+            while rows < GC_ROWS_PER_TICK
+                && let Some(group) = self.groups.get_mut(&region).filter(|group| group.needs_gc())
             {
-                rows += group.sweep(&around!(self, now))?;
+                rows += group.gc_step(&context!(self, now))?;
             }
         }
         Ok(())
@@ -141,13 +141,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         // What a quiet replica still needs must not keep old segments: it is written again at the end, all of them together.
         for peer in self.log.behind(Position { segment: end.segment, offset: 0 }) {
             let group = self.groups.values().find(|group| group.peer() == peer);
-            if peer == marks::PEER
+            if peer == sync_counters::PEER
                 || group.is_some_and(|group| self.installing.contains_key(&group.region().id))
             {
                 continue;
             }
-            let unborn = || {
-                let logged = self.unborn.get(&peer)?;
+            let uninitialized = || {
+                let logged = self.uninitialized.get(&peer)?;
                 let vote = RaftVote { commit: logged.commit, ..logged.vote.unwrap_or_default() };
                 Some((vote, 0, logged.entries.clone()))
             };
@@ -155,8 +155,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 let vote = RaftVote { commit: group.raft().committed(), ..group.vote() };
                 (vote, group.state().generation, group.raft().unapplied())
             });
-            let needed = alive.or_else(unborn);
-            if needed.is_none() && self.buried.iter().any(|(_, buried)| *buried == peer) {
+            let needed = alive.or_else(uninitialized);
+            if needed.is_none() && self.tombstoned.iter().any(|(_, tombstoned)| *tombstoned == peer) {
                 continue;
             }
             self.log.forget(peer);

@@ -14,7 +14,7 @@ use nokv_proto::v1::Idle;
 use nokv_proto::v1::group_message::Note;
 
 use super::Store;
-use super::beat::{BEAT_TICKS, FULL_BEAT_TICKS, SILENT_TICKS};
+use super::heartbeat::{FULL_HEARTBEAT_TICKS, HEARTBEAT_TICKS, SILENT_TICKS};
 
 /// A group goes idle after so many ticks without work.
 const IDLE_TICKS: u64 = 40;
@@ -22,10 +22,10 @@ const IDLE_TICKS: u64 = 40;
 const WAKES_MAX: usize = 64;
 
 /// A group without a clock.
-pub(super) struct Sleeper {
+pub(super) struct IdleGroup {
     /// The store of its leader, and the tick at which that last named the region.
     leader: u64,
-    named: u64,
+    reported_tick: u64,
     /// The [`bit`] of each store with a replica.
     stores: u64,
 }
@@ -54,16 +54,16 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     /// The same for work that the other members know nothing of.
     pub(super) fn wake_all(&mut self, region: u64) -> bool {
-        if self.idle.get(&region).is_some_and(|sleeper| sleeper.leader != self.options.id)
+        if self.idle.get(&region).is_some_and(|idle_group| idle_group.leader != self.options.id)
             && let Some(group) = self.groups.get_mut(&region)
         {
-            group.tell_all(Note::Wake(true));
+            group.broadcast(Note::Wake(true));
         }
         self.wake(region)
     }
 
     fn may_idle(&self, region: u64) -> bool {
-        self.level >= 2
+        self.cluster_version >= 2
             && self.groups.get(&region).is_some_and(|group| group.may_idle(|store| self.is_silent(store)))
     }
 
@@ -71,31 +71,31 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     pub(super) fn watch_idle(&mut self) {
         let own = self.options.id;
         let unused = self.running.iter().filter(|(_, used)| **used + IDLE_TICKS <= self.ticks);
-        let tired: Vec<u64> =
+        let quiet: Vec<u64> =
             unused.map(|(region, _)| *region).filter(|region| self.may_idle(*region)).collect();
-        for region in tired {
+        for region in quiet {
             if let Some(group) = self.groups.get_mut(&region)
-                && let Some(idle) = group.at_rest()
+                && let Some(idle) = group.idle_state()
             {
-                group.tell_all(Note::Idle(idle));
+                group.broadcast(Note::Idle(idle));
                 self.awake.insert(region);
                 self.sleep(region, own);
             }
         }
-        if self.needed.is_empty() && self.ticks.is_multiple_of(BEAT_TICKS) {
-            let looks =
-                std::mem::take(&mut self.health.has_changed) || self.ticks.is_multiple_of(FULL_BEAT_TICKS);
-            let is_needed = |region: u64, sleeper: &Sleeper| {
-                if sleeper.leader == own {
+        if self.needed.is_empty() && self.ticks.is_multiple_of(HEARTBEAT_TICKS) {
+            let looks = std::mem::take(&mut self.health.has_changed)
+                || self.ticks.is_multiple_of(FULL_HEARTBEAT_TICKS);
+            let is_needed = |region: u64, idle_group: &IdleGroup| {
+                if idle_group.leader == own {
                     looks && !self.may_idle(region)
                 } else {
-                    sleeper.named + SILENT_TICKS <= self.ticks
+                    idle_group.reported_tick + SILENT_TICKS <= self.ticks
                 }
             };
             self.needed = self
                 .idle
                 .iter()
-                .filter(|(region, sleeper)| is_needed(**region, sleeper))
+                .filter(|(region, idle_group)| is_needed(**region, idle_group))
                 .map(|(region, _)| *region)
                 .collect();
         }
@@ -109,7 +109,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if self
             .groups
             .get(&region)
-            .is_some_and(|group| group.at_rest() == Some(idle) && group.raft().leader().is_some())
+            .is_some_and(|group| group.idle_state() == Some(idle) && group.raft().leader().is_some())
         {
             self.sleep(region, leader);
         }
@@ -123,7 +123,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
         let mut peers = self.groups.get(&region).into_iter().flat_map(|group| &group.region().peers);
         let stores = peers.clone().fold(0, |stores, peer| stores | bit(peer.store));
-        self.idle.insert(region, Sleeper { leader, named: self.ticks, stores });
+        self.idle.insert(region, IdleGroup { leader, reported_tick: self.ticks, stores });
         if !peers.any(|peer| self.is_silent(peer.store))
             && let Some(group) = self.groups.get_mut(&region)
         {
@@ -133,15 +133,17 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     /// The idle regions that are led here and have a replica on `store`.
     pub(super) fn idle_with(&self, store: u64) -> Vec<u64> {
-        let led = self.idle.iter().filter(|(_, sleeper)| sleeper.leader == self.options.id);
-        led.filter(|(_, sleeper)| sleeper.stores & bit(store) != 0).map(|(region, _)| *region).collect()
+        let led = self.idle.iter().filter(|(_, idle_group)| idle_group.leader == self.options.id);
+        led.filter(|(_, idle_group)| idle_group.stores & bit(store) != 0).map(|(region, _)| *region).collect()
     }
 
     /// Another store names the idle regions that it leads.
-    pub(super) fn hear_of_idle(&mut self, store: u64, regions: &[u64]) {
+    pub(super) fn on_idle_report(&mut self, store: u64, regions: &[u64]) {
         for region in regions {
-            if let Some(sleeper) = self.idle.get_mut(region).filter(|sleeper| sleeper.leader == store) {
-                sleeper.named = self.ticks;
+            if let Some(idle_group) =
+                self.idle.get_mut(region).filter(|idle_group| idle_group.leader == store)
+            {
+                idle_group.reported_tick = self.ticks;
             }
         }
     }

@@ -18,7 +18,7 @@ use nokv_proto::v1::{self, AppliedState, Peer, PeerState, RaftMembers, RaftVote,
 
 use super::Store;
 use crate::group::control::{self, CONTROL_BYTE, FIRST_ID};
-use crate::group::raft::{Place, Start};
+use crate::group::raft::{LogPosition, Start};
 use crate::refusal::refused;
 use crate::rows;
 
@@ -27,7 +27,7 @@ const REPLICAS_MAX: usize = 5;
 /// A cluster that begins with fewer stores has so many replicas once others join.
 const REPLICAS: usize = 3;
 /// Where every log begins.
-pub(super) const BEFORE: Place = Place { term: 1, index: 1 };
+pub(super) const LOG_START: LogPosition = LogPosition { term: 1, index: 1 };
 
 /// What is wrong with the request?
 fn check(init: &v1::Init, own: u64) -> Option<&'static str> {
@@ -160,8 +160,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 
     fn write_cluster(&mut self, init: &v1::Init, regions: Vec<Region>) -> Result<()> {
-        let vote = RaftVote { term: BEFORE.term, ..RaftVote::default() };
-        let applied = AppliedState { index: BEFORE.index, term: BEFORE.term, vote: Some(vote) };
+        let vote = RaftVote { term: LOG_START.term, ..RaftVote::default() };
+        let applied = AppliedState { index: LOG_START.index, term: LOG_START.term, vote: Some(vote) };
         let mut batch = WriteBatch::new();
         let wanted = if init.replicas == 0 { replicas(init).max(REPLICAS) } else { replicas(init) };
         control::map::first_rows(&init.stores, &regions, wanted as u64, &mut batch)?;
@@ -180,7 +180,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             let options = self.options.raft.clone();
             let start = Start { options, members, ..Start::of_new_group(peer, &[], self.options.seed) };
             let region = state.region.as_ref().map_or(0, |region| region.id);
-            self.start_group(state, BEFORE, start)?;
+            self.start_group(state, LOG_START, start)?;
             if let Some(group) = self.groups.get_mut(&region) {
                 group.campaign();
             }

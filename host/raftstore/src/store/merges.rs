@@ -33,10 +33,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.records.iter().all(|record| ![left.peer(), right.peer()].contains(&record.peer))
     }
 
-    pub(super) fn order_merge(&mut self, order: &Order, right: Epoch) {
+    pub(super) fn handle_merge_operator(&mut self, operator: &Order, right: Epoch) {
         let Some(right) = self.at_epoch(right).map(|right| right.state().clone()) else { return };
-        if let Some(left) = self.groups.get_mut(&order.region) {
-            left.merge(order, right);
+        if let Some(left) = self.groups.get_mut(&operator.region) {
+            left.merge(operator, right);
         }
     }
 
@@ -65,7 +65,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let old = group.region();
         replaces(range, old)
             && range.start < old.start
-            && !group.is_late()
+            && !group.has_unapplied()
             && !self.installing.contains_key(&old.id)
     }
 
@@ -75,7 +75,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let mut states = Vec::new();
         for (id, group) in self.groups.iter().filter(|(_, group)| replaces(range, group.region())) {
             self.storing.remove(id);
-            self.turn.remove(id);
+            self.active.remove(id);
             self.installing.insert(*id, Default::default());
             states.push(group.state().clone());
         }
@@ -83,11 +83,11 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 
     /// A snapshot of `range` is installed: the rows of what it replaced are gone, durably.
-    pub(super) fn bury_replaced(&mut self, range: &Region) {
+    pub(super) fn tombstone_replaced(&mut self, range: &Region) {
         let is_replaced = |id: &u64| self.groups.get(id).is_some_and(|group| replaces(range, group.region()));
         for region in self.installing.keys().copied().filter(is_replaced).collect::<Vec<_>>() {
             self.installing.remove(&region);
-            self.bury(region, Seq(0));
+            self.tombstone(region, Seq(0));
         }
     }
 }

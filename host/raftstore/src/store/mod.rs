@@ -29,23 +29,26 @@ use nokv_proto::v1::{
 use self::addresses::AddressBook;
 use self::clock::Clock;
 use self::health::Health;
-use self::idle::Sleeper;
-use self::marks::Marks;
-use self::open::Logged;
+use self::idle::IdleGroup;
+use self::open::ReplayedLog;
+use self::sync_counters::SyncCounters;
 use crate::group::raft::Work;
 use crate::group::{Group, Now, Reply, Ticket, control};
-use crate::log_use::LogUse;
+use crate::log_retention::LogRetention;
 use crate::refusal::refused;
 use crate::region::covers;
 use crate::snapshot::{Export, Install};
 
 /// What a group is told of its store. A method would borrow the groups, too.
-macro_rules! around {
+macro_rules! context {
     ($store:ident, $now:expr) => {
-        $crate::group::Around {
+        $crate::group::StoreContext {
             now: $now,
-            time_limit: $store.clock.timestamp_bound($now.mono_ms, $store.level).min($store.time_limit),
-            level: $store.level,
+            time_limit: $store
+                .clock
+                .timestamp_bound($now.mono_ms, $store.cluster_version)
+                .min($store.time_limit),
+            level: $store.cluster_version,
             full: &$store.health.full,
             heard: &$store.clocks,
             data: &$store.db,
@@ -56,26 +59,27 @@ macro_rules! around {
 }
 
 mod addresses;
-mod beat;
 mod clock;
+mod cluster_version;
 mod counts;
-mod cut;
 mod health;
+mod heartbeat;
 mod housekeeping;
 mod idle;
 mod init;
-mod letters;
-mod level;
-mod marks;
 mod merges;
 mod open;
 mod peers;
+mod raft_batch;
+mod ready;
 mod removal;
-mod turn;
+mod split_key;
+mod sync_counters;
 
-pub use self::level::LEVEL;
-pub use self::marks::trust_disks;
+pub use self::cluster_version::CLUSTER_VERSION;
 pub use self::removal::Reclaim;
+pub use self::sync_counters::trust_disks;
+pub use crate::deprecated::store::*;
 
 /// How a store is made.
 #[derive(Debug, Clone)]
@@ -89,7 +93,7 @@ pub struct StoreOptions {
     /// Any number that no other start of a store has. Election timeouts follow from it, and the names of files.
     pub seed: u64,
     /// What runs programs. Without one the store declines them.
-    pub evaluator: Option<std::sync::Arc<dyn crate::group::run::Evaluator>>,
+    pub evaluator: Option<std::sync::Arc<dyn crate::group::coprocessor::Evaluator>>,
     /// The clock of the groups.
     pub raft: crate::group::raft::RaftOptions,
     /// A region that takes more on the disk is split.
@@ -100,7 +104,7 @@ pub struct StoreOptions {
     pub zone: String,
     /// It takes no replicas but one of the control region.
     pub no_data: bool,
-    /// The level that it admits to knowing, [`LEVEL`] at most. The cluster stays there, so the way back to an older build is open.
+    /// The level that it admits to knowing, [`CLUSTER_VERSION`] at most. The cluster stays there, so the way back to an older build is open.
     pub level: u32,
     /// The disk counts as full when less is free.
     pub reserve_bytes: u64,
@@ -186,41 +190,41 @@ pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     groups: BTreeMap<u64, Group>,
     /// What the log holds of peers that have no row: they voted before they got any data, or the split that made them is not
     /// applied again yet.
-    unborn: BTreeMap<u64, Logged>,
+    uninitialized: BTreeMap<u64, ReplayedLog>,
     /// The highest replica of each region that was removed from here.
     removed: BTreeMap<u64, u64>,
     /// Removed ones whose log is still needed until this write is flushed.
-    buried: Vec<(Seq, u64)>,
+    tombstoned: Vec<(Seq, u64)>,
     /// The store that was seen leading the control region last.
     control_store: Option<u64>,
     /// It said that it has heard of all regions.
-    control_knows_all: bool,
+    control_knows_all_regions: bool,
     /// On which store a peer is, and where stores are.
-    places: BTreeMap<u64, u64>,
+    peer_stores: BTreeMap<u64, u64>,
     addresses: BTreeMap<u64, String>,
     book: AddressBook,
     /// The disks of other stores, and their clocks: when they were heard of, and what they said.
     disks: BTreeMap<u64, u64>,
     clocks: BTreeMap<u64, Now>,
     clock: Clock,
-    marks: Marks,
+    sync_counters: SyncCounters,
     /// Groups whose clock runs, with the tick of their last work; the others; and those of them that are about to wake.
     running: BTreeMap<u64, u64>,
-    idle: BTreeMap<u64, Sleeper>,
+    idle: BTreeMap<u64, IdleGroup>,
     needed: Vec<u64>,
     health: Health,
     /// The next beat does not wait for its time.
-    has_news: bool,
+    heartbeat_is_due: bool,
     /// The tick at which the memtable is sealed.
     flush_at: Option<u64>,
     /// The number of the last question of a follower here.
-    questions: u64,
+    read_index_id: u64,
     /// Groups that may have something to do.
     awake: BTreeSet<u64>,
     /// Groups whose work is being stored.
     storing: BTreeSet<u64>,
     /// Groups of this turn: they may have something to apply or to answer.
-    turn: BTreeSet<u64>,
+    active: BTreeSet<u64>,
     /// Groups whose data is being replaced, with the work that waits for it.
     installing: BTreeMap<u64, Work>,
     /// What these will cover then.
@@ -238,8 +242,8 @@ pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     unused_files: Vec<String>,
     time_limit: u64,
     /// The level that all stores know.
-    level: u32,
-    log: LogUse,
+    cluster_version: u32,
+    log: LogRetention,
     ticks: u64,
 }
 
@@ -261,7 +265,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             id,
             address: address.clone(),
             zone: zone.clone(),
-            level: level.clamp(self.level, LEVEL),
+            level: level.clamp(self.cluster_version, CLUSTER_VERSION),
             no_data,
         }
     }
@@ -295,15 +299,15 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             cluster: self.cluster(),
             from: Some(self.info()),
             from_disk: self.disk(),
-            from_mark: Some(self.marks.own()),
-            to_mark: self.marks.of(store),
+            from_mark: Some(self.sync_counters.own()),
+            to_mark: self.sync_counters.of(store),
             to_store: store,
             to_disk: self.disks.get(&store).copied().unwrap_or_default(),
             messages,
             time_limit: self.time_limit,
             unix_ms: now.unix_ms,
             clock: self.clock.reading(now.mono_ms),
-            level: self.level,
+            level: self.cluster_version,
             beat: None,
             orders: Vec::new(),
         }
@@ -369,7 +373,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     ) -> Result<()> {
         let region = request.region;
         let is_here = self.wake_all(region);
-        let around = around!(self, now);
+        let ctx = context!(self, now);
         let Some(group) = self.groups.get_mut(&region).filter(|group| is_here && group.region().version > 0)
         else {
             out.replies.push((ticket, Reply::Answer(refused(Why::UnknownRegion(region)))));
@@ -378,7 +382,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if let Some(estimate) = self.clock.reading(now.mono_ms) {
             group.set_time_ms(estimate.time_ms);
         }
-        group.call(ticket, request, &around)
+        group.call(ticket, request, &ctx)
     }
 
     fn status(&self) -> v1::StatusAnswer {

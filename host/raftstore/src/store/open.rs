@@ -15,26 +15,26 @@ use nokv_proto::Message;
 use nokv_proto::v1::{AppliedState, PeerState, RaftEntry, RaftRecord, RaftVote, StoredMarks};
 
 use super::addresses::AddressBook;
-use super::marks::{self, Marks};
 use super::removal::last_known;
-use super::{LEVEL, Store, StoreOptions};
+use super::sync_counters::{self, SyncCounters};
+use super::{CLUSTER_VERSION, Store, StoreOptions};
 use crate::group::control;
-use crate::group::raft::{HardState, Place, Start};
-use crate::log_use::LogUse;
+use crate::group::raft::{HardState, LogPosition, Start};
+use crate::log_retention::LogRetention;
 use crate::planted::{self, Bug};
 use crate::rows::{self, Stored};
 use crate::snapshot::{self, Install};
 
 /// What the log holds of one replica.
 #[derive(Debug, Default)]
-pub(super) struct Logged {
+pub(super) struct ReplayedLog {
     generation: u64,
     pub entries: Vec<RaftEntry>,
     pub vote: Option<RaftVote>,
     pub commit: u64,
 }
 
-impl Logged {
+impl ReplayedLog {
     /// Of a replica that has voted and has nothing else.
     pub fn of_vote(vote: RaftVote) -> Self {
         Self { vote: Some(vote), ..Self::default() }
@@ -49,8 +49,8 @@ impl Logged {
         let mut behind = Vec::new();
         if let (Some(first), Some(last)) = (record.entries.first(), record.entries.last()) {
             let at = self.entries.partition_point(|entry| entry.index <= last.index);
-            let place = |entry: &RaftEntry| (entry.term, entry.index);
-            if at > 0 && place(&self.entries[at - 1]) == place(last) {
+            let position = |entry: &RaftEntry| (entry.term, entry.index);
+            if at > 0 && position(&self.entries[at - 1]) == position(last) {
                 behind = self.entries.split_off(at);
             }
             let keep = self.entries.partition_point(|entry| entry.index < first.index);
@@ -65,7 +65,7 @@ impl Logged {
     }
 
     /// The log behind the last entry that may be missing, and the place of that one.
-    pub fn log_of(self, applied: Place) -> (Place, Vec<RaftEntry>) {
+    pub fn log_of(self, applied: LogPosition) -> (LogPosition, Vec<RaftEntry>) {
         let mut entries = self.entries;
         // Those at or below it may be older than what was applied: only what follows on the applied entry is sure.
         let is_joined =
@@ -75,26 +75,27 @@ impl Logged {
             return (applied, entries);
         }
         let first = entries.remove(0);
-        (Place { term: first.term, index: first.index }, entries)
+        (LogPosition { term: first.term, index: first.index }, entries)
     }
 }
 
 fn replay<V: Vfs, I: MemIndex>(
     db: &Db<V, I>,
     generations: &BTreeMap<u64, u64>,
-    log: &mut LogUse,
-) -> Result<(BTreeMap<u64, Logged>, StoredMarks)> {
-    let mut marks = StoredMarks::default();
-    let mut logged: BTreeMap<u64, Logged> = BTreeMap::new();
+    log: &mut LogRetention,
+) -> Result<(BTreeMap<u64, ReplayedLog>, StoredMarks)> {
+    let mut sync_counters = StoredMarks::default();
+    let mut logged: BTreeMap<u64, ReplayedLog> = BTreeMap::new();
     db.wal().replay_all(|peer, kind, at, bytes| {
         let damaged = |_| Error::corrupt(format!("log segment {}", at.segment), at.offset, "a Raft record");
-        if peer == marks::PEER {
-            marks = StoredMarks::decode(bytes).map_err(damaged)?;
+        if peer == sync_counters::PEER {
+            sync_counters = StoredMarks::decode(bytes).map_err(damaged)?;
             log.stored(peer, at, None, true);
             return Ok(());
         }
         let generation = generations.get(&peer).copied().unwrap_or_default();
-        let of_peer = logged.entry(peer).or_insert_with(|| Logged { generation, ..Logged::default() });
+        let of_peer =
+            logged.entry(peer).or_insert_with(|| ReplayedLog { generation, ..ReplayedLog::default() });
         match kind {
             RecordKind::RaftState => {
                 let vote = RaftVote::decode(bytes).map_err(damaged)?;
@@ -119,7 +120,7 @@ fn replay<V: Vfs, I: MemIndex>(
         }
         Ok(())
     })?;
-    Ok((logged, marks))
+    Ok((logged, sync_counters))
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
@@ -131,7 +132,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     pub fn open(db: Db<V, I>, options: StoreOptions) -> Result<Self> {
         let Stored { identity, mut peers, disks, removed } = rows::load(&db)?;
         if let Some(identity) = &identity {
-            if !(rows::FORM..=LEVEL).contains(&identity.form) {
+            if !(rows::FORM..=CLUSTER_VERSION).contains(&identity.form) {
                 let what = format!("form {} of a cluster's data", identity.form);
                 return Err(Error::Unsupported { what, file: db.engine().dir().to_owned() });
             }
@@ -141,13 +142,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 return Err(Error::InvalidArgument(what));
             }
         }
-        let mut log = LogUse::default();
+        let mut log = LogRetention::default();
         let generations = peers.iter().map(|(state, _)| (peer_of(state), state.generation)).collect();
-        let (mut logged, marks) = replay(&db, &generations, &mut log)?;
-        if marks.lost > 0 {
-            return Err(marks::refusal(options.id, marks.lost));
+        let (mut logged, sync_counters) = replay(&db, &generations, &mut log)?;
+        if sync_counters.lost > 0 {
+            return Err(sync_counters::refusal(options.id, sync_counters.lost));
         }
-        if db.engine().flushed_seq().0 < marks.flushed && !planted::is(Bug::LostTablesGoUnseen) {
+        if db.engine().flushed_seq().0 < sync_counters.flushed && !planted::is(Bug::LostTablesGoUnseen) {
             return Err(Error::corrupt("the manifest", 0, "it lacks tables that the log has seen"));
         }
         for (state, applied) in peers.iter_mut().filter(|(state, _)| state.installing != 0) {
@@ -164,25 +165,25 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             disks: disks.iter().map(|known| (known.store, known.disk)).collect(),
             clocks: BTreeMap::new(),
             clock: Default::default(),
-            marks: Marks::new(options.id, options.seed, marks),
+            sync_counters: SyncCounters::new(options.id, options.seed, sync_counters),
             unused_files: Vec::new(),
             groups: BTreeMap::new(),
-            unborn: BTreeMap::new(),
-            buried: Vec::new(),
+            uninitialized: BTreeMap::new(),
+            tombstoned: Vec::new(),
             control_store: None,
-            control_knows_all: false,
+            control_knows_all_regions: false,
             removed: removed.iter().map(|removed| (removed.region, removed.peer)).collect(),
-            places: BTreeMap::new(),
+            peer_stores: BTreeMap::new(),
             awake: BTreeSet::new(),
             running: BTreeMap::new(),
             idle: BTreeMap::new(),
             needed: Vec::new(),
             health: Default::default(),
-            has_news: true,
+            heartbeat_is_due: true,
             flush_at: None,
-            questions: options.seed,
+            read_index_id: options.seed,
             storing: BTreeSet::new(),
-            turn: BTreeSet::new(),
+            active: BTreeSet::new(),
             installing: BTreeMap::new(),
             coming: BTreeMap::new(),
             campaigns: Vec::new(),
@@ -193,7 +194,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             // Files of two senders, or of two lives of one, must not meet at a receiver.
             next_file: options.seed,
             time_limit: 0,
-            level: identity.map_or(rows::FORM, |identity| identity.form),
+            cluster_version: identity.map_or(rows::FORM, |identity| identity.form),
             log,
             ticks: 0,
             options,
@@ -209,13 +210,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 store.log.forget(*peer);
             }
         }
-        store.unborn = logged;
+        store.uninitialized = logged;
         store.time_limit = control::time_limit(&store.db)?;
         Ok(store)
     }
 
-    fn restart_group(&mut self, state: PeerState, row: &AppliedState, logged: Logged) -> Result<()> {
-        let (peer, applied) = (peer_of(&state), Place { term: row.term, index: row.index });
+    fn restart_group(&mut self, state: PeerState, row: &AppliedState, logged: ReplayedLog) -> Result<()> {
+        let (peer, applied) = (peer_of(&state), LogPosition { term: row.term, index: row.index });
         let stored = row.vote.unwrap_or_default();
         let vote = newer(stored, logged.vote);
         // What the row says is in a table, as nothing else survives.
@@ -256,7 +257,7 @@ mod tests {
     }
 
     fn replayed(records: &[&[(u64, u64)]]) -> Vec<(u64, u64)> {
-        let mut logged = Logged::default();
+        let mut logged = ReplayedLog::default();
         records.iter().for_each(|entries| logged.take(record(entries)));
         logged.entries.iter().map(|entry| (entry.term, entry.index)).collect()
     }

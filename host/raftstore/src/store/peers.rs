@@ -7,7 +7,7 @@
 //! 3. A store whose disk was emptied has forgotten its votes and entries. Whoever heard of the old disk takes nothing from the new
 //!    one, and tells it. Only where nobody has heard of the old one before, this goes unseen.
 //! 4. After a start, a store votes only once a majority of the group has had the chance to say that its disk is too old: see
-//!    [`super::marks`].
+//!    [`super::sync_counters`].
 
 use nokv_db::{Error, MemIndex, Result, Vfs, WriteBatch};
 use nokv_proto::v1::group_message::Note;
@@ -16,8 +16,8 @@ use nokv_proto::v1::{
     StoreInfo, StoredMarks,
 };
 
-use super::{Outbox, Store, marks};
-use crate::group::raft::{HardState, Place, Raft, Start};
+use super::{Outbox, Store, sync_counters};
+use crate::group::raft::{HardState, LogPosition, Raft, Start};
 use crate::group::{Group, Now};
 use crate::planted::{self, Bug};
 use crate::region::overlap;
@@ -28,7 +28,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if batch.cluster == 0 {
             // It is told of this cluster with the next beat, or the first one after `init`.
             if let Some(new) = batch.from.filter(|_| batch.to_store == self.options.id) {
-                self.hear_of_address(new.id, &new.address);
+                self.add_reported_address(new.id, &new.address);
             }
             return Ok(());
         }
@@ -41,10 +41,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 self.options.id, batch.cluster
             )));
         }
-        if is_ours && let lost @ 1.. = self.marks.lost(&batch) {
+        if is_ours && let lost @ 1.. = self.sync_counters.lost(&batch) {
             // ORDER: at its next start it may meet only stores that know nothing of it.
-            marks::write(&self.db, &StoredMarks { lost, ..self.marks.next(self.db.engine().flushed_seq()) })?;
-            return Err(marks::refusal(self.options.id, lost));
+            sync_counters::write(
+                &self.db,
+                &StoredMarks { lost, ..self.sync_counters.next(self.db.engine().flushed_seq()) },
+            )?;
+            return Err(sync_counters::refusal(self.options.id, lost));
         }
         if !is_ours || !self.joins(&batch)? {
             tracing::warn!(
@@ -55,11 +58,11 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             return Ok(());
         }
         self.time_limit = self.time_limit.max(batch.time_limit);
-        if !self.reach(batch.level)? {
+        if !self.raise_cluster_version(batch.level)? {
             return Ok(());
         }
         if let Some(from) = batch.from {
-            if from.level.max(rows::FORM) < self.level {
+            if from.level.max(rows::FORM) < self.cluster_version {
                 if batch.beat.is_some() {
                     tracing::warn!(store = from.id, "a store of an older build is not heard: upgrade it");
                 }
@@ -69,7 +72,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 tracing::warn!(store = from.id, "a store with another disk than before is not heard");
                 return Ok(());
             }
-            if !self.marks.hear(from.id, batch.from_mark) {
+            if !self.sync_counters.on_peer_mark(from.id, batch.from_mark) {
                 if batch.beat.is_some() {
                     tracing::warn!(store = from.id, "a store with an older disk than before is not heard");
                 }
@@ -77,15 +80,15 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
             self.clocks.insert(from.id, Now { mono_ms: now.mono_ms, unix_ms: batch.unix_ms });
             if let Some(reading) = batch.clock {
-                self.clock.hear(now.mono_ms, reading);
+                self.clock.on_reading(now.mono_ms, reading);
             }
-            if let Some(beat) = batch.beat {
-                beat.stores.iter().for_each(|other| self.hear_of_address(other.id, &other.address));
-                self.hear(now, &from, &beat)?;
+            if let Some(heartbeat) = batch.beat {
+                heartbeat.stores.iter().for_each(|other| self.add_reported_address(other.id, &other.address));
+                self.on_store_heartbeat(now, &from, &heartbeat)?;
             }
             self.addresses.insert(from.id, from.address);
         }
-        batch.orders.iter().try_for_each(|order| self.order(now, order, out))?;
+        batch.orders.iter().try_for_each(|operator| self.handle_operator(now, operator, out))?;
         batch.messages.into_iter().try_for_each(|message| self.receive_one(now, message))
     }
 
@@ -96,9 +99,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.wake(region);
         match (note, self.groups.get_mut(&region)) {
             (Note::ReadQuestion(question), Some(group)) => {
-                group.read_question(from.id, question, &around!(self, now))
+                group.on_read_index_request(from.id, question, &context!(self, now))
             }
-            (Note::ReadPermission(permission), Some(group)) => group.read_permission(permission),
+            (Note::ReadPermission(permission), Some(group)) => group.on_read_index_response(permission),
             _ => {}
         }
     }
@@ -122,7 +125,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         {
             return Ok(());
         }
-        self.places.insert(from.id, from.store);
+        self.peer_stores.insert(from.id, from.store);
         if let Some(offer) = &raft.snapshot {
             let range = message.range.unwrap_or_default();
             // The leader notices that it was lost. One from before a split would replace what the new region has.
@@ -130,20 +133,23 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             if !snapshot::is_here(&self.db, to.id, offer.file)
                 || !self.is_free(region, &range, |group| self.gives_way(group, &range))
                 || self.coming.contains_key(&region)
-                || self.groups.get(&region).is_some_and(|group| group.is_late() || group.peer() != to.id)
+                || self
+                    .groups
+                    .get(&region)
+                    .is_some_and(|group| group.has_unapplied() || group.peer() != to.id)
             {
                 return Ok(());
             }
             self.coming.insert(region, range);
         }
-        if Raft::asks_for_vote(&raft) && !self.has_witnesses(region, from.store) {
+        if Raft::is_vote_request(&raft) && !self.has_witnesses(region, from.store) {
             return Ok(());
         }
         if let Some(group) = self.groups.get_mut(&region).filter(|group| group.peer() == to.id) {
-            let is_echo = group.raft().is_echo(&raft);
+            let is_heartbeat_response = group.raft().is_heartbeat_response(&raft);
             group.message(raft)?;
             self.awake.insert(region);
-            if !is_echo {
+            if !is_heartbeat_response {
                 self.wake(region);
             }
         }
@@ -250,14 +256,19 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             options: self.options.raft.clone(),
             ..Start::of_new_member(peer.id, self.options.seed)
         };
-        self.start_group(state, Place::default(), start)?;
+        self.start_group(state, LogPosition::default(), start)?;
         Ok(true)
     }
 
     /// Starts a replica with the votes that its id gave before.
-    pub(super) fn start_group(&mut self, state: PeerState, applied: Place, mut start: Start) -> Result<()> {
+    pub(super) fn start_group(
+        &mut self,
+        state: PeerState,
+        applied: LogPosition,
+        mut start: Start,
+    ) -> Result<()> {
         let (region, peer) = (state.region.as_ref().map_or(0, |region| region.id), start.id);
-        let vote = self.unborn.remove(&peer).and_then(|logged| logged.vote).unwrap_or_default();
+        let vote = self.uninitialized.remove(&peer).and_then(|logged| logged.vote).unwrap_or_default();
         if vote.term >= start.hard.term {
             start.hard = HardState { term: vote.term, vote: vote.vote, ..start.hard };
         }

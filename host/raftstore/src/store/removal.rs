@@ -14,9 +14,9 @@ use nokv_db::{CfId, Db, MemIndex, RecordKind, Result, Seq, Vfs, WriteBatch};
 use nokv_proto::Message;
 use nokv_proto::v1::{AppliedState, PeerState, RaftEntry, RaftVote, Region, RemovedPeer};
 
-use super::beat::LOST_TICKS;
-use super::init::BEFORE;
-use super::open::Logged;
+use super::heartbeat::LOST_TICKS;
+use super::init::LOG_START;
+use super::open::ReplayedLog;
 use super::{Outbox, Record, Store};
 use crate::group::Group;
 use crate::group::raft::Start;
@@ -54,8 +54,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if self.groups.contains_key(&region.id) || self.was_removed(region.id, peer.id) {
             return Ok(None);
         }
-        let vote = RaftVote { term: BEFORE.term, ..RaftVote::default() };
-        let applied = AppliedState { index: BEFORE.index, term: BEFORE.term, vote: Some(vote) };
+        let vote = RaftVote { term: LOG_START.term, ..RaftVote::default() };
+        let applied = AppliedState { index: LOG_START.index, term: LOG_START.term, vote: Some(vote) };
         let state = PeerState { peer: Some(peer), ..state };
         rows::put_state(batch, &state)?;
         rows::put_applied(batch, peer.id, &applied)?;
@@ -68,14 +68,14 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let members = state.members.clone().unwrap_or_default();
         let options = self.options.raft.clone();
         let mut start = Start { options, members, ..Start::of_new_group(peer, &[], self.options.seed) };
-        if let Some(logged) = self.unborn.get_mut(&peer) {
+        if let Some(logged) = self.uninitialized.get_mut(&peer) {
             let (vote, commit) = (logged.vote, logged.commit);
-            (start.before, start.entries) = std::mem::take(logged).log_of(BEFORE);
+            (start.before, start.entries) = std::mem::take(logged).log_of(LOG_START);
             logged.vote = vote;
-            start.hard.commit = last_known(commit, &start.entries, BEFORE.index);
+            start.hard.commit = last_known(commit, &start.entries, LOG_START.index);
         }
-        self.log.applied(peer, seq, BEFORE.index, false);
-        self.start_group(state, BEFORE, start)?;
+        self.log.applied(peer, seq, LOG_START.index, false);
+        self.start_group(state, LOG_START, start)?;
         if leads {
             self.campaigns.push(region);
         }
@@ -93,7 +93,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             return Ok(());
         };
         // Other replicas here may rest on what it has not applied again after a crash.
-        if group.reign().is_some() || group.is_late() || self.is_awaited(group) {
+        if group.leader_term().is_some() || group.has_unapplied() || self.is_awaited(group) {
             return Ok(());
         }
         let mut batch = WriteBatch::new();
@@ -102,16 +102,16 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let Some(seq) = self.try_write(&batch)? else { return Ok(()) };
         tracing::info!(region, peer, "a replica was removed");
         out.reclaims.push(Reclaim { db: self.db.clone(), range: group.region().clone() });
-        self.bury(region, seq);
+        self.tombstone(region, seq);
         self.flush_soon();
         Ok(())
     }
 
     /// The write `seq` removed the rows of a replica.
-    pub(super) fn bury(&mut self, region: u64, seq: Seq) {
+    pub(super) fn tombstone(&mut self, region: u64, seq: Seq) {
         let Some(peer) = self.forget_group(region).map(|group| group.peer()) else { return };
         self.removed.insert(region, peer);
-        self.buried.push((seq, peer));
+        self.tombstoned.push((seq, peer));
     }
 
     /// Takes a replica out of all lists.
@@ -120,7 +120,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.running.remove(&region);
         self.idle.remove(&region);
         self.coming.remove(&region);
-        self.turn.remove(&region);
+        self.active.remove(&region);
         self.storing.remove(&region);
         self.sizes.remove(&region);
         self.exports.retain(|(of, _), _| *of != region);
@@ -130,7 +130,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// The rows of these are in tables: their log can go.
     pub(super) fn drop_logs_of_removed(&mut self) {
         let flushed = self.db.engine().flushed_seq();
-        for (_, peer) in self.buried.extract_if(.., |(seq, _)| *seq <= flushed) {
+        for (_, peer) in self.tombstoned.extract_if(.., |(seq, _)| *seq <= flushed) {
             self.log.forget(peer);
             let bytes = RaftVote { gone: true, ..RaftVote::default() }.encode_to_vec();
             self.records.push(Record { kind: RecordKind::RaftState, peer, bytes, last: None });
@@ -139,14 +139,14 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     /// A replica that waits for data which does not come is in the way of others. Its vote is remembered.
     pub(super) fn give_up_empty(&mut self) {
-        let waits = |group: &&Group| group.region().version == 0 && group.silence() > LOST_TICKS;
+        let waits = |group: &&Group| group.region().version == 0 && group.ticks_without_leader() > LOST_TICKS;
         let is_free =
             |region: &u64| !self.installing.contains_key(region) && !self.coming.contains_key(region);
         let empty: Vec<u64> =
             self.groups.iter().filter(|(_, group)| waits(group)).map(|(id, _)| *id).collect();
         for region in empty.into_iter().filter(is_free).collect::<Vec<_>>() {
             if let Some(group) = self.forget_group(region) {
-                self.unborn.insert(group.peer(), Logged::of_vote(group.vote()));
+                self.uninitialized.insert(group.peer(), ReplayedLog::of_vote(group.vote()));
             }
         }
     }

@@ -2,12 +2,12 @@
 
 use nokv_proto::Bytes;
 use nokv_proto::v1::{RaftEntry, RaftMembers};
-use nokv_raftstore::group::raft::{HardState, Place, RaftOptions, Start, Work};
+use nokv_raftstore::group::raft::{HardState, LogPosition, RaftOptions, Start, Work};
 
 /// What a member has applied.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct State {
-    pub applied: Place,
+    pub applied: LogPosition,
     pub members: RaftMembers,
     pub values: Vec<Bytes>,
 }
@@ -15,7 +15,7 @@ pub struct State {
 #[derive(Debug, Clone)]
 pub struct Disk {
     pub hard: HardState,
-    pub before: Place,
+    pub before: LogPosition,
     pub entries: Vec<RaftEntry>,
     /// What was applied at the last flush.
     pub state: State,
@@ -49,7 +49,7 @@ impl Disk {
     pub fn flush(&mut self, state: &State, cut: u64) {
         self.state = state.clone();
         if let Some(at) = self.entries.iter().position(|entry| entry.index == cut) {
-            self.before = Place { term: self.entries[at].term, index: cut };
+            self.before = LogPosition { term: self.entries[at].term, index: cut };
             self.entries.drain(..=at);
         }
     }

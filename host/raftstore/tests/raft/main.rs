@@ -1,7 +1,7 @@
 //! The Raft seam under drivers that lose, double and reorder messages, crash members, and send what no member would.
 
-mod calm;
-mod chance;
+mod cluster;
 mod disk;
-mod siege;
-mod world;
+mod no_faults;
+mod random_faults;
+mod rng;

@@ -34,7 +34,7 @@ impl Simulation {
         // With a short history the stores have to clean up alone. Else readers resolve the locks that they meet.
         let world = &self.clients.world;
         let is_short = self.plan.has(Part::ShortHistory);
-        let sweeps = is_short && world.running().all(|store| store.level() >= 2);
+        let sweeps = is_short && world.running().all(|store| store.cluster_version() >= 2);
         if is_short && !sweeps {
             self.upgrade_all();
         }

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use nokv_client::Job;
-use nokv_raftstore::group::run::Evaluator;
+use nokv_raftstore::group::coprocessor::Evaluator;
 
 use super::recorder::Recorder;
 use super::{Failure, Part, Plan, Report, Simulation, options};

@@ -2,7 +2,7 @@
 
 use nokv_db::Result;
 use nokv_proto::v1::StoreInfo;
-use nokv_raftstore::store::LEVEL;
+use nokv_raftstore::store::CLUSTER_VERSION;
 use nokv_vfs_mem::MemFs;
 
 use super::{Scheduled, TICK_MS, World};
@@ -35,7 +35,8 @@ impl World {
         let seed = self.rng.next();
         let Some(node) = self.nodes.get_mut(&id).filter(|node| node.store.is_none()) else { return Ok(()) };
         node.now(self.time);
-        node.level = if self.options.old_builds.contains(&id) { self.options.old_level } else { LEVEL };
+        node.level =
+            if self.options.old_builds.contains(&id) { self.options.old_level } else { CLUSTER_VERSION };
         node.start(others, seed, &self.options)?;
         self.log(format!("store {id} starts"));
         let first = self.rng.below(TICK_MS);

@@ -7,7 +7,7 @@ use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{Form, Init, RaftBatch, Region, Request, StoreInfo};
 use nokv_proto::{Bytes, Message};
-use nokv_raftstore::group::run::Evaluator;
+use nokv_raftstore::group::coprocessor::Evaluator;
 use nokv_raftstore::group::{Permit, Ticket};
 use nokv_raftstore::snapshot::Install;
 use nokv_raftstore::store::{Event, Store};

@@ -4,7 +4,7 @@ use nokv_db::Result;
 use nokv_proto::v1::RaftBatch;
 use nokv_proto::v1::response::Answer;
 use nokv_raftstore::group::{Now, Reply, Ticket};
-use nokv_raftstore::store::{Event, LEVEL, Outbox, Reclaim};
+use nokv_raftstore::store::{CLUSTER_VERSION, Event, Outbox, Reclaim};
 use nokv_vfs_mem::MemFs;
 
 use super::{Scheduled, World};
@@ -24,7 +24,8 @@ impl World {
             return Ok(());
         }
         let now = self.now(from);
-        let letters = self.store(from).map(|store| store.letters(now, &mut out)).unwrap_or_default();
+        let letters =
+            self.store(from).map(|store| store.take_raft_batches(now, &mut out)).unwrap_or_default();
         for (ticket, reply) in out.replies {
             match reply {
                 Reply::Answer(answer) => self.reply(ticket, answer),
@@ -105,7 +106,7 @@ impl World {
 
     pub(super) fn send_batch(&mut self, from: u64, to: u64, mut batch: RaftBatch) {
         self.counts.messages += batch.messages.iter().filter(|message| message.region != 1).count() as u64;
-        if [from, to].iter().any(|id| self.nodes.get(id).is_some_and(|node| node.level < LEVEL)) {
+        if [from, to].iter().any(|id| self.nodes.get(id).is_some_and(|node| node.level < CLUSTER_VERSION)) {
             if old_build::is_too_new(&batch, self.options.old_level) {
                 self.ended.push(format!("store {from} sent {to} what an old build does not know"));
             }

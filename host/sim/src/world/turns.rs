@@ -38,7 +38,7 @@ impl World {
             Scheduled::Read(ticket, permit) => {
                 let answer = read::run(store.db(), &permit)?;
                 self.counts.follower_reads += u64::from(
-                    store.groups().any(|group| group.peer() == permit.peer && group.reign().is_none()),
+                    store.groups().any(|group| group.peer() == permit.peer && group.leader_term().is_none()),
                 );
                 self.reply(ticket, answer);
             }
@@ -77,7 +77,7 @@ impl World {
             return Ok(());
         }
         let mut out = Outbox::default();
-        let level = store.level();
+        let level = store.cluster_version();
         let mut probes = Vec::new();
         for event in node.inbox.drain(..) {
             let is_tick = matches!(*event, Event::Tick);
@@ -86,11 +86,11 @@ impl World {
                 probes = store.probes(now);
             }
         }
-        if store.level() > level {
+        if store.cluster_version() > level {
             self.phase = Some(("an upgrade", id));
         }
         for group in store.groups() {
-            let Some(term) = group.reign() else { continue };
+            let Some(term) = group.leader_term() else { continue };
             let new = group.region();
             if new.id == control::REGION && group.serves() {
                 self.control.led(self.time);

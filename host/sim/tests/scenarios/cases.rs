@@ -162,7 +162,7 @@ fn a_voter_is_back_after(ms: u64) -> Outcome {
     let old = lab.leader(DATA);
     lab.0.world.kill(old);
     let leads = |store: &Store<MemFs>| {
-        store.groups().any(|group| group.region().id == DATA && group.reign().is_some())
+        store.groups().any(|group| group.region().id == DATA && group.leader_term().is_some())
     };
     let elected = loop {
         if let Some(id) = (1..=3).find(|id| lab.0.world.store(*id).is_some_and(leads)) {
@@ -463,7 +463,7 @@ pub fn a_snapshot_leaves_no_old_log_behind_it() -> Outcome {
     for id in 1..=3 {
         let store = lab.0.world.store(id).ok_or_else(|| format!("store {id} has ended"))?;
         let group = store.groups().find(|group| group.region().id == DATA).ok_or("no replica")?;
-        places.push((group.raft().last_index(), group.applied_place()));
+        places.push((group.raft().last_index(), group.applied_position()));
     }
     if places.windows(2).all(|two| two[0] == two[1]) {
         Ok(())

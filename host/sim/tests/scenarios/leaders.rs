@@ -24,7 +24,7 @@ pub fn a_new_leader_applies_before_it_evaluates() -> Outcome {
     lab.call(old, DATA, write_of(second, "1", false));
     lab.until("all have the entry", |lab| (1..=3).all(|store| last(lab, store) > before))?;
     lab.0.world.kill(old);
-    let reign = |lab: &Lab| (1..=3).find_map(|store| Some((store, lab.group(store, DATA)?.reign()?)));
+    let reign = |lab: &Lab| (1..=3).find_map(|store| Some((store, lab.group(store, DATA)?.leader_term()?)));
     lab.until("another one leads", |lab| reign(lab).is_some())?;
     let (new, time_token) = reign(&lab).expect("it was just there");
     lab.cut_off(new);
@@ -69,7 +69,7 @@ pub fn leaders_come_to_rest() -> Outcome {
     world.run(20_000);
     // The first store led all nine regions in term 2, and may keep two.
     let moves: u64 =
-        world.running().flat_map(Store::groups).filter_map(Group::reign).map(|term| term - 2).sum();
+        world.running().flat_map(Store::groups).filter_map(Group::leader_term).map(|term| term - 2).sum();
     if moves == 7 { Ok(()) } else { Err(format!("leaders moved {moves} times, not 7")) }
 }
 
@@ -85,7 +85,7 @@ pub fn a_learner_wakes_an_idle_group() -> Outcome {
     let learner = |lab: &Lab, store| lab.group(store, DATA)?.raft().members().learners.first().copied();
     lab.until("the learner has the data", |lab| learner(lab, 4).is_some())?;
     let peer = learner(&lab, 4).unwrap_or_default();
-    let has_all = |group: &Group| group.serves() && group.raft().has_all(peer);
+    let has_all = |group: &Group| group.serves() && group.raft().is_caught_up(peer);
     // The first time, the group still takes steps while the learner is away. A member that lags would wake it.
     for _ in 0..2 {
         lab.until("it has all", |lab| (1..=3).any(|store| lab.group(store, DATA).is_some_and(has_all)))?;

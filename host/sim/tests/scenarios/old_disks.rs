@@ -113,7 +113,7 @@ pub fn an_older_disk_votes_only_before_witnesses() -> Outcome {
     [old, candidate, witness].into_iter().for_each(|store| lab.0.world.start(store));
     lab.0.run(5_000);
     let mut groups = lab.0.world.running().flat_map(|store| store.groups());
-    if groups.any(|group| group.reign().is_some()) {
+    if groups.any(|group| group.leader_term().is_some()) {
         Err("a leader was elected without the write".to_owned())
     } else {
         Ok(())

@@ -28,7 +28,7 @@ fn leaders_leave_a_sick_store_and_come_back_when_it_is_well() {
         until(&mut clients, 5, |world| that(led(world, 1) + led(world, 3) == 6, disk));
         clients.world.set_disk(2, Disk::Well);
         until(&mut clients, 60, |world| {
-            that(led(world, 1) + led(world, 3) < 6, (disk, world.store(2).map(|store| store.sickness())))
+            that(led(world, 1) + led(world, 3) < 6, (disk, world.store(2).map(|store| store.disk_health())))
                 .and_then(|()| is_whole(world))
         });
     }

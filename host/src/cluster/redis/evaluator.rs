@@ -10,7 +10,7 @@ use nokv_client::{Bytes, ClusterError, MutationKind, Value};
 use nokv_db::{Error, Result};
 use nokv_proto::v1::{RedisHint, RedisProgram, RedisReport, RedisReports};
 use nokv_proto::{Message, attached};
-use nokv_raftstore::group::run::{Evaluator, NotAlone, Obstacle, ProgramRows};
+use nokv_raftstore::group::coprocessor::{CoprocessorRows, Evaluator, NeedsTransaction, Obstacle};
 use nokv_redis::cluster::leader::Runner;
 use nokv_redis::store::backend::{Backend, CommitError, Conditions, Cursor, Stored, Table, Unchanged};
 use nokv_redis::store::changes::Changes;
@@ -34,7 +34,7 @@ thread_local! {
 pub struct Commands;
 
 impl Evaluator for Commands {
-    fn run(&self, program: &Bytes, start: u64, rows: ProgramRows) -> Option<(ProgramRows, Bytes)> {
+    fn run(&self, program: &Bytes, start: u64, rows: CoprocessorRows) -> Option<(CoprocessorRows, Bytes)> {
         if program.len() > PROGRAM_BYTES_MAX {
             return None;
         }
@@ -54,13 +54,13 @@ fn run_batches(
     runner: &mut Runner,
     program: RedisProgram,
     start: u64,
-    rows: ProgramRows,
-) -> Option<(ProgramRows, Bytes)> {
+    rows: CoprocessorRows,
+) -> Option<(CoprocessorRows, Bytes)> {
     let now = rows.unix_ms();
     let state = ProgramState { rows: Some(rows), has_missed: false, hints: Vec::new() };
     let region = Region { state: Arc::new(Mutex::new(state)), layout: Arc::default() };
     region.layout.set_colocates(program.attaches);
-    let has_room = || region.state.lock().rows.as_ref().is_some_and(ProgramRows::has_room);
+    let has_room = || region.state.lock().rows.as_ref().is_some_and(CoprocessorRows::has_budget);
     let (mut reports, mut number) = (Vec::new(), start.checked_add(2)?);
     for batch in program.batches {
         let batch = messages::read_batch(batch)?;
@@ -82,7 +82,7 @@ fn run_batches(
 }
 
 struct ProgramState {
-    rows: Option<ProgramRows>,
+    rows: Option<CoprocessorRows>,
     /// The command under way asked for something that it did not get.
     has_missed: bool,
     /// Hints that lie in other regions.
@@ -97,25 +97,28 @@ struct Region {
 }
 
 impl Region {
-    fn with<T>(&self, work: impl FnOnce(&mut ProgramRows) -> std::result::Result<T, NotAlone>) -> Result<T> {
+    fn with<T>(
+        &self,
+        work: impl FnOnce(&mut CoprocessorRows) -> std::result::Result<T, NeedsTransaction>,
+    ) -> Result<T> {
         let mut state = self.state.lock();
-        let result = state.rows.as_mut().ok_or(NotAlone).and_then(work);
+        let result = state.rows.as_mut().ok_or(NeedsTransaction).and_then(work);
         state.has_missed |= result.is_err();
-        result.map_err(|NotAlone| Error::Conflict)
+        result.map_err(|NeedsTransaction| Error::Conflict)
     }
 }
 
-fn read(rows: &mut ProgramRows, keys: &[Bytes]) -> Result<Vec<Option<Value>>> {
-    keys.iter().map(|key| rows.get(key).map_err(|NotAlone| Error::Conflict)).collect()
+fn read(rows: &mut CoprocessorRows, keys: &[Bytes]) -> Result<Vec<Option<Value>>> {
+    keys.iter().map(|key| rows.get(key).map_err(|NeedsTransaction| Error::Conflict)).collect()
 }
 
-const fn reach(table: Table) -> std::result::Result<Table, NotAlone> {
-    if matches!(table, Table::System) { Err(NotAlone) } else { Ok(table) }
+const fn reach(table: Table) -> std::result::Result<Table, NeedsTransaction> {
+    if matches!(table, Table::System) { Err(NeedsTransaction) } else { Ok(table) }
 }
 
 /// The ranges of other tables have attached rows or hints among their own.
-const fn reach_range(table: Table) -> std::result::Result<Table, NotAlone> {
-    if matches!(table, Table::Elements | Table::Scores) { Ok(table) } else { Err(NotAlone) }
+const fn reach_range(table: Table) -> std::result::Result<Table, NeedsTransaction> {
+    if matches!(table, Table::Elements | Table::Scores) { Ok(table) } else { Err(NeedsTransaction) }
 }
 
 impl Backend for Region {
@@ -137,7 +140,7 @@ impl Backend for Region {
     }
 
     fn clock_offset_ms(&self) -> i64 {
-        self.state.lock().rows.as_ref().map_or(0, ProgramRows::clock_offset_ms)
+        self.state.lock().rows.as_ref().map_or(0, CoprocessorRows::clock_offset_ms)
     }
 
     fn has_range_deletes(&self) -> bool {
@@ -178,12 +181,12 @@ impl Backend for Region {
                 // Without a limit a page is the whole range, or passes the budget.
                 let page = rows.scan((span.start, span.end), false, usize::MAX)?;
                 if page.rest.is_some() {
-                    return Err(NotAlone);
+                    return Err(NeedsTransaction);
                 }
                 mutations.extend(page.rows.into_iter().map(|(key, _)| nokv_client::delete(key)));
             }
             if changes.concern(Table::System) {
-                return Err(NotAlone);
+                return Err(NeedsTransaction);
             }
             mutations.extend(self.layout.writes(changes, &mut |keys| read(rows, keys))?);
             let (hints, here): (Vec<_>, _) =

@@ -6,7 +6,7 @@ use nokv_net::{Call, Held};
 use nokv_proto::Message;
 use nokv_proto::tonic::Status;
 use nokv_raftstore::limits::REQUEST_LISTS_BYTES_MAX;
-use nokv_raftstore::server::messages::{Arrived, send};
+use nokv_raftstore::server::messages::{RawMessage, send};
 
 use super::ANSWER_BYTES_MAX;
 
@@ -55,7 +55,8 @@ pub async fn serve<Q: Message + Default, A: Message, F: Future<Output = Result<A
     call: &Call,
     answer: impl FnOnce(Q) -> F,
 ) -> Result<(), Status> {
-    let (Some(arrived), None) = (Arrived::next(call, REQUEST_LISTS_BYTES_MAX).await?, call.receive().await)
+    let (Some(arrived), None) =
+        (RawMessage::next(call, REQUEST_LISTS_BYTES_MAX).await?, call.receive().await)
     else {
         return Err(Status::invalid_argument("this method takes one request"));
     };

@@ -266,7 +266,8 @@ fn absurd_batches_and_snapshots_of_a_store_end_no_node() {
     // The node dials the sender.
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
-    let from = StoreInfo { id: 9, address, level: nokv_raftstore::store::LEVEL, ..StoreInfo::default() };
+    let from =
+        StoreInfo { id: 9, address, level: nokv_raftstore::store::CLUSTER_VERSION, ..StoreInfo::default() };
     run(async {
         let (raw, mut codes) = (Raw::connect(&site.address).await, HashSet::new());
         for _ in 0..rounds(200) {

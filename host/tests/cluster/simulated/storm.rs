@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures_util::future::{join, join_all, join4};
 use nokv::cluster::redis::Commands;
 use nokv_client::{Bytes, Cluster, Job, Net, delete};
-use nokv_raftstore::group::run::Evaluator;
+use nokv_raftstore::group::coprocessor::Evaluator;
 use nokv_sim::SimNet;
 use nokv_sim::simulation::{Failure, Plan, Report, Workload, WorkloadContext};
 use parking_lot::Mutex;

@@ -20,12 +20,13 @@ use nokv_proto::v1::{Region, SetStore, StoreInfo, StoreState};
 
 use super::{CONTROL_BYTE, number, put};
 use crate::data::Data;
+pub use crate::deprecated::map::*;
 use crate::group::evaluate::push_op;
 
 const STORES: &[u8] = &[CONTROL_BYTE, b's'];
 const REGIONS: &[u8] = &[CONTROL_BYTE, b'r'];
 const REPLICAS: &[u8] = &[CONTROL_BYTE, b'n'];
-const LEVEL: &[u8] = &[CONTROL_BYTE, b'v'];
+const CLUSTER_VERSION: &[u8] = &[CONTROL_BYTE, b'v'];
 const STATES: &[u8] = &[CONTROL_BYTE, b'l'];
 
 fn store_key(store: u64) -> Vec<u8> {
@@ -71,13 +72,13 @@ pub fn replicas(data: &dyn Data) -> Result<u64> {
 ///
 /// # Errors
 /// What the store met.
-pub fn level(data: &dyn Data) -> Result<u32> {
-    Ok(u32::try_from(number(data, LEVEL)?).unwrap_or(u32::MAX))
+pub fn cluster_version(data: &dyn Data) -> Result<u32> {
+    Ok(u32::try_from(number(data, CLUSTER_VERSION)?).unwrap_or(u32::MAX))
 }
 
 /// Writes down that all stores know this level.
-pub fn set_level(level: u32, ops: &mut Vec<u8>) {
-    put(ops, LEVEL, &u64::from(level).to_le_bytes());
+pub fn set_cluster_version(cluster_version: u32, ops: &mut Vec<u8>) {
+    put(ops, CLUSTER_VERSION, &u64::from(cluster_version).to_le_bytes());
 }
 
 /// What operators said of stores.
@@ -130,15 +131,15 @@ pub fn locate(data: &dyn Data, key: &[u8]) -> Result<Option<Region>> {
 ///
 /// # Errors
 /// What the store met.
-pub fn learn(from: &StoreInfo, led: &[Region], data: &dyn Data, ops: &mut Vec<u8>) -> Result<()> {
+pub fn update_map(from: &StoreInfo, led: &[Region], data: &dyn Data, ops: &mut Vec<u8>) -> Result<()> {
     let (key, row) = (store_key(from.id), from.encode_to_vec());
     if data.plain(&key)?.as_ref() != Some(&row) {
         put(ops, &key, &row);
     }
-    led.iter().try_for_each(|region| learn_region(region, data, ops))
+    led.iter().try_for_each(|region| update_region(region, data, ops))
 }
 
-fn learn_region(region: &Region, data: &dyn Data, ops: &mut Vec<u8>) -> Result<()> {
+fn update_region(region: &Region, data: &dyn Data, ops: &mut Vec<u8>) -> Result<()> {
     let key = region_key(&region.start);
     if let Some(known) = data.plain(&key)?.map(|row| decode::<Region>(&row)).transpose()?
         && known.id == region.id

@@ -16,17 +16,15 @@ use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{self, Order, StoreInfo, TimeRange};
 
-use self::steer::{Asked, Steer};
 use self::tso::Oracle;
 use super::evaluate::push_op;
-use super::{Around, Now, Ticket};
+use super::{Now, StoreContext, Ticket};
 use crate::data::Data;
 use crate::refusal::refused;
+use crate::scheduler::{AdminStatus, Scheduler};
 
-mod holds;
 pub mod map;
-mod plan;
-mod steer;
+mod snapshot_pins;
 pub(crate) mod tso;
 
 /// The id of the control region.
@@ -48,7 +46,7 @@ pub struct Control {
     pub(super) oracle: Oracle,
     next_id: u64,
     /// What it knows of stores and regions, and asks of them.
-    steer: Steer,
+    scheduler: Scheduler,
     /// What each store said last, in a brief beat and in a full one, if the map agreed and has not changed since.
     mapped: BTreeMap<(u64, bool), (StoreInfo, Vec<v1::Region>)>,
 }
@@ -80,7 +78,7 @@ impl Control {
         Ok(Self {
             oracle: Oracle::new(data, now)?,
             next_id: number(data, IDS)?.max(FIRST_ID),
-            steer: Steer::default(),
+            scheduler: Scheduler::default(),
             mapped: BTreeMap::new(),
         })
     }
@@ -89,13 +87,13 @@ impl Control {
     ///
     /// # Errors
     /// A request that cannot be met, with the highest timestamp that one may ask for.
-    pub fn ask(
+    pub fn request_timestamps(
         &mut self,
         now: Now,
         ticket: Ticket,
         request: (u32, u64),
     ) -> std::result::Result<Option<TimeRange>, u64> {
-        self.oracle.ask(now, ticket, request)
+        self.oracle.request_timestamps(now, ticket, request)
     }
 
     /// Do requests wait for a higher limit that is not proposed yet?
@@ -104,8 +102,8 @@ impl Control {
     }
 
     /// Proposes a higher limit if it is time. `now.unix_ms` is the wall time of the majority of stores.
-    pub fn renew(&mut self, now: Now, ops: &mut Vec<u8>) {
-        self.oracle.renew(now, ops);
+    pub fn renew_window(&mut self, now: Now, ops: &mut Vec<u8>) {
+        self.oracle.renew_window(now, ops);
     }
 
     /// Entries were applied: gives the requests that are to be asked again.
@@ -114,8 +112,8 @@ impl Control {
     /// What the store met.
     pub fn applied(&mut self, data: &dyn Data) -> Result<Vec<(Ticket, u32, u64)>> {
         self.oracle.applied(data)?;
-        if self.steer.waits_for_ids() {
-            self.steer.ids_are_sure(number(data, IDS)?);
+        if self.scheduler.waits_for_ids() {
+            self.scheduler.confirm_ids(number(data, IDS)?);
         }
         Ok(self.oracle.waiters())
     }
@@ -123,11 +121,11 @@ impl Control {
     /// A proposal was dropped: what it held is proposed again when it is due.
     pub fn dropped(&mut self) {
         self.oracle.dropped();
-        self.steer.ids_are_dropped();
+        self.scheduler.drop_pending_ids();
     }
 
     /// Who waits for timestamps, when the leader leaves.
-    pub fn leave(self) -> Vec<Ticket> {
+    pub fn step_down(self) -> Vec<Ticket> {
         self.oracle.waiters().into_iter().map(|(ticket, ..)| ticket).collect()
     }
 
@@ -143,54 +141,57 @@ impl Control {
     ///
     /// # Errors
     /// What the store met.
-    pub fn learn(
+    pub fn update_map(
         &mut self,
         from: &StoreInfo,
-        beat: &v1::Beat,
-        around: &Around<'_>,
+        heartbeat: &v1::Beat,
+        ctx: &StoreContext<'_>,
         ops: &mut Vec<u8>,
     ) -> Result<()> {
-        if self.mapped.get(&(from.id, beat.brief)).is_some_and(|(info, led)| info == from && *led == beat.led)
+        if self
+            .mapped
+            .get(&(from.id, heartbeat.brief))
+            .is_some_and(|(info, led)| info == from && *led == heartbeat.led)
         {
             return Ok(());
         }
-        map::learn(from, &beat.led, around.data, ops)?;
+        map::update_map(from, &heartbeat.led, ctx.data, ops)?;
         if ops.is_empty() {
-            self.mapped.insert((from.id, beat.brief), (from.clone(), beat.led.clone()));
+            self.mapped.insert((from.id, heartbeat.brief), (from.clone(), heartbeat.led.clone()));
         } else {
             self.mapped.clear();
-            self.steer.stir(around.now.mono_ms);
+            self.scheduler.mark_changed(ctx.now.mono_ms);
         }
         Ok(())
     }
 
     /// Takes what a store says of itself. When that store is the leader's own, it thinks of what is to
-    /// be done: see [`Control::orders`].
+    /// be done: see [`Control::take_operators`].
     ///
     /// # Errors
     /// What the store met.
-    pub fn hear(
+    pub fn on_store_heartbeat(
         &mut self,
         from: &StoreInfo,
-        beat: &v1::Beat,
-        around: &Around<'_>,
+        heartbeat: &v1::Beat,
+        ctx: &StoreContext<'_>,
         is_own: bool,
         ops: &mut Vec<u8>,
     ) -> Result<()> {
-        self.steer.hear(from, beat, around.now.mono_ms);
-        if is_own && (!beat.brief || self.steer.is_stirred(around.now.mono_ms)) {
-            let stores = map::stores(around.data)?;
-            let (states, replicas) = (map::states(around.data)?, map::replicas(around.data)?);
-            self.steer.think(&stores, &states, around, replicas);
-            if self.steer.level() > around.level {
-                map::set_level(self.steer.level(), ops);
+        self.scheduler.on_store_heartbeat(from, heartbeat, ctx.now.mono_ms);
+        if is_own && (!heartbeat.brief || self.scheduler.has_recent_change(ctx.now.mono_ms)) {
+            let stores = map::stores(ctx.data)?;
+            let (states, replicas) = (map::states(ctx.data)?, map::replicas(ctx.data)?);
+            self.scheduler.schedule(&stores, &states, ctx, replicas);
+            if self.scheduler.cluster_version() > ctx.level {
+                map::set_cluster_version(self.scheduler.cluster_version(), ops);
             }
-            let readable_from =
-                holds::safe_point(self.oracle.time(around.now), around, ops)?.min(self.oracle.durable_time());
-            self.steer.forget_history(readable_from, around);
-            if let Some(count) = self.steer.wants_ids() {
+            let readable_from = snapshot_pins::safe_point(self.oracle.time(ctx.now), ctx, ops)?
+                .min(self.oracle.durable_time());
+            self.scheduler.advance_safe_point(readable_from, ctx);
+            if let Some(count) = self.scheduler.wants_ids() {
                 let ids = self.ids(count, ops);
-                self.steer.ids_are_asked(ids);
+                self.scheduler.set_pending_ids(ids);
             }
         }
         Ok(())
@@ -200,54 +201,54 @@ impl Control {
     ///
     /// # Errors
     /// What the store met.
-    pub fn operate(
+    pub fn admin_command(
         &mut self,
         command: &Command,
-        around: &Around<'_>,
+        ctx: &StoreContext<'_>,
         ops: &mut Vec<u8>,
     ) -> Result<Option<Answer>> {
-        let now_ms = around.now.mono_ms;
-        let asked = match command {
-            Command::Overview(_) if self.steer.is_listening(now_ms) => Asked::Later,
+        let now_ms = ctx.now.mono_ms;
+        let status = match command {
+            Command::Overview(_) if self.scheduler.is_warming_up(now_ms) => AdminStatus::Pending,
             Command::Overview(_) => {
-                let (stores, replicas) = (map::stores(around.data)?, map::replicas(around.data)?);
-                let states = map::states(around.data)?;
-                let overview = self.steer.overview(stores, &states, now_ms);
+                let (stores, replicas) = (map::stores(ctx.data)?, map::replicas(ctx.data)?);
+                let states = map::states(ctx.data)?;
+                let overview = self.scheduler.overview(stores, &states, now_ms);
                 return Ok(Some(Answer::OverviewAnswer(v1::OverviewAnswer { replicas, ..overview })));
             }
             Command::SetStore(set) => {
                 map::set_state(set, ops);
-                Asked::Done
+                AdminStatus::Done
             }
             Command::Hold(hold) => {
-                return Ok(Some(Answer::Held(holds::hold(
+                return Ok(Some(Answer::Held(snapshot_pins::pin(
                     hold.at,
-                    self.oracle.time(around.now),
-                    around,
+                    self.oracle.time(ctx.now),
+                    ctx,
                     ops,
                 ))));
             }
-            Command::Merge(merge) => self.steer.merge(merge.region, now_ms),
-            Command::SplitAt(split) => self.steer.split_at(&split.key, now_ms),
-            Command::MoveReplica(wanted) => self.steer.move_replica(*wanted, now_ms),
-            Command::MoveLeader(wanted) => self.steer.move_leader(*wanted, now_ms),
+            Command::Merge(merge) => self.scheduler.merge(merge.region, now_ms),
+            Command::SplitAt(split) => self.scheduler.split_at(&split.key, now_ms),
+            Command::MoveReplica(wanted) => self.scheduler.move_replica(*wanted, now_ms),
+            Command::MoveLeader(wanted) => self.scheduler.move_leader(*wanted, now_ms),
             _ => return Ok(None),
         };
-        self.steer.stir(now_ms);
-        Ok(Some(match asked {
-            Asked::Done => Answer::Done(v1::Done {}),
-            Asked::Later => refused(Why::Busy(200)),
-            Asked::Never(why) => refused(Why::Invalid(why.to_owned())),
+        self.scheduler.mark_changed(now_ms);
+        Ok(Some(match status {
+            AdminStatus::Done => Answer::Done(v1::Done {}),
+            AdminStatus::Pending => refused(Why::Busy(200)),
+            AdminStatus::Invalid(why) => refused(Why::Invalid(why.to_owned())),
         }))
     }
 
     /// Had it heard of all regions when it last thought?
-    pub const fn knows_all(&self) -> bool {
-        self.steer.knew_all
+    pub const fn knows_all_regions(&self) -> bool {
+        self.scheduler.knew_all_regions
     }
 
     /// What is to be asked of stores now.
-    pub fn orders(&mut self) -> Vec<(u64, Order)> {
-        self.steer.take_orders()
+    pub fn take_operators(&mut self) -> Vec<(u64, Order)> {
+        self.scheduler.take_operators()
     }
 }

@@ -42,7 +42,7 @@ const BOUND_MS: u64 = 3002;
 const OFFSET_ERROR_MS: u64 = 250;
 const OFFSET_DELAY_MS: u64 = 1500;
 /// The cluster level from which the offset may differ from zero.
-const OFFSET_LEVEL: u32 = 4;
+const OFFSET_CLUSTER_VERSION: u32 = 4;
 
 /// The last window that is applied. One that an earlier release wrote has term 0.
 ///
@@ -76,7 +76,7 @@ pub(crate) struct Oracle {
     start: Now,
     /// The Raft term of this leader, and the cluster's level.
     pub term: u64,
-    pub level: u32,
+    pub cluster_version: u32,
     /// The last timestamp that was handed out.
     last: u64,
     window: TimeWindow,
@@ -96,7 +96,7 @@ impl Oracle {
         Ok(Self {
             start: Now { unix_ms: start.unix_ms.max(window.time_ms), ..start },
             term: 0,
-            level: 0,
+            cluster_version: 0,
             last: if planted::is(Bug::TimeLimitIsForgotten) { 0 } else { window.limit },
             window,
             proposed: None,
@@ -130,8 +130,8 @@ impl Oracle {
         self.window.time_ms << COUNTER_BITS
     }
 
-    /// See [`super::Control::ask`].
-    pub fn ask(
+    /// See [`super::Control::request_timestamps`].
+    pub fn request_timestamps(
         &mut self,
         now: Now,
         ticket: Ticket,
@@ -173,7 +173,7 @@ impl Oracle {
     }
 
     /// Proposes the next window if it is time. `now.unix_ms` is the wall time of the majority.
-    pub fn renew(&mut self, now: Now, ops: &mut Vec<u8>) {
+    pub fn renew_window(&mut self, now: Now, ops: &mut Vec<u8>) {
         let (time_ms, old) = (self.time_ms(now), self.window);
         let clock_offset_ms = self.offset(time_ms, now.unix_ms);
         let is_due = self.is_exhausted
@@ -195,7 +195,8 @@ impl Oracle {
     /// The offset that the next window is to have.
     fn offset(&mut self, time_ms: u64, wall_ms: u64) -> i64 {
         let (offset, measured) = (self.window.clock_offset_ms, wall_ms.wrapping_sub(time_ms).cast_signed());
-        let may_change = self.level >= OFFSET_LEVEL && !planted::is(Bug::ClockCorrectionsAreIgnored);
+        let may_change =
+            self.cluster_version >= OFFSET_CLUSTER_VERSION && !planted::is(Bug::ClockCorrectionsAreIgnored);
         if !may_change || measured.abs_diff(offset) < OFFSET_ERROR_MS {
             self.offset_wrong_since = None;
             return offset;

@@ -13,7 +13,7 @@ use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, Entry, EntryType};
 use raft::{Changer, StateRole};
 
-use super::{Dropped, Place, Raft, convert};
+use super::{Dropped, LogPosition, Raft, convert};
 
 /// A group has no more members than this, of all kinds.
 pub const MEMBERS_MAX: usize = 64;
@@ -32,7 +32,7 @@ pub enum Change {
 impl Raft {
     /// Is a change of members under way, or may one be in the log that is not applied yet?
     #[must_use]
-    pub fn changes_members(&self) -> bool {
+    pub fn has_pending_conf_change(&self) -> bool {
         self.node.raft.has_pending_conf() || !self.members.voters_outgoing.is_empty()
     }
 
@@ -41,7 +41,7 @@ impl Raft {
     /// # Errors
     ///
     /// Nothing was appended.
-    pub fn propose_change(&mut self, steps: &[Change], context: Bytes) -> Result<Place, Dropped> {
+    pub fn propose_change(&mut self, steps: &[Change], context: Bytes) -> Result<LogPosition, Dropped> {
         let mut change = ConfChangeV2::default();
         change.set_changes(steps.iter().copied().map(step).collect());
         if steps.len() > 1 {
@@ -51,7 +51,7 @@ impl Raft {
             return Err(Dropped::NotLeader);
         }
         let raft = &self.node.raft;
-        if self.changes_members() {
+        if self.has_pending_conf_change() {
             return Err(Dropped::Changing);
         }
         // As it will be when it is applied: until then, nothing else changes the members.

@@ -9,7 +9,7 @@ use raft::eraftpb::{ConfChangeV2, MessageType};
 
 use super::change::{MEMBERS_MAX, check_members};
 use super::log::Log;
-use super::{NUMBER_MAX, Place, convert};
+use super::{LogPosition, NUMBER_MAX, convert};
 
 /// A message that was refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -64,7 +64,7 @@ pub(super) fn check(at: &raft::Raft<Log>, m: &RaftMessage) -> Result<Option<Mess
             return bad("two members lead in one term");
         }
         MessageType::MsgAppend => {
-            let before = Place { term: m.log_term, index: m.index };
+            let before = LogPosition { term: m.log_term, index: m.index };
             if before.term == 0 || before.index == 0 {
                 return bad("no log begins there");
             }
@@ -102,7 +102,11 @@ pub(super) fn check(at: &raft::Raft<Log>, m: &RaftMessage) -> Result<Option<Mess
 }
 
 /// Do these entries follow on `before`, in a log that a member of this term can have? Gives the place of the last one.
-pub(super) fn check_entries(before: Place, entries: &[RaftEntry], term: u64) -> Result<Place, &'static str> {
+pub(super) fn check_entries(
+    before: LogPosition,
+    entries: &[RaftEntry],
+    term: u64,
+) -> Result<LogPosition, &'static str> {
     if before.index > NUMBER_MAX {
         return Err("the log begins out of range");
     }
@@ -125,7 +129,7 @@ pub(super) fn check_entries(before: Place, entries: &[RaftEntry], term: u64) -> 
             // Nobody proposes the old kind of change.
             Ok(RaftEntryKind::Change) | Err(_) => return Err("an entry is of a kind that is not known here"),
         }
-        last = Place { term: entry.term, index: entry.index };
+        last = LogPosition { term: entry.term, index: entry.index };
     }
     if last.term > term { Err("the log is ahead of the term") } else { Ok(last) }
 }

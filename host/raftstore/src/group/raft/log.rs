@@ -11,15 +11,15 @@ use raft::eraftpb::{Entry, Snapshot};
 use raft::util::entry_approximate_size;
 use raft::{Error, GetEntriesContext, RaftState, StorageError};
 
-use super::Place;
+use super::LogPosition;
 
 /// Room for so many entries stays when they are cut: a busy log runs empty all the time.
-const PLACES_KEPT: usize = 16;
+const CAPACITY_KEPT: usize = 16;
 
 pub(super) struct Log {
     /// Where the member started from: read once, by the crate's constructor.
     state: RaftState,
-    before: Place,
+    before: LogPosition,
     entries: VecDeque<Entry>,
     bytes: usize,
     /// Snapshots for members that need one, by member, until they are in a message.
@@ -27,7 +27,7 @@ pub(super) struct Log {
 }
 
 impl Log {
-    pub fn new(state: RaftState, before: Place, entries: Vec<Entry>) -> Self {
+    pub fn new(state: RaftState, before: LogPosition, entries: Vec<Entry>) -> Self {
         let bytes = entries.iter().map(entry_approximate_size).sum();
         Self { state, before, entries: entries.into(), bytes, offers: BTreeMap::new() }
     }
@@ -63,22 +63,22 @@ impl Log {
     }
 
     /// Forgets entries up to this one, which stays known as the place before the first.
-    pub fn cut(&mut self, up_to: u64) {
+    pub fn compact(&mut self, up_to: u64) {
         while self.before.index < up_to
             && let Some(entry) = self.entries.pop_front()
         {
             self.bytes -= entry_approximate_size(&entry);
-            self.before = Place { term: entry.term, index: entry.index };
+            self.before = LogPosition { term: entry.term, index: entry.index };
         }
-        if self.entries.capacity() > PLACES_KEPT.max(4 * self.entries.len()) {
-            self.entries.shrink_to(PLACES_KEPT.max(2 * self.entries.len()));
+        if self.entries.capacity() > CAPACITY_KEPT.max(4 * self.entries.len()) {
+            self.entries.shrink_to(CAPACITY_KEPT.max(2 * self.entries.len()));
         }
     }
 
     /// Forgets the oldest entries up to `applied` until the others take at most so many bytes.
     pub fn keep(&mut self, bytes: usize, applied: u64) {
         while self.bytes > bytes && self.before.index < applied {
-            self.cut(self.before.index + 1);
+            self.compact(self.before.index + 1);
         }
     }
 
@@ -89,7 +89,7 @@ impl Log {
     }
 
     /// A snapshot was installed: nothing of the old log counts any more.
-    pub fn restart(&mut self, before: Place) {
+    pub fn restart(&mut self, before: LogPosition) {
         self.entries.clear();
         self.bytes = 0;
         self.before = before;

@@ -9,8 +9,8 @@ use super::check::check;
 use super::log::Log;
 use super::reads::Reads;
 use super::snapshots::Sent;
-use super::work::HandedOut;
-use super::{BadLog, BadMessage, Place, Start, convert};
+use super::work::PendingReady;
+use super::{BadLog, BadMessage, LogPosition, Start, convert};
 use crate::planted::{self, Bug};
 
 /// One member of a group.
@@ -23,7 +23,7 @@ pub struct Raft {
     /// Term and vote that are durable.
     pub(super) durable: (u64, u64),
     /// What `work` gave out and `stored` has not confirmed yet.
-    pub(super) handed_out: Option<HandedOut>,
+    pub(super) pending_ready: Option<PendingReady>,
     pub(super) reads: Reads,
     pub(super) sent: Sent,
     election: ElectionTimeout,
@@ -98,7 +98,7 @@ impl Raft {
             node,
             committed: hard.commit,
             durable,
-            handed_out: None,
+            pending_ready: None,
             reads: Reads::default(),
             sent: Sent::default(),
             election: ElectionTimeout::new(start.seed, start.id, config.election_tick),
@@ -110,7 +110,7 @@ impl Raft {
 
     /// The crate's part, to change it. It must not change while work is out: the crate would panic, but later.
     pub(super) fn node(&mut self) -> &mut RawNode<Log> {
-        assert!(self.handed_out.is_none(), "after `work` comes `stored`, before anything else");
+        assert!(self.pending_ready.is_none(), "after `work` comes `stored`, before anything else");
         &mut self.node
     }
 
@@ -140,12 +140,12 @@ impl Raft {
     /// No honest member sends such a message to this one. Nothing has changed.
     pub fn step(&mut self, message: RaftMessage) -> Result<(), BadMessage> {
         let Some(kind) = check(&self.node().raft, &message)? else { return Ok(()) };
-        let told = self.is_of_leader(&message).then_some(message.everywhere);
+        let reported = self.is_from_leader(&message).then_some(message.everywhere);
         // What is left are answers of members that were removed meanwhile.
         let _ = self.node.step(convert::message_in(kind, message));
-        if let Some(everywhere) = told.or_else(|| self.stored_by_all()) {
+        if let Some(everywhere) = reported.or_else(|| self.stored_by_all()) {
             self.everywhere = everywhere;
-            self.cut(everywhere);
+            self.compact(everywhere);
         }
         Ok(())
     }
@@ -157,9 +157,9 @@ impl Raft {
 
     /// Where the next proposal will stand, if this member can propose.
     #[must_use]
-    pub fn next_place(&self) -> Option<Place> {
+    pub fn next_position(&self) -> Option<LogPosition> {
         let can_propose = self.leads() && self.node.raft.lead_transferee.is_none();
-        can_propose.then(|| Place { term: self.term(), index: self.last_index() + 1 })
+        can_propose.then(|| LogPosition { term: self.term(), index: self.last_index() + 1 })
     }
 
     /// Appends an entry to the log of the group, and gives the place where it stands. Whether it is committed there shows
@@ -168,21 +168,24 @@ impl Raft {
     /// # Errors
     ///
     /// Nothing was appended. It is never forwarded to another leader.
-    pub fn propose(&mut self, data: Bytes) -> Result<Place, Dropped> {
+    pub fn propose(&mut self, data: Bytes) -> Result<LogPosition, Dropped> {
         self.append(convert::entry_in(RaftEntry { data, ..RaftEntry::default() }))
     }
 
-    pub(super) fn append(&mut self, entry: Entry) -> Result<Place, Dropped> {
+    pub(super) fn append(&mut self, entry: Entry) -> Result<LogPosition, Dropped> {
         self.node();
-        let place =
-            self.next_place().ok_or(if self.leads() { Dropped::Transferring } else { Dropped::NotLeader })?;
+        let position = self.next_position().ok_or(if self.leads() {
+            Dropped::Transferring
+        } else {
+            Dropped::NotLeader
+        })?;
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgPropose);
         message.from = self.id();
         message.set_entries([entry].into_iter().collect());
         self.node.raft.step(message).map_err(|_| Dropped::Full)?;
-        assert_eq!(self.last_index(), place.index, "a proposal is one entry");
-        Ok(place)
+        assert_eq!(self.last_index(), position.index, "a proposal is one entry");
+        Ok(position)
     }
 
     /// Hands the leadership over, if this member leads. Nothing can be proposed until it is done, or given up after
@@ -214,7 +217,7 @@ impl Raft {
             let kept = self.log_bytes_kept;
             self.everywhere = self.stored_by_all().unwrap_or(self.everywhere);
             let log = self.node.mut_store();
-            log.cut(self.everywhere.min(index));
+            log.compact(self.everywhere.min(index));
             log.keep(kept, needed);
             log.keep(kept.saturating_mul(LAG_FACTOR), index);
         }
@@ -273,9 +276,9 @@ impl Raft {
     }
 
     /// Forgets applied entries up to here. A member that still needs one of them will need a snapshot.
-    pub fn cut(&mut self, up_to: u64) {
+    pub fn compact(&mut self, up_to: u64) {
         let applied = self.applied_index();
-        self.node().mut_store().cut(up_to.min(applied));
+        self.node().mut_store().compact(up_to.min(applied));
     }
 
     /// The messages that were sent to a member last did not arrive.
@@ -371,20 +374,20 @@ impl Raft {
 
     /// Has this member stored the whole log of this leader?
     #[must_use]
-    pub fn has_all(&self, id: u64) -> bool {
+    pub fn is_caught_up(&self, id: u64) -> bool {
         self.node.raft.prs().get(id).is_some_and(|progress| progress.matched == self.last_index())
     }
 
     /// Is this only the answer to a heartbeat of this term?
     #[must_use]
-    pub fn is_echo(&self, message: &RaftMessage) -> bool {
+    pub fn is_heartbeat_response(&self, message: &RaftMessage) -> bool {
         message.term == self.term()
             && convert::kind_in(message.kind) == Some(MessageType::MsgHeartbeatResponse)
     }
 
     /// Does a candidate send such a message?
     #[must_use]
-    pub fn asks_for_vote(message: &RaftMessage) -> bool {
+    pub fn is_vote_request(message: &RaftMessage) -> bool {
         matches!(
             convert::kind_in(message.kind),
             Some(MessageType::MsgRequestVote | MessageType::MsgRequestPreVote)
@@ -393,7 +396,7 @@ impl Raft {
 
     /// Does only a leader send such a message, and is it of this term or a later one?
     #[must_use]
-    pub fn is_of_leader(&self, message: &RaftMessage) -> bool {
+    pub fn is_from_leader(&self, message: &RaftMessage) -> bool {
         let kinds = [MessageType::MsgAppend, MessageType::MsgHeartbeat, MessageType::MsgSnapshot];
         message.term >= self.term()
             && convert::kind_in(message.kind).is_some_and(|kind| kinds.contains(&kind))
@@ -406,7 +409,7 @@ impl Raft {
 
 /// The only thing that the crate leaves to chance, drawn from the seed instead.
 struct ElectionTimeout {
-    chance: u64,
+    rng_state: u64,
     min: usize,
     ticks: usize,
 }
@@ -414,14 +417,14 @@ struct ElectionTimeout {
 impl ElectionTimeout {
     /// Members with one seed must not all stand for election at once, so the id counts, too.
     fn new(seed: u64, id: u64, min: usize) -> Self {
-        Self { chance: mix(seed ^ mix(id)), min, ticks: min }
+        Self { rng_state: mix(seed ^ mix(id)), min, ticks: min }
     }
 
     /// Drawn anew whenever the crate starts to count.
     fn ticks(&mut self, elapsed: usize) -> usize {
         if elapsed == 0 {
-            self.chance = mix(self.chance);
-            self.ticks = self.min + (self.chance >> 33) as usize % self.min;
+            self.rng_state = mix(self.rng_state);
+            self.ticks = self.min + (self.rng_state >> 33) as usize % self.min;
         }
         self.ticks
     }

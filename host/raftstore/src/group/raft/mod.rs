@@ -31,7 +31,9 @@ pub use change::{Change, MEMBERS_MAX};
 pub use check::BadMessage;
 pub use member::{Dropped, Raft, Role};
 pub use start::{BadLog, RaftOptions, Start};
-pub use work::{After, Work};
+pub use work::{AfterPersist, Work};
+
+pub use crate::deprecated::group_raft::*;
 
 /// What a member must never forget.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -46,7 +48,7 @@ pub struct HardState {
 
 /// Where an entry stands. Two entries with one place are equal, in all logs of a group.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct LogPosition {
     /// Term of the leader that appended it.
     pub term: u64,
     /// Its number in the log.

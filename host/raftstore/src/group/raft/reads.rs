@@ -45,12 +45,12 @@ impl Reads {
 
 impl Raft {
     /// Starts a round that confirms this leader for all reads that were asked before this call. Gives its number, which
-    /// comes back in [`After::reads`](super::After::reads). None if this member does not lead, or has not committed an
+    /// comes back in [`AfterPersist::reads`](super::After::reads). None if this member does not lead, or has not committed an
     /// entry of its own term yet.
     ///
     /// When it stops leading, its readers should ask the next leader. The round is kept, and may still be confirmed if this
     /// member leads again.
-    pub fn read_round(&mut self) -> Option<u64> {
+    pub fn read_index(&mut self) -> Option<u64> {
         if !self.can_confirm() {
             return None;
         }

@@ -28,7 +28,7 @@ impl Sent {
 impl Raft {
     /// A member that needs a snapshot, answers, and has none on the way or offered.
     #[must_use]
-    pub fn snapshot_wanted(&self, is_spared: impl Fn(u64) -> bool) -> Option<u64> {
+    pub fn snapshot_wanted(&self, is_excluded: impl Fn(u64) -> bool) -> Option<u64> {
         if !self.leads() {
             return None;
         }
@@ -38,7 +38,7 @@ impl Raft {
                 && progress.state != ProgressState::Snapshot
                 && progress.recent_active
                 && !offers.contains_key(id)
-                && !is_spared(**id)
+                && !is_excluded(**id)
         });
         members.map(|(id, _)| *id).min()
     }

@@ -6,7 +6,7 @@
 use nokv_proto::v1::{RaftEntry, RaftMembers};
 use raft::{Config, NO_LIMIT};
 
-use super::{HardState, NUMBER_MAX, Place, change, check};
+use super::{HardState, LogPosition, NUMBER_MAX, change, check};
 
 /// How a group behaves. All members of a group should have the same.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,9 +57,9 @@ pub struct Start {
     /// Its vote and term.
     pub hard: HardState,
     /// The last entry whose effects are stored.
-    pub applied: Place,
+    pub applied: LogPosition,
     /// Place right before the first entry of `entries`.
-    pub before: Place,
+    pub before: LogPosition,
     /// Its log.
     pub entries: Vec<RaftEntry>,
     /// Options of the group.
@@ -72,7 +72,7 @@ impl Start {
     /// The first start of a member of a new group. All of them have to be given the same members.
     #[must_use]
     pub fn of_new_group(id: u64, voters: &[u64], seed: u64) -> Self {
-        let before = Place { term: 1, index: 1 };
+        let before = LogPosition { term: 1, index: 1 };
         Self {
             id,
             members: RaftMembers { voters: voters.to_vec(), ..RaftMembers::default() },
@@ -98,7 +98,7 @@ impl Start {
         }
         let (members, before) = (&self.members, self.before);
         if *members == RaftMembers::default() {
-            if before != Place::default() || !self.entries.is_empty() || self.applied != before {
+            if before != LogPosition::default() || !self.entries.is_empty() || self.applied != before {
                 return bad("there is a log, but no members");
             }
         } else if let Err(what) = change::check_members(members) {

@@ -9,7 +9,7 @@ use nokv_proto::v1::{RaftEntry, RaftMessage, RaftSnapshot};
 use raft::Ready;
 use raft::eraftpb::{Message, MessageType};
 
-use super::{HardState, Place, Raft, convert};
+use super::{HardState, LogPosition, Raft, convert};
 
 /// What is to be done for a member now. All but the messages goes into one atomic record.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -34,7 +34,7 @@ impl Work {
 
 /// What can be done now that all of a [`Work`] is durable.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct After {
+pub struct AfterPersist {
     /// To send.
     pub messages: Vec<RaftMessage>,
     /// Entries up to here are committed and may be applied.
@@ -45,7 +45,7 @@ pub struct After {
 }
 
 /// What `stored` needs to know of the work that is out.
-pub(super) struct HandedOut {
+pub(super) struct PendingReady {
     ready: Ready,
     messages: Vec<Message>,
 }
@@ -98,7 +98,7 @@ impl Raft {
             hard: None,
         };
         work.hard = (promises || work.stores()).then_some(hard);
-        self.handed_out = Some(HandedOut { ready, messages });
+        self.pending_ready = Some(PendingReady { ready, messages });
         Some(work)
     }
 
@@ -107,14 +107,14 @@ impl Raft {
     /// # Panics
     ///
     /// No work is out.
-    pub fn stored(&mut self) -> After {
-        let HandedOut { mut ready, mut messages } =
-            self.handed_out.take().expect("`work` comes before `stored`");
+    pub fn stored(&mut self) -> AfterPersist {
+        let PendingReady { mut ready, mut messages } =
+            self.pending_ready.take().expect("`work` comes before `stored`");
         self.durable = (self.node.raft.term, self.node.raft.vote);
         // The crate reads what it gave out from the log from now on.
         let log = self.node.mut_store();
         let metadata = ready.snapshot().get_metadata();
-        let installed = Place { term: metadata.term, index: metadata.index };
+        let installed = LogPosition { term: metadata.term, index: metadata.index };
         if installed.index > 0 {
             self.members = convert::members_out(metadata.get_conf_state());
             log.restart(installed);
@@ -127,7 +127,7 @@ impl Raft {
         }
         self.committed = self.node.raft.raft_log.committed;
         messages.append(&mut light.take_messages());
-        After { messages: self.send(messages), committed: self.committed, reads }
+        AfterPersist { messages: self.send(messages), committed: self.committed, reads }
     }
 
     /// Messages by receiver: the crate has them in the order of a hash map. Those to one receiver keep their order.

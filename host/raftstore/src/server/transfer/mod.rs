@@ -59,7 +59,7 @@ impl SnapshotCounters {
 /// What all transfers of a store share, in both directions.
 pub(super) struct Budget {
     bytes_per_second: u64,
-    patience: Duration,
+    stall_timeout: Duration,
     /// The bytes so far have used up the rate until this moment.
     spent_until: Mutex<Instant>,
     senders: Semaphore,
@@ -67,10 +67,10 @@ pub(super) struct Budget {
 }
 
 impl Budget {
-    pub fn new(bytes_per_second: u64, patience: Duration) -> Self {
+    pub fn new(bytes_per_second: u64, stall_timeout: Duration) -> Self {
         Self {
             bytes_per_second: bytes_per_second.max(limits::SNAPSHOT_RATE_MIN),
-            patience,
+            stall_timeout,
             spent_until: Mutex::new(Instant::now()),
             senders: Semaphore::new(limits::SNAPSHOTS_SENT_AT_ONCE),
             counters: Arc::default(),

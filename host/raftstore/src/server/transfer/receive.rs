@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 use super::Budget;
 use crate::limits;
 use crate::server::input::Inputs;
-use crate::server::messages::Arrived;
+use crate::server::messages::RawMessage;
 use crate::snapshot::{self, Receive};
 
 struct Part<V: Vfs> {
@@ -46,9 +46,10 @@ impl<V: Vfs, I: MemIndex> Parts<V, I> {
         inputs: &Inputs,
         call: &Call,
     ) -> Result<bool, Status> {
-        let arrived = timeout(2 * self.budget.patience, Arrived::next(call, 0)).await.unwrap_or(Ok(None))?;
-        let arrived = arrived.ok_or_else(|| Status::data_loss("the snapshot ended too early"))?;
-        let ((piece, _held), cluster) = (arrived.decode::<SnapshotPiece>()?, inputs.cluster());
+        let raw =
+            timeout(2 * self.budget.stall_timeout, RawMessage::next(call, 0)).await.unwrap_or(Ok(None))?;
+        let raw = raw.ok_or_else(|| Status::data_loss("the snapshot ended too early"))?;
+        let ((piece, _held), cluster) = (raw.decode::<SnapshotPiece>()?, inputs.cluster());
         if piece.cluster != cluster || cluster == 0 {
             return Err(Status::failed_precondition("this store belongs to another cluster"));
         }
@@ -91,12 +92,13 @@ impl<V: Vfs, I: MemIndex> Parts<V, I> {
 
     /// Removes the parts that their senders have given up, until the runtime ends.
     pub async fn sweep(self: Arc<Self>) {
-        let patience = self.budget.patience;
+        let stall_timeout = self.budget.stall_timeout;
         loop {
-            sleep(patience / 4).await;
+            sleep(stall_timeout / 4).await;
             let this = self.clone();
-            let sweep =
-                move || this.by_peer.blocking_lock().retain(|_, part| part.touched.elapsed() < 2 * patience);
+            let sweep = move || {
+                this.by_peer.blocking_lock().retain(|_, part| part.touched.elapsed() < 2 * stall_timeout)
+            };
             let _ = spawn_blocking(sweep).await;
         }
     }

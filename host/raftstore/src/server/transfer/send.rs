@@ -40,7 +40,7 @@ pub async fn send<V: Vfs, I: MemIndex>(
         file: snapshot.map_or(0, |snapshot| snapshot.file),
         ..SnapshotPiece::default()
     };
-    let _place = budget.senders.acquire().await;
+    let _slot = budget.senders.acquire().await;
     let mut transfer =
         Transfer { budget, pieces: read(export, label), open: VecDeque::new(), progress: None };
     loop {
@@ -49,7 +49,7 @@ pub async fn send<V: Vfs, I: MemIndex>(
             Err(error) => Err(Status::unavailable(error.to_string())),
         };
         // Before the first acknowledgement there is nothing to resume.
-        let is_worth_it = transfer.progress.is_some_and(|at| at.elapsed() < budget.patience);
+        let is_worth_it = transfer.progress.is_some_and(|at| at.elapsed() < budget.stall_timeout);
         match result {
             Err(status) if is_worth_it && status.code() != Code::FailedPrecondition => sleep(PAUSE).await,
             result => return result,
@@ -101,7 +101,7 @@ impl Transfer<'_> {
             let is_all_sent = sent == self.open.len() && self.open.back().is_some_and(|piece| piece.last);
             tokio::select! {
                 biased;
-                ack = timeout(budget.patience, acks.message()), if sent > 0 => {
+                ack = timeout(budget.stall_timeout, acks.message()), if sent > 0 => {
                     let ack = ack.map_err(|_| Status::deadline_exceeded("the receiver takes no more pieces"))?;
                     ack?.ok_or_else(|| Status::unavailable("the receiver ended the stream"))?;
                     budget.counters.resumed.fetch_add(std::mem::take(&mut is_resuming).into(), Ordering::Relaxed);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use nokv_client::{Bytes, ClusterError, Result, Value, put};
-use nokv_raftstore::group::run::{Evaluator, ProgramRows};
+use nokv_raftstore::group::coprocessor::{CoprocessorRows, Evaluator};
 
 use super::{Client, is_outcome_unknown, key, number_in};
 use crate::history::lists::{End, Step, Txn};
@@ -30,7 +30,7 @@ fn content(value: Option<Value>) -> Bytes {
 pub struct Appender;
 
 impl Evaluator for Appender {
-    fn run(&self, program: &Bytes, _: u64, mut rows: ProgramRows) -> Option<(ProgramRows, Bytes)> {
+    fn run(&self, program: &Bytes, _: u64, mut rows: CoprocessorRows) -> Option<(CoprocessorRows, Bytes)> {
         let (element, key) = program.split_at_checked(8)?;
         let old = content(rows.get(key).ok()?);
         rows.write(vec![put(key.to_vec(), [&old, element].concat())]).ok()?;

@@ -1,0 +1,279 @@
+//! The rows of a region as a program sees them: its own writes, over what is proposed, over what is applied.
+//!
+//! 1. A program reads and writes only unlocked rows of its region.
+//! 2. All that it reads and writes counts against a budget, because the store waits for it.
+
+use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Included};
+use std::sync::Arc;
+
+use nokv_db::core::formats::key::KEY_BYTES_MAX;
+use nokv_proto::v1::{self, Mutation, MutationKind, Region, Value};
+use nokv_proto::{Bytes, attached};
+
+use super::applied::Applied;
+use crate::group::call::adds_data;
+use crate::group::overlay::Overlay;
+use crate::refusal::lock_of;
+
+/// The budget of a program, in bytes of keys and values.
+const BUDGET_BYTES: usize = 2 << 20;
+/// What each row costs beside its bytes: a program gets 4,096 rows at most.
+const ROW_BYTES: usize = 512;
+
+/// The leader cannot do this alone: a row is in another region, locked or unreadable, or the budget is spent. It takes a
+/// transaction, which also reports what is unreadable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NeedsTransaction;
+
+impl From<nokv_db::Error> for NeedsTransaction {
+    fn from(_: nokv_db::Error) -> Self {
+        Self
+    }
+}
+
+/// A cause of [`NeedsTransaction`] that would stop a writing transaction, too.
+#[derive(Debug)]
+pub enum Obstacle {
+    /// A row has this lock.
+    Locked(v1::Lock),
+    /// The region with this id takes only deletes.
+    DisksFull(u64),
+}
+
+/// A part of a range.
+#[derive(Debug, Default)]
+pub struct Page {
+    /// Keys and values in the order of the scan, without deleted ones.
+    pub rows: Vec<(Bytes, Value)>,
+    /// Start and end of what is left.
+    pub rest: Option<(Bytes, Bytes)>,
+}
+
+/// What a program did.
+pub(super) struct Effects {
+    pub(super) writes: Vec<Mutation>,
+    /// The newest version that it saw.
+    pub(super) newest: u64,
+    /// The earliest expiry of the values that it saw alive; 0 = none.
+    pub(super) deadline_ms: u64,
+    /// The lowest and the highest key that it used.
+    pub(super) touched: Option<(Vec<u8>, Vec<u8>)>,
+}
+
+/// See the module.
+pub struct CoprocessorRows {
+    applied: Arc<dyn Applied>,
+    overlay: Arc<Overlay>,
+    start: Bytes,
+    end: Bytes,
+    unix_ms: u64,
+    clock_offset_ms: i64,
+    deadline_ms: Option<u64>,
+    writes: BTreeMap<Bytes, Mutation>,
+    spent: usize,
+    newest: u64,
+    touched: Option<(Vec<u8>, Vec<u8>)>,
+    /// The id of the region, if its disks are full.
+    full: Option<u64>,
+    obstacle: Option<Obstacle>,
+}
+
+fn value_of(write: &Mutation) -> Value {
+    let deleted = write.kind() == MutationKind::Delete;
+    Value { value: write.value.clone(), version: 0, meta: write.meta, expires_at: write.expires_at, deleted }
+}
+
+impl CoprocessorRows {
+    pub(super) fn new(
+        applied: Arc<dyn Applied>,
+        overlay: Arc<Overlay>,
+        region: &Region,
+        (unix_ms, clock_offset_ms): (u64, i64),
+        is_full: bool,
+    ) -> Self {
+        let (start, end) = (region.start.clone(), region.end.clone());
+        Self {
+            applied,
+            overlay,
+            start,
+            end,
+            unix_ms,
+            clock_offset_ms,
+            deadline_ms: None,
+            writes: BTreeMap::new(),
+            spent: 0,
+            newest: 0,
+            touched: None,
+            full: is_full.then_some(region.id),
+            obstacle: None,
+        }
+    }
+
+    pub(super) fn finish(self) -> Effects {
+        let (writes, deadline_ms) = (self.writes.into_values().collect(), self.deadline_ms.unwrap_or(0));
+        Effects { writes, newest: self.newest, deadline_ms, touched: self.touched }
+    }
+
+    /// What stood in the way since the last call.
+    pub const fn take_obstacle(&mut self) -> Option<Obstacle> {
+        self.obstacle.take()
+    }
+
+    fn touch(&mut self, key: &[u8]) {
+        // A cut before a hint costs the program nothing.
+        if attached::is_hint(key) {
+            return;
+        }
+        let (lowest, highest) = self.touched.get_or_insert_with(|| (key.to_vec(), key.to_vec()));
+        if key < lowest.as_slice() {
+            key.clone_into(lowest);
+        } else if key > highest.as_slice() {
+            key.clone_into(highest);
+        }
+    }
+
+    /// The cluster's time: that of the newest timestamp which the leader has seen.
+    pub const fn unix_ms(&self) -> u64 {
+        self.unix_ms
+    }
+
+    /// Wall time minus [`CoprocessorRows::unix_ms`].
+    pub const fn clock_offset_ms(&self) -> i64 {
+        self.clock_offset_ms
+    }
+
+    /// The program sees this value.
+    fn see(&mut self, value: &Value) {
+        self.newest = self.newest.max(value.version);
+        // Its own writes have no version yet.
+        if value.version != 0 && value.expires_at > self.unix_ms {
+            self.deadline_ms = Some(self.deadline_ms.unwrap_or(u64::MAX).min(value.expires_at));
+        }
+    }
+
+    /// Is half of the budget left? Otherwise further work belongs into another program.
+    pub const fn has_budget(&self) -> bool {
+        self.spent <= BUDGET_BYTES / 2
+    }
+
+    const fn spend(&mut self, bytes: usize) -> Result<(), NeedsTransaction> {
+        self.spent += ROW_BYTES + bytes;
+        if self.spent <= BUDGET_BYTES { Ok(()) } else { Err(NeedsTransaction) }
+    }
+
+    /// Is this key in the region?
+    pub fn covers(&self, key: &[u8]) -> bool {
+        *key >= *self.start && (self.end.is_empty() || *key < *self.end)
+    }
+
+    /// May the program use this key?
+    fn admit(&mut self, key: &[u8]) -> Result<(), NeedsTransaction> {
+        if !self.covers(key) || key.len() > KEY_BYTES_MAX {
+            return Err(NeedsTransaction);
+        }
+        self.touch(key);
+        if self.writes.contains_key(key) {
+            return Ok(());
+        }
+        let lock = self.overlay.lock(key).map_or_else(|| self.applied.lock(key), |lock| Ok(lock.clone()))?;
+        let Some(lock) = lock else { return Ok(()) };
+        self.obstacle = Some(Obstacle::Locked(lock_of(key, &lock)));
+        // The reply may name the lock.
+        self.spend(key.len() + lock.primary.len())?;
+        Err(NeedsTransaction)
+    }
+
+    /// The value of a key, also one that has expired.
+    ///
+    /// # Errors
+    /// [`NeedsTransaction`].
+    pub fn get(&mut self, key: &[u8]) -> Result<Option<Value>, NeedsTransaction> {
+        self.admit(key)?;
+        let value = match self.writes.get(key).map(value_of).or_else(|| self.overlay.newest(key).cloned()) {
+            None => self.applied.value(key)?,
+            pending => pending,
+        };
+        self.spend(key.len() + value.as_ref().map_or(0, |value| value.value.len()))?;
+        value.iter().for_each(|value| self.see(value));
+        Ok(value.filter(|value| !value.deleted))
+    }
+
+    /// About `limit` rows from one end of `start..end`.
+    ///
+    /// # Errors
+    /// [`NeedsTransaction`].
+    pub fn scan(
+        &mut self,
+        (mut start, mut end): (Bytes, Bytes),
+        reverse: bool,
+        limit: usize,
+    ) -> Result<Page, NeedsTransaction> {
+        if start >= end {
+            return Ok(Page::default());
+        }
+        if start < self.start || (!self.end.is_empty() && end > self.end) {
+            return Err(NeedsTransaction);
+        }
+        self.spend(0)?;
+        self.touch(&start);
+        let (mut found, mut bytes, mut last) = (BTreeMap::new(), self.spent, None);
+        self.applied.values((&start, &end), reverse, &mut |key, value| {
+            bytes += ROW_BYTES + key.len() + value.value.len();
+            found.insert(key.clone(), value);
+            last = (found.len() >= limit || bytes > BUDGET_BYTES).then_some(key);
+            last.is_none()
+        })?;
+        // The page ends with the last applied row.
+        let rest = last.map(|last| {
+            if reverse {
+                (std::mem::replace(&mut start, last.clone()), last)
+            } else {
+                let behind = Bytes::from([&last[..], &[0]].concat());
+                (behind.clone(), std::mem::replace(&mut end, behind))
+            }
+        });
+        // With more locks than these, the budget ends first.
+        for key in self.applied.locked((&start, &end), BUDGET_BYTES / ROW_BYTES)? {
+            self.spend(key.len())?;
+            self.admit(&key)?;
+        }
+        let overlay = self.overlay.clone();
+        for key in overlay.keys(&start, &end) {
+            self.spend(0)?;
+            self.admit(key)?;
+            found.extend(overlay.newest(key).map(|value| (key.clone(), value.clone())));
+        }
+        let own = self.writes.range::<[u8], _>((Included(&start[..]), Excluded(&end[..])));
+        found.extend(own.map(|(key, write)| (key.clone(), value_of(write))));
+        for (key, value) in &found {
+            self.touch(key);
+            self.spend(key.len() + value.value.len())?;
+            self.see(value);
+        }
+        let mut rows: Vec<_> = found.into_iter().filter(|(_, value)| !value.deleted).collect();
+        if reverse {
+            rows.reverse();
+        }
+        Ok(Page { rows, rest })
+    }
+
+    /// Adds all of these puts and deletes to the program's writes, or none.
+    ///
+    /// # Errors
+    /// [`NeedsTransaction`].
+    pub fn write(&mut self, writes: Vec<Mutation>) -> Result<(), NeedsTransaction> {
+        if let Some(region) = self.full
+            && adds_data(&writes)
+        {
+            self.obstacle = Some(Obstacle::DisksFull(region));
+            return Err(NeedsTransaction);
+        }
+        for write in &writes {
+            self.admit(&write.key)?;
+            self.spend(write.key.len() + write.value.len())?;
+        }
+        self.writes.extend(writes.into_iter().map(|write| (write.key.clone(), write)));
+        Ok(())
+    }
+}

@@ -1,0 +1,163 @@
+//! The board: where gateways find each other and leave notices. The leader of the control region keeps it in memory.
+//!
+//! 1. A board has the number of its leader's term. A new one is empty: gateways post their recent notices again.
+//! 2. Notices keep their order. They go after [`KEPT_MS`], or earlier when the board is full.
+//! 3. A gateway is a member for as long as it keeps listening.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use nokv_proto::Bytes;
+use nokv_proto::v1::refusal::Why;
+use nokv_proto::v1::response::Answer;
+use nokv_proto::v1::{Heard, Listen, Member, Notice, Post};
+
+use super::{Reply, Ticket};
+use crate::limits;
+use crate::refusal::refused;
+
+/// How long a notice stays.
+const KEPT_MS: u64 = 10_000;
+/// Bytes of all notices, and what each takes beside its body.
+const BYTES_MAX: usize = 64 << 20;
+const NOTICE_BYTES: usize = 64;
+/// How long a listener waits when nothing happens.
+const WAIT_MS: u64 = 1000;
+/// A member that has not begun to listen for so long is gone.
+const SILENT_MS: u64 = 3 * WAIT_MS;
+/// Members, and listeners that wait.
+const MEMBERS_MAX: usize = 1024;
+const MEMBER_INFO_BYTES_MAX: usize = 1024;
+
+/// A request that waits.
+struct Listener {
+    ticket: Ticket,
+    member: u64,
+    next: u64,
+    /// `None`: it knows another board.
+    members_version: Option<u64>,
+    until_ms: u64,
+}
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct MessageBus {
+    /// Each with the time when it came, and the place of the first one.
+    notices: VecDeque<(u64, Notice)>,
+    first: u64,
+    bytes: usize,
+    /// The card of each member, and when it last began to listen.
+    members: BTreeMap<u64, (Bytes, u64)>,
+    members_version: u64,
+    listeners: Vec<Listener>,
+    cluster_version: u32,
+}
+
+impl MessageBus {
+    /// The cluster's level is part of every answer.
+    pub(super) const fn set_cluster_version(&mut self, level: u32) {
+        self.cluster_version = level;
+    }
+
+    pub(super) fn post(&mut self, post: Post, board: u64, now_ms: u64) -> Answer {
+        for notice in post.notices.into_iter().filter(|_| post.board == board) {
+            self.bytes += NOTICE_BYTES + notice.body.len();
+            // A copy, so that it does not pin the buffer of its connection.
+            self.notices.push_back((now_ms, Notice { body: Bytes::copy_from_slice(&notice.body), ..notice }));
+            self.drop_old(now_ms);
+        }
+        Answer::Heard(Heard { board, level: self.cluster_version, ..Heard::default() })
+    }
+
+    /// Lets a listener wait for [`MessageBus::answer`], or refuses it.
+    pub(super) fn listen(
+        &mut self,
+        ticket: Ticket,
+        listen: Listen,
+        board: u64,
+        now_ms: u64,
+    ) -> Option<Answer> {
+        let Member { id, card } = listen.member.unwrap_or_default();
+        if card.len() > MEMBER_INFO_BYTES_MAX {
+            return Some(refused(Why::TooLarge(MEMBER_INFO_BYTES_MAX as u64)));
+        }
+        let known = self.members.get(&id);
+        if self.listeners.len() >= MEMBERS_MAX || (known.is_none() && self.members.len() >= MEMBERS_MAX) {
+            return Some(refused(Why::Busy(WAIT_MS as u32)));
+        }
+        self.members_version += u64::from(known.is_none_or(|(old, _)| *old != card));
+        self.members.insert(id, (Bytes::copy_from_slice(&card), now_ms));
+        let members_version = (listen.board == board).then_some(listen.members_version);
+        let next = if listen.board == board { listen.next } else { 0 };
+        self.listeners.push(Listener {
+            ticket,
+            member: id,
+            next,
+            members_version,
+            until_ms: now_ms + WAIT_MS,
+        });
+        None
+    }
+
+    fn drop_old(&mut self, now_ms: u64) {
+        while let Some((came_ms, notice)) = self.notices.front()
+            && (came_ms + KEPT_MS <= now_ms || self.bytes > BYTES_MAX)
+        {
+            self.bytes -= NOTICE_BYTES + notice.body.len();
+            self.first += 1;
+            self.notices.pop_front();
+        }
+    }
+
+    /// Answers the listeners that have news, or have waited long enough.
+    pub(super) fn answer(&mut self, board: u64, now_ms: u64, replies: &mut Vec<(Ticket, Reply)>) {
+        self.drop_old(now_ms);
+        let before = self.members.len();
+        self.members.retain(|_, (_, seen_ms)| *seen_ms + SILENT_MS > now_ms);
+        self.members_version += u64::from(self.members.len() != before);
+        for mut listener in std::mem::take(&mut self.listeners) {
+            let (notices, members_version) = (self.read(&mut listener), self.members_version);
+            if notices.is_empty()
+                && listener.members_version == Some(members_version)
+                && listener.until_ms > now_ms
+            {
+                self.listeners.push(listener);
+                continue;
+            }
+            let others = self.members.iter().filter(|(id, _)| **id != listener.member);
+            let members = others.map(|(id, (card, _))| Member { id: *id, card: card.clone() }).collect();
+            let more = listener.next < self.first + self.notices.len() as u64;
+            let heard = Heard {
+                board,
+                next: listener.next,
+                more,
+                notices,
+                members_version,
+                members,
+                level: self.cluster_version,
+            };
+            replies.push((listener.ticket, Reply::Answer(Answer::Heard(heard))));
+        }
+    }
+
+    /// The next notices of others, as many as fit an answer.
+    fn read(&self, listener: &mut Listener) -> Vec<Notice> {
+        listener.next = listener.next.clamp(self.first, self.first + self.notices.len() as u64);
+        let (mut found, mut bytes) = (Vec::new(), 0);
+        for (_, notice) in self.notices.range((listener.next - self.first) as usize..) {
+            if bytes >= limits::ANSWER_BYTES {
+                break;
+            }
+            listener.next += 1;
+            if notice.sender != listener.member {
+                bytes += NOTICE_BYTES + notice.body.len();
+                found.push(notice.clone());
+            }
+        }
+        found
+    }
+
+    /// The reign is over. Gives those who still wait.
+    pub(super) fn close(&mut self) -> Vec<Ticket> {
+        std::mem::take(self).listeners.iter().map(|listener| listener.ticket).collect()
+    }
+}

@@ -1,0 +1,170 @@
+//! The region itself changes: it is split, members come and go, another one leads.
+//!
+//! Who may call it: the store, with orders of the control region. An order that does not fit the region as it is now does nothing.
+//!
+//! 1. Nothing is evaluated behind a step until it is applied: what is in a new region, its own leader decides.
+//! 2. A step waits for changes of members, and they for it. So all replicas agree on the members of the new region.
+//! 3. Both halves have a version that no earlier region of these keys had.
+
+use nokv_db::core::formats::cluster::{begin_step, set_change_position};
+use nokv_db::{Error, Result};
+use nokv_proto::Message;
+use nokv_proto::v1::order::What;
+use nokv_proto::v1::region_step::Step;
+use nokv_proto::v1::{
+    Borders, NewMembers, Order, PeerState, RaftEntry, RaftMembers, Region, RegionReport, RegionSplit,
+    RegionStep,
+};
+
+use super::raft::Change;
+use super::{Group, StoreContext};
+
+impl Group {
+    /// Does what the control region asks for, if it still fits.
+    ///
+    /// # Errors
+    /// What the store met.
+    pub fn handle_operator(&mut self, operator: &Order, ctx: &StoreContext<'_>) -> Result<()> {
+        if !self.accepts_operator(operator) {
+            return Ok(());
+        }
+        match &operator.what {
+            Some(What::Leader(peer)) => self.transfer_leader(*peer),
+            Some(What::GiveUp(_)) => self.propose_step(Step::GiveUp(true), 0),
+            _ if self.is_frozen() => {}
+            Some(What::Split(right)) => self.split(right, operator.automatic),
+            Some(What::Members(members)) => self.new_members(members),
+            Some(What::Freeze(left)) => self.propose_step(Step::Freeze(*left), 0),
+            Some(What::ReadableFrom(from)) => self.propose_safe_point(*from, operator.outcomes_from),
+            Some(What::Judge(lock)) => self.check_old_lock(lock, ctx)?,
+            Some(What::Resolve(verdict)) => self.resolve(verdict, ctx)?,
+            // These are for the store.
+            Some(What::Forget(_) | What::Merge(_)) | None => {}
+        }
+        Ok(())
+    }
+
+    /// Does it lead the region that the order was given for?
+    pub(super) fn accepts_operator(&mut self, operator: &Order) -> bool {
+        self.check_leadership();
+        let region = self.region();
+        self.serves()
+            && (operator.version, operator.members_version) == (region.version, region.members_version)
+    }
+
+    /// Lets another member lead.
+    pub fn transfer_leader(&mut self, to: u64) {
+        self.check_leadership();
+        self.propose_change();
+        self.raft.transfer(to);
+    }
+
+    /// What the control region is told of it, but for its size.
+    pub fn report(&self) -> RegionReport {
+        RegionReport {
+            members: self.state.members.clone(),
+            ready: self.raft.ready(),
+            borders: self.state.borders,
+            cut: self.load.split_key(),
+            ..self.gc.report()
+        }
+    }
+
+    /// Proposes a step of the region. One that is dropped is ordered again.
+    pub(super) fn propose_step(&mut self, step: Step, outcomes_from: u64) {
+        // What was evaluated before comes before.
+        self.propose_change();
+        let is_free = self.serves() && !self.raft.has_pending_conf_change();
+        let Some(position) = self.raft.next_position().filter(|_| is_free) else { return };
+        let mut change = Vec::new();
+        begin_step(&mut change);
+        change.extend_from_slice(&RegionStep { step: Some(step), outcomes_from }.encode_to_vec());
+        set_change_position(&mut change, position.term, position.index);
+        if self.raft.propose(change.into()).is_ok() {
+            self.barrier = Some(self.raft.last_index());
+        }
+    }
+
+    fn split(&mut self, right: &Region, automatic: bool) {
+        let Some(members) = self.members_of(right) else { return };
+        let right = Region { version: self.region().version + 1, ..right.clone() };
+        self.propose_step(
+            Step::Split(RegionSplit { right: Some(right), members: Some(members), automatic }),
+            0,
+        );
+    }
+
+    /// The members of a region that is split off, if it can be: each in the role that its store has in this one.
+    fn members_of(&self, right: &Region) -> Option<RaftMembers> {
+        let own = self.region();
+        let is_inside = right.start > own.start
+            && right.end == own.end
+            && (own.end.is_empty() || right.start < own.end)
+            && right.id != own.id;
+        let members = self.state.members.as_ref().filter(|members| {
+            is_inside && members.voters_outgoing.is_empty() && right.peers.len() == own.peers.len()
+        })?;
+        let new = |old: &u64| {
+            let store = own.peers.iter().find(|peer| peer.id == *old)?.store;
+            right.peers.iter().find(|peer| peer.store == store && peer.id > *old).map(|peer| peer.id)
+        };
+        Some(RaftMembers {
+            voters: members.voters.iter().map(new).collect::<Option<_>>()?,
+            learners: members.learners.iter().map(new).collect::<Option<_>>()?,
+            ..RaftMembers::default()
+        })
+    }
+
+    /// A split is applied: the left half stays. Gives the state of the right one, without a peer.
+    pub(super) fn split_off(&mut self, split: RegionSplit) -> Option<PeerState> {
+        let right = split.right?;
+        let region =
+            Some(Region { end: right.start.clone(), version: right.version, ..self.region().clone() });
+        let borders = Some(Borders { right: right.id, ..self.borders() });
+        self.next_state = Some(PeerState { region, borders, ..self.state.clone() });
+        Some(PeerState {
+            region: Some(right),
+            members: split.members,
+            readable_from: self.state.readable_from,
+            outcomes_from: self.state.outcomes_from,
+            borders: Some(Borders { automatic: split.automatic, ..self.borders() }),
+            ..PeerState::default()
+        })
+    }
+
+    fn new_members(&mut self, members: &NewMembers) {
+        // What was evaluated in this turn counts on the next index.
+        self.propose_change();
+        let learners = members.learners.iter().map(|peer| Change::Learner(peer.id));
+        let voters = members.voters.iter().map(|id| Change::Voter(*id));
+        let removed = members.removed.iter().map(|id| Change::Remove(*id));
+        let steps: Vec<Change> = learners.chain(voters).chain(removed).collect();
+        if let Err(dropped) = self.raft.propose_change(&steps, members.encode_to_vec().into()) {
+            tracing::debug!(region = self.region().id, %dropped, "a change of members waits");
+        }
+    }
+
+    /// A change of members is applied: the entry says where the new ones are.
+    pub(super) fn change_members(&mut self, entry: &RaftEntry) -> Result<()> {
+        let new = NewMembers::decode(&entry.context[..])
+            .map_err(|_| Error::corrupt("Raft entry", 0, "the stores of new members"))?;
+        let members = self.raft.apply_change(entry);
+        let is_member = |id: u64| {
+            let RaftMembers { voters, learners, voters_outgoing, learners_next, .. } = &members;
+            [voters, learners, voters_outgoing, learners_next].into_iter().any(|ids| ids.contains(&id))
+        };
+        let mut region = self.region().clone();
+        region.peers.extend(new.learners.iter().filter(|new| !self.region().peers.contains(new)));
+        region.peers.retain(|peer| is_member(peer.id));
+        region.members_version += 1;
+        self.next_state =
+            Some(PeerState { region: Some(region), members: Some(members), ..self.state.clone() });
+        Ok(())
+    }
+
+    /// Was this replica removed, as far as it has applied?
+    pub fn is_removed(&self) -> bool {
+        let region = self.region();
+        region.version > 0 && region.peers.iter().all(|peer| peer.id != self.peer())
+    }
+}

@@ -1,0 +1,137 @@
+//! What operators ask for. They ask again until it is done, so each request only takes the next step.
+
+use nokv_proto::Bytes;
+use nokv_proto::v1::{MoveLeader, MoveReplica, Peer};
+
+use super::plan::Action;
+use super::{MIN_CLUSTER_VERSION, OPERATOR_COOLDOWN_MS, Scheduler};
+use crate::group::control::CONTROL_BYTE;
+use crate::limits::{BOUNDARY_BYTES_MAX, REGIONS_MAX};
+
+/// The plan leaves a region alone for so long after an order that an operator wanted.
+const ADMIN_COOLDOWN_MS: u64 = 10_000;
+
+/// What becomes of something that an operator asked for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AdminStatus {
+    /// It is as it should be.
+    Done,
+    /// It is under way, or cannot be begun yet: ask again.
+    Pending,
+    /// It makes no sense.
+    Invalid(&'static str),
+}
+
+impl Scheduler {
+    /// A region is to start at this key.
+    pub fn split_at(&mut self, key: &Bytes, now_ms: u64) -> AdminStatus {
+        if key[..] <= [CONTROL_BYTE + 1][..] {
+            return AdminStatus::Invalid("the control region is not split");
+        }
+        if key.len() > BOUNDARY_BYTES_MAX {
+            return AdminStatus::Invalid("the key is too long for a border");
+        }
+        let Some(status) = self.region_of(key) else {
+            return AdminStatus::Pending;
+        };
+        if status.region.start == *key {
+            return AdminStatus::Done;
+        }
+        if self.regions.len() >= REGIONS_MAX {
+            return AdminStatus::Invalid("the cluster has as many regions as it can have");
+        }
+        self.submit(status.region.id, Action::Split(key.clone()), now_ms)
+    }
+
+    /// A region is to join its left neighbour.
+    pub fn merge(&mut self, region: u64, now_ms: u64) -> AdminStatus {
+        if self.cluster_version == 1 {
+            return AdminStatus::Invalid(
+                "regions are merged only when all stores know level 2: finish the upgrade",
+            );
+        }
+        let Some(status) = self.regions.get_mut(&region) else {
+            return if self.knows_all_regions() { AdminStatus::Done } else { AdminStatus::Pending };
+        };
+        if status.region.start[..] <= [CONTROL_BYTE + 1][..] {
+            return AdminStatus::Invalid(
+                "this region has no left neighbour to join: name the right one of two",
+            );
+        }
+        status.merge_until = now_ms + OPERATOR_COOLDOWN_MS;
+        AdminStatus::Pending
+    }
+
+    /// One replica comes, one leaves.
+    pub fn move_replica(&mut self, wanted: MoveReplica, now_ms: u64) -> AdminStatus {
+        let Some(status) = self.regions.get(&wanted.region) else { return AdminStatus::Pending };
+        let on = |store: u64| status.region.peers.iter().find(|peer| peer.store == store).map(|peer| peer.id);
+        let members = status.report.members.clone().unwrap_or_default();
+        let is_voter = |id: &u64| members.voters.contains(id);
+        let others = |id: u64| {
+            let can =
+                |peer: &&Peer| peer.id != id && is_voter(&peer.id) && status.report.ready.contains(&peer.id);
+            status.region.peers.iter().find(can).map(|peer| peer.id)
+        };
+        let action = match (on(wanted.from_store), on(wanted.to_store)) {
+            _ if wanted.from_store == wanted.to_store => {
+                return AdminStatus::Invalid("the two stores are one");
+            }
+            _ if !members.voters_outgoing.is_empty() => return AdminStatus::Pending,
+            (None, Some(to)) if is_voter(&to) => return AdminStatus::Done,
+            (None, _) => return AdminStatus::Invalid("the region has no replica on that store"),
+            (Some(_), None) if !members.learners.is_empty() => return AdminStatus::Pending,
+            (Some(_), None) if !self.stores.contains_key(&wanted.to_store) => {
+                return AdminStatus::Invalid("no such store was heard of");
+            }
+            (Some(_), None) => Action::Add(wanted.to_store),
+            (Some(_), Some(to)) if !status.report.ready.contains(&to) => return AdminStatus::Pending,
+            (Some(from), Some(to)) if status.leader == wanted.from_store => match others(from) {
+                Some(next) => Action::Leader(next),
+                // The only voter needs a successor.
+                None if members.voters.len() == 1 => Action::Members(vec![to], Vec::new()),
+                None => return AdminStatus::Pending,
+            },
+            // The plan gave the new one its vote already.
+            (Some(from), Some(to)) if is_voter(&to) && members.voters.len().is_multiple_of(2) => {
+                Action::Members(Vec::new(), vec![from])
+            }
+            (Some(_), Some(to)) if is_voter(&to) => {
+                return AdminStatus::Invalid("both stores have a replica");
+            }
+            (Some(from), Some(to)) => Action::Members(vec![to], vec![from]),
+        };
+        self.submit(wanted.region, action, now_ms)
+    }
+
+    /// Another store is to lead.
+    pub fn move_leader(&mut self, wanted: MoveLeader, now_ms: u64) -> AdminStatus {
+        let Some(status) = self.regions.get(&wanted.region) else { return AdminStatus::Pending };
+        if status.leader == wanted.to_store {
+            return AdminStatus::Done;
+        }
+        let members = status.report.members.clone().unwrap_or_default();
+        let peer = status.region.peers.iter().find(|peer| peer.store == wanted.to_store);
+        match peer.filter(|peer| members.voters.contains(&peer.id)) {
+            Some(peer) => self.submit(wanted.region, Action::Leader(peer.id), now_ms),
+            None => AdminStatus::Invalid("the region has no replica with a vote on that store"),
+        }
+    }
+
+    /// Gives an order for what an operator wants. The plan leaves the region alone for a while, or it would undo it.
+    fn submit(&mut self, region: u64, action: Action, now_ms: u64) -> AdminStatus {
+        if let Some(status) = self.regions.get(&region).filter(|status| {
+            self.cluster_version >= MIN_CLUSTER_VERSION && status.admin_cooldown_until <= now_ms
+        }) {
+            let (leader, known) = (status.leader, status.region.clone());
+            if let Some(what) = self.operator_action(action, &known) {
+                self.operators.push((leader, super::new_operator(&known, what)));
+                if let Some(status) = self.regions.get_mut(&region) {
+                    status.admin_cooldown_until = now_ms + OPERATOR_COOLDOWN_MS / 2;
+                    status.cooldown_until = now_ms + ADMIN_COOLDOWN_MS;
+                }
+            }
+        }
+        AdminStatus::Pending
+    }
+}

@@ -1,0 +1,47 @@
+//! The safe point on its way to the regions, and old locks on theirs between them.
+
+use nokv_percolator::unix_ms;
+use nokv_proto::v1::order::What;
+use nokv_proto::v1::{Beat, Order};
+
+use super::{MIN_CLUSTER_VERSION, RegionStatus, Scheduler};
+use crate::group::StoreContext;
+use crate::group::control::REGION;
+
+impl Scheduler {
+    /// Tells all regions from when on there are readers, a few times in the life of a snapshot, while any has something to remove.
+    pub fn advance_safe_point(&mut self, readable_from: u64, ctx: &StoreContext<'_>) {
+        let now_ms = ctx.now.mono_ms;
+        let regions = || self.regions.values().filter(|status| status.region.id != REGION);
+        let is_clean = |status: &RegionStatus| {
+            status.report.clean && !(1..=unix_ms(readable_from)).contains(&status.report.expires_at)
+        };
+        if self.cluster_version < MIN_CLUSTER_VERSION
+            || now_ms < self.next_safe_point_ms
+            || regions().all(is_clean)
+        {
+            return;
+        }
+        self.next_safe_point_ms = now_ms.saturating_add(ctx.history_ms / 4);
+        // What a report says of its keys stays true, whichever region has them later. But every key needs one.
+        let settled = regions().map(|status| status.report.settled).min();
+        let outcomes_from = settled.filter(|_| ctx.level >= 2 && self.knows_all_regions()).unwrap_or(0);
+        let operators = regions().map(|status| status.new_operator(What::ReadableFrom(readable_from)));
+        self.operators
+            .extend(operators.map(|(store, operator)| (store, Order { outcomes_from, ..operator })));
+    }
+
+    /// Sends old locks to the regions that decide them, and verdicts back.
+    pub(super) fn route_old_locks(&mut self, heartbeat: &Beat) {
+        for lock in heartbeat.reports.iter().flat_map(|report| &report.locks) {
+            let operator =
+                self.region_of(&lock.primary).map(|status| status.new_operator(What::Judge(lock.clone())));
+            self.operators.extend(operator);
+        }
+        for verdict in &heartbeat.verdicts {
+            let region = verdict.lock.as_ref().and_then(|lock| self.region_of(&lock.key));
+            let operator = region.map(|status| status.new_operator(What::Resolve(verdict.clone())));
+            self.operators.extend(operator);
+        }
+    }
+}

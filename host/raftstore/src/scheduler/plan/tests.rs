@@ -1,0 +1,187 @@
+//! Plans for regions of a small cluster.
+
+use super::*;
+
+/// Stores 1.. with so many regions' bytes each, all good.
+fn stores(bytes: &[u64]) -> Stores {
+    let view = |bytes: &u64| StoreView {
+        state: StoreState::Good,
+        is_removed: false,
+        zone: String::new(),
+        bytes: bytes * REGION_BYTES,
+        led: 0,
+        no_data: false,
+        is_healthy: true,
+        health: Sickness::Well,
+        available_bytes: u64::MAX,
+    };
+    (1..).zip(bytes.iter().map(view)).collect()
+}
+
+/// A region with the peer 10 + n on store n for each voter, and 20 + n for each learner; the first one leads.
+struct Case {
+    region: Region,
+    members: RaftMembers,
+    ready: Vec<u64>,
+    split_key: Bytes,
+}
+
+impl Case {
+    fn new(voters: &[u64], learners: &[u64]) -> Self {
+        let (voting, learning) = (voters.iter().map(|n| 10 + n), learners.iter().map(|n| 20 + n));
+        let stores = voters.iter().chain(learners);
+        let peers = voting
+            .clone()
+            .chain(learning.clone())
+            .zip(stores)
+            .map(|(id, &store)| Peer { id, store })
+            .collect();
+        let members =
+            RaftMembers { voters: voting.collect(), learners: learning.collect(), ..RaftMembers::default() };
+        let ready = members.voters.iter().chain(&members.learners).copied().collect();
+        Self { region: Region { id: 5, peers, ..Region::default() }, members, ready, split_key: Bytes::new() }
+    }
+
+    fn plan(&self, stores: &Stores) -> Option<Action> {
+        self.plan_for(stores, 3)
+    }
+
+    /// The first good store is the primary.
+    fn plan_for(&self, stores: &Stores, replicas: usize) -> Option<Action> {
+        let primary = stores.iter().find(|(_, store)| store.state == StoreState::Good).map(|(id, _)| *id);
+        let Self { region, members, ready, split_key } = self;
+        let leader = region.peers[0].store;
+        plan(
+            &RegionView { region, members, ready, bytes: 0, split_key, leader, partner: None, primary },
+            stores,
+            replicas,
+            true,
+        )
+    }
+}
+
+#[test]
+fn a_region_that_is_as_it_should_be_is_left_alone() {
+    assert_eq!(Case::new(&[1, 2, 3], &[]).plan(&stores(&[1, 1, 1])), None);
+    assert_eq!(Case::new(&[1, 2, 3], &[]).plan(&stores(&[2, 2, 2, 1])), None, "a small difference");
+    let under_way = RaftMembers { voters_outgoing: vec![11], ..Case::new(&[1], &[]).members };
+    assert_eq!(Case { members: under_way, ..Case::new(&[1], &[]) }.plan(&stores(&[1, 1, 1])), None);
+}
+
+#[test]
+fn a_new_store_takes_over_step_by_step() {
+    let stores = stores(&[9, 8, 9, 0]);
+    assert_eq!(Case::new(&[1, 2, 3], &[]).plan(&stores), Some(Action::Add(4)));
+    let mut case = Case::new(&[1, 2, 3], &[4]);
+    case.ready.retain(|id| *id != 24);
+    assert_eq!(case.plan(&stores), None, "its data is on the way");
+    assert_eq!(Case::new(&[1, 2, 3], &[4]).plan(&stores), Some(Action::Members(vec![24], vec![13])));
+    // The one that leaves leads.
+    assert_eq!(Case::new(&[3, 1, 2], &[4]).plan(&stores), Some(Action::Leader(11)));
+}
+
+#[test]
+fn replicas_on_lost_and_leaving_stores_are_made_anew() {
+    for state in [StoreState::Gone, StoreState::Leaving] {
+        let mut all = stores(&[1, 1, 1, 5]);
+        all.entry(2).and_modify(|store| store.state = state);
+        assert_eq!(Case::new(&[1, 2, 3], &[]).plan(&all), Some(Action::Add(4)));
+        assert_eq!(Case::new(&[1, 2, 3], &[4]).plan(&all), Some(Action::Members(vec![24], vec![12])));
+        assert_eq!(Case::new(&[2, 1, 3], &[]).plan(&all), Some(Action::Leader(11)), "the leader goes first");
+        all.remove(&4);
+        assert_eq!(Case::new(&[1, 2, 3], &[]).plan(&all), None, "there is nowhere to go");
+        assert_eq!(Case::new(&[1, 3], &[2]).plan(&all), Some(Action::Members(Vec::new(), vec![22])));
+    }
+}
+
+#[test]
+fn there_are_as_many_replicas_as_wanted() {
+    assert_eq!(Case::new(&[1], &[]).plan(&stores(&[1, 2, 1])), Some(Action::Add(3)));
+    assert_eq!(Case::new(&[1], &[3]).plan(&stores(&[1, 2, 1])), Some(Action::Add(2)));
+    let both = Action::Members(vec![22, 23], Vec::new());
+    assert_eq!(Case::new(&[1], &[2, 3]).plan(&stores(&[1, 2, 1])), Some(both));
+    // Of two stores, one can be emptied.
+    let mut two = stores(&[1, 1]);
+    two.entry(1).and_modify(|store| store.state = StoreState::Leaving);
+    assert_eq!(Case::new(&[1], &[]).plan(&two), Some(Action::Add(2)));
+    assert_eq!(Case::new(&[1], &[2]).plan(&two), Some(Action::Members(vec![22], Vec::new())));
+    assert_eq!(Case::new(&[1, 2], &[]).plan(&two), Some(Action::Leader(12)));
+    assert_eq!(Case::new(&[2, 1], &[]).plan(&two), Some(Action::Members(Vec::new(), vec![11])));
+    assert_eq!(Case::new(&[1, 3], &[]).plan(&stores(&[1, 2, 1])), Some(Action::Add(2)));
+    let four = Case::new(&[1, 2, 3, 4], &[]);
+    assert_eq!(four.plan(&stores(&[9, 1, 2, 1])), Some(Action::Members(Vec::new(), vec![13])));
+}
+
+#[test]
+fn zones_come_before_bytes() {
+    let mut all = stores(&[5, 5, 5, 1, 9]);
+    for (store, zone) in [(1, "a"), (2, "b"), (3, "b"), (4, "b"), (5, "c")] {
+        all.entry(store).and_modify(|view| view.zone = zone.to_owned());
+    }
+    let region = Case::new(&[1, 2], &[]);
+    assert_eq!(region.plan(&all), Some(Action::Add(5)));
+    assert_eq!(Case::new(&[1, 2, 3], &[5]).plan(&all), Some(Action::Members(vec![25], vec![13])));
+    // Who would leave has no more than who would come.
+    all.entry(5).and_modify(|view| view.state = StoreState::Gone);
+    all.entry(2).and_modify(|view| view.bytes = 9 * REGION_BYTES);
+    all.entry(4).and_modify(|view| view.zone = "a".to_owned());
+    all.entry(3).and_modify(|view| view.zone = "c".to_owned());
+    all.entry(1).and_modify(|view| view.bytes = REGION_BYTES);
+    assert_eq!(region.plan(&all), Some(Action::Add(3)));
+    assert_eq!(Case::new(&[1, 2, 3], &[]).plan(&all), None);
+}
+
+#[test]
+fn leaders_and_splits() {
+    let mut all = stores(&[1, 1, 1]);
+    all.entry(1).and_modify(|store| store.led = 3);
+    all.entry(2).and_modify(|store| store.led = 1);
+    let mut case = Case::new(&[1, 2, 3], &[]);
+    assert_eq!(case.plan(&all), Some(Action::Leader(13)));
+    case.ready = vec![11, 12];
+    assert_eq!(case.plan(&all), Some(Action::Leader(12)), "the other one lags");
+    case.split_key = Bytes::from_static(b"m");
+    assert_eq!(case.plan(&all), Some(Action::Split(Bytes::from_static(b"m"))));
+}
+
+#[test]
+fn a_second_or_fourth_replica_waits_as_a_learner() {
+    let (two, four) = (stores(&[9, 0]), stores(&[9, 9, 9, 0]));
+    assert_eq!(Case::new(&[1], &[]).plan(&two), Some(Action::Add(2)));
+    assert_eq!(Case::new(&[1], &[2]).plan(&two), None);
+    assert_eq!(Case::new(&[1, 2, 3], &[]).plan_for(&four, 5), Some(Action::Add(4)));
+    assert_eq!(Case::new(&[1, 2, 3], &[4]).plan_for(&four, 5), None);
+    let mut case = Case::new(&[1], &[2, 3]);
+    case.ready.retain(|id| *id != 23);
+    assert_eq!(case.plan(&stores(&[1, 1, 1])), None, "one learner alone gets no vote");
+    let case = Case { split_key: Bytes::from_static(b"m"), ..Case::new(&[1], &[2]) };
+    assert_eq!(case.plan(&two), Some(Action::Split(Bytes::from_static(b"m"))));
+}
+
+#[test]
+fn an_even_number_of_voters_is_made_odd() {
+    let two = stores(&[1, 1]);
+    assert_eq!(Case::new(&[1, 2], &[]).plan(&two), Some(Action::Demote(Peer { id: 12, store: 2 })));
+    assert_eq!(Case::new(&[2, 1], &[]).plan(&two), Some(Action::Leader(11)), "all votes go to one store");
+    assert_eq!(Case::new(&[2], &[1]).plan(&two), Some(Action::Members(vec![21], Vec::new())));
+    let mut case = Case::new(&[1, 2, 3, 4], &[]);
+    case.ready.retain(|id| *id != 12);
+    assert_eq!(case.plan_for(&stores(&[1; 4]), 5), Some(Action::Demote(Peer { id: 12, store: 2 })));
+    // A single replica that moves ends on the new store.
+    assert_eq!(Case::new(&[1, 2], &[]).plan_for(&stores(&[9, 1]), 1), Some(Action::Leader(12)));
+    assert_eq!(
+        Case::new(&[2, 1], &[]).plan_for(&stores(&[9, 1]), 1),
+        Some(Action::Members(Vec::new(), vec![11]))
+    );
+}
+
+#[test]
+fn only_an_operator_takes_a_vote_without_a_replacement() {
+    let (mut all, mut case) = (stores(&[1, 1, 1]), Case::new(&[1, 2, 3], &[]));
+    all.entry(3).and_modify(|store| store.state = StoreState::Gone);
+    assert_eq!(case.plan(&all), None);
+    all.entry(3).and_modify(|store| store.is_removed = true);
+    assert_eq!(case.plan(&all), Some(Action::Members(Vec::new(), vec![13])));
+    case.ready.retain(|id| *id != 12);
+    assert_eq!(case.plan(&all), None, "the removed store is part of the majority");
+}

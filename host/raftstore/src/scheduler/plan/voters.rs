@@ -1,0 +1,149 @@
+//! Which replicas of a region vote.
+//!
+//! 1. The number of voters is odd at rest. An even number survives no more failures than one less, and has one more store that can
+//!    fail. So votes are given two at a time, and a second or fourth replica waits as a learner.
+//! 2. If regions have one voter and a learner, all these voters are on one store. Otherwise the cluster would need both stores.
+//! 3. A failure alone never takes a vote away without a replacement: the store may come back. Only an operator's removal does.
+
+use nokv_proto::v1::{Peer, Sickness, StoreState};
+
+use super::{Action, RegionView, Stores, odd, space_needed, transferee, worst};
+use crate::group::control;
+
+/// The members of a region, and how many it is to have.
+pub(super) struct Roles<'a> {
+    view: &'a RegionView<'a>,
+    stores: &'a Stores,
+    voters: &'a [Peer],
+    learners: &'a [Peer],
+    leader: Peer,
+    /// Replicas that the cluster is set to, and those that the good stores can hold.
+    replicas: usize,
+    copies: usize,
+}
+
+impl<'a> Roles<'a> {
+    pub fn new(
+        view: &'a RegionView<'a>,
+        stores: &'a Stores,
+        voters: &'a [Peer],
+        learners: &'a [Peer],
+        leader: Peer,
+        replicas: usize,
+    ) -> Self {
+        let good = stores.values().filter(|store| store.may_hold(view.region)).count();
+        Self { view, stores, voters, learners, leader, replicas, copies: replicas.min(good).max(1) }
+    }
+
+    fn is_good(&self, peer: &Peer) -> bool {
+        self.stores.get(&peer.store).is_some_and(|store| store.state == StoreState::Good)
+    }
+
+    fn is_ready(&self, peer: &Peer) -> bool {
+        self.view.ready.contains(&peer.id)
+    }
+
+    /// The store that is to have the only vote, if there is to be one voter and a learner.
+    fn primary(&self) -> Option<u64> {
+        self.view.primary.filter(|_| self.copies == 2)
+    }
+
+    /// Learners that make the next odd number of voters; `None` if there are to be no more voters.
+    fn step(&self) -> Option<usize> {
+        Some(1 + self.voters.len() % 2).filter(|step| self.voters.len() + step <= self.copies)
+    }
+
+    /// Is a replica missing, or on a store that it has to leave?
+    pub fn lacks_replica(&self) -> bool {
+        self.voters.len() + self.learners.len() < self.copies
+            || !self.voters.iter().all(|peer| self.is_good(peer))
+    }
+
+    /// The next step towards more voters, or towards a learner's taking the place of a voter. `to` can take a new replica.
+    pub fn promote(&self, to: Option<u64>) -> Option<Action> {
+        let ready: Vec<&Peer> = self.learners.iter().filter(|peer| self.is_ready(peer)).collect();
+        if let Some(step) = self.step() {
+            if ready.len() >= step {
+                return Some(Action::Members(ready[..step].iter().map(|peer| peer.id).collect(), Vec::new()));
+            }
+            if (1..step).contains(&self.learners.len()) && to.is_some() {
+                return to.map(Action::Add);
+            }
+            if self.learners.len() >= step && self.voters.len() == 1 {
+                return None;
+            }
+        }
+        let new = ready.iter().find(|peer| Some(peer.store) == self.primary()).or(ready.first())?;
+        let is_surplus = self.voters.len() + self.learners.len() > self.copies;
+        let may_lead = self.stores.get(&new.store).is_some_and(|store| store.is_healthy);
+        let takes_over = may_lead && Some(new.store) == self.primary();
+        if !is_surplus && !takes_over && self.voters.iter().all(|peer| self.is_good(peer)) {
+            return None;
+        }
+        let worst = worst(self.view, self.voters, new, self.stores)?;
+        if worst.id != self.leader.id {
+            return Some(Action::Members(vec![new.id], vec![worst.id]));
+        }
+        // A leader keeps its vote. If it has no successor, the new one gets a vote first.
+        Some(self.transfer_leader().unwrap_or_else(|| Action::Members(vec![new.id], Vec::new())))
+    }
+
+    fn transfer_leader(&self) -> Option<Action> {
+        transferee(self.voters, self.view.ready, &self.leader, self.stores).map(Action::Leader)
+    }
+
+    /// The next step towards fewer voters. `to` can take a new replica.
+    pub fn demote(&self, to: Option<u64>) -> Option<Action> {
+        let count = self.voters.len();
+        let has_replacement = to.is_some() && (self.step().is_some() || self.lacks_replica() && count > 2);
+        let is_removed = |peer: &Peer| self.stores.get(&peer.store).is_some_and(|store| store.is_removed);
+        let is_too_many = count > self.replicas
+            || count.is_multiple_of(2) && !has_replacement && !self.waits_for_space()
+            || count > odd(self.copies) && to.is_none() && self.voters.iter().any(is_removed);
+        if !is_too_many {
+            return None;
+        }
+        let badness = |peer: &&Peer| {
+            let bytes = self.stores.get(&peer.store).map(|store| store.bytes);
+            let blocks_merge = self.view.partner.is_some_and(|partner| !super::is_on(partner, peer.store));
+            let is_second = self.primary().is_some_and(|primary| primary != peer.store);
+            (
+                is_removed(peer),
+                !self.is_good(peer),
+                is_second,
+                !self.is_ready(peer),
+                blocks_merge,
+                bytes,
+                peer.store,
+            )
+        };
+        // Of two voters it matters which one stays.
+        let extra =
+            self.voters.iter().filter(|peer| peer.id != self.leader.id || count == 2).max_by_key(badness)?;
+        if extra.id == self.leader.id {
+            return self.transfer_leader();
+        }
+        let left = self.voters.iter().filter(|peer| peer.id != extra.id && self.is_ready(peer)).count();
+        if left * 2 < count {
+            // Those that stay and answer would be no majority.
+            return None;
+        }
+        let stays = self.is_good(extra) && count + self.learners.len() <= self.copies;
+        Some(if stays { Action::Demote(*extra) } else { Action::Members(Vec::new(), vec![extra.id]) })
+    }
+
+    /// Do two voters stand for three, until a disk has room again? They go on keeping each write on two disks.
+    fn waits_for_space(&self) -> bool {
+        let is_control = self.view.region.id == control::REGION;
+        let present = || {
+            self.stores
+                .values()
+                .filter(|store| store.state != StoreState::Gone && (is_control || !store.no_data))
+        };
+        self.voters.len() == 2
+            && present().count() > 2
+            && present().any(|store| {
+                store.health >= Sickness::Full || store.available_bytes < space_needed(self.view.bytes)
+            })
+    }
+}

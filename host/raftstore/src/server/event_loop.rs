@@ -1,0 +1,224 @@
+//! One turn of the store after the other.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use nokv_db::{Error, MemIndex, Result, Vfs};
+use nokv_proto::v1::refusal::Why;
+use tokio::sync::Mutex;
+use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::task::{spawn_blocking, yield_now};
+use tokio::time::timeout_at;
+
+use super::calls::ReplyTo;
+use super::input::{Input, Inputs, Quotas};
+use super::links::Links;
+use super::region_stats::RegionStats;
+use super::snapshots;
+use crate::group::{Now, Reply, Ticket};
+use crate::refusal::refused;
+use crate::store::{Event, Outbox, Store};
+
+/// Inputs of one turn.
+const INPUTS_MAX: usize = 4096;
+
+struct EventLoop<V: Vfs, I: MemIndex> {
+    store: Store<V, I>,
+    inputs: Inputs,
+    links: Links,
+    /// Held while the space of a removed replica is freed.
+    reclaiming: Arc<Mutex<()>>,
+    since: Duration,
+    /// Callers, and until when they wait.
+    waiting: BTreeMap<Ticket, (Instant, ReplyTo, Quotas)>,
+    /// Commands whose callers have given up, and until when they keep their room.
+    late: BTreeMap<Ticket, (Instant, Quotas)>,
+    last: Ticket,
+}
+
+/// Between two looks at a full disk.
+const FULL_DISK_PAUSE: Duration = Duration::from_millis(200);
+/// A late command is still in its group, so a short timeout frees no room. A leader without a majority drops it about so soon.
+const LATE_QUOTA_TIME: Duration = Duration::from_secs(2);
+/// How long the last answers have to leave.
+const SHUTDOWN_GRACE: Duration = Duration::from_millis(100);
+
+/// A monotonic clock that goes on while the machine is suspended: keys expire meanwhile.
+#[cfg(target_os = "linux")]
+fn uptime() -> Duration {
+    Duration::try_from(rustix::time::clock_gettime(rustix::time::ClockId::Boottime)).unwrap_or_default()
+}
+
+/// A monotonic clock.
+#[cfg(not(target_os = "linux"))]
+fn uptime() -> Duration {
+    static START: std::sync::OnceLock<Instant> = std::sync::OnceLock::new();
+    START.get_or_init(Instant::now).elapsed()
+}
+
+/// Runs the store until it is told to stop, or meets an error.
+pub(super) async fn run<V: Vfs, I: MemIndex>(
+    store: Store<V, I>,
+    mut receiver: UnboundedReceiver<Input>,
+    inputs: Inputs,
+    links: Links,
+    tick: Duration,
+) -> Result<()> {
+    let mut event_loop = EventLoop {
+        store,
+        inputs,
+        links,
+        reclaiming: Arc::default(),
+        since: uptime(),
+        waiting: BTreeMap::new(),
+        late: BTreeMap::new(),
+        last: 0,
+    };
+    let result = event_loop.run(&mut receiver, tick).await;
+    if let Err(error) = &result {
+        tracing::error!(%error, "the store ends");
+        event_loop.refuse_all(error);
+        tokio::time::sleep(SHUTDOWN_GRACE).await;
+    }
+    result
+}
+
+impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
+    fn now(&self) -> Now {
+        let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        Now {
+            mono_ms: uptime().saturating_sub(self.since).as_millis() as u64,
+            unix_ms: unix.as_millis() as u64,
+        }
+    }
+
+    async fn run(&mut self, receiver: &mut UnboundedReceiver<Input>, tick: Duration) -> Result<()> {
+        let mut region_stats = RegionStats::new(&self.store);
+        let mut next_tick = Instant::now() + tick;
+        loop {
+            let mut next = if self.store.is_busy() {
+                // Whoever has something for this turn gives it now.
+                yield_now().await;
+                receiver.try_recv().ok()
+            } else {
+                match timeout_at(next_tick.into(), receiver.recv()).await {
+                    Ok(None) => return Ok(()),
+                    Ok(input) => input,
+                    Err(_) => None,
+                }
+            };
+            let mut out = Outbox::default();
+            let now = self.now();
+            if Instant::now() >= next_tick {
+                // Time that a turn took too long is not made up for: nobody had the chance to hear the others meanwhile.
+                next_tick = Instant::now() + tick;
+                self.store.step(now, Event::Tick, &mut out)?;
+                self.links.probe(self.store.probes(now));
+                self.refuse_late();
+                region_stats.update(&self.store);
+            }
+            let mut inputs = 0;
+            while let Some(input) = next {
+                if !self.take(now, input, &mut out)? {
+                    return Ok(());
+                }
+                inputs += 1;
+                next = if inputs < INPUTS_MAX { receiver.try_recv().ok() } else { None };
+            }
+            let now = self.now();
+            self.store.work(now, &mut out)?;
+            self.dispatch(now, out);
+            if self.store.has_to_persist() {
+                // The others write the same at the same time: what they need leaves before the disk keeps this thread busy.
+                yield_now().await;
+                if !self.persist().await? {
+                    return Ok(());
+                }
+            }
+            let mut out = Outbox::default();
+            let now = self.now();
+            self.store.finish(now, &mut out)?;
+            self.dispatch(now, out);
+        }
+    }
+
+    /// Stores what the turn has to store. On a full disk it waits for room: the others take over meanwhile. False if the store is
+    /// to end.
+    async fn persist(&mut self) -> Result<bool> {
+        let mut is_logged = false;
+        while !self.store.persist()? {
+            if self.inputs.is_stopping() {
+                return Ok(false);
+            }
+            if !is_logged {
+                tracing::error!("the disk is full: the store stands still until there is room");
+                is_logged = true;
+            }
+            tokio::time::sleep(FULL_DISK_PAUSE).await;
+        }
+        Ok(true)
+    }
+
+    /// Gives an input to the store; false if this is the end.
+    fn take(&mut self, now: Now, input: Input, out: &mut Outbox<V, I>) -> Result<bool> {
+        match input {
+            Input::Stop => return Ok(false),
+            Input::Hints(hints) => self.store.add_hints(hints),
+            // It may have arrived after the turn began.
+            Input::Event(event, _quota) => self.store.step(self.now(), event, out)?,
+            Input::Call { to, deadline, .. } if deadline <= Instant::now() => {
+                to.send(Reply::Answer(refused(Why::Deadline(true))));
+            }
+            Input::Call { request, to, quotas, deadline } => {
+                self.last += 1;
+                self.waiting.insert(self.last, (deadline, to, quotas));
+                self.store.step(now, Event::Call(self.last, request), out)?;
+            }
+        }
+        Ok(true)
+    }
+
+    /// Whoever waits longer than it wanted is told. What it asked for may still happen.
+    fn refuse_late(&mut self) {
+        let now = Instant::now();
+        self.late.retain(|_, (until, _)| *until > now);
+        let late = self.waiting.iter().filter(|(_, (deadline, ..))| *deadline <= now);
+        for ticket in late.map(|(ticket, _)| *ticket).collect::<Vec<_>>() {
+            let Some((_, to, quotas)) = self.waiting.remove(&ticket) else { continue };
+            self.late.insert(ticket, (now + LATE_QUOTA_TIME, quotas));
+            to.send(Reply::Answer(refused(Why::UnknownOutcome(true))));
+        }
+    }
+
+    fn dispatch(&mut self, now: Now, mut out: Outbox<V, I>) {
+        let raft_batches = self.store.take_raft_batches(now, &mut out);
+        for (ticket, reply) in out.replies {
+            match self.waiting.remove(&ticket) {
+                Some((_, to, _)) => to.send(reply),
+                None => drop(self.late.remove(&ticket)),
+            }
+        }
+        self.inputs.set_cluster(self.store.cluster());
+        for (region, install) in out.installs {
+            snapshots::install(self.inputs.clone(), region, install);
+        }
+        for reclaim in out.reclaims {
+            let lock = self.reclaiming.clone().lock_owned();
+            tokio::spawn(async move {
+                let _guard = lock.await;
+                spawn_blocking(|| reclaim.run()).await
+            });
+        }
+        for (message, export) in out.snapshots {
+            self.links.send_snapshot(&self.store, now, message, export);
+        }
+        self.links.send(&self.store, raft_batches);
+    }
+
+    fn refuse_all(&mut self, error: &Error) {
+        for (_, (_, to, _)) in std::mem::take(&mut self.waiting) {
+            to.send(Reply::Answer(refused(Why::Failed(error.to_string()))));
+        }
+    }
+}

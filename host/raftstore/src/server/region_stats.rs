@@ -1,0 +1,78 @@
+//! Looks at the replicas of a store about once a second: counts them for the statistics, and logs what has changed.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use nokv_db::stats::{RegionMetrics, RegionStatsSnapshot};
+use nokv_db::{MemIndex, Vfs};
+
+use crate::store::Store;
+
+const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+struct Counts(Mutex<RegionStatsSnapshot>);
+
+impl RegionMetrics for Counts {
+    /// That of the marks.
+    fn own_log_groups(&self) -> u64 {
+        1
+    }
+
+    fn counts(&self) -> RegionStatsSnapshot {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// See the module.
+pub(super) struct RegionStats {
+    counts: Arc<Counts>,
+    next: Instant,
+    /// The two versions of each region, and the store that leads it, as they were logged.
+    logged: BTreeMap<u64, ((u64, u64), Option<u64>)>,
+}
+
+impl RegionStats {
+    pub fn new<V: Vfs, I: MemIndex>(store: &Store<V, I>) -> Self {
+        let counts = Arc::new(Counts::default());
+        store.db().info().set_region_metrics(counts.clone());
+        Self { counts, next: Instant::now(), logged: BTreeMap::new() }
+    }
+
+    /// Looks, if it is time.
+    pub fn update<V: Vfs, I: MemIndex>(&mut self, store: &Store<V, I>) {
+        if Instant::now() < self.next {
+            return;
+        }
+        self.next = Instant::now() + UPDATE_INTERVAL;
+        *self.counts.0.lock().unwrap_or_else(PoisonError::into_inner) = store.region_counts();
+        if !tracing::enabled!(tracing::Level::INFO) {
+            return;
+        }
+        let before = std::mem::take(&mut self.logged);
+        for group in store.groups().filter(|group| group.region().version > 0) {
+            let (range, raft) = (group.region(), group.raft());
+            let (region, version, members_version) = (range.id, range.version, range.members_version);
+            let leader =
+                range.peers.iter().find(|peer| Some(peer.id) == raft.leader()).map(|peer| peer.store);
+            let (versions, led_by) = before.get(&region).copied().unwrap_or_default();
+            if versions != (version, members_version) {
+                let stores: Vec<u64> = range.peers.iter().map(|peer| peer.store).collect();
+                tracing::info!(
+                    region,
+                    version,
+                    members_version,
+                    ?stores,
+                    "a region has a new range or new members"
+                );
+            }
+            match leader {
+                _ if leader == led_by => {}
+                Some(store) => tracing::info!(region, store, term = raft.term(), "a store leads a region"),
+                None => tracing::info!(region, "a region has lost its leader"),
+            }
+            self.logged.insert(region, ((version, members_version), leader));
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! What a store says of itself about once a second, and what the control region asks of it in return.
+
+use nokv_db::{CfId, MemIndex, Result, Vfs};
+use nokv_proto::Bytes;
+use nokv_proto::v1::order::What;
+use nokv_proto::v1::{Beat, LostPeer, Order, Peer, RegionReport, StoreInfo};
+
+use super::{Outbox, Store};
+use crate::group::{Group, Now, control};
+use crate::limits::BOUNDARY_BYTES_MAX;
+use crate::planted::{self, Bug};
+use crate::region::{epoch, upper};
+
+/// Ticks from one beat to the next.
+pub(super) const HEARTBEAT_TICKS: u64 = 16;
+/// Idle regions are left out of beats, but for one in so many ticks.
+pub(super) const FULL_HEARTBEAT_TICKS: u64 = 4 * HEARTBEAT_TICKS;
+/// A store is silent after so many ticks without a beat.
+pub(super) const SILENT_TICKS: u64 = 3 * HEARTBEAT_TICKS;
+/// A replica that heard of no leader for so long may have been removed.
+pub(super) const LOST_TICKS: u64 = 100;
+/// Regions whose size is looked at for a beat, beside those that have none yet.
+const SIZES: usize = 16;
+
+impl<V: Vfs, I: MemIndex> Store<V, I> {
+    /// Forgets the sizes of the next regions, so that the beat measures them again.
+    pub(super) fn age_sizes(&mut self) {
+        let behind = self.sizes.range(self.sized + 1..).chain(self.sizes.range(..=self.sized));
+        for region in behind.map(|(region, _)| *region).take(SIZES).collect::<Vec<_>>() {
+            self.sizes.remove(&region);
+            self.sized = region;
+        }
+    }
+
+    /// Bytes of a region, and the key that halves it if it is too large.
+    fn size(&mut self, region: u64) -> Result<(u64, Bytes)> {
+        if let Some(size) = self.sizes.get(&region) {
+            return Ok(size.clone());
+        }
+        let range = self.groups.get(&region).map(Group::region).filter(|_| region != control::REGION);
+        let Some(range) = range else { return Ok(Default::default()) };
+        let engine = self.db.engine();
+        let bytes = engine.approximate_size(CfId::DEFAULT, &range.start, upper(range));
+        let split_key = if bytes > self.options.split_bytes {
+            super::split_key::by_size(&self.db, range, self.options.split_bytes)?
+        } else {
+            None
+        };
+        Ok(self.sizes.entry(region).or_insert((bytes, split_key.unwrap_or_default().into())).clone())
+    }
+
+    /// Adds a region that is led here.
+    fn report(&mut self, region: u64, heartbeat: &mut Beat) -> Result<()> {
+        let (bytes, by_size) = self.size(region)?;
+        let Some(group) = self.groups.get_mut(&region) else { return Ok(()) };
+        // Half of what is split, so that neither undoes the other.
+        let merge_bytes = if group.load().is_busy() { 0 } else { self.options.split_bytes / 2 };
+        let mut report = RegionReport { bytes, merge_bytes, ..group.report() };
+        if !by_size.is_empty() {
+            report.cut = by_size;
+        }
+        report.cut.truncate(BOUNDARY_BYTES_MAX);
+        heartbeat.verdicts.extend(group.verdicts());
+        let range = group.region().clone();
+        // Who gets no entries does not catch up, however few it lacks.
+        let starves = |peer: &&Peer| {
+            self.health.withholds_data(peer.store, group) && !group.raft().is_caught_up(peer.id)
+        };
+        for peer in range.peers.iter().filter(starves) {
+            report.ready.retain(|id| *id != peer.id);
+        }
+        // An idle leader does not notice who stops answering.
+        report
+            .ready
+            .retain(|id| range.peers.iter().any(|peer| peer.id == *id && !self.is_silent(peer.store)));
+        heartbeat.led.push(range);
+        heartbeat.reports.push(report);
+        Ok(())
+    }
+
+    pub(super) fn heartbeat(&mut self, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
+        let is_full =
+            std::mem::take(&mut self.heartbeat_is_due) || self.ticks.is_multiple_of(FULL_HEARTBEAT_TICKS);
+        let others = self.others().map(|(id, address)| StoreInfo {
+            id,
+            address: address.to_owned(),
+            ..StoreInfo::default()
+        });
+
+        let mut heartbeat = Beat {
+            replicas: self.groups.len() as u64,
+            stores: others.collect(),
+            brief: !is_full && self.control_knows_all_regions && !self.idle.is_empty(),
+            knows_all: self.groups.get(&control::REGION).is_some_and(Group::knows_all_regions),
+            ..self.health.heartbeat(&self.options)
+        };
+        let mut led = Vec::new();
+        let idle = self.idle.keys().take_while(|_| !heartbeat.brief);
+        for (region, group) in self.running.keys().chain(idle).filter_map(|id| self.groups.get_key_value(id))
+        {
+            // Also during a step: the safe point can move in time with the beats.
+            if group.raft().serves() && (group.serves() || !planted::is(Bug::StepsHideRegions)) {
+                led.push(*region);
+            }
+            if group.is_frozen() || group.ticks_without_leader() > LOST_TICKS && group.region().version > 0 {
+                heartbeat.lost.push(LostPeer { peer: group.peer(), region: Some(group.region().clone()) });
+            }
+            if self.is_ready_to_merge(group) {
+                heartbeat.frozen.push(epoch(group.region()));
+            }
+        }
+        led.sort_unstable();
+        led.into_iter().try_for_each(|region| self.report(region, &mut heartbeat))?;
+        self.on_store_heartbeat(now, &self.info(), &heartbeat)?;
+        out.beat = Some(heartbeat);
+        Ok(())
+    }
+
+    /// The beat as another store gets it. Only the leader of the control region needs to hear of other regions than its own.
+    pub(super) fn heartbeat_for(&self, store: u64, heartbeat: &Beat) -> Beat {
+        let control = usize::from(heartbeat.led.first().is_some_and(|first| first.id == control::REGION));
+        let sends_all =
+            control == 0 && self.control_store.is_none_or(|leader| leader == store || self.is_silent(leader));
+        let count = if sends_all { heartbeat.led.len() } else { control };
+        Beat {
+            led: heartbeat.led[..count].to_vec(),
+            reports: heartbeat.reports[..count].to_vec(),
+            idle: self.idle_with(store),
+            lost: heartbeat.lost.clone(),
+            stores: heartbeat.stores.clone(),
+            frozen: heartbeat.frozen.clone(),
+            verdicts: heartbeat.verdicts.clone(),
+            ..*heartbeat
+        }
+    }
+
+    /// Takes what a store says of itself.
+    pub(super) fn on_store_heartbeat(&mut self, now: Now, from: &StoreInfo, heartbeat: &Beat) -> Result<()> {
+        let is_own = from.id == self.options.id;
+        if !is_own {
+            self.health.on_store_heartbeat(from.id, heartbeat, self.ticks);
+            self.on_idle_report(from.id, &heartbeat.idle);
+        }
+        if heartbeat.led.iter().any(|region| region.id == control::REGION) {
+            // A new leader knows nothing yet.
+            self.heartbeat_is_due |= self.control_store.replace(from.id) != Some(from.id);
+            self.heartbeat_is_due |=
+                std::mem::replace(&mut self.control_knows_all_regions, heartbeat.knows_all)
+                    && !heartbeat.knows_all;
+        }
+        if self.wake(control::REGION)
+            && let Some(group) = self.groups.get_mut(&control::REGION)
+        {
+            group.on_store_heartbeat(from, heartbeat, &context!(self, now), is_own)?;
+        }
+        Ok(())
+    }
+
+    /// Sends what the control region asks of stores.
+    pub(super) fn dispatch_operators(&mut self, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
+        let orders = self.groups.get_mut(&control::REGION).map(Group::take_operators).unwrap_or_default();
+        for (store, operator) in orders {
+            if store == self.options.id {
+                self.handle_operator(now, &operator, out)?;
+            } else {
+                out.orders.push((store, operator));
+            }
+        }
+        Ok(())
+    }
+
+    /// Does what the control region asks for.
+    pub(super) fn handle_operator(
+        &mut self,
+        now: Now,
+        operator: &Order,
+        out: &mut Outbox<V, I>,
+    ) -> Result<()> {
+        if !self.wake_all(operator.region) {
+            return Ok(());
+        }
+        match (&operator.what, self.groups.get_mut(&operator.region)) {
+            (Some(What::Forget(peer)), _) => self.remove_group(operator.region, *peer, out)?,
+            (Some(What::Merge(right)), _) => self.handle_merge_operator(operator, *right),
+            (_, Some(group)) => group.handle_operator(operator, &context!(self, now))?,
+            (_, None) => {}
+        }
+        Ok(())
+    }
+}
