@@ -134,38 +134,43 @@ impl Group {
     /// What the store met: it must not go on.
     pub fn call(&mut self, ticket: Ticket, request: Request, ctx: &StoreContext<'_>) -> Result<()> {
         self.check_leadership();
-        let token = request.time_token;
-        let deadline_ms = if planted::is(Bug::ExpiredKeysAreRenewed) { 0 } else { request.commit_before_ms };
-        let times = RequestTime { deadline_ms, clock_offset_ms: request.clock_offset_ms };
-        let command = match self.check(&request, ctx) {
-            Err(why) => {
-                self.replies.push((ticket, Reply::Answer(refused(why))));
-                return Ok(());
-            }
-            Ok(()) => request.command,
-        };
-        let Some(command) = command else { return Ok(()) };
-        self.max_request_ts = self.max_request_ts.max(timestamp_of(&command));
+        if let Err(why) = self.check(&request, ctx) {
+            self.replies.push((ticket, Reply::Answer(refused(why))));
+            return Ok(());
+        }
+        let Some(command) = &request.command else { return Ok(()) };
+        self.max_request_ts = self.max_request_ts.max(timestamp_of(command));
         self.max_issued_ts = self.max_issued_ts.max(self.max_request_ts.min(self.cluster_time_ts));
         // A program counts when its rows are known.
         if !matches!(command, Command::Run(_)) {
-            self.load.count(&keys_of(&command).collect::<Vec<_>>());
+            self.load.count(&keys_of(command).collect::<Vec<_>>());
         }
+        planted::instead!(
+            ExpiredKeysAreRenewed | NewLeadersTrustThemselves | PushesAreForgotten | TimeWithoutRound,
+            self.wrong_dispatch(ticket, request, ctx)
+        );
+        self.dispatch(ticket, request, ctx)
+    }
+
+    /// Routes a validated request by its command.
+    pub(super) fn dispatch(
+        &mut self,
+        ticket: Ticket,
+        request: Request,
+        ctx: &StoreContext<'_>,
+    ) -> Result<()> {
+        let token = request.time_token;
+        let times =
+            RequestTime { deadline_ms: request.commit_before_ms, clock_offset_ms: request.clock_offset_ms };
+        let Some(command) = request.command else { return Ok(()) };
         match command {
             Command::Get(get) => self.read(ticket, get.at, Read::Get(get)),
             Command::Scan(scan) => self.read(ticket, scan.at, Read::Scan(scan)),
             Command::Changes(changes) => self.read(ticket, changes.at, Read::Changes(changes)),
-            Command::Time(time) if planted::is(Bug::TimeWithoutRound) => {
-                self.issue_timestamps(ticket, (time.count, time.above), ctx.now);
-            }
             Command::Time(time) => {
                 self.read_queue.push(ticket, 0, AfterReadIndex::Time(time.count, time.above))
             }
-            Command::Write(write)
-                if self.fresh_token != self.time_token()
-                    && token != self.time_token()
-                    && !planted::is(Bug::NewLeadersTrustThemselves) =>
-            {
+            Command::Write(write) if self.fresh_token != self.time_token() && token != self.time_token() => {
                 // Earlier leaders may have served readers above its timestamp.
                 let why = Why::StaleTime(self.time_token());
                 debug_assert!(write.start <= ctx.time_limit);
@@ -243,17 +248,13 @@ impl Group {
         if self.raft.role() != Role::Leader {
             return self.read_as_follower(ticket, at, read);
         }
+        planted::instead!(
+            FeedsAreNoReaders | ReadsWithoutRound | ReadsPassProposals,
+            self.wrong_leader_read(ticket, at, read)
+        );
         // From now on nothing is committed at or below `at`; what was proposed before may be, and is waited for.
-        if !(matches!(read, Read::Changes(_)) && planted::is(Bug::FeedsAreNoReaders)) {
-            self.max_read_ts = self.max_read_ts.max(at);
-        }
-        if planted::is(Bug::ReadsWithoutRound) {
-            let region = (self.region().id, self.region().version);
-            let permit = super::Permit { region, peer: self.peer(), read, handed: self.max_issued_ts };
-            return self.replies.push((ticket, Reply::Read(permit)));
-        }
-        let waits = at != 0 && !planted::is(Bug::ReadsPassProposals);
-        let need = if waits { self.last_proposed() } else { 0 };
+        self.max_read_ts = self.max_read_ts.max(at);
+        let need = if at == 0 { 0 } else { self.last_proposed() };
         let version = self.region().version;
         self.read_queue.push(ticket, need, AfterReadIndex::Read(read, version));
     }
@@ -277,10 +278,7 @@ impl Group {
             if before == nokv_db::core::formats::cluster::CHANGE_HEAD_BYTES {
                 self.change.clear();
             }
-            if planted::is(Bug::AnswersAtOnce) {
-                self.replies.push((ticket, Reply::Answer(answer)));
-                return Ok(());
-            }
+            planted::instead!(AnswersAtOnce, self.wrong_answer(ticket, answer));
             let need = self.last_proposed();
             self.read_queue.push(ticket, need, AfterReadIndex::Answer(answer));
         }
@@ -384,8 +382,7 @@ impl Group {
             }
             Command::CheckTxn(check) => {
                 let txn = (check.start, check.ttl_ms);
-                let push = if planted::is(Bug::PushesAreForgotten) { 0 } else { check.push };
-                rules::check_lock(rows, &check.primary, txn, check.now, push).map(|status| {
+                rules::check_lock(rows, &check.primary, txn, check.now, check.push).map(|status| {
                     txn_answer(match status {
                         None => txn_status::Status::NotLockedYet(true),
                         Some(Status::Committed(commit)) => txn_status::Status::Committed(commit),

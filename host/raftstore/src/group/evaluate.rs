@@ -57,27 +57,21 @@ impl Rows for Evaluation<'_> {
             Some((outcome, _)) => Some(outcome),
             None => self.data.outcome(first_key, start)?,
         };
-        let is_forgotten = match outcome {
-            Some(Outcome::Committed(_)) => planted::is(Bug::OutcomesAreForgotten),
-            Some(Outcome::RolledBack) => planted::is(Bug::RollbacksAreForgotten),
-            None => false,
-        };
-        Ok(outcome.filter(|_| !is_forgotten))
+        planted::instead!(OutcomesAreForgotten | RollbacksAreForgotten, Ok(Self::wrong_outcome(outcome)));
+        Ok(outcome)
     }
 
     fn change(&mut self, change: Change<'_>) {
         match change {
             Change::Version { key, commit, value, meta, expires_at } => {
+                planted::instead!(DeletesRemoveHistory if value.is_none(), self.wrong_delete(key, commit, meta, expires_at));
                 let version = match value {
                     Some(value) => cluster::Version::Value { value, expires_at },
                     None => cluster::Version::Deleted,
                 };
                 let mut stored = Vec::new();
                 version.encode(&mut stored);
-                let is_removal = value.is_none() && planted::is(Bug::DeletesRemoveHistory);
-                let kind = if is_removal { Kind::Delete } else { Kind::Put };
-                let stored = if is_removal { &[] } else { &stored[..] };
-                push_op(self.ops, kind, (CfId::DEFAULT, key), Version(commit), meta, stored);
+                push_op(self.ops, Kind::Put, (CfId::DEFAULT, key), Version(commit), meta, &stored);
                 let (deleted, value) = (value.is_none(), Bytes::copy_from_slice(value.unwrap_or_default()));
                 let version = Value { value, version: commit, meta: meta.into(), expires_at, deleted };
                 self.overlay.set_newest(key, self.index, version);

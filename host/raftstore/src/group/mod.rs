@@ -53,6 +53,9 @@ mod overlay;
 pub mod raft;
 mod read_index;
 mod resolve_locks;
+#[cfg(feature = "planted")]
+#[path = "../planted/group.rs"]
+mod wrong;
 
 pub use self::apply::{Applying, Neighbour};
 pub use crate::deprecated::group::*;

@@ -148,3 +148,15 @@ pub fn is(bug: Bug) -> bool {
 pub const fn is(_: Bug) -> bool {
     false
 }
+
+/// `instead!(A | B, wrong)` returns `wrong` from the calling function if one of these bugs is planted. An `if` behind the names
+/// adds a condition. Without the feature `planted` it expands to nothing.
+macro_rules! instead {
+    ($($bug:ident)|+ $(if $condition:expr)?, $wrong:expr) => {
+        #[cfg(feature = "planted")]
+        if [$($crate::planted::Bug::$bug),+].into_iter().any($crate::planted::is) $(&& $condition)? {
+            return $wrong;
+        }
+    };
+}
+pub(crate) use instead;
