@@ -22,8 +22,8 @@ use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{Mutation, MutationKind, Ran, Run};
 
 use self::rows::Effects;
-use super::call::{count_as_read, mutations};
 use super::evaluate::Evaluation;
+use super::txn::{count_as_read, mutations};
 use super::{Group, StoreContext, control};
 use crate::refusal::{refusal_of, refused};
 

@@ -18,7 +18,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use nokv_db::core::formats::cluster::{begin_change, set_change_position};
 use nokv_db::{Error, Result};
 use nokv_proto::v1::group_message::Note;
 use nokv_proto::v1::refusal::Why;
@@ -30,16 +29,16 @@ use self::follower_read::FollowerReads;
 use self::gc::GcState;
 use self::load::Load;
 use self::overlay::Overlay;
-use self::raft::{AfterPersist, BadMessage, LogPosition, Raft, Role, Work};
+use self::raft::{BadMessage, LogPosition, Raft, Role};
 use self::read_index::ReadIndexQueue;
 use crate::data::Data;
 use crate::limits;
-use crate::planted::{self, Bug};
 use crate::refusal::refused;
 
 mod apply;
 mod call;
 pub mod control;
+mod control_leader;
 pub mod coprocessor;
 mod evaluate;
 mod follower_read;
@@ -50,9 +49,12 @@ mod merge;
 mod message_bus;
 mod operators;
 mod overlay;
+mod propose;
 pub mod raft;
 mod read_index;
 mod resolve_locks;
+mod txn;
+mod validate;
 #[cfg(feature = "planted")]
 #[path = "../planted/group.rs"]
 mod wrong;
@@ -276,48 +278,6 @@ impl Group {
         self.applied = applied;
     }
 
-    /// Takes what a store says of itself, if the control region is led here; `is_own`: that store is this one.
-    ///
-    /// # Errors
-    /// What the store met.
-    pub fn on_store_heartbeat(
-        &mut self,
-        from: &v1::StoreInfo,
-        heartbeat: &v1::Beat,
-        ctx: &StoreContext<'_>,
-        is_own: bool,
-    ) -> Result<()> {
-        self.check_leadership();
-        if !self.serves() {
-            return Ok(());
-        }
-        let Some(control) = &mut self.control else { return Ok(()) };
-        let mut ops = Vec::new();
-        // The map is compared with what is applied: while a change of it is under way, the next beat has to do.
-        if self.applied.index >= self.map_index {
-            control.update_map(from, heartbeat, ctx, &mut ops)?;
-            if !ops.is_empty() {
-                self.map_index = self.raft.last_index() + 1;
-            }
-        }
-        control.on_store_heartbeat(from, heartbeat, ctx, is_own, &mut ops)?;
-        if !ops.is_empty() {
-            self.begin();
-            self.change.extend_from_slice(&ops);
-        }
-        Ok(())
-    }
-
-    /// Does it lead the control region, and has it heard of all others?
-    pub fn knows_all_regions(&self) -> bool {
-        self.control.as_ref().is_some_and(Control::knows_all_regions)
-    }
-
-    /// What the control region asks of stores now.
-    pub fn take_operators(&mut self) -> Vec<(u64, v1::Order)> {
-        self.control.as_mut().map(Control::take_operators).unwrap_or_default()
-    }
-
     /// The id of this replica.
     pub fn peer(&self) -> u64 {
         self.state.peer.as_ref().map_or(0, |peer| peer.id)
@@ -452,189 +412,14 @@ impl Group {
         Why::RegionChanged(RegionChanged { regions: vec![self.region().clone()] })
     }
 
-    /// The index that the entry of this turn will have.
-    fn next_index(&self) -> u64 {
-        self.raft.last_index() + 1
-    }
-
-    /// The last entry that a reader of everything proposed has to wait for.
-    fn last_proposed(&self) -> u64 {
-        self.raft.last_index() + u64::from(!self.change.is_empty())
-    }
-
     /// Takes the store's estimate of cluster time, before a command.
     pub(crate) const fn set_time_ms(&mut self, time_ms: u64) {
         self.cluster_time_ts = time_ms << control::COUNTER_BITS;
     }
 
-    /// The term in which it serves commands, if it does.
-    pub(crate) fn serving_term(&mut self) -> Option<u64> {
-        self.check_leadership();
-        self.serves().then_some(self.leadership.1)
-    }
-
-    /// The leader of the control region begins its work, with `start.unix_ms` as cluster time.
-    pub(crate) fn take_control(&mut self, data: &dyn Data, start: Now) -> Result<()> {
-        self.control = Some(Control::new(data, start)?);
-        Ok(())
-    }
-
-    /// Cluster time plus the clock offset; `None` unless it works as the leader of the control region.
-    pub(crate) fn expected_wall_ms(&self, now: Now) -> Option<u64> {
-        self.control.as_ref().map(|control| control.oracle.expected_wall_ms(now))
-    }
-
-    /// Proposes what was evaluated, and starts a round for those who wait for one.
-    ///
-    /// # Errors
-    /// What the store met.
-    pub fn propose(&mut self, ctx: &StoreContext<'_>) -> Result<()> {
-        self.check_leadership();
-        if self.serves() {
-            if let Some(control) = &mut self.control {
-                let mut ops = Vec::new();
-                (control.oracle.term, control.oracle.cluster_version) = (self.leadership.1, ctx.level);
-                control.renew_window(ctx.now, &mut ops);
-                if !ops.is_empty() {
-                    self.begin();
-                    self.change.extend_from_slice(&ops);
-                }
-            }
-            self.propose_change();
-        }
-        // Nobody waits for followers to apply data. But others go by their regions, and by their copy of the map.
-        self.raft.announce_commits(self.barrier.is_some() || self.region().id == control::REGION);
-        let raft = &mut self.raft;
-        self.read_queue.start(|| raft.read_index());
-        Ok(())
-    }
-
-    /// Would another turn do anything, without a further event?
-    pub fn has_work(&self) -> bool {
-        let controls = self.region().id == control::REGION && self.serves();
-        self.raft.has_work()
-            || self.read_queue.is_due()
-            || self.readers.read_queue.is_due()
-            || controls && self.control.as_ref().is_none_or(Control::has_waiters)
-    }
-
-    /// The entry of this turn starts, unless it has.
-    fn begin(&mut self) {
-        if self.change.is_empty() {
-            begin_change(&mut self.change);
-        }
-    }
-
-    fn propose_change(&mut self) {
-        if self.change.is_empty() {
-            return;
-        }
-        let mut change = std::mem::take(&mut self.change);
-        let position = self.raft.next_position();
-        if let Some(position) = position {
-            set_change_position(&mut change, position.term, position.index);
-        }
-        match position.map(|position| (position, self.raft.propose(change.into()))) {
-            Some((position, Ok(at))) if at == position => {
-                self.proposed
-                    .extend(self.staged.drain(..).map(|(ticket, answer)| (at.index, ticket, answer)));
-            }
-            // It stands nowhere, or elsewhere, where all replicas skip it. What was evaluated on top of it is wrong.
-            other => {
-                let from = position.map_or(0, |position| position.index);
-                tracing::debug!(region = self.region().id, ?other, "a proposal was dropped");
-                let mut open: Vec<Ticket> = self.staged.drain(..).map(|(ticket, _)| ticket).collect();
-                open.extend(self.read_queue.take_from(from));
-                self.replies
-                    .extend(open.into_iter().map(|ticket| (ticket, Reply::Answer(refused(Why::Busy(10))))));
-                self.barrier = Some(self.raft.last_index());
-                // It may have held the deletes of a sweep.
-                self.gc = GcState::default();
-                if let Some(control) = &mut self.control {
-                    control.dropped();
-                }
-                self.lift_barrier();
-            }
-        }
-    }
-
-    fn lift_barrier(&mut self) {
-        if self.barrier.is_some_and(|index| self.applied.index >= index) {
-            self.overlay.clear();
-            self.barrier = None;
-        }
-    }
-
-    /// What is to be stored and sent. [`Group::stored`] must follow, once it is durable.
-    pub fn work(&mut self) -> Option<Work> {
-        let work = self.raft.work()?;
-        if let Some(hard) = &work.hard {
-            let vote = if planted::is(Bug::VotesAreNotStored) { 0 } else { hard.vote };
-            self.vote = RaftVote { term: hard.term, vote, ..RaftVote::default() };
-        }
-        Some(work)
-    }
-
-    /// The work is durable: gives what may be sent now.
-    pub fn stored(&mut self) -> Vec<RaftMessage> {
-        let AfterPersist { messages, reads, .. } = self.raft.stored();
-        for (round, index) in reads {
-            self.read_queue.done(round, index);
-        }
-        self.check_leadership();
-        messages
-    }
-
     /// Its vote, as it is to be stored.
     pub const fn vote(&self) -> RaftVote {
         self.vote
-    }
-
-    fn issue_timestamps(&mut self, ticket: Ticket, request: (u32, u64), now: Now) {
-        let Some(control) = &mut self.control else {
-            let answer = refused(self.not_leader());
-            return self.replies.push((ticket, Reply::Answer(answer)));
-        };
-        let answer = match control.request_timestamps(now, ticket, request) {
-            Ok(None) => return,
-            Ok(Some(range)) => Answer::TimeRange(range),
-            Err(limit) => refused(Why::TimeAhead(limit)),
-        };
-        self.replies.push((ticket, Reply::Answer(answer)));
-    }
-
-    /// The replies that are due, each with its ticket.
-    pub fn replies(&mut self, now: Now) -> Vec<(Ticket, Reply)> {
-        for (ticket, count, above) in self.control.iter().flat_map(|c| c.oracle.waiters()).collect::<Vec<_>>()
-        {
-            self.issue_timestamps(ticket, (count, above), now);
-        }
-        let readers = self.readers.read_queue.ready(self.applied.index);
-        if !readers.is_empty() {
-            self.readers.ticks = 0;
-        }
-        for waiter in self.read_queue.ready(self.applied.index).into_iter().chain(readers) {
-            match waiter.what {
-                AfterReadIndex::Follower(peer, id) => {
-                    self.raft.announce_commit(peer, waiter.need);
-                    let permission =
-                        v1::ReadPermission { id, index: waiter.need, handed: self.max_issued_ts };
-                    self.notes.push((peer, Note::ReadPermission(permission)));
-                }
-                AfterReadIndex::Time(count, above) => {
-                    self.issue_timestamps(waiter.ticket, (count, above), now)
-                }
-                AfterReadIndex::Answer(answer) => self.replies.push((waiter.ticket, Reply::Answer(answer))),
-                AfterReadIndex::Read(read, version) => {
-                    let region = (self.region().id, version);
-                    let permit = Permit { region, peer: self.peer(), read, handed: self.max_issued_ts };
-                    self.replies.push((waiter.ticket, Reply::Read(permit)));
-                }
-            }
-        }
-        self.message_bus.answer(self.leadership.1, now.mono_ms, &mut self.replies);
-        self.replies.retain(|(ticket, _)| *ticket != INTERNAL_TICKET);
-        std::mem::take(&mut self.replies)
     }
 }
 

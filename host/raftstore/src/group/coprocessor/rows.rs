@@ -12,8 +12,8 @@ use nokv_proto::v1::{self, Mutation, MutationKind, Region, Value};
 use nokv_proto::{Bytes, attached};
 
 use super::applied::Applied;
-use crate::group::call::adds_data;
 use crate::group::overlay::Overlay;
+use crate::group::validate::adds_data;
 use crate::refusal::lock_of;
 
 /// The budget of a program, in bytes of keys and values.

@@ -1,0 +1,85 @@
+//! The part of a replica that is active only while it leads the control region: store heartbeats, operators and timestamps.
+
+use nokv_db::Result;
+use nokv_proto::v1;
+use nokv_proto::v1::refusal::Why;
+use nokv_proto::v1::response::Answer;
+
+use super::control::Control;
+use super::{Group, Now, Reply, StoreContext, Ticket};
+use crate::data::Data;
+use crate::refusal::refused;
+
+impl Group {
+    /// Takes what a store says of itself, if the control region is led here; `is_own`: that store is this one.
+    ///
+    /// # Errors
+    /// What the store met.
+    pub fn on_store_heartbeat(
+        &mut self,
+        from: &v1::StoreInfo,
+        heartbeat: &v1::Beat,
+        ctx: &StoreContext<'_>,
+        is_own: bool,
+    ) -> Result<()> {
+        self.check_leadership();
+        if !self.serves() {
+            return Ok(());
+        }
+        let Some(control) = &mut self.control else { return Ok(()) };
+        let mut ops = Vec::new();
+        // The map is compared with what is applied: while a change of it is under way, the next beat has to do.
+        if self.applied.index >= self.map_index {
+            control.update_map(from, heartbeat, ctx, &mut ops)?;
+            if !ops.is_empty() {
+                self.map_index = self.raft.last_index() + 1;
+            }
+        }
+        control.on_store_heartbeat(from, heartbeat, ctx, is_own, &mut ops)?;
+        if !ops.is_empty() {
+            self.begin();
+            self.change.extend_from_slice(&ops);
+        }
+        Ok(())
+    }
+
+    /// Does it lead the control region, and has it heard of all others?
+    pub fn knows_all_regions(&self) -> bool {
+        self.control.as_ref().is_some_and(Control::knows_all_regions)
+    }
+
+    /// What the control region asks of stores now.
+    pub fn take_operators(&mut self) -> Vec<(u64, v1::Order)> {
+        self.control.as_mut().map(Control::take_operators).unwrap_or_default()
+    }
+
+    /// The term in which it serves commands, if it does.
+    pub(crate) fn serving_term(&mut self) -> Option<u64> {
+        self.check_leadership();
+        self.serves().then_some(self.leadership.1)
+    }
+
+    /// The leader of the control region begins its work, with `start.unix_ms` as cluster time.
+    pub(crate) fn take_control(&mut self, data: &dyn Data, start: Now) -> Result<()> {
+        self.control = Some(Control::new(data, start)?);
+        Ok(())
+    }
+
+    /// Cluster time plus the clock offset; `None` unless it works as the leader of the control region.
+    pub(crate) fn expected_wall_ms(&self, now: Now) -> Option<u64> {
+        self.control.as_ref().map(|control| control.oracle.expected_wall_ms(now))
+    }
+
+    pub(super) fn issue_timestamps(&mut self, ticket: Ticket, request: (u32, u64), now: Now) {
+        let Some(control) = &mut self.control else {
+            let answer = refused(self.not_leader());
+            return self.replies.push((ticket, Reply::Answer(answer)));
+        };
+        let answer = match control.request_timestamps(now, ticket, request) {
+            Ok(None) => return,
+            Ok(Some(range)) => Answer::TimeRange(range),
+            Err(limit) => refused(Why::TimeAhead(limit)),
+        };
+        self.replies.push((ticket, Reply::Answer(answer)));
+    }
+}

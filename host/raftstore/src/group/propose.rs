@@ -1,0 +1,161 @@
+//! A replica's output in one iteration of the event loop: the proposal, the Raft state to persist, and the replies that are due.
+
+use nokv_db::Result;
+use nokv_db::core::formats::cluster::{begin_change, set_change_position};
+use nokv_proto::v1::group_message::Note;
+use nokv_proto::v1::refusal::Why;
+use nokv_proto::v1::{self, RaftMessage, RaftVote};
+
+use super::control::{self, Control};
+use super::gc::GcState;
+use super::raft::{AfterPersist, Work};
+use super::{AfterReadIndex, Group, INTERNAL_TICKET, Now, Permit, Reply, StoreContext, Ticket};
+use crate::planted::{self, Bug};
+use crate::refusal::refused;
+
+impl Group {
+    /// Proposes what was evaluated, and starts a round for those who wait for one.
+    ///
+    /// # Errors
+    /// What the store met.
+    pub fn propose(&mut self, ctx: &StoreContext<'_>) -> Result<()> {
+        self.check_leadership();
+        if self.serves() {
+            if let Some(control) = &mut self.control {
+                let mut ops = Vec::new();
+                (control.oracle.term, control.oracle.cluster_version) = (self.leadership.1, ctx.level);
+                control.renew_window(ctx.now, &mut ops);
+                if !ops.is_empty() {
+                    self.begin();
+                    self.change.extend_from_slice(&ops);
+                }
+            }
+            self.propose_change();
+        }
+        // Nobody waits for followers to apply data. But others go by their regions, and by their copy of the map.
+        self.raft.announce_commits(self.barrier.is_some() || self.region().id == control::REGION);
+        let raft = &mut self.raft;
+        self.read_queue.start(|| raft.read_index());
+        Ok(())
+    }
+
+    /// Would another turn do anything, without a further event?
+    pub fn has_work(&self) -> bool {
+        let controls = self.region().id == control::REGION && self.serves();
+        self.raft.has_work()
+            || self.read_queue.is_due()
+            || self.readers.read_queue.is_due()
+            || controls && self.control.as_ref().is_none_or(Control::has_waiters)
+    }
+
+    /// The index that the entry of this turn will have.
+    pub(super) fn next_index(&self) -> u64 {
+        self.raft.last_index() + 1
+    }
+
+    /// The last entry that a reader of everything proposed has to wait for.
+    pub(super) fn last_proposed(&self) -> u64 {
+        self.raft.last_index() + u64::from(!self.change.is_empty())
+    }
+
+    /// The entry of this turn starts, unless it has.
+    pub(super) fn begin(&mut self) {
+        if self.change.is_empty() {
+            begin_change(&mut self.change);
+        }
+    }
+
+    pub(super) fn propose_change(&mut self) {
+        if self.change.is_empty() {
+            return;
+        }
+        let mut change = std::mem::take(&mut self.change);
+        let position = self.raft.next_position();
+        if let Some(position) = position {
+            set_change_position(&mut change, position.term, position.index);
+        }
+        match position.map(|position| (position, self.raft.propose(change.into()))) {
+            Some((position, Ok(at))) if at == position => {
+                self.proposed
+                    .extend(self.staged.drain(..).map(|(ticket, answer)| (at.index, ticket, answer)));
+            }
+            // It stands nowhere, or elsewhere, where all replicas skip it. What was evaluated on top of it is wrong.
+            other => {
+                let from = position.map_or(0, |position| position.index);
+                tracing::debug!(region = self.region().id, ?other, "a proposal was dropped");
+                let mut open: Vec<Ticket> = self.staged.drain(..).map(|(ticket, _)| ticket).collect();
+                open.extend(self.read_queue.take_from(from));
+                self.replies
+                    .extend(open.into_iter().map(|ticket| (ticket, Reply::Answer(refused(Why::Busy(10))))));
+                self.barrier = Some(self.raft.last_index());
+                // It may have held the deletes of a sweep.
+                self.gc = GcState::default();
+                if let Some(control) = &mut self.control {
+                    control.dropped();
+                }
+                self.lift_barrier();
+            }
+        }
+    }
+
+    pub(super) fn lift_barrier(&mut self) {
+        if self.barrier.is_some_and(|index| self.applied.index >= index) {
+            self.overlay.clear();
+            self.barrier = None;
+        }
+    }
+
+    /// What is to be stored and sent. [`Group::stored`] must follow, once it is durable.
+    pub fn work(&mut self) -> Option<Work> {
+        let work = self.raft.work()?;
+        if let Some(hard) = &work.hard {
+            let vote = if planted::is(Bug::VotesAreNotStored) { 0 } else { hard.vote };
+            self.vote = RaftVote { term: hard.term, vote, ..RaftVote::default() };
+        }
+        Some(work)
+    }
+
+    /// The work is durable: gives what may be sent now.
+    pub fn stored(&mut self) -> Vec<RaftMessage> {
+        let AfterPersist { messages, reads, .. } = self.raft.stored();
+        for (round, index) in reads {
+            self.read_queue.done(round, index);
+        }
+        self.check_leadership();
+        messages
+    }
+
+    /// The replies that are due, each with its ticket.
+    pub fn replies(&mut self, now: Now) -> Vec<(Ticket, Reply)> {
+        for (ticket, count, above) in self.control.iter().flat_map(|c| c.oracle.waiters()).collect::<Vec<_>>()
+        {
+            self.issue_timestamps(ticket, (count, above), now);
+        }
+        let readers = self.readers.read_queue.ready(self.applied.index);
+        if !readers.is_empty() {
+            self.readers.ticks = 0;
+        }
+        for waiter in self.read_queue.ready(self.applied.index).into_iter().chain(readers) {
+            match waiter.what {
+                AfterReadIndex::Follower(peer, id) => {
+                    self.raft.announce_commit(peer, waiter.need);
+                    let permission =
+                        v1::ReadPermission { id, index: waiter.need, handed: self.max_issued_ts };
+                    self.notes.push((peer, Note::ReadPermission(permission)));
+                }
+                AfterReadIndex::Time(count, above) => {
+                    self.issue_timestamps(waiter.ticket, (count, above), now)
+                }
+                AfterReadIndex::Answer(answer) => self.replies.push((waiter.ticket, Reply::Answer(answer))),
+                AfterReadIndex::Read(read, version) => {
+                    let region = (self.region().id, version);
+                    let permit = Permit { region, peer: self.peer(), read, handed: self.max_issued_ts };
+                    self.replies.push((waiter.ticket, Reply::Read(permit)));
+                }
+            }
+        }
+        self.message_bus.answer(self.leadership.1, now.mono_ms, &mut self.replies);
+        self.replies.retain(|(ticket, _)| *ticket != INTERNAL_TICKET);
+        std::mem::take(&mut self.replies)
+    }
+}

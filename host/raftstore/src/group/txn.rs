@@ -1,0 +1,173 @@
+//! Evaluates transactional commands at the leader: one-phase writes, prewrite, commit, rollback and transaction status checks.
+//!
+//! `nokv_percolator` has the rules. This module maps wire commands to them and maintains `max_read_ts`.
+
+use nokv_db::Result;
+use nokv_percolator::{self as rules, Mutation, MutationKind, Status};
+use nokv_proto::Bytes;
+use nokv_proto::v1::refusal::Why;
+use nokv_proto::v1::request::Command;
+use nokv_proto::v1::response::Answer;
+use nokv_proto::v1::{self, Prewritten, TxnStatus, txn_status};
+
+use super::call::RequestTime;
+use super::evaluate::Evaluation;
+use super::validate::timestamp_of;
+use super::{Group, StoreContext};
+use crate::limits;
+use crate::planted::{self, Bug};
+use crate::refusal::{refusal_of, refused};
+
+impl Group {
+    pub(super) fn data_command(
+        &mut self,
+        command: &Command,
+        times: RequestTime,
+        ctx: &StoreContext<'_>,
+    ) -> Result<Answer> {
+        if let Command::Run(run) = command {
+            return self.run_coprocessor(run, times.clock_offset_ms, ctx);
+        }
+        if let Some(why) = self.too_old(command, ctx)? {
+            return Ok(refused(why));
+        }
+        self.gc.written = self.gc.written.max(Some(ctx.time_limit));
+        let token = self.time_token();
+        let index = self.next_index();
+        let rows = &mut Evaluation {
+            overlay: &mut self.overlay,
+            data: ctx.data,
+            ops: &mut self.change,
+            index,
+            reply: Bytes::new(),
+        };
+        let invalid = |what: &str| Ok(refused(Why::Invalid(what.to_owned())));
+        let result = match command {
+            Command::Write(write) => {
+                let list = match mutations(&write.mutations) {
+                    Ok(list) => list,
+                    Err(what) => return invalid(what),
+                };
+                // The first write of a leader brings the timestamp that covers its predecessors.
+                self.max_read_ts = if self.fresh_token == token {
+                    self.max_read_ts
+                } else {
+                    self.max_read_ts.max(write.start)
+                };
+                self.fresh_token = token;
+                let max_read_ts = if planted::is(Bug::CommitsBelowReads) { 0 } else { self.max_read_ts };
+                let blind = write.blind || planted::is(Bug::ConflictsAreIgnored);
+                rules::write_before(rows, write.start, &list, blind, (max_read_ts, times.deadline_ms))
+                    .and_then(|written| {
+                        let Some(rules::Written { commit, .. }) = written else {
+                            return expire(rows, write.start, list[0].key);
+                        };
+                        if !write.blind && list.iter().any(|m| m.kind == MutationKind::Check) {
+                            count_as_read(&mut self.max_read_ts, commit);
+                        }
+                        let is_new = commit > self.max_issued_ts && !planted::is(Bug::NobodyPasses);
+                        Ok(Answer::Written(v1::Written { commit, pass: if is_new { commit } else { 0 } }))
+                    })
+            }
+            Command::Prewrite(prewrite) => {
+                let list = match mutations(&prewrite.mutations) {
+                    Ok(list) => list,
+                    Err(what) => return invalid(what),
+                };
+                rules::prewrite(rows, prewrite.start, &prewrite.primary, &list, prewrite.ttl_ms)
+                    .map(|()| Answer::Prewritten(Prewritten {}))
+            }
+            Command::Commit(commit) => {
+                let keys: Vec<&[u8]> = commit.keys.iter().map(|key| &key[..]).collect();
+                if keys.len() > 1 && locked_bytes(rows, &keys)? > limits::COMMAND_BYTES_MAX {
+                    return Ok(refused(Why::TooLarge(limits::COMMAND_BYTES_MAX as u64)));
+                }
+                let (start, primary) = (commit.start, &commit.primary[..]);
+                if commit.at_least {
+                    let bounds = (commit.commit, times.deadline_ms);
+                    rules::commit_first_before(rows, start, primary, &keys, bounds).and_then(|at| {
+                        let Some(at) = at else { return expire(rows, start, primary) };
+                        count_as_read(&mut self.max_read_ts, at);
+                        Ok(txn_answer(txn_status::Status::Committed(at)))
+                    })
+                } else {
+                    count_as_read(&mut self.max_read_ts, commit.commit);
+                    rules::commit(rows, start, primary, &keys, commit.commit)
+                        .map(|()| Answer::Done(v1::Done {}))
+                }
+            }
+            Command::Rollback(rollback) => {
+                let keys: Vec<&[u8]> = rollback.keys.iter().map(|key| &key[..]).collect();
+                rules::rollback(rows, rollback.start, &keys).map(|()| Answer::Done(v1::Done {}))
+            }
+            Command::CheckTxn(check) => {
+                let txn = (check.start, check.ttl_ms);
+                rules::check_lock(rows, &check.primary, txn, check.now, check.push).map(|status| {
+                    txn_answer(match status {
+                        None => txn_status::Status::NotLockedYet(true),
+                        Some(Status::Committed(commit)) => txn_status::Status::Committed(commit),
+                        Some(Status::RolledBack) => txn_status::Status::RolledBack(true),
+                        Some(Status::Alive { left_ms }) => txn_status::Status::AliveMs(left_ms),
+                    })
+                })
+            }
+            _ => return invalid("this region does not take such a command"),
+        };
+        if let Err(rules::Refusal::Conflict { key, version }) = &result {
+            let age_ms = rules::unix_ms(self.max_issued_ts.saturating_sub(timestamp_of(command)));
+            self.contended.note(key, *version, age_ms, ctx.now.mono_ms);
+        }
+        result.or_else(refusal_of)
+    }
+}
+
+pub(super) fn mutations(list: &[v1::Mutation]) -> std::result::Result<Vec<Mutation<'_>>, &'static str> {
+    let one = |m: &'_ v1::Mutation| -> std::result::Result<_, &'static str> {
+        let kind = match v1::MutationKind::try_from(m.kind) {
+            Ok(v1::MutationKind::Put) => MutationKind::Put,
+            Ok(v1::MutationKind::Delete) => MutationKind::Delete,
+            Ok(v1::MutationKind::Check) => MutationKind::Check,
+            Err(_) => return Err("a kind of mutation that this release does not know"),
+        };
+        Ok((kind, u8::try_from(m.meta).map_err(|_| "meta is one byte")?))
+    };
+    let mut out = Vec::with_capacity(list.len());
+    for m in list {
+        let (kind, meta) = one(m)?;
+        out.push(Mutation { kind, key: &m.key, value: &m.value, meta, expires_at: m.expires_at });
+    }
+    Ok(out)
+}
+
+/// Later writes commit above `commit`. A key that was only checked gets no version that would see to that.
+pub(super) fn count_as_read(max_read_ts: &mut u64, commit: u64) {
+    if !planted::is(Bug::CommitsAreNoReads) {
+        *max_read_ts = commit.max(*max_read_ts);
+    }
+}
+
+/// Rolls back a transaction that has missed its deadline, so that no other copy of its command can commit it.
+fn expire(
+    rows: &mut Evaluation<'_>,
+    start: u64,
+    primary: &[u8],
+) -> std::result::Result<Answer, rules::Refusal<nokv_db::Error>> {
+    rules::rollback(rows, start, &[primary])?;
+    Err(rules::Refusal::RolledBack)
+}
+
+/// Bytes of the values that a commit of these keys writes; not all of them if they are too many.
+fn locked_bytes(rows: &Evaluation<'_>, keys: &[&[u8]]) -> Result<usize> {
+    let mut sum = 0;
+    for key in keys {
+        sum += rules::Rows::lock(rows, key)?.map_or(0, |lock| lock.value.len());
+        if sum > limits::COMMAND_BYTES_MAX {
+            break;
+        }
+    }
+    Ok(sum)
+}
+
+const fn txn_answer(status: txn_status::Status) -> Answer {
+    Answer::TxnStatus(TxnStatus { status: Some(status) })
+}

@@ -1,0 +1,167 @@
+//! Admission checks for a client request: leadership, region epoch, key range, sizes, timestamps and free disk space.
+
+use nokv_db::core::formats::key::KEY_BYTES_MAX;
+use nokv_percolator as rules;
+use nokv_proto::v1::refusal::Why;
+use nokv_proto::v1::request::Command;
+use nokv_proto::v1::{self, Request};
+use nokv_proto::{Bytes, Message};
+
+use super::raft::Role;
+use super::{Group, StoreContext, control};
+use crate::limits;
+use crate::planted::{self, Bug};
+use crate::region::covers;
+
+impl Group {
+    pub(super) fn check(&self, request: &Request, ctx: &StoreContext<'_>) -> std::result::Result<(), Why> {
+        let is_read = matches!(request.command, Some(Command::Get(_) | Command::Scan(_)));
+        let follows = request.any_replica && is_read && ctx.level >= 2 && self.raft.leader().is_some();
+        let leads = self.raft.role() == Role::Leader;
+        if !leads && !follows {
+            return Err(self.not_leader());
+        }
+        if leads && !self.serves() || self.is_overloaded() {
+            return Err(Why::Busy(2));
+        }
+        if self.is_frozen() && !planted::is(Bug::FrozenRegionsAnswer) {
+            return Err(Why::Busy(20));
+        }
+        let Some(command) = &request.command else {
+            return Err(Why::Invalid("a command that this release does not know".to_owned()));
+        };
+        if let Some(defect) = defect(command, self.region().id == control::REGION, ctx.time_limit) {
+            return Err(Why::Invalid(defect.to_owned()));
+        }
+        let fits = request.region_version == self.region().version
+            && keys_of(command).all(|key| covers(self.region(), key));
+        if !fits && !planted::is(Bug::RangesAreNotChecked) {
+            return Err(self.changed());
+        }
+        if command_len(command) > limits::COMMAND_BYTES_MAX || rows_len(command) > limits::ROWS_BYTES_MAX {
+            return Err(Why::TooLarge(limits::COMMAND_BYTES_MAX as u64));
+        }
+        if timestamp_of(command) > ctx.time_limit && !planted::is(Bug::AnyTimestampIsServed) {
+            return Err(Why::TimeAhead(ctx.time_limit));
+        }
+        if let Command::Write(v1::Write { mutations, .. }) | Command::Prewrite(v1::Prewrite { mutations, .. }) =
+            command
+            && self.is_full(ctx)
+            && adds_data(mutations)
+        {
+            return Err(Why::DisksFull(true));
+        }
+        Ok(())
+    }
+
+    /// Is there no majority of replicas with room for more data?
+    pub(super) fn is_full(&self, ctx: &StoreContext<'_>) -> bool {
+        let learners = &self.raft.members().learners;
+        let voters = || self.region().peers.iter().filter(|peer| !learners.contains(&peer.id));
+        voters().filter(|peer| ctx.full.contains(&peer.store)).count() * 2 >= voters().count()
+    }
+}
+
+pub(super) fn keys_of(command: &Command) -> impl Iterator<Item = &[u8]> {
+    let one = std::slice::from_ref;
+    let (keys, mutations): (&[Bytes], &[v1::Mutation]) = match command {
+        Command::Get(get) => (&get.keys, &[]),
+        Command::Scan(scan) => (one(&scan.start), &[]),
+        Command::Changes(changes) => (one(&changes.start), &[]),
+        Command::Write(write) => (&[], &write.mutations),
+        Command::Prewrite(prewrite) => (&[], &prewrite.mutations),
+        Command::Commit(commit) => (&commit.keys, &[]),
+        Command::Rollback(rollback) => (&rollback.keys, &[]),
+        Command::CheckTxn(check) => (one(&check.primary), &[]),
+        Command::Run(run) => (one(&run.key), &[]),
+        _ => (&[], &[]),
+    };
+    keys.iter().chain(mutations.iter().map(|m| &m.key)).map(|key| &key[..])
+}
+
+pub(super) const fn is_for_control(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::Time(_)
+            | Command::Ids(_)
+            | Command::Post(_)
+            | Command::Listen(_)
+            | Command::Overview(_)
+            | Command::SplitAt(_)
+            | Command::MoveReplica(_)
+            | Command::MoveLeader(_)
+            | Command::SetStore(_)
+            | Command::Merge(_)
+            | Command::Hold(_)
+    )
+}
+
+/// What makes a command senseless, whatever is stored. What passes can be written, and read again, by every replica.
+fn defect(command: &Command, is_control: bool, time_limit: u64) -> Option<&'static str> {
+    if is_control != is_for_control(command) {
+        return Some("this region does not take such a command");
+    }
+    let (primary, lives_until) = match command {
+        Command::Prewrite(prewrite) => {
+            (Some(&prewrite.primary), rules::unix_ms(prewrite.start).saturating_add(prewrite.ttl_ms))
+        }
+        Command::Commit(commit) => (Some(&commit.primary), 0),
+        Command::Rollback(rollback) => (Some(&rollback.primary), 0),
+        Command::CheckTxn(check) => (Some(&check.primary), 0),
+        _ => (None, 0),
+    };
+    let is_long = |key: &[u8]| key.len() > KEY_BYTES_MAX;
+    if keys_of(command).any(is_long) || primary.is_some_and(|key| is_long(key)) {
+        Some("a key above 65535 bytes")
+    } else if primary.is_some_and(Bytes::is_empty) {
+        Some("a transaction without a first key")
+    } else if lives_until > rules::unix_ms(time_limit) + limits::LOCK_MS_MAX {
+        Some("a lock that lives too long")
+    } else {
+        None
+    }
+}
+
+/// Do these store more than it takes to delete something? Deletes may bring small rows of bookkeeping along.
+pub(super) fn adds_data(list: &[v1::Mutation]) -> bool {
+    let deletes = list.iter().any(|m| m.kind() == v1::MutationKind::Delete);
+    let len = |value: &[u8]| nokv_proto::attached::split_home(value).map_or(value, |(_, plain)| plain).len();
+    list.iter().any(|m| m.kind() == v1::MutationKind::Put && (!deletes || len(&m.value) > limits::ROW_BYTES))
+}
+
+/// The highest timestamp that a command names as handed out.
+pub(super) fn timestamp_of(command: &Command) -> u64 {
+    match command {
+        Command::Get(get) => get.at,
+        Command::Scan(scan) => scan.at,
+        Command::Changes(changes) => changes.at,
+        Command::Write(write) => write.start.saturating_add(1),
+        Command::Run(run) => run.start.saturating_add(1),
+        Command::Prewrite(prewrite) => prewrite.start,
+        Command::Commit(commit) => commit.commit.max(commit.start),
+        Command::Rollback(rollback) => rollback.start,
+        Command::CheckTxn(check) => check.now.max(check.push).max(check.start),
+        _ => 0,
+    }
+}
+
+/// Bytes of the rows that a command can make beside its values: three for a key at most, and a lock names the first key.
+fn rows_len(command: &Command) -> usize {
+    let primary = if let Command::Prewrite(prewrite) = command { prewrite.primary.len() } else { 0 };
+    let is_write = !matches!(command, Command::Get(_) | Command::Scan(_));
+    let rows = keys_of(command).map(|key| 3 * key.len() + primary + limits::ROW_BYTES);
+    if is_write { rows.sum() } else { 0 }
+}
+
+/// Encoded bytes of the part of a command that can be large.
+fn command_len(command: &Command) -> usize {
+    match command {
+        Command::Write(write) => write.encoded_len(),
+        Command::Prewrite(prewrite) => prewrite.encoded_len(),
+        Command::Run(run) => run.encoded_len(),
+        Command::Get(get) => get.encoded_len(),
+        Command::Commit(commit) => commit.encoded_len(),
+        Command::Rollback(rollback) => rollback.encoded_len(),
+        _ => 0,
+    }
+}
