@@ -1,7 +1,8 @@
-//! Committed entries on their way into the database.
+//! Applies committed Raft entries: turns them into write batches for the engine.
 //!
-//! 1. An entry that changes the region itself is the last one of its batch.
-//! 2. A batch may be made again, if the disk had no room for it: nothing of it counts before [`Group::applied`].
+//! 1. An entry that changes the region's metadata is the last entry of its batch.
+//! 2. A batch has no effect on the replica until [`Group::applied`] is called, so it can be rebuilt if the disk was
+//!    full.
 
 use nokv_db::core::formats::batch::Ops;
 use nokv_db::core::formats::cluster::{Change, decode_change};
@@ -14,31 +15,33 @@ use super::raft::LogPosition;
 use super::{Group, Reply, StoreContext};
 use crate::rows;
 
-/// What a batch of entries holds.
+/// Summary of the committed entries that [`Group::batch`] put into a write batch.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Applying {
-    /// The last one of them.
+    /// Position of the last entry in the batch.
     pub last: LogPosition,
-    /// The region or its members change with it.
+    /// Whether the batch changes the region's metadata or membership.
     pub changes_region: bool,
-    /// A region that comes or goes with it: its rows belong into the same batch.
+    /// The region that a split creates or a merge removes. The store must add that region's rows to the same batch.
     pub neighbour: Option<Neighbour>,
 }
 
-/// What an entry does to the region on the right.
+/// The effect of a split or merge entry on the region to the right.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Neighbour {
-    /// It comes to be, with this state.
+    /// A split creates the right region with this state.
     Born(Box<PeerState>),
-    /// It goes. Until its replica is at this epoch, the batch must wait.
+    /// A merge removes the right region. The batch must wait until the local replica of that region has reached this
+    /// epoch.
     Merged(Epoch),
 }
 
 impl Group {
-    /// Puts the next committed entries into `batch`, with the rows that say so. `None`: all is applied.
+    /// Adds the next committed entries to `batch`, together with the new applied index. Returns `None` if all are
+    /// applied.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] for an entry that this release cannot read: the store must not go on.
+    /// Returns [`Error::Corrupt`] if this release cannot decode an entry. The store must then stop.
     pub fn batch(&mut self, batch: &mut WriteBatch, bytes_max: usize) -> Result<Option<Applying>> {
         self.next_state = None;
         let committed = self.raft.committed();
@@ -84,7 +87,7 @@ impl Group {
             }
             Change::Region(step) => {
                 let unknown =
-                    || Error::corrupt("Raft entry", 0, "a step of a region that this release knows");
+                    || Error::corrupt("Raft entry", 0, "a region admin command that this release supports");
                 let step = RegionStep::decode(step).map_err(|_| unknown())?;
                 match step.step.ok_or_else(unknown)? {
                     Step::Split(split) => {
@@ -100,14 +103,14 @@ impl Group {
         }
     }
 
-    /// Entries up to `last` are applied: gives who can be answered.
+    /// Records that the entries up to `last` are applied, and queues the replies that waited for them.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns the engine's error if a read fails or a row is corrupt. The store must then stop.
     pub fn applied(&mut self, last: LogPosition, ctx: &StoreContext<'_>) -> Result<()> {
         if let Some(state) = self.next_state.take() {
             if state.region.as_ref().is_some_and(|next| next.end != self.region().end) {
-                // What is known of its keys is known of other keys.
+                // The key range changed, so GC progress and load statistics no longer apply.
                 (self.gc, self.load) = Default::default();
             }
             self.state = state;

@@ -1,4 +1,5 @@
-//! Commands: what may be asked, who may answer, and what goes into the entry of the turn.
+//! Entry point for client requests to a replica: routes each command to the read path, the write path or the control
+//! region.
 
 use nokv_db::Result;
 use nokv_proto::v1::Request;
@@ -13,20 +14,20 @@ use crate::limits;
 use crate::planted::{self, Bug};
 use crate::refusal::refused;
 
-/// What a request says of time, beside its command.
+/// The time fields of a request.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct RequestTime {
-    /// Its transaction must commit before this cluster time; 0 = at any.
+    /// The transaction must commit before this cluster time. 0 means no deadline.
     pub deadline_ms: u64,
     /// Wall time minus cluster time.
     pub clock_offset_ms: i64,
 }
 
 impl Group {
-    /// Takes a command. Its reply comes with [`Group::replies`].
+    /// Handles a client request. The reply is returned later by [`Group::replies`].
     ///
     /// # Errors
-    /// What the store met: it must not go on.
+    /// Returns the engine's error if a read fails or a row is corrupt. The store must then stop.
     pub fn call(&mut self, ticket: Ticket, request: Request, ctx: &StoreContext<'_>) -> Result<()> {
         self.check_leadership();
         if let Err(why) = self.check(&request, ctx) {
@@ -36,7 +37,7 @@ impl Group {
         let Some(command) = &request.command else { return Ok(()) };
         self.max_request_ts = self.max_request_ts.max(timestamp_of(command));
         self.max_issued_ts = self.max_issued_ts.max(self.max_request_ts.min(self.cluster_time_ts));
-        // A program counts when its rows are known.
+        // A coprocessor request is counted as load after it has run, when its keys are known.
         if !matches!(command, Command::Run(_)) {
             self.load.count(&keys_of(command).collect::<Vec<_>>());
         }
@@ -66,7 +67,8 @@ impl Group {
                 self.read_queue.push(ticket, 0, AfterReadIndex::Time(time.count, time.above))
             }
             Command::Write(write) if self.fresh_token != self.time_token() && token != self.time_token() => {
-                // Earlier leaders may have served readers above its timestamp.
+                // Earlier leaders may have served reads above the write's timestamp, so the client must fetch a new
+                // one.
                 let why = Why::StaleTime(self.time_token());
                 debug_assert!(write.start <= ctx.time_limit);
                 self.replies.push((ticket, Reply::Answer(refused(why))));
@@ -100,7 +102,7 @@ impl Group {
             FeedsAreNoReaders | ReadsWithoutRound | ReadsPassProposals,
             self.wrong_leader_read(ticket, at, read)
         );
-        // From now on nothing is committed at or below `at`; what was proposed before may be, and is waited for.
+        // Later writes commit above `at`. Earlier proposals may commit at or below it, so the read waits for them.
         self.max_read_ts = self.max_read_ts.max(at);
         let need = if at == 0 { 0 } else { self.last_proposed() };
         let version = self.region().version;

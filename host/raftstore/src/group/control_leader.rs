@@ -11,10 +11,11 @@ use crate::data::Data;
 use crate::refusal::refused;
 
 impl Group {
-    /// Takes what a store says of itself, if the control region is led here; `is_own`: that store is this one.
+    /// Handles a store heartbeat if this replica leads the control region. `is_own` is true for the local store's
+    /// heartbeat.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns the engine's error if a read fails or a row is corrupt. The store must then stop.
     pub fn on_store_heartbeat(
         &mut self,
         from: &v1::StoreInfo,
@@ -28,7 +29,8 @@ impl Group {
         }
         let Some(control) = &mut self.control else { return Ok(()) };
         let mut ops = Vec::new();
-        // The map is compared with what is applied: while a change of it is under way, the next beat has to do.
+        // The heartbeat is compared with the applied cluster map. While a map update is pending, leave that to the next
+        // heartbeat.
         if self.applied.index >= self.map_index {
             control.update_map(from, heartbeat, ctx, &mut ops)?;
             if !ops.is_empty() {
@@ -43,29 +45,30 @@ impl Group {
         Ok(())
     }
 
-    /// Does it lead the control region, and has it heard of all others?
+    /// Whether this replica leads the control region and its scheduler has reports that cover the whole key space.
     pub fn knows_all_regions(&self) -> bool {
         self.control.as_ref().is_some_and(Control::knows_all_regions)
     }
 
-    /// What the control region asks of stores now.
+    /// Takes the scheduler's pending operators, each with the id of the store to send it to.
     pub fn take_operators(&mut self) -> Vec<(u64, v1::Order)> {
         self.control.as_mut().map(Control::take_operators).unwrap_or_default()
     }
 
-    /// The term in which it serves commands, if it does.
+    /// The current term, if this replica is a leader that serves commands.
     pub(crate) fn serving_term(&mut self) -> Option<u64> {
         self.check_leadership();
         self.serves().then_some(self.leadership.1)
     }
 
-    /// The leader of the control region begins its work, with `start.unix_ms` as cluster time.
+    /// Starts the timestamp oracle and the scheduler on a new leader of the control region. `start.unix_ms` is the
+    /// cluster time.
     pub(crate) fn take_control(&mut self, data: &dyn Data, start: Now) -> Result<()> {
         self.control = Some(Control::new(data, start)?);
         Ok(())
     }
 
-    /// Cluster time plus the clock offset; `None` unless it works as the leader of the control region.
+    /// Cluster time plus the clock offset. `None` unless this replica runs the timestamp oracle.
     pub(crate) fn expected_wall_ms(&self, now: Now) -> Option<u64> {
         self.control.as_ref().map(|control| control.oracle.expected_wall_ms(now))
     }

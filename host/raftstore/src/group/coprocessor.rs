@@ -1,15 +1,20 @@
-//! Programs: commands that read and write at the leader in one step. An [`Evaluator`] knows what they mean; the store does not.
+//! Coprocessor requests: commands that read and write at the region's leader in one step, without a client transaction.
+//!
+//! The store treats a request's `program` as opaque bytes; an [`Evaluator`] interprets them.
 //!
 //! ```text
-//! outcome of a program := outcome of a transaction that committed, reply      family write, under its key and start
+//! status record := status of a committed transaction, reply      column family `write`, at the request's key and start timestamp
 //! ```
-//! 1. A program sees the newest rows, proposed ones included. Its writes commit like a plain write, above all that it saw.
-//! 2. The reply is stored in the same entry. A repeated program gets that reply and does not run.
-//! 3. A program without writes is a read: its answer waits for a confirmed leader.
-//! 4. Programs never conflict, so they could starve transactions. After a conflict they leave the key alone for a moment.
-//! 5. A lock or full disks stop only the command that meets them: see [`Obstacle`].
-//! 6. A program judges expiry at the highest timestamp that a reader was served, and commits before the next value that
-//!    it saw expires. Its reply is shown only when cluster time has reached that timestamp.
+//! 1. A request sees the newest rows, including proposed ones. Its writes commit like a one-phase write, above every
+//!    version it read.
+//! 2. The reply is stored in the same Raft entry as the writes. A retried request gets the stored reply and does not
+//!    run again.
+//! 3. A request that writes nothing is a read: its reply waits for ReadIndex.
+//! 4. Coprocessor requests never conflict, so they could starve transactions. After a transaction hits a write conflict
+//!    on a key, they back off from that key briefly.
+//! 5. A lock or full disks fail only the command of the request that runs into them: see [`Obstacle`].
+//! 6. A request evaluates expiry at the region's `max_read_ts`, and commits before any value that it read expires. The
+//!    client shows the reply only after cluster time has reached that timestamp.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,28 +38,31 @@ mod rows;
 pub use self::applied::Applied;
 pub use self::rows::{CoprocessorRows, NeedsTransaction, Obstacle, Page};
 
-/// The level from which all stores read an outcome that has a reply.
+/// The lowest cluster version at which all stores can decode a transaction status record that includes a reply.
 const MIN_CLUSTER_VERSION: u32 = 2;
-/// The largest reply.
+/// Maximum size of a coprocessor reply.
 const REPLY_BYTES_MAX: usize = 4 << 20;
-/// How long programs give way to a transaction, in milliseconds: twice as long as its failed try took, within these bounds.
+/// Bounds of the time for which coprocessor requests yield to a conflicting transaction: twice the duration of its
+/// failed attempt.
 const YIELD_MS_MIN: u64 = 20;
 const YIELD_MS_MAX: u64 = 1000;
-/// Keys of a region on which programs give way.
+/// Maximum number of contended keys tracked per region.
 const CONTENDED_MAX: usize = 64;
 
-/// Runs programs, on the store's thread. The result depends on the arguments alone.
+/// Executes coprocessor requests on the store's thread. The result must depend only on the arguments.
 pub trait Evaluator: std::fmt::Debug + Send + Sync {
-    /// Gives the rows back with the program's writes, and its reply; `None` for a program that it cannot run.
+    /// Runs `program`. Returns `rows`, which now holds its writes, and the reply. Returns `None` if the program is not
+    /// supported.
     fn run(&self, program: &Bytes, start: u64, rows: CoprocessorRows) -> Option<(CoprocessorRows, Bytes)>;
 }
 
-/// Keys on which a transaction failed: the version that was in its way, and until when it has precedence, by [`super::Now`].
+/// Keys on which a transaction recently hit a write conflict. Each maps to the conflicting version and the monotonic
+/// time until which the transaction has priority over coprocessor requests.
 #[derive(Debug, Default)]
 pub(super) struct Contended(BTreeMap<Vec<u8>, (u64, u64)>);
 
 impl Contended {
-    /// A transaction that had run for `age_ms` met `version` of `key`.
+    /// Records that a transaction, `age_ms` after its start, conflicted with `version` of `key`.
     pub(super) fn note(&mut self, key: &[u8], version: u64, age_ms: u64, now_ms: u64) {
         self.0.retain(|_, (_, until)| *until > now_ms);
         if self.0.len() < CONTENDED_MAX {
@@ -62,7 +70,8 @@ impl Contended {
         }
     }
 
-    /// Is a transaction expected back for one of these keys? Not after it has written the key.
+    /// Whether `writes` must yield to a transaction that is expected to retry. The priority ends once the key has a
+    /// newer version.
     fn holds_up(&self, writes: &[Mutation], rows: &Evaluation<'_>, now_ms: u64) -> Result<bool> {
         for write in writes {
             if let Some((version, until)) = self.0.get(&write.key[..])
@@ -76,7 +85,8 @@ impl Contended {
     }
 }
 
-/// Rows for the commit of a program. What it writes has no lock, and a lock on the key of its outcome does not matter.
+/// Hides all locks while a coprocessor request commits. The written keys are known to be unlocked, and a lock on the
+/// key of the status record is irrelevant.
 struct Admitted<'a, R>(&'a mut R);
 
 impl<R: Rows<Error = nokv_db::Error>> Rows for Admitted<'_, R> {
@@ -100,7 +110,7 @@ impl<R: Rows<Error = nokv_db::Error>> Rows for Admitted<'_, R> {
 }
 
 impl Group {
-    /// Evaluates a program into the entry of this turn.
+    /// Runs a coprocessor request and adds its writes to the pending Raft entry.
     pub(super) fn run_coprocessor(
         &mut self,
         run: &Run,
@@ -116,16 +126,17 @@ impl Group {
         if run.start < self.state.readable_from {
             return Ok(refused(Why::RolledBack(true)));
         }
-        let declined = || Ok(refused(Why::Invalid("this store does not run this program".to_owned())));
+        let declined =
+            || Ok(refused(Why::Invalid("this store cannot run this coprocessor request".to_owned())));
         let Some(evaluator) = ctx.evaluator.filter(|_| ctx.level >= MIN_CLUSTER_VERSION) else {
             return declined();
         };
         let is_full = self.is_full(ctx);
-        // The timestamp behind the newest start is left for the commit of its command.
+        // Subtract 1 to leave the timestamp after the newest start timestamp free for that command's commit.
         let known = self.max_issued_ts.saturating_sub(1).max(run.start);
         count_as_read(&mut self.max_read_ts, known);
         let at = self.max_read_ts.max(known);
-        // The evaluator owns its rows while it runs, so the overlay is lent to them.
+        // The evaluator takes ownership of its rows, so the overlay is moved out for the duration of the call.
         let overlay = Arc::new(std::mem::take(&mut self.overlay));
         let rows = CoprocessorRows::new(
             ctx.data.applied(),
@@ -150,7 +161,7 @@ impl Group {
         self.commit_coprocessor(run, effects, reply, ctx)
     }
 
-    /// The answer of a program that has an outcome.
+    /// The stored answer, if this request is a retry of one that already committed or was rolled back.
     fn earlier_answer(&mut self, run: &Run, ctx: &StoreContext<'_>) -> Result<Option<Answer>> {
         if !run.writes {
             return Ok(None);
@@ -185,7 +196,7 @@ impl Group {
             return Ok(refused(Why::Busy(2)));
         }
         self.gc.written = self.gc.written.max(Some(ctx.time_limit));
-        // The first key of a write gets the outcome.
+        // The status record is stored under the first mutation's key, so put the request's key first.
         writes.insert(
             0,
             Mutation { kind: MutationKind::Check.into(), key: run.key.clone(), ..Mutation::default() },
@@ -204,7 +215,8 @@ impl Group {
                 count_as_read(&mut self.max_read_ts, written.commit);
                 Ok(self.coprocessor_answer(reply, written.commit))
             }
-            // A value expires between its time and its commit. The next try finds that value expired.
+            // A value that the request read would expire before the commit timestamp. The retry sees that value as
+            // expired.
             Ok(None) => {
                 self.max_read_ts = self.max_read_ts.max(deadline_ms << control::COUNTER_BITS);
                 Ok(refused(Why::Busy(0)))
@@ -213,7 +225,8 @@ impl Group {
         }
     }
 
-    /// The answer for a reply that shows versions up to `newest`.
+    /// Wraps a reply that exposes versions up to `newest`. If the oracle may not have reached `newest`, the client is
+    /// told to wait.
     fn coprocessor_answer(&self, reply: Bytes, newest: u64) -> Answer {
         Answer::Ran(Ran { reply, pass: if newest > self.max_issued_ts { newest } else { 0 } })
     }

@@ -1,5 +1,5 @@
-//! One command after the other, at the leader: the rules of transactions over the overlay and the store. What they write
-//! becomes the operations of a Raft entry.
+//! The storage that the Percolator rules run against at the leader. Reads see proposed writes on top of applied data.
+//! Writes become operations of the pending Raft entry.
 
 use nokv_db::core::formats::batch::Op;
 use nokv_db::core::formats::cluster::{self, encode_outcome};
@@ -13,21 +13,21 @@ use super::overlay::Overlay;
 use crate::data::{Data, encode_lock};
 use crate::planted::{self, Bug};
 
-/// The rows that a command sees, and the operations of the entry that is being made.
+/// A command's view of the region's rows, and the Raft entry that collects its writes.
 pub struct Evaluation<'a> {
-    /// What is proposed.
+    /// Writes that are proposed but not yet applied.
     pub overlay: &'a mut Overlay,
-    /// What is applied.
+    /// The applied data.
     pub data: &'a dyn Data,
-    /// The operations of the entry so far.
+    /// The encoded operations of the pending Raft entry.
     pub ops: &'a mut Vec<u8>,
-    /// The index that the entry will have.
+    /// The log index that the pending Raft entry will get.
     pub index: u64,
-    /// Stored with the outcome: the reply of a program, else empty.
+    /// The coprocessor reply to store with the transaction status. Empty for other commands.
     pub reply: Bytes,
 }
 
-/// Appends an operation of a family.
+/// Encodes one engine operation and appends it to `ops`.
 pub fn push_op(
     ops: &mut Vec<u8>,
     kind: Kind,

@@ -1,11 +1,11 @@
-//! Reads at a replica that does not lead. They are as fresh as those at the leader.
+//! Follower reads. They use ReadIndex, so they are as fresh as reads at the leader.
 //!
 //! ```text
-//! follower   one question for all readers that wait, with their highest timestamp
-//! leader     takes it as a read of its own: commits nothing at or below that any more, confirms itself, names an index
-//! follower   applies up to there, and reads
+//! follower   sends one ReadIndex request for all waiting reads, with their highest timestamp
+//! leader     raises max_read_ts to that timestamp, confirms its leadership, returns a log index
+//! follower   applies the log up to that index, then reads
 //! ```
-//! Readers that wait too long are sent to the leader.
+//! Reads that wait too long are redirected to the leader.
 
 use nokv_proto::v1::group_message::Note;
 use nokv_proto::v1::{ReadPermission, ReadQuestion};
@@ -15,16 +15,16 @@ use super::{AfterReadIndex, Group, INTERNAL_TICKET, Read, Reply, StoreContext, T
 use crate::planted::{self, Bug};
 use crate::refusal::refused;
 
-/// Readers wait for so many ticks in which none is answered.
+/// Waiting follower reads are redirected to the leader after this many ticks without progress.
 const READ_TIMEOUT_TICKS: u64 = 4;
 
-/// The readers of a follower.
+/// The reads that wait at a follower.
 #[derive(Debug, Default)]
 pub(super) struct FollowerReads {
     pub read_queue: ReadIndexQueue<AfterReadIndex>,
-    /// Their highest timestamp.
+    /// The highest timestamp of any queued read.
     at: u64,
-    /// Since one was answered.
+    /// Ticks since a follower read was last answered.
     pub ticks: u64,
 }
 
@@ -35,7 +35,8 @@ impl Group {
         self.readers.read_queue.push(ticket, 0, AfterReadIndex::Read(read, version));
     }
 
-    /// Asks the leader for those who wait. `id` gives a number that no question of this store had, in any of its lives.
+    /// Sends the leader a ReadIndex request for the waiting reads. `id` must return a request id that this store has
+    /// never used, even before a restart.
     pub fn request_read_index(&mut self, id: impl FnOnce() -> u64) {
         let at = if planted::is(Bug::FollowersKeepTheirTimestamps) { 0 } else { self.readers.at };
         self.readers.read_queue.start(|| {
@@ -45,7 +46,7 @@ impl Group {
         });
     }
 
-    /// A follower asks.
+    /// Handles a follower's ReadIndex request at the leader.
     pub fn on_read_index_request(&mut self, from: u64, question: ReadQuestion, ctx: &StoreContext<'_>) {
         self.check_leadership();
         if self.serves() && !self.is_overloaded() && question.at <= ctx.time_limit {
@@ -55,7 +56,7 @@ impl Group {
         }
     }
 
-    /// The leader answers.
+    /// Handles the leader's ReadIndex response at a follower.
     pub fn on_read_index_response(&mut self, permission: ReadPermission) {
         self.max_issued_ts = self.max_issued_ts.max(permission.handed);
         let index = if planted::is(Bug::FollowersReadAtOnce) { 0 } else { permission.index };

@@ -1,14 +1,16 @@
-//! Old versions and outcomes go when nobody can ask for them any more.
+//! MVCC garbage collection of one region: deletes old versions and old transaction status records.
 //!
 //! ```text
-//! the control region   says from when on there are readers, and below which start no lock is left anywhere
-//! an entry             every replica refuses older reads and writes from now on
-//! the leader's sweep   a page at a time: finds old locks, deletes hidden versions, deletes outcomes
-//! its report           says below which start this region has no lock, and never will
+//! scheduler       sends the safe point (`readable_from`) and a timestamp below which no lock remains (`outcomes_from`)
+//! Raft entry      makes every replica refuse reads and writes below the safe point
+//! leader's pass   page by page: finds old locks, deletes shadowed versions, deletes status records
+//! region report   gives the start timestamp below which this region has no lock and never will
 //! ```
-//! 1. Refusing comes first: what is deleted, no reader that is still served can miss.
-//! 2. A write that began before that is refused, too, unless it has happened: it could not see what it would have to respect.
-//! 3. An outcome stays while any region may have a lock that leads to it. Who asks later is told "forgotten", never "rolled back".
+//! 1. The safe point is applied before anything is deleted, so no read that is still served can miss a version.
+//! 2. A write that started below the safe point is refused unless it has already committed: its conflict check would be
+//!    incomplete.
+//! 3. A status record stays while any region may hold a lock of that transaction. Later status checks get "forgotten",
+//!    never "rolled back".
 
 use nokv_db::Result;
 use nokv_db::core::formats::{CfId, Kind, Version};
@@ -23,28 +25,29 @@ use super::{Group, StoreContext};
 use crate::planted::{self, Bug};
 use crate::region::upper;
 
-/// Transactions with old locks that one sweep notes.
+/// Maximum number of transactions with old locks that one GC pass records.
 const LOCKS_MAX: usize = 256;
-/// Those of them that one report names.
+/// Maximum number of old locks in one region report.
 const LOCKS_REPORTED_MAX: usize = 16;
 
-/// What a leader knows of the old rows of its region.
+/// The leader's in-memory GC progress for its region.
 #[derive(Debug, Default)]
 pub(super) struct GcState {
-    /// Nothing was written above this timestamp.
+    /// Upper bound of all timestamps written in the region. `None` if unknown.
     pub written: Option<u64>,
-    /// The safe point has moved since the last sweep began.
+    /// Whether the safe point has advanced since the last GC pass began.
     is_due: bool,
     pass: Option<GcPass>,
-    /// Up to which timestamps the last sweep went.
+    /// The timestamps up to which the last complete GC pass collected.
     collected: Bounds,
-    /// It saw all versions below this timestamp: a lock that it met may commit later, but above its start.
+    /// The last GC pass saw all versions below this timestamp. A lock that it found may commit later, but only above
+    /// its start timestamp.
     seen: u64,
-    /// The first expiry that it saw coming.
+    /// The earliest future expiry time that the last GC pass found.
     expires_at: Option<u64>,
-    /// No lock started below this timestamp.
+    /// The region has no lock with a start timestamp below this one.
     settled: u64,
-    /// Locks that hold that back, and what is known of those of other regions.
+    /// Old locks that hold back `settled`, and the statuses found for old locks of other regions.
     pub locks: Vec<OldLock>,
     pub verdicts: Vec<Verdict>,
 }
@@ -58,10 +61,10 @@ struct Bounds {
 #[derive(Debug)]
 struct GcPass {
     to: Bounds,
-    /// Where it goes on.
+    /// The column family and key at which the GC pass resumes.
     family: CfId,
     key: Vec<u8>,
-    /// Keys without a version from here on need no look.
+    /// The pass skips keys that have no version at or above this timestamp.
     since: u64,
     oldest_lock: u64,
     expires_at: u64,
@@ -86,7 +89,7 @@ impl GcState {
         self.expires_at.is_some_and(|at| at <= unix_ms(timestamp))
     }
 
-    /// The next family in which a sweep can find something.
+    /// The next column family that may hold garbage, or `None` if the pass is complete.
     fn family_after(&self, pass: &GcPass) -> Option<CfId> {
         let is_due = |collected: u64, to: u64| collected < to && self.was_written_above(collected);
         let has_expired = self.has_expired(pass.to.versions);
@@ -99,14 +102,14 @@ impl GcState {
 }
 
 impl Group {
-    /// The safe point moves.
+    /// Proposes a new safe point if it is higher than the applied one.
     pub(super) fn propose_safe_point(&mut self, from: u64, outcomes_from: u64) {
         if from > self.state.readable_from || outcomes_from > self.state.outcomes_from {
             self.propose_step(Step::Forget(from), outcomes_from);
         }
     }
 
-    /// That is applied.
+    /// Applies a safe point entry and schedules a GC pass.
     pub(super) fn apply_safe_point(&mut self, from: u64, outcomes_from: u64) {
         self.next_state = Some(PeerState {
             readable_from: from.max(self.state.readable_from),
@@ -116,7 +119,8 @@ impl Group {
         self.gc.is_due = true;
     }
 
-    /// Why a command comes too late, if it does.
+    /// The refusal for a command whose transaction started below the safe point or whose status record may have been
+    /// collected.
     pub(super) fn too_old(&mut self, command: &Command, ctx: &StoreContext<'_>) -> Result<Option<Why>> {
         let (start, first) = match command {
             Command::Prewrite(prewrite) => {
@@ -138,15 +142,15 @@ impl Group {
         Ok(rows.outcome(first, start)?.is_none().then_some(Why::RolledBack(true)))
     }
 
-    /// Has [`Group::gc_step`] something to do?
+    /// Whether [`Group::gc_step`] has work to do.
     pub fn needs_gc(&self) -> bool {
         (self.gc.is_due || self.gc.pass.is_some()) && self.serves() && !self.is_frozen()
     }
 
-    /// Looks at the next page of rows, if this replica leads. Gives how much work that was, in rows.
+    /// Garbage-collects the next page of rows if this replica is the leader. Returns the cost, in rows.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns the engine's error if a read fails or a row is corrupt. The store must then stop.
     pub fn gc_step(&mut self, ctx: &StoreContext<'_>) -> Result<usize> {
         self.check_leadership();
         if !self.needs_gc() {
@@ -167,7 +171,7 @@ impl Group {
     }
 
     fn begin_gc_pass(&mut self, ctx: &StoreContext<'_>) -> GcPass {
-        // Earlier leaders wrote until now, for all it knows.
+        // Assume that earlier leaders wrote at timestamps up to now.
         self.gc.written.get_or_insert(ctx.time_limit);
         self.gc.is_due = false;
         self.gc.locks.clear();

@@ -1,4 +1,4 @@
-//! When a group may stop its clock. [`crate::store`] keeps the idle ones, and wakes them.
+//! Decides when a Raft group may hibernate (stop ticking). [`crate::store`] tracks the idle groups and wakes them.
 
 use nokv_proto::v1::Idle;
 use nokv_proto::v1::group_message::Note;
@@ -6,18 +6,20 @@ use nokv_proto::v1::group_message::Note;
 use super::{Group, control};
 use crate::planted::{self, Bug};
 
-/// A learner calls after so many ticks without a leader, and then again. A group that it calls in vain can sleep in between.
+/// A learner without a leader sends a wake-up at this interval. It is long enough for the group to become idle again in
+/// between.
 const WAKE_TICKS: u64 = 96;
 
 impl Group {
-    /// Its term and last entry, if it has applied everything and nobody waits for it.
+    /// The replica's term and applied index, if it has applied its whole log and has no pending requests or background
+    /// work.
     pub fn idle_state(&self) -> Option<Idle> {
         let is_done = self.applied.index == self.last_proposed() && self.waiting() == 0;
         let has_duties = self.region().id == control::REGION || self.is_frozen() || self.needs_gc();
         (is_done && !has_duties).then(|| Idle { term: self.raft.term(), index: self.applied.index })
     }
 
-    /// Does it lead a group in which nothing is to be done? Members on silent stores may lag, as long as they are a minority.
+    /// Whether this replica leads a group that may become idle. Peers on silent stores may lag if they are a minority.
     pub fn may_idle(&self, is_silent: impl Fn(u64) -> bool) -> bool {
         let peers = &self.region().peers;
         let heard = || peers.iter().filter(|peer| !is_silent(peer.store));
@@ -29,7 +31,8 @@ impl Group {
             && heard().all(|peer| self.raft.is_caught_up(peer.id))
     }
 
-    /// A voter that hears of no leader asks for votes, and so wakes the others. A learner has to call them.
+    /// Whether this replica is a learner that must wake its group. A voter without a leader does so by requesting
+    /// votes; a learner cannot.
     pub fn misses_leader(&self) -> bool {
         self.ticks_without_leader > 0
             && self.ticks_without_leader.is_multiple_of(WAKE_TICKS)
@@ -37,7 +40,7 @@ impl Group {
             && !planted::is(Bug::LearnersDoNotCall)
     }
 
-    /// Sends a note to all other members.
+    /// Queues `note` for all other peers of the region.
     pub fn broadcast(&mut self, note: Note) {
         let own = self.peer();
         let peers = self.state.region.iter().flat_map(|region| &region.peers);

@@ -1,20 +1,20 @@
-//! How busy a region is, and which key would halve that.
+//! Load-based splitting: measures a region's request rate and looks for a key that divides the load.
 //!
-//! A key of a recent command is tried as the cut. It has to divide the commands of several windows in a row, so one hot key, a
-//! load that moves along the keys, and commands that span the cut cause no split.
+//! The candidate split key is taken from a recent command. It must divide the commands in several consecutive windows.
+//! So a single hot key, a sequential load, and commands that span the candidate cause no split.
 
 use nokv_proto::{Bytes, attached};
 
-/// Windows that a cut has to be good for.
+/// Number of consecutive windows in which a candidate split key must divide the load.
 const WINDOWS: u32 = 10;
-/// A region is calm below this part of the load at which it would be split.
+/// A region may be merged if its load is below the split threshold divided by this number.
 const LOW_LOAD_DIVISOR: u64 = 8;
 
-/// See the module.
+/// Load statistics of one region.
 #[derive(Debug, Default)]
 pub struct Load {
     since_ms: u64,
-    /// Commands of this window, and those that lie wholly on one side of the cut.
+    /// Commands in this window: the total, and those entirely left or right of the candidate split key.
     all: u64,
     left: u64,
     right: u64,
@@ -24,7 +24,7 @@ pub struct Load {
 }
 
 impl Load {
-    /// Counts a command on these keys.
+    /// Counts one command that accesses `keys`.
     pub fn count(&mut self, keys: &[&[u8]]) {
         let Some(first) = keys.first() else { return };
         let split_key =
@@ -34,7 +34,8 @@ impl Load {
         self.right += u64::from(keys.iter().all(|key| *key >= split_key));
     }
 
-    /// Ends a window. `limit`: commands in a second that call for a split; 0 = none do.
+    /// Ends a measurement window. `limit` is the split threshold in commands per second; 0 disables load-based
+    /// splitting.
     pub fn end_window(&mut self, now_ms: u64, limit: u64) {
         let rate = self.all * 1000 / now_ms.saturating_sub(self.since_ms).max(1);
         let is_good = limit > 0 && rate >= limit && self.left.min(self.right) * 4 >= self.all;
@@ -47,12 +48,12 @@ impl Load {
         };
     }
 
-    /// Where the region should be split; empty if nowhere.
+    /// The key at which the region should be split. Empty if no split is needed.
     pub fn split_key(&self) -> Bytes {
         self.split_key.clone().filter(|_| self.good_windows >= WINDOWS).unwrap_or_default()
     }
 
-    /// Is it too busy to be merged?
+    /// Whether the region has too much load to be merged.
     pub const fn is_busy(&self) -> bool {
         self.is_busy
     }
@@ -62,7 +63,7 @@ impl Load {
 mod tests {
     use super::*;
 
-    /// The cut after 30 seconds of 101 commands each.
+    /// The split key chosen after 30 seconds of 101 commands per second.
     fn split_key_of(limit: u64, keys: impl Fn(u32) -> [u32; 2]) -> Option<u32> {
         let mut load = Load::default();
         for second in 0..30 {

@@ -1,17 +1,19 @@
-//! Two neighbours become one region. Their replicas are on the same stores, so no data moves.
+//! Region merge. The replicas of the two adjacent regions are on the same stores, so no data moves.
 //!
-//! | step | where | if nothing follows |
+//! | step | recorded in | if no further step happens |
 //! |---|---|---|
-//! | a. freeze, for one epoch of the left | log of the right | it answers nobody; the control region goes on with c or d |
-//! | b. every store says: frozen on my disk, and the left is at that epoch | beats | the same |
-//! | c. merge: the left grows and the right goes, in one batch | log of the left | done; a crash applies a and c again |
-//! | d. or give up: the left takes a new version | log of the left | c cannot happen any more; e follows |
-//! | e. give up: the right thaws | log of the right | done |
+//! | a. the right region freezes for one epoch of the left | right log | the right serves nothing; the scheduler continues with c or d |
+//! | b. each store reports: the freeze is durable and the left is at that epoch | store heartbeats | the same |
+//! | c. merge: one batch extends the left and removes the right | left log | done; after a crash, a and c are applied again |
+//! | d. or abort: the left takes a new version | left log | c is no longer possible; e follows |
+//! | e. abort: the right unfreezes | right log | done |
 //!
-//! 1. Only the log of the left decides. Any change of its epoch means the same as d.
-//! 2. After b every store can reach the frozen state alone. So c carries no entries of the right, and only waits for that.
-//! 3. Each step takes a new version: a late order, or a read that was let go before, does not fit any more.
-//! 4. The right served readers that the left knows nothing of. So after c its leader takes a new timestamp before it writes.
+//! 1. Only the left region's log decides the outcome. Any change of the left epoch has the same effect as d.
+//! 2. After b, each store can reach the frozen state from its own disk. So c carries no entries of the right region; it
+//!    only waits for that state.
+//! 3. Each step increments the region version, which invalidates late operators and reads that were already admitted.
+//! 4. The left region does not know the right region's `max_read_ts`. So after c its leader needs a fresh timestamp
+//!    before it writes.
 
 use nokv_proto::v1::region_step::Step;
 use nokv_proto::v1::{Borders, Epoch, Order, PeerState, Region};
@@ -21,17 +23,19 @@ use crate::planted::{self, Bug};
 use crate::region::{epoch, share_stores};
 
 impl Group {
-    /// What merges need to know of its ends.
+    /// The region's merge state: its right neighbour, whether it came from an automatic split, and whether it is
+    /// frozen.
     pub fn borders(&self) -> Borders {
         self.state.borders.unwrap_or_default()
     }
 
-    /// Does it wait for its left neighbour to take over?
+    /// Whether the region is frozen, waiting to be merged into its left neighbour.
     pub fn is_frozen(&self) -> bool {
         self.borders().frozen_for.is_some()
     }
 
-    /// Proposes to take over `right`, the state of that region's replica in this store, if the order still fits.
+    /// Proposes to merge in the right neighbour, unless the operator is stale. `right` is the state of that region's
+    /// local replica.
     pub fn merge(&mut self, operator: &Order, right: PeerState) {
         let own = self.region();
         let is_next =
@@ -42,14 +46,14 @@ impl Group {
         }
     }
 
-    /// A freeze is applied, or a merge is given up.
+    /// Applies a freeze (`Some`) or the abort of a merge (`None`).
     pub(super) fn set_frozen(&mut self, frozen_for: Option<Epoch>) {
         let region = Some(Region { version: self.region().version + 1, ..self.region().clone() });
         let borders = Some(Borders { frozen_for, ..self.borders() });
         self.next_state = Some(PeerState { region, borders, ..self.state.clone() });
     }
 
-    /// A merge is applied: gives the replica that has to go in the same batch.
+    /// Applies a merge. Returns the epoch of the right replica, which must be removed in the same batch.
     pub(super) fn take_over(&mut self, right: PeerState) -> Option<Epoch> {
         let (own, range) = (self.region().clone(), right.region?);
         let version = own.version.max(range.version) + 1;
@@ -64,7 +68,8 @@ impl Group {
         Some(epoch(&range))
     }
 
-    /// Changes whenever others may have served readers of its keys: with the term, and with each merge.
+    /// A token that changes with each term and each merge: whenever another leader may have served reads of this
+    /// region's keys.
     pub(super) fn time_token(&self) -> u64 {
         self.raft.term() ^ self.merges.reverse_bits()
     }

@@ -1,8 +1,10 @@
-//! The board: where gateways find each other and leave notices. The leader of the control region keeps it in memory.
+//! The message bus on which gateways (Redis servers) discover each other and broadcast events. The leader of the
+//! control region keeps it in memory.
 //!
-//! 1. A board has the number of its leader's term. A new one is empty: gateways post their recent notices again.
-//! 2. Notices keep their order. They go after [`KEPT_MS`], or earlier when the board is full.
-//! 3. A gateway is a member for as long as it keeps listening.
+//! 1. The bus id (`board` on the wire) is the leader's term. A new leader starts with an empty bus, and gateways post
+//!    their recent events again.
+//! 2. Events are delivered in order. They are dropped after [`KEPT_MS`], or earlier if the bus is full.
+//! 3. A gateway remains a member as long as it keeps polling.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,37 +17,37 @@ use super::{Reply, Ticket};
 use crate::limits;
 use crate::refusal::refused;
 
-/// How long a notice stays.
+/// Retention time of an event.
 const KEPT_MS: u64 = 10_000;
-/// Bytes of all notices, and what each takes beside its body.
+/// Memory limit for all events, and the overhead charged for each.
 const BYTES_MAX: usize = 64 << 20;
 const NOTICE_BYTES: usize = 64;
-/// How long a listener waits when nothing happens.
+/// Timeout of a long poll.
 const WAIT_MS: u64 = 1000;
-/// A member that has not begun to listen for so long is gone.
+/// A member is removed if it starts no poll for this long.
 const SILENT_MS: u64 = 3 * WAIT_MS;
-/// Members, and listeners that wait.
+/// Maximum number of members, and of pending polls.
 const MEMBERS_MAX: usize = 1024;
 const MEMBER_INFO_BYTES_MAX: usize = 1024;
 
-/// A request that waits.
+/// A pending long poll.
 struct Listener {
     ticket: Ticket,
     member: u64,
     next: u64,
-    /// `None`: it knows another board.
+    /// The version of the member list that the caller has. `None` if the caller last polled an earlier leader's bus.
     members_version: Option<u64>,
     until_ms: u64,
 }
 
-/// See the module.
+/// The retained events, the members and their pending polls.
 #[derive(Default)]
 pub(super) struct MessageBus {
-    /// Each with the time when it came, and the place of the first one.
+    /// Events with their arrival times, and the sequence number of the oldest event.
     notices: VecDeque<(u64, Notice)>,
     first: u64,
     bytes: usize,
-    /// The card of each member, and when it last began to listen.
+    /// Each member's info, and the time at which its last poll started.
     members: BTreeMap<u64, (Bytes, u64)>,
     members_version: u64,
     listeners: Vec<Listener>,
@@ -53,7 +55,7 @@ pub(super) struct MessageBus {
 }
 
 impl MessageBus {
-    /// The cluster's level is part of every answer.
+    /// Sets the cluster version, which every response includes.
     pub(super) const fn set_cluster_version(&mut self, level: u32) {
         self.cluster_version = level;
     }
@@ -61,14 +63,14 @@ impl MessageBus {
     pub(super) fn post(&mut self, post: Post, board: u64, now_ms: u64) -> Answer {
         for notice in post.notices.into_iter().filter(|_| post.board == board) {
             self.bytes += NOTICE_BYTES + notice.body.len();
-            // A copy, so that it does not pin the buffer of its connection.
+            // Copy the body so that the event does not keep the connection's receive buffer alive.
             self.notices.push_back((now_ms, Notice { body: Bytes::copy_from_slice(&notice.body), ..notice }));
             self.drop_old(now_ms);
         }
         Answer::Heard(Heard { board, level: self.cluster_version, ..Heard::default() })
     }
 
-    /// Lets a listener wait for [`MessageBus::answer`], or refuses it.
+    /// Registers a long poll, to be completed by [`MessageBus::answer`]. Returns a refusal if a limit is exceeded.
     pub(super) fn listen(
         &mut self,
         ticket: Ticket,
@@ -108,7 +110,7 @@ impl MessageBus {
         }
     }
 
-    /// Answers the listeners that have news, or have waited long enough.
+    /// Completes the polls that have new events, a changed member list, or have timed out.
     pub(super) fn answer(&mut self, board: u64, now_ms: u64, replies: &mut Vec<(Ticket, Reply)>) {
         self.drop_old(now_ms);
         let before = self.members.len();
@@ -139,7 +141,7 @@ impl MessageBus {
         }
     }
 
-    /// The next notices of others, as many as fit an answer.
+    /// The listener's next events from other members, up to the response size limit.
     fn read(&self, listener: &mut Listener) -> Vec<Notice> {
         listener.next = listener.next.clamp(self.first, self.first + self.notices.len() as u64);
         let (mut found, mut bytes) = (Vec::new(), 0);
@@ -156,7 +158,7 @@ impl MessageBus {
         found
     }
 
-    /// The reign is over. Gives those who still wait.
+    /// Clears the bus when the leader steps down. Returns the tickets of the pending polls.
     pub(super) fn close(&mut self) -> Vec<Ticket> {
         std::mem::take(self).listeners.iter().map(|listener| listener.ticket).collect()
     }

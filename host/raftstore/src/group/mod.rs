@@ -1,20 +1,23 @@
-//! A replica of a region, as a value: it takes steps and says what is to be done. No thread, clock, socket or randomness.
+//! One replica of a region, as a deterministic state machine: no threads, clocks, sockets or randomness.
 //!
-//! Who may call it: [`crate::store::Store`], which keeps all of them and shares the log between them. A turn is
+//! Who may call it: [`crate::store::Store`], which owns all replicas of a node and gives them one shared log. One
+//! iteration of the store's event loop calls:
 //!
 //! ```text
-//! call, message, tick    what came; commands are evaluated at once, against what is proposed and applied
-//! propose                all commands of the turn become one entry
-//! work                   what is to be stored and sent; the store makes it durable
-//! stored                 what may be sent now, and how far the group has committed
-//! batch, applied         committed entries go to the database; who waited for them is answered
+//! call, message, tick    inputs; commands are evaluated at once, against proposed and applied data
+//! propose                the writes of all these commands become one Raft entry
+//! work                   returns what to persist and send; the store makes it durable
+//! stored                 returns the messages that had to wait for that, and advances the commit index
+//! batch, applied         committed entries are written to the engine; their requests are answered
 //! ```
-//! 1. The log holds results, never commands: applying reads nothing and refuses nothing.
-//! 2. An entry says for which place it was computed. One that stands elsewhere is skipped, by every replica.
-//! 3. A leader evaluates and reads nothing before an entry of its own term is applied.
-//! 4. A write commits above all that the region served to readers, under any leader: a new one takes a timestamp first that was
-//!    asked for after it took office.
-//! 5. A commit that checked or read keys of the region counts as a read at its commit timestamp, and a program as one at its start.
+//! 1. The log holds the results of commands, never the commands. Applying an entry reads nothing and cannot be refused.
+//! 2. An entry records the term and index for which it was evaluated. Every replica skips an entry that ends up at
+//!    another position.
+//! 3. A leader serves no command until it has applied an entry of its own term.
+//! 4. A write commits above every timestamp at which the region served a read, under any leader. A new leader therefore
+//!    first requires a timestamp that was requested after its election.
+//! 5. A commit that checked or read keys of the region counts as a read at its commit timestamp. A coprocessor request
+//!    counts as a read at its start timestamp.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -62,132 +65,135 @@ mod wrong;
 pub use self::apply::{Applying, Neighbour};
 pub use crate::deprecated::group::*;
 
-/// The driver's number of a request.
+/// A request id chosen by the driver. The reply carries the same id.
 pub type Ticket = u64;
 
-/// The time, as the driver tells it.
+/// The current time, supplied by the driver.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Now {
-    /// Milliseconds that never go back.
+    /// Monotonic time in milliseconds.
     pub mono_ms: u64,
     /// Milliseconds since the Unix epoch.
     pub unix_ms: u64,
 }
 
-/// What a step is told of the store around it.
+/// The store-wide state that a replica needs to handle an input.
 pub struct StoreContext<'a> {
-    /// The time.
+    /// The current time.
     pub now: Now,
-    /// No timestamp above this one was handed out, as far as the store knows.
+    /// Upper bound of the timestamps that the oracle has issued, as known to this store.
     pub time_limit: u64,
-    /// The level that all stores know: nothing of a higher one may be written or sent.
+    /// The cluster version. Formats and messages of a higher version must not be written or sent.
     pub level: u32,
-    /// The rows that are applied.
+    /// Read access to the applied data.
     pub data: &'a dyn Data,
-    /// What runs programs.
+    /// Executes coprocessor requests. Without one they are refused.
     pub evaluator: Option<&'a dyn coprocessor::Evaluator>,
-    /// Snapshots can be read for so many milliseconds.
+    /// The GC lifetime: how long old versions stay readable, in milliseconds.
     pub history_ms: u64,
-    /// Stores whose disks are full.
+    /// Ids of the stores whose disks are full.
     pub full: &'a [u64],
-    /// When other stores were last heard.
+    /// For each other store: the local monotonic time of its last message, and the wall clock time in that message.
     pub heard: &'a BTreeMap<u64, Now>,
 }
 
-/// What a caller gets.
+/// A replica's reply to a request.
 #[derive(Debug)]
 pub enum Reply {
-    /// This.
+    /// The final answer for the client.
     Answer(Answer),
-    /// What the read finds now: [`crate::read::run`], on any thread.
+    /// An admitted read. The driver executes it with [`crate::read::run`], on any thread.
     Read(Permit),
 }
 
-/// A read that may start.
+/// A read that has passed ReadIndex and may be executed.
 #[derive(Debug, Clone)]
 pub struct Permit {
-    /// The region, as the caller knew it: looked at again in the snapshot of the read.
+    /// The region id and version that the client used. The read checks them again in its engine snapshot.
     pub region: (u64, u64),
-    /// The replica that reads.
+    /// The peer id of the replica that serves the read.
     pub peer: u64,
-    /// What is read.
+    /// The read command.
     pub read: Read,
-    /// The highest timestamp that is known to have been handed out.
+    /// The highest timestamp that the oracle is known to have issued.
     pub handed: u64,
 }
 
-/// A command that writes nothing.
+/// A read-only command.
 #[derive(Debug, Clone)]
 pub enum Read {
-    /// Some keys.
+    /// Point reads of one or more keys.
     Get(v1::Get),
-    /// A range.
+    /// A range scan.
     Scan(v1::Scan),
-    /// What was committed in a range. Only a leader may read it.
+    /// One page of the change feed of a key range. Only the leader serves it.
     Changes(v1::Changes),
 }
 
-/// What waits for a confirmed leader.
+/// The action to take once ReadIndex has confirmed the leader.
 #[derive(Debug)]
 enum AfterReadIndex {
-    /// With the version of the region that the caller knew.
+    /// Admit a read. The number is the region version that the client used.
     Read(Read, u64),
     Answer(Answer),
     Time(u32, u64),
-    /// A follower, and the number of its question.
+    /// Answer a follower's ReadIndex request: its peer id and request id.
     Follower(u64, u64),
 }
 
-/// The ticket of what the group asks of itself.
+/// The ticket of commands that the replica issues itself. Their replies are discarded.
 const INTERNAL_TICKET: Ticket = Ticket::MAX;
 
 /// A replica of a region.
 pub struct Group {
     state: PeerState,
-    /// What the state will be once the batch that was given out is applied.
+    /// The replica's state after the write batch that is being applied.
     next_state: Option<PeerState>,
     raft: Raft,
     overlay: Overlay,
     contended: coprocessor::Contended,
     message_bus: message_bus::MessageBus,
-    /// The entry of this turn, and who gets which answer once it is applied.
+    /// The pending Raft entry, and the answers to send once it is applied.
     change: Vec<u8>,
     staged: Vec<(Ticket, Answer)>,
-    /// Answers that wait for an entry: its index, and theirs.
+    /// Answers of proposed entries, each with the log index that must be applied first.
     proposed: VecDeque<(u64, Ticket, Answer)>,
     read_queue: ReadIndexQueue<AfterReadIndex>,
     replies: Vec<(Ticket, Reply)>,
-    /// Leader and term that the fields above belong to.
+    /// Whether this replica was the leader, and the term, when the pending state above was created.
     leadership: (bool, u64),
-    /// A proposal was dropped: nothing is evaluated until all before it is applied.
+    /// After a dropped proposal or a region change, no command is evaluated until this log index is applied.
     barrier: Option<u64>,
-    /// The highest timestamp that was served to a reader. It may be one that nobody was given yet.
+    /// The highest timestamp at which a read was served. The oracle may not have issued it yet.
     max_read_ts: u64,
-    /// The highest timestamp that is known to have been handed out.
+    /// The highest timestamp that the oracle is known to have issued.
     max_issued_ts: u64,
-    /// The highest timestamp that a command has named. It may be invented, so it counts as handed out only up to `reached`.
+    /// The highest timestamp in any request. A client may invent one, so it counts as issued only up to
+    /// `cluster_time_ts`.
     max_request_ts: u64,
-    /// Cluster time is past this timestamp. Without an estimate of that, callers are believed.
+    /// A timestamp that cluster time has passed. `u64::MAX` while the store has no estimate, so request timestamps are
+    /// trusted.
     cluster_time_ts: u64,
-    /// The [`Group::time_token`] for which `served` covers what others served, and the merges that it counts.
+    /// The [`Group::time_token`] for which `max_read_ts` also covers the reads of earlier leaders, and the number of
+    /// applied merges.
     fresh_token: u64,
     merges: u64,
     control: Option<Control>,
     vote: RaftVote,
     applied: LogPosition,
-    /// Ticks since a leader was heard of.
+    /// Ticks since the last message from a leader.
     ticks_without_leader: u64,
     gc: GcState,
     load: Load,
     readers: FollowerReads,
-    /// For other members, beside the messages of Raft.
+    /// Outgoing non-Raft messages, each with the id of the receiving peer.
     notes: Vec<(u64, Note)>,
-    /// The last entry that changes the map of the cluster.
+    /// Log index of the last entry that updates the cluster map.
     map_index: u64,
 }
 
 impl Group {
-    /// A replica that starts from its stored state.
+    /// Creates a replica from its persisted state.
     pub fn new(state: PeerState, raft: Raft, vote: RaftVote, applied: LogPosition) -> Self {
         Self {
             state,
@@ -221,27 +227,27 @@ impl Group {
         }
     }
 
-    /// Its region, as applied.
+    /// The region's metadata as of the applied index.
     pub fn region(&self) -> &v1::Region {
         self.state.region.as_ref().unwrap_or(&NO_REGION)
     }
 
-    /// Its stored state.
+    /// The replica's persistent state as of the applied index.
     pub const fn state(&self) -> &PeerState {
         &self.state
     }
 
-    /// Its Raft member.
+    /// The replica's Raft node.
     pub const fn raft(&self) -> &Raft {
         &self.raft
     }
 
-    /// Stands for election now.
+    /// Starts an election now.
     pub fn campaign(&mut self) {
         self.raft.campaign();
     }
 
-    /// Another store cannot be reached.
+    /// Reports to Raft that the peers on `store` are unreachable.
     pub fn unreachable(&mut self, store: u64) {
         for peer in
             self.state.region.iter().flat_map(|region| &region.peers).filter(|peer| peer.store == store)
@@ -250,17 +256,18 @@ impl Group {
         }
     }
 
-    /// The message of a snapshot is on its way to a peer.
+    /// Reports that the snapshot data reached peer `to` and the Raft snapshot message was sent.
     pub fn snapshot_left(&mut self, to: u64) {
         self.raft.snapshot_left(to);
     }
 
-    /// A snapshot did not arrive at a peer.
+    /// Reports that sending a snapshot to peer `to` failed.
     pub fn snapshot_lost(&mut self, to: u64) {
         self.raft.snapshot_lost(to);
     }
 
-    /// The next message to a peer names this snapshot; false if it is of no use any more.
+    /// Gives Raft a snapshot, taken `at` a (term, index), to send to peer `to`. Returns false if the snapshot is no
+    /// longer usable.
     pub fn offer_snapshot(
         &mut self,
         to: u64,
@@ -271,39 +278,39 @@ impl Group {
         self.raft.offer_snapshot(to, &v1::RaftSnapshot { members, index: at.1, term: at.0, file })
     }
 
-    /// A snapshot replaced the data.
+    /// Adopts the state of a snapshot that has been installed.
     pub fn installed(&mut self, state: PeerState, applied: LogPosition) {
         self.state = state;
         self.next_state = None;
         self.applied = applied;
     }
 
-    /// The id of this replica.
+    /// The peer id of this replica.
     pub fn peer(&self) -> u64 {
         self.state.peer.as_ref().map_or(0, |peer| peer.id)
     }
 
-    /// The last entry that is applied.
+    /// Position of the last applied entry.
     pub const fn applied_position(&self) -> LogPosition {
         self.applied
     }
 
-    /// Are committed entries not applied yet?
+    /// Whether any committed entries are not yet applied.
     pub fn has_unapplied(&self) -> bool {
         self.raft.committed() > self.applied.index
     }
 
-    /// Leads, and serves commands?
+    /// Whether this replica is the leader and is ready to serve commands.
     pub fn serves(&self) -> bool {
         self.raft.serves() && self.barrier.is_none()
     }
 
-    /// The term in which it leads, if it does. No other member ever leads in that term.
+    /// The current term if this replica is the leader, otherwise `None`.
     pub fn leader_term(&self) -> Option<u64> {
         (self.raft.role() == Role::Leader).then(|| self.raft.term())
     }
 
-    /// A tick of the Raft clock.
+    /// Advances the Raft clock by one tick.
     pub fn tick(&mut self) {
         self.ticks_without_leader =
             if self.raft.role() == Role::Leader { 0 } else { self.ticks_without_leader + 1 };
@@ -311,22 +318,22 @@ impl Group {
         self.tick_readers();
     }
 
-    /// How busy it is.
+    /// The region's load statistics.
     pub const fn load(&mut self) -> &mut Load {
         &mut self.load
     }
 
-    /// See [`Raft::trim`].
+    /// Shrinks the in-memory Raft log. See [`Raft::trim`].
     pub fn trim_log(&mut self, bytes: usize, waits: bool) {
         self.raft.trim(bytes, waits);
     }
 
-    /// Notes for other members.
+    /// Takes the outgoing non-Raft messages, each with the id of the receiving peer.
     pub fn notes(&mut self) -> Vec<(u64, Note)> {
         std::mem::take(&mut self.notes)
     }
 
-    /// Callers that wait for an answer.
+    /// The number of requests that wait for an answer.
     fn waiting(&self) -> usize {
         let timestamps = self.control.as_ref().map_or(0, |control| control.oracle.waiting());
         self.read_queue.len()
@@ -340,15 +347,17 @@ impl Group {
         self.lags() || self.waiting() >= limits::WAITING_MAX
     }
 
-    /// Ticks since it heard of a leader of its region.
+    /// Ticks since the last message from a leader of this region.
     pub const fn ticks_without_leader(&self) -> u64 {
         self.ticks_without_leader
     }
 
-    /// A message of another member. One that cannot keep up with applying takes no more entries for a while.
+    /// Handles a Raft message from another peer. New entries are dropped while this replica's apply backlog is too
+    /// large.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] for a disk that has less than it had acknowledged: the store must not go on.
+    /// Returns [`Error::InvalidArgument`] if the local log lacks entries that this replica had acknowledged. The store
+    /// must then stop.
     pub fn message(&mut self, message: RaftMessage) -> Result<()> {
         if !message.entries.is_empty() && self.lags() {
             return Ok(());
@@ -360,8 +369,8 @@ impl Group {
                 Ok(())
             }
             Err(bad @ BadMessage::LostLog { .. }) => Err(Error::InvalidArgument(format!(
-                "region {}: {bad}. This disk is an older copy: give the store its newest one back, or start a new store under a \
-                 new number",
+                "region {}: {bad}. This disk is an older copy: restore the newest directory of the store, or start a new \
+                 store with a new id",
                 self.region().id
             ))),
             Err(bad) => {
@@ -371,12 +380,12 @@ impl Group {
         }
     }
 
-    /// Does too much wait to be applied? What is not known to be committed waits for others.
+    /// Whether the apply backlog is too large. Uncommitted entries alone never count: they wait for other peers.
     fn lags(&self) -> bool {
         self.has_unapplied() && self.raft.lags(limits::UNAPPLIED_BYTES_MAX)
     }
 
-    /// Ends what belongs to a reign that is over.
+    /// After a change of role or term, discards leader state and fails the pending requests.
     fn check_leadership(&mut self) {
         let leadership = (self.raft.role() == Role::Leader, self.raft.term());
         if leadership == self.leadership {
@@ -384,12 +393,12 @@ impl Group {
         }
         self.leadership = leadership;
         self.barrier = None;
-        // Nobody knows how far earlier leaders came.
+        // The progress of earlier leaders is unknown.
         (self.gc, self.load, self.map_index) = Default::default();
         self.overlay.clear();
         self.change.clear();
         for (_, ticket, _) in std::mem::take(&mut self.proposed) {
-            // A later leader may still commit it.
+            // The entry was proposed, so a later leader may still commit it.
             self.replies.push((ticket, Reply::Answer(refused(Why::UnknownOutcome(true)))));
         }
         let mut open: Vec<Ticket> = self.staged.drain(..).map(|(ticket, _)| ticket).collect();
@@ -412,18 +421,18 @@ impl Group {
         Why::RegionChanged(RegionChanged { regions: vec![self.region().clone()] })
     }
 
-    /// Takes the store's estimate of cluster time, before a command.
+    /// Sets the store's estimate of cluster time. Called before each command.
     pub(crate) const fn set_time_ms(&mut self, time_ms: u64) {
         self.cluster_time_ts = time_ms << control::COUNTER_BITS;
     }
 
-    /// Its vote, as it is to be stored.
+    /// The term and vote to persist.
     pub const fn vote(&self) -> RaftVote {
         self.vote
     }
 }
 
-/// Of a replica that knows nothing yet.
+/// Placeholder region of an uninitialized replica.
 static NO_REGION: v1::Region = v1::Region {
     id: 0,
     start: nokv_proto::Bytes::new(),

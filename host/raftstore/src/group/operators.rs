@@ -1,10 +1,13 @@
-//! The region itself changes: it is split, members come and go, another one leads.
+//! Executes the scheduler's operators (`Order` on the wire) at a region's leader: splits, membership changes and leader
+//! transfers.
 //!
-//! Who may call it: the store, with orders of the control region. An order that does not fit the region as it is now does nothing.
+//! Who may call it: the store. An operator whose region epoch is stale is ignored. A *step* is an admin entry in the
+//! Raft log: a split, freeze, merge, merge abort or new safe point.
 //!
-//! 1. Nothing is evaluated behind a step until it is applied: what is in a new region, its own leader decides.
-//! 2. A step waits for changes of members, and they for it. So all replicas agree on the members of the new region.
-//! 3. Both halves have a version that no earlier region of these keys had.
+//! 1. After a step is proposed, no command is evaluated until it is applied: keys that move to a new region belong to
+//!    that region's leader.
+//! 2. Steps and membership changes exclude each other, so all replicas agree on the members of a new region.
+//! 3. Both halves of a split get a version higher than that of any earlier region with these keys.
 
 use nokv_db::core::formats::cluster::{begin_step, set_change_position};
 use nokv_db::{Error, Result};
@@ -20,10 +23,11 @@ use super::raft::Change;
 use super::{Group, StoreContext};
 
 impl Group {
-    /// Does what the control region asks for, if it still fits.
+    /// Executes an operator of the scheduler. Does nothing if this replica is not the leader or the operator's epoch is
+    /// stale.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns the engine's error if a read fails or a row is corrupt. The store must then stop.
     pub fn handle_operator(&mut self, operator: &Order, ctx: &StoreContext<'_>) -> Result<()> {
         if !self.accepts_operator(operator) {
             return Ok(());
@@ -38,13 +42,13 @@ impl Group {
             Some(What::ReadableFrom(from)) => self.propose_safe_point(*from, operator.outcomes_from),
             Some(What::Judge(lock)) => self.check_old_lock(lock, ctx)?,
             Some(What::Resolve(verdict)) => self.resolve(verdict, ctx)?,
-            // These are for the store.
+            // The store handles these operators itself.
             Some(What::Forget(_) | What::Merge(_)) | None => {}
         }
         Ok(())
     }
 
-    /// Does it lead the region that the order was given for?
+    /// Whether this replica is the serving leader and the operator's epoch matches the region's.
     pub(super) fn accepts_operator(&mut self, operator: &Order) -> bool {
         self.check_leadership();
         let region = self.region();
@@ -52,14 +56,14 @@ impl Group {
             && (operator.version, operator.members_version) == (region.version, region.members_version)
     }
 
-    /// Lets another member lead.
+    /// Transfers leadership to peer `to`.
     pub fn transfer_leader(&mut self, to: u64) {
         self.check_leadership();
         self.propose_change();
         self.raft.transfer(to);
     }
 
-    /// What the control region is told of it, but for its size.
+    /// The region's report for the scheduler. The store fills in the size.
     pub fn report(&self) -> RegionReport {
         RegionReport {
             members: self.state.members.clone(),
@@ -70,9 +74,9 @@ impl Group {
         }
     }
 
-    /// Proposes a step of the region. One that is dropped is ordered again.
+    /// Proposes an admin entry. If the proposal is dropped, the scheduler sends the operator again.
     pub(super) fn propose_step(&mut self, step: Step, outcomes_from: u64) {
-        // What was evaluated before comes before.
+        // Commands that are already evaluated must precede the admin entry in the log.
         self.propose_change();
         let is_free = self.serves() && !self.raft.has_pending_conf_change();
         let Some(position) = self.raft.next_position().filter(|_| is_free) else { return };
@@ -94,7 +98,8 @@ impl Group {
         );
     }
 
-    /// The members of a region that is split off, if it can be: each in the role that its store has in this one.
+    /// The membership of the new right region of a split: each peer has the role of its store's peer in this region.
+    /// `None` if the split is invalid.
     fn members_of(&self, right: &Region) -> Option<RaftMembers> {
         let own = self.region();
         let is_inside = right.start > own.start
@@ -115,7 +120,7 @@ impl Group {
         })
     }
 
-    /// A split is applied: the left half stays. Gives the state of the right one, without a peer.
+    /// Applies a split: this region keeps the left half. Returns the right region's state, with no local peer set.
     pub(super) fn split_off(&mut self, split: RegionSplit) -> Option<PeerState> {
         let right = split.right?;
         let region =
@@ -133,21 +138,21 @@ impl Group {
     }
 
     fn new_members(&mut self, members: &NewMembers) {
-        // What was evaluated in this turn counts on the next index.
+        // The pending entry was evaluated for the next log index, so propose it first.
         self.propose_change();
         let learners = members.learners.iter().map(|peer| Change::Learner(peer.id));
         let voters = members.voters.iter().map(|id| Change::Voter(*id));
         let removed = members.removed.iter().map(|id| Change::Remove(*id));
         let steps: Vec<Change> = learners.chain(voters).chain(removed).collect();
         if let Err(dropped) = self.raft.propose_change(&steps, members.encode_to_vec().into()) {
-            tracing::debug!(region = self.region().id, %dropped, "a change of members waits");
+            tracing::debug!(region = self.region().id, %dropped, "a membership change was postponed");
         }
     }
 
-    /// A change of members is applied: the entry says where the new ones are.
+    /// Applies a membership change. The entry's context holds the store ids of the new peers.
     pub(super) fn change_members(&mut self, entry: &RaftEntry) -> Result<()> {
         let new = NewMembers::decode(&entry.context[..])
-            .map_err(|_| Error::corrupt("Raft entry", 0, "the stores of new members"))?;
+            .map_err(|_| Error::corrupt("Raft entry", 0, "the store ids of a membership change"))?;
         let members = self.raft.apply_change(entry);
         let is_member = |id: u64| {
             let RaftMembers { voters, learners, voters_outgoing, learners_next, .. } = &members;
@@ -162,7 +167,7 @@ impl Group {
         Ok(())
     }
 
-    /// Was this replica removed, as far as it has applied?
+    /// Whether this replica has applied its own removal from the region.
     pub fn is_removed(&self) -> bool {
         let region = self.region();
         region.version > 0 && region.peers.iter().all(|peer| peer.id != self.peer())

@@ -1,8 +1,8 @@
-//! What the leader has proposed and not applied yet, over what is stored.
+//! The leader's writes that are proposed but not yet applied. Command evaluation reads them on top of the engine's
+//! data.
 //!
-//! Who may call it: evaluation. Invariants
-//! 1. A key is in it from the proposal that writes it until that entry is applied.
-//! 2. It holds nothing of another term: it is emptied when the term or the leader changes, or a proposal is dropped.
+//! 1. A key is in the overlay from the proposal that writes it until that entry is applied.
+//! 2. The overlay is cleared when the term or the leader changes, or when a proposal is dropped.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,24 +10,24 @@ use nokv_percolator::{Lock, Outcome};
 use nokv_proto::Bytes;
 use nokv_proto::v1::Value;
 
-/// What is pending for a key. What is not known here stands in the store.
+/// The unapplied writes to one key. For an unset field, the engine has the current value.
 #[derive(Debug, Clone, Default)]
 pub struct Pending {
-    /// The last entry that writes the key.
+    /// Log index of the last entry that writes the key.
     until: u64,
-    /// The newest version.
+    /// The key's newest proposed version.
     newest: Option<Value>,
-    /// Its lock, or that it has none.
+    /// The key's proposed lock. `Some(None)` means that the lock is being removed.
     lock: Option<Option<Lock>>,
-    /// Outcomes of transactions whose first key it is: the entry that writes it, the start, which, and a program's reply.
+    /// Status records of transactions with this primary key: log index, start timestamp, status and coprocessor reply.
     outcomes: Vec<(u64, u64, Outcome, Bytes)>,
 }
 
-/// See the module.
+/// Proposed but unapplied writes, by key.
 #[derive(Debug, Clone, Default)]
 pub struct Overlay {
     keys: BTreeMap<Bytes, Pending>,
-    /// Which entry wrote which key, in order.
+    /// The log index and key of each write, in log order.
     order: VecDeque<(u64, Bytes)>,
 }
 
@@ -37,23 +37,23 @@ impl Overlay {
         self.keys.get(key)?.newest.as_ref()
     }
 
-    /// The keys in `start..end` for which something is pending.
+    /// The keys in `start..end` that have unapplied writes.
     pub fn keys(&self, start: &Bytes, end: &Bytes) -> impl Iterator<Item = &Bytes> + use<'_> {
         self.keys.range::<Bytes, _>(start..end).map(|(key, _)| key)
     }
 
-    /// The pending lock of a key: `Some(None)` if it goes.
+    /// The pending lock of a key. `Some(None)` means that the lock is being removed.
     pub fn lock(&self, key: &[u8]) -> Option<&Option<Lock>> {
         self.keys.get(key)?.lock.as_ref()
     }
 
-    /// A pending outcome, with its reply.
+    /// The pending status record of a transaction, with its coprocessor reply.
     pub fn outcome(&self, first_key: &[u8], start: u64) -> Option<(Outcome, Bytes)> {
         let outcomes = &self.keys.get(first_key)?.outcomes;
         outcomes.iter().find(|(_, of, ..)| *of == start).map(|(.., outcome, reply)| (*outcome, reply.clone()))
     }
 
-    /// What the entry `index` writes to a key.
+    /// The record for `key`, marked as written by the entry at `index`.
     fn pending(&mut self, key: &[u8], index: u64) -> &mut Pending {
         if self.keys.get(key).is_none_or(|pending| pending.until != index) {
             let name = match self.keys.get_key_value(key) {
@@ -63,38 +63,38 @@ impl Overlay {
             self.order.push_back((index, name.clone()));
             self.keys.entry(name).or_default().until = index;
         }
-        self.keys.get_mut(key).expect("it was just put there")
+        self.keys.get_mut(key).expect("the key was just inserted")
     }
 
-    /// A version is written by entry `index`.
+    /// Records that the entry at `index` writes a new version of `key`.
     pub fn set_newest(&mut self, key: &[u8], index: u64, version: Value) {
         self.pending(key, index).newest = Some(version);
     }
 
-    /// A lock is set or goes by entry `index`.
+    /// Records that the entry at `index` sets or removes the lock of `key`.
     pub fn set_lock(&mut self, key: &[u8], index: u64, lock: Option<Lock>) {
         self.pending(key, index).lock = Some(lock);
     }
 
-    /// An outcome is written by entry `index`.
+    /// Records that the entry at `index` writes a transaction's status.
     pub fn set_outcome(&mut self, first_key: &[u8], index: u64, start: u64, outcome: Outcome, reply: Bytes) {
         self.pending(first_key, index).outcomes.push((index, start, outcome, reply));
     }
 
-    /// Entries up to `index` are applied.
+    /// Drops the writes of the entries up to `index`, which are now applied.
     pub fn applied(&mut self, index: u64) {
         while self.order.front().is_some_and(|(at, _)| *at <= index) {
             let Some((at, key)) = self.order.pop_front() else { return };
             match self.keys.get_mut(&key) {
                 Some(pending) if pending.until == at => drop(self.keys.remove(&key)),
-                // A key that is written without a pause must not collect what is stored long since.
+                // A continuously written key never leaves the overlay, so drop its applied status records here.
                 Some(pending) => pending.outcomes.retain(|(of, ..)| *of > index),
                 None => {}
             }
         }
     }
 
-    /// Forgets everything.
+    /// Discards all pending writes.
     pub fn clear(&mut self) {
         self.keys.clear();
         self.order.clear();

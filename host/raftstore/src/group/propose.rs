@@ -14,10 +14,10 @@ use crate::planted::{self, Bug};
 use crate::refusal::refused;
 
 impl Group {
-    /// Proposes what was evaluated, and starts a round for those who wait for one.
+    /// Proposes the pending entry, and starts a ReadIndex round if requests wait for one.
     ///
     /// # Errors
-    /// What the store met.
+    /// None at present.
     pub fn propose(&mut self, ctx: &StoreContext<'_>) -> Result<()> {
         self.check_leadership();
         if self.serves() {
@@ -32,14 +32,15 @@ impl Group {
             }
             self.propose_change();
         }
-        // Nobody waits for followers to apply data. But others go by their regions, and by their copy of the map.
+        // Followers may learn late that data is committed. Region changes and the cluster map are announced at once,
+        // because stores act on them.
         self.raft.announce_commits(self.barrier.is_some() || self.region().id == control::REGION);
         let raft = &mut self.raft;
         self.read_queue.start(|| raft.read_index());
         Ok(())
     }
 
-    /// Would another turn do anything, without a further event?
+    /// Whether another iteration of the event loop has work for this replica even without new input.
     pub fn has_work(&self) -> bool {
         let controls = self.region().id == control::REGION && self.serves();
         self.raft.has_work()
@@ -48,17 +49,17 @@ impl Group {
             || controls && self.control.as_ref().is_none_or(Control::has_waiters)
     }
 
-    /// The index that the entry of this turn will have.
+    /// The log index that the pending entry will get.
     pub(super) fn next_index(&self) -> u64 {
         self.raft.last_index() + 1
     }
 
-    /// The last entry that a reader of everything proposed has to wait for.
+    /// The log index that a read must wait for to see all writes evaluated so far.
     pub(super) fn last_proposed(&self) -> u64 {
         self.raft.last_index() + u64::from(!self.change.is_empty())
     }
 
-    /// The entry of this turn starts, unless it has.
+    /// Starts the pending entry if there is none.
     pub(super) fn begin(&mut self) {
         if self.change.is_empty() {
             begin_change(&mut self.change);
@@ -79,16 +80,17 @@ impl Group {
                 self.proposed
                     .extend(self.staged.drain(..).map(|(ticket, answer)| (at.index, ticket, answer)));
             }
-            // It stands nowhere, or elsewhere, where all replicas skip it. What was evaluated on top of it is wrong.
+            // The entry was dropped, or got another log position, where all replicas skip it. Results that depend on it
+            // are invalid.
             other => {
                 let from = position.map_or(0, |position| position.index);
-                tracing::debug!(region = self.region().id, ?other, "a proposal was dropped");
+                tracing::debug!(region = self.region().id, ?other, "a Raft proposal was dropped");
                 let mut open: Vec<Ticket> = self.staged.drain(..).map(|(ticket, _)| ticket).collect();
                 open.extend(self.read_queue.take_from(from));
                 self.replies
                     .extend(open.into_iter().map(|ticket| (ticket, Reply::Answer(refused(Why::Busy(10))))));
                 self.barrier = Some(self.raft.last_index());
-                // It may have held the deletes of a sweep.
+                // The dropped entry may have held GC deletes.
                 self.gc = GcState::default();
                 if let Some(control) = &mut self.control {
                     control.dropped();
@@ -105,7 +107,7 @@ impl Group {
         }
     }
 
-    /// What is to be stored and sent. [`Group::stored`] must follow, once it is durable.
+    /// Takes the Raft state to persist and the messages to send. Call [`Group::stored`] once that state is durable.
     pub fn work(&mut self) -> Option<Work> {
         let work = self.raft.work()?;
         if let Some(hard) = &work.hard {
@@ -115,7 +117,7 @@ impl Group {
         Some(work)
     }
 
-    /// The work is durable: gives what may be sent now.
+    /// Reports that the last [`Work`] is durable. Returns the messages that had to wait for it.
     pub fn stored(&mut self) -> Vec<RaftMessage> {
         let AfterPersist { messages, reads, .. } = self.raft.stored();
         for (round, index) in reads {
@@ -125,7 +127,7 @@ impl Group {
         messages
     }
 
-    /// The replies that are due, each with its ticket.
+    /// Takes the replies that are ready, each with its request's ticket.
     pub fn replies(&mut self, now: Now) -> Vec<(Ticket, Reply)> {
         for (ticket, count, above) in self.control.iter().flat_map(|c| c.oracle.waiters()).collect::<Vec<_>>()
         {

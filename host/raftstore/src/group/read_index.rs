@@ -1,27 +1,27 @@
-//! Answers that need a confirmed leader: reads, timestamps, and commands that found nothing to write.
+//! The queue of requests that wait for ReadIndex: reads, timestamp requests, and commands that wrote nothing.
 //!
 //! ```text
-//! waiting    came since the last round started                      the next round is for them
-//! running    one round: a quorum says that no other leader came     at most one at a time
-//! confirmed  the leader was confirmed after they came               wait until what they rest on is applied
+//! waiting    arrived after the current round started     covered by the next round
+//! running    a quorum is confirming the leader           at most one round at a time
+//! confirmed  the leader was confirmed after they arrived wait until their log index is applied
 //! ```
-//! A command without effects is a read of all that it saw: its answer leaves only when the leader was confirmed after it came
-//! and the proposals that it saw are applied.
+//! A command that writes nothing is a read of everything it saw. It is answered only after the leader is confirmed and
+//! the proposals that it saw are applied.
 
 use super::Ticket;
 
-/// Who waits.
+/// A request in the ReadIndex queue.
 #[derive(Debug)]
 pub struct Waiter<T> {
-    /// Whom to answer.
+    /// The id of the request.
     pub ticket: Ticket,
-    /// The entry that must be applied before.
+    /// The log index that must be applied before the request is answered.
     pub need: u64,
-    /// What is answered then.
+    /// The action to take once the request is ready.
     pub what: T,
 }
 
-/// See the module.
+/// Batches requests into ReadIndex rounds.
 #[derive(Debug)]
 pub struct ReadIndexQueue<T> {
     waiting: Vec<Waiter<T>>,
@@ -36,41 +36,41 @@ impl<T> Default for ReadIndexQueue<T> {
 }
 
 impl<T> ReadIndexQueue<T> {
-    /// Another one waits.
+    /// Queues a request for the next ReadIndex round.
     pub fn push(&mut self, ticket: Ticket, need: u64, what: T) {
         self.waiting.push(Waiter { ticket, need, what });
     }
 
-    /// How many wait.
+    /// The number of queued requests, in all stages.
     pub fn len(&self) -> usize {
         self.waiting.len() + self.confirmed.len() + self.running.as_ref().map_or(0, |(_, all)| all.len())
     }
 
-    /// Do some wait while no round runs?
+    /// Whether requests are waiting and no ReadIndex round is in flight.
     pub const fn is_due(&self) -> bool {
         self.running.is_none() && !self.waiting.is_empty()
     }
 
-    /// If a round is due, `start` starts one and gives its number, unless it cannot now.
+    /// Starts a ReadIndex round if one is due. `start` returns the round's id, or `None` if no round can start now.
     pub fn start(&mut self, start: impl FnOnce() -> Option<u64>) {
         if self.is_due() {
             self.running = start().map(|round| (round, std::mem::take(&mut self.waiting)));
         }
     }
 
-    /// A round was confirmed; reads rest on what was committed up to `index`.
+    /// Completes a ReadIndex round. Its requests now wait until `index` is applied.
     pub fn done(&mut self, round: u64, index: u64) {
         if let Some((_, waiters)) = self.running.take_if(|(running, _)| *running == round) {
             self.confirmed.extend(waiters.into_iter().map(|w| Waiter { need: w.need.max(index), ..w }));
         }
     }
 
-    /// Who can be answered now that everything up to `applied` is.
+    /// Takes the confirmed requests whose log index is at most `applied`.
     pub fn ready(&mut self, applied: u64) -> Vec<Waiter<T>> {
         self.confirmed.extract_if(.., |w| w.need <= applied).collect()
     }
 
-    /// Takes out all that rest on an entry from `index` on: it will never be.
+    /// Removes the requests that depend on a log entry at or after `index`, because that entry was dropped.
     pub fn take_from(&mut self, index: u64) -> Vec<Ticket> {
         let mut out = Vec::new();
         let mut take = |all: &mut Vec<Waiter<T>>| {

@@ -1,10 +1,11 @@
-//! Locks that dead clients left where nobody reads. Stores resolve them, or they would keep all later outcomes for ever.
+//! Resolves old locks of crashed clients that no reader runs into. Such locks would block the GC of all later
+//! transaction status records.
 //!
 //! ```text
-//! report    the region of a lock names it       -> the control region -> `judge` at the region of its first key
-//! verdict   once the outcome is applied there   -> the control region -> `resolve` at the region of the lock
+//! region report   the lock's region reports it      -> scheduler -> `check_old_lock` at the primary key's region
+//! verdict         the transaction's applied status  -> scheduler -> `resolve` at the lock's region
 //! ```
-//! Both steps are the commands that a client would send. What is lost on the way is reported again.
+//! Both steps use the commands that a client would send. If a message is lost, the lock is reported again.
 
 use nokv_db::Result;
 use nokv_percolator::Outcome;
@@ -17,7 +18,7 @@ use crate::planted::{self, Bug};
 use crate::region::{covers, upper};
 
 impl Group {
-    /// What it found out since the last call.
+    /// Takes the transaction statuses that were determined for old locks since the last call.
     pub fn verdicts(&mut self) -> Vec<Verdict> {
         std::mem::take(&mut self.gc.verdicts)
     }
@@ -45,7 +46,7 @@ impl Group {
         Ok(())
     }
 
-    /// Ends the transaction at a page of its locks.
+    /// Commits or rolls back the transaction's locks in one page of the lock column family.
     pub(super) fn resolve(&mut self, verdict: &Verdict, ctx: &StoreContext<'_>) -> Result<()> {
         let known = self.gc.locks.iter().position(|lock| Some(lock) == verdict.lock.as_ref());
         let Some(lock) = known.map(|at| self.gc.locks.remove(at)) else { return Ok(()) };

@@ -48,7 +48,8 @@ impl Group {
                     Ok(list) => list,
                     Err(what) => return invalid(what),
                 };
-                // The first write of a leader brings the timestamp that covers its predecessors.
+                // A new leader's first write carries a fresh timestamp, which is above all reads that earlier leaders
+                // served.
                 self.max_read_ts = if self.fresh_token == token {
                     self.max_read_ts
                 } else {
@@ -111,7 +112,7 @@ impl Group {
                     })
                 })
             }
-            _ => return invalid("this region does not take such a command"),
+            _ => return invalid("this region does not accept this kind of command"),
         };
         if let Err(rules::Refusal::Conflict { key, version }) = &result {
             let age_ms = rules::unix_ms(self.max_issued_ts.saturating_sub(timestamp_of(command)));
@@ -127,9 +128,9 @@ pub(super) fn mutations(list: &[v1::Mutation]) -> std::result::Result<Vec<Mutati
             Ok(v1::MutationKind::Put) => MutationKind::Put,
             Ok(v1::MutationKind::Delete) => MutationKind::Delete,
             Ok(v1::MutationKind::Check) => MutationKind::Check,
-            Err(_) => return Err("a kind of mutation that this release does not know"),
+            Err(_) => return Err("unknown mutation kind: upgrade the nodes"),
         };
-        Ok((kind, u8::try_from(m.meta).map_err(|_| "meta is one byte")?))
+        Ok((kind, u8::try_from(m.meta).map_err(|_| "meta must fit in one byte")?))
     };
     let mut out = Vec::with_capacity(list.len());
     for m in list {
@@ -139,14 +140,15 @@ pub(super) fn mutations(list: &[v1::Mutation]) -> std::result::Result<Vec<Mutati
     Ok(out)
 }
 
-/// Later writes commit above `commit`. A key that was only checked gets no version that would see to that.
+/// Raises `max_read_ts` so that later writes commit above `commit`. A key that was only checked gets no new version to
+/// enforce that.
 pub(super) fn count_as_read(max_read_ts: &mut u64, commit: u64) {
     if !planted::is(Bug::CommitsAreNoReads) {
         *max_read_ts = commit.max(*max_read_ts);
     }
 }
 
-/// Rolls back a transaction that has missed its deadline, so that no other copy of its command can commit it.
+/// Rolls back a transaction that missed its deadline, so that a duplicate of the request cannot commit it.
 fn expire(
     rows: &mut Evaluation<'_>,
     start: u64,
@@ -156,7 +158,7 @@ fn expire(
     Err(rules::Refusal::RolledBack)
 }
 
-/// Bytes of the values that a commit of these keys writes; not all of them if they are too many.
+/// Total size of the locked values that a commit of `keys` would write. Stops counting above the command size limit.
 fn locked_bytes(rows: &Evaluation<'_>, keys: &[&[u8]]) -> Result<usize> {
     let mut sum = 0;
     for key in keys {

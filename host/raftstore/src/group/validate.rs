@@ -28,7 +28,7 @@ impl Group {
             return Err(Why::Busy(20));
         }
         let Some(command) = &request.command else {
-            return Err(Why::Invalid("a command that this release does not know".to_owned()));
+            return Err(Why::Invalid("unknown command: upgrade the nodes".to_owned()));
         };
         if let Some(defect) = defect(command, self.region().id == control::REGION, ctx.time_limit) {
             return Err(Why::Invalid(defect.to_owned()));
@@ -54,7 +54,7 @@ impl Group {
         Ok(())
     }
 
-    /// Is there no majority of replicas with room for more data?
+    /// Whether so many voters have full disks that the others are no majority.
     pub(super) fn is_full(&self, ctx: &StoreContext<'_>) -> bool {
         let learners = &self.raft.members().learners;
         let voters = || self.region().peers.iter().filter(|peer| !learners.contains(&peer.id));
@@ -96,10 +96,10 @@ pub(super) const fn is_for_control(command: &Command) -> bool {
     )
 }
 
-/// What makes a command senseless, whatever is stored. What passes can be written, and read again, by every replica.
+/// Why a command is invalid regardless of stored data. Every replica can write and read back a command that passes.
 fn defect(command: &Command, is_control: bool, time_limit: u64) -> Option<&'static str> {
     if is_control != is_for_control(command) {
-        return Some("this region does not take such a command");
+        return Some("this region does not accept this kind of command");
     }
     let (primary, lives_until) = match command {
         Command::Prewrite(prewrite) => {
@@ -112,24 +112,24 @@ fn defect(command: &Command, is_control: bool, time_limit: u64) -> Option<&'stat
     };
     let is_long = |key: &[u8]| key.len() > KEY_BYTES_MAX;
     if keys_of(command).any(is_long) || primary.is_some_and(|key| is_long(key)) {
-        Some("a key above 65535 bytes")
+        Some("a key is longer than 65535 bytes")
     } else if primary.is_some_and(Bytes::is_empty) {
-        Some("a transaction without a first key")
+        Some("the transaction has no primary key")
     } else if lives_until > rules::unix_ms(time_limit) + limits::LOCK_MS_MAX {
-        Some("a lock that lives too long")
+        Some("the lock's time to live exceeds the limit")
     } else {
         None
     }
 }
 
-/// Do these store more than it takes to delete something? Deletes may bring small rows of bookkeeping along.
+/// Whether the mutations add data, and so are refused on full disks. A delete may come with small bookkeeping puts.
 pub(super) fn adds_data(list: &[v1::Mutation]) -> bool {
     let deletes = list.iter().any(|m| m.kind() == v1::MutationKind::Delete);
     let len = |value: &[u8]| nokv_proto::attached::split_home(value).map_or(value, |(_, plain)| plain).len();
     list.iter().any(|m| m.kind() == v1::MutationKind::Put && (!deletes || len(&m.value) > limits::ROW_BYTES))
 }
 
-/// The highest timestamp that a command names as handed out.
+/// The highest timestamp that the command claims the oracle has issued.
 pub(super) fn timestamp_of(command: &Command) -> u64 {
     match command {
         Command::Get(get) => get.at,
@@ -145,7 +145,8 @@ pub(super) fn timestamp_of(command: &Command) -> u64 {
     }
 }
 
-/// Bytes of the rows that a command can make beside its values: three for a key at most, and a lock names the first key.
+/// Upper bound of the bytes that a command writes, excluding values: up to three rows per key, and each lock holds the
+/// primary key.
 fn rows_len(command: &Command) -> usize {
     let primary = if let Command::Prewrite(prewrite) = command { prewrite.primary.len() } else { 0 };
     let is_write = !matches!(command, Command::Get(_) | Command::Scan(_));
@@ -153,7 +154,7 @@ fn rows_len(command: &Command) -> usize {
     if is_write { rows.sum() } else { 0 }
 }
 
-/// Encoded bytes of the part of a command that can be large.
+/// Encoded size of a command. 0 for kinds that are always small.
 fn command_len(command: &Command) -> usize {
     match command {
         Command::Write(write) => write.encoded_len(),

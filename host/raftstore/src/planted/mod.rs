@@ -1,155 +1,158 @@
-//! Planted bugs: what measures the tests of a cluster. With the feature `planted` one of [`Bug`] at a time can be switched on, and
-//! the tests must find it. Without the feature [`is`] is `false` at compile time and nothing of this is in the code.
+//! Planted bugs: deliberate defects that show whether the cluster's tests can detect them.
 //!
-//! Who may call it: the code at the place of each bug, and the tests. A plant is for the whole process.
+//! With the feature `planted`, a test switches on one [`Bug`] at a time, for the whole process. Without the feature, [`is`] is
+//! `false` at compile time and the bugs are compiled out.
+//!
+//! In product code a bug is one guarded line: a call of [`is`], or `instead!`, which switches to a wrong implementation in
+//! `planted/group.rs`.
 
 macro_rules! bugs {
     ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// A way in which clusters lose or falsify data.
+        /// A defect that can be switched on in tests.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum Bug {
             $($(#[$doc])* $name,)*
         }
 
-        /// All of them.
+        /// All planted bugs.
         pub const ALL: &[Bug] = &[$(Bug::$name,)*];
     };
 }
 
 bugs! {
-    /// A read at a timestamp does not wait for what was proposed before it: it misses a write, and finds it later.
+    /// A read at a timestamp does not wait for earlier proposals, so it misses a write that a repeated read finds.
     ReadsPassProposals,
-    /// A delete removes the versions below it: an older snapshot loses its value.
+    /// A delete also removes the key's older versions, so an older snapshot loses its value.
     DeletesRemoveHistory,
-    /// Timestamps are handed out without asking whether another leader came: readers miss what was acknowledged.
+    /// Timestamps are issued without ReadIndex, so a deposed leader issues stale ones and readers miss acknowledged writes.
     TimeWithoutRound,
-    /// A write commits at or below a timestamp that was served to a reader: its snapshot changes.
+    /// A write commits at or below `max_read_ts`, which changes a snapshot that was already read.
     CommitsBelowReads,
-    /// Nobody makes sure that later timestamps are above that of an acknowledged write: the next reader misses it.
+    /// Clients are not told to wait until the oracle has passed a commit timestamp, so the next reader misses the write.
     NobodyPasses,
-    /// A read at a timestamp that nobody handed out is served: no write can follow it.
+    /// A read at a timestamp that the oracle never issued is served, so no later write can commit above it.
     AnyTimestampIsServed,
-    /// Commands that found nothing to write are answered at once: from writes that may never commit.
+    /// A command that writes nothing is answered at once, based on proposals that may never commit.
     AnswersAtOnce,
-    /// Reads are served without asking whether another leader came.
+    /// Reads are served without ReadIndex, so a deposed leader returns stale data.
     ReadsWithoutRound,
-    /// After a snapshot and a crash, entries from before the snapshot hang behind it.
+    /// After a snapshot and a crash, log entries from before the snapshot are replayed on top of it.
     OldLogJoinsSnapshot,
-    /// Votes are not stored: a member votes twice in a term, and there are two leaders.
+    /// Votes are not persisted, so a member votes twice in a term and two leaders are elected.
     VotesAreNotStored,
-    /// A write that is sent again is carried out again, over what came after it.
+    /// Commit records are ignored, so a retried write is executed again and overwrites later writes.
     OutcomesAreForgotten,
-    /// A prewrite that arrives after its rollback sets a lock all the same.
+    /// Rollback records are ignored, so a prewrite that arrives after its rollback still sets a lock.
     RollbacksAreForgotten,
-    /// Readers do not look at locks: they see half of a transaction.
+    /// Point reads ignore locks and see half of a transaction.
     LocksAreIgnored,
-    /// A reader that passed a lock is not remembered: the transaction commits below its timestamp.
+    /// A reader's push of a lock's minimum commit timestamp is lost, so the transaction commits below the read.
     PushesAreForgotten,
-    /// Timestamps follow the wall clock of the leader wherever it jumps.
+    /// Timestamps follow every jump of the leader's wall clock.
     TimeFollowsTheClock,
-    /// Members say that they have entries that are not on their disks yet.
+    /// Members acknowledge entries before syncing them to disk.
     AcknowledgedBeforeSync,
-    /// A new leader does not ask what its predecessors served to readers.
+    /// A new leader accepts writes without a fresh timestamp, so they commit below reads that earlier leaders served.
     NewLeadersTrustThemselves,
-    /// A store whose disk was emptied comes back under its number and votes, without what it had acknowledged.
+    /// A store with a wiped disk rejoins under its old id and votes, without the entries that it had acknowledged.
     EmptyDisksMayVote,
-    /// After a crash a replica does not know that its region was split, or who its members are.
+    /// After a crash, a replica forgets that a split or membership change was committed.
     StepsAreForgotten,
-    /// A snapshot from before a split replaces what the new region has.
+    /// A snapshot taken before a split overwrites the new region's data.
     SnapshotsOverlap,
-    /// A region that waits to be merged still takes writes: replicas that merge first miss them.
+    /// A region frozen for a merge still accepts writes, which replicas that merge first miss.
     FrozenRegionsAnswer,
-    /// After a merge, a write commits below what the right region served to readers.
+    /// After a merge, a write commits below the right region's `max_read_ts`.
     MergesForgetReaders,
-    /// A merge is applied before the right region has all its entries again after a crash.
+    /// After a crash, a merge is applied before the right region has reapplied all its entries.
     MergesDoNotWait,
-    /// Outcomes are removed while a lock still leads to them: half of a transaction is lost.
+    /// GC removes a transaction's status record while one of its locks remains, so half of the transaction is lost.
     OutcomesGoBeforeLocks,
-    /// A write whose outcome was removed is called rolled back: its client writes it a second time.
+    /// A write whose status record was collected is reported as rolled back, so the client writes it again.
     ForgottenMeansRolledBack,
-    /// A follower reads before it has applied what the leader named.
+    /// A follower serves a read before it has applied the log up to the read index.
     FollowersReadAtOnce,
-    /// A follower does not tell the leader at which timestamp it reads: that snapshot changes.
+    /// A follower does not send its read timestamp to the leader, so a later write changes that snapshot.
     FollowersKeepTheirTimestamps,
-    /// A store comes back with an older copy of its disk and votes, without what it had acknowledged.
+    /// A store restarts from an older copy of its disk and votes, without the entries that it had acknowledged.
     OlderDisksMayVote,
-    /// After a restart a store no longer knows how far the disks of the others had come.
+    /// After a restart, a store forgets the other stores' sync counters, so it cannot detect their outdated disks.
     MarksAreForgotten,
-    /// A store whose manifest lost its end votes as if its replicas were new.
+    /// A store whose manifest is truncated votes as if its replicas were new.
     LostTablesGoUnseen,
-    /// A transaction in one region commits over what was written since it began: an update is lost.
+    /// A one-phase transaction skips its write conflict check, so an update is lost.
     ConflictsAreIgnored,
-    /// A leader looks for conflicts only in what is applied.
+    /// The leader checks for write conflicts only in applied data, not in proposed writes.
     ProposedVersionsAreUnseen,
-    /// A leader looks for locks only in what is applied: two transactions hold one key.
+    /// The leader checks for locks only in applied data, so two transactions lock the same key.
     ProposedLocksAreUnseen,
-    /// Scans do not look at locks, though reads of single keys do.
+    /// Scans ignore locks, although point reads respect them.
     ScansPassLocks,
-    /// A region takes commands for keys that a split has given away.
+    /// A region accepts commands for keys that a split has moved to another region.
     RangesAreNotChecked,
-    /// A snapshot leaves out the locks.
+    /// A Raft snapshot omits the lock column family.
     SnapshotsLackLocks,
-    /// The rows of a replica that is replaced or removed are not deleted.
+    /// The data of a replaced or removed replica is not deleted.
     OldRowsStay,
-    /// A snapshot is acknowledged before its data is durable.
+    /// A Raft snapshot is acknowledged before its data is durable.
     InstallsAreNotFlushed,
-    /// A received snapshot that is never installed stays on the disk.
+    /// A received snapshot file that is never installed stays on disk.
     SnapshotFilesStay,
-    /// A new leader evaluates before it has applied what its predecessor committed.
+    /// A new leader evaluates commands before it has applied the entries that its predecessor committed.
     NewLeadersServeAtOnce,
-    /// A new leader of the control region goes by its clock alone: timestamps fall back.
+    /// A new timestamp oracle ignores the stored window limit, so timestamps go backwards.
     TimeLimitIsForgotten,
-    /// The removal of old versions also takes the one that readers still see.
+    /// GC also deletes the newest version at the safe point, which readers still need.
     SweepsTakeTheNewest,
-    /// A read below the safe point is served from what is left.
+    /// A read below the safe point is served from the versions that GC has left.
     OldReadsAreServed,
-    /// Stores roll back the locks of a dead client although its transaction has committed.
+    /// Stores roll back a crashed client's locks although its transaction has committed.
     OldLocksAreRolledBack,
-    /// A write commits behind the position of a change feed, which never shows it.
+    /// Change feed reads do not raise `max_read_ts`, so a write commits below the feed's position and is never delivered.
     FeedsAreNoReaders,
-    /// The log is cut behind what is applied, although no table holds it yet.
+    /// The Raft log is truncated up to the applied index before the memtable is flushed.
     LogGoesBeforeFlush,
-    /// A region is not reported while it takes a step. If that falls on each beat, leaders move for ever.
+    /// A region is left out of store heartbeats while an admin entry is pending. If that hits every heartbeat, leader balancing never ends.
     StepsHideRegions,
-    /// Leaders that are on their way count for their old store, so too many are moved.
+    /// Leader transfers count as in progress after they have ended, so leader counts are wrong and too many leaders move.
     MovingLeadersAreMiscounted,
-    /// A learner that starts while its group is idle stays silent, and never gets its vote.
+    /// A learner that starts while its group is idle sends no wake-up and is never promoted.
     LearnersDoNotCall,
-    /// Timestamps are handed out before cluster time has reached them: locks end early when the control region gets a new leader.
+    /// Timestamps are issued before cluster time reaches them, so locks expire early when the control region changes its leader.
     TimestampsRunAhead,
-    /// A new leader of the control region takes the time from wall clocks: keys vanish after those were set forward.
+    /// A new leader of the control region takes cluster time from wall clocks, so keys expire early if those were set forward.
     NewLeadersFollowWallClocks,
-    /// The clock offset never changes: absolute times stay wrong after wall clocks were corrected.
+    /// The clock offset never changes, so absolute times stay wrong after wall clocks are corrected.
     ClockCorrectionsAreIgnored,
-    /// A transaction commits after a value that it saw has expired: a key that was reported as gone comes back.
+    /// A transaction commits after a value that it read has expired, so a key that was reported missing comes back.
     ExpiredKeysAreRenewed,
-    /// A commit does not count as a read of the keys that it checked: a delayed write slips in below it.
+    /// A commit does not count as a read of the keys that it checked, so a delayed write commits below it.
     CommitsAreNoReads,
 }
 
 #[cfg(feature = "planted")]
 static PLANTED: std::sync::atomic::AtomicU8 = std::sync::atomic::AtomicU8::new(u8::MAX);
 
-/// Plants a bug in place of the one before, or none.
+/// Switches on `bug` and switches off the previous one. `None` switches all bugs off.
 #[cfg(feature = "planted")]
 pub fn plant(bug: Option<Bug>) {
     PLANTED.store(bug.map_or(u8::MAX, |bug| bug as u8), std::sync::atomic::Ordering::Relaxed);
 }
 
-/// Is this one planted?
+/// Whether `bug` is switched on.
 #[cfg(feature = "planted")]
 pub fn is(bug: Bug) -> bool {
     PLANTED.load(std::sync::atomic::Ordering::Relaxed) == bug as u8
 }
 
-/// Is this one planted? Never, in this build.
+/// Whether the bug is switched on: always false without the feature `planted`.
 #[cfg(not(feature = "planted"))]
 #[inline(always)]
 pub const fn is(_: Bug) -> bool {
     false
 }
 
-/// `instead!(A | B, wrong)` returns `wrong` from the calling function if one of these bugs is planted. An `if` behind the names
+/// `instead!(A | B, wrong)` returns `wrong` from the calling function if one of these bugs is planted. An `if` after the names
 /// adds a condition. Without the feature `planted` it expands to nothing.
 macro_rules! instead {
     ($($bug:ident)|+ $(if $condition:expr)?, $wrong:expr) => {

@@ -1,4 +1,5 @@
-//! What operators ask for. They ask again until it is done, so each request only takes the next step.
+//! Administrators' commands: split, merge, move a replica, transfer a leader. The client repeats a command until it is
+//! done, so each call takes only the next step.
 
 use nokv_proto::Bytes;
 use nokv_proto::v1::{MoveLeader, MoveReplica, Peer};
@@ -8,28 +9,28 @@ use super::{MIN_CLUSTER_VERSION, OPERATOR_COOLDOWN_MS, Scheduler};
 use crate::group::control::CONTROL_BYTE;
 use crate::limits::{BOUNDARY_BYTES_MAX, REGIONS_MAX};
 
-/// The plan leaves a region alone for so long after an order that an operator wanted.
+/// After an administrator's operator, automatic scheduling skips the region for this long.
 const ADMIN_COOLDOWN_MS: u64 = 10_000;
 
-/// What becomes of something that an operator asked for.
+/// The progress of an administrator's command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AdminStatus {
-    /// It is as it should be.
+    /// The requested state is reached.
     Done,
-    /// It is under way, or cannot be begun yet: ask again.
+    /// The command is in progress or cannot start yet. The client should repeat it.
     Pending,
-    /// It makes no sense.
+    /// The command is invalid, for the given reason.
     Invalid(&'static str),
 }
 
 impl Scheduler {
-    /// A region is to start at this key.
+    /// Takes the next step towards a region boundary at `key`.
     pub fn split_at(&mut self, key: &Bytes, now_ms: u64) -> AdminStatus {
         if key[..] <= [CONTROL_BYTE + 1][..] {
-            return AdminStatus::Invalid("the control region is not split");
+            return AdminStatus::Invalid("the control region cannot be split");
         }
         if key.len() > BOUNDARY_BYTES_MAX {
-            return AdminStatus::Invalid("the key is too long for a border");
+            return AdminStatus::Invalid("the key is too long for a region boundary");
         }
         let Some(status) = self.region_of(key) else {
             return AdminStatus::Pending;
@@ -38,31 +39,29 @@ impl Scheduler {
             return AdminStatus::Done;
         }
         if self.regions.len() >= REGIONS_MAX {
-            return AdminStatus::Invalid("the cluster has as many regions as it can have");
+            return AdminStatus::Invalid("the cluster has reached the maximum number of regions");
         }
         self.submit(status.region.id, Action::Split(key.clone()), now_ms)
     }
 
-    /// A region is to join its left neighbour.
+    /// Asks for `region` to be merged into its left neighbour.
     pub fn merge(&mut self, region: u64, now_ms: u64) -> AdminStatus {
         if self.cluster_version == 1 {
-            return AdminStatus::Invalid(
-                "regions are merged only when all stores know level 2: finish the upgrade",
-            );
+            return AdminStatus::Invalid("merging regions needs cluster version 2: finish the upgrade");
         }
         let Some(status) = self.regions.get_mut(&region) else {
             return if self.knows_all_regions() { AdminStatus::Done } else { AdminStatus::Pending };
         };
         if status.region.start[..] <= [CONTROL_BYTE + 1][..] {
             return AdminStatus::Invalid(
-                "this region has no left neighbour to join: name the right one of two",
+                "this region has no left neighbour to merge into: name the right region of the pair",
             );
         }
         status.merge_until = now_ms + OPERATOR_COOLDOWN_MS;
         AdminStatus::Pending
     }
 
-    /// One replica comes, one leaves.
+    /// Takes the next step in moving a replica from one store to another.
     pub fn move_replica(&mut self, wanted: MoveReplica, now_ms: u64) -> AdminStatus {
         let Some(status) = self.regions.get(&wanted.region) else { return AdminStatus::Pending };
         let on = |store: u64| status.region.peers.iter().find(|peer| peer.store == store).map(|peer| peer.id);
@@ -75,36 +74,36 @@ impl Scheduler {
         };
         let action = match (on(wanted.from_store), on(wanted.to_store)) {
             _ if wanted.from_store == wanted.to_store => {
-                return AdminStatus::Invalid("the two stores are one");
+                return AdminStatus::Invalid("the source and target stores are the same");
             }
             _ if !members.voters_outgoing.is_empty() => return AdminStatus::Pending,
             (None, Some(to)) if is_voter(&to) => return AdminStatus::Done,
             (None, _) => return AdminStatus::Invalid("the region has no replica on that store"),
             (Some(_), None) if !members.learners.is_empty() => return AdminStatus::Pending,
             (Some(_), None) if !self.stores.contains_key(&wanted.to_store) => {
-                return AdminStatus::Invalid("no such store was heard of");
+                return AdminStatus::Invalid("the target store is unknown or has sent no heartbeat");
             }
             (Some(_), None) => Action::Add(wanted.to_store),
             (Some(_), Some(to)) if !status.report.ready.contains(&to) => return AdminStatus::Pending,
             (Some(from), Some(to)) if status.leader == wanted.from_store => match others(from) {
                 Some(next) => Action::Leader(next),
-                // The only voter needs a successor.
+                // The only voter cannot transfer leadership until the new peer is a voter too.
                 None if members.voters.len() == 1 => Action::Members(vec![to], Vec::new()),
                 None => return AdminStatus::Pending,
             },
-            // The plan gave the new one its vote already.
+            // Automatic scheduling has already promoted the new peer.
             (Some(from), Some(to)) if is_voter(&to) && members.voters.len().is_multiple_of(2) => {
                 Action::Members(Vec::new(), vec![from])
             }
             (Some(_), Some(to)) if is_voter(&to) => {
-                return AdminStatus::Invalid("both stores have a replica");
+                return AdminStatus::Invalid("both stores already have a replica");
             }
             (Some(from), Some(to)) => Action::Members(vec![to], vec![from]),
         };
         self.submit(wanted.region, action, now_ms)
     }
 
-    /// Another store is to lead.
+    /// Takes the next step in transferring a region's leadership to another store.
     pub fn move_leader(&mut self, wanted: MoveLeader, now_ms: u64) -> AdminStatus {
         let Some(status) = self.regions.get(&wanted.region) else { return AdminStatus::Pending };
         if status.leader == wanted.to_store {
@@ -114,11 +113,12 @@ impl Scheduler {
         let peer = status.region.peers.iter().find(|peer| peer.store == wanted.to_store);
         match peer.filter(|peer| members.voters.contains(&peer.id)) {
             Some(peer) => self.submit(wanted.region, Action::Leader(peer.id), now_ms),
-            None => AdminStatus::Invalid("the region has no replica with a vote on that store"),
+            None => AdminStatus::Invalid("the region has no voter on that store"),
         }
     }
 
-    /// Gives an order for what an operator wants. The plan leaves the region alone for a while, or it would undo it.
+    /// Queues the operator for an administrator's command, and pauses automatic scheduling of the region, which would
+    /// undo it.
     fn submit(&mut self, region: u64, action: Action, now_ms: u64) -> AdminStatus {
         if let Some(status) = self.regions.get(&region).filter(|status| {
             self.cluster_version >= MIN_CLUSTER_VERSION && status.admin_cooldown_until <= now_ms

@@ -1,4 +1,4 @@
-//! The safe point on its way to the regions, and old locks on theirs between them.
+//! The scheduler's part in garbage collection: distributes the safe point, and routes old locks between regions.
 
 use nokv_percolator::unix_ms;
 use nokv_proto::v1::order::What;
@@ -9,7 +9,7 @@ use crate::group::StoreContext;
 use crate::group::control::REGION;
 
 impl Scheduler {
-    /// Tells all regions from when on there are readers, a few times in the life of a snapshot, while any has something to remove.
+    /// Sends the safe point to all regions, at most four times per GC lifetime, as long as any region may hold garbage.
     pub fn advance_safe_point(&mut self, readable_from: u64, ctx: &StoreContext<'_>) {
         let now_ms = ctx.now.mono_ms;
         let regions = || self.regions.values().filter(|status| status.region.id != REGION);
@@ -23,7 +23,7 @@ impl Scheduler {
             return;
         }
         self.next_safe_point_ms = now_ms.saturating_add(ctx.history_ms / 4);
-        // What a report says of its keys stays true, whichever region has them later. But every key needs one.
+        // A report's `settled` stays valid for its keys across splits and merges. But the reports must cover every key.
         let settled = regions().map(|status| status.report.settled).min();
         let outcomes_from = settled.filter(|_| ctx.level >= 2 && self.knows_all_regions()).unwrap_or(0);
         let operators = regions().map(|status| status.new_operator(What::ReadableFrom(readable_from)));
@@ -31,7 +31,8 @@ impl Scheduler {
             .extend(operators.map(|(store, operator)| (store, Order { outcomes_from, ..operator })));
     }
 
-    /// Sends old locks to the regions that decide them, and verdicts back.
+    /// Routes each reported old lock to the region of its primary key, and each transaction status back to the lock's
+    /// region.
     pub(super) fn route_old_locks(&mut self, heartbeat: &Beat) {
         for lock in heartbeat.reports.iter().flat_map(|report| &report.locks) {
             let operator =

@@ -1,6 +1,6 @@
-//! Which regions are merged, and the next step of each merge. `group/merge.rs` has the steps.
+//! Chooses the regions to merge and drives each merge. `group/merge.rs` describes the steps.
 //!
-//! All of it follows from what stores report, so any later leader finishes a merge or gives it up.
+//! Every decision follows from store heartbeats, so a later leader of the control region can finish or abort a merge.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +11,11 @@ use super::plan::StoreView;
 use super::{OPERATOR_COOLDOWN_MS, RegionStatus, Scheduler};
 use crate::region::{epoch, share_stores};
 
-/// Regions are merged when they were calm for so long.
+/// Regions are merged only after their load has been low for this long.
 const LOW_LOAD_MS: u64 = 30_000;
-/// A merge is given up when a replica is not frozen after so long.
+/// A merge is aborted if a replica is still not frozen after this long.
 const FROZEN_MS_MAX: u64 = 2_000;
-/// Merges that begin in one round.
+/// Maximum number of merges started per scheduling pass.
 const MERGES_MAX: usize = 16;
 
 impl RegionStatus {
@@ -23,7 +23,8 @@ impl RegionStatus {
         self.report.borders.unwrap_or_default()
     }
 
-    /// Do all its replicas answer and keep up, and does none of them come or go? A learner stays if there are fewer than `replicas`.
+    /// Whether all replicas are caught up and no membership change or merge is in progress. A learner counts as
+    /// permanent if the region has fewer than `replicas` peers.
     fn is_steady(&self, replicas: u64) -> bool {
         let all = self.region.peers.len();
         let is_settled = self.report.members.as_ref().is_some_and(|members| {
@@ -42,8 +43,8 @@ fn should_merge(left: &RegionStatus, right: &RegionStatus, now_ms: u64) -> bool 
 }
 
 impl Scheduler {
-    /// Freezes regions that can be merged now. For both halves of the pairs that cannot yet, gives the region on whose stores they
-    /// are to meet.
+    /// Freezes the regions that can be merged now. Returns, for both regions of each candidate pair, the left region:
+    /// their replicas must move to its stores.
     pub(super) fn begin_merges(
         &mut self,
         stores: &BTreeMap<u64, StoreView>,
@@ -73,7 +74,7 @@ impl Scheduler {
         for (halves, operator) in begun.into_iter().take(MERGES_MAX) {
             self.operators.push(operator);
             for half in halves {
-                // After a merge that fails, the region serves for a while before the next try.
+                // If the merge fails, let the region serve requests for a while before the next attempt.
                 self.regions.entry(half).and_modify(|status| {
                     status.cooldown_until = now_ms + OPERATOR_COOLDOWN_MS;
                     if half == halves[1] {
@@ -86,7 +87,7 @@ impl Scheduler {
         partners
     }
 
-    /// Orders the next step for each frozen region.
+    /// Queues the next merge step for each frozen region.
     pub(super) fn end_merges(&mut self, now_ms: u64) {
         let operators: Vec<_> =
             self.regions.values().filter_map(|right| self.next_step(right, now_ms)).collect();
@@ -95,7 +96,8 @@ impl Scheduler {
 
     fn next_step(&self, right: &RegionStatus, now_ms: u64) -> Option<(u64, Order)> {
         let wanted = right.borders().frozen_for?;
-        // A region that took this one over and was split at the same key ends there too, but names another neighbour.
+        // A region that absorbed `right` and then split at the same key also ends there, but names another right
+        // neighbour.
         let is_left = |left: &&RegionStatus| {
             left.region.end == right.region.start && [0, right.region.id].contains(&left.borders().right)
         };

@@ -1,11 +1,14 @@
-//! What the leader of the control region knows of stores and regions, and what it asks of them.
+//! The scheduler: tracks stores and regions, and repairs, balances, splits and merges regions by sending operators
+//! (`Order` on the wire).
+//!
+//! Who may call it: the leader of the control region.
 //!
 //! ```text
-//! hear    a store says what it has and leads
-//! think   plan: a wish for a region        ids for new replicas and regions, once they are sure
-//! orders  to the store that leads it       lost ones: thought of again
+//! on_store_heartbeat   records a store's state and the regions that it leads
+//! schedule             picks an action per region (`plan`) and gives new peers and regions committed ids
+//! take_operators       returns the operators for the regions' leaders; a lost operator is planned again
 //! ```
-//! Nothing here outlives the leader. The next one hears all of it within a beat.
+//! The scheduler's state is in memory only. A new leader rebuilds it from one round of store heartbeats.
 
 use std::collections::BTreeMap;
 
@@ -30,26 +33,26 @@ mod voters;
 
 pub use self::admin::AdminStatus;
 
-/// A store that was silent for so long is gone: its replicas are made anew elsewhere.
+/// A store that is silent for this long counts as gone, and its replicas are rebuilt on other stores.
 const GONE_MS: u64 = 60_000;
-/// What a leader said counts for so long.
+/// A region report expires after this long.
 const REPORT_MS: u64 = 5_000;
-/// A region is left alone for so long after an order.
+/// After an operator, the scheduler skips the region for this long.
 const OPERATOR_COOLDOWN_MS: u64 = 2_000;
-/// Replicas that may be on their way to new stores at the same time.
+/// Maximum number of replica moves in progress at once.
 const MOVES_MAX: usize = 4;
-/// One that takes longer does not hold up the next.
+/// A replica move that takes longer than this no longer counts against `MOVES_MAX`.
 const MOVE_MS: u64 = 300_000;
-/// Ids that are kept for orders, and the number of them below which more are asked for.
+/// The scheduler reserves `IDS` ids at a time for new peers and regions, when fewer than `IDS_MIN` are left.
 const IDS: u32 = 1024;
 const IDS_MIN: u64 = 64;
-/// The step of regions that all stores must know.
+/// The lowest cluster version at which all stores can apply admin entries such as splits.
 const MIN_CLUSTER_VERSION: u32 = 1;
 
 #[derive(Debug, Default)]
 struct StoreStatus {
     at_ms: u64,
-    /// When it last named all that it leads.
+    /// Time of the store's last full heartbeat, which lists all regions that it leads.
     full_ms: u64,
     replicas: u64,
     free_bytes: u64,
@@ -64,27 +67,28 @@ struct RegionStatus {
     leader: u64,
     region: Region,
     report: RegionReport,
-    /// The plan leaves it alone until then.
+    /// Automatic scheduling skips the region until this time.
     cooldown_until: u64,
-    /// The store that the plan asked to lead it, at the start of that time.
+    /// The target store of a leader transfer that was requested at the start of the cooldown.
     transferee: Option<u64>,
-    /// Operators wait until then.
+    /// Administrators' commands for the region wait until this time.
     admin_cooldown_until: u64,
-    /// An operator wants it merged until then.
+    /// An administrator's merge request is valid until this time.
     merge_until: u64,
-    /// Since when it has these versions, and since when it is not busy.
+    /// The times since which the region has had its current epoch, and a low load.
     version_ms: u64,
     low_load_ms: u64,
 }
 
 impl RegionStatus {
-    /// Does what its leader said still count? Brief beats stand for the last full one.
+    /// Whether the region's last report is still valid. A brief heartbeat renews the reports of the store's last full
+    /// heartbeat.
     fn is_fresh(&self, stores: &BTreeMap<u64, StoreStatus>, now_ms: u64) -> bool {
         let leader = stores.get(&self.leader).filter(|leader| leader.full_ms <= self.at_ms);
         now_ms.saturating_sub(leader.map_or(self.at_ms, |leader| leader.at_ms)) < REPORT_MS
     }
 
-    /// An order for its leader.
+    /// Builds an operator for this region, with the id of its leader's store.
     fn new_operator(&self, what: What) -> (u64, Order) {
         (self.leader, new_operator(&self.region, what))
     }
@@ -100,33 +104,33 @@ fn new_operator(region: &Region, what: What) -> Order {
     Order { region: id, version, members_version, what: Some(what), ..Order::default() }
 }
 
-/// See the module.
+/// The scheduler's view of the cluster, and its outgoing operators.
 #[derive(Debug, Default)]
 pub struct Scheduler {
     stores: BTreeMap<u64, StoreStatus>,
     regions: BTreeMap<u64, RegionStatus>,
-    /// When this leader began to listen.
+    /// Time of the first store heartbeat that this scheduler received.
     since_ms: Option<u64>,
-    /// Ids that are sure, and those that are asked for.
+    /// Ids whose allocation is applied, and the range whose allocation is still pending.
     ids: std::ops::Range<u64>,
     pending_ids: Option<IdRange>,
     operators: Vec<(u64, Order)>,
-    /// The lowest level of a store that counts.
+    /// The lowest cluster version supported by any store that has not been given up.
     cluster_version: u32,
-    /// When the safe point moves next.
+    /// The earliest time of the next safe point update.
     next_safe_point_ms: u64,
-    /// Something has changed: until then it thinks at brief beats, too.
+    /// After a change in the cluster, brief heartbeats also trigger scheduling until this time.
     changed_until: u64,
-    /// Replicas that each region is to have; 0 = as many as it has.
+    /// The replication factor. 0 means that each region keeps its current replica count.
     replicas: u64,
-    /// Stores that an operator gave up, and since when this leader knows it.
+    /// The stores that an administrator removed, with the time at which this scheduler first saw that.
     removed: BTreeMap<u64, u64>,
-    /// The regions covered each key once when it last thought.
+    /// Whether the region reports covered the key space exactly once at the last scheduling pass.
     pub knew_all_regions: bool,
 }
 
 impl Scheduler {
-    /// Takes what a store says of itself.
+    /// Records a store heartbeat and queues the operators that directly follow from it.
     pub fn on_store_heartbeat(&mut self, from: &StoreInfo, heartbeat: &Beat, now_ms: u64) {
         self.since_ms.get_or_insert(now_ms);
         let Beat { replicas, free_bytes, reserve_bytes, .. } = *heartbeat;
@@ -157,18 +161,18 @@ impl Scheduler {
             }
         }
         self.route_old_locks(heartbeat);
-        // Frozen replicas are among these.
+        // Stores also list their frozen replicas in `lost`.
         if !heartbeat.lost.is_empty() {
             self.end_merges(now_ms);
         }
     }
 
-    /// There may be something to do in the next seconds.
+    /// Notes a change in the cluster, so that scheduling runs at every heartbeat for the next few seconds.
     pub const fn mark_changed(&mut self, now_ms: u64) {
         self.changed_until = now_ms + REPORT_MS;
     }
 
-    /// See [`Scheduler::mark_changed`].
+    /// Whether [`Scheduler::mark_changed`] was called in the last few seconds.
     pub const fn has_recent_change(&self, now_ms: u64) -> bool {
         now_ms < self.changed_until
     }
@@ -179,7 +183,8 @@ impl Scheduler {
 
         let is_new = known.is_none_or(|(version, _)| version < region.version);
         if known > Some((region.version, region.members_version)) || is_new && self.was_merged(region) {
-            // An idle leader may have missed its own removal. Any order wakes it, and then it finds that nobody follows.
+            // An idle leader may have missed its own removal. An empty operator wakes it, and it then finds that it has
+            // no followers.
             return self.operators.push((leader, Order { region: region.id, ..Order::default() }));
         }
         if is_new {
@@ -203,7 +208,7 @@ impl Scheduler {
         self.regions.values().any(|status| replaces(&status.region, region))
     }
 
-    /// The newest region that was heard to have this key.
+    /// The reported region with the highest version that contains `key`.
     fn region_of(&self, key: &[u8]) -> Option<&RegionStatus> {
         self.regions
             .values()
@@ -211,7 +216,7 @@ impl Scheduler {
             .max_by_key(|status| status.region.version)
     }
 
-    /// The regions of data, in the order of their keys.
+    /// The data regions in key order.
     fn in_order(&self) -> Vec<&RegionStatus> {
         let mut all: Vec<_> =
             self.regions.values().filter(|status| status.region.id != control::REGION).collect();
@@ -219,7 +224,7 @@ impl Scheduler {
         all
     }
 
-    /// Do the regions that were heard of cover each key once?
+    /// Whether the reported regions cover the key space exactly once.
     fn knows_all_regions(&self) -> bool {
         let first = &[control::CONTROL_BYTE + 1][..];
         let end = self
@@ -229,11 +234,12 @@ impl Scheduler {
         end.is_some_and(<[u8]>::is_empty)
     }
 
-    /// A replica hears of no leader. Was it removed?
+    /// For a replica that reports having no leader: the operator that destroys it, if it is no longer a member of its
+    /// region.
     fn was_removed(&self, lost: &LostPeer) -> Option<Order> {
         let region = lost.region.as_ref()?;
         let is_out = match self.regions.get(&region.id).map(|status| &status.region) {
-            // It may have seen how it was removed.
+            // The epochs are equal if the replica has applied its own removal.
             Some(known) => {
                 (known.version, known.members_version) >= (region.version, region.members_version)
                     && known.peers.iter().all(|peer| peer.id != lost.peer)
@@ -243,49 +249,49 @@ impl Scheduler {
         is_out.then(|| new_operator(region, What::Forget(lost.peer)))
     }
 
-    /// The level that all stores know.
+    /// The highest cluster version that all stores support.
     pub const fn cluster_version(&self) -> u32 {
         self.cluster_version
     }
 
-    /// Are ids asked for that are not sure yet?
+    /// Whether an id allocation is proposed but not yet applied.
     pub const fn waits_for_ids(&self) -> bool {
         self.pending_ids.is_some()
     }
 
-    /// No id below this one is ever handed out again.
+    /// Makes the pending ids usable if the applied allocator state, `below`, covers them.
     pub fn confirm_ids(&mut self, below: u64) {
         if let Some(ids) = self.pending_ids.take_if(|ids| ids.first + u64::from(ids.count) <= below) {
             self.ids = ids.first..ids.first + u64::from(ids.count);
         }
     }
 
-    /// How many more ids it needs, if it does.
+    /// The number of ids to allocate for the scheduler, if it is running low.
     pub fn wants_ids(&self) -> Option<u32> {
         (self.pending_ids.is_none() && self.ids.end - self.ids.start < IDS_MIN).then_some(IDS)
     }
 
-    /// These will be its own.
+    /// Records an id range whose allocation has been proposed.
     pub const fn set_pending_ids(&mut self, ids: IdRange) {
         self.pending_ids = Some(ids);
     }
 
-    /// The entry that asked for ids was dropped.
+    /// Forgets the pending id range, because its Raft entry was dropped.
     pub const fn drop_pending_ids(&mut self) {
         self.pending_ids = None;
     }
 
-    /// What is to be sent, and where.
+    /// Takes the pending operators, each with the id of the store to send it to.
     pub fn take_operators(&mut self) -> Vec<(u64, Order)> {
         std::mem::take(&mut self.operators)
     }
 
-    /// Is this leader so new that it has not heard of all regions yet?
+    /// Whether this scheduler has just started and still lacks reports of some regions.
     pub fn is_warming_up(&self, now_ms: u64) -> bool {
         self.since_ms.is_none_or(|since| now_ms < since + OPERATOR_COOLDOWN_MS) && !self.knows_all_regions()
     }
 
-    /// What is known of the cluster.
+    /// The state of all stores and regions, for status commands.
     pub fn overview(
         &self,
         stores: Vec<StoreInfo>,
@@ -373,7 +379,8 @@ impl Scheduler {
         views
     }
 
-    /// Thinks of what is to be done. `replicas`: how many each region is to have; 0 = as many as it has.
+    /// Runs one scheduling pass. `replicas` is the replication factor; with 0, each region keeps its current replica
+    /// count.
     pub fn schedule(
         &mut self,
         stores: &[StoreInfo],
@@ -387,21 +394,22 @@ impl Scheduler {
         self.replicas = replicas;
         self.note_removals(states, now_ms);
         let mut views = self.views(stores, states, now_ms);
-        // An operator said so, or drained it before it was stopped.
+        // An administrator removed the store, or drained it before it stopped.
         let is_given_up = |store: &StoreInfo| {
             states.contains_key(&store.id)
                 && views.get(&store.id).is_some_and(|view| view.state == StoreState::Gone)
         };
         self.cluster_version =
             stores.iter().filter(|store| !is_given_up(store)).map(|store| store.level).min().unwrap_or(0);
-        // A new leader hears all the others first.
+        // A new scheduler waits briefly for heartbeats from all stores.
         let is_new = self.since_ms.is_none_or(|since| now_ms < since + REPORT_MS);
         if self.cluster_version < MIN_CLUSTER_VERSION
             || is_new && !(self.stores.len() >= stores.len() && self.knew_all_regions)
         {
             return;
         }
-        // Silence counts from before this reign, or a dead store would never be gone while leaders change.
+        // Count a store's silence from before this term. Otherwise frequent leader changes would keep a dead store from
+        // being declared gone.
         for (store, last) in ctx.heard {
             self.stores
                 .entry(*store)
@@ -419,7 +427,7 @@ impl Scheduler {
         };
         let primary = self.primary(&views);
         let mut moving = self.regions.values().filter(is_moving).count();
-        // Replacing a store upsets any balance, so that comes first.
+        // Repair comes before balancing, because replacing a store upsets any balance.
         let is_repairing = views.values().any(|store| store.state == StoreState::Gone && store.bytes > 0);
         let due: Vec<u64> = self
             .regions
@@ -445,7 +453,8 @@ impl Scheduler {
                 continue;
             };
             let (leader, region) = (status.leader, status.region.clone());
-            // Whoever comes next in this round sees what was decided.
+            // Update the store views, so that the remaining regions of this pass are planned with this decision in
+            // mind.
             match &action {
                 Action::Add(_) if moving >= MOVES_MAX => continue,
                 Action::Add(store) => {
@@ -471,7 +480,8 @@ impl Scheduler {
         }
     }
 
-    /// The wish with the ids that it needs; `None` if there are not enough.
+    /// Turns an action into an operator's payload, allocating ids for new peers and regions. `None` if the ids have run
+    /// out.
     fn operator_action(&mut self, action: Action, region: &Region) -> Option<What> {
         Some(match action {
             Action::Split(at) => What::Split(self.right_of(region, at)?),

@@ -1,19 +1,19 @@
-//! What is to be done with a region, as things stand: a pure function. What is wanted is never remembered, only looked at anew, so
-//! that nothing is left half done when a leader goes.
+//! Chooses the next scheduling action for one region. It is a pure function of the current state, so a change of
+//! scheduler leaves no half-finished plan.
 //!
-//! | as things stand | what is wanted |
+//! | state of the region, in order of priority | action |
 //! |---|---|
-//! | a change of members is under way | nothing |
-//! | a learner's store is gone or leaving | the learner leaves |
-//! | there are too few voters, and learners that have the data make the next odd number | they get their votes in one step |
-//! | a learner that has the data is there to replace a voter | it gets a vote; the worst voter leaves in the same step |
-//! | the leader is on a store that is leaving, or is the worst one | another one leads |
-//! | the region is too large or too busy | it is split |
-//! | there are too many voters, or an even number that cannot grow | one leaves or becomes a learner: see [`voters`] |
-//! | a replica is on a store that is gone, or there are too few | a new one on the store with the least data |
-//! | a store has much more data than another one, or two replicas share a zone without need | the same |
-//! | it is to be merged with a region on other stores | a new one there |
-//! | a store leads more regions than another one | another one leads |
+//! | a membership change is in progress | none |
+//! | a learner's store is gone or leaving | remove the learner |
+//! | too few voters, and caught-up learners make the next odd number | promote them in one change |
+//! | a caught-up learner is there to replace a voter | promote it and remove the worst voter in one change |
+//! | the leader is on a leaving store, or is the worst voter | transfer leadership |
+//! | too large or too busy | split |
+//! | too many voters, or an even number that cannot grow | remove or demote one: see [`voters`] |
+//! | a replica is on a store that is gone, or there are too few | add one on the store with the least data |
+//! | one store has much more data than another, or two replicas needlessly share a zone | the same |
+//! | to be merged with a region on other stores | add a replica there |
+//! | the leader's store leads more regions than another | transfer leadership |
 
 use std::collections::BTreeMap;
 
@@ -26,43 +26,43 @@ use crate::region::is_on;
 
 mod voters;
 
-/// A store as it was heard of.
+/// The scheduler's view of a store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreView {
-    /// What it is good for.
+    /// Whether the store is in service, leaving or gone.
     pub state: StoreState,
-    /// An operator has given it up: its votes go even if no other store can take them.
+    /// An administrator removed the store. Its voters are removed even if no other store can replace them.
     pub is_removed: bool,
-    /// Where it stands.
+    /// The store's failure zone. May be empty.
     pub zone: String,
-    /// It takes no replicas but one of the control region.
+    /// The store accepts only a replica of the control region.
     pub no_data: bool,
-    /// It answers and is not sick: it may lead.
+    /// The store sends heartbeats and is not degraded, so it may lead regions.
     pub is_healthy: bool,
-    /// What it says of its disk.
+    /// The disk health that the store reports.
     pub health: Sickness,
-    /// Free bytes above its reserve.
+    /// Free disk bytes above the store's reserve.
     pub available_bytes: u64,
-    /// Bytes of all its replicas, with [`REGION_BYTES`] for each.
+    /// Total size of the store's replicas, plus [`REGION_BYTES`] for each.
     pub bytes: u64,
-    /// Regions that it leads.
+    /// The number of regions that the store leads.
     pub led: u64,
 }
 
 impl StoreView {
-    /// A replica of so many bytes is on its way.
+    /// Reserves disk space for an incoming replica of `bytes`.
     pub const fn expect(&mut self, bytes: u64) {
         self.available_bytes = self.available_bytes.saturating_sub(space_needed(bytes));
     }
 
-    /// Can a replica come?
+    /// Whether the store can accept a replica of the region.
     fn takes(&self, view: &RegionView<'_>) -> bool {
         self.may_hold(view.region)
             && self.health != Sickness::Stalled
             && self.available_bytes >= space_needed(view.bytes)
     }
 
-    /// May one come that has another place?
+    /// Whether the store is a good target for an optional move: healthy, with ample free space.
     fn invites(&self, view: &RegionView<'_>) -> bool {
         self.takes(view)
             && self.is_healthy
@@ -74,62 +74,63 @@ impl StoreView {
     }
 }
 
-/// A new replica takes its bytes twice for a while: as a file, and as data.
+/// Disk space needed to add a replica. Its data exists twice for a while: as a snapshot file and in the engine.
 const fn space_needed(bytes: u64) -> u64 {
     bytes.saturating_mul(2).saturating_add(REGION_BYTES)
 }
 
-/// A region as its leader described it.
+/// The scheduler's view of a region, from its leader's report.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RegionView<'a> {
-    /// Range, versions and peers.
+    /// The region's key range, epoch and peers.
     pub region: &'a Region,
-    /// Their roles.
+    /// The Raft roles of the peers.
     pub members: &'a RaftMembers,
-    /// Members that can take over.
+    /// Ids of the peers that are caught up.
     pub ready: &'a [u64],
-    /// Roughly what it takes.
+    /// The region's approximate size.
     pub bytes: u64,
-    /// The key that halves it, if it is too large.
+    /// The key at which to split the region. Empty if it needs no split.
     pub split_key: &'a Bytes,
-    /// The store that leads it.
+    /// The id of the leader's store.
     pub leader: u64,
-    /// It is to be merged: its replicas belong on the stores of this region.
+    /// If a merge is planned: the region to whose stores the replicas must move.
     pub partner: Option<&'a Region>,
-    /// The store that has the vote of every region with one voter and a learner.
+    /// The store that should hold the only voter of every region with one voter and a learner.
     pub primary: Option<u64>,
 }
 
-/// What is wanted.
+/// A scheduling action for one region.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// A region for everything from this key on.
+    /// Split the region at this key.
     Split(Bytes),
-    /// A replica on this store.
+    /// Add a learner on this store.
     Add(u64),
-    /// These members get a vote, these leave.
+    /// Promote the peers in the first list to voters, and remove those in the second.
     Members(Vec<u64>, Vec<u64>),
-    /// This voter becomes a learner.
+    /// Demote this voter to a learner.
     Demote(Peer),
-    /// This one is to lead.
+    /// Transfer leadership to this peer.
     Leader(u64),
 }
 
-/// A region costs so much beside its data.
+/// The fixed cost of a region for balancing, added to its data size.
 pub const REGION_BYTES: u64 = 1 << 20;
-/// Nothing moves for a smaller difference than this many times what would move.
+/// A replica moves for balance only if the two stores differ by more than this multiple of its size.
 const MOVE_FACTOR: u64 = 2;
-/// ... or to a store with less than this many times the room that it needs.
+/// A replica moves for balance only to a store with this multiple of the space that it needs.
 const FREE_SPACE_FACTOR: u64 = 4;
 
 type Stores = BTreeMap<u64, StoreView>;
 
-/// The largest odd number up to `count`: an even one fails no later.
+/// The largest odd number up to `count`. One more voter would tolerate no more failures.
 pub const fn odd(count: usize) -> usize {
     if count.is_multiple_of(2) { count.saturating_sub(1) } else { count }
 }
 
-/// What is to be done with a region. `replicas`: how many it is to have. `moves`: may data move that does not have to?
+/// The next action for a region. `replicas` is the replication factor. `moves` allows optional replica moves, for
+/// balance or merges.
 pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool) -> Option<Action> {
     let &RegionView { region, members, ready, .. } = view;
     if !members.voters_outgoing.is_empty() {
@@ -171,7 +172,8 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
         && to.is_none()
         && voters.iter().filter(is_sound).count() * 2 > voters.len()
     {
-        // It gets no deletes either. Only its removal makes room, and then it is made anew if it fits.
+        // A replica on an exhausted disk receives no entries, not even deletes. Only removing it frees space; it is
+        // rebuilt if it fits.
         return Some(Action::Members(Vec::new(), vec![starved.id]));
     }
     if let Some(action) = roles.demote(to) {
@@ -196,7 +198,7 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
     if let Some(to) = to.filter(|_| moves && voters.iter().all(|peer| ready.contains(&peer.id))) {
         return Some(Action::Add(to));
     }
-    // A new leader there holds up every write of the cluster.
+    // Do not balance the control region's leader: a leader change there stalls every write in the cluster.
     if region.id == control::REGION {
         return None;
     }
@@ -209,8 +211,8 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
         .map(Action::Leader)
 }
 
-/// Who leaves when `new` has come: who is on a store that is gone or leaving, who is in the way of a merge, who shares a
-/// zone, who has the most data.
+/// The voter to remove once `new` has joined. In order of priority: one on a gone or leaving store, one that blocks a
+/// merge, one that shares a zone, the one on the store with the most data.
 fn worst(view: &RegionView<'_>, voters: &[Peer], new: &Peer, stores: &Stores) -> Option<Peer> {
     let zone = |store: u64| stores.get(&store).map(|store| &store.zone[..]).unwrap_or_default();
     let shared = |peer: &Peer| {
@@ -230,7 +232,7 @@ fn worst(view: &RegionView<'_>, voters: &[Peer], new: &Peer, stores: &Stores) ->
     voters.iter().copied().max_by_key(badness)
 }
 
-/// Do two voters share a zone, while that of store `to` has none?
+/// Whether two voters share a zone while the zone of store `to` has no voter.
 fn adds_zone(voters: &[Peer], to: u64, stores: &Stores) -> bool {
     let zone = |store: u64| stores.get(&store).map(|store| &store.zone).filter(|zone| !zone.is_empty());
     let count = |of: &String| voters.iter().filter(|peer| zone(peer.store) == Some(of)).count();
@@ -238,7 +240,7 @@ fn adds_zone(voters: &[Peer], to: u64, stores: &Stores) -> bool {
         && voters.iter().filter_map(|peer| zone(peer.store)).any(|old| count(old) > 1)
 }
 
-/// Who takes over from the leader: the one whose store leads least.
+/// The target of a leader transfer: the caught-up voter on the healthy store that leads the fewest regions.
 fn transferee(voters: &[Peer], ready: &[u64], leader: &Peer, stores: &Stores) -> Option<u64> {
     let can = |peer: &&Peer| peer.id != leader.id && ready.contains(&peer.id);
     let led = |peer: &&Peer| {
@@ -250,7 +252,8 @@ fn transferee(voters: &[Peer], ready: &[u64], leader: &Peer, stores: &Stores) ->
     voters.iter().filter(can).filter_map(|peer| Some((led(&peer)?, peer.id))).min().map(|(_, id)| id)
 }
 
-/// Where a new replica goes: to a zone without one, and there to the store with the least data.
+/// The store for a new replica. Prefers a healthy store with ample space, then a zone without a voter, then the least
+/// data.
 fn target(view: &RegionView<'_>, voters: &[Peer], stores: &Stores) -> Option<u64> {
     let taken = |zone: &str| {
         let mut others = voters.iter().filter_map(|peer| stores.get(&peer.store));

@@ -1,4 +1,4 @@
-//! What the plan needs to know of the whole cluster to decide who votes in one region.
+//! The cluster-wide state that `plan` needs to choose the voters of one region.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -8,11 +8,11 @@ use nokv_proto::v1::StoreState;
 use super::plan::StoreView;
 use super::{RegionStatus, Scheduler};
 
-/// A node that replaces a removed store has so long to join, before regions go on with fewer voters.
+/// After a store is removed, a replacement node has this long to join before regions continue with fewer voters.
 const REPLACEMENT_MS: u64 = 5_000;
 
 impl RegionStatus {
-    /// Its learners that do not have the data yet.
+    /// The ids of the region's learners that are not yet caught up.
     pub(super) fn copying(&self) -> impl Iterator<Item = u64> {
         let learners = self.report.members.iter().flat_map(|members| &members.learners);
         learners.copied().filter(|id| !self.report.ready.contains(id))
@@ -25,7 +25,7 @@ impl RegionStatus {
 
 impl Scheduler {
     pub(super) fn note_removals(&mut self, states: &BTreeMap<u64, StoreState>, now_ms: u64) {
-        // A cluster that does not say how many replicas it wants would never get them back.
+        // Without a stored replication factor, a region would never regain the removed replicas.
         let removed = states.iter().filter(|(_, state)| **state == StoreState::Gone && self.replicas != 0);
         self.removed =
             removed.map(|(id, _)| (*id, self.removed.get(id).copied().unwrap_or(now_ms))).collect();
@@ -38,7 +38,8 @@ impl Scheduler {
         self.removed.get(&store).is_some_and(|since| since + REPLACEMENT_MS <= now_ms)
     }
 
-    /// The store for the votes of regions that have one voter: the one that has most of them, so the fewest move.
+    /// The store that should hold the voter of all single-voter regions: the one that already has the most, so that the
+    /// fewest move.
     pub(super) fn primary(&self, stores: &BTreeMap<u64, StoreView>) -> Option<u64> {
         let mut votes: BTreeMap<u64, usize> = BTreeMap::new();
         for status in self.regions.values().filter(|status| status.has_one_voter()) {

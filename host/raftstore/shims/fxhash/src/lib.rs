@@ -1,17 +1,18 @@
-//! The hasher of the maps in the crate `raft`.
+//! The hasher for the hash maps of the crate `raft`.
 //!
 //! Who may call it: `raft`. The root manifest patches it in, because fxhash is no longer maintained.
 //!
-//! 1. It has no random start: the order of those maps decides the order of messages, and one seed must give one history.
-//! 2. The keys are ids of members and contexts of our own reads, so nobody can choose them to collide.
+//! 1. It is not randomly seeded: map order determines message order, and a simulation must be reproducible from its
+//!    seed.
+//! 2. The keys are member ids and ReadIndex contexts that NoKV allocates, so an attacker cannot choose colliding keys.
 #![forbid(unsafe_code)]
 
 use std::hash::Hasher;
 
-/// An odd number near 2^64 divided by the golden ratio: its product spreads neighbouring ids over the upper bits.
+/// An odd number near 2^64 divided by the golden ratio. Multiplying by it spreads consecutive ids over the upper bits.
 const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// A fast hasher with a fixed start.
+/// A fast hasher with a fixed seed.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct FxHasher(u64);
 
@@ -27,7 +28,7 @@ impl Hasher for FxHasher {
     }
 
     fn finish(&self) -> u64 {
-        // Maps take the lowest bits for the place, and the product has mixed them least.
+        // Hash maps pick the bucket from the low bits, which the multiplication mixes least.
         self.0 ^ (self.0 >> 32)
     }
 }

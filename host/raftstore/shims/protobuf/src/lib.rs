@@ -1,28 +1,27 @@
-//! The part of protobuf 2 that the crate `raft` calls, done by prost.
+//! The subset of protobuf 2 that the crate `raft` uses, implemented with prost.
 //!
-//! Who may call it: `raft`, and the seam around it. The root manifest patches it in, because protobuf 2 has a known
-//! advisory and its code generator needs `protoc`. Any other crate that wants the real one fails to build.
+//! Who may call it: `raft` and NoKV's wrapper around it. The root manifest patches it in, because protobuf 2 has a
+//! security advisory and its code generator needs `protoc`. Any other crate that needs the real protobuf 2 fails to
+//! build.
 #![forbid(unsafe_code)]
 
 use std::fmt;
 
-/// What every message can do.
+/// Encoding and decoding of a protobuf message.
 pub trait Message {
-    /// Length of its encoding in bytes.
+    /// The encoded size of the message in bytes.
     fn compute_size(&self) -> u32;
 
-    /// Its encoding.
+    /// Encodes the message.
     ///
     /// # Errors
-    ///
-    /// None: the signature is that of protobuf 2.
+    /// Never fails. The signature is that of protobuf 2.
     fn write_to_bytes(&self) -> Result<Vec<u8>, ProtobufError>;
 
-    /// Reads an encoding into this message.
+    /// Decodes `bytes` and merges the fields into this message.
     ///
     /// # Errors
-    ///
-    /// `bytes` is not the encoding of such a message.
+    /// Returns an error if `bytes` is not a valid encoding of this message type.
     fn merge_from_bytes(&mut self, bytes: &[u8]) -> Result<(), ProtobufError>;
 }
 
@@ -40,7 +39,7 @@ impl<M: prost::Message> Message for M {
     }
 }
 
-/// Bytes that are no message.
+/// The error for bytes that are not a valid message.
 #[derive(Debug)]
 pub struct ProtobufError(prost::DecodeError);
 

@@ -1,18 +1,18 @@
-//! Changes of members, old and new kind.
+//! Membership changes in both formats: `ConfChange` (v1) and `ConfChangeV2`.
 
 use std::borrow::Cow;
 
 use crate::eraftpb::{ConfChange, ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2};
 
-/// A change of members of either kind.
+/// A membership change in either format.
 pub trait ConfChangeI {
-    /// As the new kind.
+    /// Converts the change to the v2 format.
     fn into_v2(self) -> ConfChangeV2;
 
-    /// As the new kind, copied only if it is an old one.
+    /// The change in the v2 format. Copies only a v1 change.
     fn as_v2(&self) -> Cow<'_, ConfChangeV2>;
 
-    /// As the old kind, if it is one.
+    /// The change in the v1 format, if it is a v1 change.
     fn as_v1(&self) -> Option<&ConfChange>;
 }
 
@@ -46,7 +46,7 @@ impl ConfChangeI for ConfChangeV2 {
 }
 
 impl ConfChangeV2 {
-    /// Some if both the old and the new members have to agree for a while; true if `raft` ends that by itself.
+    /// `Some` if the change enters joint consensus; the value is true if `raft` leaves it automatically.
     #[must_use]
     pub fn enter_joint(&self) -> Option<bool> {
         match self.get_transition() {
@@ -56,14 +56,14 @@ impl ConfChangeV2 {
         }
     }
 
-    /// Does it end the time in which both old and new members have to agree?
+    /// Whether the change leaves joint consensus.
     #[must_use]
     pub fn leave_joint(&self) -> bool {
         self.get_transition() == ConfChangeTransition::Auto && self.changes.is_empty()
     }
 }
 
-/// One step of a change.
+/// Creates the change of a single member.
 #[must_use]
 pub fn new_conf_change_single(node_id: u64, kind: ConfChangeType) -> ConfChangeSingle {
     let mut step = ConfChangeSingle { node_id, ..ConfChangeSingle::default() };

@@ -1,5 +1,5 @@
-//! The messages. Those that are encoded or measured have the numbers of their fields; all have the accessors that `raft`
-//! calls, named as protobuf 2 names them.
+//! The Raft message types. Those that are encoded or measured carry protobuf field numbers. All have the accessors that
+//! `raft` calls, under their protobuf 2 names.
 #![allow(missing_docs, reason = "the names are those of eraftpb.proto, which explains them")]
 
 use std::sync::LazyLock;
@@ -18,7 +18,7 @@ macro_rules! accessors {
     (@take $name:ident $field:ident $type:ty) => {
         pub fn $name(&mut self) -> $type { std::mem::take(&mut self.$field) }
     };
-    // prost keeps an enum as a number and makes the setter; a number that no value has reads as the first one.
+    // prost stores an enum as an integer and generates the setter. An unknown value reads as the first variant.
     (@kind $name:ident $field:ident $type:ty) => { pub fn $name(&self) -> $type { self.$field() } };
 }
 
@@ -100,7 +100,7 @@ accessors!(Snapshot {
 });
 
 impl Snapshot {
-    /// No snapshot is taken at index 0.
+    /// Whether the snapshot is unset. No real snapshot has index 0.
     pub fn is_empty(&self) -> bool {
         self.metadata.index == 0
     }
@@ -142,7 +142,7 @@ pub struct Message {
     pub entries: Vec<Entry>,
     pub commit: u64,
     pub commit_term: u64,
-    /// Few messages have one, and all are moved many times.
+    /// Boxed, because few messages have a snapshot and every message is moved many times.
     pub snapshot: Option<Box<Snapshot>>,
     pub request_snapshot: u64,
     pub reject: bool,

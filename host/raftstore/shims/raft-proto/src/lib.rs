@@ -1,10 +1,11 @@
-//! The messages of the crate `raft`, without generated code.
+//! The message types of the crate `raft`, without generated code.
 //!
-//! Who may call it: `raft`, and the seam around it. The root manifest patches it in, because the published crate runs
-//! `protoc` while it builds, which not every machine has.
+//! Who may call it: `raft` and NoKV's wrapper around it. The root manifest patches it in, because the published crate
+//! runs `protoc` at build time, which not every machine has.
 //!
-//! 1. Names, numbers and accessors are those of the published crate's `eraftpb.proto`, so the seam compiles with both.
-//! 2. A change of members stands in logs: its encoding is protobuf's.
+//! 1. Names, field numbers and accessors match the published `eraftpb.proto`, so the wrapper compiles with either
+//!    crate.
+//! 2. Membership changes are stored in Raft logs, so their encoding must remain protobuf.
 #![forbid(unsafe_code)]
 
 mod change;
@@ -12,12 +13,12 @@ pub mod eraftpb;
 
 pub use change::{ConfChangeI, new_conf_change_single};
 
-/// What users of `raft` import at once.
+/// The types that users of `raft` import together.
 pub mod prelude {
     pub use crate::eraftpb::*;
 }
 
-/// Do both describe the same members, in whatever order?
+/// Whether two configurations have the same members, in any order.
 #[must_use]
 pub fn conf_state_eq(a: &eraftpb::ConfState, b: &eraftpb::ConfState) -> bool {
     let same = |a: &[u64], b: &[u64]| a.iter().all(|id| b.contains(id)) && b.iter().all(|id| a.contains(id));

@@ -1,15 +1,15 @@
-//! The map of the cluster: where stores are, and which region has which keys.
+//! The cluster map: the store addresses and the region routing table, stored as rows of the control region.
 //!
 //! ```text
-//! 00 "s" store u64 BE  -> StoreInfo   where a store is
+//! 00 "s" store u64 BE  -> StoreInfo   address and properties of a store
 //! 00 "r" start         -> Region      the region that starts at this key
-//! 00 "n"               -> u64         replicas that each region is to have
-//! 00 "v"               -> u64         the level that all stores know
-//! 00 "l" store u64 BE  -> SetStore    a store that an operator sends away
+//! 00 "n"               -> u64         replication factor
+//! 00 "v"               -> u64         cluster version
+//! 00 "l" store u64 BE  -> SetStore    a store that an administrator drains or removes
 //! ```
-//! 1. Only leaders say what a region is, and only what they have applied.
-//! 2. Of two regions that share a key the one with the higher version counts: each split and each merge takes one that none of
-//!    these keys had. Until both halves of a split were heard of, one of them may be missing here.
+//! 1. Only a region's leader reports its metadata, and only as applied.
+//! 2. Of two overlapping regions, the one with the higher version wins: each split or merge takes a version above any
+//!    that its keys had. After a split, one half may be missing from the map until both have been reported.
 
 use std::collections::BTreeMap;
 
@@ -38,13 +38,13 @@ fn region_key(start: &[u8]) -> Vec<u8> {
 }
 
 fn decode<M: Message + Default>(row: &[u8]) -> Result<M> {
-    M::decode(row).map_err(|_| Error::corrupt("control region", 0, "a row of the cluster's map"))
+    M::decode(row).map_err(|_| Error::corrupt("control region", 0, "a row of the cluster map"))
 }
 
-/// Adds the rows that a new cluster starts with.
+/// Adds the initial cluster map to `batch`.
 ///
 /// # Errors
-/// None that rows of this size can meet.
+/// Returns the batch's error if a key or row exceeds the engine's size limits.
 pub fn first_rows(
     stores: &[StoreInfo],
     regions: &[Region],
@@ -60,38 +60,39 @@ pub fn first_rows(
     batch.put(CfId::DEFAULT, REPLICAS, &replicas.to_le_bytes())
 }
 
-/// How many replicas each region is to have; 0 in a cluster of an earlier release: as many as it has.
+/// The replication factor. It is 0 in a cluster created by an earlier release, where each region keeps its current
+/// replica count.
 ///
 /// # Errors
-/// What the store met.
+/// Returns the engine's error if a read fails or a row is corrupt.
 pub fn replicas(data: &dyn Data) -> Result<u64> {
     number(data, REPLICAS)
 }
 
-/// The level that all stores know; 0 if none was noted.
+/// The stored cluster version, or 0 if none is stored.
 ///
 /// # Errors
-/// What the store met.
+/// Returns the engine's error if a read fails or a row is corrupt.
 pub fn cluster_version(data: &dyn Data) -> Result<u32> {
     Ok(u32::try_from(number(data, CLUSTER_VERSION)?).unwrap_or(u32::MAX))
 }
 
-/// Writes down that all stores know this level.
+/// Appends the operation that stores a new cluster version to `ops`.
 pub fn set_cluster_version(cluster_version: u32, ops: &mut Vec<u8>) {
     put(ops, CLUSTER_VERSION, &u64::from(cluster_version).to_le_bytes());
 }
 
-/// What operators said of stores.
+/// The stores that an administrator has marked as leaving or gone, by id.
 ///
 /// # Errors
-/// What the store met.
+/// Returns the engine's error if a read fails or a row is corrupt.
 pub fn states(data: &dyn Data) -> Result<BTreeMap<u64, StoreState>> {
     let rows = data.plain_rows(STATES)?;
     let set = rows.iter().map(|(_, row)| decode::<SetStore>(row).map(|set| (set.store, set.state())));
     set.collect()
 }
 
-/// Writes down what an operator says of a store.
+/// Appends the operation that stores an administrator's state for a store to `ops`.
 pub fn set_state(set: &SetStore, ops: &mut Vec<u8>) {
     let key = [STATES, &set.store.to_be_bytes()].concat();
     if set.state() == StoreState::Good {
@@ -101,36 +102,36 @@ pub fn set_state(set: &SetStore, ops: &mut Vec<u8>) {
     }
 }
 
-/// The stores of the cluster.
+/// All stores of the cluster.
 ///
 /// # Errors
-/// What the store met.
+/// Returns the engine's error if a read fails or a row is corrupt.
 pub fn stores(data: &dyn Data) -> Result<Vec<StoreInfo>> {
     data.plain_rows(STORES)?.iter().map(|(_, row)| decode(row)).collect()
 }
 
-/// The regions of the cluster, in the order of their keys.
+/// All regions of the cluster, in key order.
 ///
 /// # Errors
-/// What the store met.
+/// Returns the engine's error if a read fails or a row is corrupt.
 pub fn regions(data: &dyn Data) -> Result<Vec<Region>> {
     data.plain_rows(REGIONS)?.iter().map(|(_, row)| decode(row)).collect()
 }
 
-/// The region that has a key, as far as this replica of the control region knows.
+/// The region that contains `key` according to this replica of the cluster map, which may be stale.
 ///
 /// # Errors
-/// What the store met.
+/// Returns the engine's error if a read fails or a row is corrupt.
 pub fn locate(data: &dyn Data, key: &[u8]) -> Result<Option<Region>> {
     // The last region that starts at or before the key.
     let end = [&region_key(key)[..], &[0]].concat();
     data.last_plain(REGIONS, &end)?.map(|(_, row)| decode(&row)).transpose()
 }
 
-/// Writes down what is new in what a store says of itself and of the regions that it leads.
+/// Appends to `ops` the map updates for a store heartbeat: the store's own info, and the regions that it leads.
 ///
 /// # Errors
-/// What the store met.
+/// Returns the engine's error if a read fails or a row is corrupt.
 pub fn update_map(from: &StoreInfo, led: &[Region], data: &dyn Data, ops: &mut Vec<u8>) -> Result<()> {
     let (key, row) = (store_key(from.id), from.encode_to_vec());
     if data.plain(&key)?.as_ref() != Some(&row) {
@@ -158,7 +159,7 @@ fn update_region(region: &Region, data: &dyn Data, ops: &mut Vec<u8>) -> Result<
         return Ok(());
     }
     if let Some(known) = before {
-        // It was split. What is left of it says so itself soon.
+        // The known region was split. Shorten it until its own leader reports the new range.
         let key = region_key(&known.start);
         put(ops, &key, &Region { end: region.start.clone(), ..known }.encode_to_vec());
     }
@@ -169,7 +170,7 @@ fn update_region(region: &Region, data: &dyn Data, ops: &mut Vec<u8>) -> Result<
     Ok(())
 }
 
-/// Behind the last key under which a region could stand that shares keys with this one.
+/// Exclusive upper bound of the map keys of all regions that may overlap `region`.
 fn end_key(region: &Region) -> Vec<u8> {
     if region.end.is_empty() { [&REGIONS[..1], &[REGIONS[1] + 1]].concat() } else { region_key(&region.end) }
 }

@@ -1,11 +1,13 @@
-//! What only the leader of the control region does: timestamps, ids, and the map of the cluster.
+//! The services of the control region's leader, which has the role of TiKV's PD: timestamps, ids, the cluster map and
+//! scheduling.
 //!
-//! Who may call it: the group of region 1. Its rows are plain rows of the family `default`:
+//! Who may call it: the replica of region 1. Its state is stored as non-transactional rows in the column family
+//! `default`:
 //!
 //! ```text
-//! 00 "i"               -> u64         no id from here on was handed out
+//! 00 "i"               -> u64         the lowest id that has not been allocated
 //! ```
-//! and those of [`map`] and of the timestamp oracle.
+//! The other rows belong to [`map`], the timestamp oracle and the snapshot pins.
 
 use std::collections::BTreeMap;
 
@@ -33,21 +35,22 @@ pub const REGION: u64 = 1;
 pub const CONTROL_BYTE: u8 = 0;
 const IDS: &[u8] = &[CONTROL_BYTE, b'i'];
 
-/// The first id that is handed out; those below are for what `init` makes.
+/// The first id that the allocator issues. Lower ids are reserved for the regions and peers that `init` creates.
 pub const FIRST_ID: u64 = 1000;
-/// A timestamp has so many bits of a counter below its milliseconds.
+/// Width of a timestamp's logical counter. The bits above it hold milliseconds.
 pub(crate) const COUNTER_BITS: u32 = 18;
-/// Most timestamps or ids of one request.
+/// Maximum number of timestamps or ids per request.
 const COUNT_MAX: u32 = 1 << 17;
 
-/// The leader's part of the control region.
+/// The in-memory state of the control region's leader: timestamp oracle, id allocator and scheduler.
 #[derive(Debug)]
 pub struct Control {
     pub(super) oracle: Oracle,
     next_id: u64,
-    /// What it knows of stores and regions, and asks of them.
+    /// Tracks store and region reports and creates operators.
     scheduler: Scheduler,
-    /// What each store said last, in a brief beat and in a full one, if the map agreed and has not changed since.
+    /// Each store's last brief and last full heartbeat that matched the cluster map. An identical heartbeat needs no
+    /// map lookup.
     mapped: BTreeMap<(u64, bool), (StoreInfo, Vec<v1::Region>)>,
 }
 
@@ -61,19 +64,20 @@ fn put(ops: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     push_op(ops, Kind::Put, (CfId::DEFAULT, key), Version::MAX, 0, value);
 }
 
-/// The bound of timestamps as it is stored: 0 before the first one.
+/// The stored upper bound of all issued timestamps, or 0 if none is stored yet.
 ///
 /// # Errors
-/// What the store met.
+/// Returns the engine's error if a read fails or a row is corrupt.
 pub fn time_limit(data: &dyn Data) -> Result<u64> {
     number(data, tso::BOUND)
 }
 
 impl Control {
-    /// A leader takes office: everything of its predecessors is applied. Cluster time goes on from `now.unix_ms`.
+    /// Creates the state of a new leader, which must have applied all entries of earlier terms. Cluster time continues
+    /// from `now.unix_ms`.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns the engine's error if a read fails or a row is corrupt.
     pub fn new(data: &dyn Data, now: Now) -> Result<Self> {
         Ok(Self {
             oracle: Oracle::new(data, now)?,
@@ -83,10 +87,11 @@ impl Control {
         })
     }
 
-    /// Answers a request for timestamps whose round is confirmed, or keeps it: then it is to be asked again under its ticket.
+    /// Serves a request `(count, above)` for `count` timestamps higher than `above`. ReadIndex must have confirmed the
+    /// leader. `None` means that the request has to wait: repeat the call later with the same ticket.
     ///
     /// # Errors
-    /// A request that cannot be met, with the highest timestamp that one may ask for.
+    /// If `above` is too far in the future, returns the highest value that is allowed.
     pub fn request_timestamps(
         &mut self,
         now: Now,
@@ -96,20 +101,21 @@ impl Control {
         self.oracle.request_timestamps(now, ticket, request)
     }
 
-    /// Do requests wait for a higher limit that is not proposed yet?
+    /// Whether timestamp requests wait for a new timestamp window that is not yet proposed.
     pub const fn has_waiters(&self) -> bool {
         self.oracle.is_due()
     }
 
-    /// Proposes a higher limit if it is time. `now.unix_ms` is the wall time of the majority of stores.
+    /// Appends the next timestamp window to `ops` if one is due. `now.unix_ms` is the wall time of the majority of
+    /// stores.
     pub fn renew_window(&mut self, now: Now, ops: &mut Vec<u8>) {
         self.oracle.renew_window(now, ops);
     }
 
-    /// Entries were applied: gives the requests that are to be asked again.
+    /// Call after entries are applied. Returns the waiting timestamp requests to retry, as `(ticket, count, above)`.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns the engine's error if a read fails or a row is corrupt.
     pub fn applied(&mut self, data: &dyn Data) -> Result<Vec<(Ticket, u32, u64)>> {
         self.oracle.applied(data)?;
         if self.scheduler.waits_for_ids() {
@@ -118,18 +124,18 @@ impl Control {
         Ok(self.oracle.waiters())
     }
 
-    /// A proposal was dropped: what it held is proposed again when it is due.
+    /// Call after a proposal is dropped, so that its timestamp window and id allocation are proposed again.
     pub fn dropped(&mut self) {
         self.oracle.dropped();
         self.scheduler.drop_pending_ids();
     }
 
-    /// Who waits for timestamps, when the leader leaves.
+    /// Ends this leadership. Returns the tickets of the timestamp requests that still wait.
     pub fn step_down(self) -> Vec<Ticket> {
         self.oracle.waiters().into_iter().map(|(ticket, ..)| ticket).collect()
     }
 
-    /// Hands ids out. They count once the entry is applied.
+    /// Allocates a range of ids. They may be used once the entry that holds `ops` is applied.
     pub fn ids(&mut self, count: u32, ops: &mut Vec<u8>) -> v1::IdRange {
         let first = self.next_id;
         let count = count.clamp(1, COUNT_MAX);
@@ -137,10 +143,10 @@ impl Control {
         put(ops, IDS, &self.next_id.to_le_bytes());
         v1::IdRange { first, count }
     }
-    /// Writes down what is new in what a store says of itself. No other change of the map may be under way.
+    /// Appends to `ops` the cluster map updates for a store heartbeat. No other map update may be pending.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns the engine's error if a read fails or a row is corrupt.
     pub fn update_map(
         &mut self,
         from: &StoreInfo,
@@ -165,11 +171,11 @@ impl Control {
         Ok(())
     }
 
-    /// Takes what a store says of itself. When that store is the leader's own, it thinks of what is to
-    /// be done: see [`Control::take_operators`].
+    /// Passes a store heartbeat to the scheduler. The leader's own heartbeat (`is_own`) also triggers a scheduling
+    /// pass, whose results [`Control::take_operators`] returns.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns the engine's error if a read fails or a row is corrupt.
     pub fn on_store_heartbeat(
         &mut self,
         from: &StoreInfo,
@@ -197,10 +203,10 @@ impl Control {
         Ok(())
     }
 
-    /// What operators ask for. `None`: the command is none of theirs.
+    /// Handles an administrator's command or a snapshot pin. Returns `None` for any other command.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns the engine's error if a read fails or a row is corrupt.
     pub fn admin_command(
         &mut self,
         command: &Command,
@@ -242,12 +248,12 @@ impl Control {
         }))
     }
 
-    /// Had it heard of all regions when it last thought?
+    /// Whether the region reports covered the whole key space at the last scheduling pass.
     pub const fn knows_all_regions(&self) -> bool {
         self.scheduler.knew_all_regions
     }
 
-    /// What is to be asked of stores now.
+    /// Takes the pending operators, each with the id of the store to send it to.
     pub fn take_operators(&mut self) -> Vec<(u64, Order)> {
         self.scheduler.take_operators()
     }

@@ -1,9 +1,9 @@
-//! Open snapshots, which keep the safe point from passing them.
+//! Snapshot pins: leases that keep the GC safe point below the timestamps of clients' open snapshots.
 //!
 //! ```text
-//! 00 "h" timestamp u64 BE  -> u64   until when it is held, in milliseconds of cluster time
+//! 00 "h" timestamp u64 BE  -> u64   end of the lease, in milliseconds of cluster time
 //! ```
-//! Young snapshots need no row, and those of about the same age share one.
+//! Recent snapshots need no row. Snapshots of similar age share one.
 
 use nokv_db::core::formats::{CfId, Kind, Version};
 use nokv_db::{Error, Result};
@@ -16,10 +16,10 @@ use crate::group::evaluate::push_op;
 use crate::limits::SNAPSHOT_PIN_MS_MAX;
 
 const PINS: &[u8] = &[CONTROL_BYTE, b'h'];
-/// A hold outlasts an election and some retries, however short the history is.
+/// Minimum lease of a pin. It outlasts an election and some retries even if the GC lifetime is short.
 const LEASE_MS_MIN: u64 = 15_000;
 
-/// Notes that the snapshot `at` is in use at the time `now`.
+/// Creates or renews the pin for the snapshot at timestamp `at`. `now` is the current timestamp.
 pub fn pin(at: u64, now: u64, ctx: &StoreContext<'_>, ops: &mut Vec<u8>) -> Held {
     let (at_ms, now_ms) = (unix_ms(at), unix_ms(now));
     let again_ms = (ctx.history_ms / 4).max(1);
@@ -31,15 +31,15 @@ pub fn pin(at: u64, now: u64, ctx: &StoreContext<'_>, ops: &mut Vec<u8>) -> Held
     Held { again_ms, lowest: now_ms.saturating_sub(SNAPSHOT_PIN_MS_MAX) << COUNTER_BITS }
 }
 
-/// The lowest timestamp that has to stay readable. Removes holds that have lapsed.
+/// Computes the GC safe point: the lowest timestamp that must stay readable. Appends deletes of expired pins to `ops`.
 ///
 /// # Errors
-/// What the store met.
+/// Returns the engine's error if a read fails or a row is corrupt.
 pub fn safe_point(now: u64, ctx: &StoreContext<'_>, ops: &mut Vec<u8>) -> Result<u64> {
     let mut lowest = unix_ms(now).saturating_sub(ctx.history_ms) << COUNTER_BITS;
     for (key, row) in ctx.data.plain_rows(PINS)? {
         let (Ok(at), Ok(until)) = (key[PINS.len()..].try_into(), row.try_into()) else {
-            return Err(Error::corrupt("control region", 0, "a hold"));
+            return Err(Error::corrupt("control region", 0, "a snapshot pin"));
         };
         if u64::from_le_bytes(until) > unix_ms(now) {
             lowest = lowest.min(u64::from_be_bytes(at));

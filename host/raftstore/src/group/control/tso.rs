@@ -1,18 +1,20 @@
-//! The timestamp oracle: hands out timestamps, and keeps the offset between cluster time and wall time.
+//! The timestamp oracle (TSO): issues timestamps, and maintains the offset between cluster time and wall time.
 //!
 //! Who may call it: the leader of the control region.
 //!
 //! ```text
-//! 00 "c"  -> TimeWindow   the reserved timestamps, and the clocks when they were reserved
-//! 00 "t"  -> u64          a bound some seconds above them: stores refuse higher timestamps, and earlier releases start there
+//! 00 "c"  -> TimeWindow   the reserved window of timestamps, and the clock readings at its reservation
+//! 00 "t"  -> u64          a bound some seconds above it: stores refuse higher timestamps; earlier releases resume there
 //! ```
-//! 1. A timestamp is handed out only below the limit that is applied, and after a quorum confirmed the leader behind the
-//!    request. The next leader starts above that limit, so every timestamp is above all that were handed out before it was requested.
-//! 2. *Cluster time*, the milliseconds of a timestamp, follows the leader's monotonic clock from the start that
-//!    `store::clock` gives it. Expiry is judged by it, so nothing makes it jump: a timestamp is handed out only once cluster time
-//!    has reached it. A new leader waits for the end of the last window, and so does a request with a high `above`.
+//! 1. A timestamp is issued only below the applied window limit, and only after ReadIndex has confirmed the leader for
+//!    the request. The next leader starts above that limit, so every timestamp is above all that were issued before it
+//!    was requested.
+//! 2. *Cluster time* is the millisecond part of a timestamp. It follows the leader's monotonic clock from a start value
+//!    that `store::clock` supplies. Key expiry uses it, so it must not jump: a timestamp is issued only once cluster
+//!    time has reached it. A new leader therefore waits for the end of the last window, and a request with a high
+//!    `above` waits too.
 //! 3. A timestamp is never older than its request.
-//! 4. Wall clocks move only the *clock offset*, with which clients convert absolute times.
+//! 4. Wall clocks affect only the *clock offset*, which clients use to convert absolute times.
 
 use std::collections::BTreeMap;
 
@@ -29,25 +31,27 @@ use crate::planted::{self, Bug};
 const WINDOW: &[u8] = &[CONTROL_BYTE, b'c'];
 pub(super) const BOUND: &[u8] = &[CONTROL_BYTE, b't'];
 
-/// How far ahead timestamps are reserved. It is the longest wait of a new leader, and shorter than an election.
+/// How far ahead timestamps are reserved. This bounds a new leader's wait, and is shorter than an election.
 const WINDOW_MS: u64 = 250;
-/// A window that is in use is renewed so long before its end.
+/// A timestamp window that is in use is renewed this long before it ends.
 const RENEW_MS: u64 = 150;
-/// Without requests a window is written at this interval: a full stop is measured from the last one.
+/// An idle oracle still writes a window at this interval. The downtime of the whole cluster is measured from the last
+/// window.
 const IDLE_MS: u64 = 1000;
-/// How far the bound is ahead of cluster time: a window of earlier releases. Stores hear of a new bound well within this time.
+/// How far the stored bound is ahead of cluster time; the window size of earlier releases. A new bound reaches all
+/// stores well within this time.
 const BOUND_MS: u64 = 3002;
-/// The offset changes when it has been wrong by this much for so long. Readings of other clocks are late by a varying delay, and
-/// absolute times should read back as they were set.
+/// The clock offset is corrected after it has been off by `OFFSET_ERROR_MS` for `OFFSET_DELAY_MS`. Remote clock
+/// readings have varying delays, and an absolute expiry time should read back as it was set.
 const OFFSET_ERROR_MS: u64 = 250;
 const OFFSET_DELAY_MS: u64 = 1500;
-/// The cluster level from which the offset may differ from zero.
+/// The lowest cluster version at which the clock offset may be non-zero.
 const OFFSET_CLUSTER_VERSION: u32 = 4;
 
-/// The last window that is applied. One that an earlier release wrote has term 0.
+/// The last applied timestamp window. A window written by an earlier release has term 0.
 ///
 /// # Errors
-/// Returns the engine's error if a row cannot be read or is damaged.
+/// Returns the engine's error if a read fails or a row is corrupt.
 pub(crate) fn last_window(data: &dyn Data) -> Result<TimeWindow> {
     let row = data.plain(WINDOW)?.unwrap_or_default();
     let window =
@@ -60,32 +64,32 @@ pub(crate) fn last_window(data: &dyn Data) -> Result<TimeWindow> {
     Ok(TimeWindow { limit: bound, bound, term: 0, time_ms, wall_ms: time_ms, clock_offset_ms: 0 })
 }
 
-/// A request that waits for cluster time, or for the next window.
+/// A timestamp request that waits for cluster time to advance, or for the next window.
 #[derive(Debug)]
 struct Waiter {
     count: u32,
     above: u64,
-    /// Cluster time at its arrival. The next window covers that, however long it takes to write.
+    /// Cluster time when the request arrived. The next window covers that time, however long it takes to commit.
     arrived: u64,
 }
 
-/// See the module.
+/// The timestamp oracle of one leader term.
 #[derive(Debug)]
 pub(crate) struct Oracle {
-    /// Cluster time, as `unix_ms`, at a moment of the monotonic clock.
+    /// The cluster time (in `unix_ms`) and the monotonic time at which this oracle started.
     start: Now,
-    /// The Raft term of this leader, and the cluster's level.
+    /// This leader's Raft term, and the cluster version.
     pub term: u64,
     pub cluster_version: u32,
-    /// The last timestamp that was handed out.
+    /// The last issued timestamp.
     last: u64,
     window: TimeWindow,
     proposed: Option<TimeWindow>,
-    /// A request came since the last window was proposed.
+    /// Whether a request has arrived since the last window was proposed.
     is_used: bool,
-    /// A request waits for nothing but the next window.
+    /// Whether a request is blocked only by the end of the current window.
     is_exhausted: bool,
-    /// Since when the offset has been wrong, in cluster time.
+    /// The cluster time since which the clock offset has been wrong.
     offset_wrong_since: Option<u64>,
     waiting: BTreeMap<Ticket, Waiter>,
 }
@@ -107,7 +111,7 @@ impl Oracle {
         })
     }
 
-    /// Cluster time.
+    /// The current cluster time.
     fn time_ms(&self, now: Now) -> u64 {
         if planted::is(Bug::TimeFollowsTheClock) {
             return now.unix_ms;
@@ -120,12 +124,12 @@ impl Oracle {
         self.time_ms(now) << COUNTER_BITS
     }
 
-    /// Wall time, if no clock was set since the offset last changed.
+    /// The expected wall time, assuming that no clock was set since the offset last changed.
     pub fn expected_wall_ms(&self, now: Now) -> u64 {
         self.time_ms(now).saturating_add_signed(self.window.clock_offset_ms)
     }
 
-    /// A timestamp that the time of no later leader is below, and that is at most [`IDLE_MS`] old.
+    /// A timestamp, at most [`IDLE_MS`] old, below which no later leader's cluster time can fall.
     pub const fn durable_time(&self) -> u64 {
         self.window.time_ms << COUNTER_BITS
     }
@@ -158,7 +162,7 @@ impl Oracle {
         Ok(Some(TimeRange { first, count, clock_offset_ms: self.window.clock_offset_ms }))
     }
 
-    /// The requests that wait.
+    /// The waiting timestamp requests, as `(ticket, count, above)`.
     pub fn waiters(&self) -> Vec<(Ticket, u32, u64)> {
         self.waiting.iter().map(|(ticket, waiter)| (*ticket, waiter.count, waiter.above)).collect()
     }
@@ -167,12 +171,13 @@ impl Oracle {
         self.waiting.len()
     }
 
-    /// Does a request wait for a window that is not proposed yet?
+    /// Whether a request waits for a timestamp window that is not yet proposed.
     pub const fn is_due(&self) -> bool {
         self.is_exhausted && self.proposed.is_none()
     }
 
-    /// Proposes the next window if it is time. `now.unix_ms` is the wall time of the majority.
+    /// Appends the next timestamp window to `ops` if one is due. `now.unix_ms` is the wall time of the majority of
+    /// stores.
     pub fn renew_window(&mut self, now: Now, ops: &mut Vec<u8>) {
         let (time_ms, old) = (self.time_ms(now), self.window);
         let clock_offset_ms = self.offset(time_ms, now.unix_ms);
@@ -192,7 +197,7 @@ impl Oracle {
         (self.proposed, self.is_used, self.is_exhausted) = (Some(window), false, false);
     }
 
-    /// The offset that the next window is to have.
+    /// The clock offset to store in the next window.
     fn offset(&mut self, time_ms: u64, wall_ms: u64) -> i64 {
         let (offset, measured) = (self.window.clock_offset_ms, wall_ms.wrapping_sub(time_ms).cast_signed());
         let may_change =
@@ -208,7 +213,7 @@ impl Oracle {
         }
     }
 
-    /// Entries were applied.
+    /// Switches to the proposed timestamp window if it has been applied.
     pub fn applied(&mut self, data: &dyn Data) -> Result<()> {
         if let Some(proposed) = self.proposed
             && last_window(data)? == proposed
@@ -218,7 +223,7 @@ impl Oracle {
         Ok(())
     }
 
-    /// A proposal was dropped.
+    /// Forgets the proposed timestamp window, because its Raft entry was dropped.
     pub const fn dropped(&mut self) {
         self.proposed = None;
     }

@@ -1,4 +1,4 @@
-//! What programs read of the store's database. Nothing is applied while one runs.
+//! A coprocessor request's read access to the engine. No entry is applied while a request runs.
 
 use nokv_db::core::formats::cluster::decode_outcome;
 use nokv_db::{CfId, Db, Error, IterOptions, MemIndex, Result, Version, Vfs};
@@ -9,18 +9,18 @@ use nokv_proto::v1::Value;
 use crate::data::Data;
 use crate::read::value_of;
 
-/// Bytes of the outcome of a transaction that committed.
+/// Encoded size of a committed transaction's status.
 const COMMITTED_BYTES: usize = 9;
 
-/// The applied rows, with their values.
+/// Read access to applied rows, including their values.
 pub trait Applied: Data + Send + Sync {
     /// The newest version of a key.
     ///
     /// # Errors
-    /// What the database met; damage of the row.
+    /// Returns the engine's error if a read fails or a row is corrupt.
     fn value(&self, key: &[u8]) -> Result<Option<Value>>;
 
-    /// Shows the newest version of each key in `start..end`, until `take` says false.
+    /// Calls `take` with the newest version of each key in `start..end`, until it returns false.
     ///
     /// # Errors
     /// As [`Applied::value`].
@@ -31,20 +31,20 @@ pub trait Applied: Data + Send + Sync {
         take: &mut dyn FnMut(Bytes, Value) -> bool,
     ) -> Result<()>;
 
-    /// The first `most` keys in `start..end` that have a lock.
+    /// The first `most` locked keys in `start..end`.
     ///
     /// # Errors
     /// As [`Applied::value`].
     fn locked(&self, range: (&[u8], &[u8]), most: usize) -> Result<Vec<Vec<u8>>>;
 
-    /// As [`Data::outcome`], with the reply of a program.
+    /// Like [`Data::outcome`], but also returns the stored coprocessor reply.
     ///
     /// # Errors
     /// As [`Applied::value`].
     fn outcome_with_reply(&self, first_key: &[u8], start: u64) -> Result<Option<(Outcome, Bytes)>>;
 }
 
-/// The outcome in a row of the family `write`, and the reply behind it.
+/// Splits a row of the `write` column family into the transaction status and the coprocessor reply.
 fn split_outcome(row: &[u8]) -> Result<(Outcome, &[u8])> {
     let (outcome, reply) = row.split_at(row.len().min(COMMITTED_BYTES));
     let commit = decode_outcome(outcome).map_err(|m| Error::malformed("family write", 0, m))?;

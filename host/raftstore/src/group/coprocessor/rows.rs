@@ -1,7 +1,7 @@
-//! The rows of a region as a program sees them: its own writes, over what is proposed, over what is applied.
+//! A coprocessor request's view of a region: its own writes on top of proposed writes on top of applied data.
 //!
-//! 1. A program reads and writes only unlocked rows of its region.
-//! 2. All that it reads and writes counts against a budget, because the store waits for it.
+//! 1. A request may read and write only unlocked rows of its region.
+//! 2. Every read and write is charged to a byte budget, because the request blocks the store's thread.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included};
@@ -16,13 +16,13 @@ use crate::group::overlay::Overlay;
 use crate::group::validate::adds_data;
 use crate::refusal::lock_of;
 
-/// The budget of a program, in bytes of keys and values.
+/// The budget of one coprocessor request, in bytes of keys and values.
 const BUDGET_BYTES: usize = 2 << 20;
-/// What each row costs beside its bytes: a program gets 4,096 rows at most.
+/// Fixed charge per row. It limits a request to 4,096 rows.
 const ROW_BYTES: usize = 512;
 
-/// The leader cannot do this alone: a row is in another region, locked or unreadable, or the budget is spent. It takes a
-/// transaction, which also reports what is unreadable.
+/// The command cannot run in the coprocessor: a row is in another region, locked or unreadable, or the budget is spent.
+/// The caller falls back to a transaction, which also reports any read error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NeedsTransaction;
 
@@ -32,36 +32,36 @@ impl From<nokv_db::Error> for NeedsTransaction {
     }
 }
 
-/// A cause of [`NeedsTransaction`] that would stop a writing transaction, too.
+/// A cause of [`NeedsTransaction`] that would also block a write transaction.
 #[derive(Debug)]
 pub enum Obstacle {
-    /// A row has this lock.
+    /// A row is locked by another transaction.
     Locked(v1::Lock),
-    /// The region with this id takes only deletes.
+    /// The region with this id accepts only deletes, because its disks are full.
     DisksFull(u64),
 }
 
-/// A part of a range.
+/// One page of a range scan.
 #[derive(Debug, Default)]
 pub struct Page {
-    /// Keys and values in the order of the scan, without deleted ones.
+    /// Keys and values in scan order. Deleted keys are omitted.
     pub rows: Vec<(Bytes, Value)>,
-    /// Start and end of what is left.
+    /// The part of the range that remains to be scanned, if any.
     pub rest: Option<(Bytes, Bytes)>,
 }
 
-/// What a program did.
+/// The writes of a finished coprocessor request, and a summary of its reads.
 pub(super) struct Effects {
     pub(super) writes: Vec<Mutation>,
-    /// The newest version that it saw.
+    /// The newest version that the request read.
     pub(super) newest: u64,
-    /// The earliest expiry of the values that it saw alive; 0 = none.
+    /// The earliest expiry time of the live values that the request read; 0 if none expires.
     pub(super) deadline_ms: u64,
-    /// The lowest and the highest key that it used.
+    /// The lowest and highest key that the request accessed.
     pub(super) touched: Option<(Vec<u8>, Vec<u8>)>,
 }
 
-/// See the module.
+/// The rows of one region, as a coprocessor request reads and writes them.
 pub struct CoprocessorRows {
     applied: Arc<dyn Applied>,
     overlay: Arc<Overlay>,
@@ -115,13 +115,13 @@ impl CoprocessorRows {
         Effects { writes, newest: self.newest, deadline_ms, touched: self.touched }
     }
 
-    /// What stood in the way since the last call.
+    /// Takes the lock or full-disk condition that failed an access since the last call.
     pub const fn take_obstacle(&mut self) -> Option<Obstacle> {
         self.obstacle.take()
     }
 
     fn touch(&mut self, key: &[u8]) {
-        // A cut before a hint costs the program nothing.
+        // Ignore expiry index entries: a split in front of one costs the request nothing.
         if attached::is_hint(key) {
             return;
         }
@@ -133,7 +133,7 @@ impl CoprocessorRows {
         }
     }
 
-    /// The cluster's time: that of the newest timestamp which the leader has seen.
+    /// The cluster time at which the request evaluates expiry: that of the newest timestamp that the leader has seen.
     pub const fn unix_ms(&self) -> u64 {
         self.unix_ms
     }
@@ -143,16 +143,16 @@ impl CoprocessorRows {
         self.clock_offset_ms
     }
 
-    /// The program sees this value.
+    /// Records that the request read `value`.
     fn see(&mut self, value: &Value) {
         self.newest = self.newest.max(value.version);
-        // Its own writes have no version yet.
+        // Version 0 marks the request's own uncommitted writes.
         if value.version != 0 && value.expires_at > self.unix_ms {
             self.deadline_ms = Some(self.deadline_ms.unwrap_or(u64::MAX).min(value.expires_at));
         }
     }
 
-    /// Is half of the budget left? Otherwise further work belongs into another program.
+    /// Whether at least half of the budget is left. If not, further commands should go into another request.
     pub const fn has_budget(&self) -> bool {
         self.spent <= BUDGET_BYTES / 2
     }
@@ -162,12 +162,12 @@ impl CoprocessorRows {
         if self.spent <= BUDGET_BYTES { Ok(()) } else { Err(NeedsTransaction) }
     }
 
-    /// Is this key in the region?
+    /// Whether `key` is in the region's range.
     pub fn covers(&self, key: &[u8]) -> bool {
         *key >= *self.start && (self.end.is_empty() || *key < *self.end)
     }
 
-    /// May the program use this key?
+    /// Checks that `key` is in the region and not locked.
     fn admit(&mut self, key: &[u8]) -> Result<(), NeedsTransaction> {
         if !self.covers(key) || key.len() > KEY_BYTES_MAX {
             return Err(NeedsTransaction);
@@ -179,15 +179,15 @@ impl CoprocessorRows {
         let lock = self.overlay.lock(key).map_or_else(|| self.applied.lock(key), |lock| Ok(lock.clone()))?;
         let Some(lock) = lock else { return Ok(()) };
         self.obstacle = Some(Obstacle::Locked(lock_of(key, &lock)));
-        // The reply may name the lock.
+        // The reply may include the lock, so charge for its size.
         self.spend(key.len() + lock.primary.len())?;
         Err(NeedsTransaction)
     }
 
-    /// The value of a key, also one that has expired.
+    /// Reads the value of a key. An expired value is returned too.
     ///
     /// # Errors
-    /// [`NeedsTransaction`].
+    /// Returns [`NeedsTransaction`] if the key is outside the region, locked or unreadable, or the budget is spent.
     pub fn get(&mut self, key: &[u8]) -> Result<Option<Value>, NeedsTransaction> {
         self.admit(key)?;
         let value = match self.writes.get(key).map(value_of).or_else(|| self.overlay.newest(key).cloned()) {
@@ -199,10 +199,11 @@ impl CoprocessorRows {
         Ok(value.filter(|value| !value.deleted))
     }
 
-    /// About `limit` rows from one end of `start..end`.
+    /// Scans about `limit` rows from the start of `start..end`, or from its end if `reverse`.
     ///
     /// # Errors
-    /// [`NeedsTransaction`].
+    /// Returns [`NeedsTransaction`] if the range leaves the region, a row is locked or unreadable, or the budget is
+    /// spent.
     pub fn scan(
         &mut self,
         (mut start, mut end): (Bytes, Bytes),
@@ -224,7 +225,7 @@ impl CoprocessorRows {
             last = (found.len() >= limit || bytes > BUDGET_BYTES).then_some(key);
             last.is_none()
         })?;
-        // The page ends with the last applied row.
+        // Narrow the range so that the page ends at the last applied row that was read.
         let rest = last.map(|last| {
             if reverse {
                 (std::mem::replace(&mut start, last.clone()), last)
@@ -233,7 +234,7 @@ impl CoprocessorRows {
                 (behind.clone(), std::mem::replace(&mut end, behind))
             }
         });
-        // With more locks than these, the budget ends first.
+        // This limit is safe: more locks than this would exhaust the budget anyway.
         for key in self.applied.locked((&start, &end), BUDGET_BYTES / ROW_BYTES)? {
             self.spend(key.len())?;
             self.admit(&key)?;
@@ -258,10 +259,11 @@ impl CoprocessorRows {
         Ok(Page { rows, rest })
     }
 
-    /// Adds all of these puts and deletes to the program's writes, or none.
+    /// Adds puts and deletes to the request's writes: all of them or none.
     ///
     /// # Errors
-    /// [`NeedsTransaction`].
+    /// Returns [`NeedsTransaction`] if a key is outside the region or locked, the budget is spent, or the writes add
+    /// data while the disks are full.
     pub fn write(&mut self, writes: Vec<Mutation>) -> Result<(), NeedsTransaction> {
         if let Some(region) = self.full
             && adds_data(&writes)

@@ -1,9 +1,10 @@
-//! Changes of members.
+//! Raft membership changes.
 //!
-//! 1. One change at a time, and it counts from when it is applied.
-//! 2. One step is taken at once. For several, old and new members both have to agree until the leader ends that by itself.
-//! 3. A leader keeps its vote: it has to hand the leadership over before it is removed. Should it lose the vote all the same,
-//!    through the change of an earlier leader, it steps down; the crate would go on and panic.
+//! 1. Only one change is in progress at a time. It takes effect when it is applied.
+//! 2. A change of one member takes effect directly. A change of several uses joint consensus, which the leader leaves
+//!    on its own.
+//! 3. A leader cannot remove or demote itself; it must transfer leadership first. If an earlier leader's change takes
+//!    its vote anyway, it steps down, because raft-rs would continue and panic.
 
 use std::collections::BTreeSet;
 
@@ -15,32 +16,31 @@ use raft::{Changer, StateRole};
 
 use super::{Dropped, LogPosition, Raft, convert};
 
-/// A group has no more members than this, of all kinds.
+/// Maximum number of members of a group, voters and learners together.
 pub const MEMBERS_MAX: usize = 64;
 
-/// One step of a change of members.
+/// The change of one member within a membership change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
-    /// This member votes from now on.
+    /// Makes this member a voter.
     Voter(u64),
-    /// This member gets the log, but has no vote.
+    /// Makes this member a learner, which receives the log but does not vote.
     Learner(u64),
-    /// This one is no member any more.
+    /// Removes this member from the group.
     Remove(u64),
 }
 
 impl Raft {
-    /// Is a change of members under way, or may one be in the log that is not applied yet?
+    /// Whether a membership change is in progress, or may be among the unapplied log entries.
     #[must_use]
     pub fn has_pending_conf_change(&self) -> bool {
         self.node.raft.has_pending_conf() || !self.members.voters_outgoing.is_empty()
     }
 
-    /// Proposes a change of members, and gives the place of its entry, which has this context.
+    /// Proposes a membership change with `context` attached to its entry. Returns the entry's log position.
     ///
     /// # Errors
-    ///
-    /// Nothing was appended.
+    /// Returns [`Dropped`] with the reason if nothing was appended.
     pub fn propose_change(&mut self, steps: &[Change], context: Bytes) -> Result<LogPosition, Dropped> {
         let mut change = ConfChangeV2::default();
         change.set_changes(steps.iter().copied().map(step).collect());
@@ -54,7 +54,8 @@ impl Raft {
         if self.has_pending_conf_change() {
             return Err(Dropped::Changing);
         }
-        // As it will be when it is applied: until then, nothing else changes the members.
+        // Validate the resulting configuration now. Nothing else can change the membership before this entry is
+        // applied.
         let (after, _) =
             Changer::new(raft.prs()).enter_joint(false, &change.changes).map_err(|_| Dropped::BadChange)?;
         let after = convert::members_out(&after.to_conf_state());
@@ -66,9 +67,9 @@ impl Raft {
         self.append(entry)
     }
 
-    /// Applies a committed change of members, and gives the members after it. To be stored together with the index of the
-    /// entry, and before [`applied`](Self::applied) is told of it. One that the members before it do not allow changes
-    /// nothing, on any member.
+    /// Applies a committed membership change and returns the new membership. Store that atomically with the entry's
+    /// index, before calling [`applied`](Self::applied). A change that is invalid for the current membership is a no-op
+    /// on every member.
     pub fn apply_change(&mut self, entry: &RaftEntry) -> RaftMembers {
         let mut change = ConfChangeV2::default();
         if entry.kind() == RaftEntryKind::ChangeV2
@@ -84,13 +85,13 @@ impl Raft {
         self.members.clone()
     }
 
-    /// The leader ends the time in which both old and new members have to agree, whoever began it.
+    /// Makes the leader leave joint consensus, even if an earlier leader entered it.
     pub(super) fn leave_joint(&mut self) {
         if !self.leads() || self.members.voters_outgoing.is_empty() || self.node.raft.has_pending_conf() {
             return;
         }
         if self.members.voters.contains(&self.id()) {
-            // If it is dropped, the next tick tries again.
+            // If the proposal is dropped, the next tick retries.
             let _ = self.append(change_entry(&ConfChangeV2::default()));
         } else if self.node.raft.lead_transferee.is_none() {
             let matched = |id: &u64| self.node.raft.prs().get(*id).map_or(0, |progress| progress.matched);
@@ -116,33 +117,33 @@ fn step(change: Change) -> ConfChangeSingle {
 fn change_entry(change: &ConfChangeV2) -> Entry {
     let mut entry = Entry::default();
     entry.set_entry_type(EntryType::EntryConfChangeV2);
-    entry.data = change.write_to_bytes().expect("it is written to memory").into();
+    entry.data = change.write_to_bytes().expect("encoding into memory cannot fail").into();
     entry
 }
 
-/// Can a group have these members? The crate panics on a snapshot with others.
+/// Validates a membership. raft-rs panics on a snapshot with an invalid one.
 pub(super) fn check_members(members: &RaftMembers) -> Result<(), &'static str> {
     let RaftMembers { voters, learners, voters_outgoing, learners_next, auto_leave } = members;
     let lists = [voters, learners, voters_outgoing, learners_next];
     if lists.iter().map(|ids| ids.len()).sum::<usize>() > 2 * MEMBERS_MAX {
-        return Err("there are too many members");
+        return Err("the group has too many members");
     }
     let sets = lists.map(|ids| ids.iter().copied().collect::<BTreeSet<u64>>());
     if lists.iter().zip(&sets).any(|(ids, set)| ids.len() != set.len() || set.contains(&0)) {
-        return Err("a member is named twice, or has the id 0");
+        return Err("a member is listed twice or has id 0");
     }
     let [voters, learners, outgoing, next] = &sets;
     if voters.is_empty() {
-        return Err("nobody has a vote");
+        return Err("the group has no voters");
     }
     if !learners.is_disjoint(voters) || !learners.is_disjoint(outgoing) || !next.is_disjoint(voters) {
-        return Err("a member has a vote and has none");
+        return Err("a member is both a voter and a learner");
     }
     if !next.is_subset(outgoing) {
-        return Err("a member is to lose a vote that it does not have");
+        return Err("a member to be demoted is not an outgoing voter");
     }
     if *auto_leave {
-        return Err("the crate is to end a change by itself, which is the leader's task here");
+        return Err("auto_leave is not supported");
     }
     Ok(())
 }

@@ -1,6 +1,7 @@
-//! Messages from the network, checked before the crate sees them: it takes them on trust, and panics.
+//! Validates Raft messages from the network before they reach raft-rs, which trusts its input and panics on bad
+//! messages.
 //!
-//! Honest members send nothing that is refused here. What is refused changes nothing.
+//! A correct member never sends a message that is rejected here. A rejected message changes no state.
 
 use nokv_proto::v1::{RaftEntry, RaftEntryKind, RaftMessage, RaftSnapshot};
 use protobuf::Message as _;
@@ -11,42 +12,42 @@ use super::change::{MEMBERS_MAX, check_members};
 use super::log::Log;
 use super::{LogPosition, NUMBER_MAX, convert};
 
-/// A message that was refused.
+/// Why a Raft message was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadMessage {
-    /// It is not for this member, or has no sender.
+    /// The message is addressed to another member, or has no valid sender.
     #[error("a message from member {from} to member {to} came to member {at}")]
     Misdirected {
-        /// Sender.
+        /// The sender's id.
         from: u64,
-        /// Receiver.
+        /// The id that the message is addressed to.
         to: u64,
-        /// This member.
+        /// The id of the member that received the message.
         at: u64,
     },
-    /// Members do not send this kind.
-    #[error("members do not send each other messages of kind {0}")]
+    /// The message type is not one that members send each other.
+    #[error("unexpected Raft message type {0}")]
     Kind(u32),
-    /// Its fields contradict each other, or what is committed here.
+    /// The message's fields contradict each other or the committed log.
     #[error("message from member {from}: {what}")]
     Malformed {
-        /// Sender.
+        /// The sender's id.
         from: u64,
-        /// What is wrong.
+        /// A description of the defect.
         what: &'static str,
     },
-    /// The leader knows that this member had stored more than it has. It lost a part of its log, so it must not vote or
-    /// acknowledge anything any more: replace it by a new member.
+    /// This member once acknowledged more entries than its log now holds. It has lost data and must not vote or
+    /// acknowledge again: replace it with a new member.
     #[error("entries up to {commit} were acknowledged here, but the log ends at {last}")]
     LostLog {
-        /// Index that this member had acknowledged.
+        /// The index that this member had acknowledged.
         commit: u64,
-        /// End of its log.
+        /// The last index of the local log.
         last: u64,
     },
 }
 
-/// Gives the kind of a message that the crate can take, and None for one that comes too late to matter.
+/// Returns the type of a message that is safe for raft-rs, or `None` for a stale message that should be ignored.
 pub(super) fn check(at: &raft::Raft<Log>, m: &RaftMessage) -> Result<Option<MessageType>, BadMessage> {
     if m.to != at.id || m.from == 0 || m.from == at.id {
         return Err(BadMessage::Misdirected { from: m.from, to: m.to, at: at.id });
@@ -54,19 +55,19 @@ pub(super) fn check(at: &raft::Raft<Log>, m: &RaftMessage) -> Result<Option<Mess
     let kind = convert::kind_in(m.kind).ok_or(BadMessage::Kind(m.kind))?;
     let bad = |what| Err(BadMessage::Malformed { from: m.from, what });
     let last = at.raft_log.last_index();
-    // Term 0 means "from myself" to the crate.
+    // raft-rs treats term 0 as a local message.
     if m.term == 0 || m.term > NUMBER_MAX || m.index > NUMBER_MAX {
-        return bad("its term or index is out of range");
+        return bad("the term or index is out of range");
     }
     let leads = at.state == StateRole::Leader && at.term == m.term;
     match kind {
         MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot if leads => {
-            return bad("two members lead in one term");
+            return bad("two leaders in one term");
         }
         MessageType::MsgAppend => {
             let before = LogPosition { term: m.log_term, index: m.index };
             if before.term == 0 || before.index == 0 {
-                return bad("no log begins there");
+                return bad("the previous log term or index is 0");
             }
             if let Err(what) = check_entries(before, &m.entries, m.term) {
                 return bad(what);
@@ -83,64 +84,64 @@ pub(super) fn check(at: &raft::Raft<Log>, m: &RaftMessage) -> Result<Option<Mess
         }
         MessageType::MsgAppendResponse => {
             if m.request_snapshot != 0 || m.reject_hint > m.index {
-                return bad("no follower answers like that");
+                return bad("the append response has invalid fields");
             }
             if leads && m.index > last {
-                return bad("it answers to entries that were never sent");
+                return bad("the response acknowledges entries that were never sent");
             }
-            // What was acknowledged cannot be missing: this is an old answer. The crate would step back.
+            // A rejection at or below the matched index is stale. raft-rs would move the follower's progress back.
             let matched = at.prs().get(m.from).map_or(0, |progress| progress.matched);
             if leads && m.reject && m.index <= matched {
                 return Ok(None);
             }
         }
-        // A leader sends it when this member has stored everything, so entries came in between.
+        // The leader sends MsgTimeoutNow to a fully persisted follower, so newer entries have arrived since.
         MessageType::MsgTimeoutNow if at.raft_log.persisted != last => return Ok(None),
         _ => {}
     }
     Ok(Some(kind))
 }
 
-/// Do these entries follow on `before`, in a log that a member of this term can have? Gives the place of the last one.
+/// Checks that `entries` validly follow `before` in the log of a member at `term`. Returns the last entry's position.
 pub(super) fn check_entries(
     before: LogPosition,
     entries: &[RaftEntry],
     term: u64,
 ) -> Result<LogPosition, &'static str> {
     if before.index > NUMBER_MAX {
-        return Err("the log begins out of range");
+        return Err("the first log index is out of range");
     }
     let mut last = before;
     for entry in entries {
         if entry.index != last.index + 1 || entry.index > NUMBER_MAX {
-            return Err("the entries are not numbered without a hole");
+            return Err("the entry indexes are not contiguous");
         }
         if entry.term == 0 || entry.term < last.term || entry.term > term {
-            return Err("the terms of the entries do not rise to that of the member");
+            return Err("an entry's term is 0, decreases or exceeds the member's term");
         }
         match RaftEntryKind::try_from(entry.kind) {
             Ok(RaftEntryKind::Normal) => {}
             Ok(RaftEntryKind::ChangeV2) => {
                 let mut change = ConfChangeV2::default();
                 if change.merge_from_bytes(&entry.data).is_err() || change.changes.len() > MEMBERS_MAX {
-                    return Err("an entry is not the change of members that it should be");
+                    return Err("a membership change entry is malformed");
                 }
             }
-            // Nobody proposes the old kind of change.
-            Ok(RaftEntryKind::Change) | Err(_) => return Err("an entry is of a kind that is not known here"),
+            // NoKV never proposes the legacy ConfChange (v1).
+            Ok(RaftEntryKind::Change) | Err(_) => return Err("an entry has an unsupported type"),
         }
         last = LogPosition { term: entry.term, index: entry.index };
     }
-    if last.term > term { Err("the log is ahead of the term") } else { Ok(last) }
+    if last.term > term { Err("the log's last term exceeds the member's term") } else { Ok(last) }
 }
 
 fn check_snapshot(at: &raft::Raft<Log>, snapshot: &RaftSnapshot, term: u64) -> Result<(), &'static str> {
     let (index, committed) = (snapshot.index, at.raft_log.committed);
     if index == 0 || index > NUMBER_MAX || snapshot.term == 0 || snapshot.term > term {
-        return Err("no snapshot is taken there");
+        return Err("the snapshot's term or index is out of range");
     }
     if index == committed && !at.raft_log.match_term(index, snapshot.term) {
-        return Err("the snapshot contradicts what is committed");
+        return Err("the snapshot conflicts with the committed log");
     }
     check_members(snapshot.members.as_ref().ok_or("the snapshot has no members")?)
 }

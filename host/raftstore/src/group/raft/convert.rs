@@ -1,14 +1,15 @@
-//! Messages of the wire to those of the crate and back, field by field. Data is shared, not copied.
+//! Converts between NoKV's wire messages and those of raft-rs, field by field. Payloads are shared, not copied.
 //!
-//! It also compiles with the published crates below `raft`: accessors, iterators and `Default` instead of literals.
+//! The code uses accessors, iterators and `Default` instead of struct literals, so that it also compiles against the
+//! published `raft-proto` and `protobuf` crates.
 #![allow(clippy::field_reassign_with_default, reason = "the published messages have private fields")]
 
 use nokv_proto::Bytes;
 use nokv_proto::v1::{RaftEntry, RaftEntryKind, RaftMembers, RaftMessage, RaftSnapshot};
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Message, MessageType, Snapshot};
 
-/// Kinds that members send each other, with their numbers. The crate has more: those to itself, and requests that followers
-/// forward, which the seam never does.
+/// The message types that members exchange, with their wire numbers. raft-rs also has local messages, and requests
+/// forwarded by followers, which this wrapper never sends.
 const KINDS: [(u32, MessageType); 10] = [
     (3, MessageType::MsgAppend),
     (4, MessageType::MsgAppendResponse),
@@ -28,7 +29,7 @@ pub(super) fn kind_in(number: u32) -> Option<MessageType> {
 
 fn kind_out(kind: MessageType) -> u32 {
     let known = KINDS.iter().find(|(_, known)| *known == kind);
-    known.expect("the seam forwards nothing, so only these kinds leave").0
+    known.expect("proposals are never forwarded, so only these types are sent").0
 }
 
 pub(super) fn entry_in(entry: RaftEntry) -> Entry {
@@ -70,7 +71,7 @@ pub(super) fn members_in(members: &RaftMembers) -> ConfState {
     to
 }
 
-/// In order: the crate has them in that of a hash map.
+/// Sorts the ids, because raft-rs returns them in hash map order.
 pub(super) fn members_out(members: &ConfState) -> RaftMembers {
     let sorted = |ids: &[u64]| {
         let mut ids = ids.to_vec();
@@ -86,7 +87,7 @@ pub(super) fn members_out(members: &ConfState) -> RaftMembers {
     }
 }
 
-/// The number of the file travels as the snapshot's data.
+/// The snapshot's file number is passed to raft-rs as the snapshot data.
 pub(super) fn snapshot_in(snapshot: &RaftSnapshot) -> Snapshot {
     let mut to = Snapshot::default();
     to.data = Bytes::copy_from_slice(&snapshot.file.to_be_bytes());
@@ -108,7 +109,7 @@ pub(super) fn snapshot_out(snapshot: &Snapshot) -> RaftSnapshot {
     }
 }
 
-/// A message that `check` has passed as one of this kind.
+/// Converts a message that `check` has accepted as type `kind`.
 pub(super) fn message_in(kind: MessageType, message: RaftMessage) -> Message {
     let mut to = Message::default();
     to.set_msg_type(kind);

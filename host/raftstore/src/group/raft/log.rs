@@ -1,9 +1,9 @@
-//! The log of one member in memory: what is stored of it, since the last cut.
+//! The in-memory copy of a member's persisted Raft log, from the last compaction on.
 //!
-//! Who may call it: the seam writes, the crate reads it as its `Storage`.
+//! Who may call it: the Raft wrapper writes it; raft-rs reads it through its `Storage` trait.
 //!
-//! 1. Entries are numbered without a hole, and the place before the first one is known.
-//! 2. No method that the crate calls gives an error on which it panics: `Start` and `check` keep bad logs out.
+//! 1. Entry indexes are contiguous, and the term and index before the first entry are known.
+//! 2. No `Storage` method returns an error on which raft-rs panics: `Start` and `check` reject invalid logs.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,16 +13,16 @@ use raft::{Error, GetEntriesContext, RaftState, StorageError};
 
 use super::LogPosition;
 
-/// Room for so many entries stays when they are cut: a busy log runs empty all the time.
+/// Capacity, in entries, that compaction leaves allocated. A busy log is emptied often and would keep reallocating.
 const CAPACITY_KEPT: usize = 16;
 
 pub(super) struct Log {
-    /// Where the member started from: read once, by the crate's constructor.
+    /// The initial Raft state. raft-rs reads it once, in its constructor.
     state: RaftState,
     before: LogPosition,
     entries: VecDeque<Entry>,
     bytes: usize,
-    /// Snapshots for members that need one, by member, until they are in a message.
+    /// Snapshots offered to raft-rs, by receiving member. Each is removed once it is in a message.
     pub offers: BTreeMap<u64, Snapshot>,
 }
 
@@ -44,17 +44,17 @@ impl Log {
         self.before.index + self.entries.len() as u64
     }
 
-    /// Position of an index in `entries`; its length for the next one.
+    /// The offset of a log index in `entries`. The next index to be appended maps to `entries.len()`.
     fn position(&self, index: u64) -> Option<usize> {
         let position = usize::try_from(index.checked_sub(self.first())?).ok()?;
         (position <= self.entries.len()).then_some(position)
     }
 
-    /// Appends entries. They replace those that stand at their index or behind it.
+    /// Appends entries, first truncating the log at the index of the first one.
     pub fn append(&mut self, entries: impl IntoIterator<Item = Entry>) {
         let mut entries = entries.into_iter().peekable();
         let Some(first) = entries.peek() else { return };
-        let from = self.position(first.index).expect("entries follow on the log");
+        let from = self.position(first.index).expect("appended entries leave no gap");
         self.bytes -= self.entries.drain(from..).map(|e| entry_approximate_size(&e)).sum::<usize>();
         for entry in entries {
             self.bytes += entry_approximate_size(&entry);
@@ -62,7 +62,7 @@ impl Log {
         }
     }
 
-    /// Forgets entries up to this one, which stays known as the place before the first.
+    /// Discards the entries up to and including `up_to`, and remembers the position of the last one.
     pub fn compact(&mut self, up_to: u64) {
         while self.before.index < up_to
             && let Some(entry) = self.entries.pop_front()
@@ -75,27 +75,27 @@ impl Log {
         }
     }
 
-    /// Forgets the oldest entries up to `applied` until the others take at most so many bytes.
+    /// Discards the oldest entries, but none above `applied`, until the log holds at most `bytes`.
     pub fn keep(&mut self, bytes: usize, applied: u64) {
         while self.bytes > bytes && self.before.index < applied {
             self.compact(self.before.index + 1);
         }
     }
 
-    /// Do the entries behind `index` take more than so many bytes?
+    /// Whether the entries after `index` hold more than `bytes`.
     pub fn holds_more(&self, bytes: usize, index: u64) -> bool {
         let behind = self.entries.iter().rev().take_while(|entry| entry.index > index);
         self.bytes > bytes && behind.map(entry_approximate_size).sum::<usize>() > bytes
     }
 
-    /// A snapshot was installed: nothing of the old log counts any more.
+    /// Discards the whole log after a snapshot at position `before` was installed.
     pub fn restart(&mut self, before: LogPosition) {
         self.entries.clear();
         self.bytes = 0;
         self.before = before;
     }
 
-    /// Entries from one index up to and with another: the first, and as many more as fit into `bytes_max`.
+    /// The entries in `from..=to` that fit into `bytes_max`. The first is returned regardless of its size.
     pub fn read(&self, from: u64, to: u64, bytes_max: u64) -> impl Iterator<Item = &Entry> {
         let start = self.position(from).unwrap_or(self.entries.len());
         let mut bytes = 0;
@@ -105,7 +105,7 @@ impl Log {
         })
     }
 
-    /// Term of an entry, or of the place before the first.
+    /// The term at `index`, which may also be the index just before the first entry.
     pub fn term_of(&self, index: u64) -> Option<u64> {
         if index == self.before.index {
             return Some(self.before.term);
@@ -146,7 +146,7 @@ impl raft::Storage for Log {
         Ok(self.last())
     }
 
-    /// None offered: the crate tries again when that member answers the next heartbeat.
+    /// If no snapshot is on offer, raft-rs asks again after that member's next heartbeat response.
     fn snapshot(&self, _: u64, to: u64) -> raft::Result<Snapshot> {
         let offer = self.offers.get(&to).cloned();
         offer.ok_or(Error::Store(StorageError::SnapshotTemporarilyUnavailable))

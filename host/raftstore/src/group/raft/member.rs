@@ -1,4 +1,4 @@
-//! The member itself: what happens to it, and what can be seen of it.
+//! The [`Raft`] node: its inputs (ticks, messages, proposals) and its accessors.
 
 use nokv_proto::Bytes;
 use nokv_proto::v1::{RaftEntry, RaftMembers, RaftMessage};
@@ -13,86 +13,85 @@ use super::work::PendingReady;
 use super::{BadLog, BadMessage, LogPosition, Start, convert};
 use crate::planted::{self, Bug};
 
-/// One member of a group.
+/// One member of a Raft group: a wrapper around raft-rs's `RawNode`.
 pub struct Raft {
     pub(super) node: RawNode<Log>,
-    /// Members as of what is applied.
+    /// The membership as of the applied index.
     pub(super) members: RaftMembers,
-    /// Entries up to here may be applied: what the last `stored` said.
+    /// The commit index that the last `stored` call returned. Entries up to it may be applied.
     pub(super) committed: u64,
-    /// Term and vote that are durable.
+    /// The persisted term and vote.
     pub(super) durable: (u64, u64),
-    /// What `work` gave out and `stored` has not confirmed yet.
+    /// The `Ready` that `work` returned and `stored` has not yet confirmed.
     pub(super) pending_ready: Option<PendingReady>,
     pub(super) reads: Reads,
     pub(super) sent: Sent,
     election: ElectionTimeout,
     log_bytes_kept: usize,
-    /// All members had stored the entries up to here, as this one or its leader saw. One that is added later gets a snapshot.
+    /// The highest index that all members are known to have persisted. A member added later gets a snapshot.
     pub(super) everywhere: u64,
-    /// Members that had answered when the crate last asked whether a majority does: it forgets that then.
+    /// The members that were active at the last quorum check. raft-rs clears its own activity flags at that check.
     active: Vec<u64>,
 }
 
-/// The log grows to so many times its usual length before members that lag need a snapshot.
+/// For lagging members, the log may grow to this multiple of `log_bytes_kept`. Beyond that they need a snapshot.
 const LAG_FACTOR: usize = 8;
 
-/// A member that lacks no more entries than this can take over soon.
+/// A member at most this many entries behind the commit index counts as caught up enough to become leader.
 const READY_ENTRIES: u64 = 256;
 
-/// What a member is to its group.
+/// A member's Raft role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// It follows a leader, or waits for one.
+    /// Follows a leader, or waits for one.
     Follower,
-    /// It asks for votes.
+    /// Is requesting votes or pre-votes.
     Candidate,
-    /// It leads.
+    /// Leads the group.
     Leader,
 }
 
-/// Why nothing was appended to the log.
+/// Why a proposal was not appended to the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Dropped {
-    /// This member does not lead.
-    #[error("this member does not lead the group")]
+    /// This member is not the leader.
+    #[error("this member is not the leader")]
     NotLeader,
-    /// It is handing its leadership over.
-    #[error("the leadership is being handed over")]
+    /// A leader transfer is in progress.
+    #[error("a leader transfer is in progress")]
     Transferring,
-    /// Too much is proposed and not committed yet.
-    #[error("too many bytes wait to be committed")]
+    /// The limit on uncommitted bytes is reached.
+    #[error("too many uncommitted bytes")]
     Full,
-    /// A change of members is under way, or what this leader found in its log is not all applied.
-    #[error("a change of members is under way")]
+    /// A membership change is in progress, or the leader has not yet applied the entries of earlier terms.
+    #[error("a membership change is in progress")]
     Changing,
-    /// No group can have these members, or the leader would not vote any more: hand the leadership over first.
-    #[error("the group cannot change to these members under this leader")]
+    /// The resulting membership is invalid, or would take the leader's vote. In the second case, transfer leadership
+    /// first.
+    #[error("the new membership is invalid or takes the leader's vote")]
     BadChange,
 }
 
 impl Raft {
-    /// Starts a member.
+    /// Starts a member from its persisted state.
     ///
     /// # Errors
-    ///
-    /// The log is damaged or incomplete, or the options contradict each other.
+    /// Returns [`BadLog`] if the log is corrupt or incomplete, or the options are inconsistent.
     pub fn new(start: Start) -> Result<Self, BadLog> {
         let mut hard = start.hard;
         hard.commit = start.check()?;
         let durable = (hard.term, hard.vote);
-        // The crate takes messages of term 0 for a member's own, so nobody lives in it.
+        // raft-rs treats messages of term 0 as local, so no member may run in term 0.
         hard.term = hard.term.max(1);
         let config = start.config();
         if config.validate().is_err() {
-            return Err(BadLog { id: start.id, what: "the options of the group contradict each other" });
+            return Err(BadLog { id: start.id, what: "the Raft options are inconsistent" });
         }
         let state = RaftState::new(convert::hard_in(hard), convert::members_in(&start.members));
         let log = Log::new(state, start.before, start.entries.into_iter().map(convert::entry_in).collect());
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let node = RawNode::new(&config, log, &logger);
-        let node =
-            node.map_err(|_| BadLog { id: start.id, what: "the members are none that a group can have" })?;
+        let node = node.map_err(|_| BadLog { id: start.id, what: "the membership is invalid" })?;
         Ok(Self {
             members: convert::members_out(&node.raft.prs().conf().to_conf_state()),
             node,
@@ -108,16 +107,16 @@ impl Raft {
         })
     }
 
-    /// The crate's part, to change it. It must not change while work is out: the crate would panic, but later.
+    /// Mutable access to the `RawNode`. Panics while a `Ready` is outstanding; raft-rs would panic too, but later.
     pub(super) fn node(&mut self) -> &mut RawNode<Log> {
-        assert!(self.pending_ready.is_none(), "after `work` comes `stored`, before anything else");
+        assert!(self.pending_ready.is_none(), "`stored` must be the next call after `work`");
         &mut self.node
     }
 
-    /// Time passes.
+    /// Advances the election and heartbeat timers by one tick.
     pub fn tick(&mut self) {
         if !self.leads() && !self.log_is_stored() {
-            // Nobody may win an election with entries that are not stored yet.
+            // A member must not win an election with entries that it has not persisted.
             return;
         }
         let election_elapsed = self.node().raft.election_elapsed;
@@ -133,15 +132,14 @@ impl Raft {
         self.give_up_snapshots();
     }
 
-    /// Takes a message of another member.
+    /// Handles a message from another member.
     ///
     /// # Errors
-    ///
-    /// No honest member sends such a message to this one. Nothing has changed.
+    /// Returns [`BadMessage`] for a message that no correct member would send. The state is unchanged.
     pub fn step(&mut self, message: RaftMessage) -> Result<(), BadMessage> {
         let Some(kind) = check(&self.node().raft, &message)? else { return Ok(()) };
         let reported = self.is_from_leader(&message).then_some(message.everywhere);
-        // What is left are answers of members that were removed meanwhile.
+        // The only remaining errors are responses from members that have been removed.
         let _ = self.node.step(convert::message_in(kind, message));
         if let Some(everywhere) = reported.or_else(|| self.stored_by_all()) {
             self.everywhere = everywhere;
@@ -150,24 +148,23 @@ impl Raft {
         Ok(())
     }
 
-    /// How far all members have acknowledged its log, if it leads.
+    /// The highest index that all members have acknowledged. `None` unless this member is the leader.
     fn stored_by_all(&self) -> Option<u64> {
         self.leads().then(|| self.node.raft.prs().iter().map(|(_, progress)| progress.matched).min())?
     }
 
-    /// Where the next proposal will stand, if this member can propose.
+    /// The log position that the next proposal will get. `None` if this member cannot propose now.
     #[must_use]
     pub fn next_position(&self) -> Option<LogPosition> {
         let can_propose = self.leads() && self.node.raft.lead_transferee.is_none();
         can_propose.then(|| LogPosition { term: self.term(), index: self.last_index() + 1 })
     }
 
-    /// Appends an entry to the log of the group, and gives the place where it stands. Whether it is committed there shows
-    /// later: another entry of another term may take the place. Entries without data are made by new leaders.
+    /// Appends an entry to the log and returns its position. The entry is not yet committed: an entry of a later term
+    /// may replace it. Entries with empty data are what new leaders append.
     ///
     /// # Errors
-    ///
-    /// Nothing was appended. It is never forwarded to another leader.
+    /// Returns [`Dropped`] with the reason if nothing was appended. A proposal is never forwarded to another leader.
     pub fn propose(&mut self, data: Bytes) -> Result<LogPosition, Dropped> {
         self.append(convert::entry_in(RaftEntry { data, ..RaftEntry::default() }))
     }
@@ -188,27 +185,26 @@ impl Raft {
         Ok(position)
     }
 
-    /// Hands the leadership over, if this member leads. Nothing can be proposed until it is done, or given up after
-    /// `election_ticks`.
+    /// Starts a leader transfer if this member is the leader. Proposals are dropped until the transfer completes, or
+    /// times out after `election_ticks`.
     pub fn transfer(&mut self, to: u64) {
         if self.leads() {
             self.node().transfer_leader(to);
         }
     }
 
-    /// Stands for election now, if this member has a vote.
+    /// Starts an election now if this member is a voter and its log is persisted.
     pub fn campaign(&mut self) {
         if self.node().raft.promotable() && self.log_is_stored() {
-            // It fails only for messages that are not this one.
+            // raft-rs returns an error only for other message types.
             let _ = self.node.campaign();
         }
     }
 
-    /// Entries up to here are applied. A lower index than before changes nothing.
+    /// Records that the entries up to `index` are applied. An index below the current applied index is ignored.
     ///
     /// # Panics
-    ///
-    /// They are not committed.
+    /// Panics if `index` is above the commit index.
     pub fn applied(&mut self, index: u64) {
         assert!(index <= self.committed, "{index} is applied, but only {} committed", self.committed);
         if index > self.node().raft.raft_log.applied {
@@ -223,20 +219,21 @@ impl Raft {
         }
     }
 
-    /// Keeps no more than so many bytes of applied entries, but for those that members which answer need, if it `waits`.
+    /// Discards applied entries until the in-memory log holds at most `bytes`. With `waits`, keeps the entries that
+    /// active followers still need.
     pub fn trim(&mut self, bytes: usize, waits: bool) {
         let needed = if waits { self.first_needed() } else { u64::MAX }.min(self.applied_index());
         self.node().mut_store().keep(bytes, needed);
     }
 
-    /// Bytes of the entries that it has in memory.
+    /// Size of the in-memory log in bytes.
     #[must_use]
     pub fn log_bytes(&self) -> usize {
         self.node.store().bytes()
     }
 
-    /// Members that answer have everything up to here, or will have it with the snapshot that they get. Without this, one that
-    /// lags while much is written would need one snapshot after the other.
+    /// The highest index that every active follower has, or will have from its pending snapshot. Later entries are
+    /// kept, or a follower that lags under heavy writes would need one snapshot after another.
     fn first_needed(&self) -> u64 {
         if !self.leads() {
             return u64::MAX;
@@ -252,14 +249,14 @@ impl Raft {
         others.map(|(_, progress)| has(progress)).min().unwrap_or(u64::MAX)
     }
 
-    /// Do entries that are not applied yet take more than so many bytes?
+    /// Whether the unapplied entries hold more than `bytes`.
     #[must_use]
     pub fn lags(&self, bytes: usize) -> bool {
         self.node.store().holds_more(bytes, self.applied_index())
     }
 
-    /// Committed entries, to apply them: from one index up to and with another. As many as fit into `bytes_max`, but at least
-    /// one; none if the first is not committed yet or was cut off.
+    /// The committed entries in `from..=to` that fit into `bytes_max`, but at least one. Empty if `from` is not
+    /// committed or has been compacted.
     #[must_use]
     pub fn entries(&self, from: u64, to: u64, bytes_max: usize) -> Vec<RaftEntry> {
         self.node
@@ -269,33 +266,33 @@ impl Raft {
             .collect()
     }
 
-    /// All entries that are not applied yet, committed or not.
+    /// All unapplied entries, committed or not.
     #[must_use]
     pub fn unapplied(&self) -> Vec<RaftEntry> {
         self.node.store().read(self.applied_index() + 1, u64::MAX, u64::MAX).map(convert::entry_out).collect()
     }
 
-    /// Forgets applied entries up to here. A member that still needs one of them will need a snapshot.
+    /// Discards applied entries up to `up_to`. A member that still needs one of them will need a snapshot.
     pub fn compact(&mut self, up_to: u64) {
         let applied = self.applied_index();
         self.node().mut_store().compact(up_to.min(applied));
     }
 
-    /// The messages that were sent to a member last did not arrive.
+    /// Reports that the last messages to member `to` were not delivered.
     pub fn unreachable(&mut self, to: u64) {
         self.node().report_unreachable(to);
     }
 }
 
-/// What can be seen of a member, at any time.
+/// Read-only accessors. They may be called at any time.
 impl Raft {
-    /// Its id.
+    /// This member's id.
     #[must_use]
     pub fn id(&self) -> u64 {
         self.node.raft.id
     }
 
-    /// What it is to its group.
+    /// This member's current role.
     #[must_use]
     pub fn role(&self) -> Role {
         match self.node.raft.state {
@@ -309,56 +306,56 @@ impl Raft {
         self.node.raft.state == StateRole::Leader
     }
 
-    /// Does it lead, and has it applied an entry of its own term? Before that, a leader may not have applied all that was
-    /// acknowledged by those before it.
+    /// Whether this member is the leader and has applied an entry of its own term. Until then it may lack writes that
+    /// earlier leaders acknowledged.
     #[must_use]
     pub fn serves(&self) -> bool {
         self.leads() && (self.node.raft.apply_to_current_term() || planted::is(Bug::NewLeadersServeAtOnce))
     }
 
-    /// The highest term that it has seen.
+    /// The current term.
     #[must_use]
     pub fn term(&self) -> u64 {
         self.node.raft.term
     }
 
-    /// The leader of this term, if it knows one.
+    /// The id of the current term's leader, if known.
     #[must_use]
     pub fn leader(&self) -> Option<u64> {
         Some(self.node.raft.leader_id).filter(|id| *id != 0)
     }
 
-    /// Entries up to here are committed and may be applied.
+    /// The commit index. Entries up to it may be applied.
     #[must_use]
     pub fn committed(&self) -> u64 {
         self.committed
     }
 
-    /// Entries up to here are applied.
+    /// The index of the last applied entry.
     #[must_use]
     pub fn applied_index(&self) -> u64 {
         self.node.raft.raft_log.applied
     }
 
-    /// Index of the first entry that it still has, or will have.
+    /// The index of the first entry in the log, or of the next entry if the log is empty.
     #[must_use]
     pub fn first_index(&self) -> u64 {
         self.node.raft.raft_log.first_index()
     }
 
-    /// Index of the last entry of its log.
+    /// The index of the last entry in the log.
     #[must_use]
     pub fn last_index(&self) -> u64 {
         self.node.raft.raft_log.last_index()
     }
 
-    /// The members, as of what is applied.
+    /// The membership as of the applied index.
     #[must_use]
     pub fn members(&self) -> &RaftMembers {
         &self.members
     }
 
-    /// Members that answer and have nearly all that is committed, this one included.
+    /// The ids of the members that are active and nearly caught up with the commit index, including this one.
     #[must_use]
     pub fn ready(&self) -> Vec<u64> {
         let has =
@@ -367,25 +364,25 @@ impl Raft {
             **id == self.id() || has(progress) && (progress.recent_active || self.active.contains(id))
         });
         let mut ready: Vec<u64> = others.map(|(id, _)| *id).collect();
-        // The crate has them in a hash map.
+        // raft-rs iterates in hash map order.
         ready.sort_unstable();
         ready
     }
 
-    /// Has this member stored the whole log of this leader?
+    /// Whether member `id` has acknowledged this leader's whole log.
     #[must_use]
     pub fn is_caught_up(&self, id: u64) -> bool {
         self.node.raft.prs().get(id).is_some_and(|progress| progress.matched == self.last_index())
     }
 
-    /// Is this only the answer to a heartbeat of this term?
+    /// Whether `message` is a heartbeat response of the current term.
     #[must_use]
     pub fn is_heartbeat_response(&self, message: &RaftMessage) -> bool {
         message.term == self.term()
             && convert::kind_in(message.kind) == Some(MessageType::MsgHeartbeatResponse)
     }
 
-    /// Does a candidate send such a message?
+    /// Whether `message` is a vote or pre-vote request.
     #[must_use]
     pub fn is_vote_request(message: &RaftMessage) -> bool {
         matches!(
@@ -394,7 +391,7 @@ impl Raft {
         )
     }
 
-    /// Does only a leader send such a message, and is it of this term or a later one?
+    /// Whether `message` is an append, heartbeat or snapshot of the current or a later term.
     #[must_use]
     pub fn is_from_leader(&self, message: &RaftMessage) -> bool {
         let kinds = [MessageType::MsgAppend, MessageType::MsgHeartbeat, MessageType::MsgSnapshot];
@@ -407,7 +404,7 @@ impl Raft {
     }
 }
 
-/// The only thing that the crate leaves to chance, drawn from the seed instead.
+/// The randomized election timeout, drawn from a seed. It replaces the only randomness in raft-rs.
 struct ElectionTimeout {
     rng_state: u64,
     min: usize,
@@ -415,12 +412,12 @@ struct ElectionTimeout {
 }
 
 impl ElectionTimeout {
-    /// Members with one seed must not all stand for election at once, so the id counts, too.
+    /// Mixes the member id into the seed, so that members with the same seed do not all time out together.
     fn new(seed: u64, id: u64, min: usize) -> Self {
         Self { rng_state: mix(seed ^ mix(id)), min, ticks: min }
     }
 
-    /// Drawn anew whenever the crate starts to count.
+    /// The current timeout. A new one is drawn whenever raft-rs restarts its election timer.
     fn ticks(&mut self, elapsed: usize) -> usize {
         if elapsed == 0 {
             self.rng_state = mix(self.rng_state);

@@ -1,21 +1,22 @@
-//! Raft for one member of one group: ticks and messages in; what to store, send and apply out.
+//! A wrapper around raft-rs for one member of one group. It takes ticks and messages, and returns what to persist, send
+//! and apply.
 //!
-//! Who may call it: the group above it, from one thread at a time. It is the only code that names the crate `raft`, and
-//! nothing of that crate shows outside.
+//! Who may call it: the replica, from one thread at a time. This is the only module that uses the crate `raft`, and
+//! none of that crate's types are exposed.
 //!
 //! ```text
-//! tick, step, propose, read_round ...    any number of times
-//! work -> Work                           send its messages; store the rest in one atomic record, synced
-//! stored -> After                        send its messages; apply what is committed; answer the reads
-//! applied, cut                           when the driver gets to it
+//! tick, step, propose, read_index ...    any number of times
+//! work -> Work                           send its messages; persist the rest in one atomic, synced record
+//! stored -> AfterPersist                 send its messages; apply committed entries; answer the reads
+//! applied, compact                       at any later time
 //! ```
 //!
-//! 1. Between `work` and `stored` nothing else may be called that changes the member: it panics.
-//! 2. No message leaves before the term, the vote and the entries that it promises are durable.
-//! 3. Bad input gives a typed error. The crate panics on many a bad message or log, so all are checked before it sees them.
-//! 4. Equal calls with an equal seed give equal answers, on every machine.
-//! 5. A log begins behind a place of term and index 1 or higher. So a new member always starts from a snapshot, and
-//!    learns who the members are.
+//! 1. Any other mutating call between `work` and `stored` panics.
+//! 2. No message is sent before the term, vote and entries that it promises are durable.
+//! 3. Bad input returns a typed error. raft-rs panics on many invalid messages and logs, so all are validated first.
+//! 4. The same calls with the same seed give the same results on every machine.
+//! 5. A log starts after a position with term and index of at least 1. So a new member always starts from a snapshot,
+//!    which tells it the membership.
 
 mod change;
 mod check;
@@ -35,25 +36,25 @@ pub use work::{AfterPersist, Work};
 
 pub use crate::deprecated::group_raft::*;
 
-/// What a member must never forget.
+/// The Raft state that a member must persist.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct HardState {
-    /// The highest term that it has seen.
+    /// The current term.
     pub term: u64,
-    /// Whom it voted for in that term; 0 for nobody.
+    /// The member voted for in that term; 0 if none.
     pub vote: u64,
-    /// Entries up to here are committed. It may be stored late: at the start, what is applied counts as committed.
+    /// The commit index. It may be persisted lazily: at startup, applied entries count as committed.
     pub commit: u64,
 }
 
-/// Where an entry stands. Two entries with one place are equal, in all logs of a group.
+/// The term and index of a log entry. Entries at the same position are identical in all logs of a group.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogPosition {
-    /// Term of the leader that appended it.
+    /// The term of the leader that appended the entry.
     pub term: u64,
-    /// Its number in the log.
+    /// The entry's log index.
     pub index: u64,
 }
 
-/// Terms and indexes above this are refused, so that sums of them cannot overflow.
+/// Higher terms and indexes are rejected, so that arithmetic on them cannot overflow.
 const NUMBER_MAX: u64 = u64::MAX >> 2;

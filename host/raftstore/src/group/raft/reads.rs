@@ -1,8 +1,9 @@
-//! Rounds that confirm a leader: a read is answered only when a quorum has said, after the read was asked, that nobody else
-//! leads.
+//! ReadIndex rounds. A read is answered only after a quorum has confirmed the leader in a round that started after the
+//! read arrived.
 //!
-//! 1. A round is asked under a context of its own, which is never used again.
-//! 2. The crate drops rounds without a word when its leader steps down. They are asked again when this member leads again.
+//! 1. Each request to raft-rs has a unique context.
+//! 2. raft-rs silently drops pending rounds when the leader steps down. They are requested again if this member regains
+//!    leadership.
 
 use std::collections::BTreeMap;
 
@@ -10,25 +11,25 @@ use raft::ReadState;
 
 use super::Raft;
 
-/// Rounds by number: those up to `confirmed` are answered, those up to `asked` were asked.
+/// ReadIndex rounds, numbered consecutively: those up to `asked` have started, those up to `confirmed` are complete.
 #[derive(Debug, Default)]
 pub(super) struct Reads {
     asked: u64,
     confirmed: u64,
     contexts: u64,
-    /// For each context that may still come back, the last round that it speaks for.
+    /// For each outstanding request context, the last round that it covers.
     open: BTreeMap<u64, u64>,
 }
 
 impl Reads {
-    /// Gives the context for a question about all rounds so far.
+    /// Creates the context of a ReadIndex request that covers all rounds started so far.
     fn ask(&mut self) -> Vec<u8> {
         self.contexts += 1;
         self.open.insert(self.contexts, self.asked);
         self.contexts.to_be_bytes().to_vec()
     }
 
-    /// Rounds that the crate has confirmed, with the index that was committed when they were asked.
+    /// The rounds that raft-rs has confirmed, each with the commit index at the time of its request.
     pub fn confirmed(&mut self, states: Vec<ReadState>) -> Vec<(u64, u64)> {
         let mut rounds = Vec::new();
         for state in states {
@@ -44,12 +45,12 @@ impl Reads {
 }
 
 impl Raft {
-    /// Starts a round that confirms this leader for all reads that were asked before this call. Gives its number, which
-    /// comes back in [`AfterPersist::reads`](super::After::reads). None if this member does not lead, or has not committed an
-    /// entry of its own term yet.
+    /// Starts a ReadIndex round for all reads that arrived before this call. Returns the round's number, which is
+    /// reported in [`AfterPersist::reads`](super::AfterPersist::reads). Returns `None` unless this member is the leader
+    /// and has committed an entry of its own term.
     ///
-    /// When it stops leading, its readers should ask the next leader. The round is kept, and may still be confirmed if this
-    /// member leads again.
+    /// If the member loses leadership, its readers should retry at the next leader. The round is kept, and may still be
+    /// confirmed if this member leads again.
     pub fn read_index(&mut self) -> Option<u64> {
         if !self.can_confirm() {
             return None;
@@ -60,7 +61,7 @@ impl Raft {
         Some(self.reads.asked)
     }
 
-    /// Asks again for rounds that the crate has dropped.
+    /// Repeats the ReadIndex request for rounds that raft-rs has dropped.
     pub(super) fn ask_again(&mut self) {
         let raft = &self.node.raft;
         let is_waiting = raft.pending_read_count() + raft.ready_read_count() > 0;

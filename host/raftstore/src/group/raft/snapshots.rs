@@ -1,12 +1,12 @@
-//! Snapshots for members that need entries which the leader has cut off.
+//! Tracks Raft snapshots for members that need entries which the leader has compacted.
 //!
 //! ```text
-//! snapshot_wanted -> id   the driver makes one
-//! offer_snapshot          the next message to that member names it: the driver sends the data ahead of it
-//! snapshot_left(id)       the message is on its way
-//! snapshot_lost(id)       the data or the message did not arrive: wanted again
+//! snapshot_wanted -> id   the driver creates a snapshot for that member
+//! offer_snapshot          the next message to that member refers to it; the driver sends the data first
+//! snapshot_left(id)       the data has arrived and the message was sent
+//! snapshot_lost(id)       the data or the message was lost; a snapshot is wanted again
 //! ```
-//! Meanwhile that member gets only heartbeats, until it has answered. A message that is lost on its way is noticed here.
+//! Until it responds, the member receives only heartbeats. This module detects a lost snapshot message by a timeout.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,8 @@ use raft::{ProgressState, SnapshotStatus};
 
 use super::{Raft, convert};
 
-/// Members that get a snapshot, and the ticks since its message left, once it has.
+/// The members that are being sent a snapshot, each with the ticks since the snapshot message was sent (`None` before
+/// that).
 #[derive(Debug, Default)]
 pub(super) struct Sent(BTreeMap<u64, Option<usize>>);
 
@@ -26,7 +27,7 @@ impl Sent {
 }
 
 impl Raft {
-    /// A member that needs a snapshot, answers, and has none on the way or offered.
+    /// An active member that needs a snapshot and has none offered or in transit.
     #[must_use]
     pub fn snapshot_wanted(&self, is_excluded: impl Fn(u64) -> bool) -> Option<u64> {
         if !self.leads() {
@@ -43,14 +44,13 @@ impl Raft {
         members.map(|(id, _)| *id).min()
     }
 
-    /// The next message to this member names this snapshot. False if it is of no use: this member does not lead any more, or
-    /// its log begins behind the snapshot by now.
+    /// Offers `snapshot` for the next message to member `to`. Returns false if this member is no longer the leader,
+    /// `to` is no other member, or the log has been compacted past the snapshot.
     ///
     /// # Panics
-    ///
-    /// What the snapshot holds is not committed, or it names another term than the log.
+    /// Panics if the snapshot's index is not committed, or its term differs from the log's.
     pub fn offer_snapshot(&mut self, to: u64, snapshot: &RaftSnapshot) -> bool {
-        assert!(snapshot.index <= self.committed, "a snapshot holds what was applied");
+        assert!(snapshot.index <= self.committed, "a snapshot must not be ahead of the commit index");
         if !self.leads() || self.node().raft.prs().get(to).is_none() || to == self.id() {
             return false;
         }
@@ -61,21 +61,21 @@ impl Raft {
         true
     }
 
-    /// The data of the snapshot has arrived, and its message left.
+    /// Reports that the snapshot data reached member `to` and the snapshot message was sent.
     pub fn snapshot_left(&mut self, to: u64) {
         if let Some(ticks) = self.sent.0.get_mut(&to) {
             *ticks = Some(0);
         }
     }
 
-    /// The snapshot did not arrive.
+    /// Reports that sending the snapshot to member `to` failed.
     pub fn snapshot_lost(&mut self, to: u64) {
         self.sent.0.remove(&to);
         self.node().report_snapshot(to, SnapshotStatus::Failure);
     }
 
-    /// A member that has a snapshot to install answers nothing until it is done. One that answers heartbeats long after
-    /// the message left has not got it.
+    /// Detects lost snapshot messages. A member is silent while it installs a snapshot, so one that still answers
+    /// heartbeats long after the message was sent never received it.
     pub(super) fn give_up_snapshots(&mut self) {
         if !self.leads() {
             self.sent.0.clear();

@@ -1,33 +1,33 @@
-//! What a member starts from, and whether the crate can live with it.
+//! A member's options and initial state, and their validation.
 //!
-//! The crate panics on a log with a hole, a commit index behind its end and the like, at the start or days later. So all of
-//! it is checked here, before the first call. A log that fails is damaged: its member is lost, and comes back under a new id.
+//! raft-rs panics, at startup or days later, on a log with a gap, a commit index past the log's end and the like. So
+//! the state is validated before the first call. A member whose log fails is lost and must be replaced under a new id.
 
 use nokv_proto::v1::{RaftEntry, RaftMembers};
 use raft::{Config, NO_LIMIT};
 
 use super::{HardState, LogPosition, NUMBER_MAX, change, check};
 
-/// How a group behaves. All members of a group should have the same.
+/// Raft timing and size limits. All members of a group should use the same options.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RaftOptions {
-    /// Ticks without a leader after which a follower stands for election: chance picks between this and twice this. A
-    /// leader that hears from no quorum for so long steps down.
+    /// The election timeout in ticks. A follower waits a random time between this and twice this. A leader that hears
+    /// from no quorum for this long steps down.
     pub election_ticks: usize,
-    /// Ticks from one heartbeat to the next. Less than `election_ticks`.
+    /// Ticks between heartbeats. Must be less than `election_ticks`.
     pub heartbeat_ticks: usize,
-    /// Bytes of entries in one message. A longer entry has a message of its own.
+    /// Maximum bytes of entries per message. A larger entry is sent alone.
     pub message_bytes_max: u64,
-    /// Messages with entries that a follower has not acknowledged yet. Soft: a heartbeat's answer lets one more pass.
+    /// Maximum unacknowledged append messages per follower. A soft limit: each heartbeat response admits one more.
     pub inflight_messages_max: usize,
-    /// Bytes of data that a leader has proposed and that are not committed yet. One proposal always passes.
+    /// Maximum bytes of uncommitted proposals at a leader. A single proposal is always admitted.
     pub uncommitted_bytes_max: u64,
-    /// Bytes of entries that a member keeps in memory while others lack them. Who lags further needs a snapshot.
+    /// Bytes of log kept in memory for lagging members. A member that lags further needs a snapshot.
     pub log_bytes_kept: usize,
 }
 
 impl RaftOptions {
-    /// Those of a node, whose ticks take 50 ms.
+    /// The options that a node uses, for ticks of 50 ms.
     #[must_use]
     pub fn of_node() -> Self {
         Self { election_ticks: 8, heartbeat_ticks: 2, ..Self::default() }
@@ -47,29 +47,29 @@ impl Default for RaftOptions {
     }
 }
 
-/// What a member starts from.
+/// The state from which a member starts.
 #[derive(Debug, Clone, Default)]
 pub struct Start {
-    /// Its id. It is never used again for another member, or for this one after it lost its log.
+    /// The member's id. It must never be reused, not even by this member after it has lost its log.
     pub id: u64,
-    /// The members as they were when `applied` was applied. Without any, it waits for a snapshot.
+    /// The membership as of `applied`. If empty, the member waits for a snapshot.
     pub members: RaftMembers,
-    /// Its vote and term.
+    /// The persisted term, vote and commit index.
     pub hard: HardState,
-    /// The last entry whose effects are stored.
+    /// The last entry whose effects are persisted.
     pub applied: LogPosition,
-    /// Place right before the first entry of `entries`.
+    /// The log position just before the first of `entries`.
     pub before: LogPosition,
-    /// Its log.
+    /// The persisted log entries.
     pub entries: Vec<RaftEntry>,
-    /// Options of the group.
+    /// The group's options.
     pub options: RaftOptions,
-    /// Picks its election timeouts. Members may have the same.
+    /// Seed of the randomized election timeouts. Members may share a seed.
     pub seed: u64,
 }
 
 impl Start {
-    /// The first start of a member of a new group. All of them have to be given the same members.
+    /// The initial state of a member of a new group. All members must be given the same `voters`.
     #[must_use]
     pub fn of_new_group(id: u64, voters: &[u64], seed: u64) -> Self {
         let before = LogPosition { term: 1, index: 1 };
@@ -84,17 +84,17 @@ impl Start {
         }
     }
 
-    /// The first start of a member that joins a group: it knows nothing, and waits for a snapshot.
+    /// The initial state of a member that joins an existing group. It is empty and waits for a snapshot.
     #[must_use]
     pub fn of_new_member(id: u64, seed: u64) -> Self {
         Self { id, seed, ..Self::default() }
     }
 
-    /// Checks all of it, and gives the commit index to start with.
+    /// Validates the state and returns the commit index to start with.
     pub(super) fn check(&self) -> Result<u64, BadLog> {
         let bad = |what| Err(BadLog { id: self.id, what });
         if self.id == 0 {
-            return bad("0 is no id");
+            return bad("the member id is 0");
         }
         let (members, before) = (&self.members, self.before);
         if *members == RaftMembers::default() {
@@ -104,14 +104,14 @@ impl Start {
         } else if let Err(what) = change::check_members(members) {
             return bad(what);
         } else if before.index == 0 || before.term == 0 {
-            return bad("the log of a group begins behind a place of term and index 1 or higher");
+            return bad("the log must start after a term and index of at least 1");
         }
         let last = match check::check_entries(before, &self.entries, self.hard.term) {
             Ok(last) => last,
             Err(what) => return bad(what),
         };
         if self.hard.term < last.term || self.hard.term > NUMBER_MAX || last.index > NUMBER_MAX {
-            return bad("the term is not one that this log can have");
+            return bad("the term is inconsistent with the log");
         }
         if self.hard.term == 0 && self.hard.vote != 0 {
             return bad("there is a vote, but no term");
@@ -121,14 +121,14 @@ impl Start {
         }
         let applied = self.applied;
         if applied.index < before.index {
-            return bad("entries are missing between what is applied and the log");
+            return bad("entries are missing between the applied index and the log");
         }
         let term_there = match applied.index - before.index {
             0 => Some(before.term),
             n => usize::try_from(n - 1).ok().and_then(|n| self.entries.get(n)).map(|entry| entry.term),
         };
         if term_there != Some(applied.term) {
-            return bad("what is applied does not stand in the log");
+            return bad("the applied entry is not in the log");
         }
         Ok(self.hard.commit.max(applied.index))
     }
@@ -144,19 +144,19 @@ impl Start {
             check_quorum: true,
             pre_vote: true,
             max_uncommitted_size: self.options.uncommitted_bytes_max,
-            // The seam reads them from the log, in pieces. The crate only counts them.
+            // The wrapper reads committed entries from the log itself, in batches. raft-rs only tracks their index.
             max_committed_size_per_ready: NO_LIMIT,
             ..Config::default()
         }
     }
 }
 
-/// A start that no member can have: its log is damaged or incomplete, or the options contradict each other.
+/// A member cannot start: its log is corrupt or incomplete, or its options are inconsistent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("member {id} cannot start: {what}")]
 pub struct BadLog {
-    /// The member.
+    /// The member's id.
     pub id: u64,
-    /// What is wrong.
+    /// A description of the defect.
     pub what: &'static str,
 }

@@ -1,9 +1,9 @@
-//! What a member wants stored and sent, and in which order.
+//! Handles raft-rs's `Ready`: what to persist and send, and in which order.
 //!
-//! ORDER: a message leaves before the store only if a crash right after it cannot break what it says.
-//!   a. A follower's answers and a candidate's requests promise a vote, a term or entries: after the store.
-//!   b. A leader's entries promise nothing for itself, so they may leave before. But its term must be durable: else it could
-//!      lead the same term again after a crash, with other entries. That can only happen where it is the only voter.
+//! ORDER: a message may be sent before the state is persisted only if a crash cannot invalidate the message.
+//! - A follower's responses and a candidate's requests promise a vote, a term or entries, so they are sent afterwards.
+//! - A leader's appends promise nothing about its own disk, so they may be sent first. But its term must be durable, or
+//!   after a crash it could lead the same term again with other entries. That can happen only if it is the sole voter.
 
 use nokv_proto::v1::{RaftEntry, RaftMessage, RaftSnapshot};
 use raft::Ready;
@@ -11,59 +11,59 @@ use raft::eraftpb::{Message, MessageType};
 
 use super::{HardState, LogPosition, Raft, convert};
 
-/// What is to be done for a member now. All but the messages goes into one atomic record.
+/// A member's pending output. Everything except the messages must be persisted in one atomic record.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Work {
-    /// To send. They need not wait for the store.
+    /// Messages that may be sent before the rest is persisted.
     pub messages: Vec<RaftMessage>,
-    /// To install before anything else here is stored. It replaces the whole log and all that was applied.
+    /// A snapshot to install before the rest is persisted. It replaces the whole log and all applied state.
     pub snapshot: Option<RaftSnapshot>,
-    /// To append to the log. They replace what stands at their index or behind it.
+    /// Entries to append. They replace any existing entries from their first index on.
     pub entries: Vec<RaftEntry>,
-    /// To store. A new commit index alone is no reason to store anything.
+    /// The hard state to persist. `None` if there is nothing new but the commit index.
     pub hard: Option<HardState>,
 }
 
 impl Work {
-    /// Is there anything to store? If not, `stored` can be called at once.
+    /// Whether anything must be persisted. If not, `stored` may be called at once.
     #[must_use]
     pub fn stores(&self) -> bool {
         self.snapshot.is_some() || !self.entries.is_empty() || self.hard.is_some()
     }
 }
 
-/// What can be done now that all of a [`Work`] is durable.
+/// A member's output once a [`Work`] is durable.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct AfterPersist {
-    /// To send.
+    /// Messages to send.
     pub messages: Vec<RaftMessage>,
-    /// Entries up to here are committed and may be applied.
+    /// The commit index. Entries up to it may be applied.
     pub committed: u64,
-    /// Rounds in which a quorum confirmed this leader, in order, each with the index to have applied before the reads are
-    /// answered. A round speaks for all before it, too.
+    /// Confirmed ReadIndex rounds in order, each with the index to apply before answering its reads. A round also
+    /// confirms all earlier rounds.
     pub reads: Vec<(u64, u64)>,
 }
 
-/// What `stored` needs to know of the work that is out.
+/// The outstanding `Ready`, and the messages that wait until it is persisted.
 pub(super) struct PendingReady {
     ready: Ready,
     messages: Vec<Message>,
 }
 
 impl Raft {
-    /// Would [`work`](Self::work) give any?
+    /// Whether [`work`](Self::work) would return anything.
     #[must_use]
     pub fn has_work(&self) -> bool {
         self.node.has_ready()
     }
 
-    /// Does a commit get messages of its own? If not, followers hear of it with the next entries or the next heartbeat. That of
-    /// a change of members always does.
+    /// Sets whether a new commit index is broadcast at once. Otherwise followers learn it from the next append or
+    /// heartbeat. The commit of a membership change is always broadcast.
     pub fn announce_commits(&mut self, announces: bool) {
         self.node().skip_bcast_commit(!announces);
     }
 
-    /// Tells one member now that `index` is committed, unless it knows.
+    /// Sends the commit index to member `to` now, unless it already knows that `index` is committed.
     pub fn announce_commit(&mut self, to: u64, index: u64) {
         if self.leads()
             && self.node.raft.prs().get(to).is_some_and(|progress| progress.committed_index < index)
@@ -72,15 +72,15 @@ impl Raft {
         }
     }
 
-    /// What is to be stored and sent; None if there is nothing to do. After it, [`stored`](Self::stored) comes before any
-    /// other call that changes this member.
+    /// Takes the state to persist and the messages to send, or `None` if there are none. After `Some`,
+    /// [`stored`](Self::stored) must be the next mutating call.
     pub fn work(&mut self) -> Option<Work> {
         let node = self.node();
         if !node.has_ready() {
             return None;
         }
         let mut ready = node.ready();
-        // They are in the log, and `entries` gives them out.
+        // The caller reads committed entries from the log through `entries`.
         drop(ready.take_committed_entries());
         let raft = &node.raft;
         let hard = HardState { term: raft.term, vote: raft.vote, commit: raft.raft_log.committed };
@@ -102,16 +102,15 @@ impl Raft {
         Some(work)
     }
 
-    /// All of the last [`Work`] is durable, and its snapshot installed.
+    /// Reports that the last [`Work`] is durable and its snapshot is installed.
     ///
     /// # Panics
-    ///
-    /// No work is out.
+    /// Panics if no [`Work`] is outstanding.
     pub fn stored(&mut self) -> AfterPersist {
         let PendingReady { mut ready, mut messages } =
             self.pending_ready.take().expect("`work` comes before `stored`");
         self.durable = (self.node.raft.term, self.node.raft.vote);
-        // The crate reads what it gave out from the log from now on.
+        // From here on raft-rs reads the persisted entries from `Log`.
         let log = self.node.mut_store();
         let metadata = ready.snapshot().get_metadata();
         let installed = LogPosition { term: metadata.term, index: metadata.index };
@@ -130,7 +129,8 @@ impl Raft {
         AfterPersist { messages: self.send(messages), committed: self.committed, reads }
     }
 
-    /// Messages by receiver: the crate has them in the order of a hash map. Those to one receiver keep their order.
+    /// Converts outgoing messages and sorts them by receiver, because raft-rs emits them in hash map order. The sort is
+    /// stable.
     fn send(&mut self, mut messages: Vec<Message>) -> Vec<RaftMessage> {
         messages.sort_by_key(|message| message.to);
         for message in messages.iter().filter(|m| m.get_msg_type() == MessageType::MsgSnapshot) {

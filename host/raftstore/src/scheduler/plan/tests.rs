@@ -1,8 +1,8 @@
-//! Plans for regions of a small cluster.
+//! Tests of the scheduling actions chosen for regions of a small cluster.
 
 use super::*;
 
-/// Stores 1.. with so many regions' bytes each, all good.
+/// Healthy stores with ids from 1. `bytes` gives their sizes in units of `REGION_BYTES`.
 fn stores(bytes: &[u64]) -> Stores {
     let view = |bytes: &u64| StoreView {
         state: StoreState::Good,
@@ -18,7 +18,7 @@ fn stores(bytes: &[u64]) -> Stores {
     (1..).zip(bytes.iter().map(view)).collect()
 }
 
-/// A region with the peer 10 + n on store n for each voter, and 20 + n for each learner; the first one leads.
+/// A test region. A voter on store n has peer id 10 + n, a learner 20 + n. The first voter is the leader.
 struct Case {
     region: Region,
     members: RaftMembers,
@@ -76,7 +76,7 @@ fn a_new_store_takes_over_step_by_step() {
     case.ready.retain(|id| *id != 24);
     assert_eq!(case.plan(&stores), None, "its data is on the way");
     assert_eq!(Case::new(&[1, 2, 3], &[4]).plan(&stores), Some(Action::Members(vec![24], vec![13])));
-    // The one that leaves leads.
+    // The voter to be removed is the leader.
     assert_eq!(Case::new(&[3, 1, 2], &[4]).plan(&stores), Some(Action::Leader(11)));
 }
 
@@ -100,7 +100,7 @@ fn there_are_as_many_replicas_as_wanted() {
     assert_eq!(Case::new(&[1], &[3]).plan(&stores(&[1, 2, 1])), Some(Action::Add(2)));
     let both = Action::Members(vec![22, 23], Vec::new());
     assert_eq!(Case::new(&[1], &[2, 3]).plan(&stores(&[1, 2, 1])), Some(both));
-    // Of two stores, one can be emptied.
+    // One of two stores can be drained.
     let mut two = stores(&[1, 1]);
     two.entry(1).and_modify(|store| store.state = StoreState::Leaving);
     assert_eq!(Case::new(&[1], &[]).plan(&two), Some(Action::Add(2)));
@@ -121,7 +121,7 @@ fn zones_come_before_bytes() {
     let region = Case::new(&[1, 2], &[]);
     assert_eq!(region.plan(&all), Some(Action::Add(5)));
     assert_eq!(Case::new(&[1, 2, 3], &[5]).plan(&all), Some(Action::Members(vec![25], vec![13])));
-    // Who would leave has no more than who would come.
+    // No move: the source store has no more data than the target.
     all.entry(5).and_modify(|view| view.state = StoreState::Gone);
     all.entry(2).and_modify(|view| view.bytes = 9 * REGION_BYTES);
     all.entry(4).and_modify(|view| view.zone = "a".to_owned());

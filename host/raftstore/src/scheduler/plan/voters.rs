@@ -1,23 +1,25 @@
-//! Which replicas of a region vote.
+//! Chooses which replicas of a region are voters.
 //!
-//! 1. The number of voters is odd at rest. An even number survives no more failures than one less, and has one more store that can
-//!    fail. So votes are given two at a time, and a second or fourth replica waits as a learner.
-//! 2. If regions have one voter and a learner, all these voters are on one store. Otherwise the cluster would need both stores.
-//! 3. A failure alone never takes a vote away without a replacement: the store may come back. Only an operator's removal does.
+//! 1. In steady state the number of voters is odd. An even number tolerates no more failures than one fewer, and has
+//!    one more store that can fail. So learners are promoted in pairs, and a second or fourth replica stays a learner.
+//! 2. If regions have one voter and one learner, all those voters are on the same store. Otherwise the cluster would
+//!    need both stores.
+//! 3. A voter on a failed store is never removed without a replacement, because the store may return. Only an
+//!    administrator's removal of the store does that.
 
 use nokv_proto::v1::{Peer, Sickness, StoreState};
 
 use super::{Action, RegionView, Stores, odd, space_needed, transferee, worst};
 use crate::group::control;
 
-/// The members of a region, and how many it is to have.
+/// A region's current voters and learners, and its target replica count.
 pub(super) struct Roles<'a> {
     view: &'a RegionView<'a>,
     stores: &'a Stores,
     voters: &'a [Peer],
     learners: &'a [Peer],
     leader: Peer,
-    /// Replicas that the cluster is set to, and those that the good stores can hold.
+    /// The replication factor, and the number of replicas that the stores in service can hold.
     replicas: usize,
     copies: usize,
 }
@@ -43,23 +45,25 @@ impl<'a> Roles<'a> {
         self.view.ready.contains(&peer.id)
     }
 
-    /// The store that is to have the only vote, if there is to be one voter and a learner.
+    /// The store that should hold the only voter, if the region is to have one voter and one learner.
     fn primary(&self) -> Option<u64> {
         self.view.primary.filter(|_| self.copies == 2)
     }
 
-    /// Learners that make the next odd number of voters; `None` if there are to be no more voters.
+    /// How many learners to promote to reach the next odd number of voters. `None` if the region should have no more
+    /// voters.
     fn step(&self) -> Option<usize> {
         Some(1 + self.voters.len() % 2).filter(|step| self.voters.len() + step <= self.copies)
     }
 
-    /// Is a replica missing, or on a store that it has to leave?
+    /// Whether the region has too few replicas, or a voter on a store that is leaving or gone.
     pub fn lacks_replica(&self) -> bool {
         self.voters.len() + self.learners.len() < self.copies
             || !self.voters.iter().all(|peer| self.is_good(peer))
     }
 
-    /// The next step towards more voters, or towards a learner's taking the place of a voter. `to` can take a new replica.
+    /// The next action towards more voters, or towards replacing a voter with a learner. `to` is a store that can
+    /// accept a new replica.
     pub fn promote(&self, to: Option<u64>) -> Option<Action> {
         let ready: Vec<&Peer> = self.learners.iter().filter(|peer| self.is_ready(peer)).collect();
         if let Some(step) = self.step() {
@@ -84,7 +88,7 @@ impl<'a> Roles<'a> {
         if worst.id != self.leader.id {
             return Some(Action::Members(vec![new.id], vec![worst.id]));
         }
-        // A leader keeps its vote. If it has no successor, the new one gets a vote first.
+        // The leader cannot be removed. If no voter can take over, promote the new peer first.
         Some(self.transfer_leader().unwrap_or_else(|| Action::Members(vec![new.id], Vec::new())))
     }
 
@@ -92,7 +96,7 @@ impl<'a> Roles<'a> {
         transferee(self.voters, self.view.ready, &self.leader, self.stores).map(Action::Leader)
     }
 
-    /// The next step towards fewer voters. `to` can take a new replica.
+    /// The next action towards fewer voters. `to` is a store that can accept a new replica.
     pub fn demote(&self, to: Option<u64>) -> Option<Action> {
         let count = self.voters.len();
         let has_replacement = to.is_some() && (self.step().is_some() || self.lacks_replica() && count > 2);
@@ -117,7 +121,7 @@ impl<'a> Roles<'a> {
                 peer.store,
             )
         };
-        // Of two voters it matters which one stays.
+        // With two voters the leader is a candidate too, because it matters which store keeps the only vote.
         let extra =
             self.voters.iter().filter(|peer| peer.id != self.leader.id || count == 2).max_by_key(badness)?;
         if extra.id == self.leader.id {
@@ -125,14 +129,15 @@ impl<'a> Roles<'a> {
         }
         let left = self.voters.iter().filter(|peer| peer.id != extra.id && self.is_ready(peer)).count();
         if left * 2 < count {
-            // Those that stay and answer would be no majority.
+            // The remaining caught-up voters would not be a majority.
             return None;
         }
         let stays = self.is_good(extra) && count + self.learners.len() <= self.copies;
         Some(if stays { Action::Demote(*extra) } else { Action::Members(Vec::new(), vec![extra.id]) })
     }
 
-    /// Do two voters stand for three, until a disk has room again? They go on keeping each write on two disks.
+    /// Whether the region should keep two voters until a full disk has space for the third. Each write then still
+    /// reaches two disks.
     fn waits_for_space(&self) -> bool {
         let is_control = self.view.region.id == control::REGION;
         let present = || {
