@@ -1,12 +1,12 @@
-//! A Raft group in one thread: its members, what each of them has stored, and the messages under way.
+//! A simulated Raft group in one thread: its members, their disks, and the messages in flight.
 //!
-//! Who may call it: every test of this suite. Calm tests use [`Cluster::run`]; the siege calls the single steps in the order
-//! that its seed draws.
+//! Tests without faults use [`Cluster::run`]. The random fault test calls the single steps in an order drawn from its
+//! seed.
 //!
-//! Checked at every step, whatever a test does:
-//! 1. A term has one leader.
-//! 2. All members apply the same entries, in order, without a hole.
-//! 3. A confirmed read sees all that any member knew as committed when it was asked.
+//! Every step checks that:
+//! 1. A term has at most one leader.
+//! 2. All members apply the same entries, in order and without gaps.
+//! 3. A confirmed read sees every entry that any member knew to be committed when the read started.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,15 +17,15 @@ use nokv_raftstore::group::raft::{Change, Dropped, LogPosition, Raft, RaftOption
 use crate::disk::{Disk, State};
 use crate::rng::Rng;
 
-/// A member, or what is left of it while it is down.
+/// A member of the group. Only its disk remains while it is down.
 pub struct Member {
     pub raft: Option<Raft>,
-    /// What it has applied, in memory.
+    /// The member's applied state, in memory.
     pub state: State,
     pub disk: Disk,
-    /// Work that is being stored.
+    /// The Raft output that is being persisted.
     pub out: Option<Work>,
-    /// Rounds of reads that are open: the lowest index that may answer them.
+    /// Pending ReadIndex rounds, each with the lowest read index that would be correct.
     reads: BTreeMap<u64, u64>,
 }
 
@@ -33,25 +33,25 @@ pub struct Cluster {
     pub members: BTreeMap<u64, Member>,
     /// Messages under way, the oldest first.
     pub in_flight: Vec<RaftMessage>,
-    /// Pairs (from, to) that nothing gets through.
+    /// Links (from, to) that drop all messages.
     pub partitions: BTreeSet<(u64, u64)>,
-    /// Members that were thrown away for good.
+    /// Members that are permanently removed.
     pub gone: BTreeSet<u64>,
     pub rng: Rng,
     pub options: RaftOptions,
-    /// All that happened, a line each.
+    /// The event trace, one line per event.
     pub trace: Vec<String>,
-    /// What was committed at each index.
+    /// The committed entry at each index.
     pub chosen: BTreeMap<u64, RaftEntry>,
-    /// Who led each term.
+    /// The leader of each term.
     pub leaders: BTreeMap<u64, u64>,
     /// The data of snapshots, by the number of the file.
     files: BTreeMap<u64, State>,
-    /// Values that wait for their entry: who proposed them, and where.
+    /// Proposed values that are not yet applied, by proposer and log position.
     waiting: BTreeMap<(u64, LogPosition), Bytes>,
     /// Values whose proposer was told that they are committed.
     pub acknowledged: BTreeSet<Bytes>,
-    /// Snapshots that were installed, and rounds of reads that were confirmed.
+    /// Counts of installed snapshots and confirmed ReadIndex rounds.
     pub installed: usize,
     pub reads_confirmed: usize,
     starts: u64,
@@ -143,7 +143,7 @@ impl Cluster {
         }
     }
 
-    /// Brings a message to its member, which must be free to take it.
+    /// Delivers a message. The receiver must have no outstanding `Work`.
     pub fn deliver(&mut self, message: RaftMessage) {
         let (from, to) = (message.from, message.to);
         if self.gone.contains(&to) || self.partitions.contains(&(from, to)) {
@@ -159,7 +159,7 @@ impl Cluster {
         }
     }
 
-    /// Takes the work of a member and sends what may leave at once. False if there is none.
+    /// Takes a member's `Work` and sends the messages that need not wait for the disk. False if there is no work.
     pub fn begin(&mut self, id: u64) -> bool {
         let Some(mut work) = self.raft(id).work() else { return false };
         self.note(format!("{id} stores {work:?}"));
@@ -175,7 +175,7 @@ impl Cluster {
         self.in_flight.extend(messages);
     }
 
-    /// The work of a member is durable: sends the rest of its messages.
+    /// Persists a member's `Work` and sends the remaining messages.
     pub fn finish(&mut self, id: u64) {
         let Some(work) = self.member(id).out.take() else { return };
         if self.write(id, &work) {
@@ -200,7 +200,7 @@ impl Cluster {
         self.check_one_leader(id);
     }
 
-    /// Stores work on the disk of a member; true if that replaced what it had applied.
+    /// Writes `work` to a member's disk. True if a snapshot replaced the applied state.
     fn write(&mut self, id: u64, work: &Work) -> bool {
         let data = work.snapshot.as_ref().map(|snapshot| self.files[&snapshot.file].clone());
         self.member(id).disk.write(work, data)
@@ -242,7 +242,7 @@ impl Cluster {
         member.state.applied = position;
     }
 
-    /// What a member has applied is durable, and its log is cut up to `cut` entries behind that.
+    /// Persists a member's applied state, and compacts its log to the last `keep` applied entries.
     pub fn flush(&mut self, id: u64, keep: u64) {
         let member = self.member(id);
         if let (Some(raft), None) = (&mut member.raft, &member.out) {
@@ -265,7 +265,7 @@ impl Cluster {
         self.note(format!("{id} offers {to} a snapshot of {index}: {offered}"));
     }
 
-    /// Ends a member. Work that was being stored is on its disk whole, or not at all.
+    /// Crashes a member. Outstanding `Work` reaches its disk entirely or not at all.
     pub fn crash(&mut self, id: u64) {
         self.note(format!("{id} crashes"));
         let half_done = self.member(id).out.take();
@@ -290,7 +290,7 @@ impl Cluster {
         self.note(format!("{id} starts"));
     }
 
-    // What users of a group do.
+    // Client operations.
 
     /// Proposes a value that was never proposed before.
     pub fn propose(&mut self, id: u64, value: impl Into<Bytes>) -> Result<LogPosition, Dropped> {
@@ -307,7 +307,7 @@ impl Cluster {
         position
     }
 
-    /// Starts a round of reads at a member.
+    /// Starts a ReadIndex round at a member.
     pub fn read(&mut self, id: u64) -> Option<u64> {
         let floor = self.committed();
         let round = self.raft(id).read_index()?;
@@ -316,9 +316,9 @@ impl Cluster {
         Some(round)
     }
 
-    // Calm weather.
+    // Running without faults.
 
-    /// Stores, sends and applies until nobody has anything to do.
+    /// Persists, delivers and applies until all members are idle.
     pub fn settle(&mut self) {
         loop {
             let mut is_busy = !self.in_flight.is_empty();
@@ -339,7 +339,7 @@ impl Cluster {
         }
     }
 
-    /// Lets `ticks` pass for all, in calm weather.
+    /// Runs all members for `ticks` ticks without faults.
     pub fn run(&mut self, ticks: usize) {
         for _ in 0..ticks {
             for id in self.up() {
@@ -360,7 +360,7 @@ impl Cluster {
         panic!("nobody leads after 200 ticks");
     }
 
-    /// Nothing gets to a member or from it any more.
+    /// Partitions a member from all others.
     pub fn isolate(&mut self, id: u64) {
         for other in self.members.keys().copied().filter(|other| *other != id).collect::<Vec<_>>() {
             self.partitions.extend([(id, other), (other, id)]);

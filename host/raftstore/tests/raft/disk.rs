@@ -1,10 +1,10 @@
-//! What a member has stored: it starts from nothing else after a crash.
+//! A member's simulated disk: the only state that survives a crash.
 
 use nokv_proto::Bytes;
 use nokv_proto::v1::{RaftEntry, RaftMembers};
 use nokv_raftstore::group::raft::{HardState, LogPosition, RaftOptions, Start, Work};
 
-/// What a member has applied.
+/// A member's applied state.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct State {
     pub applied: LogPosition,

@@ -1,4 +1,4 @@
-//! The Raft seam under drivers that lose, double and reorder messages, crash members, and send what no member would.
+//! Tests of the raft-rs wrapper under message loss, duplication and reordering, and crashes.
 
 mod cluster;
 mod disk;

@@ -41,7 +41,7 @@ fn only_a_leader_takes_proposals() {
     assert_eq!(cluster.propose(leader, "here").ok(), next);
 }
 
-/// All that happens in a group that loses its first leader.
+/// The event trace of a group whose first leader crashes.
 fn history(seed: u64) -> Vec<String> {
     let mut cluster = Cluster::new(3, seed);
     let first = cluster.elect();

@@ -1,9 +1,8 @@
-//! Everything at once, as a seed draws it: messages lost, doubled and out of order, one-way cuts, members that crash in the
-//! middle of storing, short logs, snapshots, changes of members, leaders moved away. [`Cluster`] checks every step; at the end
-//! the weather clears, and the group has to make progress.
+//! Seeded random fault injection: lost, duplicated and reordered messages, one-way partitions, crashes during writes,
+//! log compaction, snapshots, membership changes and leader transfers. [`Cluster`] checks every step. At the end the
+//! faults stop and the group must make progress.
 //!
-//! `NOKV_RAFT_SEEDS=1000` runs as many seeds instead of the usual few. A failure prints its seed; `NOKV_RAFT_SEED=7` runs it
-//! alone.
+//! `NOKV_RAFT_SEEDS=1000` sets the number of seeds. A failure prints its seed; `NOKV_RAFT_SEED=7` runs only that one.
 
 use std::collections::BTreeSet;
 use std::ops::AddAssign;
@@ -17,7 +16,7 @@ use crate::cluster::Cluster;
 const SEEDS: u64 = 60;
 const STEPS: usize = 20_000;
 
-/// How much happened: a siege in which nothing does would prove nothing.
+/// Event counts of a run. A run in which nothing happens would prove nothing.
 #[derive(Debug, Default, Clone, Copy)]
 struct Counts {
     committed: usize,
@@ -43,7 +42,7 @@ struct RandomRun {
     cluster: Cluster,
     values: usize,
     next_id: u64,
-    /// Of so many crashes and cuts that could happen one does.
+    /// One in this many opportunities for a crash or partition is taken.
     fault_one_in: usize,
     counts: Counts,
 }
@@ -61,7 +60,7 @@ impl RandomRun {
         Self { cluster, values: 0, next_id: 10, fault_one_in, counts: Counts::default() }
     }
 
-    /// Begins to store what a member has, and ends it now or later.
+    /// Starts persisting a member's `Work`, and finishes now or in a later step.
     fn store(&mut self, id: u64) {
         if self.cluster.member(id).out.is_some() || (self.cluster.begin(id) && self.cluster.rng.one_in(2)) {
             self.cluster.finish(id);
@@ -106,7 +105,7 @@ impl RandomRun {
         }
     }
 
-    /// Any message under way arrives, gets lost, or arrives and stays under way.
+    /// Delivers, drops or duplicates a random message in flight.
     fn deliver(&mut self) {
         let Cluster { in_flight, rng, members, .. } = &mut self.cluster;
         if in_flight.is_empty() {
@@ -135,7 +134,7 @@ impl RandomRun {
                 self.values += 1;
                 let padding = ".".repeat(self.cluster.rng.below(100));
                 let value = Bytes::from(format!("{}{padding}", self.values));
-                // What is refused is no value of the group.
+                // A dropped proposal is not expected to commit.
                 let _ = self.cluster.propose(id, value);
             }
         }
@@ -147,7 +146,7 @@ impl RandomRun {
         }
     }
 
-    /// One to three steps. Any of them may be refused.
+    /// Proposes a membership change of one to three members. It may be refused.
     fn change(&mut self, id: u64) {
         if !self.free_leader(id) {
             return;
@@ -172,7 +171,7 @@ impl RandomRun {
         self.counts.changes += usize::from(self.cluster.change(id, &steps).is_ok());
     }
 
-    /// What operators and connections do.
+    /// Injects a leader transfer, an election, or a report of an unreachable peer or a lost snapshot.
     fn disturb(&mut self, id: u64) {
         let Cluster { members, rng, .. } = &mut self.cluster;
         let others: Vec<u64> = members.keys().copied().collect();
@@ -209,7 +208,7 @@ impl RandomRun {
         }
     }
 
-    /// The weather clears: the group elects a leader, ends its changes and takes everybody along.
+    /// Stops all faults. The group must elect a leader, finish its membership changes and catch up all members.
     fn recover(&mut self) {
         self.cluster.partitions.clear();
         while self.cluster.up().len() < self.cluster.members.len() {
@@ -276,7 +275,7 @@ fn run(seed: u64) -> (Counts, Vec<String>) {
     (counts, cluster.trace)
 }
 
-/// Says which seed it was if the run does not come to its end.
+/// Prints the seed if the run panics.
 struct SeedReporter(u64);
 
 impl Drop for SeedReporter {
