@@ -6,10 +6,10 @@
 //! service     streams of clients and of other stores     -> inputs
 //! calls       one stream of a client, with its bounds
 //! messages    weighed before they are decoded
-//! sense       what no store sends
-//! turns       inputs, one log record and one sync for all of them, outputs
+//! validate    what no store sends
+//! event_loop  inputs, one log record and one sync for all of them, outputs
 //! links       one stream to each other store             <- outputs
-//! guard       the rights that each command needs
+//! authorize   the rights that each command needs
 //! transfer    data of replicas that lag, sent and received beside that
 //! snapshots   the same, installed
 //! ```
