@@ -114,7 +114,7 @@ bugs! {
     LogGoesBeforeFlush,
     /// A region is left out of store heartbeats while an admin entry is pending. If that hits every heartbeat, leader balancing never ends.
     StepsHideRegions,
-    /// Leader transfers count as in progress after they have ended, so leader counts are wrong and too many leaders move.
+    /// A leader whose transfer is in progress still counts for its old store, so too many leaders are moved.
     MovingLeadersAreMiscounted,
     /// A learner that starts while its group is idle sends no wake-up and is never promoted.
     LearnersDoNotCall,
