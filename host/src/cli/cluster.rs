@@ -11,28 +11,28 @@ use super::args::{Cli, Command};
 use super::service::ServiceArgs;
 use super::store::Result;
 
+#[cfg(feature = "cluster")]
+mod bootstrap;
 mod commands;
 #[cfg(feature = "cluster")]
-mod figures;
-#[cfg(feature = "cluster")]
-mod founder;
-#[cfg(feature = "cluster")]
 mod launch;
+mod legacy_args;
+#[cfg(feature = "cluster")]
+mod metrics;
 #[cfg(feature = "cluster")]
 mod operate;
-mod original;
+#[cfg(feature = "cluster")]
+mod overview;
 #[cfg(feature = "cluster")]
 mod page;
 #[cfg(feature = "cluster")]
 mod run;
 #[cfg(not(feature = "cluster"))]
-#[path = "cluster/missing.rs"]
+#[path = "cluster/unsupported.rs"]
 mod run;
 mod security;
 #[cfg(feature = "cluster")]
 mod serve;
-#[cfg(feature = "cluster")]
-mod shape;
 #[cfg(feature = "cluster")]
 mod store;
 #[cfg(feature = "cluster")]
@@ -45,7 +45,7 @@ mod view;
 mod waiting;
 
 pub use commands::ClusterCommand;
-pub use original::PdArgs;
+pub use legacy_args::PdArgs;
 pub(super) use run::run;
 pub use security::{AccessArgs, CredentialArgs, TokenArgs};
 
@@ -110,11 +110,11 @@ pub struct ServeArgs {
 
     /// The topology of NoKV 0.7.
     #[command(flatten)]
-    pub topology: original::TopologyArgs,
+    pub topology: legacy_args::TopologyArgs,
 
     /// Raft.
     #[command(flatten)]
-    pub raft: original::RaftArgs,
+    pub raft: legacy_args::RaftArgs,
 }
 
 /// What `nokv serve` and `nokv pd` have in common.

@@ -141,12 +141,12 @@ pub fn run(
 ) -> Result<Report> {
     let start = Instant::now();
     let mut writer = Writer::new(store, SEEN_MAX)?;
-    let complaint = match writer.take_all(reader, progress, tick) {
-        Ok(complaint) => complaint,
+    let read_error = match writer.take_all(reader, progress, tick) {
+        Ok(read_error) => read_error,
         Err(failure) => return Err(writer.stopped(failure, name)),
     };
     let report = Report { seconds: start.elapsed().as_secs_f64(), ..writer.report };
-    match complaint {
+    match read_error {
         None => Ok(report),
         Some(ReadError { line, what, next }) => {
             let before = match report.records {
@@ -202,7 +202,7 @@ impl<'s, S: Store> Writer<'s, S> {
         progress: &Progress,
         tick: &mut dyn FnMut(&Progress),
     ) -> Result<Option<ReadError>> {
-        let complaint = loop {
+        let read_error = loop {
             match reader.next() {
                 Ok(Some(record)) => {
                     if self.push(record)? {
@@ -210,12 +210,12 @@ impl<'s, S: Store> Writer<'s, S> {
                     }
                 }
                 Ok(None) => break None,
-                Err(complaint) => break Some(complaint),
+                Err(read_error) => break Some(read_error),
             }
         };
         self.flush()?;
         self.store.sync()?;
-        Ok(complaint)
+        Ok(read_error)
     }
 
     /// Adds to a failed write how far the import came.

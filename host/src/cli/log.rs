@@ -20,9 +20,9 @@ pub(super) use lines::Lines;
 static LEVEL: OnceLock<Handle<Targets, Registry>> = OnceLock::new();
 
 /// Where lines go. A file is opened for each of them, so it may be moved away at any time.
-struct Place(Option<PathBuf>);
+struct Destination(Option<PathBuf>);
 
-impl<'a> MakeWriter<'a> for Place {
+impl<'a> MakeWriter<'a> for Destination {
     type Writer = Box<dyn Write + 'a>;
 
     fn make_writer(&'a self) -> Self::Writer {
@@ -50,7 +50,7 @@ pub(super) fn check(file: &Path) -> io::Result<()> {
 pub(super) fn start(level: Targets, file: Option<PathBuf>, lines: Lines) {
     let (level, handle) = Layer::new(level);
     let lines =
-        tracing_subscriber::fmt::layer().with_writer(Place(file)).with_ansi(false).event_format(lines);
+        tracing_subscriber::fmt::layer().with_writer(Destination(file)).with_ansi(false).event_format(lines);
     if tracing::subscriber::set_global_default(Registry::default().with(level).with(lines)).is_ok() {
         let _ = LEVEL.set(handle);
     }

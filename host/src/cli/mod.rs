@@ -7,8 +7,8 @@
 
 pub mod args;
 mod cluster;
-mod dashes;
 pub mod db;
+mod go_flags;
 mod help;
 pub mod import;
 pub mod inspect;
@@ -79,7 +79,7 @@ pub fn run(
     let command = help::command();
     let mut typed = args.into_iter().collect();
     let name = names::Name::take(&mut typed);
-    let args = dashes::take(&command, typed.iter().cloned());
+    let args = go_flags::take(&command, typed.iter().cloned());
     let has_go_flags = args != typed;
     #[cfg(feature = "redis")]
     let args = redis::settings::take(&command, args);
@@ -102,7 +102,7 @@ pub fn run(
     });
     // What was printed before a failure is part of the answer: `wal dump` shows the records before the damage.
     let flushed = out.flush().map_err(|e| Failure::output(&e));
-    result.and(flushed).map_or_else(|failure| name.complain(&failure, err), |()| Exit::Done)
+    result.and(flushed).map_or_else(|failure| name.report_failure(&failure, err), |()| Exit::Done)
 }
 
 /// A command lacks its directory.
@@ -404,10 +404,10 @@ impl<B: Backend> Session<'_, B> {
         let import::Report { records, repeated, bytes, seconds } = report;
         let rate = if seconds > 0.0 { records as f64 / seconds } else { 0.0 };
         let size = output::bytes(bytes);
-        let records_read = output::things(records, "record");
+        let records_read = output::plural(records, "record");
         writeln!(self.out, "{records_read}, {size}, in {seconds:.1} s ({rate:.0} records/s)")
             .and_then(|()| {
-                let keys = output::things(repeated, "repeated key");
+                let keys = output::plural(repeated, "repeated key");
                 writeln!(self.out, "{keys} (the last record of each is stored)")
             })
             .map_err(|e| Failure::output(&e))

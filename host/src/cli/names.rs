@@ -56,7 +56,7 @@ impl Name {
     }
 
     /// Tells of a failure.
-    pub(super) fn complain(&self, failure: &Failure, err: &mut dyn Write) -> Exit {
+    pub(super) fn report_failure(&self, failure: &Failure, err: &mut dyn Write) -> Exit {
         let (line, exit) = match self {
             _ if failure.quiet => return failure.exit,
             Self::Config(command) => {

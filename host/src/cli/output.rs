@@ -144,8 +144,14 @@ fn scalar(name: &str, value: &Json) -> String {
 }
 
 /// So many things of a name, which gets an s unless it is one.
-pub fn things(n: u64, name: &str) -> String {
+pub fn plural(n: u64, name: &str) -> String {
     format!("{n} {name}{}", if n == 1 { "" } else { "s" })
+}
+
+/// The former name of [`plural`].
+#[deprecated(note = "renamed to `plural`")]
+pub fn things(n: u64, name: &str) -> String {
+    plural(n, name)
 }
 
 /// `n` bytes in the largest unit that leaves at least one, with the exact count behind it.
@@ -196,7 +202,7 @@ pub fn wal_record(
     write!(
         out,
         "segment {segment}  offset {offset}  log index {log_index}  {}  ",
-        things(data.len() as u64, "byte")
+        plural(data.len() as u64, "byte")
     )?;
     if let Some(own) = own {
         // A record of the engine's own log: what it holds says more than its first bytes.
@@ -209,7 +215,7 @@ pub fn wal_record(
             if section.group != 0 {
                 write!(out, " of group {}", section.group)?;
             }
-            write!(out, " {}", things(section.bytes, "byte"))?;
+            write!(out, " {}", plural(section.bytes, "byte"))?;
         }
         return writeln!(out);
     }
@@ -335,7 +341,7 @@ inner:
 
     #[test]
     fn one_of_a_thing_has_no_s() {
-        assert_eq!(["0 records", "1 record", "2 records"], [0, 1, 2].map(|n| things(n, "record")));
+        assert_eq!(["0 records", "1 record", "2 records"], [0, 1, 2].map(|n| plural(n, "record")));
     }
 
     #[test]

@@ -83,7 +83,7 @@ impl<B: Backend> Session<'_, B> {
         if let Err(trouble) = result {
             // This message says more than a second one about closing would.
             let _ = store.close();
-            let stored = format!("{} before that are stored", output::things(loaded.keys, "key"));
+            let stored = format!("{} before that are stored", output::plural(loaded.keys, "key"));
             return Err(failed(&trouble, &name, &stored));
         }
         store.close()?;
@@ -104,7 +104,7 @@ impl<B: Backend> Session<'_, B> {
             }));
         }
         let rate = if seconds > 0.0 { keys as f64 / seconds } else { 0.0 };
-        let (count, size) = (output::things(keys, "key"), output::bytes(bytes));
+        let (count, size) = (output::plural(keys, "key"), output::bytes(bytes));
         writeln!(self.out, "{count}, {size}, in {seconds:.1} s ({rate:.0} keys/s)")
             .map_err(|error| Failure::output(&error))?;
         if functions > 0 {

@@ -297,7 +297,7 @@ impl<B: Backend> Session<'_, B> {
         let is_by_settings = database_of(&config).is_some_and(|by_settings| by_settings == dir);
         let home = if is_by_settings { config.dir.clone() } else { dir.to_owned() };
         config.dir = std::path::absolute(&home).unwrap_or(home);
-        if process::leaves(config.daemonize) {
+        if process::should_daemonize(config.daemonize) {
             let said = process::start_background()?;
             return self.out.write_all(&said).map_err(|error| Failure::output(&error));
         }
@@ -346,7 +346,7 @@ impl<B: Backend> Session<'_, B> {
             .and_then(|()| self.out.flush())
             .map_err(|error| Failure::output(&error))?;
         let pid_file = process::PidFile::write(pid_file.as_deref());
-        process::is_ready();
+        process::notify_ready();
         let is_cluster = backend.is_shared();
         let served = serve_until_signal(bound, backend, &mut signals);
         drop(metrics);

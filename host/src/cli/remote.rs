@@ -14,7 +14,7 @@ use super::store::{Failure, Result};
 use crate::metrics::STATS_KEY;
 
 /// A process that does not answer by then does not answer.
-const WITHIN: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Of an answer, in bytes.
 const ANSWER_MAX: usize = 64 << 20;
 
@@ -87,7 +87,7 @@ impl Endpoint {
     /// # Errors
     /// It does not answer, or not with statistics of this engine.
     pub fn ask(&self) -> Result<Json> {
-        self.ask_within(WITHIN)
+        self.ask_within(REQUEST_TIMEOUT)
     }
 
     /// [`Endpoint::ask`] with less patience, or more.

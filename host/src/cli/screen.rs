@@ -8,7 +8,7 @@
 
 use serde_json::{Map, Value as Json};
 
-use super::units::{Unit, WIDTH_MAX, clip, plain, show, tells_time_unit};
+use super::units::{Unit, WIDTH_MAX, clip, has_time_unit, plain, show};
 
 /// Columns of a terminal that every screen fits.
 pub const WIDTH: usize = 80;
@@ -131,7 +131,7 @@ impl Screen {
         for (name, value) in fields {
             let label = clip(name.as_bytes(), NAME_WIDTH);
             let number = match Unit::of(name) {
-                _ if tells_time_unit(name) && value.is_number() => plain(value),
+                _ if has_time_unit(name) && value.is_number() => plain(value),
                 Unit::BytesPerSecond => show(value, Unit::Bytes, self.now),
                 unit => show(value, unit, self.now),
             };

@@ -112,12 +112,12 @@ impl<B: Backend> Session<'_, B> {
         let Some(addr) = &args.metrics_addr else { return Ok(None) };
         let options = MetricsOptions { allow_remote: args.metrics_allow_remote };
         let server = store.serve(addr, options)?;
-        self.tell_page(&server)?;
+        self.announce_metrics(&server)?;
         Ok(Some(server))
     }
 
     /// Says where the page is.
-    pub(super) fn tell_page(&mut self, server: &MetricsServer) -> Result<()> {
+    pub(super) fn announce_metrics(&mut self, server: &MetricsServer) -> Result<()> {
         let at = server.local_addr();
         self.note(&format!(
             "metrics are served: http://{at}: open it in a browser, or run nokv top --expvar {at}"

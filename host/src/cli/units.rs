@@ -50,8 +50,14 @@ impl Unit {
 }
 
 /// Does the name say in which unit a time is?
-pub fn tells_time_unit(name: &str) -> bool {
+pub fn has_time_unit(name: &str) -> bool {
     name.ends_with("_ms") || name.ends_with("_ns") || name.contains("_ns_") || name.starts_with("seconds_")
+}
+
+/// The former name of [`has_time_unit`].
+#[deprecated(note = "renamed to `has_time_unit`")]
+pub fn tells_time_unit(name: &str) -> bool {
+    has_time_unit(name)
 }
 
 /// A number without a unit, for a name that tells it.
@@ -297,7 +303,7 @@ mod tests {
             ("decay_interval", false),
             ("table_bytes", false),
         ] {
-            assert_eq!(tells_time_unit(name), tells, "{name}");
+            assert_eq!(has_time_unit(name), tells, "{name}");
         }
     }
 

@@ -20,10 +20,10 @@ use super::store::{Backend, Exit, Failure, Result, WalEnd, WalRecord};
 use super::{Session, output};
 use crate::Error;
 use crate::wal_tail::FileTail;
-use output::things;
+use output::plural;
 
 /// How long `tail --follow` waits between two looks.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The complaint about a log.
 fn log_failure(dir: &str, error: &Error) -> Failure {
@@ -73,7 +73,7 @@ impl<B: Backend> Session<'_, B> {
                  for writing removes it"
             )),
             WalEnd::Damage { segment, offset, what, whole_behind } => {
-                let behind = things(whole_behind, "whole record");
+                let behind = plural(whole_behind, "whole record");
                 let follow = if whole_behind == 1 { "follows" } else { "follow" };
                 let what = format!("the log is damaged ({what}), and {behind} {follow}");
                 let place = format!("{dir} segment {segment} offset {offset}");
@@ -102,7 +102,7 @@ impl<B: Backend> Session<'_, B> {
             let what = cut_what.unwrap_or("a record");
             self.note(&format!(
                 "the incomplete end of the log was cut off (expected {what}), and {} with it: {dir} segment {} offset {}",
-                things(*records_cut, "whole record"),
+                plural(*records_cut, "whole record"),
                 at.segment,
                 at.offset
             ))?;
@@ -120,7 +120,7 @@ impl<B: Backend> Session<'_, B> {
         let closed = log.close().map_err(fail);
         done.and(closed.map(|_| ())).map_err(|mut failure| {
             let were = if records == 1 { "was" } else { "were" };
-            failure.what = format!("{}; {} {were} appended before", failure.what, things(records, "record"));
+            failure.what = format!("{}; {} {were} appended before", failure.what, plural(records, "record"));
             failure
         })?;
         let place = |p: Option<Position>| p.map_or(Json::Null, |p| p.to_string().into());
@@ -178,7 +178,7 @@ impl<B: Backend> Session<'_, B> {
                 };
             }
             self.out.flush().map_err(|e| Failure::output(&e))?;
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -331,7 +331,7 @@ fn report_of(verified: &Verified) -> Json {
         EndState::Clean => json!("clean"),
         EndState::TornTail { segment, offset, .. } => json!(format!("torn at {segment}:{offset}")),
         EndState::Damage { segment, offset, what, whole_records_behind } => {
-            let behind = things(*whole_records_behind, "whole record");
+            let behind = plural(*whole_records_behind, "whole record");
             json!(format!("damaged at {segment}:{offset}: expected {what}; {behind} behind it"))
         }
     };

@@ -20,7 +20,7 @@ const SCAN_RECORDS: u64 = 100;
 /// Operations between two looks at the progress bar.
 const OPS_PER_TICK: u64 = 256;
 /// How often a database that is held looks whether it is to end.
-const HOLD_LOOK_EVERY: Duration = Duration::from_millis(100);
+const HOLD_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A key out of so many is drawn for every second operation: the hot ones.
 const HOT_ONE_IN: u64 = 100;
 
@@ -148,7 +148,7 @@ impl<B: Backend> Session<'_, B> {
             return Ok(());
         }
         let what =
-            format!("interrupted after {} of {}", done.operations, output::things(args.ops, "operation"));
+            format!("interrupted after {} of {}", done.operations, output::plural(args.ops, "operation"));
         let next = "what was written is stored, and the database is closed";
         Err(Failure::new(what, dir.display().to_string(), next).with_exit(Exit::Interrupted))
     }
@@ -174,7 +174,7 @@ fn wait_for_end_of_input(interrupt: &Watch) {
         let _ = std::io::copy(&mut std::io::stdin().lock(), &mut std::io::sink());
         drop(ended);
     });
-    while end.recv_timeout(HOLD_LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
+    while end.recv_timeout(HOLD_POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
         if interrupt.is_interrupted() {
             return;
         }

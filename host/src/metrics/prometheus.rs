@@ -29,12 +29,12 @@ pub fn render(text: &mut String, stats: &Json) {
 }
 
 /// Appends what is known of the process to `text`.
-pub fn render_process(text: &mut String, process: &Json, is_well: bool) {
+pub fn render_process(text: &mut String, process: &Json, is_healthy: bool) {
     head(text, "nokv_build_info", Kind::Gauge, "Always 1; the version is a label.");
     let version = process.get("version").and_then(Json::as_str).unwrap_or("");
     sample(text, "nokv_build_info", "", &[("version", version.to_owned())], "1");
     head(text, "nokv_healthy", Kind::Gauge, "1 if nothing keeps the database from taking writes.");
-    sample(text, "nokv_healthy", "", &[], if is_well { "1" } else { "0" });
+    sample(text, "nokv_healthy", "", &[], if is_healthy { "1" } else { "0" });
 }
 
 /// Appends a gauge whose samples have one label, or none where its name is empty.

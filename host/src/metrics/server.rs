@@ -36,7 +36,7 @@ const REQUEST_BYTES_MAX: usize = 16 << 10;
 /// Header lines of a request.
 const HEADERS_MAX: usize = 64;
 /// A request that did not arrive by then is given up.
-const HEADERS_WITHIN: Duration = Duration::from_secs(5);
+const HEADERS_TIMEOUT: Duration = Duration::from_secs(5);
 /// A connection is given up after this, whatever it does.
 const CONNECTION_MAX: Duration = Duration::from_secs(30);
 /// How long accepting pauses after it failed, for example for want of file descriptors.
@@ -87,7 +87,7 @@ impl MetricsServer {
         let state = Arc::new(State {
             source,
             allow_remote: options.allow_remote,
-            places: Semaphore::new(ANSWERS_MAX),
+            permits: Semaphore::new(ANSWERS_MAX),
         });
         let run = move || runtime.block_on(accept_until(stopped, listener, state));
         let thread =
@@ -117,7 +117,7 @@ impl Drop for MetricsServer {
 struct State {
     source: Box<dyn Source>,
     allow_remote: bool,
-    places: Semaphore,
+    permits: Semaphore,
 }
 
 async fn accept_until(stopped: oneshot::Receiver<()>, listener: TcpListener, state: Arc<State>) {
@@ -158,9 +158,9 @@ async fn accept(listener: TcpListener, state: Arc<State>) -> io::Error {
             let service = service_fn(move |request| {
                 let state = state.clone();
                 async move {
-                    let _place = state.places.acquire().await;
-                    let asked = state.route(&request);
-                    Ok::<_, Infallible>(state.answer(asked).await)
+                    let _permit = state.permits.acquire().await;
+                    let route = state.route(&request);
+                    Ok::<_, Infallible>(state.answer(route).await)
                 }
             });
             let connection = http1::Builder::new()
@@ -168,7 +168,7 @@ async fn accept(listener: TcpListener, state: Arc<State>) -> io::Error {
                 .max_buf_size(REQUEST_BYTES_MAX)
                 .max_headers(HEADERS_MAX)
                 .timer(TokioTimer::new())
-                .header_read_timeout(HEADERS_WITHIN)
+                .header_read_timeout(HEADERS_TIMEOUT)
                 .serve_connection(TokioIo::new(stream), service);
             match tokio::time::timeout(CONNECTION_MAX, connection).await {
                 Ok(Ok(())) => {}
@@ -207,7 +207,7 @@ fn file(file: &page::File) -> Answer {
 }
 
 /// What a request is for.
-enum Asked {
+enum Route {
     Metrics,
     /// All that the process knows by itself, or with what others have to be asked for.
     Vars {
@@ -220,10 +220,10 @@ enum Asked {
 
 impl State {
     /// What has to be found out for a request.
-    fn route(&self, request: &Request<Incoming>) -> Asked {
+    fn route(&self, request: &Request<Incoming>) -> Route {
         let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
         if !self.allow_remote && !host.is_none_or(address::is_local_host) {
-            return Asked::Known(answer(
+            return Route::Known(answer(
                 StatusCode::FORBIDDEN,
                 TEXT,
                 "this server answers to localhost only\n",
@@ -233,38 +233,38 @@ impl State {
         let part = PARTS.iter().find(|part| part.path == path);
         if part.is_none() && !["/", "/metrics", "/debug/vars", "/health"].contains(&path) {
             let text = format!("there is no such path; there are\n{PATHS}");
-            return Asked::Known(answer(StatusCode::NOT_FOUND, TEXT, text));
+            return Route::Known(answer(StatusCode::NOT_FOUND, TEXT, text));
         }
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
             let mut refused = answer(StatusCode::METHOD_NOT_ALLOWED, TEXT, "GET and HEAD only\n");
             refused.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
-            return Asked::Known(refused);
+            return Route::Known(refused);
         }
         match path {
-            "/metrics" => Asked::Metrics,
-            "/debug/vars" => Asked::Vars { alone: request.uri().query() == Some("alone") },
-            "/health" => Asked::Health,
-            _ => Asked::Known(part.map_or_else(|| start(request), file)),
+            "/metrics" => Route::Metrics,
+            "/debug/vars" => Route::Vars { alone: request.uri().query() == Some("alone") },
+            "/health" => Route::Health,
+            _ => Route::Known(part.map_or_else(|| start(request), file)),
         }
     }
 
-    async fn answer(&self, asked: Asked) -> Answer {
-        match asked {
-            Asked::Metrics => {
+    async fn answer(&self, route: Route) -> Answer {
+        match route {
+            Route::Metrics => {
                 self.source.refresh(Need::Metrics).await;
                 self.metrics()
             }
-            Asked::Vars { alone } => {
+            Route::Vars { alone } => {
                 if !alone {
                     self.source.refresh(Need::More).await;
                 }
                 self.vars(alone)
             }
-            Asked::Health => {
+            Route::Health => {
                 self.source.refresh(Need::Health).await;
                 self.health()
             }
-            Asked::Known(answer) => answer,
+            Route::Known(answer) => answer,
         }
     }
 
@@ -273,7 +273,7 @@ impl State {
         let condition = self.source.condition();
         let mut text = String::with_capacity(32 << 10);
         prometheus::render(&mut text, &stats);
-        prometheus::render_process(&mut text, &self.source.process(), condition.is_well);
+        prometheus::render_process(&mut text, &self.source.process(), condition.is_healthy);
         self.source.add_metrics(&mut text);
         answer(StatusCode::OK, prometheus::CONTENT_TYPE, text)
     }
@@ -293,7 +293,7 @@ impl State {
 
     fn health(&self) -> Answer {
         let condition = self.source.condition();
-        let status = if condition.is_well { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+        let status = if condition.is_healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
         json(status, &condition.health)
     }
 }

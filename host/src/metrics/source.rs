@@ -22,7 +22,7 @@ pub const CLUSTER_KEY: &str = "NoKV.Cluster";
 /// The health as the server shows it.
 pub(crate) struct Condition {
     /// Is it well? A database that was opened read-only is.
-    pub(crate) is_well: bool,
+    pub(crate) is_healthy: bool,
     /// The whole of it.
     pub(crate) health: Json,
 }
@@ -89,11 +89,11 @@ impl<V: Vfs, I: MemIndex> Source for Handle<V, I> {
 
     fn condition(&self) -> Condition {
         let health = self.db.health();
-        let is_well = health.cause.is_none() && !self.db.is_closed();
+        let is_healthy = health.cause.is_none() && !self.db.is_closed();
         let mut shown = serde_json::to_value(health).unwrap_or_else(|_| json!({}));
         shown["closed"] = self.db.is_closed().into();
         shown["read_only"] = self.db.options().read_only.into();
-        Condition { is_well, health: shown }
+        Condition { is_healthy, health: shown }
     }
 
     fn process(&self) -> Json {

@@ -27,13 +27,13 @@ Examples:
     /// List the stores of a running cluster with their replicas and sizes
     ///
     /// A store is a node with its directory. The list comes from the leader of the control region and may be some seconds old.
-    Stores(PatienceArgs),
+    Stores(DeadlineArgs),
 
     /// List the regions of a running cluster with their keys, leaders and stores
     ///
     /// Each region has the keys from START up to END, which belongs to the next one. Keys are escaped as `nokv scan` does it.
     /// STORES has the leader first.
-    Regions(PatienceArgs),
+    Regions(DeadlineArgs),
 
     /// Form a cluster from new nodes, once
     ///
@@ -93,7 +93,7 @@ Example:
 
 /// How long a command goes on.
 #[derive(Debug, Clone, Copy, Args)]
-pub struct PatienceArgs {
+pub struct DeadlineArgs {
     /// Give up after this time, such as 30s or 10m
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = interval)]
     pub timeout: Duration,
@@ -108,7 +108,7 @@ pub struct StatusArgs {
 
     /// How long it goes on.
     #[command(flatten)]
-    pub patience: PatienceArgs,
+    pub deadline: DeadlineArgs,
 }
 
 /// `nokv cluster init`.
@@ -123,7 +123,7 @@ pub struct InitArgs {
 
     /// How long it goes on.
     #[command(flatten)]
-    pub patience: PatienceArgs,
+    pub deadline: DeadlineArgs,
 }
 
 fn replicas(text: &str) -> Result<u32, &'static str> {
@@ -138,7 +138,7 @@ pub struct MergeArgs {
 
     /// How long it goes on.
     #[command(flatten)]
-    pub patience: PatienceArgs,
+    pub deadline: DeadlineArgs,
 }
 
 /// `nokv cluster split`.
@@ -153,7 +153,7 @@ pub struct SplitArgs {
 
     /// How long it goes on.
     #[command(flatten)]
-    pub patience: PatienceArgs,
+    pub deadline: DeadlineArgs,
 }
 
 /// `nokv cluster move`.
@@ -170,7 +170,7 @@ pub struct MoveArgs {
 
     /// How long it goes on.
     #[command(flatten)]
-    pub patience: PatienceArgs,
+    pub deadline: DeadlineArgs,
 }
 
 /// `nokv cluster lead`.
@@ -184,7 +184,7 @@ pub struct LeadArgs {
 
     /// How long it goes on.
     #[command(flatten)]
-    pub patience: PatienceArgs,
+    pub deadline: DeadlineArgs,
 }
 
 /// `nokv cluster drain` and `nokv cluster remove`.
@@ -199,7 +199,7 @@ pub struct LeaveArgs {
 
     /// How long it goes on.
     #[command(flatten)]
-    pub patience: PatienceArgs,
+    pub deadline: DeadlineArgs,
 }
 
 /// `nokv cluster add`.
@@ -210,5 +210,5 @@ pub struct AddArgs {
 
     /// How long it goes on.
     #[command(flatten)]
-    pub patience: PatienceArgs,
+    pub deadline: DeadlineArgs,
 }

@@ -10,8 +10,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use nokv_raftstore::group::control::{FIRST_ID, map};
 use nokv_raftstore::rows;
 
-use super::original::RaftArgs;
-use super::{PdArgs, ServeArgs, founder, timing};
+use super::legacy_args::RaftArgs;
+use super::{PdArgs, ServeArgs, bootstrap, timing};
 use crate::cli::args::Cli;
 use crate::cli::db::{failure, open_read_only, replicas, text_of};
 use crate::cli::regions;
@@ -39,12 +39,12 @@ pub(super) struct Launch {
     /// First keys of those regions, with the stores that are to lead them first.
     pub leaders: Vec<(Vec<u8>, u64)>,
     /// What it prints once it listens at an address.
-    pub greeting: Box<dyn FnOnce(SocketAddr) -> Vec<String>>,
+    pub banner: Box<dyn FnOnce(SocketAddr) -> Vec<String>>,
 }
 
 /// What a directory knows of its cluster.
 #[derive(Default)]
-struct Known {
+struct StoredState {
     /// What `nokv config manifest` wrote.
     seeds: Vec<RegionMeta>,
     /// Its replicas, if it belongs to a cluster.
@@ -54,14 +54,14 @@ struct Known {
     own: Option<(u64, String)>,
 }
 
-impl Known {
+impl StoredState {
     fn read(dir: &Path) -> Result<Self> {
         let dir = text_of(dir)?;
         // What is wrong with a directory is told when the node opens it.
         if !nokv_core::manifest::probe(&nokv_vfs_std::StdFs::new(), dir).unwrap_or(false) {
             return Ok(Self::default());
         }
-        let known = open_read_only(dir).and_then(|db| {
+        let stored = open_read_only(dir).and_then(|db| {
             let replicas = replicas(&db)?;
             let (mut stores, mut own) = (Vec::new(), None);
             if replicas.is_some() {
@@ -76,7 +76,7 @@ impl Known {
             let seeds = db.regions().into_iter().filter(|region| region.state != RegionState::Tombstone);
             Ok(Self { seeds: seeds.collect(), replicas, stores, own })
         });
-        known.map_err(|error| failure(dir, &error))
+        stored.map_err(|error| failure(dir, &error))
     }
 }
 
@@ -85,7 +85,7 @@ pub(super) fn identity(dir: Option<&Path>, args: &ServeArgs) -> Result<(u64, Opt
     if args.store_id != 0 {
         return Ok((args.store_id, None));
     }
-    let own = dir.map(Known::read).transpose()?.and_then(|known| known.own);
+    let own = dir.map(StoredState::read).transpose()?.and_then(|stored| stored.own);
     own.map(|(id, address)| (id, given(address))).ok_or_else(|| {
         let next =
             "give a new node its number with --store-id, or name the directory of a member with --workdir";
@@ -169,7 +169,7 @@ impl Launch {
         let of_file = || given(file.dir(own?, scope == Scope::Docker)).map(PathBuf::from);
         let dir = dir.map(Path::to_owned).or_else(of_file).ok_or_else(crate::cli::unnamed)?;
         let pd = pd.map(str::to_owned).or_else(|| given(file.pd_address(scope)));
-        let is_original = pd.is_some() || path.is_some();
+        let is_legacy = pd.is_some() || path.is_some();
         let listen = args.addr.clone().or_else(|| given(own?.listen_address(scope)));
         let last = last.filter(|_| listen.is_none());
         let listen = address(listen.as_deref().or(last.as_deref()).unwrap_or(ADDRESS))?;
@@ -180,11 +180,10 @@ impl Launch {
             others: others(args.peer.iter().map(|text| peer(text)).collect::<Result<Vec<_>>>()?, id),
             split_bytes: args.split_bytes,
             split_load: args.split_load,
-            raft: Some(timing::options(&args.raft, is_original)?),
+            raft: Some(timing::options(&args.raft, is_legacy)?),
             ..NodeOptions::new(id, &dir)
         };
-        let greeting =
-            Box::new(move |at| vec![format!("nokv node {id} of {} listens at {at}", dir.display())]);
+        let banner = Box::new(move |at| vec![format!("nokv node {id} of {} listens at {at}", dir.display())]);
         let launch = Self {
             options,
             pd,
@@ -192,20 +191,20 @@ impl Launch {
             is_new: false,
             seeds: Vec::new(),
             leaders: Vec::new(),
-            greeting,
+            banner,
         };
-        if is_original { launch.in_topology(&file, args) } else { Ok(launch) }
+        if is_legacy { launch.in_topology(&file, args) } else { Ok(launch) }
     }
 
     /// Adds what the file and the directory say of regions and of the other stores.
     fn in_topology(mut self, file: &Topology, args: &ServeArgs) -> Result<Self> {
         let id = self.options.id;
-        let known = Known::read(&self.options.database.work_dir)?;
-        self.seeds = if file.regions.is_empty() { known.seeds } else { file.seeds() };
+        let stored = StoredState::read(&self.options.database.work_dir)?;
+        self.seeds = if file.regions.is_empty() { stored.seeds } else { file.seeds() };
         self.leaders = file.leaders();
-        self.is_new = known.replicas.is_none();
+        self.is_new = stored.replicas.is_none();
         let mut addresses: BTreeMap<u64, String> =
-            known.stores.into_iter().map(|store| (store.id, store.address)).collect();
+            stored.stores.into_iter().map(|store| (store.id, store.address)).collect();
         for store in &file.stores {
             addresses.extend(given(store.address(args.topology.scope)).map(|at| (store.store_id, at)));
         }
@@ -217,21 +216,21 @@ impl Launch {
         }
         let mut stores = self.seeds.iter().flat_map(|region| &region.peers).map(|peer| peer.store_id);
         let unknown = stores.find(|store| *store != id && !addresses.contains_key(store));
-        match (founder::of(&self.seeds), unknown) {
+        match (bootstrap::bootstrap_store(&self.seeds), unknown) {
             _ if !self.is_new || self.seeds.is_empty() => {}
             (None, _) => {
                 tracing::warn!("no region has the first key: form the cluster with nokv cluster init")
             }
-            (Some(founder), Some(store)) if founder == id => {
+            (Some(bootstrapper), Some(store)) if bootstrapper == id => {
                 let what = format!("the regions have replicas on store {store}, whose address is unknown");
                 return Err(Failure::new(what, "--peer", format!("add --peer {store}=HOST:PORT")));
             }
             _ => {}
         }
         self.options.others = others(addresses, id);
-        let mut lines = regions_lines(known.replicas.as_ref().unwrap_or(&self.seeds), id);
+        let mut lines = regions_lines(stored.replicas.as_ref().unwrap_or(&self.seeds), id);
         let (pd, peers) = (self.pd.clone(), given(args.peer.join(", ")));
-        self.greeting = Box::new(move |at| {
+        self.banner = Box::new(move |at| {
             lines.push(format!("TinyKv service listening on {at} (store={id})"));
             lines.extend(pd.iter().map(|pd| format!("Serve mode: cluster (PD enabled, addr={pd})")));
             lines.extend(peers.map(|peers| format!("Configured peers: {peers}")));
@@ -253,21 +252,21 @@ impl Launch {
             let next = "leave it out: timestamps are Unix milliseconds times 2^18";
             return Err(Failure::new("this timestamp lies in the future", "--ts-start", next));
         }
-        let known = Known::read(&dir)?;
+        let stored = StoredState::read(&dir)?;
         let options = NodeOptions {
             listen,
             address: of_file
                 .filter(|_| args.addr.is_none() || listen.ip().is_unspecified())
                 .unwrap_or_default(),
-            others: others(known.stores.into_iter().map(|store| (store.id, store.address)), args.store_id),
+            others: others(stored.stores.into_iter().map(|store| (store.id, store.address)), args.store_id),
             no_data: true,
             first_id: args.id_start,
             raft: Some(timing::options(&RaftArgs::default(), true)?),
             ..NodeOptions::new(args.store_id, &dir)
         };
-        let (is_new, first_id) = (known.replicas.is_none(), args.id_start.max(FIRST_ID));
-        let regions = known.replicas.map_or(0, |regions| regions.len());
-        let greeting = Box::new(move |at| {
+        let (is_new, first_id) = (stored.replicas.is_none(), args.id_start.max(FIRST_ID));
+        let regions = stored.replicas.map_or(0, |regions| regions.len());
+        let banner = Box::new(move |at| {
             vec![
                 format!("PD restored {regions} region(s) from manifest: {}", dir.display()),
                 format!("PD allocator starts: id={first_id} ts={}", now_ms << 18),
@@ -281,7 +280,7 @@ impl Launch {
             is_new,
             seeds: Vec::new(),
             leaders: Vec::new(),
-            greeting,
+            banner,
         })
     }
 }

@@ -97,8 +97,8 @@ impl Source for NodeSource {
     fn refresh(&self, need: Need) -> Later<'_> {
         match need {
             Need::Health => Box::pin(std::future::ready(())),
-            Need::Metrics => Box::pin(self.view.ask_shape()),
-            Need::More => Box::pin(self.view.look()),
+            Need::Metrics => Box::pin(self.view.fetch_overview()),
+            Need::More => Box::pin(self.view.poll_nodes()),
         }
     }
 
@@ -152,9 +152,9 @@ struct ClusterSource {
 impl Source for ClusterSource {
     fn refresh(&self, need: Need) -> Later<'_> {
         Box::pin(async move {
-            self.view.look().await;
+            self.view.poll_nodes().await;
             if need == Need::Metrics {
-                self.view.ask_shape().await;
+                self.view.fetch_overview().await;
             }
         })
     }
@@ -169,7 +169,7 @@ impl Source for ClusterSource {
     }
 
     fn condition(&self) -> Condition {
-        let (cause, hindrance) = self.view.trouble();
+        let (cause, hindrance) = self.view.problem();
         let health = json!({
             "writable": cause.is_none(),
             "cause": cause,
@@ -177,7 +177,7 @@ impl Source for ClusterSource {
             "closed": false,
             "read_only": false,
         });
-        Condition { is_well: cause.is_none(), health }
+        Condition { is_healthy: cause.is_none(), health }
     }
 
     fn process(&self) -> Json {

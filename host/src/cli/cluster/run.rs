@@ -20,9 +20,9 @@ use crate::cluster::local::{FILE, Local, read_nodes};
 use crate::cluster::{Client, ClusterError, ClusterOptions, StoreInfo};
 
 /// How often a node looks whether it is to end, and `nokv cluster` after its nodes.
-pub(super) const LOOK_EVERY: Duration = Duration::from_millis(20);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long nodes may take until they answer: one that recovers a large log takes a while.
-const START: Duration = Duration::from_secs(120);
+const START_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs a command on the cluster at `addresses`.
 pub(in crate::cli) fn run(
@@ -81,14 +81,15 @@ pub(super) fn signals() -> Result<Signals> {
 
 /// Waits until all nodes answer, and makes a cluster of them if none was ever part of one. A cluster that exists goes on
 /// without a minority that ends.
-fn form(client: &Client, local: &mut Local, signals: &mut Signals, place: &str) -> Result<()> {
+fn form(client: &Client, local: &mut Local, signals: &mut Signals, location: &str) -> Result<()> {
     let stores: Vec<StoreInfo> = local
         .nodes()
         .map(|node| StoreInfo { id: node.id, address: node.addr.clone(), ..StoreInfo::default() })
         .collect();
-    let refused = |error: ClusterError| Failure::new(error.to_string(), place, "see the logs of the nodes");
-    let end = Instant::now() + START;
-    let (mut are_new, mut silent, mut news) = (true, stores.clone(), Vec::new());
+    let refused =
+        |error: ClusterError| Failure::new(error.to_string(), location, "see the logs of the nodes");
+    let end = Instant::now() + START_TIMEOUT;
+    let (mut are_new, mut silent, mut events) = (true, stores.clone(), Vec::new());
     while let Some(store) = silent.pop() {
         match client.wait(client.cluster().status(&store.address)) {
             Ok(status) => are_new &= status.empty,
@@ -99,20 +100,19 @@ fn form(client: &Client, local: &mut Local, signals: &mut Signals, place: &str) 
             }
         }
         if signals.pending().next().is_some() {
-            return Err(
-                Failure::new("interrupted before the nodes answered", place, "").with_exit(Exit::Interrupted)
-            );
+            return Err(Failure::new("interrupted before the nodes answered", location, "")
+                .with_exit(Exit::Interrupted));
         }
-        news.extend(local.watch().map_err(|error| Failure::new(error.to_string(), place, ""))?);
+        events.extend(local.watch().map_err(|error| Failure::new(error.to_string(), location, ""))?);
         let all_others_answer = !silent.is_empty() && silent.len() <= local.ended();
         if local.ended() * 2 > stores.len() || all_others_answer && are_new {
-            return Err(Failure::new(news.join("; "), place, "fix the cause, then start it again"));
+            return Err(Failure::new(events.join("; "), location, "fix the cause, then start it again"));
         }
         if all_others_answer {
             break;
         }
     }
-    news.iter().for_each(|line| tracing::warn!("{line}"));
+    events.iter().for_each(|line| tracing::warn!("{line}"));
     if are_new { client.wait(client.cluster().init(stores, Vec::new())).map_err(refused) } else { Ok(()) }
 }
 
@@ -131,11 +131,11 @@ impl<B: Backend> Session<'_, B> {
         let page = page::listener(&args.service)?;
         #[cfg(feature = "redis")]
         let bound = crate::cli::redis::bind(&args.redis_addr)?;
-        let place = || dir.display().to_string();
+        let location = || dir.display().to_string();
         let system = |error: std::io::Error| {
             let is_own = error.kind() == std::io::ErrorKind::InvalidInput;
             let next = if is_own { "" } else { "check that the directory is writable" };
-            Failure::new(error.to_string(), place(), next)
+            Failure::new(error.to_string(), location(), next)
         };
         let program = std::env::current_exe().map_err(system)?;
         let config = self.config_path.clone();
@@ -143,8 +143,8 @@ impl<B: Backend> Session<'_, B> {
             .map_err(system)?;
         let addresses: Vec<String> = local.nodes().map(|node| node.addr.clone()).collect();
         let client = Client::new(&addresses, ClusterOptions::default())
-            .map_err(|error| Failure::new(error.to_string(), place(), ""))?;
-        form(&client, &mut local, &mut signals, &place())?;
+            .map_err(|error| Failure::new(error.to_string(), location(), ""))?;
+        form(&client, &mut local, &mut signals, &location())?;
         let first = addresses.first().cloned().unwrap_or_default();
         let nodes = addresses.len();
         let mut text = format!("nokv cluster: {nodes} nodes in {}; Ctrl-C stops them\n", dir.display());
@@ -187,10 +187,10 @@ impl<B: Backend> Session<'_, B> {
             end.store(true, Ordering::Release);
             let watched = watcher.join();
             client.close();
-            served.map_err(|error| Failure::new(error.to_string(), place(), "start it again"))?;
+            served.map_err(|error| Failure::new(error.to_string(), location(), "start it again"))?;
             watched.unwrap_or(Ok(())).map_err(system)
         })?;
-        self.note(&format!("the cluster has stopped, and all its writes are on disk: {}", place()))
+        self.note(&format!("the cluster has stopped, and all its writes are on disk: {}", location()))
     }
 }
 
@@ -199,8 +199,8 @@ fn watch(local: &mut Local, end: &AtomicBool) -> std::io::Result<()> {
     let mut result = Ok(());
     while !end.load(Ordering::Acquire) {
         match local.watch() {
-            Ok(news) => {
-                news.iter().for_each(|line| tracing::warn!("{line}"));
+            Ok(events) => {
+                events.iter().for_each(|line| tracing::warn!("{line}"));
                 result = Ok(());
             }
             // Such as a full disk: the nodes that run go on.
@@ -209,7 +209,7 @@ fn watch(local: &mut Local, end: &AtomicBool) -> std::io::Result<()> {
                 result = Err(error);
             }
         }
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
     local.stop();
     result

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use super::founder::{self, Founder};
+use super::bootstrap::{self, Bootstrapper};
 use super::launch::{self, Launch};
-use super::run::{LOOK_EVERY, signals, split_list};
+use super::run::{POLL_INTERVAL, signals, split_list};
 use super::{NodeArgs, PdArgs, ServeArgs, page};
 use crate::cli::Session;
 use crate::cli::args::Cli;
@@ -17,11 +17,11 @@ use crate::cluster::{Client, ClusterError, ClusterOptions, Node, NodeError, Node
 use crate::{Error, Options};
 
 /// How long a node waits for its directory.
-const HANDOVER: Duration = Duration::from_secs(25);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(25);
 /// Between two tries to start on a full disk.
 const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
 /// How long a new node waits for its PD.
-const PD_PATIENCE: Duration = Duration::from_secs(5);
+const PD_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn node_failure(dir: &Path, error: &NodeError) -> Failure {
     let place = dir.display().to_string();
@@ -52,11 +52,11 @@ fn node_failure(dir: &Path, error: &NodeError) -> Failure {
 /// Set when standard input ends.
 fn end_of_input() -> Arc<AtomicBool> {
     let ended = Arc::new(AtomicBool::new(false));
-    let tell = ended.clone();
+    let flag = ended.clone();
     std::thread::spawn(move || {
         // However it ends, it has ended.
         let _ = std::io::copy(&mut std::io::stdin().lock(), &mut std::io::sink());
-        tell.store(true, Ordering::Release);
+        flag.store(true, Ordering::Release);
     });
     ended
 }
@@ -70,15 +70,15 @@ fn start(
     may_follow_another: bool,
     mut must_stop: impl FnMut() -> bool,
 ) -> std::result::Result<Option<Node>, NodeError> {
-    let mut is_told = false;
-    let end = Instant::now() + HANDOVER;
+    let mut is_logged = false;
+    let end = Instant::now() + LOCK_TIMEOUT;
     loop {
         match Node::start(options.clone()) {
             Err(NodeError::Database(Error::Locked { .. })) if may_follow_another && Instant::now() < end => {
-                std::thread::sleep(LOOK_EVERY);
+                std::thread::sleep(POLL_INTERVAL);
             }
             Err(NodeError::Database(error)) if error.is_no_space() => {
-                if !std::mem::replace(&mut is_told, true) {
+                if !std::mem::replace(&mut is_logged, true) {
                     tracing::error!(%error, "the disk is full: the node starts when there is room");
                 }
                 std::thread::sleep(FULL_DISK_PAUSE);
@@ -93,23 +93,23 @@ fn start(
 
 /// A client for the questions of a node that starts.
 fn client(address: &str, launch: &Launch) -> std::result::Result<Client, ClusterError> {
-    let ms = launch.timeout.clamp(LOOK_EVERY, HANDOVER).as_millis() as u64;
+    let ms = launch.timeout.clamp(POLL_INTERVAL, LOCK_TIMEOUT).as_millis() as u64;
     Client::new(&[address], ClusterOptions { deadline_ms: ms, try_ms: ms, ..ClusterOptions::default() })
 }
 
 /// Adds PD to the nodes that this one knows. Only a new node asks it: for a member, the address is a hint.
-fn meet_pd(launch: &mut Launch, address: &str) -> std::result::Result<(), ClusterError> {
+fn contact_pd(launch: &mut Launch, address: &str) -> std::result::Result<(), ClusterError> {
     if !launch.is_new {
         launch.options.join.push(address.to_owned());
         return Ok(());
     }
     let client = client(address, launch)?;
-    let end = Instant::now() + PD_PATIENCE;
+    let end = Instant::now() + PD_TIMEOUT;
     let status = loop {
         match client.wait(client.cluster().status(address)) {
             Ok(status) => break status,
             Err(error) if Instant::now() >= end => return Err(error),
-            Err(_) => std::thread::sleep(LOOK_EVERY),
+            Err(_) => std::thread::sleep(POLL_INTERVAL),
         }
     };
     let pd = StoreInfo { address: address.to_owned(), ..status.store.unwrap_or_default() };
@@ -162,7 +162,7 @@ impl<B: Backend> Session<'_, B> {
         };
         for pd in split_list(launch.pd.as_deref().unwrap_or_default()) {
             let next = "start nokv pd first, or check --pd-addr";
-            meet_pd(&mut launch, &pd).map_err(|error| Failure::new(error.to_string(), pd, next))?;
+            contact_pd(&mut launch, &pd).map_err(|error| Failure::new(error.to_string(), pd, next))?;
         }
         let mut signals = signals()?;
         let page = page::listener(&args.service)?;
@@ -176,7 +176,7 @@ impl<B: Backend> Session<'_, B> {
         let own = StoreInfo { id, address: at.to_string(), ..StoreInfo::default() };
         let page = page.map(|listener| page::serve_node(listener, &node, &own, others)).transpose()?;
         if let Some(server) = &page {
-            self.tell_page(server)?;
+            self.announce_metrics(server)?;
         }
         if at.ip().is_unspecified() && launch.options.address.is_empty() {
             self.note(&format!(
@@ -190,20 +190,20 @@ impl<B: Backend> Session<'_, B> {
                 "check the addresses and regions of the topology",
             )
         };
-        let mut founder = None;
-        if launch.is_new && founder::of(&launch.seeds) == Some(id) {
+        let mut bootstrapper = None;
+        if launch.is_new && bootstrap::bootstrap_store(&launch.seeds) == Some(id) {
             let address =
                 Some(&launch.options.address).filter(|at| !at.is_empty()).unwrap_or(&own.address).clone();
             let client = client(&address, &launch).map_err(not_formed)?;
             let stores = [StoreInfo { address, ..own }].into_iter().chain(others.clone());
-            founder = Some(Founder::new(client, stores.collect(), launch.seeds, launch.leaders));
+            bootstrapper = Some(Bootstrapper::new(client, stores.collect(), launch.seeds, launch.leaders));
         }
-        self.print(&(launch.greeting)(at))?;
+        self.print(&(launch.banner)(at))?;
         self.out.flush().map_err(|error| Failure::output(&error))?;
         while !must_stop() && !node.has_ended() {
-            founder.as_mut().map(Founder::step).transpose().map_err(not_formed)?;
+            bootstrapper.as_mut().map(Bootstrapper::step).transpose().map_err(not_formed)?;
             // Each look costs a node that is otherwise idle.
-            std::thread::sleep(5 * LOOK_EVERY);
+            std::thread::sleep(5 * POLL_INTERVAL);
         }
         node.stop().map_err(|error| node_failure(&dir, &error))
     }

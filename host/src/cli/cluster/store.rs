@@ -25,11 +25,11 @@ use crate::{CfId, CoreApi, IterOptions};
 /// How long an operation waits for a cluster that does not answer, such as one that elects a leader.
 const DEADLINE_MS: u64 = 30_000;
 /// How long a command waits while nobody listens at any address: a node that died is back within seconds.
-pub(super) const REFUSED_FOR: Duration = Duration::from_secs(5);
+pub(super) const REFUSED_TIMEOUT: Duration = Duration::from_secs(5);
 /// A machine that does not answer a connection by then is left to the client.
-const CONNECT: Duration = Duration::from_millis(500);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// How often the addresses are tried.
-const TRY_EVERY: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Clusters, by the addresses of some of their nodes.
 #[derive(Debug)]
@@ -54,22 +54,23 @@ pub struct ClusterStore {
 /// Does no address have a listener? Only a refused connection says so.
 fn is_refused(addresses: &[&str]) -> bool {
     let refuses = |at| {
-        TcpStream::connect_timeout(&at, CONNECT).is_err_and(|e| e.kind() == io::ErrorKind::ConnectionRefused)
+        TcpStream::connect_timeout(&at, CONNECT_TIMEOUT)
+            .is_err_and(|e| e.kind() == io::ErrorKind::ConnectionRefused)
     };
     addresses.iter().all(|name| name.to_socket_addrs().is_ok_and(|mut all| all.all(refuses)))
 }
 
 /// Waits until somebody listens at one of the addresses.
-pub(super) fn wait_for_listener(addresses: &[&str], patience: Duration, waiting: &Waiting) -> Result<()> {
+pub(super) fn wait_for_listener(addresses: &[&str], timeout: Duration, waiting: &Waiting) -> Result<()> {
     let _slow = waiting.begin();
-    let end = Instant::now() + patience;
+    let end = Instant::now() + timeout;
     while is_refused(addresses) {
         if Instant::now() >= end {
             let next =
                 "start the cluster (nokv cluster), or check --pd-addr; cluster.json lists the addresses";
             return Err(Failure::new("no node listens there", addresses.join(","), next));
         }
-        std::thread::sleep(TRY_EVERY);
+        std::thread::sleep(RETRY_INTERVAL);
     }
     Ok(())
 }
@@ -94,15 +95,15 @@ pub(super) const fn next_step(error: &ClusterError) -> &'static str {
 impl Clusters {
     /// For a command, which ends soon if there is no cluster, or for a server, which may start before the cluster.
     pub(super) const fn new(is_server: bool) -> Self {
-        Self { refused_for: REFUSED_FOR, deadline_ms: DEADLINE_MS, is_server }
+        Self { refused_for: REFUSED_TIMEOUT, deadline_ms: DEADLINE_MS, is_server }
     }
 
     /// With `max_retries` of a topology file. An election takes any number of quick tries, so a try stands for a share of time.
     #[cfg(feature = "redis")]
     pub(super) fn with_tries(self, tries: i64) -> Self {
-        const USUAL: u64 = 5;
-        let tries = u64::try_from(tries).ok().filter(|tries| *tries > 0).unwrap_or(USUAL);
-        Self { deadline_ms: tries.saturating_mul(DEADLINE_MS / USUAL), ..self }
+        const DEFAULT_TRIES: u64 = 5;
+        let tries = u64::try_from(tries).ok().filter(|tries| *tries > 0).unwrap_or(DEFAULT_TRIES);
+        Self { deadline_ms: tries.saturating_mul(DEADLINE_MS / DEFAULT_TRIES), ..self }
     }
 
     fn unsupported<T>(dir: &Path) -> Result<T> {
@@ -169,7 +170,7 @@ impl ClusterStore {
                 return Err(self.fail(cause.clone()));
             }
             tracing::warn!(%error, "the server starts when the cluster answers");
-            std::thread::sleep(TRY_EVERY);
+            std::thread::sleep(RETRY_INTERVAL);
         }
     }
 

@@ -8,19 +8,19 @@ use std::time::Duration;
 use nokv_raftstore::group::raft::RaftOptions;
 use nokv_raftstore::server::ServerOptions;
 
-use super::original::RaftArgs;
+use super::legacy_args::RaftArgs;
 use crate::cli::store::{Failure, Result};
 
 /// The defaults of NoKV 0.7: a tick, ticks before an election, messages in flight.
-const ORIGINAL: (Duration, usize, usize) = (Duration::from_millis(100), 10, 256);
+const LEGACY_DEFAULTS: (Duration, usize, usize) = (Duration::from_millis(100), 10, 256);
 /// Clients give up long before a slower election ends.
 const ELECTION_MAX: Duration = Duration::from_secs(60);
 
 /// The options that the flags ask for. `is_original`: what they leave open is as in NoKV 0.7.
-pub(super) fn options(args: &RaftArgs, is_original: bool) -> Result<RaftOptions> {
+pub(super) fn options(args: &RaftArgs, is_legacy: bool) -> Result<RaftOptions> {
     let ServerOptions { tick: own_tick, raft, .. } = ServerOptions::new(0, ([127, 0, 0, 1], 0).into(), 0);
     let (tick, election, inflight) =
-        if is_original { ORIGINAL } else { (own_tick, raft.election_ticks, raft.inflight_messages_max) };
+        if is_legacy { LEGACY_DEFAULTS } else { (own_tick, raft.election_ticks, raft.inflight_messages_max) };
     let tick = args.raft_tick_interval.filter(|tick| !tick.is_zero()).unwrap_or(tick);
     let election = tick.saturating_mul(args.election_tick.unwrap_or(election as u32));
     let heartbeat = tick.saturating_mul(args.heartbeat_tick.unwrap_or(raft.heartbeat_ticks as u32));
@@ -48,10 +48,10 @@ mod tests {
 
     #[test]
     fn times_are_counted_in_the_ticks_of_the_store() {
-        let of = |ms, election_tick, is_original| {
+        let of = |ms, election_tick, is_legacy| {
             let raft_tick_interval = Some(Duration::from_millis(ms));
             let args = RaftArgs { raft_tick_interval, election_tick, ..RaftArgs::default() };
-            options(&args, is_original).ok().map(|raft| (raft.election_ticks, raft.heartbeat_ticks))
+            options(&args, is_legacy).ok().map(|raft| (raft.election_ticks, raft.heartbeat_ticks))
         };
         assert_eq!((of(0, None, false), of(0, None, true)), (Some((8, 2)), Some((20, 4))));
         assert_eq!(of(1, None, true), Some((2, 1)));

@@ -1,7 +1,7 @@
 //! What the page of a cluster shows: its nodes, which of them answer, which regions they hold and lead.
 //!
 //! Who may call it: [`super::page`]. Nothing is asked before somebody looks. All nodes are
-//! asked at once, and one that does not answer within [`WITHIN_MS`] is down.
+//! asked at once, and one that does not answer within [`NODE_TIMEOUT_MS`] is down.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,15 +11,15 @@ use nokv_proto::v1::Region;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
-use super::figures;
-use super::shape::Shape;
+use super::metrics;
+use super::overview::Overview;
 use crate::cli::remote::Endpoint;
 use crate::cluster::{Client, ClusterError, ClusterOptions};
 use crate::metrics::{HEALTH_KEY, STATS_KEY};
 use crate::stats::HotKeyStat;
 
 /// A node that does not answer by then is down.
-const WITHIN_MS: u64 = 1_000;
+const NODE_TIMEOUT_MS: u64 = 1_000;
 
 /// The nodes that there are, in the form of `cluster.json`: `id`, `addr`, and maybe `pid`, `workdir`, `metrics`.
 type Members = Box<dyn Fn() -> Vec<Json> + Send + Sync>;
@@ -30,7 +30,7 @@ pub(super) struct View {
     members: Members,
     nodes: Mutex<Vec<Node>>,
     /// What the control region said last; `None` if it did not answer.
-    shape: Mutex<Option<Shape>>,
+    overview: Mutex<Option<Overview>>,
 }
 
 /// A node that was asked.
@@ -84,7 +84,7 @@ async fn ask(cluster: Cluster<Wire>, member: Json) -> Node {
     let vars = match member["metrics"].as_str() {
         Some(at) if status.is_ok() => {
             let asked = Endpoint::alone(at).vars();
-            tokio::time::timeout(Duration::from_millis(WITHIN_MS), asked).await.ok().flatten()
+            tokio::time::timeout(Duration::from_millis(NODE_TIMEOUT_MS), asked).await.ok().flatten()
         }
         _ => None,
     };
@@ -93,18 +93,21 @@ async fn ask(cluster: Cluster<Wire>, member: Json) -> Node {
 
 impl View {
     pub(super) fn new(addresses: &[String], members: Members) -> Result<Self, ClusterError> {
-        let options =
-            ClusterOptions { deadline_ms: WITHIN_MS, try_ms: WITHIN_MS, ..ClusterOptions::default() };
+        let options = ClusterOptions {
+            deadline_ms: NODE_TIMEOUT_MS,
+            try_ms: NODE_TIMEOUT_MS,
+            ..ClusterOptions::default()
+        };
         Ok(Self {
             client: Client::new(addresses, options)?,
             members,
             nodes: Mutex::default(),
-            shape: Mutex::default(),
+            overview: Mutex::default(),
         })
     }
 
     /// Asks all nodes.
-    pub(super) async fn look(&self) {
+    pub(super) async fn poll_nodes(&self) {
         let cluster = self.client.cluster();
         let mut members = (self.members)();
         if members.is_empty() {
@@ -126,14 +129,14 @@ impl View {
     }
 
     /// Asks the control region for the shape of the cluster.
-    pub(super) async fn ask_shape(&self) {
-        let shape = self.client.cluster().overview().await.ok().map(Shape);
-        *self.shape.lock() = shape;
+    pub(super) async fn fetch_overview(&self) {
+        let overview = self.client.cluster().overview().await.ok().map(Overview);
+        *self.overview.lock() = overview;
     }
 
     /// Adds the shape to the metrics.
     pub(super) fn add_metrics(&self, text: &mut String) {
-        figures::render(self.shape.lock().as_ref(), text);
+        metrics::render(self.overview.lock().as_ref(), text);
     }
 
     /// Nodes and regions.
@@ -156,7 +159,7 @@ impl View {
     }
 
     /// Why the cluster takes no writes, or not all of them; and what is wrong beside that.
-    pub(super) fn trouble(&self) -> (Option<String>, Option<String>) {
+    pub(super) fn problem(&self) -> (Option<String>, Option<String>) {
         let nodes = self.nodes.lock();
         let down: Vec<u64> = nodes.iter().filter(|node| node.status.is_err()).map(Node::id).collect();
         let own = nodes.iter().find_map(|node| {
@@ -237,10 +240,10 @@ mod tests {
         Node { member: json!({"id": id}), status: status.ok_or_else(|| "gone".to_owned()), vars: None }
     }
 
-    fn trouble(nodes: [Node; 3]) -> (Option<String>, Option<String>) {
+    fn problem(nodes: [Node; 3]) -> (Option<String>, Option<String>) {
         let view = View::new(&["127.0.0.1:1".to_owned()], Box::new(Vec::new)).expect("a client");
         *view.nodes.lock() = nodes.into();
-        view.trouble()
+        view.problem()
     }
 
     #[test]
@@ -255,23 +258,23 @@ mod tests {
     fn a_learner_that_is_down_halts_nothing() {
         let mut first = node(1, Some(&[1, 2]));
         first.status.iter_mut().for_each(|status| status.learners = vec![2, 3]);
-        let found = trouble([first, node(2, None), node(3, None)]);
+        let found = problem([first, node(2, None), node(3, None)]);
         assert_eq!(found, (None, Some("nodes 2, 3 are down".to_owned())));
     }
 
     #[test]
     fn a_cluster_is_as_well_as_its_worst_region() {
         let some = |text: &str| Some(text.to_owned());
-        let well = trouble([node(1, Some(&[1])), node(2, Some(&[2])), node(3, Some(&[]))]);
+        let well = problem([node(1, Some(&[1])), node(2, Some(&[2])), node(3, Some(&[]))]);
         assert_eq!(well, (None, None));
-        let one = trouble([node(1, Some(&[1, 2])), node(2, None), node(3, Some(&[]))]);
+        let one = problem([node(1, Some(&[1, 2])), node(2, None), node(3, Some(&[]))]);
         assert_eq!(one, (None, some("node 2 is down")));
         // Who led before its majority went may not know it yet.
-        let two = trouble([node(1, Some(&[1, 2])), node(2, None), node(3, None)]);
+        let two = problem([node(1, Some(&[1, 2])), node(2, None), node(3, None)]);
         assert_eq!(two.0, some("the control region has no majority: nodes 2, 3 are down"));
-        let none = trouble([node(1, None), node(2, None), node(3, None)]);
+        let none = problem([node(1, None), node(2, None), node(3, None)]);
         assert_eq!(none.0, some("no node answers"));
-        let election = trouble([node(1, Some(&[1])), node(2, Some(&[])), node(3, Some(&[]))]);
+        let election = problem([node(1, Some(&[1])), node(2, Some(&[])), node(3, Some(&[]))]);
         assert_eq!(election, (some("region 2 has no leader"), None));
     }
 }

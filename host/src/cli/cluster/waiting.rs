@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// A wait that takes longer is worth a note.
-const QUIET_FOR: Duration = Duration::from_millis(1500);
+const NOTE_AFTER: Duration = Duration::from_millis(1500);
 /// How often the other thread looks.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What the two threads share.
 struct State {
@@ -27,7 +27,7 @@ impl State {
     /// When the wait began that is worth a note by now.
     fn slow(&self) -> Option<u64> {
         let since = self.since.load(Ordering::Relaxed);
-        let quiet = u64::try_from(QUIET_FOR.as_millis()).unwrap_or(u64::MAX);
+        let quiet = u64::try_from(NOTE_AFTER.as_millis()).unwrap_or(u64::MAX);
         (since != 0 && self.now().saturating_sub(since) >= quiet).then_some(since)
     }
 }
@@ -55,7 +55,7 @@ impl Waiting {
                     );
                 }
                 drop(state);
-                std::thread::sleep(LOOK_EVERY);
+                std::thread::sleep(POLL_INTERVAL);
             }
         });
         Self(state)
@@ -81,7 +81,7 @@ mod tests {
     #[test]
     fn only_a_long_wait_is_worth_a_note() {
         let ago = |time| Instant::now().checked_sub(time).expect("the machine runs for longer");
-        let state = State { from: ago(2 * QUIET_FOR), since: AtomicU64::new(0) };
+        let state = State { from: ago(2 * NOTE_AFTER), since: AtomicU64::new(0) };
         assert_eq!(state.slow(), None);
         state.since.store(1, Ordering::Relaxed);
         assert_eq!(state.slow(), Some(1));

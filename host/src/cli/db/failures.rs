@@ -9,7 +9,7 @@ use nokv_core::wal::Cut;
 use nokv_vfs_std::StdFs;
 use serde_json::Value as Json;
 
-use crate::cli::output::things;
+use crate::cli::output::plural;
 use crate::cli::store::{Failure, Finding, Result};
 use crate::{Error, OpenReport};
 
@@ -232,8 +232,8 @@ pub(super) fn cut_note(dir: &str, cut: &Cut, read_only: bool) -> String {
          last synced write are ignored; {done}",
         at.segment,
         at.offset,
-        things(*bytes, "byte"),
-        things(*records, "whole record"),
+        plural(*bytes, "byte"),
+        plural(*records, "whole record"),
     )
 }
 

@@ -34,10 +34,10 @@ pub(super) use replicas::replicas;
 pub use store::FileStore;
 
 /// How long looks begin again beside a process that changes files.
-const LOOK_FOR: Duration = Duration::from_secs(10);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause before the second look, and the longest one.
-const LOOK_AGAIN: Duration = Duration::from_millis(5);
-const LOOK_AGAIN_MAX: Duration = Duration::from_millis(100);
+const BACKOFF_STEP: Duration = Duration::from_millis(5);
+const BACKOFF_MAX: Duration = Duration::from_millis(100);
 
 /// Databases in directories.
 #[derive(Debug, Default)]
@@ -123,7 +123,7 @@ impl Backend for Files {
     fn look(&self, dir: &Path, ask: &dyn Fn(&FileStore) -> Result<Json>) -> Result<Json> {
         let name = text_of(dir)?;
         let started = Instant::now();
-        let mut pause = LOOK_AGAIN;
+        let mut pause = BACKOFF_STEP;
         loop {
             let before = stamp(name);
             let answer = self.open(dir, Access::Look).and_then(|store| {
@@ -132,12 +132,12 @@ impl Backend for Files {
                 Ok(value)
             });
             let is_changing = || in_use(name).is_some() || stamp(name) != before;
-            if answer.is_ok() || started.elapsed() >= LOOK_FOR || !is_changing() {
+            if answer.is_ok() || started.elapsed() >= RETRY_TIMEOUT || !is_changing() {
                 return answer;
             }
             // Each time longer: the process may be in the middle of a burst.
             std::thread::sleep(pause);
-            pause = (pause + LOOK_AGAIN).min(LOOK_AGAIN_MAX);
+            pause = (pause + BACKOFF_STEP).min(BACKOFF_MAX);
         }
     }
 

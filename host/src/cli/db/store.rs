@@ -22,7 +22,7 @@ use crate::{CfId, Db, Error, IterOptions, Seq, WriteBatch, WriteOptions};
 /// `nokv compact` collects value-log segments with at least this share of dead bytes.
 const COMPACT_DISCARD_RATIO: f64 = 0.1;
 /// How often a bar moves while another thread works.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// An open database in a directory.
 pub struct FileStore {
@@ -71,7 +71,7 @@ fn watch<T: Send>(
             drop(ended);
             result
         });
-        while end.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
+        while end.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
             progress.at(measure().min(total), Some(total));
         }
         match worker.join() {

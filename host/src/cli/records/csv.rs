@@ -32,7 +32,7 @@ const CELLS_MAX: usize = 16 << 10;
 /// The names of the columns stand in one of the first rows.
 const ROWS_ABOVE_MAX: usize = 100;
 /// Rows by which a separator is judged.
-const ROWS_JUDGED: usize = 20;
+const ROWS_SAMPLED: usize = 20;
 
 const CONVERT: &str = "save it as UTF-8 (in spreadsheets: \"CSV UTF-8\"), or convert it: \
                        iconv -f WINDOWS-1252 -t UTF-8 FILE | nokv import ... -";
@@ -313,11 +313,11 @@ impl<R: BufRead> RecordReader for Reader<R> {
 /// The separator of a table by its first rows: the one with which they have the columns that are asked for, and equally
 /// many cells. `None` if there is none.
 pub fn find_separator(head: &Head, field: Option<&str>) -> Option<u8> {
-    let judge = |separator: u8| {
+    let score_of = |separator: u8| {
         let mut reader = Reader::new(head.lines(), separator, field);
         let columns = reader.find_columns().ok()?.names.len();
         let mut like_it = 0;
-        for _ in 0..ROWS_JUDGED {
+        for _ in 0..ROWS_SAMPLED {
             match reader.row() {
                 Ok(Some(_)) => like_it += usize::from(reader.cells == columns),
                 _ => break,
@@ -329,7 +329,7 @@ pub fn find_separator(head: &Head, field: Option<&str>) -> Option<u8> {
     SEPARATORS
         .into_iter()
         .rev()
-        .filter_map(|s| Some((judge(s)?, s)))
+        .filter_map(|s| Some((score_of(s)?, s)))
         .max_by_key(|(score, _)| *score)
         .map(|(_, s)| s)
 }

@@ -13,7 +13,7 @@ use super::{RECORD_BYTES_MAX, ReadError, Record, RecordReader, check_limits, fil
 
 /// Where the reader stands between two objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum State {
     /// At the start of the input.
     Start,
     /// Behind an object that is in no array.
@@ -32,7 +32,7 @@ enum Place {
 pub struct Reader<R> {
     input: R,
     field: Option<String>,
-    place: Place,
+    state: State,
     line: u64,
     bytes_max: u64,
     text: Vec<u8>,
@@ -49,7 +49,7 @@ impl<R: BufRead> Reader<R> {
         Self {
             input,
             field: field.map(str::to_owned),
-            place: Place::Start,
+            state: State::Start,
             line: 1,
             bytes_max: RECORD_BYTES_MAX,
             text,
@@ -69,8 +69,8 @@ impl<R: BufRead> Reader<R> {
         let mut blank = BlankRun::default();
         loop {
             let Some(byte) = fill(&mut self.input, self.line)?.first().copied() else {
-                return match self.place {
-                    Place::Start | Place::Outside | Place::Closed => Ok(false),
+                return match self.state {
+                    State::Start | State::Outside | State::Closed => Ok(false),
                     _ => Err(ReadError::new(
                         self.line,
                         "the array is not closed",
@@ -78,23 +78,23 @@ impl<R: BufRead> Reader<R> {
                     )),
                 };
             };
-            self.place = match (byte, self.place) {
-                (b' ' | b'\t' | b'\r' | b'\n', place) => place,
-                (b'[', Place::Start) => Place::Opened,
-                (b',', Place::AfterObject) => Place::AfterComma,
-                (b']', Place::Opened | Place::AfterObject) => Place::Closed,
-                (b'{', Place::Start | Place::Outside) => {
-                    self.place = Place::Outside;
+            self.state = match (byte, self.state) {
+                (b' ' | b'\t' | b'\r' | b'\n', state) => state,
+                (b'[', State::Start) => State::Opened,
+                (b',', State::AfterObject) => State::AfterComma,
+                (b']', State::Opened | State::AfterObject) => State::Closed,
+                (b'{', State::Start | State::Outside) => {
+                    self.state = State::Outside;
                     return Ok(true);
                 }
-                (b'{', Place::Opened | Place::AfterComma) => {
-                    self.place = Place::AfterObject;
+                (b'{', State::Opened | State::AfterComma) => {
+                    self.state = State::AfterObject;
                     return Ok(true);
                 }
-                (_, Place::AfterObject) => {
+                (_, State::AfterObject) => {
                     return Err(ReadError::new(self.line, "there is no comma between two objects", NEXT));
                 }
-                (_, Place::Closed) => {
+                (_, State::Closed) => {
                     return Err(ReadError::new(self.line, "there is more text after the array", NEXT));
                 }
                 _ => return Err(ReadError::new(self.line, "this is not a JSON object", NEXT)),

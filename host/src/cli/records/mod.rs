@@ -8,6 +8,7 @@
 
 pub mod csv;
 pub mod deb822;
+mod decompress;
 pub mod detect;
 pub mod json;
 pub mod jsonl;
@@ -15,7 +16,6 @@ pub(super) mod limits;
 pub mod source;
 pub mod text;
 pub mod tsv;
-mod unpack;
 
 use std::fmt;
 use std::io::{self, BufRead, Write};

@@ -8,9 +8,9 @@ use std::rc::Rc;
 
 use nokv_db::text::Unreadable;
 
+use super::decompress::{MAGIC_BYTES, decompress};
 use super::limits::{Expansion, RDB_BYTES_FREE, TEXT_BYTES_FREE};
 use super::text::{self, Head};
-use super::unpack::{MAGIC_BYTES, unpack};
 use crate::cli::store::{Failure, Result};
 
 /// Size of the buffers that an input is read through.
@@ -74,8 +74,9 @@ impl Source {
         }
         let magic = start[..start.len().min(MAGIC_BYTES)].to_vec();
         let input = BufReader::with_capacity(BUFFER_BYTES, Cursor::new(start).chain(input));
-        let (unpacked, is_packed) = unpack(&magic, Counted { input, bytes_read: Rc::clone(&bytes_read) });
-        let (head, mut reader) = text::open(unpacked).map_err(unreadable)?.map_err(|cause| {
+        let (decompressed, is_compressed) =
+            decompress(&magic, Counted { input, bytes_read: Rc::clone(&bytes_read) });
+        let (head, mut reader) = text::open(decompressed).map_err(unreadable)?.map_err(|cause| {
             let (what, next) = match cause {
                 Unreadable::Utf32 => (
                     "the text is in UTF-32".to_owned(),
@@ -85,7 +86,7 @@ impl Source {
             };
             Failure::new(what, name.clone(), next)
         })?;
-        if is_packed {
+        if is_compressed {
             let bytes_free = if head.is_rdb() { RDB_BYTES_FREE } else { TEXT_BYTES_FREE };
             let bounded = Expansion::new(reader, Rc::clone(&bytes_read), bytes_free);
             reader = Box::new(BufReader::with_capacity(BUFFER_BYTES, bounded));

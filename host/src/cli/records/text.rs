@@ -86,7 +86,7 @@ pub fn open(mut input: Box<dyn BufRead>) -> io::Result<Result<Opened, Unreadable
     let text = io::Cursor::new(bytes.clone()).chain(input);
     let text: Box<dyn BufRead> = if ends_with_cr {
         to_lf(&mut bytes);
-        Box::new(BufReader::with_capacity(BUFFER_BYTES, OfMacintosh(text)))
+        Box::new(BufReader::with_capacity(BUFFER_BYTES, CrToLf(text)))
     } else {
         Box::new(text)
     };
@@ -115,9 +115,9 @@ fn to_lf(text: &mut [u8]) {
 }
 
 /// A text that ends its lines with CR, read as if it were LF.
-struct OfMacintosh<R>(R);
+struct CrToLf<R>(R);
 
-impl<R: Read> Read for OfMacintosh<R> {
+impl<R: Read> Read for CrToLf<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let read = self.0.read(buf)?;
         to_lf(&mut buf[..read]);

@@ -92,7 +92,7 @@ impl<R: BufRead> RecordReader for Reader<R> {
                 continue;
             }
             if self.escapes.is_none()
-                && let Some(word) = find_doubt(text, self.had_mark)
+                && let Some(word) = find_ambiguous(text, self.had_mark)
             {
                 let word = String::from_utf8_lossy(word);
                 let what = format!("{word} may be plain text or contain an escape");
@@ -122,7 +122,7 @@ fn is_quoted(text: &[u8]) -> bool {
 
 /// Finds a path of Windows in which a name begins like an escape, such as `C:\temp` or `\\server\new`; or, if `any`, the
 /// first word with a backslash.
-fn find_doubt(text: &[u8], any: bool) -> Option<&[u8]> {
+fn find_ambiguous(text: &[u8], any: bool) -> Option<&[u8]> {
     let mut from = 0;
     while let Some(at) = text.get(from..)?.iter().position(|b| *b == b'\\').map(|at| from + at) {
         let start = match text[at + 1..] {

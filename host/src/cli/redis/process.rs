@@ -9,7 +9,7 @@ use super::super::store::{Failure, Result};
 const VARIABLE: &str = "NOKV_IN_BACKGROUND";
 
 /// Should this process start another one that serves? Whoever waits for word of this one (systemd) gets the server itself.
-pub(super) fn leaves(daemonize: bool) -> bool {
+pub(super) fn should_daemonize(daemonize: bool) -> bool {
     daemonize && !is_background() && std::env::var_os("NOTIFY_SOCKET").is_none()
 }
 
@@ -63,10 +63,10 @@ pub(super) fn start_background() -> Result<Vec<u8>> {
 }
 
 /// The server serves: whoever started it is told. A process in the background leaves its terminal.
-pub(super) fn is_ready() {
+pub(super) fn notify_ready() {
     #[cfg(unix)]
     {
-        if let Err(error) = tell_systemd("READY=1") {
+        if let Err(error) = notify_systemd("READY=1") {
             tracing::warn!(%error, "systemd is not told that the server is ready");
         }
         if is_background() {
@@ -87,7 +87,7 @@ fn leave_terminal() {
 
 /// Sends a line to the socket that systemd names.
 #[cfg(unix)]
-fn tell_systemd(line: &str) -> std::io::Result<()> {
+fn notify_systemd(line: &str) -> std::io::Result<()> {
     use std::os::unix::ffi::OsStrExt;
     use std::os::unix::net::{SocketAddr, UnixDatagram};
     let Some(name) = std::env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty()) else { return Ok(()) };

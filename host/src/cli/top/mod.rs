@@ -21,10 +21,10 @@ use super::store::{Backend, Failure, Result, Store};
 use crate::metrics::STATS_KEY;
 use model::Model;
 use terminal::Terminal;
-pub(super) use view::{Line, Look};
+pub(super) use view::{Line, Style};
 
 /// A screen that stops for longer than this is taken for dead.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Rows of the screen of `--once`.
 pub(super) const ONCE_ROWS: usize = 24;
 
@@ -76,7 +76,7 @@ impl<B: Backend> Session<'_, B> {
         let endpoint = args.expvar.as_deref().map(Endpoint::parse).transpose()?;
         let (backend, dir) = (self.backend, if endpoint.is_some() { None } else { Some(self.named(dir)?) });
         let ask = || match (&endpoint, dir) {
-            (Some(endpoint), _) => endpoint.ask_within(ANSWER_WITHIN),
+            (Some(endpoint), _) => endpoint.ask_within(REQUEST_TIMEOUT),
             (None, Some(dir)) => backend.look(dir, &B::Store::stats).map(|stats| json!({ STATS_KEY: stats })),
             (None, None) => Ok(Json::Null),
         };

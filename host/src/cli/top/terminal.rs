@@ -10,7 +10,7 @@ use crossterm::terminal::{
 };
 use crossterm::{cursor, queue};
 
-use super::{Line, Look};
+use super::{Line, Style};
 
 pub(super) struct Terminal(BufWriter<Stdout>);
 
@@ -28,11 +28,11 @@ impl Terminal {
         let (columns, rows) = size()?;
         let out = &mut self.0;
         queue!(out, BeginSynchronizedUpdate, Clear(ClearType::All))?;
-        for ((text, look), row) in lines(columns.into(), rows.into()).iter().zip(0..rows) {
-            let attribute = match look {
-                Look::Plain => Attribute::Reset,
-                Look::Title => Attribute::Bold,
-                Look::Alarm => Attribute::Reverse,
+        for ((text, style), row) in lines(columns.into(), rows.into()).iter().zip(0..rows) {
+            let attribute = match style {
+                Style::Plain => Attribute::Reset,
+                Style::Title => Attribute::Bold,
+                Style::Alarm => Attribute::Reverse,
             };
             let (attribute, reset) = (SetAttribute(attribute), SetAttribute(Attribute::Reset));
             queue!(out, cursor::MoveTo(0, row), attribute, Print(text), reset)?;

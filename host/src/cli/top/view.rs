@@ -20,13 +20,13 @@ const KEYS: &str = "   q quits";
 
 /// How a line looks.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::cli) enum Look {
+pub(in crate::cli) enum Style {
     Plain,
     Title,
     Alarm,
 }
 
-pub(in crate::cli) type Line = (String, Look);
+pub(in crate::cli) type Line = (String, Style);
 
 /// The screen as text that nobody watches: no keys.
 pub(super) fn text(model: &Model, rows: usize, now: u64) -> Vec<String> {
@@ -50,20 +50,20 @@ fn screen(model: &Model, rows: usize, now: u64, keys: &str) -> Vec<Line> {
     let mut lines = Vec::with_capacity(rows);
     let right = format!("{}{keys}", clip(model.process().as_bytes(), 40));
     let left = clip(model.source.as_bytes(), WIDTH - 2 - right.len());
-    lines.push((format!("{left:width$}  {right}", width = WIDTH - 2 - right.len()), Look::Title));
-    let (status, is_well) = model.status();
-    lines.push((clip(status.as_bytes(), WIDTH), if is_well { Look::Plain } else { Look::Alarm }));
+    lines.push((format!("{left:width$}  {right}", width = WIDTH - 2 - right.len()), Style::Title));
+    let (status, is_healthy) = model.status();
+    lines.push((clip(status.as_bytes(), WIDTH), if is_healthy { Style::Plain } else { Style::Alarm }));
     let Some(stats) = model.stats() else { return lines };
     lines.push((
         three(["PER SECOND", "CACHE HITS", "PRESSURE"].map(|title| format!("{title:COLUMN$}"))),
-        Look::Title,
+        Style::Title,
     ));
     let columns = [rates(model), caches(stats), pressure(stats, now)];
     for row in 0..columns.iter().map(Vec::len).max().unwrap_or(0) {
         let cells = columns.each_ref().map(|column| column.get(row).cloned().unwrap_or_default());
-        lines.push((three(cells), Look::Plain));
+        lines.push((three(cells), Style::Plain));
     }
-    lines.extend(latency(stats).map(|line| (line, Look::Plain)));
+    lines.extend(latency(stats).map(|line| (line, Style::Plain)));
     levels(&mut lines, stats);
     let left = rows.saturating_sub(lines.len() + 1);
     hot_keys(&mut lines, stats, left);
@@ -139,7 +139,7 @@ fn levels(lines: &mut Vec<Line>, stats: &StatsSnapshot) {
         numbers.iter().fold(format!("{level:5}"), |line, number| line + &format!("{number:>WIDTH_MAX$}"))
     };
     let titles = ["LEVEL", "tables", "size", "values", "stale", "ingest", "ing.size", "density"];
-    lines.push((row(titles.map(str::to_owned)), Look::Title));
+    lines.push((row(titles.map(str::to_owned)), Style::Title));
     let is_shown = |l: &&LsmLevelStats| l.level == 0 || l.table_count != 0 || l.ingest_tables != 0;
     for l in stats.lsm.levels.iter().filter(is_shown) {
         let bytes = |n: i64| amount(n as f64, Unit::Bytes, 0);
@@ -153,7 +153,7 @@ fn levels(lines: &mut Vec<Line>, stats: &StatsSnapshot) {
             bytes(l.ingest_size_bytes),
             amount(l.value_density, Unit::Share, 0),
         ];
-        lines.push((row(cells), Look::Plain));
+        lines.push((row(cells), Style::Plain));
     }
 }
 
@@ -162,7 +162,7 @@ fn hot_keys(lines: &mut Vec<Line>, stats: &StatsSnapshot, rows: usize) {
         format!("{left:width$}  {right}", width = KEY + WIDTH_MAX + 1).trim_end().to_owned()
     };
     let title = |name: &str| format!("{name:KEY$} {:>WIDTH_MAX$}", "touches");
-    lines.push((pair(title("HOT READS"), title("HOT WRITES")), Look::Title));
+    lines.push((pair(title("HOT READS"), title("HOT WRITES")), Style::Title));
     let key = |keys: &[HotKeyStat], at: usize| {
         keys.get(at).map_or_else(String::new, |hot| {
             let touches = amount(f64::from(hot.count), Unit::Count, 0);
@@ -171,10 +171,10 @@ fn hot_keys(lines: &mut Vec<Line>, stats: &StatsSnapshot, rows: usize) {
     };
     let (reads, writes) = (&stats.hot.read_keys, &stats.hot.write_keys);
     if reads.is_empty() && writes.is_empty() {
-        lines.push(("none: nothing was touched, or hot rings are off".to_owned(), Look::Plain));
+        lines.push(("none: nothing was touched, or hot rings are off".to_owned(), Style::Plain));
     }
     for at in 0..reads.len().max(writes.len()).min(rows) {
-        lines.push((pair(key(reads, at), key(writes, at)), Look::Plain));
+        lines.push((pair(key(reads, at), key(writes, at)), Style::Plain));
     }
 }
 

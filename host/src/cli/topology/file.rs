@@ -188,14 +188,14 @@ impl Topology {
                 // Only the text knows the line of a value of the wrong type.
                 let with_line = serde_json::from_str::<Self>(text).err().map(|error| error.to_string());
                 with_line
-                    .filter(|told| told.starts_with(&error.to_string()))
+                    .filter(|message| message.starts_with(&error.to_string()))
                     .unwrap_or_else(|| error.to_string())
             })?;
-        topology.flaw().map_or(Ok(topology.clone()), Err)
+        topology.validate().map_or(Ok(topology.clone()), Err)
     }
 
     /// The first thing that cannot be.
-    fn flaw(&self) -> Option<String> {
+    fn validate(&self) -> Option<String> {
         for template in [&self.store_work_dir_template, &self.store_docker_work_dir_template] {
             if !template.trim().is_empty() && !template.contains("{id}") {
                 return Some(format!("the template {template} has no {{id}}"));
@@ -209,10 +209,10 @@ impl Topology {
                 return Some(format!("store {} is there twice", store.store_id));
             }
         }
-        self.regions.iter().find_map(|region| self.flaw_of(region))
+        self.regions.iter().find_map(|region| self.validate_region(region))
     }
 
-    fn flaw_of(&self, region: &Region) -> Option<String> {
+    fn validate_region(&self, region: &Region) -> Option<String> {
         let id = region.id;
         let is_listed = |id: u64| self.stores.iter().any(|store| store.store_id == id);
         if id == 0 {
@@ -256,8 +256,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_flaw_is_told() {
-        for (text, told) in [
+    fn the_first_error_is_reported() {
+        for (text, message) in [
             (r#"{"max_retries": "5"}"#, "at line 1"),
             ("3", "invalid type"),
             (r#"{"store_work_dir_template": "x"}"#, "has no {id}"),
@@ -270,7 +270,7 @@ mod tests {
             (r#"{"regions": [{"id": 1, "start_key": "hex:0"}]}"#, "pairs of digits"),
         ] {
             let error = Topology::parse(text).expect_err(text);
-            assert!(error.contains(told), "{text}: {error}");
+            assert!(error.contains(message), "{text}: {error}");
         }
         assert_eq!(Topology::parse(r#"{"unknown": 1, "stores": null}"#), Ok(Topology::default()));
         assert_eq!(Topology::parse(r#"{"Max_Retries": 3}"#).map(|file| file.max_retries), Ok(3));

@@ -11,14 +11,14 @@ use nokv_client::space::user_key;
 use nokv_client::{Change, ClockOffset, ClusterError, NextStep, Position};
 use serde_json::{Value as Json, json};
 
-use super::Asked;
+use super::Admin;
 use crate::cli::cluster::commands::data::ChangesArgs;
 use crate::cli::records::{push_hex, tsv};
 use crate::cli::store::{Backend, Failure, Result};
 use crate::cli::{Session, output};
 
 /// A quiet feed prints its position so often, so that a stored one does not fall behind the cluster's history.
-const RESOLVED_EVERY: Duration = Duration::from_secs(5);
+const RESOLVED_INTERVAL: Duration = Duration::from_secs(5);
 
 /// As `nokv export` names bytes: `name` for text, `name_hex` for others.
 fn insert(line: &mut Json, name: &str, bytes: &[u8]) {
@@ -59,9 +59,9 @@ fn print(
     writeln!(out)
 }
 
-fn failure(asked: &Asked, error: &ClusterError, origin: Option<u64>) -> Failure {
+fn failure(admin: &Admin, error: &ClusterError, origin: Option<u64>) -> Failure {
     let (own, new_copy) = (
-        asked.client.cluster().id(),
+        admin.client.cluster().id(),
         "start again from a new copy: nokv cluster export prints its timestamp",
     );
     let (what, next) = match (error, origin) {
@@ -73,22 +73,22 @@ fn failure(asked: &Asked, error: &ClusterError, origin: Option<u64>) -> Failure 
         (ClusterError::Invalid(_), _) => {
             (error.to_string(), "check --since, and that all nodes run a release with change feeds")
         }
-        _ => return asked.fail(error),
+        _ => return admin.fail(error),
     };
-    Failure::new(what, asked.addresses.join(","), next)
+    Failure::new(what, admin.addresses.join(","), next)
 }
 
 impl<B: Backend> Session<'_, B> {
-    pub(super) fn changes(&mut self, asked: &Asked, args: &ChangesArgs) -> Result<()> {
-        let (client, span) = (&asked.client, args.range.span()?);
+    pub(super) fn changes(&mut self, admin: &Admin, args: &ChangesArgs) -> Result<()> {
+        let (client, span) = (&admin.client, args.range.span()?);
         let from: Position = match &args.since {
-            Some(text) => text.parse().map_err(|error| failure(asked, &error, None))?,
+            Some(text) => text.parse().map_err(|error| failure(admin, &error, None))?,
             None => {
-                Position::after(asked.wait(client.cluster().timestamps(1))?).in_cluster(client.cluster().id())
+                Position::after(admin.wait(client.cluster().timestamps(1))?).in_cluster(client.cluster().id())
             }
         };
         let origin = from.cluster();
-        let fail = |error| failure(asked, &error, origin);
+        let fail = |error| failure(admin, &error, origin);
         let mut feed = client.wait(client.cluster().changes_since(&span, from)).map_err(fail)?;
         let mut resolved_due = Instant::now();
         loop {
@@ -105,7 +105,7 @@ impl<B: Backend> Session<'_, B> {
                     self.out,
                     change,
                     &feed.position_behind(change),
-                    asked.client.cluster().clock_offset(),
+                    admin.client.cluster().clock_offset(),
                     self.json,
                 )
                 .map_err(|error| Failure::output(&error))?;
@@ -114,7 +114,7 @@ impl<B: Backend> Session<'_, B> {
             if feed.is_caught_up() && Instant::now() >= resolved_due {
                 let position = feed.position().to_string();
                 self.done(format!("{position}\tresolved"), json!({"position": position, "op": "resolved"}))?;
-                resolved_due = Instant::now() + RESOLVED_EVERY;
+                resolved_due = Instant::now() + RESOLVED_INTERVAL;
             }
             self.out.flush().map_err(|error| Failure::output(&error))?;
             match (feed.is_caught_up(), args.follow) {

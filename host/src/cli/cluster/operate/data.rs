@@ -7,8 +7,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use nokv_client::{Span, space};
 use serde_json::{Value as Json, json};
 
-use super::{Asked, Shape};
-use crate::cli::cluster::commands::PatienceArgs;
+use super::{Admin, Overview};
+use crate::cli::cluster::commands::DeadlineArgs;
 use crate::cli::cluster::commands::data::{DataCommand, RangeArgs};
 use crate::cli::cluster::store::next_step;
 use crate::cli::progress::{Progress, Unit};
@@ -20,7 +20,7 @@ use crate::cluster::ttl_keys;
 use crate::{CfId, Options};
 
 /// For each request. A command takes as long as its data needs.
-const PATIENCE: PatienceArgs = PatienceArgs { timeout: Duration::from_secs(60) };
+const REQUEST_DEADLINE: DeadlineArgs = DeadlineArgs { timeout: Duration::from_secs(60) };
 
 impl RangeArgs {
     fn is_given(&self) -> bool {
@@ -65,10 +65,10 @@ fn counted<T>(
 
 fn text_of(backup: &Backup) -> String {
     let kind = match backup.since {
-        Some(_) => format!("incremental, {}", output::things(backup.changes, "change")),
+        Some(_) => format!("incremental, {}", output::plural(backup.changes, "change")),
         None => "full".to_owned(),
     };
-    let (keys, bytes) = (output::things(backup.keys, "key"), output::bytes(backup.bytes));
+    let (keys, bytes) = (output::plural(backup.keys, "key"), output::bytes(backup.bytes));
     format!("backup {} at timestamp {}: {keys}; {kind}, {bytes}", backup.number, backup.timestamp)
 }
 
@@ -96,7 +96,7 @@ impl<B: Backend> Session<'_, B> {
     }
 
     pub(super) fn copy_data(&mut self, addresses: &[String], command: &DataCommand) -> Result<()> {
-        let open = || Asked::of_cluster(addresses, PATIENCE);
+        let open = || Admin::of_cluster(addresses, REQUEST_DEADLINE);
         match command {
             DataCommand::Backup { dir, full } => {
                 let (client, take) = (open()?.client, if *full { Backups::take_full } else { Backups::take });
@@ -109,7 +109,7 @@ impl<B: Backend> Session<'_, B> {
                 let (backup, _) =
                     counted(dir, |progress| Backups::new(dir).restore(&client, *number, progress))?;
                 client.close();
-                let keys = output::things(backup.keys, "key");
+                let keys = output::plural(backup.keys, "key");
                 self.note("restart the Redis servers that already run on this cluster")?;
                 self.done(format!("restored backup {}: {keys}", backup.number), json_of(&backup))
             }
@@ -124,15 +124,15 @@ impl<B: Backend> Session<'_, B> {
     }
 
     /// Ends `nokv cluster status` if the only trouble is a restore that is not finished.
-    pub(super) fn check_not_restoring(&mut self, asked: &Asked, shape: &Shape) -> Result<()> {
+    pub(super) fn check_not_restoring(&mut self, admin: &Admin, overview: &Overview) -> Result<()> {
         // A caller may have no right to read the mark.
-        if !shape.troubles().is_empty() || backup::is_being_restored(&asked.client) != Ok(true) {
+        if !overview.problems().is_empty() || backup::is_being_restored(&admin.client) != Ok(true) {
             return Ok(());
         }
-        let trouble = "a restore is not finished: if it has stopped, run nokv cluster restore again";
-        let mut status = shape.status_json();
-        (status["well"], status["troubles"]) = (json!(false), json!([trouble]));
-        self.done(trouble.to_owned(), status)?;
+        let problem = "a restore is not finished: if it has stopped, run nokv cluster restore again";
+        let mut status = overview.status_json();
+        (status["well"], status["troubles"]) = (json!(false), json!([problem]));
+        self.done(problem.to_owned(), status)?;
         Err(Failure { quiet: true, ..Failure::new("", "", "") }.with_exit(Exit::Negative))
     }
 
@@ -152,7 +152,7 @@ impl<B: Backend> Session<'_, B> {
 
     fn export_range(
         &mut self,
-        asked: &Asked,
+        admin: &Admin,
         dir: &Path,
         region: Option<u64>,
         range: &RangeArgs,
@@ -160,7 +160,7 @@ impl<B: Backend> Session<'_, B> {
         let span = match region {
             Some(id) => {
                 let found =
-                    asked.shape()?.0.regions.into_iter().filter_map(|r| r.region).find(|r| r.id == id);
+                    admin.overview()?.0.regions.into_iter().filter_map(|r| r.region).find(|r| r.id == id);
                 let what = format!("the cluster has no region {id}");
                 let region =
                     found.ok_or_else(|| Failure::new(what, "--region", "nokv cluster regions lists them"))?;
@@ -169,20 +169,20 @@ impl<B: Backend> Session<'_, B> {
             None if range.is_given() => range.span()?,
             None => Span::default(),
         };
-        let (at, keys) = counted(dir, |progress| backup::export(&asked.client, &span, dir, progress))?;
-        let text = format!("exported {} to {} at timestamp {at}", output::things(keys, "key"), dir.display());
+        let (at, keys) = counted(dir, |progress| backup::export(&admin.client, &span, dir, progress))?;
+        let text = format!("exported {} to {} at timestamp {at}", output::plural(keys, "key"), dir.display());
         self.done(text, json!({"keys": keys, "timestamp": at.to_string()}))
     }
 
-    fn convert_ttl(&mut self, asked: &Asked) -> Result<()> {
+    fn convert_ttl(&mut self, admin: &Admin) -> Result<()> {
         let bar = Progress::on_stderr("keys", Unit::Records);
-        let report = ttl_keys::convert(&asked.client, &mut |done| bar.at(done, None));
+        let report = ttl_keys::convert(&admin.client, &mut |done| bar.at(done, None));
         drop(bar);
-        asked.client.close();
+        admin.client.close();
         let ttl_keys::Report { converted, expired, unused, malformed } = report.map_err(|error| {
             Failure::new(
                 error.to_string(),
-                asked.addresses.join(","),
+                admin.addresses.join(","),
                 "run the command again: it goes on where it stopped",
             )
         })?;

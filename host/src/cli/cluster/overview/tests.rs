@@ -33,14 +33,14 @@ fn region(id: u64, (start, end): (&[u8], &[u8]), stores: &[u64]) -> RegionOvervi
 }
 
 /// Three stores with everything, and a fourth one without.
-fn four() -> Shape {
+fn four() -> Overview {
     let stores = (1..=4).map(|id| store(id, StoreState::Good, 300)).collect();
     let regions = vec![
         region(1, (b"\0", b"\x01"), &[1, 2, 3]),
         region(2, (b"\x01", b"\x01m\n"), &[1, 2, 3]),
         region(1000, (b"\x01m\n", b""), &[3, 2, 1]),
     ];
-    Shape(OverviewAnswer { stores, regions, replicas: 3 })
+    Overview(OverviewAnswer { stores, regions, replicas: 3 })
 }
 
 fn text(print: impl Fn(&mut dyn Write) -> io::Result<()>) -> String {
@@ -51,16 +51,16 @@ fn text(print: impl Fn(&mut dyn Write) -> io::Result<()>) -> String {
 
 #[test]
 fn tables_are_aligned_and_keys_escaped() {
-    let shape = four();
+    let overview = four();
     assert_eq!(
-        text(|out| shape.regions(out)),
+        text(|out| overview.regions(out)),
         "region  start    end      size  leader  stores
      1  control  -    1.50 KiB       3  3,1,2
      2  -        m\\n  1.50 KiB       3  3,1,2
   1000  m\\n      -    1.50 KiB       1  1,2,3
 "
     );
-    let stores = text(|out| shape.stores(out));
+    let stores = text(|out| overview.stores(out));
     assert_eq!(
         stores.lines().take(2).collect::<Vec<_>>(),
         [
@@ -69,7 +69,7 @@ fn tables_are_aligned_and_keys_escaped() {
         ]
     );
     assert_eq!(
-        text(|out| shape.status(out)),
+        text(|out| overview.status(out)),
         "4 stores, 3 regions with 3 replicas each, 4.50 KiB\nall is well\n"
     );
 }
@@ -89,14 +89,14 @@ fn scripts_get_whole_keys() {
 
 #[test]
 fn troubles_name_what_is_missing() {
-    let mut shape = four();
-    assert_eq!(shape.troubles(), Vec::<String>::new());
+    let mut overview = four();
+    assert_eq!(overview.problems(), Vec::<String>::new());
     // A store that is down is told before it is given up, and the regions that wait for new replicas after that.
-    shape.0.stores[1] = store(2, StoreState::Good, 30_000);
-    assert_eq!(shape.troubles(), ["store 2 at 10.0.0.2:20160 was last heard of 30 s ago"]);
-    shape.0.stores[1] = store(2, StoreState::Gone, 90_000);
-    assert_eq!(shape.troubles().last().map(String::as_str), Some("3 regions with too few replicas"));
-    shape.0.regions.iter_mut().for_each(|region| {
+    overview.0.stores[1] = store(2, StoreState::Good, 30_000);
+    assert_eq!(overview.problems(), ["store 2 at 10.0.0.2:20160 was last heard of 30 s ago"]);
+    overview.0.stores[1] = store(2, StoreState::Gone, 90_000);
+    assert_eq!(overview.problems().last().map(String::as_str), Some("3 regions with too few replicas"));
+    overview.0.regions.iter_mut().for_each(|region| {
         region
             .region
             .iter_mut()
@@ -104,44 +104,45 @@ fn troubles_name_what_is_missing() {
             .filter(|p| p.store == 2)
             .for_each(|p| p.store = 4);
     });
-    assert_eq!(shape.troubles(), Vec::<String>::new(), "nobody misses it");
-    shape.0.regions[1].leader = 0;
-    assert_eq!(shape.troubles(), ["1 region without a leader"]);
-    shape.0.regions.remove(1);
-    assert_eq!(shape.troubles(), ["some regions were not heard of yet"]);
+    assert_eq!(overview.problems(), Vec::<String>::new(), "nobody misses it");
+    overview.0.regions[1].leader = 0;
+    assert_eq!(overview.problems(), ["1 region without a leader"]);
+    overview.0.regions.remove(1);
+    assert_eq!(overview.problems(), ["some regions were not heard of yet"]);
 }
 
 #[test]
 fn a_store_leaves_only_where_another_one_has_room() {
-    let mut shape = four();
-    assert_eq!((shape.regions_on(1), shape.regions_on(4)), (Some(3), Some(0)));
-    assert_eq!((shape.stuck(1), shape.stuck(4)), (None, None));
-    shape.0.stores[3] = store(4, StoreState::Good, 30_000);
-    assert_eq!(shape.stuck(1), Some(1), "the only other one does not answer");
-    assert_eq!(shape.stuck(4), None, "it has nothing to give away");
-    shape.0.regions.pop();
-    assert_eq!(shape.regions_on(4), None, "the last region may have a replica there");
+    let mut overview = four();
+    assert_eq!((overview.regions_on(1), overview.regions_on(4)), (Some(3), Some(0)));
+    assert_eq!((overview.stuck(1), overview.stuck(4)), (None, None));
+    overview.0.stores[3] = store(4, StoreState::Good, 30_000);
+    assert_eq!(overview.stuck(1), Some(1), "the only other one does not answer");
+    assert_eq!(overview.stuck(4), None, "it has nothing to give away");
+    overview.0.regions.pop();
+    assert_eq!(overview.regions_on(4), None, "the last region may have a replica there");
 }
 
 #[test]
 fn status_counts_voters_and_names_the_store_that_must_not_fail() {
-    let mut shape = four();
-    shape.0.stores.truncate(2);
-    shape.0.regions = vec![region(1, (b"\0", b"\x01"), &[2, 1]), region(2, (b"\x01", b""), &[2, 1])];
+    let mut overview = four();
+    overview.0.stores.truncate(2);
+    overview.0.regions = vec![region(1, (b"\0", b"\x01"), &[2, 1]), region(2, (b"\x01", b""), &[2, 1])];
     assert_eq!(
-        text(|out| shape.status(out)).lines().nth(1),
+        text(|out| overview.status(out)).lines().nth(1),
         Some("2 regions with two voters: both must run")
     );
-    for members in shape.0.regions.iter_mut().filter_map(|region| region.report.as_mut()?.members.as_mut()) {
+    for members in overview.0.regions.iter_mut().filter_map(|region| region.report.as_mut()?.members.as_mut())
+    {
         members.learners = vec![members.voters.remove(0)];
     }
     assert_eq!(
-        text(|out| shape.status(out)),
+        text(|out| overview.status(out)),
         "2 stores, 2 regions with 1 replica each, 3.00 KiB
 the cluster depends on store 1: the learners on store 2 get a vote when three stores can hold a region
 all is well
 "
     );
-    assert_eq!(shape.status_json()["voters"], 1);
-    assert_eq!(shape.regions_json()["regions"][1]["learners"], json!([2]));
+    assert_eq!(overview.status_json()["voters"], 1);
+    assert_eq!(overview.regions_json()["regions"][1]["learners"], json!([2]));
 }

@@ -15,16 +15,16 @@ use crate::cli::records::tsv;
 use crate::cli::units::{Unit, amount, whole_seconds};
 
 /// A store that was not heard of for so long may be down. They speak once a second.
-const SILENT_MS: u64 = 5_000;
+const HEARTBEAT_TIMEOUT_MS: u64 = 5_000;
 /// Characters of a key in a table.
 const KEY_WIDTH: usize = 24;
 
 /// What the cluster said of itself.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Shape(pub(super) OverviewAnswer);
+pub(super) struct Overview(pub(super) OverviewAnswer);
 
 /// A border of a region: `user:1`, `family 3: a`. The user's key is escaped as in the output of `scan`.
-fn border(key: &[u8]) -> String {
+fn boundary(key: &[u8]) -> String {
     let Some((_, rest)) = key.split_first() else { return String::new() };
     let mut text = space::describe(&key[..1]);
     if !text.is_empty() && !rest.is_empty() {
@@ -37,14 +37,14 @@ fn border(key: &[u8]) -> String {
 }
 
 /// A border in a table. The first and the last key have none.
-fn cell(border: &str) -> String {
-    if border.is_empty() {
+fn cell(boundary: &str) -> String {
+    if boundary.is_empty() {
         return "-".to_owned();
     }
-    if border.chars().count() <= KEY_WIDTH {
-        return border.to_owned();
+    if boundary.chars().count() <= KEY_WIDTH {
+        return boundary.to_owned();
     }
-    border.chars().take(KEY_WIDTH - 2).chain("..".chars()).collect()
+    boundary.chars().take(KEY_WIDTH - 2).chain("..".chars()).collect()
 }
 
 const fn name(state: StoreState) -> &'static str {
@@ -56,7 +56,7 @@ const fn name(state: StoreState) -> &'static str {
 }
 
 /// Why a store should not lead: a word, and what it means.
-pub(super) fn sickness(store: &StoreOverview) -> Option<(&'static str, &'static str)> {
+pub(super) fn disk_problem(store: &StoreOverview) -> Option<(&'static str, &'static str)> {
     Some(match store.sick() {
         Sickness::Well => return None,
         Sickness::Slow => ("slow", "syncs much more slowly than the others"),
@@ -132,18 +132,18 @@ fn table(out: &mut dyn Write, head: &[&str], rows: &[Vec<String>]) -> io::Result
     Ok(())
 }
 
-impl Shape {
+impl Overview {
     pub(super) fn store(&self, id: u64) -> Option<&StoreOverview> {
         self.0.stores.iter().find(|store| id_of(store) == id)
     }
 
     /// Is this store good for new replicas?
     fn is_good(store: &StoreOverview) -> bool {
-        store.state() == StoreState::Good && store.silent_ms < SILENT_MS
+        store.state() == StoreState::Good && store.silent_ms < HEARTBEAT_TIMEOUT_MS
     }
 
     /// Is there a region of every key?
-    pub(super) fn is_whole(&self) -> bool {
+    pub(super) fn covers_all_keys(&self) -> bool {
         let mut regions = self.0.regions.iter().filter_map(|region| region.region.as_ref());
         let Some(first) = regions.next().filter(|first| first.start[..] <= [0][..]) else { return false };
         let end = regions.try_fold(&first.end, |end, next| (*end == next.start).then_some(&next.end));
@@ -158,7 +158,7 @@ impl Shape {
             members.is_some_and(|members| !members.voters_outgoing.is_empty())
         };
         let has = |region: &&RegionOverview| stores_of(region).contains(&store) || is_changing(region);
-        self.is_whole().then(|| self.0.regions.iter().filter(has).count())
+        self.covers_all_keys().then(|| self.0.regions.iter().filter(has).count())
     }
 
     /// A region of this store that would have too few replicas without it, because there are not enough other stores.
@@ -188,7 +188,7 @@ impl Shape {
     }
 
     /// Regions with fewer replicas that vote than they are to have, without counting those on stores that are gone.
-    pub(super) fn regions_short(&self) -> usize {
+    pub(super) fn under_replicated_regions(&self) -> usize {
         let is_gone = |id| self.store(id).is_none_or(|store| store.state() == StoreState::Gone);
         let is_short = |region: &&RegionOverview| {
             let peers = region.region.iter().flat_map(|region| &region.peers);
@@ -205,38 +205,41 @@ impl Shape {
 
     /// Has each store spoken within so many milliseconds, but for those that are known to be silent?
     pub(super) fn is_newer_than(&self, ms: u64) -> bool {
-        self.0.stores.iter().filter(|store| store.silent_ms < SILENT_MS).all(|store| {
+        self.0.stores.iter().filter(|store| store.silent_ms < HEARTBEAT_TIMEOUT_MS).all(|store| {
             // A new leader counts from its election for those that it has not heard.
             store.silent_ms < ms && (store.replicas > 0 || self.regions_on(id_of(store)) == Some(0))
         })
     }
 
     /// What is wrong, for people.
-    pub(super) fn troubles(&self) -> Vec<String> {
-        let mut troubles = Vec::new();
+    pub(super) fn problems(&self) -> Vec<String> {
+        let mut problems = Vec::new();
         for store in &self.0.stores {
             let (id, address) = (id_of(store), address_of(store));
             let silent = whole_seconds(store.silent_ms / 1000);
             // One that was given up and has nothing any more is nobody's trouble.
             let has_replicas = self.regions_on(id).is_some_and(|count| count > 0);
-            if store.silent_ms >= SILENT_MS && (has_replicas || store.state() == StoreState::Good) {
-                troubles.push(format!("store {id} at {address} was last heard of {silent} ago"));
-            } else if let Some((_, what)) = sickness(store).filter(|_| store.silent_ms < SILENT_MS) {
-                troubles.push(format!("store {id} at {address} {what}"));
+            if store.silent_ms >= HEARTBEAT_TIMEOUT_MS && (has_replicas || store.state() == StoreState::Good)
+            {
+                problems.push(format!("store {id} at {address} was last heard of {silent} ago"));
+            } else if let Some((_, what)) =
+                disk_problem(store).filter(|_| store.silent_ms < HEARTBEAT_TIMEOUT_MS)
+            {
+                problems.push(format!("store {id} at {address} {what}"));
             }
         }
         for (count, what) in [
             (self.regions_without_leader(), "without a leader"),
-            (self.regions_short(), "with too few replicas"),
+            (self.under_replicated_regions(), "with too few replicas"),
         ] {
             if count > 0 {
-                troubles.push(format!("{} {what}", crate::cli::output::things(count as u64, "region")));
+                problems.push(format!("{} {what}", crate::cli::output::plural(count as u64, "region")));
             }
         }
-        if !self.is_whole() {
-            troubles.push("some regions were not heard of yet".to_owned());
+        if !self.covers_all_keys() {
+            problems.push("some regions were not heard of yet".to_owned());
         }
-        troubles
+        problems
     }
 
     /// The fewest voters that a region has.
@@ -259,7 +262,7 @@ impl Shape {
         }
         let pairs = self.0.regions.iter().filter(|region| voters(region).len() == 2).count();
         if pairs > 0 {
-            let regions = crate::cli::output::things(pairs as u64, "region");
+            let regions = crate::cli::output::plural(pairs as u64, "region");
             caveats.push(format!("{regions} with two voters: both must run"));
         }
         caveats
@@ -281,10 +284,10 @@ impl Shape {
     }
 
     pub(super) fn status_json(&self) -> Json {
-        let troubles = self.troubles();
+        let problems = self.problems();
         json!({
-            "well": troubles.is_empty(),
-            "troubles": troubles,
+            "well": problems.is_empty(),
+            "troubles": problems,
             "wrong_clocks": self.wrong_clocks(),
             "stores": self.0.stores.len(),
             "regions": self.0.regions.len(),
@@ -292,7 +295,7 @@ impl Shape {
             "voters": self.voters_min(),
             "bytes": self.bytes(),
             "free_bytes_min": self.0.stores.iter().filter(|store| Self::is_good(store)).filter_map(free).min(),
-            "sick": self.0.stores.iter().filter(|store| sickness(store).is_some()).map(id_of).collect::<Vec<_>>(),
+            "sick": self.0.stores.iter().filter(|store| disk_problem(store).is_some()).map(id_of).collect::<Vec<_>>(),
             "no_data": self.0.stores.iter().filter(|store| no_data(store)).map(id_of).collect::<Vec<_>>(),
         })
     }
@@ -302,21 +305,21 @@ impl Shape {
         // With too few stores, regions have fewer than they are to have. Learners do not count. Of the control region, stores
         // without data may hold more.
         let replicas = self.0.replicas.min(self.voters_min().map_or(u64::MAX, |voters| voters as u64));
-        let things = crate::cli::output::things;
+        let plural = crate::cli::output::plural;
         writeln!(
             out,
             "{}, {} with {} each, {}",
-            things(stores, "store"),
-            things(regions, "region"),
-            things(replicas, "replica"),
+            plural(stores, "store"),
+            plural(regions, "region"),
+            plural(replicas, "replica"),
             size(self.bytes())
         )?;
         self.caveats().iter().try_for_each(|caveat| writeln!(out, "{caveat}"))?;
-        let troubles = [self.troubles(), self.wrong_clocks()].concat();
-        if troubles.is_empty() {
+        let problems = [self.problems(), self.wrong_clocks()].concat();
+        if problems.is_empty() {
             return writeln!(out, "all is well");
         }
-        troubles.iter().try_for_each(|trouble| writeln!(out, "{trouble}"))
+        problems.iter().try_for_each(|trouble| writeln!(out, "{trouble}"))
     }
 
     pub(super) fn stores_json(&self) -> Json {
@@ -331,7 +334,7 @@ impl Shape {
                 "bytes": store.bytes,
                 "silent_ms": store.silent_ms,
                 "free_bytes": free(store),
-                "sick": sickness(store).map(|(word, _)| word),
+                "sick": disk_problem(store).map(|(word, _)| word),
                 "no_data": no_data(store),
             })
         };
@@ -341,7 +344,7 @@ impl Shape {
     pub(super) fn stores(&self, out: &mut dyn Write) -> io::Result<()> {
         let row = |store: &StoreOverview| {
             let zone = store.store.as_ref().map_or("", |info| &info.zone);
-            let notes = [sickness(store).map(|(word, _)| word), no_data(store).then_some("no data")];
+            let notes = [disk_problem(store).map(|(word, _)| word), no_data(store).then_some("no data")];
             vec![
                 id_of(store).to_string(),
                 address_of(store).to_owned(),
@@ -369,7 +372,7 @@ impl Shape {
             vec![
                 id_of(store).to_string(),
                 address_of(store).to_owned(),
-                sickness(store).map_or(name(store.state()), |(word, _)| word).to_owned(),
+                disk_problem(store).map_or(name(store.state()), |(word, _)| word).to_owned(),
                 store.replicas.to_string(),
                 store.led.to_string(),
                 size(store.bytes),
@@ -385,8 +388,8 @@ impl Shape {
             let region = overview.region.clone().unwrap_or_default();
             let mut shown = json!({
                 "id": region.id,
-                "start": border(&region.start),
-                "end": (!region.end.is_empty()).then(|| border(&region.end)),
+                "start": boundary(&region.start),
+                "end": (!region.end.is_empty()).then(|| boundary(&region.end)),
                 "bytes": overview.report.as_ref().map_or(0, |report| report.bytes),
                 "leader": (overview.leader != 0).then_some(overview.leader),
                 "stores": stores_of(overview),
@@ -406,8 +409,8 @@ impl Shape {
             let stores: Vec<String> = stores_of(overview).iter().map(u64::to_string).collect();
             vec![
                 region.id.to_string(),
-                cell(&border(&region.start)),
-                cell(&border(&region.end)),
+                cell(&boundary(&region.start)),
+                cell(&boundary(&region.end)),
                 size(overview.report.as_ref().map_or(0, |report| report.bytes)),
                 if overview.leader == 0 { "none".to_owned() } else { overview.leader.to_string() },
                 stores.join(","),

@@ -6,34 +6,34 @@
 use nokv_client::StoreState;
 use nokv_proto::v1::StoreOverview;
 
-use super::shape::{Shape, free, id_of, sickness};
+use super::overview::{Overview, disk_problem, free, id_of};
 use crate::metrics::prometheus::gauge;
 
 /// Name, help and number of a metric about the whole cluster.
-type OfAll = (&'static str, &'static str, fn(&Shape) -> usize);
+type ClusterMetric = (&'static str, &'static str, fn(&Overview) -> usize);
 /// The same about each store.
-type OfStore = (&'static str, &'static str, fn(&StoreOverview) -> f64);
+type StoreMetric = (&'static str, &'static str, fn(&StoreOverview) -> f64);
 
-const OF_ALL: [OfAll; 5] = [
-    ("nokv_cluster_available", "1 if every key is in a region that has a leader.", |shape| {
-        usize::from(shape.is_whole() && shape.regions_without_leader() == 0)
+const CLUSTER_METRICS: [ClusterMetric; 5] = [
+    ("nokv_cluster_available", "1 if every key is in a region that has a leader.", |overview| {
+        usize::from(overview.covers_all_keys() && overview.regions_without_leader() == 0)
     }),
-    ("nokv_cluster_stores", "Stores of the cluster, those that are gone included.", |shape| {
-        shape.0.stores.len()
+    ("nokv_cluster_stores", "Stores of the cluster, those that are gone included.", |overview| {
+        overview.0.stores.len()
     }),
-    ("nokv_cluster_regions", "Regions of the cluster.", |shape| shape.0.regions.len()),
-    ("nokv_cluster_leaderless_regions", "Regions without a leader.", Shape::regions_without_leader),
-    ("nokv_cluster_short_regions", "Regions with too few replicas.", Shape::regions_short),
+    ("nokv_cluster_regions", "Regions of the cluster.", |overview| overview.0.regions.len()),
+    ("nokv_cluster_leaderless_regions", "Regions without a leader.", Overview::regions_without_leader),
+    ("nokv_cluster_short_regions", "Regions with too few replicas.", Overview::under_replicated_regions),
 ];
 
-const OF_STORE: [OfStore; 8] = [
+const STORE_METRICS: [StoreMetric; 8] = [
     (
         "nokv_cluster_store_clock_skew_seconds",
         "Wall clock of the store minus that of the majority; 0 below a second.",
         |store| store.clock_skew_ms as f64 / 1000.0,
     ),
     ("nokv_cluster_store_sick", "1 if the disk of the store is slow, stalled or full.", |store| {
-        f64::from(u8::from(sickness(store).is_some()))
+        f64::from(u8::from(disk_problem(store).is_some()))
     }),
     ("nokv_cluster_store_free_bytes", "Free space on the disk of the store; NaN if unknown.", |store| {
         free(store).map_or(f64::NAN, |bytes| bytes as f64)
@@ -50,8 +50,8 @@ const OF_STORE: [OfStore; 8] = [
 ];
 
 /// Appends the metrics to `text`. `None`: the control region did not answer.
-pub(super) fn render(shape: Option<&Shape>, text: &mut String) {
-    let is_up = f64::from(u8::from(shape.is_some()));
+pub(super) fn render(overview: Option<&Overview>, text: &mut String) {
+    let is_up = f64::from(u8::from(overview.is_some()));
     gauge(
         text,
         "nokv_cluster_control_up",
@@ -59,13 +59,13 @@ pub(super) fn render(shape: Option<&Shape>, text: &mut String) {
         "",
         &[(0, is_up)],
     );
-    let Some(shape) = shape else { return };
-    for (name, help, number) in OF_ALL {
-        gauge(text, name, help, "", &[(0, number(shape) as f64)]);
+    let Some(overview) = overview else { return };
+    for (name, help, number) in CLUSTER_METRICS {
+        gauge(text, name, help, "", &[(0, number(overview) as f64)]);
     }
-    for (name, help, number) in OF_STORE {
+    for (name, help, number) in STORE_METRICS {
         let samples: Vec<(u64, f64)> =
-            shape.0.stores.iter().map(|store| (id_of(store), number(store))).collect();
+            overview.0.stores.iter().map(|store| (id_of(store), number(store))).collect();
         gauge(text, name, help, "store", &samples);
     }
 }
@@ -77,11 +77,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_metric_is_told_and_documented() {
+    fn every_metric_is_exported_with_help() {
         let info = StoreInfo { id: 7, ..StoreInfo::default() };
         let store = StoreOverview { store: Some(info), led: 3, silent_ms: 1500, ..StoreOverview::default() };
         let mut text = String::new();
-        render(Some(&Shape(OverviewAnswer { stores: vec![store], ..OverviewAnswer::default() })), &mut text);
+        render(
+            Some(&Overview(OverviewAnswer { stores: vec![store], ..OverviewAnswer::default() })),
+            &mut text,
+        );
         for line in [
             "nokv_cluster_stores 1",
             "nokv_cluster_store_good{store=\"7\"} 1",
@@ -91,7 +94,9 @@ mod tests {
             assert!(text.lines().any(|l| l == line), "{line}\n{text}");
         }
         let page = include_str!("../../../../docs/stats.md");
-        for name in OF_ALL.iter().map(|(name, ..)| name).chain(OF_STORE.iter().map(|(name, ..)| name)) {
+        for name in
+            CLUSTER_METRICS.iter().map(|(name, ..)| name).chain(STORE_METRICS.iter().map(|(name, ..)| name))
+        {
             assert!(
                 page.contains(&format!("`{name}`")) || page.contains(&format!("`{name}{{store}}`")),
                 "{name}"

@@ -24,22 +24,22 @@ const ZSTD: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 const LZ4: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 
 /// The text in `packed`, whose first bytes are `magic`, and whether it was compressed.
-pub fn unpack(magic: &[u8], packed: impl BufRead + 'static) -> (Box<dyn BufRead>, bool) {
-    let unpacked: Box<dyn Read> = if magic.starts_with(&[0x1f, 0x8b]) {
-        Box::new(MultiGzDecoder::new(packed))
+pub fn decompress(magic: &[u8], compressed: impl BufRead + 'static) -> (Box<dyn BufRead>, bool) {
+    let decompressed: Box<dyn Read> = if magic.starts_with(&[0x1f, 0x8b]) {
+        Box::new(MultiGzDecoder::new(compressed))
     } else if magic.starts_with(b"BZh") {
-        Box::new(MultiBzDecoder::new(packed))
+        Box::new(MultiBzDecoder::new(compressed))
     } else if magic.starts_with(b"\xfd7zXZ\0") {
         let kib = u32::try_from(WINDOW_BYTES_MAX >> 10).unwrap_or(u32::MAX) + 1024;
-        Box::new(XzReader::new_mem_limit(packed, true, kib))
+        Box::new(XzReader::new_mem_limit(compressed, true, kib))
     } else if magic.starts_with(&ZSTD) || is_skippable(magic) {
-        Box::new(Zstd::new(packed))
+        Box::new(Zstd::new(compressed))
     } else if magic.starts_with(&LZ4) {
-        Box::new(Lz4::new(packed))
+        Box::new(Lz4::new(compressed))
     } else {
-        return (Box::new(packed), false);
+        return (Box::new(compressed), false);
     };
-    (Box::new(BufReader::with_capacity(BUFFER_BYTES, unpacked)), true)
+    (Box::new(BufReader::with_capacity(BUFFER_BYTES, decompressed)), true)
 }
 
 /// zstd and lz4 share frames that a reader passes over: four bytes of magic, a length, and as many bytes.
@@ -52,17 +52,17 @@ fn invalid(what: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Err
 }
 
 /// The magic of the next frame behind those that are passed over; `None` at the end.
-fn next_frame(packed: &mut impl BufRead) -> io::Result<Option<[u8; 4]>> {
-    while !packed.fill_buf()?.is_empty() {
+fn next_frame(compressed: &mut impl BufRead) -> io::Result<Option<[u8; 4]>> {
+    while !compressed.fill_buf()?.is_empty() {
         let mut magic = [0; 4];
-        packed.read_exact(&mut magic)?;
+        compressed.read_exact(&mut magic)?;
         if !is_skippable(&magic) {
             return Ok(Some(magic));
         }
         let mut len = [0; 4];
-        packed.read_exact(&mut len)?;
+        compressed.read_exact(&mut len)?;
         let len = u64::from(u32::from_le_bytes(len));
-        if io::copy(&mut packed.take(len), &mut io::sink())? < len {
+        if io::copy(&mut compressed.take(len), &mut io::sink())? < len {
             return Err(ErrorKind::UnexpectedEof.into());
         }
     }
@@ -71,16 +71,16 @@ fn next_frame(packed: &mut impl BufRead) -> io::Result<Option<[u8; 4]>> {
 
 /// The text of zstd frames.
 struct Zstd<R> {
-    packed: R,
+    compressed: R,
     frame: ZstdFrame,
     is_open: bool,
 }
 
 impl<R: BufRead> Zstd<R> {
-    fn new(packed: R) -> Self {
+    fn new(compressed: R) -> Self {
         let mut frame = ZstdFrame::new();
         frame.set_max_window_size(WINDOW_BYTES_MAX);
-        Self { packed, frame, is_open: false }
+        Self { compressed, frame, is_open: false }
     }
 }
 
@@ -91,13 +91,13 @@ impl<R: BufRead> Read for Zstd<R> {
         }
         loop {
             if !self.is_open {
-                let Some(magic) = next_frame(&mut self.packed)? else { return Ok(0) };
-                self.frame.init((&magic[..]).chain(&mut self.packed)).map_err(invalid)?;
+                let Some(magic) = next_frame(&mut self.compressed)? else { return Ok(0) };
+                self.frame.init((&magic[..]).chain(&mut self.compressed)).map_err(invalid)?;
                 self.is_open = true;
             }
             while self.frame.can_collect() == 0 && !self.frame.is_finished() {
                 let one = BlockDecodingStrategy::UptoBlocks(1);
-                self.frame.decode_blocks(&mut self.packed, one).map_err(invalid)?;
+                self.frame.decode_blocks(&mut self.compressed, one).map_err(invalid)?;
             }
             let read = self.frame.read(buf)?;
             if read > 0 {
@@ -116,12 +116,12 @@ impl<R: BufRead> Read for Zstd<R> {
 struct Lz4<R: BufRead> {
     frame: Option<Lz4Frame<Ended<R>>>,
     /// Between two frames.
-    packed: Option<Ended<R>>,
+    compressed: Option<Ended<R>>,
 }
 
 /// Remembers the last bytes that were read: the decoder takes a file that ends between two blocks for a whole one.
 struct Ended<R> {
-    packed: R,
+    compressed: R,
     last: [u8; 8],
     /// Bytes of the header that wait to be read.
     magic: Option<[u8; 4]>,
@@ -131,8 +131,11 @@ struct Ended<R> {
 }
 
 impl<R: BufRead> Lz4<R> {
-    fn new(packed: R) -> Self {
-        Self { frame: None, packed: Some(Ended { packed, last: [0; 8], magic: None, read: 0, flags: 0 }) }
+    fn new(compressed: R) -> Self {
+        Self {
+            frame: None,
+            compressed: Some(Ended { compressed, last: [0; 8], magic: None, read: 0, flags: 0 }),
+        }
     }
 }
 
@@ -145,7 +148,7 @@ impl<R: BufRead> Read for Ended<R> {
             self.read = 4;
             return Ok(4);
         }
-        let read = self.packed.read(buf)?;
+        let read = self.compressed.read(buf)?;
         if self.read == 4 && read > 0 {
             self.flags = buf[0];
         }
@@ -172,26 +175,26 @@ impl<R: BufRead> Read for Lz4<R> {
             return Ok(0);
         }
         loop {
-            if let Some(mut packed) = self.packed.take() {
-                packed.magic = next_frame(&mut packed.packed)?;
+            if let Some(mut compressed) = self.compressed.take() {
+                compressed.magic = next_frame(&mut compressed.compressed)?;
                 // No end mark yet.
-                packed.last = [0xff; 8];
-                if packed.magic.is_none() {
-                    self.packed = Some(packed);
+                compressed.last = [0xff; 8];
+                if compressed.magic.is_none() {
+                    self.compressed = Some(compressed);
                     return Ok(0);
                 }
-                self.frame = Some(Lz4Frame::new(packed));
+                self.frame = Some(Lz4Frame::new(compressed));
             }
             let Some(frame) = &mut self.frame else { return Ok(0) };
             let read = frame.read(buf)?;
             if read > 0 {
                 return Ok(read);
             }
-            let packed = self.frame.take().map(Lz4Frame::into_inner);
-            if packed.as_ref().is_some_and(|packed| !packed.is_whole()) {
+            let compressed = self.frame.take().map(Lz4Frame::into_inner);
+            if compressed.as_ref().is_some_and(|compressed| !compressed.is_whole()) {
                 return Err(ErrorKind::UnexpectedEof.into());
             }
-            self.packed = packed;
+            self.compressed = compressed;
         }
     }
 }

@@ -17,20 +17,20 @@ use crate::cluster::{Client, ClusterError, StoreInfo};
 use crate::{CfId, RegionMeta};
 
 /// Between two rounds of questions.
-const ASK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Between two lines of the log that say who is missing.
-const TELL_EVERY: Duration = Duration::from_secs(10);
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// How long the founder tries to hand regions to their leaders.
 const LEADERS_WITHIN_MS: u64 = 60_000;
 
 /// The store that forms the cluster of these regions.
-pub(super) fn of(regions: &[RegionMeta]) -> Option<u64> {
+pub(super) fn bootstrap_store(regions: &[RegionMeta]) -> Option<u64> {
     let first = regions.iter().filter(|region| region.start_key.is_empty());
     first.flat_map(|region| &region.peers).map(|peer| peer.store_id).min()
 }
 
 /// A founder that waits for the others.
-pub(super) struct Founder {
+pub(super) struct Bootstrapper {
     client: Client,
     /// The founder first.
     stores: Vec<StoreInfo>,
@@ -38,26 +38,34 @@ pub(super) struct Founder {
     /// First keys of regions, with their leaders.
     leaders: Vec<(Vec<u8>, u64)>,
     is_done: bool,
-    asked: Instant,
-    told: Instant,
+    polled_at: Instant,
+    warned_at: Instant,
 }
 
-impl Founder {
+impl Bootstrapper {
     pub(super) fn new(
         client: Client,
         stores: Vec<StoreInfo>,
         regions: Vec<RegionMeta>,
         leaders: Vec<(Vec<u8>, u64)>,
     ) -> Self {
-        Self { client, stores, regions, leaders, is_done: false, asked: Instant::now(), told: Instant::now() }
+        Self {
+            client,
+            stores,
+            regions,
+            leaders,
+            is_done: false,
+            polled_at: Instant::now(),
+            warned_at: Instant::now(),
+        }
     }
 
     /// Forms the cluster if all are there. Leaders are handed over in the background, for as long as the founder lives.
     pub(super) fn step(&mut self) -> Result<(), ClusterError> {
-        if self.is_done || self.asked.elapsed() < ASK_EVERY {
+        if self.is_done || self.polled_at.elapsed() < POLL_INTERVAL {
             return Ok(());
         }
-        self.asked = Instant::now();
+        self.polled_at = Instant::now();
         match self.form() {
             Ok(()) => {
                 self.is_done = true;
@@ -65,8 +73,8 @@ impl Founder {
             }
             Err(error @ (ClusterError::Invalid(_) | ClusterError::TooLarge(_))) => Err(error),
             Err(error) => {
-                if self.told.elapsed() >= TELL_EVERY {
-                    self.told = Instant::now();
+                if self.warned_at.elapsed() >= REPORT_INTERVAL {
+                    self.warned_at = Instant::now();
                     tracing::warn!(%error, "the cluster is formed when all its nodes answer");
                 }
                 Ok(())
@@ -92,15 +100,16 @@ impl Founder {
             stores.push(StoreInfo { address: address.clone(), ..found });
         }
         // Every border is a cut, so gaps and overlaps become regions of their own.
-        let borders = self.regions.iter().flat_map(|region| [&region.start_key, &region.end_key]);
-        let cuts = borders.filter(|key| !key.is_empty()).map(|key| space::cluster_key(CfId::DEFAULT, key));
-        let cuts = cuts.collect::<Result<BTreeSet<Bytes>, _>>()?;
+        let boundaries = self.regions.iter().flat_map(|region| [&region.start_key, &region.end_key]);
+        let split_keys =
+            boundaries.filter(|key| !key.is_empty()).map(|key| space::cluster_key(CfId::DEFAULT, key));
+        let split_keys = split_keys.collect::<Result<BTreeSet<Bytes>, _>>()?;
         // An even number is rounded up: no region has fewer copies than it asked for.
         let replicas = self.regions.iter().map(|region| region.peers.len()).max().unwrap_or(1) | 1;
         let replicas = u32::try_from(replicas).unwrap_or(u32::MAX);
-        self.client.wait(cluster.init_with(stores, cuts.into_iter().collect(), replicas))?;
+        self.client.wait(cluster.init_with(stores, split_keys.into_iter().collect(), replicas))?;
         for (key, store) in &self.leaders {
-            cluster.net().spawn(Box::pin(hand_over(
+            cluster.net().spawn(Box::pin(transfer_leader(
                 cluster.clone(),
                 space::cluster_key(CfId::DEFAULT, key)?,
                 *store,
@@ -111,7 +120,7 @@ impl Founder {
 }
 
 /// Makes `store` the leader of the region that starts at `key`.
-async fn hand_over(cluster: Cluster<Wire>, key: Bytes, store: u64) {
+async fn transfer_leader(cluster: Cluster<Wire>, key: Bytes, store: u64) {
     let until_ms = cluster.net().now_ms() + LEADERS_WITHIN_MS;
     let attempt = || async {
         let mut regions = cluster.overview().await?.regions.into_iter().filter_map(|found| found.region);
@@ -122,6 +131,6 @@ async fn hand_over(cluster: Cluster<Wire>, key: Bytes, store: u64) {
         if matches!(error, ClusterError::Invalid(_)) || cluster.net().now_ms() > until_ms {
             return tracing::warn!(store, %error, "a region does not get the leader that the topology names");
         }
-        cluster.net().sleep(ASK_EVERY.as_millis() as u64).await;
+        cluster.net().sleep(POLL_INTERVAL.as_millis() as u64).await;
     }
 }
