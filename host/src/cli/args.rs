@@ -1,7 +1,6 @@
-//! The arguments of the command line. Scripts rely on names, flags and exit codes: they change only with a note in
-//! the changelog.
+//! Command-line arguments. Scripts rely on command names, flags and exit codes, so any change needs a changelog entry.
 //!
-//! The first line of a text is all that `-h` shows; `--help`, the manual and `docs/cli.md` have the rest, too.
+//! The doc comments are the help texts: `-h` shows the first paragraph, `--help` and the man page show everything.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -20,11 +19,14 @@ use super::workload::WorkloadArgs;
 
 /// A key-value database: embedded, as a Redis server, or as a cluster
 ///
-/// Most commands work on the database in the directory given with --workdir. `set`, `import`, `redis` and `workload`
-/// create it if it is missing.
+/// Most commands operate on the database in the directory given with --workdir. `set`, `import`, `redis` and `workload`
+/// create the database if it does not exist.
 ///
-/// Only one process at a time can have a database open. While it runs, `stats`, `manifest`, `vlog` and `regions` can still
-/// read the files, and `stats`, `top`, `hot` and `pins` can ask the process itself with --expvar.
+/// Only one process can have a database open at a time. Meanwhile `stats`, `manifest`, `vlog` and `regions` can still
+/// read its files, and `stats`, `top`, `hot` and `pins` can query the process with --expvar.
+///
+/// Results go to standard output; errors, notes, progress bars and logs go to standard error. An error is one line:
+/// `nokv: what failed: where: what to do next`. It is not an error if the reader of the output closes the pipe early.
 #[derive(Debug, Parser)]
 #[command(name = "nokv", version, max_term_width = 100)]
 #[command(after_help = "\
@@ -35,32 +37,33 @@ Examples:
 
 Exit codes:
   0    success
-  1    the key does not exist, or check, wal dump or wal verify found damage
-  2    any other error
-  130  a workload was interrupted
+  1    the key does not exist, or check, wal dump or wal verify found corruption,
+       or cluster status found a problem
+  2    any other error: bad arguments, no database, database in use, I/O
+  130  a workload or the start of a cluster was interrupted
 
 nokv COMMAND --help explains a command.")]
 pub struct Cli {
-    /// Directory of the database
+    /// Database directory
     #[arg(long, global = true, value_name = "DIR", value_hint = ValueHint::DirPath)]
     pub workdir: Option<PathBuf>,
 
-    /// Use a cluster instead of a directory: the address of one of its nodes
+    /// Use a cluster instead of a directory: the address of any of its nodes
     ///
-    /// Separate several addresses with commas. For get, set, del, scan, import, export, workload, redis, top and the commands of
-    /// `nokv cluster`. For `serve` it is the address of `nokv pd`.
+    /// Separate several addresses with commas. Applies to get, set, del, scan, import, export, workload, redis, top and
+    /// the subcommands of `nokv cluster`. For `serve`, this is the address of `nokv pd`.
     #[arg(long, global = true, value_name = "HOST:PORT")]
     pub pd_addr: Option<String>,
 
-    /// File with options of the database, as `nokv options --toml` prints it
+    /// Database options file, as printed by `nokv options --toml`
     ///
-    /// Commands that write to the database use all of its options; the others use only its work_dir. --workdir overrides
-    /// that directory. `redis` also takes a redis.conf: any file whose name does not end in .toml. `pd` and `config`
-    /// take a topology file.
+    /// Commands that write to the database apply all options; the others use only work_dir. --workdir overrides
+    /// work_dir. `redis` also accepts a redis.conf (any file whose name does not end in .toml). `pd` and `config`
+    /// expect a topology file instead.
     #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub config: Option<PathBuf>,
 
-    /// Print JSON for scripts instead of text for people
+    /// Print JSON instead of text
     #[arg(long, global = true)]
     pub json: bool,
 
@@ -68,12 +71,12 @@ pub struct Cli {
     #[command(flatten)]
     pub credentials: super::cluster::CredentialArgs,
 
-    /// What to do.
+    /// The subcommand.
     #[command(subcommand)]
     pub command: Command,
 }
 
-/// What to do.
+/// The subcommands of `nokv`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Print the value of a key
@@ -81,32 +84,32 @@ pub enum Command {
     /// A newline follows the value. The exit code is 1 if the key does not exist.
     Get(Key),
 
-    /// Store a value under a key
+    /// Set the value of a key
     ///
-    /// The write survives power loss once the command has ended.
+    /// The write is synced to disk before the command exits.
     Set(Set),
 
     /// Delete a key
     ///
-    /// It is no error if the key does not exist.
+    /// Deleting a key that does not exist is not an error.
     Del(Key),
 
     /// Print records in key order
     ///
-    /// Each record is a line of TSV or, with --json, of JSON.
+    /// Prints one line per record: TSV, or JSON with --json.
     #[command(after_help = "\
 Examples:
   nokv scan --workdir db --prefix user: --limit 10
   nokv scan --workdir db --reverse --limit 1")]
     Scan(Scan),
 
-    /// Store the records of a file
+    /// Import records from a file
     ///
-    /// If a key is repeated, its last record wins; the command reports how many were repeated. All records survive power
-    /// loss once the command has ended with exit code 0. If it is interrupted, the records up to some line are stored
-    /// and none after it.
+    /// If a key occurs more than once, the last record wins; the command reports the number of repeated keys. Exit code
+    /// 0 means that all records are synced to disk. An interrupted import leaves a prefix of the input in the database.
     ///
-    /// Text is UTF-8 or UTF-16, with or without a byte order mark; lines end with LF or CR LF, which belong to no value.
+    /// Text must be UTF-8 or UTF-16, with or without a byte order mark. Line endings (LF or CR LF) are not part of the
+    /// value.
     #[command(after_help = "\
 Examples:
   nokv import --workdir db --key id customers.csv
@@ -116,17 +119,20 @@ Examples:
   nokv export --workdir old --format jsonl | nokv import --workdir new --format jsonl -")]
     Import(Import),
 
-    /// Print all records in a form that can be imported again
+    /// Print all records in a format that `import` reads
     ///
-    /// Records come in key order, and importing them gives the same bytes. Only the default column family is exported. That
-    /// leaves out what `nokv redis` keeps in others: hashes, lists, sets, expiry times and databases other than 0. Use
-    /// `nokv checkpoint` to copy everything.
+    /// Records are printed in key order, and importing them restores the same bytes. Only the default column family is
+    /// exported. This omits the data that `nokv redis` keeps in other column families: hashes, lists, sets, expiry
+    /// times and databases other than 0. Use `nokv checkpoint` to copy everything.
     Export(Export),
 
     /// Serve the database to Redis clients
     ///
-    /// Creates the database if it is missing. Ctrl-C or SIGTERM stops the server; all acknowledged writes are stored
-    /// then.
+    /// Creates the database if it does not exist. Ctrl-C or SIGTERM shuts the server down and persists all acknowledged
+    /// writes.
+    ///
+    /// Any redis.conf setting can be passed as --NAME VALUE, as with redis-server. Settings override the file of
+    /// --config, and the flags below override both.
     #[cfg(feature = "redis")]
     #[command(after_help = "\
 Example:
@@ -134,12 +140,12 @@ Example:
   redis-cli -p 6380 set hello world")]
     Redis(RedisArgs),
 
-    /// Run a cluster on this machine, or manage one that runs
+    /// Run a local cluster, or manage a running cluster
     ///
-    /// Without a command, it runs a cluster on this machine, with a Redis server in front of it.
-    /// Starts several node processes. Creates the cluster in the directory of --workdir, or continues the one that is
-    /// there. A node that dies is restarted. Ctrl-C or SIGTERM stops all of them; all acknowledged writes are stored then.
-    /// The file cluster.json in that directory lists all addresses.
+    /// Without a subcommand, starts one process per node on this machine, and a Redis server in front of them. Creates
+    /// the cluster in --workdir (default: nokv-cluster), or restarts the cluster that is already there. A node that
+    /// crashes is restarted. Ctrl-C or SIGTERM stops all nodes; all acknowledged writes are persisted. The file
+    /// cluster.json in the directory lists all addresses.
     #[command(after_help = "\
 Example:
   nokv cluster --workdir cluster
@@ -149,47 +155,48 @@ Example:
 
     /// Run one node of a cluster
     ///
-    /// A node with a new directory belongs to no cluster until `nokv cluster init` forms one, or until it joins one with --join.
-    /// To run all nodes on this machine, use `nokv cluster`. To serve a single database, use `nokv redis`.
+    /// A node with a new directory waits until `nokv cluster init` bootstraps a cluster, or joins an existing cluster
+    /// with --join. To run all nodes on this machine, use `nokv cluster`. To serve a single database, use `nokv redis`.
     ///
-    /// With --pd-addr or --raft-config it starts as a store of NoKV 0.7 does. The nodes then form their cluster by themselves, from
-    /// the regions of the file or of `nokv config manifest`.
+    /// With --pd-addr or --raft-config, the node starts like a NoKV 0.7 store: the nodes bootstrap the cluster
+    /// automatically, from the regions in the topology file or those recorded by `nokv config manifest`.
     Serve(ServeArgs),
 
-    /// Run a node without data, in the place of PD of NoKV 0.7
+    /// Run a node without user data, replacing the PD of NoKV 0.7
     ///
-    /// It holds a replica of the control region, and joins the cluster of the nodes that name it with --pd-addr. Its directory is
-    /// that of --workdir, that of the topology file of --config, or nokv-pd. A cluster works without such a node.
+    /// The node holds only a replica of the control region, which stores cluster metadata and issues timestamps. It
+    /// joins the cluster of the nodes that name it in --pd-addr. Its directory is --workdir, else the one in the
+    /// topology file of --config, else nokv-pd. A cluster does not need such a node.
     Pd(PdArgs),
 
-    /// Make a token for a client of a cluster
+    /// Create an access token for a cluster client
     ///
-    /// It prints the token, and adds its hash and rights to the list that `nokv serve --tokens` reads. To revoke the token, delete
-    /// its line.
+    /// Prints the token, and appends its hash and permissions to the file that `nokv serve --tokens` reads. To revoke
+    /// the token, delete its line from that file.
     Token(super::cluster::TokenArgs),
 
-    /// Show a topology file of NoKV 0.7
+    /// Query a NoKV 0.7 topology file
     ///
-    /// The file is that of --config, or raft_config.example.json in this directory. It is for scripts that start nodes and
-    /// clients from such a file. For the options of a database, see `nokv options`.
+    /// Reads the file of --config (default: raft_config.example.json). Meant for scripts that start nodes and clients
+    /// from such a file. For database options, see `nokv options`.
     #[command(subcommand)]
     Config(ConfigCommand),
 
-    /// Show statistics, from a running process or from the files
+    /// Show statistics of a running process or a database directory
     ///
-    /// With --expvar they come from a running process. The files only tell what is stored: counters and times are 0
-    /// then. `entries` counts all versions, also hidden ones. The names are those of the JSON; docs/stats.md defines them.
-    /// Works while another process has the database open.
+    /// With --expvar, queries a running process. With --workdir, reads the files, even while another process has the
+    /// database open; counters and latencies are then 0. `entries` counts all versions and tombstones, not keys. Field
+    /// names are the same as in the JSON output. The HELP lines at /metrics define the corresponding metrics.
     #[command(after_help = "\
 Examples:
   nokv stats --workdir db
   nokv stats --expvar 9090 --json | jq .compaction")]
     Stats(StatsArgs),
 
-    /// Watch a running process on one screen; q quits
+    /// Monitor a running process or cluster; q quits
     ///
-    /// Shows rates, levels, cache hits, stalls and hot keys. With --workdir instead of --expvar it reads the files again
-    /// and again, which gives levels and sizes but no rates. With --pd-addr it shows the stores and regions of a cluster.
+    /// Shows rates, LSM levels, cache hit rates, write stalls and hot keys. With --workdir instead of --expvar, polls
+    /// the files, which gives levels and sizes but no rates. With --pd-addr, shows the stores and regions of a cluster.
     #[command(after_help = "\
 Examples:
   nokv top --expvar 9090
@@ -197,24 +204,26 @@ Examples:
   nokv top --expvar 9090 --once > screen.txt")]
     Top(TopArgs),
 
-    /// Show the most used keys of a running process
+    /// Show the hot keys of a running process
+    ///
+    /// Requires the database option hot_ring_enabled.
     #[command(after_help = "\
 Example:
   nokv hot --expvar 9090")]
     Hot(RemoteArgs),
 
-    /// Show the snapshots and iterators that keep old files alive
+    /// Show the snapshots and iterators that pin old files
     ///
-    /// Asks a running process. Old entries cannot be removed either as long as one of these can see them.
+    /// Queries a running process. Compaction also keeps every old version that one of these can still read.
     #[command(after_help = "\
 Example:
   nokv pins --expvar http://127.0.0.1:9090")]
     Pins(RemoteArgs),
 
-    /// Show the files of the database
+    /// Show the manifest: the live files of the database
     ///
-    /// Prints the tables by level, the first log segment still needed, and the segment that each bucket of the value log
-    /// writes to. Works while another process has the database open.
+    /// Prints the SSTables by level, the oldest WAL segment that is still needed, and the active segment of each
+    /// value-log bucket. Works while another process has the database open.
     Manifest,
 
     /// Show the value-log segments with their live and dead bytes
@@ -222,15 +231,15 @@ Example:
     /// Works while another process has the database open.
     Vlog,
 
-    /// Show the regions that this node of a cluster stores
+    /// Show the regions stored in the directory of a cluster node
     ///
-    /// A database outside a cluster has none. Works while another process has the database open, but the files of a running node
-    /// may lag: `nokv cluster regions` tells the present.
+    /// A standalone database has no regions. Works while the node is running, but its files may lag behind: use `nokv
+    /// cluster regions` for the current state.
     Regions,
 
-    /// Show all options of the database and what they mean
+    /// Show all database options with their descriptions
     ///
-    /// The values are the defaults, or those of the file given with --config. A star marks values that are not the
+    /// Shows the defaults, or the values from the file of --config. An asterisk marks values that differ from the
     /// default.
     #[command(after_help = "\
 Example:
@@ -238,50 +247,51 @@ Example:
   nokv set --config db.toml hello world")]
     Options(OptionsArgs),
 
-    /// Check the database for damage
+    /// Check the database for corruption
     ///
-    /// Verifies all checksums and invariants. The exit code is 1 if there is damage. The command reads all tables and the
-    /// part of the log that is in no table yet. It writes nothing, and tells you if the end of the log is incomplete and the
-    /// next open will cut it off.
+    /// Verifies the checksums and invariants of all SSTables and of the unflushed part of the WAL. The exit code is 1
+    /// if there is corruption. Writes nothing. Prints a note if the WAL has a torn tail that the next open will
+    /// truncate.
     Check,
 
-    /// Repair a damaged database; without --apply, only show the plan
+    /// Repair a corrupt database; a dry run without --apply
     ///
-    /// The plan says what it takes to open the database again and what is lost by it. Copy the directory before you use
-    /// --apply.
+    /// Prints the steps needed to open the database again, and the data that each step loses. Copy the directory before
+    /// you use --apply.
     Repair(Repair),
 
-    /// Merge all tables and free the space of deleted data
+    /// Run a full compaction and reclaim disk space
     ///
-    /// Overwritten data counts as deleted. Segments of the value log with enough of it are rewritten, too.
+    /// Drops deleted and overwritten data. Also garbage-collects value-log segments in which at least 10% of the bytes
+    /// are dead.
     Compact(Compact),
 
-    /// Copy the database as it is now into a new directory
+    /// Copy the database to a new directory, as of one point in time
     ///
-    /// The copy is a database of its own. Files that never change are shared through hard links where the file system
-    /// supports them. While a Redis server has the database open, it makes the copy: name it with --redis-addr.
+    /// The copy is an independent database. Immutable files are hard-linked if the file system supports it. If a Redis
+    /// server has the database open, use --redis-addr to make the server create the checkpoint.
     #[command(after_help = "\
 Examples:
   nokv checkpoint --workdir db copy
   nokv checkpoint --redis-addr 127.0.0.1:6380 copy")]
     Checkpoint(Checkpoint),
 
-    /// Read, check and write log directories
+    /// Read, verify and append to write-ahead log directories
     #[command(subcommand, args = of_databases())]
     Wal(Wal),
 
-    /// Measure the speed of a mix of reads, writes, deletes and scans
+    /// Benchmark a mix of reads, writes, deletes and scans
     ///
-    /// Creates the database if it is missing. All keys start with "workload-"; other keys stay as they are. The same seed
-    /// gives the same operations. Ctrl-C stops it early: the writes so far are stored, the results reported, the database
-    /// closed, and the exit code is 130.
+    /// Creates the database if it does not exist. Only touches keys that start with "workload-". The same seed produces
+    /// the same operations. On Ctrl-C, the command syncs the writes so far, reports the results, closes the database
+    /// and exits with code 130.
     #[command(after_help = "\
 Examples:
   nokv workload --workdir load --ops 1000000 --metrics-addr 9090
   nokv workload --workdir load --ops 100000 --mix read=95,write=5 --keys 1000000 --value-bytes 1000")]
     Workload(WorkloadArgs),
 
-    /// Print a script that completes commands and flags in a shell
+    /// Print a shell completion script
     #[command(after_help = "\
 Examples:
   nokv completions bash > ~/.local/share/bash-completion/completions/nokv
@@ -289,7 +299,7 @@ Examples:
   nokv completions fish > ~/.config/fish/completions/nokv.fish")]
     Completions(Completions),
 
-    /// Print the manual page
+    /// Print the man page
     ///
     /// The page covers all commands.
     #[command(after_help = "\
@@ -299,28 +309,28 @@ Examples:
     Man(ManArgs),
 }
 
-/// Formats that can be read.
+/// Input formats of `nokv import`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum InputFormat {
     /// JSON lines: {"key": ..., "value": ...}, or any objects with --key
     Jsonl,
-    /// An array of such objects, or objects over several lines
+    /// A JSON array of such objects, or objects that span several lines
     Json,
-    /// A table whose first row names the columns; separated by comma, semicolon, TAB or |
+    /// A table with a header row; the delimiter is comma, semicolon, TAB or |
     Csv,
-    /// Key, TAB, value; escapes: \t \n \r \\ and \xNN. With --key a table as in csv, separated by TAB
+    /// Key, TAB, value; escapes: \t \n \r \\ and \xNN. With --key: like csv, delimited by TAB
     Tsv,
     /// Stanzas of "Field: text" lines, separated by empty lines
     Deb822,
-    /// A dump.rdb of Redis: all databases, types and expiry times
+    /// A Redis RDB file (dump.rdb): all databases, types and expiry times
     #[cfg(feature = "redis")]
     Rdb,
 }
 
-/// Formats that can be printed.
+/// Output formats of `nokv export`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum OutputFormat {
-    /// One {"key": ..., "value": ...} on each line; key_hex or value_hex for bytes that are not UTF-8
+    /// One {"key": ..., "value": ...} per line; key_hex or value_hex for bytes that are not UTF-8
     Jsonl,
     /// Key, TAB, value; escapes: \t \n \r \\ and \xNN
     Tsv,
@@ -329,7 +339,7 @@ pub enum OutputFormat {
 /// `nokv options`.
 #[derive(Debug, Args)]
 pub struct OptionsArgs {
-    /// Print a TOML file for --config
+    /// Print the options as a TOML file for --config
     #[arg(long)]
     pub toml: bool,
 }
@@ -337,7 +347,7 @@ pub struct OptionsArgs {
 /// `nokv completions`.
 #[derive(Debug, Args)]
 pub struct Completions {
-    /// The shell
+    /// Shell to generate the script for
     #[arg(value_enum)]
     pub shell: clap_complete::Shell,
 }
@@ -345,7 +355,7 @@ pub struct Completions {
 /// `nokv man`.
 #[derive(Debug, Args)]
 pub struct ManArgs {
-    /// Write one page for each command into this directory instead
+    /// Write one man page per command to this directory instead
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     pub dir: Option<PathBuf>,
 }
@@ -353,26 +363,27 @@ pub struct ManArgs {
 /// `nokv import`.
 #[derive(Debug, Args)]
 pub struct Import {
-    /// Format of the input; can be left out where its first lines show it
+    /// Input format [default: detected from the first lines]
     #[arg(long, value_enum)]
     pub format: Option<InputFormat>,
 
-    /// Field or column to use as the key; user.id is the field id in the object user
+    /// Field or column to use as the key; user.id means the field id of the nested object user
     ///
-    /// The whole object (jsonl, json), stanza (deb822) or row becomes the value. That of a row is a JSON object such as
-    /// {"id":"7","name":"Ada"}. Without --key, a table has the columns key and value.
+    /// The value is the whole object (jsonl, json), stanza (deb822) or row. A row is stored as a JSON object such as
+    /// {"id":"7","name":"Ada"}. Without --key, a table must have the columns key and value.
     #[arg(long, value_name = "FIELD", required_if_eq("format", "deb822"))]
     pub key: Option<String>,
 
-    /// Whether a backslash in tsv starts an escape
+    /// Whether a backslash in tsv input starts an escape sequence
     ///
-    /// The default is yes. But where it may be plain text, as in C:\temp, the import stops and asks for this flag.
+    /// Without this flag, backslashes start escapes, but an ambiguous one (as in C:\temp) stops the import with an
+    /// error.
     #[arg(long, value_enum)]
     pub escapes: Option<Escapes>,
 
-    /// Refuse a line, row, object or stanza of more bytes
+    /// Maximum size of one line, row, object or stanza, in bytes
     ///
-    /// A record takes several times its size in memory. The limit does not apply to rdb.
+    /// Parsing a record needs several times its size in memory. The limit does not apply to rdb.
     #[arg(
         long,
         value_name = "N",
@@ -381,7 +392,7 @@ pub struct Import {
     )]
     pub max_record_bytes: u64,
 
-    /// Input file, which may be packed with gzip, bzip2, xz, zstd or lz4; - for standard input
+    /// Input file, optionally compressed with gzip, bzip2, xz, zstd or lz4; - for standard input
     #[arg(default_value = "-", value_hint = ValueHint::FilePath)]
     pub file: PathBuf,
 
@@ -401,7 +412,7 @@ pub struct Compact {
 /// `nokv export`.
 #[derive(Debug, Args)]
 pub struct Export {
-    /// Format of the output
+    /// Output format
     #[arg(long, value_enum)]
     pub format: OutputFormat,
 }
@@ -409,10 +420,10 @@ pub struct Export {
 /// `nokv get` and `nokv del`.
 #[derive(Debug, Args)]
 pub struct Key {
-    /// The key; put "--" before one that starts with "-"
+    /// The key; put "--" before a key that starts with "-"
     pub key: OsString,
 
-    /// Read escapes in KEY, as scan prints them: \t \n \r \\ \xNN
+    /// Interpret escapes in KEY, as printed by scan: \t \n \r \\ \xNN
     #[arg(long)]
     pub escaped: bool,
 }
@@ -420,14 +431,14 @@ pub struct Key {
 /// `nokv set`.
 #[derive(Debug, Args)]
 pub struct Set {
-    /// The key; put "--" before one that starts with "-"
+    /// The key; put "--" before a key that starts with "-"
     pub key: OsString,
 
     /// The value
     #[arg(allow_hyphen_values = true)]
     pub value: OsString,
 
-    /// Read escapes in KEY and VALUE, as scan prints them: \t \n \r \\ \xNN
+    /// Interpret escapes in KEY and VALUE, as printed by scan: \t \n \r \\ \xNN
     #[arg(long)]
     pub escaped: bool,
 }
@@ -435,19 +446,19 @@ pub struct Set {
 /// `nokv scan`.
 #[derive(Debug, Args)]
 pub struct Scan {
-    /// Only print keys that start with this
+    /// Only print keys with this prefix
     #[arg(long, value_name = "P", allow_hyphen_values = true, default_value = "", hide_default_value = true)]
     pub prefix: OsString,
 
-    /// Start with the last key
+    /// Print in descending key order
     #[arg(long)]
     pub reverse: bool,
 
-    /// Print at most this many records
+    /// Print at most this many records [default: no limit]
     #[arg(long, value_name = "N")]
     pub limit: Option<u64>,
 
-    /// Read escapes in the prefix, as scan prints them: \t \n \r \\ \xNN
+    /// Interpret escapes in the prefix, as printed by scan: \t \n \r \\ \xNN
     #[arg(long)]
     pub escaped: bool,
 }
@@ -455,35 +466,34 @@ pub struct Scan {
 /// `nokv wal`.
 #[derive(Debug, Subcommand)]
 pub enum Wal {
-    /// Print the records of a log, one on each line
+    /// Print the records of a log, one per line
     ///
-    /// An incomplete last record gives a note, not an error. If whole records follow the damage, the output stops there with
-    /// an error and exit code 1. A directory without segments is an error with exit code 2. Writes nothing.
+    /// A torn last record produces a note, not an error. If valid records follow a corrupt one, the output stops at the
+    /// corruption and the exit code is 1. A directory without segments is an error (exit code 2). Writes nothing.
     Dump(WalDir),
 
-    /// Append records to a log, and create it if it is missing
+    /// Append records to a log, creating the log if necessary
     ///
-    /// The records are the lines of standard input without their line feeds, or the values of --value or --hex. They survive
-    /// power loss once the command has ended with exit code 0; with --sync, each one does as soon as it is appended. An
-    /// incomplete end that an earlier crash left is removed first, with a note.
+    /// The records are the lines of standard input, without line feeds, or the values of --value or --hex. Exit code 0
+    /// means that all of them are synced to disk. A torn tail from an earlier crash is truncated first, with a note.
     Append(WalAppend),
 
-    /// Check a log for damage
+    /// Check a log for corruption
     ///
-    /// Checks all segments and prints a table. The exit code is 1 if there is damage. An incomplete last record gives a note, not an error. A
-    /// directory without segments is an error with exit code 2. Writes nothing.
+    /// Verifies all segments and prints a table. The exit code is 1 if there is corruption. A torn last record produces
+    /// a note, not an error. A directory without segments is an error (exit code 2). Writes nothing.
     Verify(WalDir),
 
     /// Print the records of a log and, with --follow, new ones as they arrive
     ///
-    /// Prints the same lines as `wal dump`. Works while another process writes to the log, and follows it from segment to
-    /// segment. Writes nothing.
+    /// The output format is that of `wal dump`. Works while another process writes to the log, and follows segment
+    /// rotation. Writes nothing.
     Tail(WalTail),
 
-    /// Copy the finished segments of a log and their indexes
+    /// Copy the sealed segments of a log and their indexes
     ///
-    /// The segment that still takes records is not copied. Works while another process writes to the log. Every record
-    /// is checked before its segment is copied.
+    /// The active segment is not copied. Works while another process writes to the log. Every record is verified before
+    /// its segment is copied.
     Backup(WalBackup),
 }
 
@@ -494,23 +504,23 @@ pub struct WalBackup {
     #[command(flatten)]
     pub log: WalDir,
 
-    /// Directory for the copies; created if it is missing
+    /// Destination directory; created if it does not exist
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     pub to: PathBuf,
 
-    /// Only copy segments with higher numbers than this
+    /// Only copy segments with a higher number than this
     #[arg(long, value_name = "SEGMENT", default_value_t = 0)]
     pub after: u32,
 }
 
-/// A log.
+/// The location of a log.
 #[derive(Debug, Args)]
 pub struct WalDir {
-    /// Directory with the segments of the log
+    /// Directory that contains the log segments
     #[arg(value_hint = ValueHint::DirPath)]
     pub dir: PathBuf,
 
-    /// Extension of the segment files, with its dot
+    /// File name extension of the segments, including the dot
     #[arg(long, default_value = ".wal", value_name = "EXT", value_parser = extension)]
     pub ext: String,
 }
@@ -522,19 +532,19 @@ pub struct WalAppend {
     #[command(flatten)]
     pub log: WalDir,
 
-    /// A record, instead of those on standard input; can be repeated
+    /// Append this record instead of reading standard input; can be repeated
     #[arg(long, value_name = "V", allow_hyphen_values = true, conflicts_with = "hex")]
     pub value: Vec<OsString>,
 
-    /// A record in hexadecimal, instead of those on standard input; can be repeated
+    /// Append this hex-encoded record instead of reading standard input; can be repeated
     #[arg(long, value_name = "HEX")]
     pub hex: Vec<String>,
 
-    /// Log index of the first record; the next ones count up from it
+    /// Log index of the first record; later records get consecutive indexes
     ///
-    /// 0 means none. The default continues the indexes of the log. If the log already has this index, the new record replaces
-    /// that one and all with higher indexes: lookups and readers by log index find the new ones, while `wal dump` shows
-    /// both.
+    /// 0 means no index. By default, numbering continues after the last index in the log. If the log already contains
+    /// this index, the new record supersedes that record and all with higher indexes: reads by log index return the new
+    /// records, while `wal dump` shows both.
     #[arg(long, value_name = "N")]
     pub index: Option<u64>,
 
@@ -554,11 +564,11 @@ pub struct WalTail {
     #[command(flatten)]
     pub log: WalDir,
 
-    /// Wait for new records at the end; looks ten times a second
+    /// Keep waiting for new records, polling every 100 ms
     #[arg(long, short)]
     pub follow: bool,
 
-    /// Start after the record at this position, as `wal dump` prints it
+    /// Start after the record at this position, as printed by `wal dump`
     #[arg(long, value_name = "SEGMENT:OFFSET", value_parser = position)]
     pub after: Option<(u32, u64)>,
 }
@@ -570,7 +580,7 @@ fn extension(text: &str) -> Result<String, String> {
     }
 }
 
-/// Hides the flags of databases, which logs do not take.
+/// Hides the global database flags, which `nokv wal` does not accept.
 fn of_databases() -> [Arg; 3] {
     let flag =
         |name: &'static str| Arg::new(name).long(name).hide(true).value_parser(clap::value_parser!(PathBuf));
@@ -585,7 +595,7 @@ fn position(text: &str) -> Result<(u32, u64), String> {
 /// `nokv repair`.
 #[derive(Debug, Args)]
 pub struct Repair {
-    /// Carry out the plan
+    /// Perform the repair instead of only printing the plan
     #[arg(long)]
     pub apply: bool,
 }
@@ -593,21 +603,22 @@ pub struct Repair {
 /// `nokv checkpoint`.
 #[derive(Debug, Args)]
 pub struct Checkpoint {
-    /// Directory of the copy; must be new or empty
+    /// Destination directory; must be empty or not exist
     #[arg(value_name = "DIR", value_hint = ValueHint::DirPath)]
     pub to: PathBuf,
 
-    /// Let the Redis server at this address make the copy, on its machine
+    /// Make the Redis server at this address create the checkpoint, on its own machine
     #[cfg(feature = "redis")]
     #[arg(long, value_name = "HOST:PORT")]
     pub redis_addr: Option<String>,
 
-    /// User at that server, if not the default one
+    /// ACL user name for --redis-addr [default: the default user]
     #[cfg(feature = "redis")]
     #[arg(long, value_name = "NAME", requires = "redis_addr")]
     pub user: Option<String>,
 
-    /// Password there; the environment variable REDISCLI_AUTH keeps it out of the list of processes
+    /// Password for --redis-addr; prefer the environment variable REDISCLI_AUTH, which does not show in the process
+    /// list
     #[cfg(feature = "redis")]
     #[arg(long, value_name = "PASSWORD", requires = "redis_addr")]
     pub pass: Option<String>,

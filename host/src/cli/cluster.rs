@@ -1,6 +1,7 @@
-//! The distributed database on the command line: `nokv cluster`, `nokv serve`, and `--pd-addr` of other commands.
+//! Cluster support in the command line: `nokv cluster`, `nokv serve`, and the `--pd-addr` flag of other commands.
 //!
-//! All of it needs the feature `cluster`. Without it the same flags are there, and say so.
+//! Needs the Cargo feature `cluster`. Without the feature the arguments still parse, and the commands fail with an
+//! error.
 
 use std::time::Duration;
 
@@ -49,26 +50,26 @@ pub use legacy_args::PdArgs;
 pub(super) use run::run;
 pub use security::{AccessArgs, CredentialArgs, TokenArgs};
 
-/// The directory of a cluster, if none is named.
+/// The default directory of `nokv cluster`.
 pub(super) const DIR: &str = "nokv-cluster";
 
-/// Smaller regions would cost more than they are worth.
+/// Lower bound of `--split-bytes`: the per-region overhead would dominate in smaller regions.
 const SPLIT_BYTES_MIN: u64 = 1 << 20;
 
 /// `nokv cluster`.
 #[derive(Debug, Args)]
 pub struct ClusterArgs {
-    /// What to ask of a cluster that runs; nothing: run one.
+    /// The subcommand for a running cluster. Without one, `nokv cluster` runs a local cluster.
     #[command(subcommand)]
     pub command: Option<ClusterCommand>,
 
-    /// Number of nodes, which must be odd [default: 3, or as many as the directory has]
+    /// Number of nodes: odd, at most 9 [default: 3, or the size of the existing cluster]
     ///
-    /// Three nodes survive the failure of one, five that of two.
+    /// Three nodes tolerate one failure, five tolerate two.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=9))]
     pub nodes: Option<u64>,
 
-    /// Address of the Redis server
+    /// Listen address of the Redis server
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:6380")]
     pub redis_addr: String,
 
@@ -80,104 +81,112 @@ pub struct ClusterArgs {
 /// `nokv serve`.
 #[derive(Debug, Args)]
 pub struct ServeArgs {
-    /// Number of this node in its cluster [default: that of the directory]
+    /// Store id of this node, unique in its cluster [default: the id stored in the directory]
     ///
-    /// A new directory needs one, and keeps it for good. Without this flag and --addr, the node also takes its last address.
+    /// Required for a new directory, which keeps the id permanently. If both this flag and --addr are omitted, the node
+    /// also reuses its last address.
     #[arg(long, value_name = "N", default_value = "", hide_default_value = true, value_parser = store_id)]
     pub store_id: u64,
 
-    /// Address where clients and the other nodes reach this node [default: 127.0.0.1:20160]
+    /// Listen address for clients and other nodes [default: 127.0.0.1:20160]
     #[arg(long, value_name = "HOST:PORT")]
     pub addr: Option<String>,
 
-    /// Number and address of another node; can be repeated
+    /// Store id and address of another node; can be repeated
     ///
-    /// A member uses it only to find a node that has moved. With --pd-addr, N may be the number of a replica on that node.
+    /// Once this node is a member, it uses the flag only to find nodes whose address has changed. With --pd-addr, N may
+    /// also be the peer id of a replica on that node.
     #[arg(long, value_name = "N=HOST:PORT")]
     pub peer: Vec<String>,
 
-    /// Split regions that take more bytes than this [default: 256 MiB]
+    /// Split regions larger than this many bytes; at least 1 MiB [default: 256 MiB]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(SPLIT_BYTES_MIN..))]
     pub split_bytes: Option<u64>,
 
-    /// Split regions that get more commands in a second than this; 0: never [default: 3000]
+    /// Split regions that receive more requests per second than this; 0 disables load-based splitting [default: 3000]
     #[arg(long, value_name = "N")]
     pub split_load: Option<u64>,
 
-    /// What every node takes.
+    /// Flags shared with `nokv pd`.
     #[command(flatten)]
     pub node: NodeArgs,
 
-    /// The topology of NoKV 0.7.
+    /// NoKV 0.7 topology flags.
     #[command(flatten)]
     pub topology: legacy_args::TopologyArgs,
 
-    /// Raft.
+    /// Raft flags.
     #[command(flatten)]
     pub raft: legacy_args::RaftArgs,
 }
 
-/// What `nokv serve` and `nokv pd` have in common.
+/// Flags shared by `nokv serve` and `nokv pd`.
 #[derive(Debug, Args)]
 pub struct NodeArgs {
-    /// Address that the others should use, if it differs from --addr
+    /// Address that clients and other nodes use to reach this node [default: --addr]
     #[arg(long, value_name = "HOST:PORT")]
     pub advertise: Option<String>,
 
     /// Join the running cluster that has a node at this address
     ///
-    /// Separate several addresses with commas: one that answers is enough. The node learns all others from it, so --peer is
-    /// not needed. A member starts without the flag, and uses it only to find nodes that have moved.
+    /// Separate several addresses with commas; one reachable node is enough. The other members are discovered from it,
+    /// so --peer is not needed. A member can restart without this flag, and uses it only to find nodes whose address
+    /// has changed.
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     pub join: Vec<String>,
 
-    /// Where the node stands, such as a rack or a data centre
+    /// Failure domain of this node, such as a rack or data centre
     ///
-    /// The replicas of a region are spread over zones. Nodes without a zone count as one place each.
+    /// The replicas of a region are spread across zones. Each node without a zone counts as a zone of its own.
     #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
     pub zone: String,
 
-    /// Keep old versions for this time, such as 90s or 2h [default: 15m]
+    /// GC lifetime: how long old MVCC versions are kept, such as 90s or 2h [default: 15m]
     ///
-    /// Open snapshots keep theirs for longer. Give all nodes the same time: that of the control region's leader counts.
+    /// An open snapshot holds back the GC safe point for longer. Use the same value on all nodes: the value on the
+    /// control region's leader applies.
     #[arg(long, value_name = "TIME", value_parser = history)]
     pub history: Option<Duration>,
 
-    /// Count the disk as full when fewer bytes are free [default: 512 MiB]
+    /// Treat the disk as full when fewer than this many bytes are free [default: 512 MiB]
     #[arg(long, value_name = "N")]
     pub reserve_bytes: Option<u64>,
 
-    /// Keep the cluster at this level of features, so that an upgrade can be undone [default: the highest]
+    /// Cap the cluster version, so that an upgrade can be rolled back [default: the newest supported]
+    ///
+    /// A new cluster version is enabled when all nodes support it, and cannot be lowered again.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub level: Option<u32>,
 
-    /// Accept other machines, without encryption or password
+    /// Allow a non-loopback address without TLS or authentication
     #[arg(long)]
     pub insecure: bool,
 
-    /// Bytes of snapshots that the node sends and receives in a second, all together [default: 100 MiB]
+    /// Limit for Raft snapshot traffic in bytes per second, sent plus received; at least 1 MiB [default: 100 MiB]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1 << 20..))]
     pub snapshot_rate: Option<u64>,
 
-    /// Connections of clients; one more closes the one that was quiet for longest [default: 4096]
+    /// Maximum number of client connections; at the limit, the longest-idle one is closed [default: 4096]
     #[arg(long, value_name = "N", value_parser = RangedU64ValueParser::<usize>::new().range(16..))]
     pub max_clients: Option<usize>,
 
-    /// Bytes of memory for the requests and answers of all clients [default: 1 GiB]
+    /// Memory limit in bytes for the requests and responses of all clients; at least 128 MiB [default: 1 GiB]
     #[arg(long, value_name = "N", value_parser = RangedU64ValueParser::<usize>::new().range(128 << 20..))]
     pub client_bytes: Option<usize>,
 
-    /// Accept older copies of directories, and the loss of what they lack. Give it to all nodes, for one start
+    /// Accept node directories restored from older copies; newer writes may be lost
+    ///
+    /// For disaster recovery only: stop all nodes, then start each of them once with this flag.
     #[arg(long)]
     pub trust_disks: bool,
 
-    /// Which clients it lets in.
+    /// Client authentication.
     #[command(flatten)]
     pub access: AccessArgs,
 
-    /// Stop when standard input ends
+    /// Exit when standard input is closed
     ///
-    /// For programs that start nodes: no node outlives them.
+    /// For programs that spawn nodes: the node does not outlive its parent.
     #[arg(long)]
     pub end_with_stdin: bool,
 
@@ -186,7 +195,7 @@ pub struct NodeArgs {
     pub service: ServiceArgs,
 }
 
-/// 0 stands for a flag that was not given.
+/// Parses `--store-id`. The empty default value becomes 0, which means that the flag was omitted.
 fn store_id(text: &str) -> std::result::Result<u64, &'static str> {
     if text.is_empty() {
         return Ok(0);
@@ -200,18 +209,18 @@ fn history(text: &str) -> std::result::Result<Duration, String> {
     is_sound.then_some(time).ok_or_else(|| "it must be between 1s and 365d".to_owned())
 }
 
-/// The cluster that a command is to work on, if it is one.
+/// Returns the comma-separated addresses of the cluster that the command is a client of, or `None` for a local command.
 pub(super) fn addresses(cli: &Cli) -> Result<Option<String>> {
     match &cli.command {
         #[cfg(feature = "redis")]
         Command::Redis(args) => args.cluster(cli.pd_addr.as_ref()),
-        // A node is no client: this is its PD.
+        // For `serve`, `--pd-addr` names the node's PD; the node is not a client.
         Command::Serve(_) => Ok(None),
         _ => Ok(cli.pd_addr.clone()),
     }
 }
 
-/// Can this command work on a cluster?
+/// Returns whether the command accepts `--pd-addr`.
 #[cfg(feature = "cluster")]
 fn takes_cluster(command: &Command) -> bool {
     #[cfg(feature = "redis")]

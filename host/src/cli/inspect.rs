@@ -1,5 +1,5 @@
-//! Commands that look: `stats`, `manifest`, `vlog` and `regions` of a directory, beside a running process or not;
-//! `stats`, `hot` and `pins` of a running process.
+//! Read-only inspection commands: `stats`, `manifest`, `vlog` and `regions` on a directory, which another process may
+//! have open, and `stats`, `hot` and `pins` on a running process.
 
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -15,13 +15,13 @@ use crate::metrics::{HEALTH_KEY, PROCESS_KEY, STATS_KEY};
 /// `nokv stats`.
 #[derive(Debug, Args)]
 pub struct StatsArgs {
-    /// Ask the process with this metrics address instead of reading files
+    /// Query the process at this metrics address instead of reading files
     ///
-    /// http://HOST:PORT, or just PORT for this machine.
+    /// http://HOST:PORT, or just PORT for 127.0.0.1.
     #[arg(long, value_name = "URL", conflicts_with = "workdir")]
     pub expvar: Option<String>,
 
-    /// Leave out the statistics of regions
+    /// Omit the region statistics
     #[arg(long)]
     pub no_region_metrics: bool,
 }
@@ -34,12 +34,12 @@ pub struct RemoteArgs {
     pub expvar: Option<String>,
 }
 
-/// Now, in seconds since the Unix epoch.
+/// The current Unix time in seconds.
 pub(super) fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_secs())
 }
 
-/// Takes the part of an answer out.
+/// Removes and returns the field `key`, or null if it is absent.
 fn part(vars: &mut Json, key: &str) -> Json {
     vars.get_mut(key).map_or(Json::Null, Json::take)
 }
@@ -84,7 +84,7 @@ impl<B: Backend> Session<'_, B> {
         self.answer(&value)
     }
 
-    /// The keys that are read and written most, and the rings that count them.
+    /// `nokv hot`: prints the most frequently read and written keys, and statistics of the hot-key trackers.
     pub(super) fn hot(&mut self, dir: Option<&Path>, args: &RemoteArgs) -> Result<()> {
         let mut vars = self.running(dir, args, "hot keys are counted in memory")?;
         let mut stats = part(&mut vars, STATS_KEY);
@@ -102,7 +102,7 @@ impl<B: Backend> Session<'_, B> {
         self.print(&screen::lines(&answer, now()))
     }
 
-    /// The snapshots and iterators that keep old files and entries alive.
+    /// `nokv pins`: prints the snapshots and iterators that pin old files and versions.
     pub(super) fn pins(&mut self, dir: Option<&Path>, args: &RemoteArgs) -> Result<()> {
         let mut vars = self.running(dir, args, "snapshots and iterators live in memory")?;
         let pins =
@@ -116,7 +116,8 @@ impl<B: Backend> Session<'_, B> {
         }
     }
 
-    /// The answer of a running process, for what files do not tell.
+    /// Fetches `/debug/vars` from `--expvar`. Without that flag, fails and explains with `why` that files lack this
+    /// data.
     fn running(&self, dir: Option<&Path>, args: &RemoteArgs, why: &str) -> Result<Json> {
         match &args.expvar {
             Some(url) => Endpoint::parse(url)?.ask(),
@@ -133,7 +134,7 @@ impl<B: Backend> Session<'_, B> {
     }
 }
 
-/// Lists of the health stand in the statistics too, with more in them.
+/// Drops the lists from the health object: the statistics contain the same lists in more detail.
 fn without_lists(mut health: Json) -> Json {
     if let Some(fields) = health.as_object_mut() {
         fields.retain(|_, value| !value.is_array());

@@ -1,6 +1,7 @@
 //! `nokv redis`: the database as a Redis server.
 //!
-//! Settings come from the defaults, then the file of `--config`, then arguments like `--port 7000`, then the flags.
+//! Precedence of settings, lowest first: defaults, the `--config` file, `redis.conf` settings passed as arguments
+//! (`--port 7000`), the flags of this command.
 
 use std::net::Ipv6Addr;
 use std::path::{Path, PathBuf};
@@ -22,25 +23,25 @@ use crate::redis::{Bound, Config, SyncPolicy, TlsClients, conf_file};
 /// `nokv redis`.
 #[derive(Debug, Args)]
 pub struct RedisArgs {
-    /// Address to listen at [default: 127.0.0.1:6380]
+    /// Listen address [default: 127.0.0.1:6380]
     #[arg(long, value_name = "HOST:PORT")]
     pub addr: Option<String>,
 
-    /// Port to listen at [default: 6380]
+    /// Listen port [default: 6380]
     #[arg(long, value_name = "PORT")]
     pub port: Option<u16>,
 
-    /// When writes are made durable [default: everysec]
+    /// When to sync writes to disk, like appendfsync in Redis [default: everysec]
     #[arg(long, value_enum, value_name = "WHEN")]
     pub sync: Option<Sync>,
 
-    /// Accept other machines without a password or TLS
+    /// Disable protected mode: accept remote clients without a password or TLS
     #[arg(long)]
     pub insecure: bool,
 
-    /// Port for TLS connections, at the host of --addr
+    /// Port for TLS connections, on the host of --addr
     ///
-    /// With port 0 in --addr the server accepts only TLS.
+    /// If the port in --addr is 0, the server accepts only TLS.
     #[arg(long, value_name = "PORT")]
     pub tls_port: Option<u16>,
 
@@ -52,27 +53,27 @@ pub struct RedisArgs {
     #[arg(long, value_name = "FILE")]
     pub tls_key_file: Option<PathBuf>,
 
-    /// Certificates of the authorities that sign client certificates (PEM)
+    /// CA certificates for verifying client certificates (PEM)
     #[arg(long, value_name = "FILE")]
     pub tls_ca_cert_file: Option<PathBuf>,
 
-    /// Whether TLS clients need a certificate [default: yes]
+    /// Whether TLS clients must present a certificate [default: yes]
     #[arg(long, value_enum, value_name = "WHO")]
     pub tls_auth_clients: Option<AuthClients>,
 
-    /// Serve the cluster of this topology file of NoKV 0.7
+    /// Serve the cluster described by this NoKV 0.7 topology file
     #[arg(long, value_name = "FILE")]
     pub raft_config: Option<PathBuf>,
 
-    /// Which addresses of that file count: host or docker
+    /// Which addresses of the topology file to use: host or docker
     #[arg(long, value_name = "SCOPE", default_value = "host")]
     pub addr_scope: String,
 
-    /// Serve a cluster instead of a directory: the address of one of its nodes
+    /// Serve a cluster instead of a directory: the address of any of its nodes
     #[arg(long, value_name = "HOST:PORT")]
     pub pd_addr: Option<String>,
 
-    /// A line of a redis.conf; see `settings`.
+    /// One `redis.conf` line. The module `settings` rewrites `--NAME VALUE` arguments to this flag.
     #[arg(long, hide = true, value_name = "LINE")]
     pub setting: Vec<String>,
 
@@ -84,22 +85,22 @@ pub struct RedisArgs {
 /// `--sync`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Sync {
-    /// Before each reply: acknowledged writes survive power loss
+    /// Before each reply: a power failure loses no acknowledged write
     Always,
-    /// Once a second: a power loss costs at most about the last second
+    /// Once per second: a power failure loses up to about one second of writes
     Everysec,
-    /// When the operating system does: a power loss costs what it had not written yet
+    /// Left to the operating system: a power failure loses whatever it has not written back
     No,
 }
 
 /// `--tls-auth-clients`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum AuthClients {
-    /// They need a valid one
+    /// A valid certificate is required
     Yes,
-    /// They need none, but one that they show must be valid
+    /// A certificate is optional, but must be valid if presented
     Optional,
-    /// They are not asked for one
+    /// No certificate is requested
     No,
 }
 
@@ -123,15 +124,15 @@ impl From<Sync> for SyncPolicy {
     }
 }
 
-/// Is this file one with options of the database, and not a `redis.conf`?
+/// Returns whether `path` names a database options file (`.toml`) rather than a `redis.conf`.
 pub(super) fn is_toml(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("toml"))
 }
 
-/// The settings of a `redis.conf`, and of lines behind it; nothing if there are none of both.
+/// Parses the `redis.conf` at `path`, then applies `lines` on top. Returns `None` if there is neither.
 ///
 /// # Errors
-/// What is wrong, with file and line.
+/// Returns the first invalid setting with its file and line, followed by any others.
 pub(super) fn load(path: Option<&Path>, lines: &[String]) -> Result<Option<Config>> {
     let toml = path.filter(|path| is_toml(path)).map(Path::to_owned);
     let path = path.filter(|_| toml.is_none());
@@ -156,7 +157,7 @@ pub(super) fn load(path: Option<&Path>, lines: &[String]) -> Result<Option<Confi
     if let Some(path) = path {
         conf_file::load_first(path, &mut config).map_err(|error| wrong(&path.display(), error))?;
     }
-    // `dir` comes first: relative names of files start there, also those of the file.
+    // Apply `dir` first, because relative paths are resolved against it, including those in the config file.
     let (dirs, others): (Vec<_>, Vec<_>) = lines.iter().partition(|line| line.starts_with("dir "));
     let none = String::new();
     for line in dirs.into_iter().chain(others).chain([&none]) {
@@ -166,7 +167,8 @@ pub(super) fn load(path: Option<&Path>, lines: &[String]) -> Result<Option<Confi
     Ok(Some(config))
 }
 
-/// The directory of the database by the settings. `dir` may have files of the server, or of a Redis server before it.
+/// Returns the database directory that the setting `dir` implies. `dir` may also hold other files of this server or of
+/// a previous Redis server.
 pub(super) fn database_of(config: &Config) -> Option<PathBuf> {
     let dir = Some(&config.dir).filter(|dir| !dir.as_os_str().is_empty())?;
     let files = [&config.acl_file, &config.log_file, &config.pid_file, &config.unix_socket];
@@ -174,7 +176,7 @@ pub(super) fn database_of(config: &Config) -> Option<PathBuf> {
     Some(super::db::beside_others(dir, has_others))
 }
 
-/// Sets where a server listens.
+/// Sets the bind address and port from `HOST:PORT`.
 fn set_address(config: &mut Config, addr: &str) -> Result<()> {
     let wrong =
         |what: &str| Failure::new(what, format!("address {addr}"), "use HOST:PORT, such as 127.0.0.1:6380");
@@ -195,7 +197,7 @@ fn bind_with(config: Config) -> Result<Bound> {
     Bound::bind(config).map_err(|error| Failure::new(error.to_string(), wanted, listen_hint(&error)))
 }
 
-/// A server at `addr` with the default settings.
+/// Binds a server with default settings to `addr`.
 #[cfg(feature = "cluster")]
 pub(super) fn bind(addr: &str) -> Result<Bound> {
     let mut config = Config::default();
@@ -204,7 +206,7 @@ pub(super) fn bind(addr: &str) -> Result<Bound> {
 }
 
 impl RedisArgs {
-    /// The addresses of the cluster that is to be served: PD first, then the stores of the file.
+    /// Returns the addresses of the cluster to serve: PD first, then the stores of the topology file.
     pub(super) fn cluster(&self, pd: Option<&String>) -> Result<Option<String>> {
         let pd = self.pd_addr.as_ref().or(pd).cloned();
         let Some(path) = &self.raft_config else { return Ok(pd) };
@@ -220,7 +222,7 @@ impl RedisArgs {
         Ok(Some(all.join(",")))
     }
 
-    /// That of the topology file; 0 without one.
+    /// Returns `max_retries` of the topology file, or 0 without a file.
     #[cfg(feature = "cluster")]
     pub(super) fn max_retries(&self) -> Result<i64> {
         self.raft_config.as_deref().map_or(Ok(0), |path| Ok(Topology::load(path)?.max_retries))
@@ -255,7 +257,7 @@ impl RedisArgs {
     }
 }
 
-/// What to do when the server cannot listen.
+/// Returns the hint for a failed bind.
 fn listen_hint(error: &std::io::Error) -> &'static str {
     match error.kind() {
         std::io::ErrorKind::AddrInUse => {
@@ -269,7 +271,7 @@ fn listen_hint(error: &std::io::Error) -> &'static str {
     }
 }
 
-/// Serves until one of `signals` comes.
+/// Serves clients until one of `signals` arrives.
 pub(super) fn serve_until_signal(
     bound: Bound,
     backend: Arc<dyn crate::redis::store::backend::Backend>,
@@ -280,7 +282,7 @@ pub(super) fn serve_until_signal(
     std::thread::scope(|scope| {
         scope.spawn(move || {
             if signals.forever().next().is_some() {
-                // The server may have ended by itself.
+                // The send fails if the server has already stopped.
                 let _ = stop.send(());
             }
         });
@@ -305,14 +307,14 @@ impl<B: Backend> Session<'_, B> {
         args.service.start_log_of(&mut config)?;
         let pid_file = config.pid_file.clone();
         let has_log_file = config.log_file.is_some();
-        // First, so that a server that cannot run leaves no database behind.
+        // Bind first, so that a server that cannot start does not create a database.
         let bound = bind_with(config)?;
         let store = self.open_records(dir, Access::Serve)?;
         let metrics = self.serve(&store, &args.service)?;
         let backend = store.redis()?;
-        // An error of the store ends the server below, too.
+        // A storage error is ignored here: it also stops the server below.
         if let Ok(Some(warning)) = bound.warning(&*backend) {
-            // On standard error whatever the log is set to.
+            // Always print the warning to standard error, regardless of the log settings.
             self.note(&warning)?;
             if has_log_file {
                 tracing::warn!("{warning}");
@@ -325,7 +327,8 @@ impl<B: Backend> Session<'_, B> {
             (None, None) => format!(":{wanted}"),
         };
         let version = env!("CARGO_PKG_VERSION");
-        // Before the line that says that it serves: whoever reads it may stop it at once.
+        // Install the handlers before printing the startup line, because a script may signal the server as soon as it
+        // sees it.
         let mut signals = Signals::new([SIGINT, SIGTERM])
             .map_err(|error| Failure::new(error.to_string(), "signals", "try again"))?;
         let (tls, scheme) = match () {
@@ -340,7 +343,7 @@ impl<B: Backend> Session<'_, B> {
             }
             None => format!("redis-cli -s {at}"),
         };
-        // Commands that meet the lock say how to ask this server instead.
+        // Record the URL in the lock file, so that commands that find the database locked can point to this server.
         store.announce(&format!("{scheme}://{at}"));
         writeln!(self.out, "nokv {version} serves {} at {at}: {how}", dir.display())
             .and_then(|()| self.out.flush())

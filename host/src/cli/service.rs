@@ -1,4 +1,4 @@
-//! What commands that run for long have in common: metrics while they run, and a log on standard error.
+//! Metrics and logging flags shared by long-running commands.
 
 use clap::Args;
 use tracing_subscriber::filter::{LevelFilter, Targets};
@@ -7,48 +7,49 @@ use super::store::{Backend, Failure, Result, Store};
 use super::{Session, log};
 use crate::metrics::{MetricsOptions, MetricsServer, ServeError};
 
-/// The variable that --log overrides.
+/// The environment variable for the log level. `--log` overrides it.
 const LOG_VARIABLE: &str = "NOKV_LOG";
-/// What is logged when nobody says anything.
+/// The default log level.
 const LOG_DEFAULT: &str = "warn";
 
-/// Flags of commands that run for long.
+/// Flags of long-running commands.
 #[derive(Debug, Clone, Default, Args)]
 pub struct ServiceArgs {
-    /// Serve metrics at this address while the command runs
+    /// Serve metrics and a status page over HTTP at this address
     ///
-    /// HOST:PORT, or just PORT for 127.0.0.1. Port 0 picks a free one.
+    /// HOST:PORT, or just PORT for 127.0.0.1. Port 0 picks a free port. Paths: /metrics (Prometheus), /debug/vars
+    /// (JSON), /health, and / for browsers.
     #[arg(long, value_name = "ADDR", help_heading = "Metrics and log")]
     pub metrics_addr: Option<String>,
 
-    /// Let other machines read the metrics; there is no password
+    /// Allow a non-loopback --metrics-addr; there is no authentication
     ///
-    /// The metrics contain the names of hot keys.
+    /// The statistics reveal hot keys, the keys of slow commands and the database directory.
     #[arg(long, requires = "metrics_addr", help_heading = "Metrics and log")]
     pub metrics_allow_remote: bool,
 
-    /// What to log to standard error [default: $NOKV_LOG, or warn; nokv redis: its loglevel]
+    /// Log level [default: $NOKV_LOG, or warn; nokv redis: its loglevel]
     ///
     /// One of off, error, warn, info, debug and trace, or TARGET=LEVEL pairs separated by commas.
     #[arg(long, value_name = "LEVEL", help_heading = "Metrics and log")]
     pub log: Option<String>,
 
-    /// Form of the lines of the log
+    /// Log format
     #[arg(long, value_enum, value_name = "FORM", default_value = "text", help_heading = "Metrics and log")]
     pub log_format: log::Format,
 }
 
 impl ServiceArgs {
-    /// Starts the log. In a process that has one already nothing changes.
+    /// Initializes logging, unless the process already has a global subscriber.
     ///
     /// # Errors
-    /// The level makes no sense.
+    /// Fails if the log level is invalid.
     pub fn start_log(&self) -> Result<()> {
         log::start(self.level()?, None, log::Lines { format: self.log_format, node: None });
         Ok(())
     }
 
-    /// Starts the log of a node, whose number stands in every line. `raft`: with all that its replicas do.
+    /// Initializes logging for a node, adding its store id to every line. `raft` enables Raft debug logging.
     #[cfg(feature = "cluster")]
     pub(super) fn start_log_of_node(&self, node: u64, raft: bool) -> Result<()> {
         let level = self.level()?.with_targets(raft.then_some(("nokv_raftstore", LevelFilter::DEBUG)));
@@ -56,10 +57,10 @@ impl ServiceArgs {
         Ok(())
     }
 
-    /// Starts the log of a Redis server, whose settings say where to and how much unless the flags do.
+    /// Initializes logging for a Redis server from `logfile` and `loglevel`. `--log` and `NOKV_LOG` override the level.
     ///
     /// # Errors
-    /// The level makes no sense; the file cannot be written.
+    /// Fails if the log level is invalid or the log file is not writable.
     #[cfg(feature = "redis")]
     pub fn start_log_of(&self, config: &mut crate::redis::Config) -> Result<()> {
         let mut level = self.level()?;
@@ -87,7 +88,7 @@ impl ServiceArgs {
             let next = "use off, error, warn, info, debug or trace, or pairs such as --log nokv=debug,warn";
             Failure::new("this is not a log level", format!("{from} {text}"), next)
         };
-        // A word alone is a level; the parser would take it for the name of a target.
+        // A bare word must be a level; the parser would accept a misspelt one as a target name.
         let is_level = |part: &str| part.contains('=') || part.parse::<LevelFilter>().is_ok();
         if !text.split(',').all(is_level) {
             return Err(wrong());
@@ -96,7 +97,7 @@ impl ServiceArgs {
     }
 }
 
-/// Why there are no metrics, and what to do.
+/// Converts a metrics server error into a failure with a hint.
 pub(super) fn not_served(error: &ServeError) -> Failure {
     let next = match error {
         ServeError::NotLoopback(_) => "use 127.0.0.1, or add --metrics-allow-remote: there is no password",
@@ -107,7 +108,7 @@ pub(super) fn not_served(error: &ServeError) -> Failure {
 }
 
 impl<B: Backend> Session<'_, B> {
-    /// Serves the metrics of `store` as long as the guard lives, if the flags ask for it.
+    /// Starts the metrics server if `--metrics-addr` is set. Dropping the returned guard stops it.
     pub(super) fn serve(&mut self, store: &B::Store, args: &ServiceArgs) -> Result<Option<MetricsServer>> {
         let Some(addr) = &args.metrics_addr else { return Ok(None) };
         let options = MetricsOptions { allow_remote: args.metrics_allow_remote };
@@ -116,7 +117,7 @@ impl<B: Backend> Session<'_, B> {
         Ok(Some(server))
     }
 
-    /// Says where the page is.
+    /// Prints a note with the URL of the status page.
     pub(super) fn announce_metrics(&mut self, server: &MetricsServer) -> Result<()> {
         let at = server.local_addr();
         self.note(&format!(

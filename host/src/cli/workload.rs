@@ -1,4 +1,4 @@
-//! `nokv workload`: a mix of operations from a seed, to load a database and watch it.
+//! `nokv workload`: runs a seeded random mix of operations, to put a database under load and observe it.
 
 use std::path::Path;
 use std::str::FromStr;
@@ -13,15 +13,15 @@ use super::service::ServiceArgs;
 use super::store::{Access, Backend, Exit, Failure, Result, Store, Walk};
 use super::{Session, output};
 
-/// All keys of the workload start with it.
+/// The prefix of all workload keys.
 const PREFIX: &str = "workload-";
-/// Records of one scan.
+/// Maximum number of records read by one scan.
 const SCAN_RECORDS: u64 = 100;
-/// Operations between two looks at the progress bar.
+/// Operations between progress bar updates.
 const OPS_PER_TICK: u64 = 256;
-/// How often a database that is held looks whether it is to end.
+/// How often `--hold` checks for an interrupt.
 const HOLD_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A key out of so many is drawn for every second operation: the hot ones.
+/// One key in this many is hot. Half of all operations go to the hot keys.
 const HOT_ONE_IN: u64 = 100;
 
 /// `nokv workload`.
@@ -31,13 +31,13 @@ pub struct WorkloadArgs {
     #[arg(long, value_name = "N")]
     pub ops: u64,
 
-    /// Share of each kind of operation (read, write, delete, scan), as whole numbers
+    /// Relative weights of the operations read, write, delete and scan, as integers
     #[arg(long, value_name = "MIX", default_value = "read=50,write=40,delete=5,scan=5")]
     pub mix: Mix,
 
-    /// Number of different keys
+    /// Number of distinct keys
     ///
-    /// Every second operation uses one of the first hundredth of them: these are the hot keys.
+    /// Half of all operations go to the first 1% of the keys.
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..))]
     pub keys: u64,
 
@@ -45,11 +45,11 @@ pub struct WorkloadArgs {
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(..=1 << 24))]
     pub value_bytes: u32,
 
-    /// Seed of the random operations
+    /// Random seed
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub seed: u64,
 
-    /// Afterwards, keep the database open and serve metrics until standard input ends
+    /// Afterwards, keep the database open and serve metrics until standard input is closed
     #[arg(long)]
     pub hold: bool,
 
@@ -58,7 +58,7 @@ pub struct WorkloadArgs {
     pub service: ServiceArgs,
 }
 
-/// How often each kind of operation comes.
+/// The relative weights of the operation types.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Mix {
     read: u32,
@@ -112,7 +112,7 @@ impl Draw {
 
 #[derive(Debug, Default)]
 struct Done {
-    /// All of them.
+    /// The total number of operations.
     operations: u64,
     reads: u64,
     found: u64,
@@ -126,7 +126,7 @@ impl<B: Backend> Session<'_, B> {
     pub(super) fn workload(&mut self, dir: &Path, args: &WorkloadArgs) -> Result<()> {
         args.service.start_log()?;
         let interrupt = Watch::start();
-        // Hot keys are part of what a load shows; a file of options has its own word.
+        // Track hot keys by default. An options file overrides this.
         let shown = || crate::Options { hot_ring_enabled: true, ..crate::Options::new(dir) };
         self.config.get_or_insert_with(shown);
         let store = self.open_records(dir, Access::Create)?;
@@ -165,12 +165,12 @@ impl<B: Backend> Session<'_, B> {
     }
 }
 
-/// Until standard input ends, or SIGINT comes. A read of it does not end with a signal, so a thread of its own reads;
-/// it ends with the process.
+/// Blocks until standard input is closed or SIGINT arrives. A signal does not interrupt the read, so a detached thread
+/// does the reading.
 fn wait_for_end_of_input(interrupt: &Watch) {
     let (ended, end) = channel::<()>();
     std::thread::spawn(move || {
-        // However it ends, it has ended.
+        // A read error counts as end of input.
         let _ = std::io::copy(&mut std::io::stdin().lock(), &mut std::io::sink());
         drop(ended);
     });

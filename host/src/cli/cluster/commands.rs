@@ -1,6 +1,6 @@
-//! The arguments of `nokv cluster COMMAND`: what operators ask of a cluster that runs.
+//! Arguments of the `nokv cluster` subcommands that administer a running cluster.
 //!
-//! Who may call it: the argument parser, in builds without the feature `cluster`, too.
+//! Also compiled without the feature `cluster`, because the argument parser needs them.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -14,76 +14,78 @@ pub mod data;
 /// `nokv cluster COMMAND`.
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// Show whether a running cluster is well, and what is wrong if it is not
+    /// Show the health of a running cluster and list its problems
     ///
-    /// Like the other commands below `nokv cluster`, it asks the cluster at --pd-addr. Without that flag it asks the one that
-    /// `nokv cluster` runs in the directory of --workdir. The exit code is 1 if something is wrong.
+    /// Like the other subcommands, queries the cluster at --pd-addr or, without that flag, the local cluster that `nokv
+    /// cluster` runs in --workdir. The exit code is 1 if the cluster is degraded.
     #[command(after_help = "\
 Examples:
   nokv cluster status --pd-addr 10.0.0.1:20160
   nokv cluster status --wait --timeout 5m")]
     Status(StatusArgs),
 
-    /// List the stores of a running cluster with their replicas and sizes
+    /// List the stores of a running cluster with their replica counts and sizes
     ///
-    /// A store is a node with its directory. The list comes from the leader of the control region and may be some seconds old.
+    /// A store is a node with its data directory. The list comes from the leader of the control region and may be a few
+    /// seconds old.
     Stores(DeadlineArgs),
 
-    /// List the regions of a running cluster with their keys, leaders and stores
+    /// List the regions of a running cluster with their key ranges, leaders and stores
     ///
-    /// Each region has the keys from START up to END, which belongs to the next one. Keys are escaped as `nokv scan` does it.
-    /// STORES has the leader first.
+    /// A region covers the keys from START (inclusive) to END (exclusive). Keys are escaped as in `nokv scan`. STORES
+    /// lists the leader first.
     Regions(DeadlineArgs),
 
-    /// Form a cluster from new nodes, once
+    /// Bootstrap a cluster from new nodes
     ///
-    /// The cluster consists of the nodes at --pd-addr and of those that they name with --peer or --join of `nokv serve`. A
-    /// majority of them must run; the others join when they start. Nodes that name each other form one cluster, however
-    /// often and wherever the command runs: one run succeeds, and the others say that the cluster exists. `nokv cluster`
-    /// without a command does this for its own nodes.
+    /// The cluster consists of the nodes at --pd-addr and the nodes that those name in `nokv serve --peer` or --join. A
+    /// majority must be running; the others join when they start. Running the command repeatedly or concurrently is
+    /// safe: nodes that name each other form exactly one cluster, one run succeeds, and the others report that the
+    /// cluster exists. A local cluster started by `nokv cluster` is bootstrapped automatically.
     #[command(after_help = "\
 Example:
   nokv cluster init --pd-addr 10.0.0.1:20160,10.0.0.2:20160,10.0.0.3:20160")]
     Init(InitArgs),
 
-    /// Split the region of a key: another region starts at the key then
+    /// Split a region so that a new region starts at a key
     ///
-    /// Large regions are split without this command.
+    /// Large regions are also split automatically.
     Split(SplitArgs),
 
     /// Merge a region into its left neighbour
     ///
-    /// Small regions are merged without this command.
+    /// Small regions are also merged automatically.
     Merge(MergeArgs),
 
     /// Move a replica of a region from one store to another
     ///
-    /// The command ends when the new replica has all data and a vote, and the old one has left.
+    /// Returns when the new replica has caught up and is a voter, and the old replica has been removed.
     Move(MoveArgs),
 
-    /// Let another store lead a region
+    /// Transfer the leadership of a region to another store
     ///
-    /// The store must have a replica of the region. The cluster may move the lead again later, to balance the load.
+    /// The store must have a replica of the region. The scheduler may transfer leadership again later to balance the
+    /// load.
     Lead(LeadArgs),
 
-    /// Let a store give away all its replicas, before you stop it for good
+    /// Move all replicas off a store before you decommission it
     ///
-    /// The others need room for them: each region needs as many other stores as it has replicas. `nokv cluster add` takes the
-    /// store back.
+    /// Each region needs at least as many other stores as it has replicas. `nokv cluster add` undoes the drain.
     #[command(after_help = "\
 Example:
   nokv cluster drain 2 --wait --timeout 30m")]
     Drain(LeaveArgs),
 
-    /// Give up a store that is lost: its replicas are made again on others
+    /// Declare a store permanently lost, and re-replicate its regions on other stores
     ///
-    /// The cluster does this by itself when it has not heard of a store for a minute. Use `nokv cluster drain` for a store that
-    /// still works. If no other store can take its replicas, regions go on with the next lower odd number of voters.
+    /// The scheduler does this automatically after one minute without a store heartbeat. For a store that still works,
+    /// use `nokv cluster drain`. If no other store can take the replicas, the regions continue with the next lower odd
+    /// number of voters.
     Remove(LeaveArgs),
 
-    /// Take back a store that was drained or removed
+    /// Return a drained or removed store to service
     ///
-    /// New nodes need no such command: see `nokv serve --join`.
+    /// New nodes do not need this command: see `nokv serve --join`.
     Add(AddArgs),
 
     /// Backups, the change feed, export and promotion.
@@ -91,10 +93,12 @@ Example:
     Data(data::DataCommand),
 }
 
-/// How long a command goes on.
+/// The time limit of a command.
 #[derive(Debug, Clone, Copy, Args)]
 pub struct DeadlineArgs {
     /// Give up after this time, such as 30s or 10m
+    ///
+    /// A change that has timed out may still take effect.
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = interval)]
     pub timeout: Duration,
 }
@@ -102,11 +106,11 @@ pub struct DeadlineArgs {
 /// `nokv cluster status`.
 #[derive(Debug, Args)]
 pub struct StatusArgs {
-    /// Wait until all is well
+    /// Wait until the cluster is healthy
     #[arg(long)]
     pub wait: bool,
 
-    /// How long it goes on.
+    /// The time limit.
     #[command(flatten)]
     pub deadline: DeadlineArgs,
 }
@@ -114,14 +118,14 @@ pub struct StatusArgs {
 /// `nokv cluster init`.
 #[derive(Debug, Args)]
 pub struct InitArgs {
-    /// Replicas of each region: 1, 3 or 5 [default: 3; 5 with five nodes or more]
+    /// Replicas per region: 1, 3 or 5 [default: 3; 5 with five or more nodes]
     ///
-    /// A cluster with fewer nodes gets the missing replicas when more join. The number of voters is always odd: a second or
-    /// fourth replica is a learner until another node joins.
+    /// A cluster with fewer nodes adds the missing replicas as nodes join. The number of voters is always odd: a second
+    /// or fourth replica stays a learner until another node joins.
     #[arg(long, value_name = "N", value_parser = replicas)]
     pub replicas: Option<u32>,
 
-    /// How long it goes on.
+    /// The time limit.
     #[command(flatten)]
     pub deadline: DeadlineArgs,
 }
@@ -133,10 +137,10 @@ fn replicas(text: &str) -> Result<u32, &'static str> {
 /// `nokv cluster merge`.
 #[derive(Debug, Args)]
 pub struct MergeArgs {
-    /// Number of the region that goes
+    /// Id of the region to merge away
     pub region: u64,
 
-    /// How long it goes on.
+    /// The time limit.
     #[command(flatten)]
     pub deadline: DeadlineArgs,
 }
@@ -144,14 +148,14 @@ pub struct MergeArgs {
 /// `nokv cluster split`.
 #[derive(Debug, Args)]
 pub struct SplitArgs {
-    /// The first key of the new region
+    /// Start key of the new region
     pub key: OsString,
 
-    /// Read escapes in KEY, as scan prints them: \t \n \r \\ \xNN
+    /// Interpret escapes in KEY, as printed by scan: \t \n \r \\ \xNN
     #[arg(long)]
     pub escaped: bool,
 
-    /// How long it goes on.
+    /// The time limit.
     #[command(flatten)]
     pub deadline: DeadlineArgs,
 }
@@ -159,16 +163,16 @@ pub struct SplitArgs {
 /// `nokv cluster move`.
 #[derive(Debug, Args)]
 pub struct MoveArgs {
-    /// Number of the region
+    /// Region id
     pub region: u64,
 
-    /// Number of the store that loses its replica
+    /// Id of the source store
     pub from: u64,
 
-    /// Number of the store that gets one
+    /// Id of the destination store
     pub to: u64,
 
-    /// How long it goes on.
+    /// The time limit.
     #[command(flatten)]
     pub deadline: DeadlineArgs,
 }
@@ -176,13 +180,13 @@ pub struct MoveArgs {
 /// `nokv cluster lead`.
 #[derive(Debug, Args)]
 pub struct LeadArgs {
-    /// Number of the region
+    /// Region id
     pub region: u64,
 
-    /// Number of the store that is to lead it
+    /// Id of the store that becomes the leader
     pub store: u64,
 
-    /// How long it goes on.
+    /// The time limit.
     #[command(flatten)]
     pub deadline: DeadlineArgs,
 }
@@ -190,14 +194,14 @@ pub struct LeadArgs {
 /// `nokv cluster drain` and `nokv cluster remove`.
 #[derive(Debug, Args)]
 pub struct LeaveArgs {
-    /// Number of the store
+    /// Store id
     pub store: u64,
 
-    /// Wait until no region has a replica there, and show the progress
+    /// Wait until the store has no replicas, and show progress
     #[arg(long)]
     pub wait: bool,
 
-    /// How long it goes on.
+    /// The time limit.
     #[command(flatten)]
     pub deadline: DeadlineArgs,
 }
@@ -205,10 +209,10 @@ pub struct LeaveArgs {
 /// `nokv cluster add`.
 #[derive(Debug, Args)]
 pub struct AddArgs {
-    /// Number of the store
+    /// Store id
     pub store: u64,
 
-    /// How long it goes on.
+    /// The time limit.
     #[command(flatten)]
     pub deadline: DeadlineArgs,
 }

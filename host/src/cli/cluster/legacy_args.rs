@@ -1,6 +1,6 @@
-//! The arguments that users of NoKV 0.7 type: those of `nokv pd`, and a part of those of `nokv serve`.
+//! Arguments kept for compatibility with NoKV 0.7: those of `nokv pd`, and the topology and Raft flags of `nokv serve`.
 //!
-//! Who may call it: the argument parser, in builds without the feature `cluster`, too.
+//! Also compiled without the feature `cluster`, because the argument parser needs them.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,50 +13,50 @@ use crate::cli::topology::Scope;
 const TOPOLOGY: &str = "Topology of NoKV 0.7";
 const RAFT: &str = "Raft";
 
-/// Where a node finds its cluster, beside `--pd-addr`.
+/// Flags that locate the node's cluster, in addition to `--pd-addr`.
 #[derive(Debug, Args)]
 pub struct TopologyArgs {
-    /// Take directory, addresses and first regions from this topology file
+    /// Read the directory, addresses and initial regions from this topology file
     ///
-    /// Flags override it. The nodes form their cluster as soon as all of them run.
+    /// Flags override the file. The cluster is bootstrapped as soon as all its nodes are running.
     #[arg(long, value_name = "FILE", help_heading = TOPOLOGY)]
     pub raft_config: Option<PathBuf>,
 
-    /// Which addresses and directories of the file count
+    /// Which addresses and directories of the topology file to use
     #[arg(long, value_enum, default_value = "host", help_heading = TOPOLOGY)]
     pub scope: Scope,
 
-    /// How long PD or another node may take for one answer at the start
+    /// Timeout for each request to PD or another node during startup
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = humantime::parse_duration, help_heading = TOPOLOGY)]
     pub pd_timeout: Duration,
 }
 
-/// How the Raft groups of a node behave.
+/// Raft tuning flags.
 #[derive(Debug, Default, Args)]
 pub struct RaftArgs {
-    /// Ticks without a leader before an election [default: 8; with PD or a topology file 10]
+    /// Raft election timeout, in ticks [default: 8; with PD or a topology file 10]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..), help_heading = RAFT)]
     pub election_tick: Option<u32>,
 
-    /// Ticks between two heartbeats [default: 2]
+    /// Raft heartbeat interval, in ticks [default: 2]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..), help_heading = RAFT)]
     pub heartbeat_tick: Option<u32>,
 
-    /// Length of a tick [default: 50ms; with PD or a topology file 100ms]
+    /// Duration of a tick [default: 50ms; with PD or a topology file 100ms]
     ///
-    /// The times of elections and heartbeats are rounded up to 50 ms.
+    /// The election timeout and the heartbeat interval are rounded up to multiples of 50 ms.
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, help_heading = RAFT)]
     pub raft_tick_interval: Option<Duration>,
 
-    /// Bytes of entries in one message [default: 1048576]
+    /// Maximum size of the log entries in one Raft message, in bytes [default: 1048576]
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=16 << 20), help_heading = RAFT)]
     pub raft_max_msg_bytes: Option<u64>,
 
-    /// Messages on their way to one follower [default: 64; with PD or a topology file 256]
+    /// Maximum in-flight append messages per follower [default: 64; with PD or a topology file 256]
     #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..), help_heading = RAFT)]
     pub raft_max_inflight: Option<u16>,
 
-    /// Log what the replicas do, on top of --log
+    /// Log Raft activity at debug level, in addition to --log
     #[arg(long, help_heading = RAFT)]
     pub raft_debug_log: bool,
 }
@@ -64,29 +64,30 @@ pub struct RaftArgs {
 /// `nokv pd`.
 #[derive(Debug, Args)]
 pub struct PdArgs {
-    /// Address where clients and the other nodes reach this node [default: 127.0.0.1:2379]
+    /// Listen address for clients and other nodes [default: 127.0.0.1:2379]
     #[arg(long, value_name = "HOST:PORT")]
     pub addr: Option<String>,
 
-    /// Number of this node in its cluster
+    /// Store id of this node, unique in its cluster
     #[arg(long, value_name = "N", default_value_t = 2379, value_parser = value_parser!(u64).range(1..))]
     pub store_id: u64,
 
-    /// Hand out no id below this one
+    /// Lowest id that the id allocator may return
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u64).range(..=10_000_000))]
     pub id_start: u64,
 
-    /// Hand out no timestamp below this one
+    /// Lowest timestamp that may be issued
     ///
-    /// Timestamps are Unix milliseconds times 2^18, far above the counters of NoKV 0.7. One of the future is refused.
+    /// Timestamps are Unix milliseconds times 2^18, far above the counters of NoKV 0.7. A value in the future is
+    /// rejected.
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub ts_start: u64,
 
-    /// Which address and directory of the topology file count
+    /// Which address and directory of the topology file to use
     #[arg(long, value_enum, default_value = "host")]
     pub scope: Scope,
 
-    /// What every node takes.
+    /// Flags shared with `nokv serve`.
     #[command(flatten)]
     pub node: NodeArgs,
 }

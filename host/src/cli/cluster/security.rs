@@ -1,7 +1,7 @@
-//! The flags for TLS and tokens of a cluster, and `nokv token`.
+//! The TLS and token flags of a cluster, and `nokv token`.
 //!
-//! The flags become the credentials of the process before a command that uses a cluster runs. So all its clients and nodes have
-//! them. Flags and environment variables name files: no secret stands in a command line.
+//! The credentials are installed process-wide before a cluster command runs, so every client and node in the process
+//! uses them. Flags and environment variables only name files, so secrets never appear on a command line.
 
 use std::path::PathBuf;
 
@@ -17,10 +17,10 @@ use crate::{
 
 const HEADING: &str = "Cluster security";
 
-/// What this process shows to the nodes of a cluster, and whom it trusts.
+/// The credentials that this process presents to cluster nodes, and the certificate authorities that it trusts.
 #[derive(Debug, Args)]
 pub struct CredentialArgs {
-    /// Use TLS with the nodes, and trust the authorities in this file (PEM) [env: NOKV_CLUSTER_CA]
+    /// Enable TLS, and trust the CA certificates in this file (PEM) [env: NOKV_CLUSTER_CA]
     #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath)]
     #[arg(help_heading = HEADING, hide_short_help = true)]
     pub cluster_ca: Option<PathBuf>,
@@ -30,27 +30,28 @@ pub struct CredentialArgs {
     #[arg(help_heading = HEADING, hide_short_help = true)]
     pub cluster_cert: Option<PathBuf>,
 
-    /// Private key of that certificate (PEM) [env: NOKV_CLUSTER_KEY]
+    /// Private key for --cluster-cert (PEM) [env: NOKV_CLUSTER_KEY]
     #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath)]
     #[arg(help_heading = HEADING, hide_short_help = true)]
     pub cluster_key: Option<PathBuf>,
 
-    /// File with the token of this client [env: NOKV_TOKEN_FILE]
+    /// File that contains this client's access token [env: NOKV_TOKEN_FILE]
     #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath)]
     #[arg(help_heading = HEADING, hide_short_help = true)]
     pub token_file: Option<PathBuf>,
 }
 
-/// Which clients a node lets in.
+/// How a node authenticates clients.
 #[derive(Debug, Clone, Default, Args)]
 pub struct AccessArgs {
-    /// Ask clients for a token of this list, which `nokv token` writes [env: NOKV_TOKENS]
+    /// Require clients to present a token from this file, written by `nokv token` [env: NOKV_TOKENS]
     ///
-    /// Needs TLS. Changes of the file count without a restart. Without a list, a node with TLS asks clients for a certificate.
+    /// Requires TLS. Changes to the file take effect without a restart. Without this flag, a node with TLS requires
+    /// client certificates.
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, help_heading = HEADING)]
     pub tokens: Option<PathBuf>,
 
-    /// Ask clients for a certificate even if they have a token
+    /// Require a client certificate in addition to a token
     #[arg(long, help_heading = HEADING)]
     pub require_client_cert: bool,
 }
@@ -61,14 +62,14 @@ pub struct AccessArgs {
 Example:
   nokv token --tokens tokens.txt shop 'write:shop/*' 'read:prices/*' > shop.token")]
 pub struct TokenArgs {
-    /// What the list and error messages call the token
+    /// Name of the token, used in the tokens file and in error messages
     pub name: String,
 
-    /// `read`, `write` or `admin` for all keys; for some, add `:PREFIX*`, `:START..END` or `:KEY`
+    /// Permission: `read`, `write` or `admin`; append `:PREFIX*`, `:START..END` or `:KEY` to restrict it to those keys
     #[arg(value_name = "RIGHT", required = true)]
     pub rights: Vec<String>,
 
-    /// The list of the nodes; created if it is missing
+    /// Tokens file that the nodes read; created if it does not exist
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub tokens: PathBuf,
 }
@@ -79,7 +80,7 @@ fn or_variable(flag: &Option<PathBuf>, name: &str) -> Option<PathBuf> {
 }
 
 impl CredentialArgs {
-    /// Makes them the credentials of this process.
+    /// Loads the credential files and installs them as the process-wide default.
     pub(in crate::cli) fn install(&self) -> Result<()> {
         #[cfg(feature = "cluster")]
         Credentials::load(CredentialFiles {
@@ -94,14 +95,14 @@ impl CredentialArgs {
     }
 }
 
-/// What people can do when credentials are wrong.
+/// The hint shown with credential errors.
 #[cfg(feature = "cluster")]
 pub(super) const CHECK_CREDENTIALS: &str =
     "check --cluster-ca, --cluster-cert, --cluster-key and --token-file, or their environment variables";
 
 #[cfg(feature = "cluster")]
 impl AccessArgs {
-    /// The list of tokens, if there is one.
+    /// The path of the tokens file, from the flag or the environment.
     pub(super) fn tokens(&self) -> Option<PathBuf> {
         or_variable(&self.tokens, "NOKV_TOKENS")
     }
@@ -117,7 +118,8 @@ impl<B: Backend> Session<'_, B> {
     pub(in crate::cli) fn token(&mut self, args: &TokenArgs) -> Result<()> {
         let token = tokens::make(&args.name, &args.rights)
             .map_err(|what| Failure::new(what, "command line", "nokv token --help has an example"))?;
-        // ORDER: a token is shown only after the list has it. A crash in between leaves a line that nobody can use.
+        // ORDER: print the token only after its line is synced. A crash in between leaves an unusable line, which is
+        // harmless.
         append(&args.tokens, &token.line).map_err(|error| {
             Failure::new(error.to_string(), args.tokens.display().to_string(), "check the file of --tokens")
         })?;
@@ -129,7 +131,7 @@ impl<B: Backend> Session<'_, B> {
     }
 }
 
-/// Adds a line to a list that nodes can read, in one write.
+/// Appends a line to the tokens file in a single write, and syncs. Fails if the existing content does not parse.
 #[cfg(feature = "cluster")]
 fn append(path: &std::path::Path, line: &str) -> std::io::Result<()> {
     use std::io::Write;

@@ -1,4 +1,4 @@
-//! The form of a line of the log. The number of the node stands in each, whichever thread writes it.
+//! Log line formats. A node's store id is added to every line, regardless of the thread that logs it.
 
 use std::fmt;
 
@@ -15,17 +15,17 @@ pub enum Format {
     /// Time, level, message, then NAME=VALUE
     #[default]
     Text,
-    /// One JSON object on each line
+    /// One JSON object per line, with time, severity, target and message
     Json,
 }
 
-/// Writes events as lines.
+/// Formats `tracing` events as log lines.
 pub(in crate::cli) struct Lines {
     pub format: Format,
     pub node: Option<u64>,
 }
 
-/// The fields of an event as an object.
+/// Collects the fields of an event into a JSON object.
 struct Fields(Json);
 
 impl Visit for Fields {
@@ -69,7 +69,7 @@ where
                 None => out.write_str(&line),
             };
         }
-        // Not "level": events of compactions have a field of that name.
+        // The key is "severity" because compaction events have a field named "level".
         let mut fields = Fields(json!({
             "time": humantime::format_rfc3339_micros(std::time::SystemTime::now()).to_string(),
             "severity": event.metadata().level().as_str(),

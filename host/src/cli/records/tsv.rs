@@ -8,9 +8,10 @@
 //! The writer escapes control characters and every byte that is not part of valid UTF-8, so that its output is
 //! text that a terminal shows safely; the reader takes raw bytes too.
 //!
-//! Other programs write a backslash as it is. Where that shows, the reader says so and asks for [`Escapes`]: an escape
-//! that does not exist, or one where a path may stand, as in `C:\temp`. The writer leaves no such doubt: it writes
-//! a TAB there as `\x09`. The same holds for key and value that are both in quotes: it writes the first quote as `\x22`.
+//! Other programs write backslashes unescaped. The reader detects likely cases and asks for an explicit [`Escapes`]: an
+//! unknown escape, or an escape inside something that looks like a Windows path, such as `C:\temp`. The writer avoids
+//! this ambiguity by writing a TAB in such a position as `\x09`. A key and value that are both quoted are ambiguous
+//! too, so the writer encodes the first quote as `\x22`.
 
 use std::io::{self, BufRead, Write};
 
@@ -19,12 +20,12 @@ use nokv_core::formats::shown::Escaped;
 
 use super::{Lines, ReadError, Record, RecordReader, RecordWriter, check_limits, hex_digit};
 
-/// What a backslash means.
+/// How the reader interprets backslashes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Escapes {
-    /// The start of an escape, as export writes it: \t \n \r \\ and \xNN
+    /// A backslash starts an escape, as written by export: \t \n \r \\ and \xNN
     Yes,
-    /// A backslash, as spreadsheets write it
+    /// A backslash is a literal character, as written by spreadsheets
     No,
 }
 
@@ -46,7 +47,7 @@ impl<R: BufRead> Reader<R> {
         Self { lines: Lines::new(input), escapes, had_mark, line, key, value }
     }
 
-    /// Refuses records of more than `bytes_max` bytes.
+    /// Rejects records longer than `bytes_max` bytes.
     pub(in crate::cli) const fn limited(mut self, bytes_max: u64) -> Self {
         self.lines.bytes_max = bytes_max;
         self
@@ -111,7 +112,7 @@ impl<R: BufRead> RecordReader for Reader<R> {
     }
 }
 
-/// A line without anything to see is no record.
+/// Returns whether the line holds only spaces and carriage returns. Such lines are skipped.
 pub fn is_blank(line: &[u8]) -> bool {
     line.iter().all(|byte| matches!(byte, b' ' | b'\r'))
 }
@@ -120,8 +121,8 @@ fn is_quoted(text: &[u8]) -> bool {
     matches!(text, [b'"', .., b'"'])
 }
 
-/// Finds a path of Windows in which a name begins like an escape, such as `C:\temp` or `\\server\new`; or, if `any`, the
-/// first word with a backslash.
+/// Finds a Windows path with a component that starts like an escape, such as `C:\temp` or `\\server\new`. If `any` is
+/// set, finds the first word that contains a backslash.
 fn find_ambiguous(text: &[u8], any: bool) -> Option<&[u8]> {
     let mut from = 0;
     while let Some(at) = text.get(from..)?.iter().position(|b| *b == b'\\').map(|at| from + at) {
@@ -139,8 +140,8 @@ fn find_ambiguous(text: &[u8], any: bool) -> Option<&[u8]> {
     None
 }
 
-/// Where the path begins whose next character is a backslash: with a drive before it, or at the start with a server. Behind a
-/// backslash a letter is no drive but an escape.
+/// If `before`, the text preceding a backslash, ends in a drive letter or is a UNC prefix, returns the offset of that
+/// path. A letter that follows a backslash is an escape, not a drive.
 fn start_of_path(before: &[u8]) -> Option<usize> {
     match before {
         [rest @ .., drive, b':'] if drive.is_ascii_alphabetic() => {
@@ -157,7 +158,7 @@ fn start_of_path(before: &[u8]) -> Option<usize> {
 /// Appends `text` to `to` with its escapes resolved.
 ///
 /// # Errors
-/// Says which escape is none of ours.
+/// Returns a description of the first invalid escape.
 pub fn unescape(mut text: &[u8], to: &mut Vec<u8>) -> Result<(), String> {
     while let Some(at) = text.iter().position(|b| *b == b'\\') {
         to.extend_from_slice(&text[..at]);
@@ -187,10 +188,10 @@ fn push<'a>(to: &mut Vec<u8>, byte: u8, rest: &'a [u8]) -> &'a [u8] {
 /// Prints `bytes` with escapes.
 ///
 /// # Errors
-/// What the output says.
+/// Returns the error of `out`.
 pub fn write_escaped(out: &mut dyn Write, bytes: &[u8]) -> io::Result<()> {
     const MARK: &[u8] = "\u{feff}".as_bytes();
-    // As the first character of a file it would be taken for a byte order mark.
+    // Escape a leading U+FEFF, which a reader would strip as a byte order mark at the start of a file.
     let bytes = match bytes.strip_prefix(MARK) {
         Some(rest) => {
             write_hex_escapes(out, MARK)?;
@@ -198,7 +199,7 @@ pub fn write_escaped(out: &mut dyn Write, bytes: &[u8]) -> io::Result<()> {
         }
         None => bytes,
     };
-    // Escaped, the first backslash is two: what follows may look like the name of a server.
+    // Escaping doubles a leading backslash, which makes the text look like a UNC path.
     let is_like_server = bytes.first() == Some(&b'\\');
     for chunk in bytes.utf8_chunks() {
         let mut plain = chunk.valid();
@@ -230,7 +231,7 @@ fn write_hex_escapes(out: &mut dyn Write, bytes: &[u8]) -> io::Result<()> {
     write!(out, "{}", Escaped(bytes))
 }
 
-/// Prints records.
+/// Writes records as TSV.
 #[derive(Debug, Default)]
 pub struct Writer;
 

@@ -1,7 +1,7 @@
-//! `nokv top`: the statistics of a running process on one screen, again and again.
+//! `nokv top`: a periodically refreshed screen with the statistics of a running process.
 //!
-//! Rates are differences of counters between two answers, by this process's own clock. When the process does not
-//! answer, the last numbers stay and the status line says so.
+//! Rates are the differences between two samples of a counter, timed with the local clock. If the process does not
+//! respond, the last values stay on screen and the status line shows the error.
 
 mod model;
 mod terminal;
@@ -23,9 +23,9 @@ use model::Model;
 use terminal::Terminal;
 pub(super) use view::{Line, Style};
 
-/// A screen that stops for longer than this is taken for dead.
+/// Timeout for one statistics request, short enough that the screen does not appear to hang.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// Rows of the screen of `--once`.
+/// The screen height for `--once`.
 pub(super) const ONCE_ROWS: usize = 24;
 
 /// `nokv top`.
@@ -35,18 +35,18 @@ pub struct TopArgs {
     #[arg(long, value_name = "URL", conflicts_with_all = ["workdir", "pd_addr"])]
     pub expvar: Option<String>,
 
-    /// Time between two updates, such as 500ms, 1s or 1m
+    /// Refresh interval, such as 500ms, 1s or 1m
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = interval)]
     pub interval: Duration,
 
-    /// Print one screen as text, with the rates of one interval
+    /// Print one screen as text and exit
     ///
-    /// It is 80 columns wide.
+    /// The output is 80 columns wide. Rates are measured over one --interval.
     #[arg(long)]
     pub once: bool,
 }
 
-/// Reads a time with its unit.
+/// Parses a duration with the unit `ms`, `s` or `m`, from 100 ms to 24 hours.
 pub(super) fn interval(text: &str) -> std::result::Result<Duration, String> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let (number, unit) = text.split_at(digits);
@@ -64,7 +64,7 @@ pub(super) fn interval(text: &str) -> std::result::Result<Duration, String> {
     }
 }
 
-/// What a wait ended with.
+/// The next action of the main loop.
 enum Next {
     Ask,
     Draw,
@@ -85,7 +85,7 @@ impl<B: Backend> Session<'_, B> {
             ToString::to_string,
         );
         let mut model = Model::new(source);
-        // A process that is not there is an error at once.
+        // Fail immediately if the process is unreachable at startup.
         model.take(ask()?, Instant::now());
         if args.once {
             std::thread::sleep(args.interval);
@@ -96,15 +96,15 @@ impl<B: Backend> Session<'_, B> {
     }
 }
 
-/// What is watched.
+/// The content of a `top` screen: one process, or a cluster.
 pub(super) trait Screen {
-    /// Asks for new numbers.
+    /// Fetches new statistics.
     fn refresh(&mut self);
-    /// What fits a terminal of this size.
+    /// Renders the screen for a terminal of this size.
     fn lines(&self, columns: usize, rows: usize) -> Vec<Line>;
 }
 
-/// One process, or its files.
+/// The screen of one process or database directory.
 struct Process<'a> {
     model: Model,
     ask: &'a dyn Fn() -> Result<Json>,
@@ -123,7 +123,7 @@ impl Screen for Process<'_> {
     }
 }
 
-/// Shows a screen until somebody quits.
+/// Displays `screen` until the user quits.
 pub(super) fn show(screen: &mut dyn Screen, interval: Duration) -> Result<()> {
     watch(screen, interval).map_err(|error| {
         let next = "run the command in a terminal, or use --once";
@@ -146,7 +146,7 @@ fn watch(screen: &mut dyn Screen, interval: Duration) -> std::io::Result<()> {
     }
 }
 
-/// Waits for `time` or a key.
+/// Waits until `time` has passed or a terminal event arrives.
 fn wait(time: Duration) -> std::io::Result<Next> {
     if !event::poll(time)? {
         return Ok(Next::Ask);

@@ -1,4 +1,4 @@
-//! `nokv config manifest`: notes a first region in the directory of a store that has not started yet.
+//! `nokv config manifest`: records an initial region in the directory of a store that has not started yet.
 
 use std::path::Path;
 
@@ -12,31 +12,31 @@ use crate::{RegionEpoch, RegionMeta, RegionPeer, RegionState};
 /// `nokv config manifest`.
 #[derive(Debug, Args)]
 pub struct ManifestArgs {
-    /// Number of the region
+    /// Region id
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..))]
     pub region_id: u64,
 
-    /// A replica: the number of its store, and its own; can be repeated
+    /// Store id and peer id of a replica; can be repeated
     #[arg(long, value_name = "STORE:PEER", required = true, value_parser = peer)]
     pub peer: Vec<RegionPeer>,
 
-    /// First key: text, or hex: and digits
+    /// Start key (inclusive): text, or hex: followed by hex digits; - for unbounded
     #[arg(long, value_name = "KEY", default_value = "-", allow_hyphen_values = true)]
     pub start_key: String,
 
-    /// First key of the next region
+    /// End key (exclusive), in the same format
     #[arg(long, value_name = "KEY", default_value = "-", allow_hyphen_values = true)]
     pub end_key: String,
 
-    /// Version of the range
+    /// Region epoch: version of the key range
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub epoch_version: u64,
 
-    /// Version of the members; 0 stands for their number
+    /// Region epoch: version of the membership; 0 means the number of peers
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub epoch_conf_version: u64,
 
-    /// running, or tombstone for a region that is gone
+    /// Region state: running, or tombstone for a deleted region
     #[arg(long, default_value = "running")]
     pub state: String,
 }
@@ -48,7 +48,7 @@ fn peer(text: &str) -> std::result::Result<RegionPeer, &'static str> {
         .ok_or("write STORE:PEER with two numbers above 0, such as 1:101")
 }
 
-/// Writes the region; gives the line that says so.
+/// Writes the region to the manifest and returns the confirmation line.
 pub(super) fn write(dir: &Path, args: &ManifestArgs) -> Result<String> {
     let key = |text: &str| {
         key(text).ok_or_else(|| Failure::new("this is not a key", text, "after hex: come pairs of digits"))

@@ -1,4 +1,4 @@
-//! `nokv config`: what a topology file of NoKV 0.7 says, for scripts.
+//! `nokv config`: prints parts of a NoKV 0.7 topology file for scripts.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -15,37 +15,39 @@ use super::store::{Backend, Failure, Result};
 mod file;
 mod manifest;
 
-/// The file if none is named.
+/// The default topology file.
 const FILE: &str = "raft_config.example.json";
 
 /// `nokv config`.
 #[derive(Debug, Subcommand)]
 pub enum ConfigCommand {
-    /// Print the stores, one on each line
+    /// Print the stores, one per line
     ///
-    /// Number, listen address, address, the same two in containers, directory, directory in containers. What is missing is `-`.
+    /// Columns: store id, listen address, advertised address, the same two for containers, directory, directory for
+    /// containers. A missing value is printed as `-`.
     Stores(FormatArgs),
 
-    /// Print the regions, one on each line
+    /// Print the regions, one per line
     ///
-    /// Number, first key, end, version, version of the members, STORE:PEER of each replica, store that leads. What is missing is
-    /// `-`. Keys that are no plain word begin with `hex:`.
+    /// Columns: region id, start key, end key, epoch version, epoch conf version, STORE:PEER of each replica, leader
+    /// store. A missing value is printed as `-`. Keys that are not printable ASCII without spaces are hex-encoded, with
+    /// the prefix `hex:`.
     Regions(FormatArgs),
 
     /// Print the address or the directory of PD
     Pd(PdArgs),
 
-    /// Note a first region in the directory of a new store
+    /// Record an initial region in the directory of a new store
     ///
-    /// Creates the directory of --workdir if it is missing. Give all stores all regions: `nokv serve --pd-addr` forms the cluster
-    /// from them. A cluster that is formed already does not change.
+    /// Creates --workdir if it does not exist. Record every region on every store: `nokv serve --pd-addr` bootstraps
+    /// the cluster from them. Has no effect on a cluster that is already bootstrapped.
     Manifest(manifest::ManifestArgs),
 }
 
-/// How the answer is printed.
+/// The `--format` flag.
 #[derive(Debug, Args)]
 pub struct FormatArgs {
-    /// Words for scripts, or one line of JSON with the names of the file
+    /// Output format
     #[arg(long, value_enum, default_value = "simple")]
     pub format: Format,
 }
@@ -53,11 +55,11 @@ pub struct FormatArgs {
 /// `nokv config pd`.
 #[derive(Debug, Args)]
 pub struct PdArgs {
-    /// How the answer is printed.
+    /// The output format.
     #[command(flatten)]
     pub format: FormatArgs,
 
-    /// On this machine, or in containers
+    /// Which address and directory of the topology file to use
     #[arg(long, value_enum, default_value = "host")]
     pub scope: Scope,
 
@@ -66,40 +68,40 @@ pub struct PdArgs {
     pub field: Field,
 }
 
-/// A form of the answer.
+/// Output formats of `nokv config`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Format {
-    /// Words with spaces between them.
+    /// Space-separated columns
     Simple,
-    /// One line of JSON.
+    /// One line of JSON, with the field names of the topology file
     Json,
 }
 
-/// Where addresses and directories are valid.
+/// Selects the host or container variant of the addresses and directories in a topology file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Scope {
-    /// On this machine.
+    /// The values for running directly on the host
     #[value(alias = "local")]
     Host,
-    /// In containers.
+    /// The docker_* values, for running in containers
     Docker,
 }
 
-/// What is known of PD.
+/// A field of the `pd` block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Field {
-    /// Its address.
+    /// The address of PD
     Addr,
-    /// Its directory.
+    /// The directory of PD
     Workdir,
 }
 
-/// A word of the output: `-` if it is empty.
+/// Formats one output column, with `-` for an empty value.
 fn word(text: String) -> String {
     if text.is_empty() { "-".to_owned() } else { text }
 }
 
-/// A key as one word that the file may have, too.
+/// Formats a key as a single word in the syntax of the topology file.
 fn shown(text: &str) -> String {
     let key = key(text).unwrap_or_default();
     let is_plain = key.iter().all(u8::is_ascii_graphic) && key != b"-" && !key.starts_with(b"hex:");
@@ -141,7 +143,7 @@ fn region_line(region: &Region) -> String {
     )
 }
 
-/// The value that is asked for; empty if the file has none.
+/// Returns the requested field of the `pd` block, or an empty string if it is not set.
 fn of_pd(topology: &Topology, scope: Scope, field: Field) -> String {
     match field {
         Field::Addr => topology.pd_address(scope),

@@ -1,4 +1,4 @@
-//! The arguments of the commands of `nokv cluster` that copy data.
+//! Arguments of the `nokv cluster` subcommands that copy data.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -8,49 +8,49 @@ use clap::{Args, Subcommand};
 
 use crate::cli::top::interval;
 
-/// Commands that copy data into a cluster, or out of it.
+/// Subcommands that copy data into or out of a cluster.
 #[derive(Debug, Subcommand)]
 pub enum DataCommand {
     /// Back up a running cluster to a directory
     ///
-    /// The backup equals a snapshot at one timestamp, and writes go on meanwhile. The first backup in a directory is full. Later
-    /// ones store only what has changed.
+    /// The backup is a consistent snapshot at one timestamp and does not block writes. The first backup in a directory
+    /// is full; later ones are incremental.
     #[command(after_help = "\
 Example:
   nokv cluster backup /backups/orders --pd-addr 10.0.0.1:20160")]
     Backup {
-        /// The directory of this cluster's backups
+        /// Backup directory of this cluster
         dir: String,
-        /// Store everything, so that the backup needs no earlier one
+        /// Take a full backup instead of an incremental one
         #[arg(long)]
         full: bool,
     },
 
-    /// List the finished backups in a directory
+    /// List the completed backups in a directory
     ///
-    /// It needs no cluster.
+    /// Does not need a running cluster.
     Backups {
-        /// The directory of the backups
+        /// Backup directory
         dir: String,
-        /// Also read and check all that a restore of the newest one needs
+        /// Also verify every file needed to restore the newest backup
         #[arg(long)]
         verify: bool,
     },
 
-    /// Restore a backup into a running cluster without data
+    /// Restore a backup into an empty running cluster
     ///
     /// The cluster may have any number of nodes. If the command is interrupted, run it again.
     Restore {
-        /// The directory of the backups
+        /// Backup directory
         dir: String,
-        /// The backup, as `nokv cluster backups` lists it [default: the newest]
+        /// Backup number, as listed by `nokv cluster backups` [default: the newest]
         #[arg(long, value_name = "N")]
         number: Option<u64>,
     },
 
     /// Print the committed changes of a key range, in commit order
     ///
-    /// Each line starts with a position. Give the last one to --since to go on from there.
+    /// Each line starts with a position. To resume the change feed, pass the last position to --since.
     #[command(after_help = "\
 Example:
   nokv cluster changes --prefix user: --follow --json --pd-addr 10.0.0.1:20160")]
@@ -58,39 +58,40 @@ Example:
 
     /// Copy a cluster, a key range or a region into a new embedded database
     ///
-    /// The copy equals a snapshot at one timestamp. Without a range it has all column families and all Redis data.
+    /// The copy is a consistent snapshot at one timestamp. Without a range, it includes all column families and all
+    /// Redis data.
     Export {
-        /// The directory of the new database; it must be missing or empty
+        /// Directory of the new database; must be empty or not exist
         dir: PathBuf,
-        /// Only the keys of this region
+        /// Only the keys of the region with this id
         #[arg(long, value_name = "N", conflicts_with = "RangeArgs")]
         region: Option<u64>,
-        /// Which keys.
+        /// The key range.
         #[command(flatten)]
         range: RangeArgs,
     },
 
-    /// Turn the embedded database in --workdir into node 1 of a new cluster
+    /// Convert the embedded database in --workdir into node 1 of a new cluster
     ///
-    /// The database must be closed, and the disk needs room for a second copy. The old database is kept in the subdirectory
-    /// nokv-embedded. If the command is interrupted, run it again.
+    /// The database must be closed, and the disk needs free space for a second copy. The old database is kept in the
+    /// subdirectory nokv-embedded. If the command is interrupted, run it again.
     #[command(after_help = "\
 Example:
   nokv cluster promote --workdir data
   nokv serve --workdir data --store-id 1 --addr 127.0.0.1:20161")]
     Promote,
 
-    /// Turn the !redis:ttl! keys of NoKV 0.7's Redis gateway into expiry times
+    /// Convert the !redis:ttl! keys of NoKV 0.7's Redis gateway into expiry times
     ///
-    /// Stop that gateway first. Each key gets the expiry in its TTL key, which is deleted; a key whose time has passed is deleted,
-    /// too. If the command is interrupted, run it again.
+    /// Stop the old gateway first. Each key gets the expiry time stored in its TTL key, and the TTL key is deleted.
+    /// Keys that have already expired are deleted too. If the command is interrupted, run it again.
     ConvertTtl,
 }
 
 /// `nokv cluster changes`.
 #[derive(Debug, Args)]
 pub struct ChangesArgs {
-    /// Start behind this position or timestamp [default: now]
+    /// Start after this position or timestamp [default: now]
     #[arg(long, value_name = "POSITION")]
     pub since: Option<String>,
 
@@ -98,35 +99,35 @@ pub struct ChangesArgs {
     #[arg(long)]
     pub follow: bool,
 
-    /// How often --follow looks for new changes
+    /// Polling interval of --follow
     #[arg(long, value_name = "TIME", default_value = "200ms", value_parser = interval)]
     pub interval: Duration,
 
-    /// Which keys.
+    /// The key range.
     #[command(flatten)]
     pub range: RangeArgs,
 }
 
-/// Keys of one column family.
+/// A key range within one column family.
 #[derive(Debug, Args)]
 pub struct RangeArgs {
-    /// Only keys that start with this
+    /// Only keys with this prefix
     #[arg(long, value_name = "KEY")]
     pub prefix: Option<OsString>,
 
-    /// Only keys from this one on
+    /// Start key of the range (inclusive)
     #[arg(long, value_name = "KEY")]
     pub start: Option<OsString>,
 
-    /// Only keys before this one
+    /// End key of the range (exclusive)
     #[arg(long, value_name = "KEY")]
     pub end: Option<OsString>,
 
-    /// The column family of the keys; 0 has the plain keys
+    /// Column family id [default: 0, the default column family]
     #[arg(long, value_name = "N")]
     pub family: Option<u32>,
 
-    /// Read escapes in the keys, as scan prints them: \t \n \r \\ \xNN
+    /// Interpret escapes in the keys, as printed by scan: \t \n \r \\ \xNN
     #[arg(long)]
     pub escaped: bool,
 }
