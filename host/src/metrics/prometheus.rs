@@ -7,7 +7,7 @@ use std::fmt::Write;
 
 use serde_json::Value as Json;
 
-use super::table::{COUNTER_MAPS, From, Kind, LABELS, METRICS, Metric};
+use super::table::{COUNTER_HELP, COUNTER_MAPS, From, Kind, LABELS, METRICS, Metric};
 
 /// The type of the answer.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -30,10 +30,10 @@ pub fn render(text: &mut String, stats: &Json) {
 
 /// Appends what is known of the process to `text`.
 pub fn render_process(text: &mut String, process: &Json, is_healthy: bool) {
-    head(text, "nokv_build_info", Kind::Gauge, "Always 1; the version is a label.");
+    head(text, "nokv_build_info", Kind::Gauge, "Always 1; the label is the NoKV version.");
     let version = process.get("version").and_then(Json::as_str).unwrap_or("");
     sample(text, "nokv_build_info", "", &[("version", version.to_owned())], "1");
-    head(text, "nokv_healthy", Kind::Gauge, "1 if nothing keeps the database from taking writes.");
+    head(text, "nokv_healthy", Kind::Gauge, "0 if a failure prevents writes, otherwise 1; a read-only database or a full disk still counts as healthy. See /health.");
     sample(text, "nokv_healthy", "", &[], if is_healthy { "1" } else { "0" });
 }
 
@@ -82,7 +82,10 @@ fn counter(text: &mut String, path: &str, key: &str, value: &Json) {
     };
     let name = format!("nokv_{plain}{}_total", if is_time { "_seconds" } else { "" });
     let Some(value) = number(value, if is_time { 1e-9 } else { 1.0 }) else { return };
-    head(text, &name, Kind::Counter, &format!("The counter {path}.{key} of the statistics."));
+    match COUNTER_HELP.iter().find(|(known, _)| *known == key) {
+        Some((_, help)) => head(text, &name, Kind::Counter, help),
+        None => head(text, &name, Kind::Counter, &format!("The counter {path}.{key} of the statistics.")),
+    }
     sample(text, &name, "", &[], &value);
 }
 
@@ -204,13 +207,13 @@ mod tests {
     fn numbers_have_help_type_and_unit() {
         let text = rendered(&json!({"entries": 7, "flush": {"wait_ms": 1.5, "completed": u64::MAX}}));
         let expected = "\
-# HELP nokv_entries Entries in tables and memtables, hidden ones included.
+# HELP nokv_entries Entries in SSTables and memtables, including old versions, tombstones and expired entries; not a key count.
 # TYPE nokv_entries gauge
 nokv_entries 7
-# HELP nokv_flush_wait_mean_seconds Time from sealing to the start of the flush: mean.
+# HELP nokv_flush_wait_mean_seconds Mean time from sealing a memtable to the start of its flush.
 # TYPE nokv_flush_wait_mean_seconds gauge
 nokv_flush_wait_mean_seconds 0.0015
-# HELP nokv_flushes_completed_total Flushes that are done.
+# HELP nokv_flushes_completed_total Completed memtable flushes.
 # TYPE nokv_flushes_completed_total counter
 nokv_flushes_completed_total 18446744073709551615
 ";

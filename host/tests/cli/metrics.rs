@@ -77,12 +77,18 @@ fn prometheus_text_json_and_health_are_served() {
 
 /// Each line is a comment or a sample; each name has one HELP and TYPE before its samples.
 fn assert_well_formed(text: &str) {
-    let mut types = BTreeSet::new();
+    let (mut types, mut described) = (BTreeSet::new(), BTreeSet::new());
     for line in text.lines() {
         if let Some(rest) = line.strip_prefix("# TYPE ") {
             let name = rest.split(' ').next().expect("a name");
             assert!(types.insert(name.to_owned()), "{name} has two types");
-        } else if !line.starts_with("# HELP ") {
+            assert!(described.contains(name), "{name} has no HELP line");
+        } else if let Some(rest) = line.strip_prefix("# HELP ") {
+            let (name, help) = rest.split_once(' ').unwrap_or((rest, ""));
+            assert!(!help.trim().is_empty(), "{name} has an empty HELP line");
+            assert!(!help.starts_with("The counter "), "{name} has no entry in COUNTER_HELP");
+            assert!(described.insert(name), "{name} has two HELP lines");
+        } else {
             let (series, value) = line.rsplit_once(' ').expect("a sample");
             value.parse::<f64>().unwrap_or_else(|e| panic!("{line}: {e}"));
             let name = series.split('{').next().expect("a name");
@@ -406,16 +412,40 @@ fn every_number_of_the_statistics_is_a_metric_or_says_why_not() {
     }
 }
 
-/// The page of the statistics says which of them are states of the moment.
+/// The statistics that describe the current state, and so can decrease.
+const CAN_FALL: &str = "
+    entries engine.offline engine.seqs.published engine.seqs.durable engine.seqs.flushed write.queue_depth
+    write.queue_entries write.queue_bytes write.throttle_active engine.stall.state engine.stall.delay_ns_per_kib
+    engine.stall.debt_bytes engine.stall.debt_bytes_per_second engine.stall.level0_tables
+    engine.stall.seconds_to_slowdown engine.stall.seconds_to_stop flush.pending flush.queue_length flush.active
+    engine.memtables.bytes engine.memtables.entries compaction.backlog compaction.max_score
+    compaction.value_weight_suggested lsm.levels[].level engine.levels[].level lsm.levels[].tables
+    lsm.levels[].ingest_tables lsm.levels[].size_bytes lsm.levels[].ingest_size_bytes lsm.levels[].value_bytes
+    lsm.levels[].ingest_value_bytes lsm.levels[].value_density lsm.levels[].ingest_value_density
+    lsm.levels[].stale_bytes lsm.value_bytes_total lsm.value_density_max lsm.value_density_alert engine.levels[].entries
+    engine.levels[].live_bytes engine.levels[].dead_bytes engine.levels[].expired_bytes engine.levels[].pinned_bytes
+    engine.space.table_bytes engine.space.value_log_bytes engine.space.value_log_live_bytes engine.space.wal_bytes
+    engine.space.live_bytes engine.space.space_amplification value_log.segments value_log.pending_deletes
+    value_log.discard_queue value_log.heads.*.Fid value_log.heads.*.Offset value_log.heads.*.Len value_log.gc.gc_active
+    value_log.gc.gc_scheduled value_log.gc.gc_parallelism engine.value_log_segments[].bucket
+    engine.value_log_segments[].segment engine.value_log_segments[].head engine.value_log_segments[].size_bytes
+    engine.value_log_segments[].live_bytes engine.value_log_segments[].expired_bytes
+    engine.value_log_segments[].dead_bytes engine.value_log_segments[].pinned_bytes wal.active_segment wal.active_size
+    wal.segment_count wal.record_counts.entries wal.record_counts.raft_entries wal.record_counts.raft_states
+    wal.record_counts.raft_snapshots wal.record_counts.other wal.segments_with_raft_records wal.removable_raft_segments
+    wal.typed_record_ratio wal.typed_record_warning wal.typed_record_reason raft.group_count raft.min_log_segment
+    raft.max_log_segment raft.max_lag_segments raft.lagging_groups raft.lag_warning engine.cache.blocks
+    engine.cache.bytes engine.cache.open_files engine.pins.snapshots engine.pins.iterators engine.pins.retired_tables
+    engine.pins.retired_table_bytes engine.pins.list[].owner engine.pins.list[].seq engine.pins.list[].age_ms
+    engine.pins.list[].bytes engine.memory.used_bytes engine.memory.consumers.*.used_bytes hot.read_ring.nodes
+    hot.write_ring.nodes engine.value_log_hot.ring.nodes hot.read_ring.load_factor hot.write_ring.load_factor
+    engine.value_log_hot.ring.load_factor redis.connections_active region.total region.new region.running
+    region.removing region.tombstone region.other transport.WatchdogConsecutiveFails transport.BlockedPeers
+    transport.WatchdogActive transport.WatchdogReason";
+
 #[test]
 fn a_number_that_can_fall_is_no_counter() {
-    let page = include_str!("../../../docs/stats.md");
-    let can_fall: BTreeSet<&str> = page
-        .lines()
-        .filter(|line| line.ends_with("| now |"))
-        .filter_map(|line| line.strip_prefix("| `")?.split('`').next())
-        .collect();
-    assert!(can_fall.contains("flush.pending"), "the page has another form");
+    let can_fall: BTreeSet<&str> = CAN_FALL.split_whitespace().collect();
     let wrong: Vec<&str> = METRICS
         .iter()
         .copied()
@@ -435,4 +465,33 @@ fn a_full_snapshot_is_well_formed_text() {
     assert_well_formed(&text);
     assert!(text.contains("nokv_hot_ring_keys{ring=\"value_log\"} 1\n"), "{text}");
     assert!(text.contains("nokv_redis_operation_commands_total{operation=\"GET\"} 1\n"), "{text}");
+}
+
+#[test]
+fn every_metric_in_the_manual_exists() {
+    let read = |path: &str| {
+        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
+        std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+    };
+    let names_in = |text: &str| -> BTreeSet<String> {
+        let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+        words.filter(|word| word.starts_with("nokv_")).map(str::to_owned).collect()
+    };
+    let (_dir, db) = database();
+    let server = serve(&db, "0").expect("a server");
+    let mut text = get(server.local_addr(), "/metrics").body;
+    nokv::metrics::prometheus::render(&mut text, &full());
+    let samples: Vec<&str> = text.lines().filter(|line| !line.starts_with('#')).collect();
+    let mut known = names_in(&samples.join("\n"));
+    // Only cluster processes export these, so their names are taken from the source. Crate names are not metrics.
+    for file in ["src/cli/cluster/metrics.rs", "src/cli/cluster/page.rs"] {
+        known.extend(names_in(&read(file)));
+    }
+    let is_crate = |name: &str| ["nokv_raftstore", "nokv_client", "nokv_redis", "nokv_db"].contains(&name);
+    // A name that ends in `_` is a prefix, as in `nokv_cluster_*`.
+    let exists = |name: &str| known.iter().any(|k| k == name || name.ends_with('_') && k.starts_with(name));
+    let mentioned = names_in(&read("../docs/monitor.md"));
+    assert!(!mentioned.is_empty(), "docs/monitor.md names no metric");
+    let unknown: Vec<&String> = mentioned.iter().filter(|name| !exists(name) && !is_crate(name)).collect();
+    assert!(unknown.is_empty(), "docs/monitor.md names metrics that do not exist: {unknown:#?}");
 }

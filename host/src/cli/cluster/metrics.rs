@@ -15,36 +15,36 @@ type ClusterMetric = (&'static str, &'static str, fn(&Overview) -> usize);
 type StoreMetric = (&'static str, &'static str, fn(&StoreOverview) -> f64);
 
 const CLUSTER_METRICS: [ClusterMetric; 5] = [
-    ("nokv_cluster_available", "1 if every key is in a region that has a leader.", |overview| {
+    ("nokv_cluster_available", "1 if every key belongs to a region that has a leader.", |overview| {
         usize::from(overview.covers_all_keys() && overview.regions_without_leader() == 0)
     }),
-    ("nokv_cluster_stores", "Stores of the cluster, those that are gone included.", |overview| {
+    ("nokv_cluster_stores", "Stores in the cluster, including removed ones.", |overview| {
         overview.0.stores.len()
     }),
-    ("nokv_cluster_regions", "Regions of the cluster.", |overview| overview.0.regions.len()),
-    ("nokv_cluster_leaderless_regions", "Regions without a leader.", Overview::regions_without_leader),
-    ("nokv_cluster_short_regions", "Regions with too few replicas.", Overview::under_replicated_regions),
+    ("nokv_cluster_regions", "Regions in the cluster.", |overview| overview.0.regions.len()),
+    ("nokv_cluster_leaderless_regions", "Regions without a leader; their keys cannot be written.", Overview::regions_without_leader),
+    ("nokv_cluster_short_regions", "Under-replicated regions: fewer voters than required, not counting those on removed stores.", Overview::under_replicated_regions),
 ];
 
 const STORE_METRICS: [StoreMetric; 8] = [
     (
         "nokv_cluster_store_clock_skew_seconds",
-        "Wall clock of the store minus that of the majority; 0 below a second.",
+        "Offset of the store's wall clock from that of the majority; 0 if less than one second.",
         |store| store.clock_skew_ms as f64 / 1000.0,
     ),
-    ("nokv_cluster_store_sick", "1 if the disk of the store is slow, stalled or full.", |store| {
+    ("nokv_cluster_store_sick", "1 if the store is degraded: its disk is slow, stalled or full.", |store| {
         f64::from(u8::from(disk_problem(store).is_some()))
     }),
-    ("nokv_cluster_store_free_bytes", "Free space on the disk of the store; NaN if unknown.", |store| {
+    ("nokv_cluster_store_free_bytes", "Free disk space of the store; NaN if unknown.", |store| {
         free(store).map_or(f64::NAN, |bytes| bytes as f64)
     }),
-    ("nokv_cluster_store_good", "1 if the store takes replicas, 0 if it is leaving or gone.", |store| {
+    ("nokv_cluster_store_good", "1 if the store is in service, 0 if it is draining or removed.", |store| {
         f64::from(u8::from(store.state() == StoreState::Good))
     }),
-    ("nokv_cluster_store_replicas", "Replicas that the store has.", |store| store.replicas as f64),
-    ("nokv_cluster_store_leaders", "Regions that the store leads.", |store| store.led as f64),
-    ("nokv_cluster_store_bytes", "Roughly what the replicas of the store take.", |store| store.bytes as f64),
-    ("nokv_cluster_store_silent_seconds", "Time since the cluster heard of the store.", |store| {
+    ("nokv_cluster_store_replicas", "Region replicas on the store.", |store| store.replicas as f64),
+    ("nokv_cluster_store_leaders", "Region leaders on the store.", |store| store.led as f64),
+    ("nokv_cluster_store_bytes", "Approximate size of the replicas on the store.", |store| store.bytes as f64),
+    ("nokv_cluster_store_silent_seconds", "Time since the last store heartbeat; stores send one per second.", |store| {
         store.silent_ms as f64 / 1000.0
     }),
 ];
@@ -55,7 +55,7 @@ pub(super) fn render(overview: Option<&Overview>, text: &mut String) {
     gauge(
         text,
         "nokv_cluster_control_up",
-        "1 if the leader of the control region answers.",
+        "1 if the leader of the control region responds. While 0, the other cluster metrics are absent. All nodes export the same cluster metrics.",
         "",
         &[(0, is_up)],
     );
@@ -93,14 +93,9 @@ mod tests {
         ] {
             assert!(text.lines().any(|l| l == line), "{line}\n{text}");
         }
-        let page = include_str!("../../../../docs/stats.md");
-        for name in
-            CLUSTER_METRICS.iter().map(|(name, ..)| name).chain(STORE_METRICS.iter().map(|(name, ..)| name))
-        {
-            assert!(
-                page.contains(&format!("`{name}`")) || page.contains(&format!("`{name}{{store}}`")),
-                "{name}"
-            );
+        for name in text.lines().filter(|line| !line.starts_with('#')).flat_map(|l| l.split([' ', '{']).next()) {
+            let help = text.lines().find_map(|line| line.strip_prefix(&format!("# HELP {name} ")));
+            assert!(help.is_some_and(|help| !help.trim().is_empty()), "{name} has no HELP line");
         }
     }
 }

@@ -119,17 +119,17 @@ impl Source for NodeSource {
     fn add_metrics(&self, text: &mut String) {
         self.view.add_metrics(text);
         let moved = &self.snapshots;
-        total(text, "nokv_snapshot_sent_bytes_total", "Bytes of Raft snapshots sent.", moved.sent_bytes());
+        total(text, "nokv_snapshot_sent_bytes_total", "Raft snapshot bytes sent, including retransmissions.", moved.sent_bytes());
         total(
             text,
             "nokv_snapshot_received_bytes_total",
-            "Bytes of Raft snapshots received.",
+            "Raft snapshot bytes received, including retransmissions.",
             moved.received_bytes(),
         );
         total(
             text,
             "nokv_snapshot_resumed_total",
-            "Times that a Raft snapshot was resumed.",
+            "Outgoing Raft snapshot transfers resumed after a broken connection.",
             moved.resumed(),
         );
     }
