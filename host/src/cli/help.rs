@@ -124,6 +124,21 @@ mod tests {
     }
 
     #[test]
+    fn every_command_and_flag_has_a_help_text() {
+        fn check(command: &Command, path: &str) {
+            for sub in command.get_subcommands().filter(|sub| !sub.is_hide_set()) {
+                let path = format!("{path} {}", sub.get_name());
+                assert!(sub.get_about().is_some_and(|about| about.to_string().len() > 10), "{path} has no help");
+                for arg in sub.get_arguments().filter(|arg| !arg.is_hide_set()) {
+                    assert!(arg.get_help().is_some(), "{path} {} has no help", arg.get_id());
+                }
+                check(sub, &path);
+            }
+        }
+        check(&Cli::command(), "nokv");
+    }
+
+    #[test]
     fn the_help_has_every_command_on_one_line_of_80_columns() {
         let help = command().term_width(80).render_help().to_string();
         for (_, names) in GROUPS {
