@@ -7,23 +7,23 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
-          description: Start it again. After a minute of silence the replicas of a node are made anew on others.
+          summary: "{{ $labels.instance }} is unreachable"
+          description: Restart the node. After one minute without a heartbeat, its regions are re-replicated on other stores.
 
       - alert: NokvUnhealthy
         expr: nokv_healthy == 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} takes no writes"
-          description: Its path /health tells the cause.
+          summary: "{{ $labels.instance }} is rejecting writes"
+          description: The /health endpoint of the node shows the cause.
 
       - alert: NokvNoControlLeader
         expr: max by (job) (nokv_cluster_control_up) == 0
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "No node reaches a leader of the control region"
+          summary: "No node can reach the leader of the control region"
           description: Nothing can be written. Start the nodes that are down.
 
       - alert: NokvKeysUnavailable
@@ -31,7 +31,7 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "Some keys have no region with a leader"
+          summary: "Some keys are in a region without a leader"
           description: Run nokv cluster status, and start the nodes that are down.
 
       - alert: NokvTooFewReplicas
@@ -39,7 +39,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} regions have too few replicas"
+          summary: "{{ $value }} regions are under-replicated"
           description: Add a node with nokv serve --join.
 
       - alert: NokvStoreSilent
@@ -47,8 +47,8 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Store {{ $labels.store }} is silent, and regions still count on it"
-          description: Start it again, or add a node that takes its replicas.
+          summary: "Store {{ $labels.store }} sends no heartbeats but still holds replicas"
+          description: Restart the node, or add a node to take over its replicas.
 
       - alert: NokvStoreSick
         expr: max by (job, store) (nokv_cluster_store_sick) == 1
@@ -56,7 +56,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The disk of store {{ $labels.store }} is slow, stalled or full"
-          description: nokv cluster stores tells which. Mend the disk, or drain the store.
+          description: nokv cluster stores shows which. Fix the disk, or drain the store.
 
       - alert: NokvDiskFillsUp
         expr: max by (job, store) (predict_linear(nokv_cluster_store_free_bytes[1h], 4 * 3600)) < 0
@@ -71,7 +71,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Compactions of {{ $labels.instance }} do not keep up"
+          summary: "Compactions of {{ $labels.instance }} are falling behind"
           description: Add a node, or use a faster disk.
 
       - alert: NokvBackgroundErrors
@@ -80,4 +80,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Flushes or compactions of {{ $labels.instance }} fail"
-          description: See its log.
+          description: Check the log of the node.

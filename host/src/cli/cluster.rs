@@ -200,7 +200,7 @@ fn store_id(text: &str) -> std::result::Result<u64, &'static str> {
     if text.is_empty() {
         return Ok(0);
     }
-    text.parse().ok().filter(|id| *id != 0).ok_or("it must be a number from 1 on")
+    text.parse().ok().filter(|id| *id != 0).ok_or("it must be a positive integer")
 }
 
 fn history(text: &str) -> std::result::Result<Duration, String> {

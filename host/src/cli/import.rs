@@ -54,18 +54,18 @@ pub fn reader(args: &args::Import, source: Source) -> Result<Box<dyn RecordReade
     let field = args.key.as_deref();
     let format = args.format.or_else(|| detect::format_of(&head, field)).ok_or_else(|| {
         if head.bytes.trim_ascii().is_empty() {
-            let next = "check the file, or name the format with --format to import nothing";
+            let next = "check the file, or pass --format to accept empty input";
             return Failure::new("the input is empty", name.clone(), next);
         }
         let next = match field {
-            Some(_) => "check the name of the field, or name the format with --format",
-            None => "name the field of the key with --key, or the format with --format",
+            Some(_) => "check the field name, or pass --format",
+            None => "pass the key field with --key, or the format with --format",
         };
-        Failure::new("the format of the input is not clear", name.clone(), next)
+        Failure::new("cannot detect the input format", name.clone(), next)
     })?;
     if args.escapes.is_some() && (format != args::InputFormat::Tsv || field.is_some()) {
-        let next = "leave it out: only tsv without --key has escapes of its own";
-        return Err(Failure::new("there are no escapes to choose", "--escapes", next));
+        let next = "omit the flag: it applies only to tsv without --key";
+        return Err(Failure::new("this format has no escapes", "--escapes", next));
     }
     let mut reader: Box<dyn RecordReader> = match (format, field) {
         (args::InputFormat::Jsonl, field) => Box::new(jsonl::Reader::new(input, field).limited(max)),
@@ -83,10 +83,10 @@ pub fn reader(args: &args::Import, source: Source) -> Result<Box<dyn RecordReade
         (args::InputFormat::Deb822, Some(field)) => Box::new(deb822::Reader::new(input, field).limited(max)),
         #[cfg(feature = "redis")]
         (args::InputFormat::Rdb, _) => {
-            return Err(Failure::new("a dump.rdb has no records", "--format rdb", "leave out --key"));
+            return Err(Failure::new("an RDB file has no fields to use as the key", "--format rdb", "leave out --key"));
         }
         (args::InputFormat::Deb822, None) => {
-            let next = "name the field of the key, for example --key Package";
+            let next = "pass the key field, for example --key Package";
             return Err(Failure::new("deb822 needs a key", "--key", next));
         }
     };

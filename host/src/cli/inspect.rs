@@ -59,7 +59,7 @@ impl<B: Backend> Session<'_, B> {
             None => {
                 let dir = self.named(dir)?;
                 let stats = self.backend.look(dir, &B::Store::stats)?;
-                (stats, Json::Null, format!("{} (files only: what counts events is 0)", dir.display()))
+                (stats, Json::Null, format!("{} (files only: counters are 0)", dir.display()))
             }
         };
         if args.no_region_metrics
@@ -123,7 +123,7 @@ impl<B: Backend> Session<'_, B> {
             Some(url) => Endpoint::parse(url)?.ask(),
             None => {
                 let place = dir.map_or_else(|| "command line".to_owned(), |dir| dir.display().to_string());
-                let next = "ask the running process with --expvar URL; start it with --metrics-addr for that";
+                let next = "query the running process with --expvar URL; it must be started with --metrics-addr";
                 Err(Failure::new(format!("{why}, not in files"), place, next))
             }
         }

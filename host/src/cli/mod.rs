@@ -107,7 +107,7 @@ pub fn run(
 
 /// A command lacks its directory.
 fn unnamed() -> Failure {
-    Failure::new("no database is named", "command line", "name its directory with --workdir DIR")
+    Failure::new("no database specified", "command line", "pass its directory with --workdir DIR")
 }
 
 /// One command at work.
@@ -154,7 +154,7 @@ impl<'a, B: Backend> Session<'a, B> {
 impl<B: Backend> Session<'_, B> {
     fn run(&mut self, cli: &Cli) -> Result<()> {
         if matches!(cli.command, Command::Wal(_)) && (cli.workdir.is_some() || cli.config.is_some()) {
-            let next = "name the directory of the log instead: nokv wal COMMAND DIR";
+            let next = "pass the log directory instead: nokv wal COMMAND DIR";
             return Err(Failure::new("nokv wal does not use --workdir or --config", "command line", next));
         }
         // For these, `--config` is a topology file.
@@ -297,8 +297,8 @@ impl<B: Backend> Session<'_, B> {
             return self.out.write_all(&page).map_err(|e| Failure::output(&e));
         };
         let pages = man::write_pages(dir).map_err(|error| {
-            let what = format!("the pages cannot be written ({error})");
-            Failure::new(what, dir.display().to_string(), "check the name, its permissions and the disk")
+            let what = format!("cannot write the man pages ({error})");
+            Failure::new(what, dir.display().to_string(), "check the path, its permissions and the free disk space")
         })?;
         self.answer(&serde_json::json!({ "pages": pages }))
     }

@@ -33,7 +33,7 @@ pub(super) fn load(path: &Path) -> Result<Loaded> {
     let name = path.display().to_string();
     let next = "nokv options lists all options; nokv options --toml prints a file with all of them";
     let text = text_of(path).map_err(|what| {
-        Failure::new(what, name.clone(), "name a file of options; nokv options --toml prints one")
+        Failure::new(what, name.clone(), "pass an options file; nokv options --toml prints one")
     })?;
     let options = Options::from_toml_str(&text, &name).map_err(|error| {
         let text = match error {
@@ -248,7 +248,7 @@ mod tests {
         assert_eq!(of("sync_writes = true\n"), None);
         assert_eq!(of("# work_dir = \"x\"\n"), None);
         let (exit, _, err) = nokv(&["get", "--config", config.to_str().expect("text"), "k"]);
-        assert!(exit == Exit::Error && err.starts_with("nokv: no database is named: "), "{err}");
+        assert!(exit == Exit::Error && err.starts_with("nokv: no database specified: "), "{err}");
     }
 
     #[test]

@@ -108,12 +108,12 @@ impl<B: Backend> Session<'_, B> {
         writeln!(self.out, "{count}, {size}, in {seconds:.1} s ({rate:.0} keys/s)")
             .map_err(|error| Failure::output(&error))?;
         if functions > 0 {
-            self.note(&format!("libraries of functions: {functions}"))?;
+            self.note(&format!("function libraries: {functions}"))?;
         }
         let left_out = [
             (expired, "keys that had expired"),
-            (unknown, "keys of types that nokv redis does not have"),
-            (modules, "notes of modules"),
+            (unknown, "keys of unsupported types"),
+            (modules, "module auxiliary records"),
         ];
         for (count, what) in left_out.into_iter().filter(|(count, _)| *count > 0) {
             self.note(&format!("{what} were left out: {count}"))?;

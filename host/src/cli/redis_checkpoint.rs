@@ -38,13 +38,13 @@ impl<'a> Server<'a> {
         let line = String::from_utf8_lossy(line.trim_ascii()).into_owned();
         match (line.strip_prefix('-'), line.is_empty()) {
             (None, false) => Ok(line),
-            (None, true) => Err(Failure::new("the server ended the connection", self.at, "see its log")),
+            (None, true) => Err(Failure::new("the server closed the connection", self.at, "see its log")),
             (Some(error), _) => {
                 let next = match error.split(' ').next() {
-                    Some("NOAUTH" | "WRONGPASS") => "name the password with --pass or in REDISCLI_AUTH",
+                    Some("NOAUTH" | "WRONGPASS") => "pass the password with --pass or in REDISCLI_AUTH",
                     Some("NOPERM") => "log in as a user who may run admin commands: --user NAME",
                     _ if error.contains("unknown command") => "only nokv redis makes checkpoints",
-                    _ => "the directory is one of the server's machine; it must be new or empty",
+                    _ => "the directory is on the server's machine; it must be new or empty",
                 };
                 Err(Failure::new(error.strip_prefix("ERR ").unwrap_or(error), self.at, next))
             }
@@ -64,7 +64,7 @@ impl<B: Backend> Session<'_, B> {
         }
         let to = std::path::absolute(&args.to).unwrap_or_else(|_| args.to.clone());
         let name = to.to_str().ok_or_else(|| {
-            Failure::new("the name is no UTF-8", to.display().to_string(), "choose another directory")
+            Failure::new("the name is not UTF-8", to.display().to_string(), "choose another directory")
         })?;
         let seq = server.ask(&[b"NOKV-CHECKPOINT", name.as_bytes()])?;
         let seq: u64 = seq.trim_start_matches(':').parse().unwrap_or_default();

@@ -55,7 +55,7 @@ impl Endpoint {
         }
         let authority = uri.authority().ok_or_else(|| wrong("the URL names no host"))?;
         if authority.as_str().contains('@') {
-            return Err(wrong("the URL names a user, but metrics have none"));
+            return Err(wrong("the URL contains a user name, but the metrics server has no authentication"));
         }
         let port = match authority.port_u16() {
             Some(port) => port,

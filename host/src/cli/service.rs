@@ -101,7 +101,7 @@ impl ServiceArgs {
 pub(super) fn not_served(error: &ServeError) -> Failure {
     let next = match error {
         ServeError::NotLoopback(_) => "use 127.0.0.1, or add --metrics-allow-remote: there is no password",
-        ServeError::Listen { .. } => "use another port; 0 takes a free one",
+        ServeError::Listen { .. } => "use another port; 0 picks a free one",
         _ => "use HOST:PORT, or PORT for 127.0.0.1",
     };
     Failure::new(error.to_string(), "--metrics-addr", next)

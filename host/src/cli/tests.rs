@@ -154,7 +154,7 @@ fn inspection_in_text_and_json() {
     assert_eq!(ok(&db, &["stats", "--workdir", "d", "--json"]), "{\"keys\":1}\n");
     assert_eq!(
         ok(&db, &["stats", "--workdir", "d"]),
-        "d (files only: what counts events is 0)\n\n  keys                                1\n"
+        "d (files only: counters are 0)\n\n  keys                                1\n"
     );
     assert_eq!(ok(&db, &["regions", "--workdir", "d", "--json"]), "{\"regions\":[]}\n");
     assert_eq!(ok(&db, &["manifest", "--workdir", "d"]), "levels:\n  level  tables\n  0      1\n");
@@ -178,7 +178,7 @@ fn what_a_running_process_tells_needs_its_address() {
         let refused = nokv(&db, &[command, "--workdir", "d"]);
         assert_eq!((refused.exit.code(), refused.out.as_str()), (2, ""));
         assert!(
-            refused.err.contains("in memory, not in files: d: ask the running process with --expvar"),
+            refused.err.contains("in memory, not in files: d: query the running process with --expvar"),
             "{}",
             refused.err
         );

@@ -39,7 +39,7 @@ fn log_failure(dir: &str, error: &Error) -> Failure {
         }
         Error::BatchTooLarge { bytes, limit, .. } => {
             let what = format!(
-                "the record of {bytes} bytes does not fit into a segment, which has room for {limit}"
+                "the record of {bytes} bytes does not fit into a segment, which holds at most {limit}"
             );
             Failure::new(what, dir, "use larger segments with --segment-bytes")
         }

@@ -75,7 +75,7 @@ impl FromStr for Mix {
         for part in text.split(',') {
             let (name, share) = part
                 .split_once('=')
-                .ok_or_else(|| format!("write KIND=SHARE, such as read=50, not {part:?}"))?;
+                .ok_or_else(|| format!("write KIND=WEIGHT, such as read=50, not {part:?}"))?;
             let share: u16 =
                 share.parse().map_err(|_| format!("{share:?} is not a whole number up to 65535"))?;
             let place = match name {
@@ -87,7 +87,7 @@ impl FromStr for Mix {
             };
             *place = share.into();
         }
-        if mix.total() == 0 { Err("all shares are 0".to_owned()) } else { Ok(mix) }
+        if mix.total() == 0 { Err("all weights are 0".to_owned()) } else { Ok(mix) }
     }
 }
 
@@ -139,7 +139,7 @@ impl<B: Backend> Session<'_, B> {
         let seconds = start.elapsed().as_secs_f64();
         self.report(&done, seconds)?;
         if args.hold && !interrupt.is_interrupted() {
-            self.note("the workload is done and the database stays open: standard input: end it (Ctrl-D) to close the database")?;
+            self.note("the workload is done and the database stays open: standard input: close it (Ctrl-D) to exit")?;
             wait_for_end_of_input(&interrupt);
         }
         drop(server);

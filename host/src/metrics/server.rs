@@ -45,7 +45,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const TEXT: &str = "text/plain; charset=utf-8";
 const JSON: &str = "application/json";
 const PATHS: &str =
-    "/metrics      Prometheus text\n/debug/vars   statistics as JSON\n/health       is the database well?\n";
+    "/metrics      Prometheus text\n/debug/vars   statistics as JSON\n/health       health check\n";
 
 /// A place to listen at, before there is anything to tell.
 pub(crate) struct Listener {
@@ -123,7 +123,7 @@ struct State {
 async fn accept_until(stopped: oneshot::Receiver<()>, listener: TcpListener, state: Arc<State>) {
     let accepting = tokio::spawn(async move {
         let error = accept(listener, state).await;
-        tracing::error!(%error, "metrics are not served any more");
+        tracing::error!(%error, "the metrics server has stopped");
     });
     // The sender goes with the guard.
     let _ = stopped.await;
@@ -141,7 +141,7 @@ async fn accept(listener: TcpListener, state: Arc<State>) -> io::Error {
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
-                tracing::warn!(%error, "a metrics connection was not accepted");
+                tracing::warn!(%error, "cannot accept a metrics connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             }
@@ -226,13 +226,13 @@ impl State {
             return Route::Known(answer(
                 StatusCode::FORBIDDEN,
                 TEXT,
-                "this server answers to localhost only\n",
+                "the Host header must be localhost or an IP address\n",
             ));
         }
         let path = request.uri().path();
         let part = PARTS.iter().find(|part| part.path == path);
         if part.is_none() && !["/", "/metrics", "/debug/vars", "/health"].contains(&path) {
-            let text = format!("there is no such path; there are\n{PATHS}");
+            let text = format!("no such path; the paths are\n{PATHS}");
             return Route::Known(answer(StatusCode::NOT_FOUND, TEXT, text));
         }
         if !matches!(*request.method(), Method::GET | Method::HEAD) {

@@ -109,7 +109,7 @@ fn a_node_joins_one_is_drained_one_dies_and_the_data_stays() {
 
     // Nobody could take what store 3 has.
     let said = refused(&["cluster", "drain", "3", "--pd-addr", &at]);
-    assert!(said.contains("no other store has room") && said.contains("nokv serve --join"), "{said}");
+    assert!(said.contains("no other store can take") && said.contains("nokv serve --join"), "{said}");
     let said = refused(&["cluster", "add", "9", "--pd-addr", &at]);
     assert!(said.contains("the cluster has no store 9"), "{said}");
 
@@ -166,7 +166,7 @@ fn commands_say_what_to_do_without_a_cluster() {
     let said = refused(&["cluster", "status", "--pd-addr", &node.address]);
     assert!(said.contains("belongs to no cluster yet") && said.contains("nokv cluster init"), "{said}");
     let said = refused(&["cluster", "status", "--workdir", dir.path().to_str().expect("UTF-8")]);
-    assert!(said.contains("no cluster is named") && said.contains("--pd-addr"), "{said}");
+    assert!(said.contains("no cluster specified") && said.contains("--pd-addr"), "{said}");
     ok(&["cluster", "init", "--pd-addr", &node.address]);
     let said = refused(&["cluster", "init", "--pd-addr", &node.address]);
     assert!(said.contains("part of a cluster already"), "{said}");

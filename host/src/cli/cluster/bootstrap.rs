@@ -75,7 +75,7 @@ impl Bootstrapper {
             Err(error) => {
                 if self.warned_at.elapsed() >= REPORT_INTERVAL {
                     self.warned_at = Instant::now();
-                    tracing::warn!(%error, "the cluster is formed when all its nodes answer");
+                    tracing::warn!(%error, "waiting for all nodes to respond before bootstrapping the cluster");
                 }
                 Ok(())
             }
@@ -129,7 +129,7 @@ async fn transfer_leader(cluster: Cluster<Wire>, key: Bytes, store: u64) {
     };
     while let Err(error) = attempt().await {
         if matches!(error, ClusterError::Invalid(_)) || cluster.net().now_ms() > until_ms {
-            return tracing::warn!(store, %error, "a region does not get the leader that the topology names");
+            return tracing::warn!(store, %error, "cannot transfer a region to the leader named in the topology");
         }
         cluster.net().sleep(POLL_INTERVAL.as_millis() as u64).await;
     }

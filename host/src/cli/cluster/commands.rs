@@ -131,7 +131,7 @@ pub struct InitArgs {
 }
 
 fn replicas(text: &str) -> Result<u32, &'static str> {
-    text.parse().ok().filter(|count| [1, 3, 5].contains(count)).ok_or("take 1, 3 or 5")
+    text.parse().ok().filter(|count| [1, 3, 5].contains(count)).ok_or("it must be 1, 3 or 5")
 }
 
 /// `nokv cluster merge`.

@@ -88,8 +88,8 @@ pub(super) fn identity(dir: Option<&Path>, args: &ServeArgs) -> Result<(u64, Opt
     let own = dir.map(StoredState::read).transpose()?.and_then(|stored| stored.own);
     own.map(|(id, address)| (id, given(address))).ok_or_else(|| {
         let next =
-            "give a new node its number with --store-id, or name the directory of a member with --workdir";
-        Failure::new("the number of this node is unknown", "--store-id", next)
+            "pass --store-id for a new node, or the directory of an existing member with --workdir";
+        Failure::new("the store id of this node is unknown", "--store-id", next)
     })
 }
 
@@ -98,7 +98,7 @@ fn address(text: &str) -> Result<SocketAddr> {
     let whole = if text.starts_with(':') { format!("0.0.0.0{text}") } else { text.to_owned() };
     whole.to_socket_addrs().ok().and_then(|all| all.min_by_key(SocketAddr::is_ipv6)).ok_or_else(|| {
         Failure::new(
-            "this is not an address",
+            "invalid address",
             format!("--addr {text}"),
             "use IP:PORT, such as 127.0.0.1:20160",
         )
@@ -109,7 +109,7 @@ fn peer(text: &str) -> Result<(u64, String)> {
     let parts = text.split_once('=').and_then(|(id, address)| Some((id.parse().ok()?, address.to_owned())));
     parts.ok_or_else(|| {
         Failure::new(
-            "this is not a node",
+            "invalid peer",
             format!("--peer {text}"),
             "use N=HOST:PORT, such as 2=10.0.0.2:20160",
         )
@@ -219,7 +219,7 @@ impl Launch {
         match (bootstrap::bootstrap_store(&self.seeds), unknown) {
             _ if !self.is_new || self.seeds.is_empty() => {}
             (None, _) => {
-                tracing::warn!("no region has the first key: form the cluster with nokv cluster init")
+                tracing::warn!("no region starts at the empty key: bootstrap the cluster with nokv cluster init")
             }
             (Some(bootstrapper), Some(store)) if bootstrapper == id => {
                 let what = format!("the regions have replicas on store {store}, whose address is unknown");
@@ -249,8 +249,8 @@ impl Launch {
         let listen = address(args.addr.as_deref().or(of_file.as_deref()).unwrap_or(PD_ADDRESS))?;
         let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
         if nokv_client::unix_ms(args.ts_start) >= now_ms {
-            let next = "leave it out: timestamps are Unix milliseconds times 2^18";
-            return Err(Failure::new("this timestamp lies in the future", "--ts-start", next));
+            let next = "omit the flag: timestamps are Unix milliseconds times 2^18";
+            return Err(Failure::new("this timestamp is in the future", "--ts-start", next));
         }
         let stored = StoredState::read(&dir)?;
         let options = NodeOptions {

@@ -86,13 +86,13 @@ impl Admin {
 
     fn fail(&self, error: &ClusterError) -> Failure {
         match error {
-            ClusterError::Busy(_) => self.timed_out("this is not done yet"),
+            ClusterError::Busy(_) => self.timed_out("the operation has not completed"),
             ClusterError::NoCluster(_) => {
-                let next = "form one from all new nodes: nokv cluster init --pd-addr HOST:PORT,...";
+                let next = "bootstrap one from the new nodes: nokv cluster init --pd-addr HOST:PORT,...";
                 Failure::new(error.to_string(), self.addresses.join(","), next)
             }
             ClusterError::Invalid(_) => {
-                let next = "nokv cluster stores and nokv cluster regions list what there is";
+                let next = "nokv cluster stores and nokv cluster regions list the valid ids";
                 Failure::new(error.to_string(), self.addresses.join(","), next)
             }
             error => Failure::new(error.to_string(), self.addresses.join(","), next_step(error)),
@@ -103,7 +103,7 @@ impl Admin {
     fn timed_out(&self, what: &str) -> Failure {
         let what = format!("{what} after {}", whole_seconds(self.timeout.as_secs()));
         let next =
-            "look with nokv cluster status; the cluster goes on with it. To wait longer, use --timeout";
+            "the operation may still complete: check nokv cluster status. To wait longer, use --timeout";
         Failure::new(what, self.addresses.join(","), next)
     }
 
@@ -171,7 +171,7 @@ impl<B: Backend> Session<'_, B> {
             ClusterCommand::Drain(args) => {
                 let admin = open(&args.deadline)?;
                 if let Some(region) = admin.overview_with(args.store)?.stuck(args.store) {
-                    let what = format!("no other store has room for the replicas of store {}", args.store);
+                    let what = format!("no other store can take the replicas of store {}", args.store);
                     let next = "add a node first: nokv serve --join";
                     return Err(Failure::new(what, format!("region {region}"), next));
                 }
@@ -182,7 +182,7 @@ impl<B: Backend> Session<'_, B> {
                 let overview = admin.overview_with(args.store)?;
                 if overview.stuck(args.store).is_some() {
                     self.note(
-                        "no other store has room for its replicas: regions have fewer until you add a node with \
+                        "no other store can take its replicas: regions are under-replicated until you add a node with \
                          nokv serve --join",
                     )?;
                 }
@@ -225,7 +225,7 @@ impl<B: Backend> Session<'_, B> {
             }
             match Instant::now() < admin.until {
                 true => std::thread::sleep(POLL_INTERVAL),
-                false if is_healthy => return Err(admin.timed_out("not all stores were heard of")),
+                false if is_healthy => return Err(admin.timed_out("not all stores have sent a heartbeat")),
                 false => break overview,
             }
         };
@@ -247,7 +247,7 @@ impl<B: Backend> Session<'_, B> {
         drop(slow);
         let ids = formed.map_err(|error| match error {
             ClusterError::OtherCluster { address, .. } => {
-                let next = "a cluster is formed once; new nodes join it with nokv serve --join";
+                let next = "a cluster is bootstrapped only once; new nodes join it with nokv serve --join";
                 Failure::new("this node is part of a cluster already", address, next)
             }
             ClusterError::Unreachable { .. } => Failure::new(
@@ -324,7 +324,7 @@ impl<B: Backend> Session<'_, B> {
             }
         }
         let text = match left {
-            Some(0) => format!("store {store} has no replicas: its node can be stopped for good"),
+            Some(0) => format!("store {store} has no replicas: its node can be decommissioned"),
             Some(left) => {
                 let left = output::plural(left as u64, "replica");
                 format!("store {store} is {name} and has {left} left: nokv cluster stores shows the progress")

@@ -32,11 +32,11 @@ pub(in crate::cli) fn run(
     draw: bool,
 ) -> Result<()> {
     if !takes_cluster(&cli.command) {
-        let next = "name a directory with --workdir instead";
+        let next = "pass a directory with --workdir instead";
         return Err(Failure::new("this command works on files, not on a cluster", "--pd-addr", next));
     }
     if cli.workdir.is_some() {
-        let next = "leave one of them out";
+        let next = "use only one of them";
         return Err(Failure::new(
             "--workdir and --pd-addr name two different databases",
             "command line",
@@ -69,8 +69,8 @@ fn nodes_in(dir: &Path) -> Result<Vec<String>> {
     let nodes = read_nodes(dir).into_iter().filter_map(|node| node["addr"].as_str().map(str::to_owned));
     let nodes: Vec<String> = nodes.collect();
     if nodes.is_empty() {
-        let next = "name a node with --pd-addr HOST:PORT, or the directory of nokv cluster with --workdir";
-        return Err(Failure::new("no cluster is named", dir.display().to_string(), next));
+        let next = "pass the address of a node with --pd-addr HOST:PORT, or the directory of nokv cluster with --workdir";
+        return Err(Failure::new("no cluster specified", dir.display().to_string(), next));
     }
     Ok(nodes)
 }
@@ -205,7 +205,7 @@ fn watch(local: &mut Local, end: &AtomicBool) -> std::io::Result<()> {
             }
             // Such as a full disk: the nodes that run go on.
             Err(error) => {
-                tracing::error!(%error, "a node cannot be started again");
+                tracing::error!(%error, "cannot restart a node");
                 result = Err(error);
             }
         }

@@ -38,7 +38,7 @@ fn node_failure(dir: &Path, error: &NodeError) -> Failure {
             "check --cluster-ca, --cluster-cert, --cluster-key and --tokens",
         ),
         NodeError::Join { .. } => {
-            let next = "check the addresses of --join: one of them must be a node of the cluster that runs";
+            let next = "check the addresses of --join: at least one must be a node of the running cluster";
             Failure::new(error.to_string(), place, next)
         }
         NodeError::Taken { .. } => {
@@ -79,7 +79,7 @@ fn start(
             }
             Err(NodeError::Database(error)) if error.is_no_space() => {
                 if !std::mem::replace(&mut is_logged, true) {
-                    tracing::error!(%error, "the disk is full: the node starts when there is room");
+                    tracing::error!(%error, "the disk is full: the node will start when space is available");
                 }
                 std::thread::sleep(FULL_DISK_PAUSE);
                 if must_stop() {
@@ -114,7 +114,7 @@ fn contact_pd(launch: &mut Launch, address: &str) -> std::result::Result<(), Clu
     };
     let pd = StoreInfo { address: address.to_owned(), ..status.store.unwrap_or_default() };
     if pd.id == launch.options.id {
-        return Err(ClusterError::Invalid(format!("PD has the number {}, too", pd.id)));
+        return Err(ClusterError::Invalid(format!("PD also has store id {}", pd.id)));
     }
     if launch.seeds.is_empty() && status.cluster != 0 {
         launch.options.join.push(pd.address.clone());
@@ -180,13 +180,13 @@ impl<B: Backend> Session<'_, B> {
         }
         if at.ip().is_unspecified() && launch.options.address.is_empty() {
             self.note(&format!(
-                "other machines cannot reach {at}: name this node with --advertise HOST:PORT"
+                "other machines cannot reach {at}: set this node's address with --advertise HOST:PORT"
             ))?;
         }
         let not_formed = |error: ClusterError| {
             Failure::new(
                 error.to_string(),
-                "forming the cluster",
+                "bootstrapping the cluster",
                 "check the addresses and regions of the topology",
             )
         };

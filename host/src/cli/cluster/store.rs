@@ -78,7 +78,7 @@ pub(super) fn wait_for_listener(addresses: &[&str], timeout: Duration, waiting: 
 /// What people can do about an error.
 pub(super) const fn next_step(error: &ClusterError) -> &'static str {
     match error {
-        ClusterError::NoCluster(_) => "form a cluster from the nodes first, as nokv cluster does",
+        ClusterError::NoCluster(_) => "bootstrap the cluster first with nokv cluster init",
         ClusterError::Unreachable { .. } | ClusterError::Failed { .. } => {
             "check that the node runs and that --pd-addr is its address"
         }
@@ -107,7 +107,7 @@ impl Clusters {
     }
 
     fn unsupported<T>(dir: &Path) -> Result<T> {
-        let next = "name the directory of a node with --workdir instead";
+        let next = "pass the directory of a node with --workdir instead";
         Err(Failure::new("this command works on files, not on a cluster", dir.display().to_string(), next))
     }
 }
@@ -169,7 +169,7 @@ impl ClusterStore {
             if cause.next_step() != NextStep::TryAgain && !matches!(cause, ClusterError::NoCluster(_)) {
                 return Err(self.fail(cause.clone()));
             }
-            tracing::warn!(%error, "the server starts when the cluster answers");
+            tracing::warn!(%error, "waiting for the cluster before starting the server");
             std::thread::sleep(RETRY_INTERVAL);
         }
     }

@@ -25,11 +25,11 @@ pub(super) fn options(args: &RaftArgs, is_legacy: bool) -> Result<RaftOptions> {
     let election = tick.saturating_mul(args.election_tick.unwrap_or(election as u32));
     let heartbeat = tick.saturating_mul(args.heartbeat_tick.unwrap_or(raft.heartbeat_ticks as u32));
     if election <= heartbeat || election > ELECTION_MAX {
-        let what = format!("an election after {election:?} does not go with heartbeats every {heartbeat:?}");
+        let what = format!("invalid election timeout {election:?} for heartbeat interval {heartbeat:?}");
         return Err(Failure::new(
             what,
             "--election-tick",
-            "make it longer than a heartbeat, and a minute at most",
+            "the timeout must be longer than the heartbeat interval, and at most one minute",
         ));
     }
     let ticks = |time: Duration| time.as_nanos().div_ceil(own_tick.as_nanos()) as usize;

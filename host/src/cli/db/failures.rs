@@ -26,7 +26,7 @@ pub(super) const NODE_FAMILY: &str = "nokv.peers";
 pub(in crate::cli) fn text_of(dir: &Path) -> Result<&str> {
     let place = || dir.display().to_string();
     if dir.exists() && !dir.is_dir() {
-        return Err(Failure::new("this is not a directory", place(), "name the directory that contains it"));
+        return Err(Failure::new("this is not a directory", place(), "pass the directory that contains it"));
     }
     let next = "rename it: the name has to be UTF-8";
     dir.to_str().ok_or_else(|| Failure::new("the name is not UTF-8", place(), next))
@@ -71,7 +71,7 @@ pub(super) fn not_a_database(dir: &str) -> Option<Failure> {
     if entries.iter().any(|entry| entry.name == "cluster.json") {
         return Some(Failure::new("this is the directory of a cluster", dir, ask_cluster(Path::new(dir))));
     }
-    let next = "name a directory of its own for the database";
+    let next = "use a dedicated directory for the database";
     (!entries.iter().any(|e| ours(&e.name)))
         .then(|| Failure::new("the directory holds other files and no database", dir, next))
 }
@@ -198,7 +198,7 @@ pub(super) fn notes_of(dir: &str, report: &OpenReport, read_only: bool) -> Vec<S
     }
     if let Some(at) = report.manifest_torn_at {
         notes.push(format!(
-            "the last change of the manifest before an unclean stop is incomplete: {dir} manifest byte {at}: it is \
+            "the last change of the manifest before an unclean shutdown is incomplete: {dir} manifest byte {at}: it is \
              ignored"
         ));
     }
@@ -228,7 +228,7 @@ pub(super) fn cut_note(dir: &str, cut: &Cut, read_only: bool) -> String {
         (false, _) => "they were removed",
     };
     format!(
-        "the last writes before an unclean stop are incomplete: {dir}/wal segment {} offset {}: {} and {} after the \
+        "the last writes before an unclean shutdown are incomplete: {dir}/wal segment {} offset {}: {} and {} after the \
          last synced write are ignored; {done}",
         at.segment,
         at.offset,

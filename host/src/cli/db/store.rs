@@ -336,7 +336,7 @@ impl Store for FileStore {
         let made = watch(progress, total, || bytes_below(to), || self.db.checkpoint(target));
         let seq = made.map_err(|error| match error {
             Error::InvalidArgument(what) => {
-                Failure::new(what, target, "name a directory that does not exist yet, or an empty one")
+                Failure::new(what, target, "use a new or empty directory")
             }
             error => self.fail(&error),
         })?;

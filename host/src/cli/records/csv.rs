@@ -186,16 +186,16 @@ impl<R: BufRead> Reader<R> {
         }
         let (filled, line, names) = most;
         let what = match &self.field {
-            _ if filled == 0 => "there is no row with the names of the columns".to_owned(),
+            _ if filled == 0 => "there is no header row".to_owned(),
             Some(field) => format!("there is no column {field}, but {names}"),
             None => format!("there are no columns key and value, but {names}"),
         };
-        Err(ReadError::new(line, what, "name the column of the key with --key, as the first row writes it"))
+        Err(ReadError::new(line, what, "pass the key column with --key, spelled as in the header row"))
     }
 
     fn name_columns(&self, line: u64, key: usize, value: Option<usize>) -> Result<Columns, ReadError> {
         if (0..self.cells).map(|at| self.cell(at).trim_ascii().len()).sum::<usize>() > NAMES_BYTES_MAX {
-            let what = format!("the names of the columns have more than {} MiB", NAMES_BYTES_MAX >> 20);
+            let what = format!("the column names are longer than {} MiB", NAMES_BYTES_MAX >> 20);
             return Err(ReadError::new(line, what, "shorten them, or check --format"));
         }
         let (mut names, mut seen) = (Vec::with_capacity(self.cells), HashSet::new());
@@ -206,7 +206,7 @@ impl<R: BufRead> Reader<R> {
             let text = if name.is_empty() { String::new() } else { format!("{}:", serde_json::json!(name)) };
             if !name.is_empty() && !seen.insert(name) {
                 let what = format!("the column {name} appears twice");
-                return Err(ReadError::new(line, what, "give each column a name of its own"));
+                return Err(ReadError::new(line, what, "give each column a unique name"));
             }
             names.push(text);
         }
@@ -269,7 +269,7 @@ impl<R: BufRead> Reader<R> {
 
 /// Appends `text` as a JSON string. Escapes make it up to six times as long, so a long one is checked piece by piece.
 fn push_string(to: &mut Vec<u8>, mut text: &str, bytes_max: u64, line: u64) -> Result<(), ReadError> {
-    let not_json = |e| ReadError::new(line, format!("the row is no JSON ({e})"), "check --format");
+    let not_json = |e| ReadError::new(line, format!("the row cannot be encoded as JSON ({e})"), "check --format");
     if text.len() <= PIECE_BYTES {
         serde_json::to_writer(&mut *to, text).map_err(not_json)?;
         return limits::reserve(to, 0, bytes_max, line);

@@ -99,7 +99,7 @@ impl<R: BufRead> Reader<R> {
                 true => format!("the field {} of the stanza is empty", self.field),
                 false => format!("the stanza has no field {}", self.field),
             };
-            let next = "name a field with --key that every stanza has, or fix the stanza";
+            let next = "use a --key field that every stanza has, or fix the stanza";
             return Err(ReadError::new(first, what, next));
         }
         let start = self.key.len() - self.key.trim_ascii_start().len();

@@ -143,7 +143,7 @@ impl<R: BufRead> Read for Ended<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         if let Some(magic) = self.magic.take() {
             // The decoder asks for exactly these first.
-            let Some(start) = buf.get_mut(..4) else { return Err(invalid("no room for a header")) };
+            let Some(start) = buf.get_mut(..4) else { return Err(invalid("the buffer is too small for the frame header")) };
             start.copy_from_slice(&magic);
             self.read = 4;
             return Ok(4);

@@ -130,7 +130,7 @@ pub(super) fn read_object(
             .map_err(|e| ReadError::new(line, describe(&e), "fix the line, or use another --key"));
     }
     let next = "write {\"key\": ..., \"value\": ...} with strings (key_hex and value_hex for other bytes), \
-                or name the field of the key with --key to store whole lines";
+                or pass the key field with --key to store whole lines";
     let mut parser = serde_json::Deserializer::from_slice(text);
     let pair = parser.deserialize_map(Pair::default()).and_then(|pair| parser.end().map(|()| pair));
     let pair = pair.map_err(|e| ReadError::new(line, describe(&e), next))?;

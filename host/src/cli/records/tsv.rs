@@ -72,7 +72,7 @@ impl<R: BufRead> RecordReader for Reader<R> {
         };
         let (key, value) = (&line[..tab], &line[tab + 1..]);
         if value.contains(&b'\t') {
-            let next = "name the column of the key with --key if the first line has names; \
+            let next = "pass the key column with --key if the first line is a header; \
                         or write a TAB inside a key or value as \\t";
             return Err(ReadError::new(number, "there is more than one TAB", next));
         }

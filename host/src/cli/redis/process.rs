@@ -26,7 +26,7 @@ pub(super) fn start_background() -> Result<Vec<u8>> {
     use std::io::Read;
     use std::process::{Command, Stdio};
     let wrong = |error: std::io::Error| {
-        let next = "say --daemonize no, and use a service manager or a shell to start it";
+        let next = "pass --daemonize no, and use a service manager or a shell to start it";
         Failure::new(format!("the server cannot start in the background: {error}"), "daemonize yes", next)
     };
     let program = std::env::current_exe().map_err(wrong)?;
@@ -58,8 +58,8 @@ pub(super) fn start_background() -> Result<Vec<u8>> {
 /// Always.
 #[cfg(not(unix))]
 pub(super) fn start_background() -> Result<Vec<u8>> {
-    let next = "say --daemonize no, and use a service manager";
-    Err(Failure::new("this system has no processes in the background", "daemonize yes", next))
+    let next = "pass --daemonize no, and use a service manager";
+    Err(Failure::new("this platform does not support daemonizing", "daemonize yes", next))
 }
 
 /// The server serves: whoever started it is told. A process in the background leaves its terminal.
@@ -67,7 +67,7 @@ pub(super) fn notify_ready() {
     #[cfg(unix)]
     {
         if let Err(error) = notify_systemd("READY=1") {
-            tracing::warn!(%error, "systemd is not told that the server is ready");
+            tracing::warn!(%error, "cannot notify systemd that the server is ready");
         }
         if is_background() {
             leave_terminal();
@@ -112,7 +112,7 @@ impl PidFile {
         match fs::write(path, format!("{}\n", std::process::id())) {
             Ok(()) => Some(Self(path.to_owned())),
             Err(error) => {
-                tracing::warn!(file = %path.display(), %error, "there is no pidfile");
+                tracing::warn!(file = %path.display(), %error, "cannot write the pidfile");
                 None
             }
         }

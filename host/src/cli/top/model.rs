@@ -44,7 +44,7 @@ impl Model {
                 self.process = process;
                 self.missed = None;
             }
-            Err(error) => self.miss(format!("the statistics are not understood ({error})")),
+            Err(error) => self.miss(format!("cannot parse the statistics ({error})")),
         }
     }
 
@@ -83,17 +83,17 @@ impl Model {
             return (format!("no answer: {missed}"), false);
         }
         if let Some(cause) = text("cause") {
-            return (format!("takes no writes: {cause}"), false);
+            return (format!("rejecting writes: {cause}"), false);
         }
         if let Some(hindrance) = text("hindrance") {
-            return (format!("background work waits: {hindrance}"), false);
+            return (format!("background work is blocked: {hindrance}"), false);
         }
         let state = self.stats().map_or("", |stats| stats.engine.stall.state.as_str());
         match state {
-            "stop" => ("writers wait for compactions".to_owned(), false),
-            "slow" => ("writers are slowed down".to_owned(), false),
+            "stop" => ("write stall: waiting for compactions".to_owned(), false),
+            "slow" => ("write stall: writes are slowed down".to_owned(), false),
             _ if self.stats().is_some_and(|s| s.write.throttle_active) => {
-                ("writers are slowed down".to_owned(), false)
+                ("write stall: writes are slowed down".to_owned(), false)
             }
             _ => ("well".to_owned(), true),
         }

@@ -102,7 +102,7 @@ fn caches(stats: &StatsSnapshot) -> Vec<String> {
         share("filters", stats.cache.bloom_hit_rate),
         share("indexes", stats.cache.index_hit_rate),
         bytes("memory", stats.engine.memory.used_bytes),
-        bytes("of at most", stats.engine.memory.budget_bytes),
+        bytes("memory limit", stats.engine.memory.budget_bytes),
     ]
 }
 
@@ -171,7 +171,7 @@ fn hot_keys(lines: &mut Vec<Line>, stats: &StatsSnapshot, rows: usize) {
     };
     let (reads, writes) = (&stats.hot.read_keys, &stats.hot.write_keys);
     if reads.is_empty() && writes.is_empty() {
-        lines.push(("none: nothing was touched, or hot rings are off".to_owned(), Style::Plain));
+        lines.push(("none: no key was accessed, or hot_ring_enabled is off".to_owned(), Style::Plain));
     }
     for at in 0..reads.len().max(writes.len()).min(rows) {
         lines.push((pair(key(reads, at), key(writes, at)), Style::Plain));
@@ -281,14 +281,14 @@ user/1                             900  w                                    5
     #[test]
     fn trouble_stands_in_the_status_line() {
         let mut model = model(&[json!({"engine": {"stall": {"state": "stop"}}})]);
-        assert_eq!(shown(&model)[1], "writers wait for compactions");
+        assert_eq!(shown(&model)[1], "write stall: waiting for compactions");
         model.miss("the process is gone".to_owned());
         assert_eq!(shown(&model)[1], "no answer: the process is gone");
         assert!(shown(&model)[4].starts_with("reads"), "the last numbers stay");
         let mut sick = vars(json!({}));
         sick[HEALTH_KEY]["cause"] = "disk \u{1b}[2J died".into();
         model.take(sick, Instant::now());
-        assert_eq!(shown(&model)[1], "takes no writes: disk \\x1b[2J died");
+        assert_eq!(shown(&model)[1], "rejecting writes: disk \\x1b[2J died");
     }
 
     #[test]

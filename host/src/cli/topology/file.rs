@@ -134,7 +134,7 @@ impl Topology {
     /// What is wrong with it.
     pub fn load(path: &Path) -> store::Result<Self> {
         let failed = |what: String| {
-            let next = "name a topology file: JSON in UTF-8, with the keys that docs/nokv-0.7.md lists";
+            let next = "name a topology file: JSON in UTF-8, with the keys that docs/migrate.md lists";
             Failure::new(what, path.display().to_string(), next)
         };
         let mut text = String::new();
@@ -203,10 +203,10 @@ impl Topology {
         }
         for (at, store) in self.stores.iter().enumerate() {
             if store.store_id == 0 {
-                return Some("0 is no number of a store".to_owned());
+                return Some("a store id must not be 0".to_owned());
             }
             if self.stores.iter().take(at).any(|other| other.store_id == store.store_id) {
-                return Some(format!("store {} is there twice", store.store_id));
+                return Some(format!("store {} is listed twice", store.store_id));
             }
         }
         self.regions.iter().find_map(|region| self.validate_region(region))
@@ -216,7 +216,7 @@ impl Topology {
         let id = region.id;
         let is_listed = |id: u64| self.stores.iter().any(|store| store.store_id == id);
         if id == 0 {
-            return Some("0 is no number of a region".to_owned());
+            return Some("a region id must not be 0".to_owned());
         }
         if region.leader_store_id != 0 && !is_listed(region.leader_store_id) {
             return Some(format!(
@@ -226,7 +226,7 @@ impl Topology {
         }
         for peer in &region.peers {
             if peer.store_id == 0 || peer.peer_id == 0 {
-                return Some(format!("region {id} has a peer without a number"));
+                return Some(format!("region {id} has a peer without an id"));
             }
             if !is_listed(peer.store_id) {
                 return Some(format!(
@@ -236,7 +236,7 @@ impl Topology {
             }
         }
         let wrong = [&region.start_key, &region.end_key].into_iter().find(|text| key(text).is_none());
-        wrong.map(|text| format!("region {id} has the key {text}: after hex: come pairs of digits"))
+        wrong.map(|text| format!("region {id} has the key {text}: hex: must be followed by pairs of hex digits"))
     }
 
     /// The directory of a store, on this machine or in a container.
@@ -261,13 +261,13 @@ mod tests {
             (r#"{"max_retries": "5"}"#, "at line 1"),
             ("3", "invalid type"),
             (r#"{"store_work_dir_template": "x"}"#, "has no {id}"),
-            (r#"{"stores": [{}]}"#, "number of a store"),
-            (r#"{"stores": [{"store_id": 1}, {"store_id": 1}]}"#, "there twice"),
-            (r#"{"regions": [{}]}"#, "number of a region"),
+            (r#"{"stores": [{}]}"#, "store id must not be 0"),
+            (r#"{"stores": [{"store_id": 1}, {"store_id": 1}]}"#, "listed twice"),
+            (r#"{"regions": [{}]}"#, "region id must not be 0"),
             (r#"{"regions": [{"id": 1, "leader_store_id": 2}]}"#, "led by store 2"),
-            (r#"{"regions": [{"id": 1, "peers": [{"store_id": 1}]}]}"#, "without a number"),
+            (r#"{"regions": [{"id": 1, "peers": [{"store_id": 1}]}]}"#, "without an id"),
             (r#"{"regions": [{"id": 1, "peers": [{"store_id": 1, "peer_id": 1}]}]}"#, "on store 1"),
-            (r#"{"regions": [{"id": 1, "start_key": "hex:0"}]}"#, "pairs of digits"),
+            (r#"{"regions": [{"id": 1, "start_key": "hex:0"}]}"#, "pairs of hex digits"),
         ] {
             let error = Topology::parse(text).expect_err(text);
             assert!(error.contains(message), "{text}: {error}");

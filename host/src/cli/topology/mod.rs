@@ -171,9 +171,9 @@ impl<B: Backend> Session<'_, B> {
                 let value = of_pd(&load()?, args.scope, args.field);
                 if value.is_empty() {
                     return Err(Failure::new(
-                        "the file does not say this of PD",
+                        "the file does not set this field of PD",
                         path.display().to_string(),
-                        "add it to the block pd",
+                        "add it to the pd block",
                     ));
                 }
                 vec![if is_json(&args.format) { json!(value).to_string() } else { value }]

@@ -217,14 +217,14 @@ function health() {
   const { vars, missed } = state;
   // The text stays the same while nothing changes: a screen reader says it again whenever it does.
   if (missed) return ["bad", missed + (vars ? ` These numbers are from ${new Date(state.at).toLocaleTimeString("en-GB")}.` : "")];
-  if (!vars) return ["wait", "Asking the server"];
+  if (!vars) return ["wait", "Connecting to the server"];
   const { cause, hindrance, read_only } = vars["NoKV.Health"] ?? {};
   const cluster = vars["NoKV.Cluster"];
   const { stall } = vars["NoKV.Stats"].engine ?? {};
-  if (cause) return ["bad", `Takes no writes: ${cause}`];
-  if (hindrance) return ["warn", vars["NoKV.Stats"].engine ? `Background work waits: ${hindrance}` : `Works, but ${hindrance}`];
-  if (stall?.state === "stop") return ["warn", "Writers wait for compactions"];
-  if (stall?.state === "slow") return ["warn", "Writers are slowed down until compactions catch up"];
+  if (cause) return ["bad", `Rejecting writes: ${cause}`];
+  if (hindrance) return ["warn", vars["NoKV.Stats"].engine ? `Background work is blocked: ${hindrance}` : `Degraded: ${hindrance}`];
+  if (stall?.state === "stop") return ["warn", "Write stall: waiting for compactions"];
+  if (stall?.state === "slow") return ["warn", "Write stall: writes are slowed down until compactions catch up"];
   const down = cluster?.nodes.filter((node) => !node.is_up).map((node) => node.id) ?? [];
   if (down.length) return ["warn", `This node is healthy, but gets no answer from ${down.length > 1 ? "nodes" : "node"} ${down.join(", ")}`];
   return ["good", `Healthy${cluster ? `: all ${cluster.nodes.length} nodes answer` : ""}${read_only ? ", opened read-only" : ""}`];
@@ -245,7 +245,7 @@ function cluster({ nodes, regions }, shown) {
   fill(place("regions"), regions.length === 0 ? empty("No region is known: no node answers.") :
     table(null, [["Region"], ["Keys", "left wrap"], ["Nodes"], ["Leader"]], regions.map((region) => [
       region.id,
-      region.id === 1 ? "control region: time, and where the others are" :
+      region.id === 1 ? "control region: timestamps and region metadata" :
         !region.start && !region.end ? "all" : [border(region.start, "first"), " to ", border(region.end, "last")],
       region.nodes.join(", "),
       region.leader ? `node ${region.leader}` : badge("bad", "none"),
@@ -308,7 +308,7 @@ function hot({ read_keys, write_keys, read_ring, write_ring }, isCluster) {
   const list = (title, keys, tone, none) => {
     if (!keys?.length) return h("div", null, h("h3", null, title), empty(none));
     const most = keys[0].count;
-    return table(null, [[title, "wrap"], ["touches"], ["", "bars"]], keys.slice(0, 8).map((hot) =>
+    return table(null, [[title, "wrap"], ["accesses"], ["", "bars"]], keys.slice(0, 8).map((hot) =>
       [h("code", null, name(hot)), count(hot.count), bar([[tone, hot.count]], most)]));
   };
   const read = list("Most read", read_keys, "a", "No key was read yet.");
@@ -328,12 +328,12 @@ function name({ key, key_hex }) {
 }
 
 function slowest(redis) {
-  if (!redis) return empty("The Redis server notes slow commands. This process runs none: ", h("code", null, "nokv redis"), " does.");
+  if (!redis) return empty("The slow log needs a Redis server, such as ", h("code", null, "nokv redis"), ". This process runs none.");
   const { slow_from_micros, slow } = redis;
   const setting = h("code", null, "CONFIG SET slowlog-log-slower-than 1000");
-  if (slow_from_micros === null) return empty("Slow commands are not noted. From 1 ms on they are after ", setting, ".");
+  if (slow_from_micros === null) return empty("The slow log is disabled. To log commands of 1 ms or more: ", setting, ".");
   const limit = slow_from_micros ? nanos(slow_from_micros * 1000) : "0 s";
-  if (!slow.length) return empty(`No command took ${limit} or longer. A limit of 1 ms: `, setting, ".");
+  if (!slow.length) return empty(`No command took ${limit} or longer. To set the threshold to 1 ms: `, setting, ".");
   return [table(null, [["Command and keys", "wrap"], ["took"], ["ago"]], slow.slice(0, 8).map((command) => [
     [h("code", null, [called(command.command), ...command.keys.map((key) => name({ key }))].join(" ")),
       command.hidden > 0 && h("span", { class: "quiet" }, ` +${command.hidden}`)],
@@ -350,7 +350,7 @@ function work({ cache, compaction, engine, flush, redis }) {
       ["Block cache hits", share(cache.block_l1_hit_rate)],
       ["Writers", writers],
       ["Pending flushes", count(flush.pending)],
-      ["Compactions", `${count(compaction.runs)} done, ${bytes(stall.debt_bytes)} to move`],
+      ["Compactions", `${count(compaction.runs)} done, ${bytes(stall.debt_bytes)} of debt`],
       ["Open snapshots and iterators", pins.list.length ? `${count(pins.list.length)}, the oldest for ${time(pins.list[0].age_ms / 1000)}` : "none"],
       redis?.connections_accepted > 0 && ["Redis clients", count(redis.connections_active)],
     ]),
@@ -383,14 +383,14 @@ function render() {
     ...(redis ? [{ name: front, points: own }] : []),
     ...names.map((name) => ({ name, points: chosen, of: node && `, node ${node.id}` })),
   ];
-  chart("load", "Operations a second", curves("commands", "reads", "writes"));
+  chart("load", "Operations per second", curves("commands", "reads", "writes"));
   fill(place("commands"), redis && commands(redis));
   fill(place("slow"), slowest(redis));
   // The writes of a cluster reach its nodes in batches that nobody waits for.
   chart("latency", "Latency", vars["NoKV.Cluster"] ? curves("command", "get") : curves("command", "get", "set"));
   const titles = { space: "Space on disk", hot: "Hot keys", work: "Memory and background work" };
   Object.entries(titles).forEach(([id, title]) => fill(place(`${id}-title`), of(title)));
-  const none = empty("No node tells its numbers.");
+  const none = empty("No node reports statistics.");
   fill(place("percentiles"), stats.engine ? percentiles(stats.engine.latency) : none);
   fill(place("space"), stats.engine ? space(stats, vars["NoKV.Cluster"]) : none);
   fill(place("hot"), stats.engine ? hot(node?.hot ?? vars["NoKV.Cluster"]?.hot ?? stats.hot, vars["NoKV.Cluster"]) : none);

@@ -83,7 +83,7 @@ fn restart_on_a_full_disk() {
     let make_room = faults::fill_disks(hosts, &[1], 0);
     // The first signal meets a store that runs, the second one that waits.
     for _ in 0..2 {
-        let waits = |hosts: &hosts::Hosts| hosts.said(1, "starts when there is room");
+        let waits = |hosts: &hosts::Hosts| hosts.said(1, "will start when space is available");
         let before = waits(hosts);
         hosts.signal(1, Signal::TERM);
         hosts.reap(1, Signal::TERM);

@@ -31,7 +31,7 @@ impl RangeArgs {
         let key = |arg: &Option<OsString>| arg.as_ref().map(|arg| bytes_of(arg, self.escaped)).transpose();
         let (prefix, start) = (key(&self.prefix)?.unwrap_or_default(), key(&self.start)?.unwrap_or_default());
         space::family_span(CfId(self.family.unwrap_or_default()), &prefix, &start, key(&self.end)?.as_deref())
-            .map_err(|error| Failure::new(error.to_string(), "--family", "name one of them"))
+            .map_err(|error| Failure::new(error.to_string(), "--family", "use the id of an existing column family"))
     }
 }
 
@@ -40,11 +40,11 @@ fn failure(error: &BackupError, dir: &Path) -> Failure {
         BackupError::Cluster(error) => next_step(error),
         BackupError::Files(error) if error.is_corrupt() => "replace the file with a good copy",
         BackupError::Files(_) => "check the directory and that no other process uses it, then try again",
-        BackupError::NoBackup(_) => "nokv cluster backups lists those that are finished",
+        BackupError::NoBackup(_) => "nokv cluster backups lists the completed backups",
         BackupError::OtherCluster | BackupError::Occupied(_) => "use another directory",
         BackupError::HasData(_) => "restore into a new cluster",
         BackupError::BeingRestored(_) => "run nokv cluster restore with that backup again",
-        BackupError::TakenOver => "nokv cluster status tells whether it has finished",
+        BackupError::TakenOver => "nokv cluster status shows whether it has finished",
         BackupError::Unfit(_) => "nothing was changed",
     };
     Failure::new(error.to_string(), dir.display().to_string(), next)
@@ -117,7 +117,7 @@ impl<B: Backend> Session<'_, B> {
             DataCommand::Export { dir, region, range } => self.export_range(&open()?, dir, *region, range),
             DataCommand::ConvertTtl => self.convert_ttl(&open()?),
             DataCommand::Promote => {
-                let next = "name the database with --workdir instead";
+                let next = "pass the database directory with --workdir instead";
                 Err(Failure::new("this command works on files, not on a cluster", "--pd-addr", next))
             }
         }
@@ -183,7 +183,7 @@ impl<B: Backend> Session<'_, B> {
             Failure::new(
                 error.to_string(),
                 admin.addresses.join(","),
-                "run the command again: it goes on where it stopped",
+                "run the command again: it resumes where it stopped",
             )
         })?;
         self.done(

@@ -68,7 +68,7 @@ fn a_row_is_bounded_as_json_too() {
 
     let names = Cursor::new(format!("id,{}\n1,2\n", "n".repeat(1 << 20)));
     let read = count("--format csv --key id", names);
-    assert_eq!(read, Err("the names of the columns have more than 1 MiB".to_owned()));
+    assert_eq!(read, Err("the column names are longer than 1 MiB".to_owned()));
 }
 
 #[test]
