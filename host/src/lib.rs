@@ -13,7 +13,7 @@
 //! # Ok::<(), nokv::Error>(())
 //! ```
 //!
-//! # Where to find what
+//! # API overview
 //!
 //! | to | see |
 //! |---|---|
@@ -22,25 +22,25 @@
 //! | write several keys atomically | [`WriteBatch`], [`Db::write`] |
 //! | make a write survive power loss | [`WriteOptions::sync`], [`Db::sync`] |
 //! | read a range | [`Db::iter`], [`IterOptions`] |
-//! | read one moment several times | [`Db::snapshot`], [`Db::get_at`], [`Db::iter_at`] |
-//! | read, decide and write without a race | [`Db::transaction`] |
+//! | read several times from a consistent snapshot | [`Db::snapshot`], [`Db::get_at`], [`Db::iter_at`] |
+//! | read, modify and write atomically | [`Db::transaction`] |
 //! | let data expire | [`Db::set_with_ttl`], [`Expiry`] |
-//! | separate kinds of data | [`Db::create_cf`], [`CfId`] |
+//! | use column families | [`Db::create_cf`], [`CfId`] |
 //! | keep old versions of a key | [`Db::set_versioned_entry`], [`Version`] |
 //! | back up | [`Db::checkpoint`] |
-//! | load sorted data fast | [`TableWriter`], [`Db::ingest`] |
-//! | see how it is doing | [`Db::health`], [`Db::stats`], [`metrics`] |
-//! | react to an error | [`Error`] |
-//! | test against power cuts | [`Db::open_on`] with the package `nokv-vfs-mem` |
-//! | run on a directory or on a cluster | [`CoreApi`] |
+//! | bulk-load sorted data | [`TableWriter`], [`Db::ingest`] |
+//! | monitor the database | [`Db::health`], [`Db::stats`], [`metrics`] |
+//! | handle errors | [`Error`] |
+//! | simulate power failures in tests | [`Db::open_on`] with the package `nokv-vfs-mem` |
+//! | write code for both an embedded database and a cluster | [`CoreApi`] |
 //!
-//! # What survives what
+//! # Durability
 //!
-//! A write that returned survives the death of the process. With `sync` it also survives power loss; without, a power cut
-//! leaves a prefix of all writes in commit order. A batch is there as a whole or not at all.
+//! A write that has returned survives a process crash. With `sync` it also survives a power failure; without `sync`, a
+//! power failure leaves a prefix of the writes in commit order. Batches are atomic.
 #![forbid(unsafe_code)]
 
-// The program's own parts, public for its tests and tools.
+// The implementation of the `nokv` program, public for its tests and tools.
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod cli;

@@ -17,7 +17,7 @@ x-common: &common
   restart: unless-stopped
   stop_signal: SIGINT
   stop_grace_period: 30s
-  # A node is healthy when its database takes writes; the Redis server, when all regions do.
+  # A node is healthy when its database accepts writes; the Redis server is healthy when all regions do.
   healthcheck:
     test:
       - CMD

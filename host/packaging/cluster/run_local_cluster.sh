@@ -35,7 +35,7 @@ fi
 nokv=$(command -v "${NOKV:-nokv}") || { echo "there is no program ${NOKV:-nokv}: set NOKV" >&2; exit 2; }
 nokv=$(realpath "$nokv")
 workdir=$(realpath -m "${given:-artifacts/cluster}")
-# The example may lie where nobody can write.
+# The example file may be in a read-only directory.
 if [ "$config" = "$here/raft_config.example.json" ]; then given=$workdir; fi
 stores=$("$nokv" config stores --config "$config")
 if [ -z "$stores" ] || [ -z "$("$nokv" config regions --config "$config")" ]; then

@@ -1,22 +1,22 @@
-//! Flags as Go programs take them, for the commands that NoKV 0.7 has, too: `-addr`, `-json=true`, `-store-id 0x10`.
+//! Accepts Go-style flags (`-addr`, `-json=true`, `-store-id 0x10`) for the commands that NoKV 0.7 also has.
 
 use std::any::TypeId;
 use std::ffi::OsString;
 
 use clap::{Arg, Command};
 
-/// The commands whose flags may be spelled so.
+/// The commands that accept Go-style flags.
 const COMMANDS: [&str; 8] = ["config", "manifest", "pd", "redis", "regions", "serve", "stats", "vlog"];
-/// Of `redis` only these: a word like `-sync` is a rule of a user there.
+/// The only Go-style flags of `redis`. Other words, such as `-sync`, may be ACL rules.
 const OF_REDIS: [&str; 6] = ["addr", "addr-scope", "metrics-addr", "pd-addr", "raft-config", "workdir"];
 
-/// This long flag of the command, or of one below it.
+/// Finds the long flag `name` in `command` or its subcommands.
 fn find<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
     let own = command.get_arguments().find(|arg| arg.get_long() == Some(name));
     own.or_else(|| command.get_subcommands().find_map(|sub| find(sub, name)))
 }
 
-/// The value of a flag in decimal digits, if it is a hexadecimal number.
+/// Converts the hexadecimal value of a numeric flag to decimal.
 fn decimal(flag: &Arg, value: &str) -> Option<String> {
     let kind = flag.get_value_parser().type_id();
     let is_number =
@@ -25,11 +25,11 @@ fn decimal(flag: &Arg, value: &str) -> Option<String> {
     u64::from_str_radix(digits, 16).ok().map(|number| number.to_string())
 }
 
-/// The arguments as the parser takes them.
+/// Rewrites Go-style flags to the syntax that clap accepts.
 pub(super) fn take(command: &Command, args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut args = args.into_iter();
     let mut taken: Vec<OsString> = args.by_ref().take(2).collect();
-    // Only as the first word: further on it may be a key.
+    // Only the first argument selects the command: a later one may be a key.
     let sub = taken.get(1).and_then(|name| command.find_subcommand(name));
     let sub = sub.filter(|sub| COMMANDS.contains(&sub.get_name()));
     let flag = |name: &str| {

@@ -1,7 +1,6 @@
-//! The argument parser with its list of commands by purpose, and the scripts that complete them.
+//! Builds the argument parser with a grouped command list, and generates shell completions.
 //!
-//! Who may call it: whatever parses or describes the arguments. The help of `nokv`, `docs/cli.md` and the manual show the
-//! same groups.
+//! `nokv --help` and the man page use the same groups.
 
 use std::fmt::Write;
 
@@ -11,7 +10,7 @@ use clap_complete::Shell;
 
 use super::args::Cli;
 
-/// All commands by what people want to do. A build may lack some of them.
+/// All commands, grouped by task. A build may lack some of them.
 pub(super) const GROUPS: &[(&str, &[&str])] = &[
     ("Records", &["get", "set", "del", "scan", "import", "export"]),
     ("Servers", &["redis", "cluster", "serve", "pd", "config", "token"]),
@@ -20,12 +19,12 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
     ("Tools", &["workload", "completions", "man", "help"]),
 ];
 
-/// Does it do something without a command below it?
+/// Returns whether the command can run without a subcommand.
 pub(super) fn is_command(command: &Command) -> bool {
     !command.has_subcommands() || !command.is_subcommand_required_set()
 }
 
-/// The parser. Its own help lists the commands by group.
+/// Returns the parser, with a help template that lists the commands by group.
 pub(super) fn command() -> Command {
     let command = Cli::command();
     let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
@@ -45,7 +44,7 @@ pub(super) fn command() -> Command {
     command.help_template(template)
 }
 
-/// What other programs call our commands.
+/// Command names from other tools, mapped to ours.
 const SYNONYMS: &[(&str, &str)] = &[
     ("put", "set"),
     ("delete", "del"),
@@ -68,7 +67,7 @@ const SYNONYMS: &[(&str, &str)] = &[
     ("completion", "completions"),
 ];
 
-/// Adds the command that was probably meant to the error about an unknown one: the parser only knows similar spellings.
+/// Adds a suggestion to an unknown-command error for synonyms and transposed letters, which clap does not find.
 pub(super) fn suggest(mut error: clap::Error) -> clap::Error {
     let Some(ContextValue::String(name)) = error.get(ContextKind::InvalidSubcommand) else { return error };
     let letters = |word: &str| {
@@ -85,7 +84,7 @@ pub(super) fn suggest(mut error: clap::Error) -> clap::Error {
     error
 }
 
-/// The script that completes the command line in `shell`.
+/// Returns the completion script for `shell`.
 pub(super) fn completions(shell: Shell) -> Vec<u8> {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut command(), "nokv", &mut script);
@@ -128,7 +127,10 @@ mod tests {
         fn check(command: &Command, path: &str) {
             for sub in command.get_subcommands().filter(|sub| !sub.is_hide_set()) {
                 let path = format!("{path} {}", sub.get_name());
-                assert!(sub.get_about().is_some_and(|about| about.to_string().len() > 10), "{path} has no help");
+                assert!(
+                    sub.get_about().is_some_and(|about| about.to_string().len() > 10),
+                    "{path} has no help"
+                );
                 for arg in sub.get_arguments().filter(|arg| !arg.is_hide_set()) {
                     assert!(arg.get_help().is_some(), "{path} {} has no help", arg.get_id());
                 }

@@ -1,14 +1,14 @@
-//! `nokv import`: records into the database, in file order.
+//! `nokv import`: writes records to the database in input order.
 //!
-//! 1. Records are written in batches of at most [`BATCH_BYTES_MAX`], one after the other, each whole or absent. An
-//!    interrupted import leaves the records up to some line and nothing after it.
-//! 2. The command syncs before it ends, also when a bad line or a full disk stops it.
-//! 3. The count of repeated keys is exact: the number of records whose key an earlier record of the same input had.
-//!    Keys that were in the database before do not count.
+//! 1. Records are written in sequential atomic batches of at most [`BATCH_BYTES_MAX`], so an interrupted import leaves
+//!    a prefix of the input.
+//! 2. The command syncs before it exits, even after an invalid line or a full disk.
+//! 3. The count of repeated keys is exact: it is the number of records whose key occurred earlier in the same input.
+//!    Keys that were already in the database do not count.
 //!
-//! For 3, a set of 64-bit key hashes rules out most keys at once. The others (a hash seen before, or any key once the set
-//! is full) are looked up: in the batch, then in the database, which knows whether the key was written since the import
-//! began. Memory stays below one batch, its index and the set (about 38 MiB).
+//! For 3, a set of 64-bit key hashes rules out most keys. The others (a known hash, or any key once the set is full)
+//! are looked up in the current batch and then in the database, which knows whether the key was written since the
+//! import began. Memory is bounded by one batch, its index and the set (about 38 MiB).
 
 use std::cell::Cell;
 use std::collections::HashSet;
@@ -22,20 +22,20 @@ use super::records::{ReadError, Record, RecordReader, csv, deb822, detect, json,
 use super::store::{Failure, Result, Store};
 use super::{args, progress::Progress};
 
-/// A batch is written when it has this many bytes of keys and values; a larger record is a batch of its own.
+/// Maximum bytes of keys and values in a batch. A larger record gets a batch of its own.
 pub const BATCH_BYTES_MAX: usize = 512 << 10;
-/// Or this many records.
+/// Maximum number of records in a batch.
 const BATCH_RECORDS_MAX: usize = 4096;
 
-/// Key hashes kept: seven eighths of a power of two, where the table would have to grow.
+/// Maximum number of key hashes: 7/8 of a power of two, the load factor at which the hash table would grow.
 const SEEN_MAX: usize = (4 << 20) / 8 * 7;
 
-/// What an import did.
+/// The result of an import.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Report {
     /// Records read and written.
     pub records: u64,
-    /// Of these, records whose key stood in an earlier record of the input.
+    /// Records whose key occurred earlier in the input.
     pub repeated: u64,
     /// Bytes of keys and values.
     pub bytes: u64,
@@ -43,11 +43,11 @@ pub struct Report {
     pub seconds: f64,
 }
 
-/// The reader for `source`, in the format of `args` or the one that its first lines show. It has read the first record:
-/// where that makes no sense, nothing needs to be created.
+/// Returns a reader for `source`, in the format given in `args` or detected from the first lines. The first record is
+/// parsed immediately, so that invalid input fails before a database is created.
 ///
 /// # Errors
-/// A combination of flags that makes no sense, an unclear format, or a wrong first record.
+/// Fails on conflicting flags, an undetectable format or an invalid first record.
 pub fn reader(args: &args::Import, source: Source) -> Result<Box<dyn RecordReader>> {
     let (input_bytes, max) = (source.bytes_read(), args.max_record_bytes);
     let Source { reader: input, head, name, .. } = source;
@@ -83,7 +83,11 @@ pub fn reader(args: &args::Import, source: Source) -> Result<Box<dyn RecordReade
         (args::InputFormat::Deb822, Some(field)) => Box::new(deb822::Reader::new(input, field).limited(max)),
         #[cfg(feature = "redis")]
         (args::InputFormat::Rdb, _) => {
-            return Err(Failure::new("an RDB file has no fields to use as the key", "--format rdb", "leave out --key"));
+            return Err(Failure::new(
+                "an RDB file has no fields to use as the key",
+                "--format rdb",
+                "leave out --key",
+            ));
         }
         (args::InputFormat::Deb822, None) => {
             let next = "pass the key field, for example --key Package";
@@ -100,14 +104,14 @@ pub fn reader(args: &args::Import, source: Source) -> Result<Box<dyn RecordReade
     Ok(Box::new(FirstRead { first, given: None, reader, records: 0, input_bytes }))
 }
 
-/// A reader whose first record was read before. It refuses more records than the size of the input explains.
+/// Wraps a reader whose first record was read ahead. Also limits the number of records relative to the input size.
 struct FirstRead {
     first: Option<(Vec<u8>, Vec<u8>, u64)>,
-    /// The first one, once it was asked for: it is lent out.
+    /// Owns the first record while the caller borrows it.
     given: Option<(Vec<u8>, Vec<u8>, u64)>,
     reader: Box<dyn RecordReader>,
     records: u64,
-    /// Bytes of the input that were consumed, as they are stored.
+    /// Input bytes consumed so far, before decompression.
     input_bytes: Rc<Cell<u64>>,
 }
 
@@ -126,12 +130,11 @@ impl RecordReader for FirstRead {
     }
 }
 
-/// Writes all records of `reader` and syncs. `name` is the input's, for messages; `tick` is called after each
+/// Writes all records of `reader` and syncs. `name` identifies the input in messages. `tick` is called after each
 /// batch.
 ///
 /// # Errors
-/// A record that is not of the format, or a write that failed. Both messages say how far the import came: all records
-/// up to there are stored, and none after them.
+/// Fails on an invalid record or a failed write. The message says which prefix of the input was stored.
 pub fn run(
     store: &impl Store,
     reader: &mut dyn RecordReader,
@@ -162,18 +165,18 @@ pub fn run(
 /// Collects records into batches.
 struct Writer<'s, S> {
     store: &'s S,
-    /// Commit order when the import began.
+    /// The sequence number or timestamp at the start of the import.
     mark: u64,
     seen: Seen,
     bytes: Vec<u8>,
     entries: Vec<Pending>,
     report: Report,
-    /// Where the last record of the batch starts, and the last one that was written.
+    /// The line of the last record in the current batch. `written_line` is that of the last record written.
     line: u64,
     written_line: u64,
 }
 
-/// One record of the batch: where its bytes stand.
+/// The offsets of one record in the batch buffer.
 struct Pending {
     start: usize,
     key_end: usize,
@@ -195,7 +198,7 @@ impl<'s, S: Store> Writer<'s, S> {
         })
     }
 
-    /// Writes all records and syncs; gives what is wrong with the input, if it ends early.
+    /// Writes all records and syncs. Returns the parse error, if one ended the input early.
     fn take_all(
         &mut self,
         reader: &mut dyn RecordReader,
@@ -218,7 +221,7 @@ impl<'s, S: Store> Writer<'s, S> {
         Ok(read_error)
     }
 
-    /// Adds to a failed write how far the import came.
+    /// Extends a write error with the number of records that were stored.
     fn stopped(&self, failure: Failure, name: &str) -> Failure {
         let after = if failure.is_unknown { "perhaps some" } else { "none" };
         let up_to = |verb: &str| {
@@ -230,7 +233,7 @@ impl<'s, S: Store> Writer<'s, S> {
         };
         let stored = match self.report.records {
             0 => format!("{after} of the records of {name} were stored"),
-            // The batches were written without a sync, for which a full disk still has room.
+            // The batches are not yet synced. A sync needs no space, so it can succeed on a full disk.
             _ if self.store.sync().is_ok() => up_to("were stored"),
             _ => up_to("were written but may not survive power loss"),
         };
@@ -238,7 +241,7 @@ impl<'s, S: Store> Writer<'s, S> {
         Failure { next, ..failure }
     }
 
-    /// Takes a record; true if a batch was written.
+    /// Adds a record. Returns true if the previous batch was written to make space.
     fn push(&mut self, record: Record<'_>) -> Result<bool> {
         let bytes = record.key.len() + record.value.len();
         let is_full = self.entries.len() == BATCH_RECORDS_MAX || self.bytes.len() + bytes > BATCH_BYTES_MAX;
@@ -275,7 +278,7 @@ impl<'s, S: Store> Writer<'s, S> {
         Ok(())
     }
 
-    /// How many records of the batch repeat a key. Asked before the batch is written.
+    /// Counts the records in the batch that repeat a key. Must be called before the batch is written.
     fn count_repeated(&self) -> Result<u64> {
         if self.entries.iter().all(|e| !e.may_repeat) {
             return Ok(0);
@@ -294,8 +297,8 @@ impl<'s, S: Store> Writer<'s, S> {
     }
 }
 
-/// Says of a key that it is new, or that it may not be. Keyed with a random number, so that no input can be made
-/// to collide.
+/// A filter of the keys seen so far, without false negatives. The hash is randomly keyed, so input cannot force
+/// collisions.
 struct Seen {
     keys: RandomState,
     hashes: HashSet<u64, BuildHasherDefault<AsIs>>,
@@ -307,10 +310,10 @@ impl Seen {
         Self { keys: RandomState::new(), hashes: HashSet::default(), max }
     }
 
-    /// Remembers `key`; false if it is certain that it was not asked for before.
+    /// Inserts `key`. Returns false only if the key is certainly new.
     fn may_hold(&mut self, key: &[u8]) -> bool {
         let hash = self.keys.hash_one(key);
-        // At the bound a key that is not in the set may be one that was not remembered.
+        // Once the set is full, keys are no longer recorded, so any key may be a repeat.
         if self.hashes.len() >= self.max {
             return true;
         }
@@ -318,7 +321,7 @@ impl Seen {
     }
 }
 
-/// The hash is the key already.
+/// An identity hasher: the set's elements are already hashes.
 #[derive(Default)]
 struct AsIs(u64);
 

@@ -123,7 +123,8 @@ impl<B: Backend> Session<'_, B> {
             Some(url) => Endpoint::parse(url)?.ask(),
             None => {
                 let place = dir.map_or_else(|| "command line".to_owned(), |dir| dir.display().to_string());
-                let next = "query the running process with --expvar URL; it must be started with --metrics-addr";
+                let next =
+                    "query the running process with --expvar URL; it must be started with --metrics-addr";
                 Err(Failure::new(format!("{why}, not in files"), place, next))
             }
         }

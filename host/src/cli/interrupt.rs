@@ -1,8 +1,8 @@
-//! Ctrl-C: a command that runs for long ends cleanly.
+//! Graceful Ctrl-C handling for long-running commands that can stop between steps.
 //!
-//! Who may call it: commands that can stop between two steps. While a [`Watch`] lives, the first SIGINT only marks it,
-//! and a second one ends the process at once; without one SIGINT ends the process at once, as it does by default. The
-//! handlers are set once for the process and stay. Where they cannot be set, nothing changes.
+//! While a [`Watch`] exists, the first SIGINT only sets a flag and a second one terminates the process. Without a
+//! `Watch`, SIGINT terminates the process immediately. The handlers are installed once and never removed. If they
+//! cannot be installed, the default behaviour remains.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -12,9 +12,9 @@ use signal_hook::flag::{register, register_conditional_shutdown};
 
 use super::store::Exit;
 
-/// What the handlers read and write.
+/// State shared with the signal handlers.
 struct Flags {
-    /// SIGINT came.
+    /// SIGINT was received.
     came: Arc<AtomicBool>,
     /// The next SIGINT ends the process.
     is_final: Arc<AtomicBool>,
@@ -26,8 +26,7 @@ fn flags() -> &'static Flags {
     FLAGS.get_or_init(|| {
         let flags = Flags { came: Arc::default(), is_final: Arc::new(AtomicBool::new(true)) };
         let code = i32::from(Exit::Interrupted.code());
-        // In the order in which they run. Without the first of them the process just ends, and without the others it
-        // ends at the next signal.
+        // The handlers run in registration order. If a registration fails, SIGINT still terminates the process.
         let _ = register_conditional_shutdown(SIGINT, code, Arc::clone(&flags.is_final))
             .and_then(|_| register(SIGINT, Arc::clone(&flags.is_final)))
             .and_then(|_| register(SIGINT, Arc::clone(&flags.came)));
@@ -35,11 +34,11 @@ fn flags() -> &'static Flags {
     })
 }
 
-/// Catches the first SIGINT while it lives. One at a time.
+/// Catches the first SIGINT until dropped. Only one may exist at a time.
 pub(super) struct Watch(&'static Flags);
 
 impl Watch {
-    /// From now on.
+    /// Starts catching SIGINT.
     pub(super) fn start() -> Self {
         let flags = flags();
         flags.came.store(false, Ordering::SeqCst);
@@ -47,7 +46,7 @@ impl Watch {
         Self(flags)
     }
 
-    /// Did SIGINT come?
+    /// Returns whether SIGINT was received.
     pub(super) fn is_interrupted(&self) -> bool {
         self.0.came.load(Ordering::Relaxed)
     }

@@ -1,4 +1,4 @@
-//! The log of a command that runs for long: to standard error, or to a file.
+//! Logging for long-running commands, to standard error or a file.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -16,10 +16,10 @@ mod lines;
 pub use lines::Format;
 pub(super) use lines::Lines;
 
-/// Changes the level of the log that was started.
+/// The handle for changing the log level at run time.
 static LEVEL: OnceLock<Handle<Targets, Registry>> = OnceLock::new();
 
-/// Where lines go. A file is opened for each of them, so it may be moved away at any time.
+/// A log file, or standard error if `None`. The file is reopened for each line, so it can be rotated at any time.
 struct Destination(Option<PathBuf>);
 
 impl<'a> MakeWriter<'a> for Destination {
@@ -37,16 +37,16 @@ fn open(file: &Path) -> io::Result<File> {
     OpenOptions::new().append(true).create(true).open(file)
 }
 
-/// Can the log go to this file?
+/// Checks that the log file can be opened for appending.
 ///
 /// # Errors
-/// What the system says.
+/// Returns the error of the open.
 #[cfg(feature = "redis")]
 pub(super) fn check(file: &Path) -> io::Result<()> {
     open(file).map(drop)
 }
 
-/// Starts the log. Whoever embeds the command line may have one of its own: then nothing changes.
+/// Installs the global log subscriber, unless the embedding program already has one.
 pub(super) fn start(level: Targets, file: Option<PathBuf>, lines: Lines) {
     let (level, handle) = Layer::new(level);
     let lines =
@@ -56,7 +56,7 @@ pub(super) fn start(level: Targets, file: Option<PathBuf>, lines: Lines) {
     }
 }
 
-/// What a level of `redis.conf` lets through.
+/// Converts a `redis.conf` log level to a filter.
 #[cfg(feature = "redis")]
 pub(super) fn level_of(level: crate::redis::config::LogLevel) -> Targets {
     use crate::redis::config::{LOADED, LogLevel};
@@ -74,7 +74,7 @@ pub(super) fn level_of(level: crate::redis::config::LogLevel) -> Targets {
 #[cfg(feature = "redis")]
 pub(super) fn set_level(level: crate::redis::config::LogLevel) {
     if let Some(handle) = LEVEL.get() {
-        // It fails when the log is gone, with the process.
+        // The reload fails only if the subscriber was dropped at process exit.
         let _ = handle.reload(level_of(level));
     }
 }

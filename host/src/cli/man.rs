@@ -1,4 +1,4 @@
-//! `nokv man`: the manual, made from the argument parser.
+//! `nokv man`: generates man pages from the argument parser.
 
 use std::io;
 use std::path::Path;
@@ -9,7 +9,7 @@ use clap_mangen::roff::{Roff, bold, roman};
 
 use super::help;
 
-/// The parser with all that it derives from its commands.
+/// Returns the fully built parser, with global flags propagated to subcommands.
 fn built() -> Command {
     let mut root = help::command().term_width(100).disable_help_subcommand(true);
     root.build();
@@ -20,7 +20,7 @@ fn is_shown(command: &&Command) -> bool {
     !command.is_hide_set()
 }
 
-/// One page with all commands.
+/// Renders one page that covers all commands.
 pub(super) fn page() -> io::Result<Vec<u8>> {
     let root = built();
     let mut page = start(&root)?;
@@ -34,7 +34,7 @@ pub(super) fn page() -> io::Result<Vec<u8>> {
     Ok(page)
 }
 
-/// A command as a part of the page, and those below it.
+/// Appends a section for `command` and for each of its subcommands.
 fn add_commands(page: &mut Vec<u8>, command: &Command) -> io::Result<()> {
     if help::is_command(command) {
         Roff::new().control("SS", [name_of(command)]).to_writer(page)?;
@@ -46,7 +46,7 @@ fn add_commands(page: &mut Vec<u8>, command: &Command) -> io::Result<()> {
     command.get_subcommands().filter(is_shown).try_for_each(|sub| add_commands(page, sub))
 }
 
-/// Writes one page for each command; gives their number.
+/// Writes one page per command and returns the number of pages.
 pub(super) fn write_pages(dir: &Path) -> io::Result<usize> {
     fn write(dir: &Path, command: &Command) -> io::Result<usize> {
         let mut count = 1;
@@ -72,12 +72,12 @@ pub(super) fn write_pages(dir: &Path) -> io::Result<usize> {
     write(dir, &built())
 }
 
-/// `nokv wal dump`.
+/// The full command name, such as `nokv wal dump`.
 fn name_of(command: &Command) -> &str {
     command.get_bin_name().unwrap_or_else(|| command.get_name())
 }
 
-/// `nokv-wal-dump`.
+/// The page name, such as `nokv-wal-dump`.
 fn file_name(command: &Command) -> String {
     name_of(command).replace(' ', "-")
 }
@@ -124,7 +124,7 @@ fn about(command: &Command) -> Roff {
     roff
 }
 
-/// The command's own options. Those of every command stand once, in the part about `nokv`.
+/// Appends the command's options. Global options are listed only once, under `nokv` itself.
 fn add_options(page: &mut Vec<u8>, command: &Command) -> io::Result<()> {
     let is_root = !name_of(command).contains(' ');
     let own = command.clone().mut_args(|arg| {
@@ -134,13 +134,13 @@ fn add_options(page: &mut Vec<u8>, command: &Command) -> io::Result<()> {
     });
     let mut text = Vec::new();
     Man::new(own).render_options_section(&mut text)?;
-    // The headings are this page's.
+    // Drop the generated section headings: the caller writes its own.
     let lines = text.split_inclusive(|b| *b == b'\n').filter(|line| !line.starts_with(b".SH"));
     lines.for_each(|line| page.extend_from_slice(line));
     Ok(())
 }
 
-/// What stands behind the help, line by line.
+/// Renders the command's after-help text verbatim.
 fn examples(command: &Command, heading: Option<&str>) -> Roff {
     let mut roff = Roff::new();
     let Some(text) = command.get_after_help().map(ToString::to_string) else { return roff };

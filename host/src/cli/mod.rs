@@ -1,9 +1,9 @@
-//! The command line `nokv`: arguments in, lines out.
+//! The `nokv` command line: parses the arguments and dispatches to the commands.
 //!
-//! - Answers go to the output, everything else (complaints, notes, progress) to standard error.
-//! - A complaint is one line: `nokv: what: where: what to do next`.
-//! - A reader that closes our output early (`| head`) ends the command quietly.
-//! - Commands on a directory see the engine through the traits of [`store`]; [`db`] joins them to it.
+//! - Results go to standard output; errors, notes and progress go to standard error.
+//! - An error is one line: `nokv: what: where: what to do next`.
+//! - If the reader closes standard output early (`| head`), the command exits without an error.
+//! - Commands on a directory access the engine through the traits in [`store`], which [`db`] implements.
 
 pub mod args;
 mod cluster;
@@ -56,10 +56,10 @@ use records::source::Source;
 use records::{RecordWriter, jsonl, tsv};
 use store::{Access, Backend, Exit, Failure, Result, Store, Walk};
 
-/// Records between two looks at the progress bar.
+/// Records between progress bar updates.
 const RECORDS_PER_TICK: u64 = 1024;
 
-/// Runs the process's own arguments on databases in directories.
+/// Runs the command in the process's arguments, with the real file system and the standard streams.
 pub fn main() -> ExitCode {
     let stdout = io::stdout();
     let draw = !stdout.is_terminal();
@@ -100,30 +100,30 @@ pub fn run(
             None => Session { has_go_flags, ..Session::new(backend, (out, err), cli.json, draw) }.run(&cli),
         }
     });
-    // What was printed before a failure is part of the answer: `wal dump` shows the records before the damage.
+    // Flush on failure too: `wal dump` must show the records that precede a corruption.
     let flushed = out.flush().map_err(|e| Failure::output(&e));
     result.and(flushed).map_or_else(|failure| name.report_failure(&failure, err), |()| Exit::Done)
 }
 
-/// A command lacks its directory.
+/// The error for a command that needs `--workdir` and did not get it.
 fn unnamed() -> Failure {
     Failure::new("no database specified", "command line", "pass its directory with --workdir DIR")
 }
 
-/// One command at work.
+/// The state of one command invocation.
 struct Session<'a, B> {
     backend: &'a B,
     out: &'a mut dyn Write,
     err: &'a mut dyn Write,
     json: bool,
     draw: bool,
-    /// A flag was spelled as only Go programs take it.
+    /// A flag used Go syntax (`-name`), which selects the NoKV 0.7 output format of `nokv regions`.
     has_go_flags: bool,
-    /// What the file of `--config` says, and where it is.
+    /// The database options loaded from `--config`.
     config: Option<Options>,
     #[cfg(feature = "cluster")]
     config_path: Option<PathBuf>,
-    /// What the `redis.conf` of `--config` says.
+    /// The Redis settings loaded from `--config` and the arguments.
     #[cfg(feature = "redis")]
     redis_config: Option<crate::redis::Config>,
 }
@@ -157,7 +157,7 @@ impl<B: Backend> Session<'_, B> {
             let next = "pass the log directory instead: nokv wal COMMAND DIR";
             return Err(Failure::new("nokv wal does not use --workdir or --config", "command line", next));
         }
-        // For these, `--config` is a topology file.
+        // For these commands, `--config` is a topology file.
         match &cli.command {
             Command::Config(command) => return self.topology(cli, command),
             Command::Pd(args) => return self.serve_pd(cli, args),
@@ -180,7 +180,7 @@ impl<B: Backend> Session<'_, B> {
             Command::Top(args) => self.top(workdir, args),
             Command::Serve(args) => self.serve_node(workdir, cli.pd_addr.as_deref(), args),
             Command::Cluster(args) => {
-                // The default directory of a database is none of a cluster, which has its own.
+                // A cluster has its own default directory, so ignore the default `work_dir` of an options file.
                 let is_default = cli.workdir.is_none() && workdir == Some(&Options::default().work_dir);
                 let dir = workdir.filter(|_| !is_default).unwrap_or(Path::new(cluster::DIR));
                 self.cluster(dir, args)
@@ -191,7 +191,7 @@ impl<B: Backend> Session<'_, B> {
         }
     }
 
-    /// Reads the file of `--config`; gives the directory that it names.
+    /// Loads the `--config` file and returns the database directory that it names, if any.
     fn load_config(&mut self, cli: &Cli) -> Result<Option<PathBuf>> {
         #[cfg(feature = "redis")]
         if let Command::Redis(args) = &cli.command
@@ -216,7 +216,7 @@ impl<B: Backend> Session<'_, B> {
         Ok(work_dir)
     }
 
-    /// Commands that need a directory.
+    /// Runs a command that needs a database directory.
     fn run_in(&mut self, dir: &Path, command: &Command) -> Result<()> {
         match command {
             Command::Import(args) => self.import(dir, args),
@@ -263,7 +263,7 @@ impl<B: Backend> Session<'_, B> {
                 output::repair(self.out, &report, self.json).map_err(|e| Failure::output(&e))?;
                 self.notes(&report.notes)
             }
-            // They need none: see `run`.
+            // These commands need no directory and are dispatched in `run`.
             Command::Wal(_)
             | Command::Stats(_)
             | Command::Hot(_)
@@ -298,17 +298,21 @@ impl<B: Backend> Session<'_, B> {
         };
         let pages = man::write_pages(dir).map_err(|error| {
             let what = format!("cannot write the man pages ({error})");
-            Failure::new(what, dir.display().to_string(), "check the path, its permissions and the free disk space")
+            Failure::new(
+                what,
+                dir.display().to_string(),
+                "check the path, its permissions and the free disk space",
+            )
         })?;
         self.answer(&serde_json::json!({ "pages": pages }))
     }
 
-    /// The directory that was given.
+    /// Returns the database directory, or an error if none was specified.
     fn named<'p>(&self, workdir: Option<&'p Path>) -> Result<&'p Path> {
         workdir.ok_or_else(unnamed)
     }
 
-    /// Opens for writing, and tells what the open changed.
+    /// Opens the database for writing and prints notes about any recovery.
     fn open(&mut self, dir: &Path, access: Access) -> Result<B::Store> {
         let store = match &self.config {
             None => self.backend.open(dir, access)?,
@@ -318,7 +322,7 @@ impl<B: Backend> Session<'_, B> {
         Ok(store)
     }
 
-    /// Opens a database whose records the command reads or writes.
+    /// Opens a database for record access. Rejects a cluster node's directory and a partly loaded RDB file.
     fn open_records(&mut self, dir: &Path, access: Access) -> Result<B::Store> {
         let store = match access {
             Access::Read => self.backend.open(dir, access)?,
@@ -339,10 +343,10 @@ impl<B: Backend> Session<'_, B> {
         notes.iter().try_for_each(|note| self.note(note))
     }
 
-    /// Says something that is no error. What was printed before goes first.
+    /// Prints a note to standard error, after flushing standard output to preserve the order.
     fn note(&mut self, note: &str) -> Result<()> {
         self.out.flush().map_err(|e| Failure::output(&e))?;
-        // A note that cannot be shown is no reason to fail.
+        // Failing to print a note is not an error.
         let _ = writeln!(self.err, "nokv: note: {note}");
         Ok(())
     }
@@ -366,7 +370,7 @@ impl<B: Backend> Session<'_, B> {
     }
 
     fn import(&mut self, dir: &Path, args: &args::Import) -> Result<()> {
-        // The input first: a name that is wrong must not leave an empty database.
+        // Open the input first, so that a wrong path does not leave an empty database behind.
         let source = Source::open(&args.file)?;
         #[cfg(feature = "redis")]
         if args.key.is_none()
@@ -387,7 +391,7 @@ impl<B: Backend> Session<'_, B> {
         let report = match result {
             Ok(report) => report,
             Err(failure) => {
-                // This message says more than a second one about closing would.
+                // The import error is more useful than a subsequent close error.
                 let _ = store.close();
                 return Err(failure);
             }
@@ -449,7 +453,7 @@ impl<B: Backend> Session<'_, B> {
         {
             self.note(&note)?;
         }
-        // A bar between records on the same terminal would garble both.
+        // A progress bar would garble records that are printed to the same terminal.
         let progress = if self.draw { Progress::on_stderr(what, Unit::Records) } else { Progress::hidden() };
         let total = limit.or_else(|| if prefix.is_empty() { store.entries_about() } else { None });
         let mut printed = 0;
@@ -484,13 +488,13 @@ impl<B: Backend> Session<'_, B> {
     }
 }
 
-/// Is there an escape of TSV in it, and none that is wrong?
+/// Returns whether `arg` contains TSV escapes, all of them valid.
 fn is_escaped(arg: &[u8]) -> bool {
     let mut plain = Vec::new();
     arg.contains(&b'\\') && tsv::unescape(arg, &mut plain).is_ok()
 }
 
-/// The bytes of an argument.
+/// Returns the bytes of an argument, resolving TSV escapes if `escaped` is set.
 fn bytes_of(arg: &OsStr, escaped: bool) -> Result<Vec<u8>> {
     // On Unix these are the bytes that the shell passed, elsewhere UTF-8 where the argument is valid.
     let bytes = arg.as_encoded_bytes();

@@ -1,4 +1,5 @@
-//! The other programs of NoKV 0.7 are names of this one: a link called `nokv-config` or `nokv-redis` runs that command.
+//! Emulates the other binaries of NoKV 0.7: invoked through a link named `nokv-config` or `nokv-redis`, the program
+//! runs that subcommand.
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -9,7 +10,7 @@ use clap::error::ErrorKind;
 use super::args::Cli;
 use super::store::{Exit, Failure};
 
-/// The name that the program was called by.
+/// The name under which the program was invoked.
 pub(super) enum Name {
     Own,
     /// `nokv-config`, with its command.
@@ -18,7 +19,7 @@ pub(super) enum Name {
 }
 
 impl Name {
-    /// Reads the name, and turns the arguments into those of `nokv`.
+    /// Reads the program name from `args[0]` and rewrites the arguments to the equivalent `nokv` command.
     pub(super) fn take(args: &mut Vec<OsString>) -> Self {
         let word = args.get(1).map(|word| word.to_string_lossy().into_owned()).unwrap_or_default();
         let (name, command) = match args.first().and_then(|path| Path::new(path).file_name()?.to_str()) {
@@ -30,7 +31,8 @@ impl Name {
         name
     }
 
-    /// Fills in the defaults of that program. `nokv-redis` has a directory, and does not use it on a cluster.
+    /// Applies the defaults of the emulated binary. `nokv-redis` has a default directory, which it ignores on a
+    /// cluster.
     pub(super) fn complete(&self, cli: &mut Cli, has_cluster: bool) {
         match self {
             Self::Redis if has_cluster => cli.workdir = None,
@@ -41,7 +43,7 @@ impl Name {
         }
     }
 
-    /// Tells of wrong arguments, or prints the help that was asked for.
+    /// Prints a usage error or the requested help, and returns the exit status.
     pub(super) fn usage(&self, usage: &clap::Error, out: &mut dyn Write, err: &mut dyn Write) -> Exit {
         use ErrorKind::{DisplayHelpOnMissingArgumentOrSubcommand as NoCommand, InvalidSubcommand};
         let (to, exit): (&mut dyn Write, Exit) = match (self, usage.kind()) {
@@ -50,12 +52,12 @@ impl Name {
             _ if usage.use_stderr() => (err, Exit::Error),
             _ => (out, Exit::Done),
         };
-        // Nothing is left to tell it to if printing fails.
+        // There is nowhere to report a failure to print.
         let _ = write!(to, "{}", usage.render()).and_then(|()| to.flush());
         exit
     }
 
-    /// Tells of a failure.
+    /// Prints a failure and returns the exit status.
     pub(super) fn report_failure(&self, failure: &Failure, err: &mut dyn Write) -> Exit {
         let (line, exit) = match self {
             _ if failure.quiet => return failure.exit,
@@ -64,7 +66,7 @@ impl Name {
             }
             _ => (failure.to_string(), failure.exit),
         };
-        // As above.
+        // There is nowhere to report a failure to print.
         let _ = writeln!(err, "{line}");
         exit
     }

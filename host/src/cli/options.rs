@@ -13,14 +13,14 @@ use crate::{Error, OPTION_FIELDS, OptionField, OptionKind, Options};
 /// Width of the printed text.
 const COLUMNS: usize = 80;
 
-/// A file of options is shorter than this.
+/// Maximum size of an options file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// An options file.
+/// A parsed options file.
 pub(super) struct Loaded {
-    /// Its options, and the defaults of those that it does not name.
+    /// The options from the file, with defaults for the rest.
     pub(super) options: Options,
-    /// The directory, if the file names one: the default one counts only when it is written there.
+    /// `work_dir`, only if the file sets it explicitly.
     pub(super) work_dir: Option<PathBuf>,
 }
 
@@ -105,7 +105,7 @@ fn as_json(field: &OptionField, options: &Options) -> Json {
     })
 }
 
-/// Numbers and switches as such; what has a unit, or is text, as text.
+/// Converts booleans and plain numbers to JSON values. Strings and values with a unit become JSON strings.
 fn typed(kind: OptionKind, value: &str) -> Json {
     let plain = match kind {
         OptionKind::Bool => value.parse::<bool>().ok().map(Json::from),
@@ -116,7 +116,7 @@ fn typed(kind: OptionKind, value: &str) -> Json {
     plain.unwrap_or_else(|| unquoted(value).into())
 }
 
-/// A TOML text without its quotes; other values are as they are.
+/// Strips the quotes from a TOML string. Returns other values unchanged.
 fn unquoted(value: &str) -> String {
     let text = format!("v = {value}").parse::<toml::Table>();
     match text.ok().and_then(|mut table| table.remove("v")) {
@@ -144,7 +144,7 @@ fn print_field(out: &mut dyn Write, field: &OptionField, options: &Options) -> i
     wrapped(out, &doc(field), "      ")
 }
 
-/// Words in lines of at most 80 columns.
+/// Prints `text` wrapped at 80 columns.
 fn wrapped(out: &mut dyn Write, text: &str, indent: &str) -> io::Result<()> {
     let mut line = String::new();
     for word in text.split_whitespace() {

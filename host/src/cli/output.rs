@@ -1,4 +1,4 @@
-//! How answers look: one line of JSON for scripts, aligned text for people.
+//! Output formatting: one line of JSON for scripts, or aligned text.
 
 use std::io::{self, Write};
 
@@ -10,13 +10,13 @@ use super::screen::WIDTH;
 use super::store::{CheckReport, RepairReport, WalRecord};
 use super::units::{Unit, amount, clip};
 
-/// Payload bytes of a log record that people see.
+/// Payload bytes of a log record shown in text output.
 const PREVIEW_BYTES: usize = 48;
 
 /// Prints `value` as one line of JSON.
 ///
 /// # Errors
-/// What the output says.
+/// Returns the error of `out`.
 pub fn json_line(out: &mut dyn Write, value: &Json) -> io::Result<()> {
     serde_json::to_writer(&mut *out, value)?;
     out.write_all(b"\n")
@@ -25,7 +25,7 @@ pub fn json_line(out: &mut dyn Write, value: &Json) -> io::Result<()> {
 /// Prints `value` as JSON or as text.
 ///
 /// # Errors
-/// What the output says.
+/// Returns the error of `out`.
 pub fn answer(out: &mut dyn Write, value: &Json, json: bool) -> io::Result<()> {
     match (json, value) {
         (true, _) => json_line(out, value),
@@ -34,7 +34,7 @@ pub fn answer(out: &mut dyn Write, value: &Json, json: bool) -> io::Result<()> {
     }
 }
 
-/// One field a line, nested objects indented, lists of objects as tables.
+/// Prints one field per line, with nested objects indented and lists of objects as tables.
 fn object(out: &mut dyn Write, fields: &Map<String, Json>, indent: usize) -> io::Result<()> {
     let is_inline = |v: &Json| match v {
         Json::Object(fields) => fields.is_empty(),
@@ -58,9 +58,9 @@ fn object(out: &mut dyn Write, fields: &Map<String, Json>, indent: usize) -> io:
     Ok(())
 }
 
-/// Objects as rows; the columns are all names that any of them has. Where not all fit a terminal, the others stand
-/// below, behind the column that names the rows again: `file`, or else the first. Sizes are shown in a readable unit
-/// only; the exact ones are in the JSON.
+/// Prints objects as table rows, with one column per field name. Columns that do not fit the terminal continue in
+/// another table below, which repeats the key column (`file`, or else the first). Sizes are rounded; the JSON output
+/// has the exact values.
 fn table(out: &mut dyn Write, items: &[Json], indent: usize) -> io::Result<()> {
     let mut columns: Vec<&str> = Vec::new();
     for name in items.iter().filter_map(Json::as_object).flat_map(Map::keys) {
@@ -111,7 +111,8 @@ fn table(out: &mut dyn Write, items: &[Json], indent: usize) -> io::Result<()> {
     Ok(())
 }
 
-/// One line that is at most `width` wide. Keys are escaped already: what is plain ASCII stays as it is.
+/// Truncates `text` to one line of at most `width` columns. Keys are already escaped, so printable ASCII is not escaped
+/// again.
 fn short(text: &str, width: usize) -> String {
     match text.bytes().all(|b| b == b' ' || b.is_ascii_graphic()) {
         true if text.len() <= width => text.to_owned(),
@@ -120,12 +121,12 @@ fn short(text: &str, width: usize) -> String {
     }
 }
 
-/// Does the name say that the number counts bytes?
+/// Returns whether the field name denotes a byte count.
 fn is_bytes(name: &str) -> bool {
     name == "bytes" || name.ends_with("_bytes")
 }
 
-/// A value in a line. Counts of bytes, known by their names, are also given in a readable unit.
+/// Formats a value on one line. Byte counts, recognized by `name`, also get a binary unit.
 fn scalar(name: &str, value: &Json) -> String {
     match value {
         Json::Null => "-".to_owned(),
@@ -143,7 +144,7 @@ fn scalar(name: &str, value: &Json) -> String {
     }
 }
 
-/// So many things of a name, which gets an s unless it is one.
+/// Formats a count with its noun, such as `1 key` or `2 keys`.
 pub fn plural(n: u64, name: &str) -> String {
     format!("{n} {name}{}", if n == 1 { "" } else { "s" })
 }
@@ -154,7 +155,7 @@ pub fn things(n: u64, name: &str) -> String {
     plural(n, name)
 }
 
-/// `n` bytes in the largest unit that leaves at least one, with the exact count behind it.
+/// Formats a size in the largest fitting binary unit, followed by the exact count: `1.5 KiB (1536)`.
 pub fn bytes(n: u64) -> String {
     const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
     let mut shown = n as f64 / 1024.0;
@@ -172,7 +173,7 @@ pub fn bytes(n: u64) -> String {
 /// Prints one record of a log.
 ///
 /// # Errors
-/// What the output says.
+/// Returns the error of `out`.
 pub fn wal_record(
     out: &mut dyn Write,
     record: &WalRecord<'_>,
@@ -205,7 +206,7 @@ pub fn wal_record(
         plural(data.len() as u64, "byte")
     )?;
     if let Some(own) = own {
-        // A record of the engine's own log: what it holds says more than its first bytes.
+        // For a record of the engine's WAL, the decoded sections are more useful than a payload preview.
         write!(out, "seq {}", own.first_seq.0)?;
         if !own.last_part || own.part > 0 {
             write!(out, "  part {}{}", own.part, if own.last_part { ", the last" } else { "" })?;
@@ -223,10 +224,10 @@ pub fn wal_record(
     writeln!(out, "{}", if data.len() > PREVIEW_BYTES { "..." } else { "" })
 }
 
-/// Prints what a check found.
+/// Prints the report of `nokv check`.
 ///
 /// # Errors
-/// What the output says.
+/// Returns the error of `out`.
 pub fn check(out: &mut dyn Write, report: &CheckReport, json: bool) -> io::Result<()> {
     if json {
         let damage: Vec<Json> = report
@@ -250,7 +251,7 @@ pub fn check(out: &mut dyn Write, report: &CheckReport, json: bool) -> io::Resul
 /// Prints the plan of a repair.
 ///
 /// # Errors
-/// What the output says.
+/// Returns the error of `out`.
 pub fn repair(out: &mut dyn Write, report: &RepairReport, json: bool) -> io::Result<()> {
     if json {
         let steps: Vec<Json> = report

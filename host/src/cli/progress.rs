@@ -1,4 +1,4 @@
-//! Progress on standard error, for people only: nothing is drawn when standard error is not a terminal.
+//! Progress bars on standard error. Nothing is drawn unless standard error is a terminal.
 
 use std::fmt::Write;
 use std::io::{self, IsTerminal};
@@ -10,18 +10,18 @@ use super::units::{self, amount, count, whole_seconds};
 
 const REDRAWS_PER_SECOND_MAX: u8 = 10;
 
-/// What is counted.
+/// The unit of progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unit {
     /// Bytes.
     Bytes,
     /// Records.
     Records,
-    /// Steps of background work, files.
+    /// Other steps, such as files or replicas.
     Steps,
 }
 
-/// A bar, or nothing at all. Dropping it takes the bar off the screen.
+/// A progress bar, possibly hidden. Dropping it clears the bar from the screen.
 #[derive(Debug)]
 pub struct Progress {
     bar: ProgressBar,
@@ -37,7 +37,7 @@ impl Progress {
         let target = ProgressDrawTarget::stderr_with_hz(REDRAWS_PER_SECOND_MAX);
         let bar = ProgressBar::with_draw_target(None, target).with_message(what);
         bar.set_style(style(unit, false));
-        // Time goes on also where the work reports nothing for a while.
+        // Keep the elapsed time moving while the work reports no progress.
         bar.enable_steady_tick(Duration::from_millis(200));
         Self { bar, unit }
     }
@@ -47,7 +47,7 @@ impl Progress {
         Self { bar: ProgressBar::hidden(), unit: Unit::Steps }
     }
 
-    /// `done` of `total`, if it is known how much there is. Cheap enough to call for every record.
+    /// Sets the progress to `done` of `total`, if the total is known. Cheap enough to call for every record.
     pub fn at(&self, done: u64, total: Option<u64>) {
         if total != self.bar.length() {
             self.bar.set_style(style(self.unit, total.is_some()));
@@ -66,12 +66,12 @@ impl Drop for Progress {
     }
 }
 
-/// A bar with the time left where the end is known, a spinner with the rate where it is not. No line of it is wider
-/// than a terminal, whatever the numbers.
+/// Returns a bar with the remaining time if the total is known, otherwise a spinner with the rate. Both always fit 80
+/// columns.
 fn style(unit: Unit, with_end: bool) -> ProgressStyle {
     let style = ProgressStyle::with_template(template(with_end));
     let numbers = move |state: &ProgressState, to: &mut dyn Write| {
-        // A bar that cannot be drawn is no reason to fail.
+        // Failing to draw the bar is not an error.
         let _ = to.write_str(&numbers(unit, state));
     };
     style.unwrap_or_else(|_| ProgressStyle::default_bar()).with_key("numbers", numbers).progress_chars("=> ")
@@ -81,7 +81,7 @@ const fn template(with_end: bool) -> &'static str {
     if with_end { "{msg} [{bar:12}] {percent:>3}% {numbers}" } else { "{msg} {spinner} {numbers}" }
 }
 
-/// How much is done, how fast, and how long it takes.
+/// Formats the amount done, the rate, and the remaining or elapsed time.
 fn numbers(unit: Unit, state: &ProgressState) -> String {
     let amount_of = |n: u64| match unit {
         Unit::Bytes => amount(n as f64, units::Unit::Bytes, 0),
@@ -89,7 +89,7 @@ fn numbers(unit: Unit, state: &ProgressState) -> String {
     };
     let rate = match unit {
         Unit::Bytes => amount(state.per_sec(), units::Unit::Bytes, 0),
-        // Casts of numbers saturate.
+        // Float-to-integer casts saturate.
         Unit::Records | Unit::Steps => count(state.per_sec() as u64),
     };
     let done = amount_of(state.pos());
@@ -101,7 +101,7 @@ fn numbers(unit: Unit, state: &ProgressState) -> String {
     }
 }
 
-/// A whole number with separators; above nine digits in a unit.
+/// Formats an integer with thousands separators, or with an SI prefix above nine digits.
 fn whole(n: u64) -> String {
     match n {
         1_000_000..1_000_000_000 => {

@@ -1,7 +1,7 @@
-//! `nokv import --format rdb`: the keys of a `dump.rdb`, as the Redis server stores them.
+//! `nokv import --format rdb`: loads a Redis RDB file in the layout that `nokv redis` uses.
 //!
-//! A file is read twice: nothing is stored of one that is damaged. Standard input is read once, and the keys before the damage
-//! are stored.
+//! A regular file is validated in a first pass, so nothing is stored from a corrupt file. Standard input can be read
+//! only once, so the keys before a corruption are stored.
 
 use std::cell::Cell;
 use std::io::{BufRead, Read};
@@ -18,7 +18,7 @@ use crate::redis::rdb::load::{Expired, Loaded, load};
 use crate::redis::rdb::start::note_started;
 use crate::redis::store::keyspace::Keyspace;
 
-/// Moves a bar while it is read.
+/// A reader that updates a progress bar.
 struct Watched<'p> {
     input: Box<dyn BufRead>,
     read: Rc<Cell<u64>>,
@@ -49,7 +49,7 @@ fn now_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
 }
 
-/// What is wrong with the input, and what became of it.
+/// Converts a load error into a failure. `stored` says how much of the input was stored.
 fn failed(trouble: &Trouble, name: &str, stored: &str) -> Failure {
     match trouble {
         Trouble::File { offset, what } => {
@@ -81,7 +81,7 @@ impl<B: Backend> Session<'_, B> {
         drop(progress);
         drop(server);
         if let Err(trouble) = result {
-            // This message says more than a second one about closing would.
+            // The load error is more useful than a subsequent close error.
             let _ = store.close();
             let stored = format!("{} before that are stored", output::plural(loaded.keys, "key"));
             return Err(failed(&trouble, &name, &stored));
@@ -129,11 +129,12 @@ fn store_keys(store: &impl Store, input: impl Read, loaded: &mut Loaded) -> std:
     let now = now_ms();
     let mut keys = Keyspace::open(backend, now)?;
     let result = load(input, &mut keys, now, Expired::LeftOut, loaded, &mut |_| Ok(()));
-    // A server need not look for a file itself. If this cannot be written, the keys could not either.
+    // Mark the database as initialized, so that a server does not load its own RDB file. If this write fails, so did
+    // the load.
     if note_started(&mut keys).is_ok() {
         let _ = keys.commit();
     }
-    // Counted again by the next server if it fails.
+    // If the close fails, the next server recounts the keys.
     let _ = keys.close(now);
     store.sync().map_err(refused)?;
     result

@@ -1,4 +1,4 @@
-//! `nokv checkpoint --redis-addr`: a running Redis server copies its database; this command only asks.
+//! `nokv checkpoint --redis-addr`: asks a running Redis server to create a checkpoint.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -7,7 +7,7 @@ use super::store::{Backend, Failure, Result};
 use super::{Session, args};
 use crate::redis::replication::replicas::push_command;
 
-/// Where `redis-cli` takes a password from, too.
+/// The environment variable for the password, shared with `redis-cli`.
 const PASSWORD: &str = "REDISCLI_AUTH";
 const LINE_BYTES_MAX: u64 = 4096;
 
@@ -26,7 +26,7 @@ impl<'a> Server<'a> {
         Ok(Self { at, stream: BufReader::new(stream) })
     }
 
-    /// Gives the reply to a command, a line.
+    /// Sends a command and returns its single-line reply.
     fn ask(&mut self, command: &[&[u8]]) -> Result<String> {
         let lost =
             |error: std::io::Error| Failure::new(error.to_string(), self.at, "see the log of the server");

@@ -1,7 +1,7 @@
 //! `nokv regions`: the regions of a directory.
 //!
-//! Scripts rely on two formats. A node's directory, and a call with flags spelled as in Go, get the text and JSON of NoKV 0.7.
-//! Everything else gets ours.
+//! Scripts rely on two output formats. A cluster node's directory, or any call with Go-style flags, gets the text and
+//! JSON of NoKV 0.7. Everything else gets the native format.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -13,7 +13,7 @@ use super::Session;
 use super::store::{Backend, Result, Store};
 use crate::{RegionEpoch, RegionMeta, RegionPeer, RegionState};
 
-/// A key as a string literal of Go.
+/// Formats a key as a Go string literal.
 fn quoted(key: &[u8]) -> String {
     let escape = |c: char| match c {
         '\x07' => "\\a".to_owned(),
@@ -33,7 +33,7 @@ fn quoted(key: &[u8]) -> String {
     format!("\"{text}\"")
 }
 
-/// A region as a line of a list.
+/// Formats a region as one line in the format of NoKV 0.7.
 pub(super) fn line(region: &RegionMeta) -> String {
     let peers: Vec<String> = region
         .peers
@@ -56,7 +56,7 @@ fn peers(region: &RegionMeta, store: &str, peer: &str) -> Vec<Json> {
     region.peers.iter().map(|one| json!({store: one.store_id, peer: one.peer_id})).collect()
 }
 
-/// A region with our names.
+/// Converts a region to the native JSON format.
 pub(super) fn to_json(region: &RegionMeta) -> Json {
     let RegionEpoch { version, conf_version } = region.epoch;
     json!({
@@ -69,7 +69,7 @@ pub(super) fn to_json(region: &RegionMeta) -> Json {
     })
 }
 
-/// A region with the names of NoKV 0.7.
+/// Converts a region to the JSON format of NoKV 0.7.
 pub(super) fn to_original_json(region: &RegionMeta) -> Json {
     let key = |key: &[u8]| (!key.is_empty()).then(|| BASE64_STANDARD.encode(key));
     let RegionEpoch { version, conf_version } = region.epoch;
@@ -83,7 +83,7 @@ pub(super) fn to_original_json(region: &RegionMeta) -> Json {
     })
 }
 
-/// The region that [`to_original_json`] described: backends answer in JSON.
+/// The inverse of [`to_original_json`], needed because backends return JSON.
 fn of_json(region: &Json) -> Option<RegionMeta> {
     use RegionState::{New, Removing, Running, Tombstone};
     let key = |name: &str| BASE64_STANDARD.decode(region[name].as_str().unwrap_or_default()).ok();

@@ -13,12 +13,12 @@ use tokio::net::TcpStream;
 use super::store::{Failure, Result};
 use crate::metrics::STATS_KEY;
 
-/// A process that does not answer by then does not answer.
+/// The default request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Of an answer, in bytes.
+/// Maximum response size in bytes.
 const ANSWER_MAX: usize = 64 << 20;
 
-/// Where statistics of a process are: `http://HOST:PORT/debug/vars`, all but the port optional.
+/// The statistics URL of a process: `http://HOST:PORT/debug/vars`, where only the port is required.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Endpoint {
     authority: String,
@@ -26,10 +26,10 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// Reads a URL as people write it.
+    /// Parses a full or abbreviated URL.
     ///
     /// # Errors
-    /// It is none, or asks for what this build cannot do.
+    /// Fails if the URL is malformed, is not plain HTTP, or contains a user name.
     pub fn parse(text: &str) -> Result<Self> {
         let wrong = |what: &str| {
             Failure::new(
@@ -69,28 +69,28 @@ impl Endpoint {
         Ok(Self { authority: format!("{}:{port}", authority.host()), path: path.to_owned() })
     }
 
-    /// What the process at `authority` tells of itself, without asking others.
+    /// The endpoint for a process's own statistics, which does not make it poll other nodes.
     #[cfg(feature = "cluster")]
     pub(super) fn alone(authority: &str) -> Self {
         Self { authority: authority.to_owned(), path: "/debug/vars?alone".to_owned() }
     }
 
-    /// The answer, if there is one.
+    /// Fetches the statistics, or returns `None` on any error.
     #[cfg(feature = "cluster")]
     pub(super) async fn vars(self) -> Option<Json> {
         let (status, body) = self.request().await.ok()?;
         if status == StatusCode::OK { serde_json::from_slice(&body).ok() } else { None }
     }
 
-    /// Asks the process.
+    /// Fetches the statistics.
     ///
     /// # Errors
-    /// It does not answer, or not with statistics of this engine.
+    /// Fails if the request fails or times out, or the response holds no NoKV statistics.
     pub fn ask(&self) -> Result<Json> {
         self.ask_within(REQUEST_TIMEOUT)
     }
 
-    /// [`Endpoint::ask`] with less patience, or more.
+    /// [`Endpoint::ask`] with a custom timeout.
     ///
     /// # Errors
     /// As [`Endpoint::ask`].
@@ -130,7 +130,7 @@ impl Endpoint {
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
             .await
             .map_err(|e| format!("the connection failed ({e})"))?;
-        // Ends with the exchange; what goes wrong in it, the request says.
+        // The task ends with the exchange. Connection errors surface through the request.
         let connection = tokio::spawn(connection);
         let request = Request::get(&self.path)
             .header(HOST, &self.authority)

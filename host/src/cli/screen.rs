@@ -1,25 +1,25 @@
-//! Statistics as text for people: groups of numbers in two columns, and tables; no line is wider than [`WIDTH`].
+//! Renders statistics as text: groups of numbers in two columns, and tables. No line is wider than [`WIDTH`].
 //!
-//! 1. Names are those of the JSON, so that `docs/stats.md` explains them; the unit comes from the name. A name in a
-//!    group that tells a unit of time has the plain number; the header of a table tells none, and its cells do.
-//! 2. What is 0 throughout is not shown: groups with nothing below them are named at the end, columns of tables are
-//!    left out unless the rows would say nothing without them.
-//! 3. Text comes from users, keys above all: it is shown as plain ASCII on one line.
+//! 1. Names are the JSON field names, and determine the unit. In a group, a name with a time suffix (`_ms`) gets a
+//!    plain number; in a table, the suffix is dropped from the header and each cell shows its unit.
+//! 2. All-zero data is hidden. Such groups are listed by name at the end, and such columns are omitted unless the rows
+//!    would be meaningless without them.
+//! 3. Strings, especially keys, are user input, so they are escaped to one line of ASCII.
 
 use serde_json::{Map, Value as Json};
 
 use super::units::{Unit, WIDTH_MAX, clip, has_time_unit, plain, show};
 
-/// Columns of a terminal that every screen fits.
+/// The terminal width that all output fits.
 pub const WIDTH: usize = 80;
-/// Of a name in a group.
+/// Width of a name in a group.
 const NAME_WIDTH: usize = 27;
-/// Between the two columns of a group.
+/// Spaces between the two columns of a group.
 const GAP: usize = 3;
-/// Of a text in a table.
+/// Maximum width of a text cell in a table.
 const TEXT_WIDTH: usize = 44;
 
-/// Maps whose keys are names of rows, with the name of their column.
+/// Maps that are shown as tables, each with the header of its key column.
 const MAPS: &[(&str, &str)] = &[
     ("value_log.heads", "bucket"),
     ("lsm.column_families", "family"),
@@ -27,7 +27,7 @@ const MAPS: &[(&str, &str)] = &[
     ("engine.latency", "operation"),
 ];
 
-/// Columns that are shown also where they are 0 throughout: what a row is about.
+/// Columns that are shown even if all their values are 0.
 const KEPT: &[&str] = &["tables", "count", "age_ms", "bytes", "Offset"];
 
 /// Short names for the columns of tables.
@@ -49,7 +49,7 @@ const HEADERS: &[(&str, &str)] = &[
     ("sampled_one_in", "one in"),
 ];
 
-/// The lines of an object: its numbers, then what lies below it.
+/// Renders a JSON object: first its scalar fields, then its nested objects and lists. `now` is Unix time in seconds.
 pub fn lines(value: &Json, now: u64) -> Vec<String> {
     let mut screen = Screen { now, lines: Vec::new(), zero: Vec::new() };
     if let Json::Object(fields) = value {
@@ -63,12 +63,12 @@ pub fn lines(value: &Json, now: u64) -> Vec<String> {
     screen.lines
 }
 
-/// Is there nothing but zeros in it?
+/// Returns whether the value contains only zeros, so that nothing would be shown.
 pub fn is_empty(value: &Json) -> bool {
     !is_shown("", value)
 }
 
-/// Is any of its groups or tables shown?
+/// Returns whether any group or table within `value` is shown.
 fn is_shown(path: &str, value: &Json) -> bool {
     match value {
         Json::Object(rows) if MAPS.iter().any(|(map, _)| *map == path) => !rows.is_empty(),
@@ -85,7 +85,7 @@ fn below(path: &str, name: &str) -> String {
 struct Screen {
     now: u64,
     lines: Vec<String>,
-    /// Groups that hold nothing.
+    /// The names of the all-zero groups.
     zero: Vec<String>,
 }
 
@@ -94,7 +94,7 @@ impl Screen {
         let (nested, plain): (Vec<_>, Vec<_>) =
             fields.iter().partition(|(_, v)| matches!(v, Json::Object(_) | Json::Array(_)));
         if !plain.is_empty() {
-            // Where something of it is shown, it is not all 0.
+            // A group with visible children is not listed as all zero.
             let is_shown = nested.iter().any(|(name, value)| is_shown(&below(path, name), value));
             self.group(path, &plain, is_shown);
         }
@@ -165,7 +165,8 @@ impl Screen {
         self.table(path, &map.iter().map(row).collect::<Vec<_>>());
     }
 
-    /// Rows of objects; where not all columns fit, the rest stands below, behind the first column again.
+    /// Renders objects as rows. Columns that do not fit continue in another table below, which repeats the first
+    /// column.
     fn table(&mut self, path: &str, items: &[Json]) {
         let rows: Vec<&Map<String, Json>> = items.iter().filter_map(Json::as_object).collect();
         if rows.is_empty() {
@@ -217,8 +218,8 @@ struct Column {
     width: usize,
 }
 
-/// The columns of `rows`, in the order of their first row that has them. All that are 0 throughout are left out, but
-/// the first. A key in hexadecimal stands in the column of the others.
+/// Builds the columns of `rows`, in order of first appearance. All-zero columns other than the first are omitted.
+/// `key_hex` is merged into the `key` column.
 fn columns(rows: &[&Map<String, Json>], now: u64) -> Vec<Column> {
     let mut names: Vec<&str> = Vec::new();
     for name in rows.iter().flat_map(|row| row.keys()) {
@@ -237,7 +238,7 @@ fn columns(rows: &[&Map<String, Json>], now: u64) -> Vec<Column> {
     let mut shown: Vec<&str> =
         names.iter().copied().filter(|name| first == Some(*name) || is_shown(name)).collect();
     if shown.len() == 1 {
-        // Rows of nothing but a name say nothing.
+        // A column of names alone is useless, so keep the second column too.
         shown.extend(names.get(1));
     }
     let mut columns = Vec::new();
@@ -265,12 +266,12 @@ fn columns(rows: &[&Map<String, Json>], now: u64) -> Vec<Column> {
     columns
 }
 
-/// What the rows have under a name.
+/// Returns each row's value for the field `name`.
 fn values_of<'r>(rows: &'r [&'r Map<String, Json>], name: &'r str) -> impl Iterator<Item = &'r Json> {
     rows.iter().map(move |row| row.get(name).unwrap_or(&Json::Null))
 }
 
-/// Names of things are numbers that nobody abbreviates.
+/// Returns whether the field is an identifier, which is printed in full.
 fn is_number_of_a_thing(name: &str) -> bool {
     matches!(name, "level" | "bucket" | "segment" | "Fid" | "seq")
 }
@@ -281,7 +282,7 @@ fn header(name: &str) -> &str {
     short.or_else(|| without_unit(name)).unwrap_or(name)
 }
 
-/// The bytes of a hot key that is no text.
+/// Decodes a hex-encoded hot key.
 fn bytes_of_hex(hex: &Json) -> Option<Vec<u8>> {
     let pairs = hex.as_str()?.as_bytes().chunks(2);
     pairs.map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()).collect()
@@ -307,7 +308,7 @@ fn is_zero(value: &Json) -> bool {
     }
 }
 
-/// Words in lines that fit.
+/// Appends `text` wrapped at [`WIDTH`].
 fn wrap(lines: &mut Vec<String>, text: &str) {
     let mut line = String::new();
     for word in text.split(' ') {

@@ -1,7 +1,8 @@
-//! What the command line asks of the engine, and how it says that something went wrong.
+//! The storage interface of the command line, and its error type.
 //!
-//! Commands on a directory know the database by these traits only; `cli/db` joins them to its handle, and tests run those
-//! commands on a map in memory. All calls are made from one thread. (`wal`, `serve` and `cluster` call the library itself.)
+//! Most commands access a database only through these traits. `cli/db` implements them for directories, `cli/cluster`
+//! for clusters, and the tests for an in-memory map. All calls come from one thread. (`wal`, `serve` and `cluster` call
+//! the library directly.)
 
 use std::fmt;
 use std::io;
@@ -16,16 +17,16 @@ use crate::metrics::{MetricsOptions, MetricsServer};
 /// Result of every step of a command.
 pub type Result<T> = std::result::Result<T, Failure>;
 
-/// How the process ends. Scripts rely on these numbers.
+/// The exit status of the process. Scripts rely on the codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
-    /// Done.
+    /// Success.
     Done,
-    /// The key is absent, or `check`, `wal dump` or `wal verify` found damage.
+    /// The key does not exist, a check found corruption, or the cluster is degraded.
     Negative,
     /// Any other error.
     Error,
-    /// SIGINT ended it early; the number is the one that shells give such a process.
+    /// Interrupted by SIGINT. The code is the one that shells report for that signal.
     Interrupted,
 }
 
@@ -41,10 +42,10 @@ impl Exit {
     }
 }
 
-/// Why a command stopped: what happened, where, and what to do next.
+/// A command error: what failed, where, and what to do next.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
-    /// How the process ends.
+    /// The exit status.
     pub exit: Exit,
     /// What happened.
     pub what: String,
@@ -52,9 +53,9 @@ pub struct Failure {
     pub place: String,
     /// What to do next. May be empty.
     pub next: String,
-    /// The reader of our output went away: nobody is told, and it is no error.
+    /// Print no message, because the output pipe was closed or the problem is already reported.
     pub quiet: bool,
-    /// The write that failed may have been stored all the same.
+    /// The outcome of the failed write is unknown: it may have been stored.
     pub is_unknown: bool,
 }
 
@@ -71,13 +72,13 @@ impl Failure {
         }
     }
 
-    /// The same failure, ending the command in another way.
+    /// Replaces the exit status.
     pub fn with_exit(mut self, exit: Exit) -> Self {
         self.exit = exit;
         self
     }
 
-    /// A failure to write the command's output. A reader that closed the pipe is a quiet end.
+    /// Converts an error from writing the output. A broken pipe ends the command silently with success.
     pub fn output(error: &io::Error) -> Self {
         let quiet = error.kind() == io::ErrorKind::BrokenPipe;
         let mut failure = Self::new(
@@ -105,42 +106,42 @@ impl fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-/// What a command is about to do with the database.
+/// The mode in which a command opens the database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
-    /// Looks: as `Read`, and also beside a process that has the database open, which may change it meanwhile.
+    /// Like `Read`, but allowed while another process has the database open and may be changing it.
     Look,
     /// Reads only: nothing in the directory changes. A missing database is an error, and so is a process that has
     /// it open.
     Read,
-    /// Writes to a database that is there.
+    /// Writes to an existing database.
     Write,
-    /// Writes, and makes the database if the directory is missing or empty.
+    /// Writes, and creates the database if the directory is missing or empty.
     Create,
-    /// As `Create`, for as long as somebody wants to be served: dead values are collected meanwhile.
+    /// Like `Create`, for a long-running server: background value-log GC is enabled.
     Serve,
 }
 
 impl Access {
-    /// Is a missing database made?
+    /// Returns whether a missing database is created.
     pub const fn creates(self) -> bool {
         matches!(self, Self::Create | Self::Serve)
     }
 }
 
-/// Go on with a scan, or stop it?
+/// Whether a scan continues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Walk {
-    /// Give me the next entry.
+    /// Continue with the next entry.
     On,
-    /// Enough.
+    /// Stop the scan.
     Stop,
 }
 
-/// Looks at one key and value of a scan.
+/// The callback for each key and value of a scan.
 pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> Result<Walk> + 'a;
 
-/// Opens databases and works on directories that need not be healthy.
+/// Opens databases, and checks and repairs directories that may be corrupt.
 pub trait Backend {
     /// An open database.
     type Store: Store;
@@ -148,10 +149,10 @@ pub trait Backend {
     /// Opens the database in `dir`.
     ///
     /// # Errors
-    /// No database there, damage, or another process holds it.
+    /// Fails if there is no database, it is corrupt, or another process has it open.
     fn open(&self, dir: &Path, access: Access) -> Result<Self::Store>;
 
-    /// As [`Backend::open`], with the options of a file; a backend without options takes no notice of them.
+    /// Like [`Backend::open`], with explicit options. A backend without options ignores them.
     ///
     /// # Errors
     /// As [`Backend::open`].
@@ -160,11 +161,11 @@ pub trait Backend {
         self.open(dir, access)
     }
 
-    /// Asks the database in `dir` something, also beside a process that has it open: when that one changes files
-    /// meanwhile, asks again.
+    /// Runs `ask` on the database in `dir`, even if another process has it open. Implementations retry if that process
+    /// changes the files meanwhile.
     ///
     /// # Errors
-    /// As [`Backend::open`], and what `ask` gave.
+    /// As [`Backend::open`], or the error of `ask`.
     fn look(&self, dir: &Path, ask: &dyn Fn(&Self::Store) -> Result<Json>) -> Result<Json> {
         let store = self.open(dir, Access::Look)?;
         let value = ask(&store)?;
@@ -175,19 +176,19 @@ pub trait Backend {
     /// Verifies every checksum and invariant and lists all damage. Writes nothing.
     ///
     /// # Errors
-    /// Only when the check itself cannot run; damage is a finding.
+    /// Fails only if the check cannot run. Corruption is returned in the report.
     fn check(&self, dir: &Path, progress: &Progress) -> Result<CheckReport>;
 
-    /// Plans what it takes to make a damaged database open again, and does it only if `apply` is set.
+    /// Plans the steps needed to open a corrupt database again, and performs them if `apply` is set.
     ///
     /// # Errors
     /// The directory cannot be read, or a step of the plan failed.
     fn repair(&self, dir: &Path, apply: bool, progress: &Progress) -> Result<RepairReport>;
 
-    /// Shows the records of any walfs directory in order, up to its end or to the first damage. Writes nothing.
+    /// Visits the records of a log directory in order, up to the end or the first corruption. Writes nothing.
     ///
     /// # Errors
-    /// The directory cannot be read, or `visit` failed; damage is a [`WalEnd`].
+    /// Fails if the directory cannot be read or `visit` fails. Corruption is returned as a [`WalEnd`].
     fn wal_dump(
         &self,
         dir: &Path,
@@ -196,18 +197,18 @@ pub trait Backend {
     ) -> Result<WalEnd>;
 }
 
-/// An open database, as the commands use it. Keys and values are those of the default family.
+/// An open database as the commands see it. All keys are in the default column family.
 pub trait Store {
     /// The live value of `key`.
     ///
     /// # Errors
-    /// Damage or I/O.
+    /// Fails on corruption or an I/O error.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>>;
 
     /// Sets `key`; the write survives power loss when this returns.
     ///
     /// # Errors
-    /// Limits, damage or I/O.
+    /// Fails on an oversized key or value, corruption or an I/O error.
     fn set(&self, key: &[u8], value: &[u8]) -> Result<()>;
 
     /// Deletes `key`, synced as [`Store::set`].
@@ -230,14 +231,14 @@ pub trait Store {
     /// As [`Store::set`].
     fn remove(&self, key: &[u8]) -> Result<()>;
 
-    /// Writes all pairs in their order, the later of two equal keys winning, whole or not at all, unsynced. A
-    /// pair that is larger than a batch may be comes alone.
+    /// Writes all pairs atomically and without a sync. For duplicate keys, the last pair wins. A pair that exceeds the
+    /// batch size limit must be passed alone.
     ///
     /// # Errors
     /// As [`Store::set`].
     fn write(&self, pairs: &mut dyn Iterator<Item = (&[u8], &[u8])>) -> Result<()>;
 
-    /// A mark in commit order, for [`Store::changed_since`].
+    /// Returns the current sequence number or timestamp, for [`Store::changed_since`].
     ///
     /// # Errors
     /// The database is closed.
@@ -246,7 +247,7 @@ pub trait Store {
     /// Was `key` written after `mark` was taken?
     ///
     /// # Errors
-    /// Damage or I/O.
+    /// Fails on corruption or an I/O error.
     fn changed_since(&self, key: &[u8], mark: u64) -> Result<bool>;
 
     /// How many of `keys` were written after `mark` was taken?
@@ -257,21 +258,21 @@ pub trait Store {
         keys.iter().try_fold(0, |count, key| Ok(count + u64::from(self.changed_since(key, mark)?)))
     }
 
-    /// Shows all live pairs whose keys start with `prefix`, in key order or backwards, from one snapshot.
+    /// Visits all live pairs whose keys start with `prefix`, in ascending or descending order, from one snapshot.
     ///
     /// # Errors
-    /// Damage or I/O, or what `visit` gave.
+    /// Fails on corruption, an I/O error or an error from `visit`.
     fn scan(&self, prefix: &[u8], reverse: bool, visit: &mut Visit<'_>) -> Result<()>;
 
-    /// The column families that a program made: a scan shows nothing of them.
+    /// Returns the names of the application-created column families, which a scan does not cover.
     fn other_families(&self) -> Vec<String> {
         Vec::new()
     }
 
-    /// What `nokv export` leaves out, if anything.
+    /// Returns a note about the data that `nokv export` omits, if there is any.
     ///
     /// # Errors
-    /// Damage or I/O.
+    /// Fails on corruption or an I/O error.
     fn export_note(&self) -> Result<Option<String>> {
         let others = self.other_families().join(", ");
         Ok((!others.is_empty()).then(|| {
@@ -279,7 +280,7 @@ pub trait Store {
         }))
     }
 
-    /// Roughly how many pairs a scan of everything shows, for the progress bar.
+    /// Estimates the number of pairs in a full scan, for the progress bar.
     fn entries_about(&self) -> Option<u64> {
         None
     }
@@ -287,7 +288,7 @@ pub trait Store {
     /// Makes everything written so far survive power loss.
     ///
     /// # Errors
-    /// I/O.
+    /// Fails on an I/O error.
     fn sync(&self) -> Result<()>;
 
     /// The statistics, as `nokv stats` shows them.
@@ -296,7 +297,7 @@ pub trait Store {
     /// The database is closed.
     fn stats(&self) -> Result<Json>;
 
-    /// The files that the manifest names: tables by level, log floor, value-log heads.
+    /// Returns the manifest: SSTables by level, the oldest needed WAL segment, and the active value-log segments.
     ///
     /// # Errors
     /// The database is closed.
@@ -305,13 +306,13 @@ pub trait Store {
     /// The value-log segments with their live and dead bytes.
     ///
     /// # Errors
-    /// Damage or I/O.
+    /// Fails on corruption or an I/O error.
     fn vlog(&self) -> Result<Json>;
 
     /// The regions that the store holds.
     ///
     /// # Errors
-    /// Damage or I/O.
+    /// Fails on corruption or an I/O error.
     fn regions(&self) -> Result<Json>;
 
     /// The regions, or the replicas of a node, with the JSON names of NoKV 0.7 if the backend has those.
@@ -322,17 +323,17 @@ pub trait Store {
         self.regions()
     }
 
-    /// Is this one node's part of a cluster? Its records are those of the cluster, in the cluster's own form.
+    /// Returns whether this is the database of a cluster node, whose records are in the cluster's internal encoding.
     fn is_cluster_node(&self) -> bool {
         false
     }
 
-    /// Tells other processes which URL this one serves the database at, for as long as it is open.
+    /// Publishes the URL at which this process serves the database, for other processes that find it locked.
     fn announce(&self, url: &str) {
         let _ = url;
     }
 
-    /// What the open found that people should know, such as a log whose end was cut; one note each.
+    /// Returns notes about the recovery performed by the open, such as a truncated WAL tail.
     fn notes(&self) -> Vec<String> {
         Vec::new()
     }
@@ -343,105 +344,105 @@ pub trait Store {
     /// The address cannot be used.
     fn serve(&self, addr: &str, options: MetricsOptions) -> Result<MetricsServer>;
 
-    /// The store of a Redis server.
+    /// Returns a storage backend for a Redis server.
     ///
     /// # Errors
-    /// What the database met.
+    /// Returns the engine's error if the backend cannot be set up.
     #[cfg(feature = "redis")]
     fn redis(&self) -> Result<std::sync::Arc<dyn crate::redis::store::backend::Backend>>;
 
     /// Checks that the Redis server did not stop in the middle of loading a file.
     ///
     /// # Errors
-    /// It did: the keys are incomplete, and its next start replaces them.
+    /// Fails if a load was interrupted. The keys are incomplete, and the server's next start replaces them.
     fn check_loaded(&self) -> Result<()> {
         Ok(())
     }
 
-    /// Flushes and merges everything into as few levels as possible; gives a summary.
+    /// Flushes the memtables and runs a full compaction. Returns a summary.
     ///
     /// # Errors
-    /// Damage or I/O.
+    /// Fails on corruption or an I/O error.
     fn compact(&self, progress: &Progress) -> Result<Json>;
 
-    /// Makes a database of its own in the new directory `to`; gives a summary.
+    /// Creates a checkpoint, an independent database, in the directory `to`. Returns a summary.
     ///
     /// # Errors
-    /// `to` exists, or I/O.
+    /// Fails if `to` is not empty, or on an I/O error.
     fn checkpoint(&self, to: &Path, progress: &Progress) -> Result<Json>;
 
     /// Closes cleanly, so that the next open has nothing to replay.
     ///
     /// # Errors
-    /// I/O.
+    /// Fails on an I/O error.
     fn close(self) -> Result<()>;
 }
 
-/// One damaged place.
+/// One corruption found by a check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
     /// The file.
     pub file: String,
-    /// Where in it, in bytes.
+    /// The byte offset in the file.
     pub offset: u64,
     /// What is wrong.
     pub what: String,
 }
 
-/// What `check` found.
+/// The result of `check`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct CheckReport {
     /// All damage, empty for a healthy database.
     pub damage: Vec<Finding>,
-    /// What was looked at: files, entries, bytes.
+    /// Counts of the files, entries and bytes checked.
     pub summary: Json,
-    /// What is no damage and people should know.
+    /// Observations that are not corruption, such as a torn WAL tail.
     pub notes: Vec<String>,
 }
 
 /// One step of a repair.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RepairStep {
-    /// The file it changes.
+    /// The file that the step changes.
     pub file: String,
-    /// What it does to it.
+    /// A description of the change.
     pub what: String,
-    /// What is lost by it, empty if nothing.
+    /// The data that the step loses, or empty if none.
     pub lost: String,
 }
 
-/// The plan of a repair, done or not.
+/// A repair plan, and whether it was applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RepairReport {
-    /// In the order in which they are done.
+    /// The steps, in execution order.
     pub steps: Vec<RepairStep>,
-    /// Were they done?
+    /// Whether the steps were performed.
     pub applied: bool,
-    /// What is no damage and people should know.
+    /// Observations that are not corruption, such as a torn WAL tail.
     pub notes: Vec<String>,
 }
 
-/// One record of a walfs directory.
+/// One record of a log directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WalRecord<'a> {
     /// Number of the segment.
     pub segment: u32,
     /// Byte offset of the record's header.
     pub offset: u64,
-    /// Log index, 0 where the log counts none.
+    /// The log index, or 0 if the log has no indexes.
     pub log_index: u64,
     /// The payload.
     pub data: &'a [u8],
 }
 
-/// How a walfs directory ended.
+/// The state at the end of a log directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WalEnd {
     /// There is no segment file at all.
     Empty,
-    /// Zeros behind the last record.
+    /// Only zeros follow the last record.
     Clean,
-    /// The last write was cut short; no whole record stands behind it.
+    /// The last write is torn, and no valid record follows it.
     Torn {
         /// Number of the segment.
         segment: u32,
@@ -450,7 +451,7 @@ pub enum WalEnd {
         /// What is wrong there.
         what: String,
     },
-    /// A bad record with whole records behind it.
+    /// A corrupt record is followed by valid ones.
     Damage {
         /// Number of the segment.
         segment: u32,
@@ -458,7 +459,7 @@ pub enum WalEnd {
         offset: u64,
         /// What is wrong there.
         what: String,
-        /// Whole records behind it that were not shown.
+        /// The number of valid records after the corruption, which were not visited.
         whole_behind: u64,
     },
 }

@@ -1,21 +1,21 @@
-//! Numbers as people read them: short, in a unit, never wider than [`WIDTH_MAX`].
+//! Formats numbers compactly with units, in at most [`WIDTH_MAX`] columns.
 
 use serde_json::Value as Json;
 
 /// The widest number, with its unit.
 pub const WIDTH_MAX: usize = 10;
 
-/// Of 365 days, in seconds.
+/// Seconds in a year of 365 days.
 const YEAR: u64 = 31_536_000;
 
-/// What a number counts.
+/// The unit of a number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unit {
-    /// Things.
+    /// A plain count.
     Count,
     /// Bytes.
     Bytes,
-    /// Bytes a second.
+    /// Bytes per second.
     BytesPerSecond,
     /// Milliseconds.
     Millis,
@@ -23,14 +23,14 @@ pub enum Unit {
     Nanos,
     /// Seconds.
     Seconds,
-    /// From 0 to 1, shown in percent.
+    /// A fraction from 0 to 1, shown as a percentage.
     Share,
     /// Seconds since the Unix epoch, shown as an age.
     Moment,
 }
 
 impl Unit {
-    /// The unit that the name of a statistic tells.
+    /// Infers the unit from the name of a statistic.
     pub fn of(name: &str) -> Self {
         match name {
             "active_size" | "Offset" => Self::Bytes,
@@ -49,7 +49,7 @@ impl Unit {
     }
 }
 
-/// Does the name say in which unit a time is?
+/// Returns whether the name contains a time unit, such as `_ms`.
 pub fn has_time_unit(name: &str) -> bool {
     name.ends_with("_ms") || name.ends_with("_ns") || name.contains("_ns_") || name.starts_with("seconds_")
 }
@@ -60,7 +60,7 @@ pub fn tells_time_unit(name: &str) -> bool {
     has_time_unit(name)
 }
 
-/// A number without a unit, for a name that tells it.
+/// Formats a number without a unit, for statistics whose name includes the unit.
 pub fn plain(value: &Json) -> Option<String> {
     let number = value.as_number()?;
     let text = match (number.as_u64(), number.as_f64()?) {
@@ -76,8 +76,8 @@ pub fn plain(value: &Json) -> Option<String> {
     })
 }
 
-/// A value of the statistics in its unit; `now` is the time in seconds since the Unix epoch. Text and what is not
-/// there give `None`.
+/// Formats a statistic in its unit. `now` is Unix time in seconds. Returns `None` unless the value is a number or a
+/// boolean.
 pub fn show(value: &Json, unit: Unit, now: u64) -> Option<String> {
     match value {
         Json::Bool(true) => Some("yes".to_owned()),
@@ -117,7 +117,7 @@ pub fn amount(number: f64, unit: Unit, now: u64) -> String {
     }
 }
 
-/// Three digits that count, for a number from 0 on.
+/// Formats a non-negative number with three significant digits.
 fn digits(number: f64) -> String {
     match number {
         0.0 => "0".to_owned(),
@@ -145,7 +145,7 @@ fn bytes(n: f64) -> String {
     scaled(n, 1024.0, &["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"])
 }
 
-/// In the largest unit that leaves less than a thousand, as far as there are units.
+/// Formats `n` in the first of `units` that brings it below 1000, or else in the last.
 fn scaled(mut n: f64, step: f64, units: &[&str]) -> String {
     let mut at = 0;
     while n >= 999.5 && at + 1 < units.len() {

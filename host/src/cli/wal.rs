@@ -1,7 +1,7 @@
-//! `nokv wal`: work on directories of log segments, ours or foreign, with or without a database around them.
+//! `nokv wal`: operates on directories of log segments, whether a database's WAL or a standalone log.
 //!
-//! Only `append` writes into the log, and it does so as any program does: through the log's own calls, under its lock.
-//! The others take no lock and work beside a writer. Records are printed in one form by `dump` and `tail`.
+//! Only `append` writes to the log, through the public API and under the log's lock. The other commands take no lock
+//! and can run alongside a writer. `dump` and `tail` share one output format.
 
 use std::ffi::OsString;
 use std::io::{self, BufRead, Read};
@@ -22,10 +22,10 @@ use crate::Error;
 use crate::wal_tail::FileTail;
 use output::plural;
 
-/// How long `tail --follow` waits between two looks.
+/// The polling interval of `tail --follow`.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The complaint about a log.
+/// Converts a log error into a [`Failure`].
 fn log_failure(dir: &str, error: &Error) -> Failure {
     match error {
         Error::Locked { file, pid } => {
@@ -77,7 +77,7 @@ impl<B: Backend> Session<'_, B> {
                 let follow = if whole_behind == 1 { "follows" } else { "follow" };
                 let what = format!("the log is damaged ({what}), and {behind} {follow}");
                 let place = format!("{dir} segment {segment} offset {offset}");
-                // Only a database can be repaired; of other logs what is whole can be told.
+                // Only a database can be repaired. A standalone log can only be verified.
                 let next = match is_database(&log.dir.join("..")) {
                     true => "keep a copy of the directory; nokv repair shows what can be saved",
                     false => "keep a copy of the directory; nokv wal verify shows all damage",
@@ -115,7 +115,7 @@ impl<B: Backend> Session<'_, B> {
             Some(records) => records.iter().try_for_each(|r| appender.append(r).map_err(fail)),
             None => each_line(&mut io::stdin().lock(), |line| appender.append(line).map_err(fail)),
         };
-        // What was appended before a bad line counts as appended: it is made durable and the log closed.
+        // Close and sync even after an error, so that the records appended so far are durable.
         let (records, first, last) = (appender.records, appender.first, appender.last);
         let closed = log.close().map_err(fail);
         done.and(closed.map(|_| ())).map_err(|mut failure| {
@@ -169,7 +169,7 @@ impl<B: Backend> Session<'_, B> {
             if !args.follow {
                 let Position { segment, offset } = tail.position();
                 return match segment {
-                    // A log may be about to be made.
+                    // Not an error: the log may be about to be created.
                     0 => {
                         let Failure { what, place, next, .. } = no_segments(&args.log);
                         self.note(&format!("{what}: {place}: {next}"))
@@ -214,7 +214,7 @@ fn no_segments(log: &WalDir) -> Failure {
     Failure::new(format!("there are no log segments (NNNNNNNNN{})", log.ext), dir.to_string(), next)
 }
 
-/// The file system, if the directory is there.
+/// Returns the file system, after checking that the log directory exists.
 fn listed(log: &WalDir) -> Result<StdFs> {
     let (fs, dir) = (StdFs::new(), text_of(&log.dir)?);
     match fs.list(dir) {
@@ -223,7 +223,7 @@ fn listed(log: &WalDir) -> Result<StdFs> {
     }
 }
 
-/// Log index of the next record if it follows the last one; 0 where the log counts none.
+/// Returns the log index that follows the last record, or 0 if the log has no indexes.
 fn following(log: &Log<StdFs>) -> u64 {
     let segments = log.segments();
     match segments.iter().rev().find(|s| s.entries > 0 || s.first_log_index != 0) {
@@ -262,7 +262,7 @@ impl<'l> Appender<'l> {
     }
 }
 
-/// The records of the command line, `None` for those of standard input. Checked before the log is touched.
+/// Returns the records from `--value` or `--hex`, or `None` to read standard input. Runs before the log is opened.
 fn given_records(args: &WalAppend) -> Result<Option<Vec<Vec<u8>>>> {
     if !args.value.is_empty() {
         let bytes = |value: &OsString| value.as_encoded_bytes().to_vec();
@@ -285,7 +285,7 @@ fn given_records(args: &WalAppend) -> Result<Option<Vec<Vec<u8>>>> {
     args.hex.iter().map(bytes).collect::<Result<_>>().map(Some)
 }
 
-/// Gives each line to `visit` as it comes. The last one needs no line feed.
+/// Calls `visit` for each line as it arrives. The last line needs no line feed.
 fn each_line(input: &mut impl BufRead, mut visit: impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
     // A frame's length is 32 bits.
     const LINE_BYTES_MAX: u64 = u32::MAX as u64;

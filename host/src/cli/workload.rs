@@ -139,7 +139,9 @@ impl<B: Backend> Session<'_, B> {
         let seconds = start.elapsed().as_secs_f64();
         self.report(&done, seconds)?;
         if args.hold && !interrupt.is_interrupted() {
-            self.note("the workload is done and the database stays open: standard input: close it (Ctrl-D) to exit")?;
+            self.note(
+                "the workload is done and the database stays open: standard input: close it (Ctrl-D) to exit",
+            )?;
             wait_for_end_of_input(&interrupt);
         }
         drop(server);

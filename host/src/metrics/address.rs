@@ -1,10 +1,10 @@
-//! Addresses to listen on: without a host they are loopback, and so they stay unless remote ones are allowed.
+//! Parses metrics listen addresses. The host defaults to loopback, and other hosts must be allowed explicitly.
 
 use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
 
 use super::ServeError;
 
-/// The addresses that `text` names, checked.
+/// Resolves `text`, and rejects non-loopback addresses unless `allow_remote` is set.
 pub(super) fn parse(text: &str, allow_remote: bool) -> Result<Vec<SocketAddr>, ServeError> {
     let wrong = |what: String| ServeError::Address { address: text.to_owned(), what };
     let port = text.strip_prefix(':').unwrap_or(text);
@@ -23,8 +23,8 @@ pub(super) fn parse(text: &str, allow_remote: bool) -> Result<Vec<SocketAddr>, S
     }
 }
 
-/// May a request that names this host be answered on loopback? A page in a browser can make its own name point
-/// here; the name that it then sends gives it away.
+/// Returns whether a `Host` header is `localhost` or an IP address. Rejecting other names prevents DNS rebinding
+/// attacks from web pages.
 pub(super) fn is_local_host(host: &str) -> bool {
     let name = match host.strip_prefix('[') {
         Some(v6) => v6.split(']').next().unwrap_or(""),

@@ -1,4 +1,4 @@
-//! Metrics over HTTP: what monitors, `nokv stats --expvar` and `nokv top` read of a running process.
+//! An HTTP server for the metrics of a running process, used by Prometheus, `nokv stats --expvar` and `nokv top`.
 //!
 //! | path | answer |
 //! |---|---|
@@ -7,11 +7,14 @@
 //! | `/` | a web page with all of it, for browsers; the list of paths for all others |
 //! | `/health` | the health as JSON; status 503 when a cause keeps the database from taking writes, else 200 |
 //!
-//! 1. On loopback unless [`MetricsOptions::allow_remote`] is set: statistics name hot keys, and there is no password.
-//! 2. One thread, one request a connection, with bounds for their number, size and time: a slow or hostile peer
-//!    costs the database nothing.
-//! 3. The server holds a handle: the database closes by [`Db::close`], or when the last handle and the server are
-//!    gone. After a close the answers are 503.
+//! 1. The server listens only on loopback unless [`MetricsOptions::allow_remote`] is set, because the statistics reveal
+//!    hot keys and there is no authentication. Without that option, a `Host` header other than `localhost` or an IP
+//!    address gets 403.
+//! 2. One dedicated thread serves one request per connection, so a slow or hostile client cannot block the database.
+//!    Limits: 128 open connections (the oldest is closed for a new one), 16 concurrent responses, 64 headers in 16 KiB
+//!    within 5 s, and 30 s per connection. Only `GET` and `HEAD` are allowed.
+//! 3. The server holds a database handle, so the database closes on [`Db::close`], or when the server and all other
+//!    handles are dropped. After that, the endpoints return 503.
 //!
 //! ```
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -46,31 +49,31 @@ pub use table::{COUNTER_MAPS, From, Kind, METRICS, Metric, NOT_METRICS};
 
 use crate::Db;
 
-/// How metrics are served.
+/// Options of the metrics server.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct MetricsOptions {
-    /// Lets other machines in: allows addresses that are not loopback, and requests that name any host.
+    /// Allows non-loopback listen addresses, and requests with any `Host` header.
     pub allow_remote: bool,
 }
 
-/// Why metrics are not served.
+/// Why the metrics server could not start.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum ServeError {
-    /// The address makes no sense.
+    /// The address is malformed or cannot be resolved.
     Address {
-        /// As it was given.
+        /// The address as given.
         address: String,
         /// What is wrong with it.
         what: String,
     },
-    /// The address can be reached from other machines, which was not allowed.
+    /// The address is not loopback, and [`MetricsOptions::allow_remote`] is not set.
     NotLoopback(SocketAddr),
-    /// The system refuses to listen there, or to start a thread.
+    /// Binding the address or starting the server thread failed.
     Listen {
-        /// Where.
+        /// The address as given.
         address: String,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
 }
@@ -96,11 +99,12 @@ impl std::error::Error for ServeError {
     }
 }
 
-/// Serves the metrics of `db` at `addr` until the guard that it gives is dropped. `addr` is `HOST:PORT`, or `PORT` or
-/// `:PORT` for 127.0.0.1; port 0 takes a free one.
+/// Serves the metrics of `db` at `addr` until the returned guard is dropped. `addr` is `HOST:PORT`, or `PORT` or
+/// `:PORT` for 127.0.0.1. Port 0 picks a free port.
 ///
 /// # Errors
-/// [`ServeError`]; above all [`ServeError::NotLoopback`], for which see [`serve_with`].
+/// Fails if the address is invalid or cannot be bound. A non-loopback address gives [`ServeError::NotLoopback`]; use
+/// [`serve_with`] to allow it.
 pub fn serve<V: Vfs, I: MemIndex>(db: &Db<V, I>, addr: &str) -> Result<MetricsServer, ServeError> {
     serve_with(db, addr, MetricsOptions::default())
 }

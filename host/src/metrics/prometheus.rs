@@ -1,7 +1,7 @@
 //! The statistics in the Prometheus text format, version 0.0.4.
 //!
-//! Numbers are looked up by their JSON paths, so that what is shown is what `/debug/vars` shows. A number that is not
-//! there gives no line; flags are 0 and 1.
+//! Values are looked up by JSON path, so they match `/debug/vars`. An absent value produces no sample. Booleans are 0
+//! or 1.
 
 use std::fmt::Write;
 
@@ -9,7 +9,7 @@ use serde_json::Value as Json;
 
 use super::table::{COUNTER_HELP, COUNTER_MAPS, From, Kind, LABELS, METRICS, Metric};
 
-/// The type of the answer.
+/// The content type of the response.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Labels and value of one sample.
@@ -28,16 +28,21 @@ pub fn render(text: &mut String, stats: &Json) {
     }
 }
 
-/// Appends what is known of the process to `text`.
+/// Appends `nokv_build_info` and `nokv_healthy` to `text`.
 pub fn render_process(text: &mut String, process: &Json, is_healthy: bool) {
     head(text, "nokv_build_info", Kind::Gauge, "Always 1; the label is the NoKV version.");
     let version = process.get("version").and_then(Json::as_str).unwrap_or("");
     sample(text, "nokv_build_info", "", &[("version", version.to_owned())], "1");
-    head(text, "nokv_healthy", Kind::Gauge, "0 if a failure prevents writes, otherwise 1; a read-only database or a full disk still counts as healthy. See /health.");
+    head(
+        text,
+        "nokv_healthy",
+        Kind::Gauge,
+        "0 if a failure prevents writes, otherwise 1; a read-only database or a full disk still counts as healthy. See /health.",
+    );
     sample(text, "nokv_healthy", "", &[], if is_healthy { "1" } else { "0" });
 }
 
-/// Appends a gauge whose samples have one label, or none where its name is empty.
+/// Appends a gauge whose samples have one label, or no label if `label` is empty.
 #[cfg(all(feature = "cli", feature = "cluster"))]
 pub(crate) fn gauge(text: &mut String, name: &str, help: &str, label: &str, samples: &[(u64, f64)]) {
     head(text, name, Kind::Gauge, help);
@@ -121,14 +126,14 @@ fn sample(text: &mut String, name: &str, suffix: &str, labels: &[(&str, String)]
     let _ = writeln!(text, " {value}");
 }
 
-/// What a number at `path` is multiplied with to be in the unit of `name`.
+/// Returns the factor that converts the statistic at `path` to the unit of the metric `name`.
 fn scale(path: &str, name: &str) -> f64 {
     let last = path.rsplit('.').next().unwrap_or(path);
     match () {
         () if !name.contains("_seconds") => 1.0,
         () if last.ends_with("_ms") => 1e-3,
         () if last.ends_with("_ns") || last.contains("_ns_") => 1e-9,
-        // Nanoseconds without a unit in the original's name.
+        // These NoKV 0.7 fields are in nanoseconds, although their names have no unit.
         () if last == "window_slot_duration" || last == "decay_interval" => 1e-9,
         () => 1.0,
     }
@@ -148,7 +153,7 @@ fn at<'a>(value: &'a Json, path: &str) -> Option<&'a Json> {
     path.split('.').try_fold(value, |value, name| value.get(name))
 }
 
-/// Finds every value at `rest`, a path with `[]` and `*`, below `done`.
+/// Collects every value that matches the path `rest`, which may contain `[]` and `*`. `done` is the path of `value`.
 fn find<'a>(
     value: &'a Json,
     rest: &str,
@@ -186,7 +191,7 @@ fn find<'a>(
     }
 }
 
-/// The statistics that a metric takes its samples from.
+/// Returns the JSON paths of all statistics that are exported as metrics.
 pub fn paths() -> impl Iterator<Item = &'static str> {
     METRICS.iter().copied().flatten().flat_map(|metric| metric.from).map(|from: &From| from.path)
 }

@@ -1,7 +1,7 @@
 //! The HTTP server: one named thread with a runtime of its own.
 //!
-//! 1. A connection carries one request, ends after [`CONNECTION_MAX`], and at most [`CONNECTIONS_MAX`] are open;
-//!    the oldest makes room for a new one, so silent ones keep nobody out.
+//! 1. A connection carries one request and is closed after [`CONNECTION_MAX`]. At [`CONNECTIONS_MAX`] open connections
+//!    the oldest is closed, so idle clients cannot lock others out.
 //! 2. A request's line and headers take at most [`REQUEST_BYTES_MAX`]; its body is not read.
 
 use std::collections::VecDeque;
@@ -28,18 +28,18 @@ use super::page::{self, PAGE, PARTS};
 use super::source::{HEALTH_KEY, Need, PROCESS_KEY, STATS_KEY, Source};
 use super::{MetricsOptions, ServeError, address, prometheus};
 
-/// Open connections, and those among them whose answers are being made.
+/// Maximum open connections. `ANSWERS_MAX` limits the responses being built concurrently.
 const CONNECTIONS_MAX: usize = 128;
 const ANSWERS_MAX: usize = 16;
-/// Request line and headers, in bytes.
+/// Maximum size of the request line and headers, in bytes.
 const REQUEST_BYTES_MAX: usize = 16 << 10;
-/// Header lines of a request.
+/// Maximum number of request headers.
 const HEADERS_MAX: usize = 64;
-/// A request that did not arrive by then is given up.
+/// Timeout for receiving the request headers.
 const HEADERS_TIMEOUT: Duration = Duration::from_secs(5);
-/// A connection is given up after this, whatever it does.
+/// Maximum lifetime of a connection.
 const CONNECTION_MAX: Duration = Duration::from_secs(30);
-/// How long accepting pauses after it failed, for example for want of file descriptors.
+/// Pause after a failed `accept`, for example when file descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -47,7 +47,7 @@ const JSON: &str = "application/json";
 const PATHS: &str =
     "/metrics      Prometheus text\n/debug/vars   statistics as JSON\n/health       health check\n";
 
-/// A place to listen at, before there is anything to tell.
+/// A bound socket. Binding is separate from serving, so that a port conflict is found before a database is opened.
 pub(crate) struct Listener {
     name: String,
     at: SocketAddr,
@@ -96,7 +96,7 @@ impl MetricsServer {
         Ok(Self { at, stop: Some(stop), thread: Some(thread) })
     }
 
-    /// Where it listens; the port is the one that was taken where 0 was asked for.
+    /// Returns the bound address, with the actual port if port 0 was requested.
     pub const fn local_addr(&self) -> SocketAddr {
         self.at
     }
@@ -105,7 +105,7 @@ impl MetricsServer {
 impl Drop for MetricsServer {
     fn drop(&mut self) {
         if let Some(stop) = self.stop.take() {
-            // Its thread may have ended by itself.
+            // The send fails if the server thread has already exited.
             let _ = stop.send(());
         }
         if let Some(thread) = self.thread.take() {
@@ -125,12 +125,12 @@ async fn accept_until(stopped: oneshot::Receiver<()>, listener: TcpListener, sta
         let error = accept(listener, state).await;
         tracing::error!(%error, "the metrics server has stopped");
     });
-    // The sender goes with the guard.
+    // Resolves when the [`MetricsServer`] is dropped.
     let _ = stopped.await;
     accepting.abort();
 }
 
-/// Answers connections; ends only when the listener cannot be used at all.
+/// Accepts and serves connections. Returns only if the listener is unusable.
 async fn accept(listener: TcpListener, state: Arc<State>) -> io::Error {
     let listener = match tokio::net::TcpListener::from_std(listener) {
         Ok(listener) => listener,
@@ -197,7 +197,7 @@ fn json(status: StatusCode, value: &Json) -> Answer {
     answer(status, JSON, text)
 }
 
-/// A file of the page.
+/// Builds the response for a static file of the page.
 fn file(file: &page::File) -> Answer {
     let mut response = answer(StatusCode::OK, file.kind, file.text);
     let headers = response.headers_mut();
@@ -206,20 +206,20 @@ fn file(file: &page::File) -> Answer {
     response
 }
 
-/// What a request is for.
+/// The endpoint that a request maps to.
 enum Route {
     Metrics,
-    /// All that the process knows by itself, or with what others have to be asked for.
+    /// `/debug/vars`. With `alone`, only this process's own data, without polling other nodes.
     Vars {
         alone: bool,
     },
     Health,
-    /// Nothing: this is the answer.
+    /// A response that needs no data from the source.
     Known(Answer),
 }
 
 impl State {
-    /// What has to be found out for a request.
+    /// Validates a request and maps it to an endpoint.
     fn route(&self, request: &Request<Incoming>) -> Route {
         let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
         if !self.allow_remote && !host.is_none_or(address::is_local_host) {
@@ -298,7 +298,7 @@ impl State {
     }
 }
 
-/// `/`: the page for browsers, the paths for all others.
+/// Responds to `/` with the web page for browsers, and the list of paths for other clients.
 fn start(request: &Request<Incoming>) -> Answer {
     let is_browser = page::is_wanted(request.headers());
     let mut response = if is_browser { file(&PAGE) } else { answer(StatusCode::OK, TEXT, PATHS) };

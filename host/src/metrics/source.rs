@@ -1,4 +1,4 @@
-//! What the server asks of a database or of a cluster, without its types.
+//! The interface through which the metrics server reads a database or a cluster.
 
 use std::pin::Pin;
 use std::time::Instant;
@@ -12,25 +12,25 @@ use crate::Db;
 pub const STATS_KEY: &str = "NoKV.Stats";
 /// The key of the health in `/debug/vars`.
 pub const HEALTH_KEY: &str = "NoKV.Health";
-/// The key of what is known of the process in `/debug/vars`.
+/// The key of the process information in `/debug/vars`.
 pub const PROCESS_KEY: &str = "NoKV.Process";
-/// The key of the Redis server's commands in `/debug/vars`: times, and slow ones. Left out without a server.
+/// The key of the Redis command latencies and slow log in `/debug/vars`. Absent without a Redis server.
 pub const REDIS_KEY: &str = "NoKV.Redis";
-/// The key of a cluster's nodes and regions in `/debug/vars`; left out by processes of no cluster.
+/// The key of a cluster's nodes and regions in `/debug/vars`. Absent outside a cluster.
 pub const CLUSTER_KEY: &str = "NoKV.Cluster";
 
 /// The health as the server shows it.
 pub(crate) struct Condition {
-    /// Is it well? A database that was opened read-only is.
+    /// False if `/health` should return 503. A database that was opened read-only is healthy.
     pub(crate) is_healthy: bool,
-    /// The whole of it.
+    /// The body of `/health`.
     pub(crate) health: Json,
 }
 
-/// For what a source has to know how other processes are.
+/// The data that a request needs, so that a source polls other processes only when necessary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Need {
-    /// Its own health.
+    /// [`Source::condition`].
     Health,
     /// [`Source::add_metrics`].
     Metrics,
@@ -38,9 +38,9 @@ pub(crate) enum Need {
     More,
 }
 
-/// Where the answers come from.
+/// A provider of statistics and health for the metrics server.
 pub(crate) trait Source: Send + Sync {
-    /// Called before the others, for sources that have to ask other processes first.
+    /// Called before the other methods, so that a source can poll other processes first.
     fn refresh(&self, _need: Need) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
         Box::pin(std::future::ready(()))
     }
@@ -49,15 +49,15 @@ pub(crate) trait Source: Send + Sync {
     fn stats(&self) -> Option<Json>;
     /// The health.
     fn condition(&self) -> Condition;
-    /// Process id, version, directory, time served.
+    /// Returns the process id, version, directory and uptime.
     fn process(&self) -> Json;
-    /// Adds to `/metrics` what is in no statistics.
+    /// Appends metrics that are not derived from the statistics.
     fn add_metrics(&self, _text: &mut String) {}
     /// Other keys of `/debug/vars`.
     fn more(&self) -> Vec<(&'static str, Json)>;
 }
 
-/// What is known of this process, which serves a directory since then.
+/// Returns the process information for `/debug/vars`. `since` is when the process began serving `dir`.
 pub(crate) fn process(dir: &str, since: Instant) -> Json {
     json!({
         "pid": std::process::id(),
@@ -67,7 +67,7 @@ pub(crate) fn process(dir: &str, since: Instant) -> Json {
     })
 }
 
-/// A database.
+/// The source for a local database.
 pub(crate) struct Handle<V: Vfs, I: MemIndex> {
     db: Db<V, I>,
     since: Instant,

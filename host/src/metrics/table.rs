@@ -1,10 +1,13 @@
-//! Which statistic goes out under which Prometheus name. Plain data, looked up by the JSON path of the statistics.
+//! The table of Prometheus metrics: name, type, JSON path in the statistics, and HELP text. The HELP text is the
+//! metric's reference documentation.
 //!
-//! 1. Every number of the statistics stands here, or in [`NOT_METRICS`] with the reason: a test compares.
-//! 2. Names start with `nokv_` and end in their unit; counters end in `_total`. Times go out in seconds, whatever unit
-//!    the statistics have: the last part of the path says it (`_ms`, `_ns`), the name's `_seconds` asks for it.
-//! 3. In a path, `[]` stands for each element of a list and `*` for each key of a map; [`LABELS`] says which labels
-//!    they give.
+//! 1. Every numeric statistic is listed here, or in [`NOT_METRICS`] with a reason. A test enforces this.
+//! 2. Names start with `nokv_` and end in their unit; counters end in `_total`. A metric named `_seconds` is converted
+//!    from the unit at the end of its path (`_ms`, `_ns`).
+//! 3. In a path, `[]` matches each element of a list and `*` each key of a map. [`LABELS`] defines the resulting
+//!    labels.
+//! 4. Counters, means, maxima and ratios cover the time since the database was opened, and are 0 before the first
+//!    event.
 
 /// The Prometheus type of a metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,22 +25,22 @@ pub enum Kind {
 pub struct From {
     /// JSON path in the statistics.
     pub path: &'static str,
-    /// Goes behind the name of the metric: `_sum` and `_count` of a summary.
+    /// Appended to the metric name: `_sum` or `_count` for a summary.
     pub suffix: &'static str,
-    /// A label that the path does not give.
+    /// A constant label, in addition to those derived from the path.
     pub label: Option<(&'static str, &'static str)>,
 }
 
 /// One metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Metric {
-    /// Its name.
+    /// The metric name.
     pub name: &'static str,
-    /// Its type.
+    /// The metric type.
     pub kind: Kind,
-    /// One line about it.
+    /// The HELP text, on one line.
     pub help: &'static str,
-    /// Its samples.
+    /// The sources of the metric's samples.
     pub from: &'static [From],
 }
 
@@ -53,7 +56,7 @@ pub const LABELS: &[(&str, &[&str])] = &[
     ("redis.commands_per_operation.*", &["operation"]),
 ];
 
-/// Maps of counters whose names are not known here: each goes out as `nokv_NAME_total`.
+/// Maps of counters with dynamic keys. Each entry is exported as `nokv_KEY_total`.
 pub const COUNTER_MAPS: &[&str] = &["engine.counters"];
 
 /// The HELP text of each counter in [`COUNTER_MAPS`], by its key.
@@ -61,7 +64,10 @@ pub(super) const COUNTER_HELP: &[(&str, &str)] = &[
     ("reads", "Point reads; each key of a multi_get counts."),
     ("writes", "Write operations."),
     ("batches", "Write batches committed."),
-    ("written_bytes", "Encoded size of the committed write batches, with pointers in place of values in the value log."),
+    (
+        "written_bytes",
+        "Encoded size of the committed write batches, with pointers in place of values in the value log.",
+    ),
     ("log_records", "WAL records written for write batches; one record holds one group commit."),
     ("log_bytes", "WAL bytes written for write batches, including record headers."),
     ("syncs", "WAL syncs that a caller waited for."),
@@ -75,12 +81,15 @@ pub(super) const COUNTER_HELP: &[(&str, &str)] = &[
     ("dropped_entries", "Overwritten, deleted and expired entries dropped by compactions and value-log GC."),
     ("background_errors", "Failed background jobs, such as flushes and compactions."),
     ("iterators_reused", "Iterators that reused the buffers of an earlier iterator."),
-    ("skipped_keys", "Keys that iterators skipped because they were deleted, expired or newer than the snapshot."),
+    (
+        "skipped_keys",
+        "Keys that iterators skipped because they were deleted, expired or newer than the snapshot.",
+    ),
     ("gc_runs", "Completed value-log GC runs."),
     ("gc_segments", "Segments freed by value-log GC."),
 ];
 
-/// Statistics that are no metrics, and why. A path covers what is below it.
+/// Statistics that are not exported, with the reason. A path also covers its children.
 pub const NOT_METRICS: &[(&str, &str)] = &[
     ("value_log.heads.*.Len", "always 0"),
     ("lsm.levels[].level", "a label"),
@@ -130,7 +139,7 @@ const fn latency(path: &'static str, quantile: &'static str) -> From {
     From { path, suffix: "", label: Some(("quantile", quantile)) }
 }
 
-/// The statistics of the original.
+/// Metrics for the statistics that NoKV 0.7 also has.
 const ORIGINAL: &[Metric] = metrics! {
     Gauge "nokv_entries" "entries" "Entries in SSTables and memtables, including old versions, tombstones and expired entries; not a key count."
 
@@ -268,7 +277,7 @@ const ORIGINAL: &[Metric] = metrics! {
     Counter "nokv_redis_operation_commands_total" "redis.commands_per_operation.*" "Redis commands received, by command name."
 };
 
-/// Hot-key rings.
+/// Metrics of the hot-key trackers.
 const RINGS: &[Metric] = rings! {
     Gauge "nokv_hot_ring_buckets" "buckets" "Hash buckets of the hot-key tracker (HotRing); present only with hot_ring_enabled."
     Gauge "nokv_hot_ring_keys" "nodes" "Keys in the hot-key tracker; with rotation, in its active generation."
@@ -288,7 +297,7 @@ const RINGS: &[Metric] = rings! {
     Gauge "nokv_hot_ring_last_decay_timestamp_seconds" "last_decay_unix" "Unix time of the last decay of the hot-key counts; 0 if never."
 };
 
-/// What is on top of the original's statistics.
+/// Metrics for the statistics under `engine`, which NoKV 0.7 does not have.
 const ENGINE: &[Metric] = metrics! {
     Gauge "nokv_offline" "engine.offline" "1 if the statistics were computed from files only, so that counters and latencies are 0."
     Gauge "nokv_seq_published" "engine.seqs.published" "Highest sequence number visible to reads."

@@ -1,11 +1,13 @@
-//! Forms the cluster that a topology describes, without an operator's `init`.
+//! Bootstraps the cluster that a topology describes, without `nokv cluster init`.
 //!
-//! Who may call it: a node with a new directory. One topology never gives two clusters:
+//! Runs on a node with a new directory. One topology never produces two clusters:
 //!
-//! 1. One store is the founder: the lowest one of the region with the first key.
-//! 2. It forms the cluster only when PD and every listed store answer, under their numbers, that they are empty.
-//! 3. If one of them belongs to a cluster, the founder forms none. It joins that one, or is refused for having lost its disk.
-//! 4. Then it hands regions to the leaders that the topology names. That is a wish: a failure or a crash leaves other leaders.
+//! 1. Exactly one store bootstraps: the one with the lowest id among the peers of the first region.
+//! 2. It bootstraps only after PD and every listed store have confirmed their ids and reported that they are empty.
+//! 3. If any of them already belongs to a cluster, it does not bootstrap. It joins that cluster, or is rejected as a
+//!    member that has lost its disk.
+//! 4. Afterwards it transfers leadership to the stores that the topology names. This is best effort: after an error or
+//!    a crash, other stores may lead.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -16,26 +18,26 @@ use nokv_proto::Bytes;
 use crate::cluster::{Client, ClusterError, StoreInfo};
 use crate::{CfId, RegionMeta};
 
-/// Between two rounds of questions.
+/// Interval between polls of the other nodes.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Between two lines of the log that say who is missing.
+/// Interval between warnings about nodes that do not respond.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
-/// How long the founder tries to hand regions to their leaders.
+/// How long the initial leader transfers are retried.
 const LEADERS_WITHIN_MS: u64 = 60_000;
 
-/// The store that forms the cluster of these regions.
+/// Returns the id of the store that bootstraps a cluster with these regions.
 pub(super) fn bootstrap_store(regions: &[RegionMeta]) -> Option<u64> {
     let first = regions.iter().filter(|region| region.start_key.is_empty());
     first.flat_map(|region| &region.peers).map(|peer| peer.store_id).min()
 }
 
-/// A founder that waits for the others.
+/// The state of the bootstrapping store while it waits for the other nodes.
 pub(super) struct Bootstrapper {
     client: Client,
-    /// The founder first.
+    /// All stores of the new cluster, this one first.
     stores: Vec<StoreInfo>,
     regions: Vec<RegionMeta>,
-    /// First keys of regions, with their leaders.
+    /// The start key of each region with a preferred leader, and that leader's store id.
     leaders: Vec<(Vec<u8>, u64)>,
     is_done: bool,
     polled_at: Instant,
@@ -60,7 +62,8 @@ impl Bootstrapper {
         }
     }
 
-    /// Forms the cluster if all are there. Leaders are handed over in the background, for as long as the founder lives.
+    /// Bootstraps the cluster if all nodes respond. Leader transfers then run in the background until `self` is
+    /// dropped.
     pub(super) fn step(&mut self) -> Result<(), ClusterError> {
         if self.is_done || self.polled_at.elapsed() < POLL_INTERVAL {
             return Ok(());
@@ -99,12 +102,12 @@ impl Bootstrapper {
             }
             stores.push(StoreInfo { address: address.clone(), ..found });
         }
-        // Every border is a cut, so gaps and overlaps become regions of their own.
+        // Split at every region boundary, so gaps and overlaps in the topology become regions of their own.
         let boundaries = self.regions.iter().flat_map(|region| [&region.start_key, &region.end_key]);
         let split_keys =
             boundaries.filter(|key| !key.is_empty()).map(|key| space::cluster_key(CfId::DEFAULT, key));
         let split_keys = split_keys.collect::<Result<BTreeSet<Bytes>, _>>()?;
-        // An even number is rounded up: no region has fewer copies than it asked for.
+        // Round an even count up, so that no region gets fewer replicas than the topology lists.
         let replicas = self.regions.iter().map(|region| region.peers.len()).max().unwrap_or(1) | 1;
         let replicas = u32::try_from(replicas).unwrap_or(u32::MAX);
         self.client.wait(cluster.init_with(stores, split_keys.into_iter().collect(), replicas))?;

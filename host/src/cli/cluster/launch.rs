@@ -1,6 +1,7 @@
-//! What a node starts with: flags first, then the topology file, then its directory, then the defaults.
+//! Resolves a node's startup configuration. Precedence, highest first: flags, topology file, the node's directory,
+//! defaults.
 //!
-//! Who may call it: [`super::serve`]. Files are only read here, and nobody is asked.
+//! Used by [`super::serve`]. Only reads files, and contacts no other node.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -23,41 +24,41 @@ use crate::{RegionMeta, RegionState};
 const ADDRESS: &str = "127.0.0.1:20160";
 const PD_ADDRESS: &str = "127.0.0.1:2379";
 const PD_DIR: &str = "nokv-pd";
-/// Regions that a greeting shows.
+/// The number of regions listed in the startup banner.
 const SAMPLES: usize = 5;
 
-/// A node that is about to start.
+/// The configuration of a node that is about to start.
 pub(super) struct Launch {
     pub options: NodeOptions,
-    /// The address of PD, and how long an answer may take.
+    /// The address of PD. `timeout` limits each request during startup.
     pub pd: Option<String>,
     pub timeout: Duration,
-    /// Has the directory never been part of a cluster? Known only for nodes of a topology.
+    /// The directory has never belonged to a cluster. Determined only for nodes that start from a topology.
     pub is_new: bool,
-    /// The regions that the cluster is to begin with.
+    /// The initial regions of a new cluster.
     pub seeds: Vec<RegionMeta>,
-    /// First keys of those regions, with the stores that are to lead them first.
+    /// The start key of each initial region with a preferred leader, and that leader's store id.
     pub leaders: Vec<(Vec<u8>, u64)>,
-    /// What it prints once it listens at an address.
+    /// Builds the startup lines, given the bound address.
     pub banner: Box<dyn FnOnce(SocketAddr) -> Vec<String>>,
 }
 
-/// What a directory knows of its cluster.
+/// The cluster state stored in a node's directory.
 #[derive(Default)]
 struct StoredState {
-    /// What `nokv config manifest` wrote.
+    /// The initial regions recorded by `nokv config manifest`.
     seeds: Vec<RegionMeta>,
-    /// Its replicas, if it belongs to a cluster.
+    /// The node's replicas, or `None` if it belongs to no cluster.
     replicas: Option<Vec<RegionMeta>>,
     stores: Vec<StoreInfo>,
-    /// Its id and last address, if it belongs to a cluster. The address may be empty.
+    /// The node's store id and last address, if it belongs to a cluster. The address may be empty.
     own: Option<(u64, String)>,
 }
 
 impl StoredState {
     fn read(dir: &Path) -> Result<Self> {
         let dir = text_of(dir)?;
-        // What is wrong with a directory is told when the node opens it.
+        // Problems with the directory are reported when the node opens it.
         if !nokv_core::manifest::probe(&nokv_vfs_std::StdFs::new(), dir).unwrap_or(false) {
             return Ok(Self::default());
         }
@@ -80,39 +81,30 @@ impl StoredState {
     }
 }
 
-/// The id of the node that `nokv serve` starts, and its last address if the id comes from its directory.
+/// Returns the store id for `nokv serve` and, if the id comes from the directory, the node's last address.
 pub(super) fn identity(dir: Option<&Path>, args: &ServeArgs) -> Result<(u64, Option<String>)> {
     if args.store_id != 0 {
         return Ok((args.store_id, None));
     }
     let own = dir.map(StoredState::read).transpose()?.and_then(|stored| stored.own);
     own.map(|(id, address)| (id, given(address))).ok_or_else(|| {
-        let next =
-            "pass --store-id for a new node, or the directory of an existing member with --workdir";
+        let next = "pass --store-id for a new node, or the directory of an existing member with --workdir";
         Failure::new("the store id of this node is unknown", "--store-id", next)
     })
 }
 
-/// `HOST:PORT`, or `:PORT` for all addresses of this machine.
+/// Resolves `HOST:PORT`, or `:PORT` for all interfaces. Prefers IPv4.
 fn address(text: &str) -> Result<SocketAddr> {
     let whole = if text.starts_with(':') { format!("0.0.0.0{text}") } else { text.to_owned() };
     whole.to_socket_addrs().ok().and_then(|all| all.min_by_key(SocketAddr::is_ipv6)).ok_or_else(|| {
-        Failure::new(
-            "invalid address",
-            format!("--addr {text}"),
-            "use IP:PORT, such as 127.0.0.1:20160",
-        )
+        Failure::new("invalid address", format!("--addr {text}"), "use IP:PORT, such as 127.0.0.1:20160")
     })
 }
 
 fn peer(text: &str) -> Result<(u64, String)> {
     let parts = text.split_once('=').and_then(|(id, address)| Some((id.parse().ok()?, address.to_owned())));
     parts.ok_or_else(|| {
-        Failure::new(
-            "invalid peer",
-            format!("--peer {text}"),
-            "use N=HOST:PORT, such as 2=10.0.0.2:20160",
-        )
+        Failure::new("invalid peer", format!("--peer {text}"), "use N=HOST:PORT, such as 2=10.0.0.2:20160")
     })
 }
 
@@ -125,14 +117,14 @@ fn given(text: String) -> Option<String> {
     Some(text).filter(|text| !text.is_empty())
 }
 
-/// The store that a number of `--peer` means. In NoKV 0.7 it is that of a replica, although its help speaks of stores.
+/// Maps the id in `--peer` to a store id. NoKV 0.7 treats it as a peer id, although its help calls it a store id.
 fn store_of(id: u64, seeds: &[RegionMeta]) -> Option<u64> {
     let peers = || seeds.iter().flat_map(|region| &region.peers);
     let peer = peers().find(|peer| peer.peer_id == id).or_else(|| peers().find(|peer| peer.store_id == id));
     peer.map(|peer| peer.store_id)
 }
 
-/// The first lines that a store of NoKV 0.7 prints.
+/// The startup lines about regions, in the format of NoKV 0.7.
 fn regions_lines(regions: &[RegionMeta], id: u64) -> Vec<String> {
     if regions.is_empty() {
         return vec!["Manifest contains no regions; waiting for bootstrap".to_owned()];
@@ -148,7 +140,7 @@ fn regions_lines(regions: &[RegionMeta], id: u64) -> Vec<String> {
 }
 
 impl Launch {
-    /// Of `nokv serve`, with what [`identity`] found.
+    /// Builds the configuration for `nokv serve` from the result of [`identity`].
     pub(super) fn of_store(
         (id, last): (u64, Option<String>),
         dir: Option<&Path>,
@@ -196,7 +188,7 @@ impl Launch {
         if is_legacy { launch.in_topology(&file, args) } else { Ok(launch) }
     }
 
-    /// Adds what the file and the directory say of regions and of the other stores.
+    /// Adds the regions and store addresses from the topology file and the directory.
     fn in_topology(mut self, file: &Topology, args: &ServeArgs) -> Result<Self> {
         let id = self.options.id;
         let stored = StoredState::read(&self.options.database.work_dir)?;
@@ -219,7 +211,9 @@ impl Launch {
         match (bootstrap::bootstrap_store(&self.seeds), unknown) {
             _ if !self.is_new || self.seeds.is_empty() => {}
             (None, _) => {
-                tracing::warn!("no region starts at the empty key: bootstrap the cluster with nokv cluster init")
+                tracing::warn!(
+                    "no region starts at the empty key: bootstrap the cluster with nokv cluster init"
+                )
             }
             (Some(bootstrapper), Some(store)) if bootstrapper == id => {
                 let what = format!("the regions have replicas on store {store}, whose address is unknown");
@@ -240,7 +234,7 @@ impl Launch {
         Ok(self)
     }
 
-    /// Of `nokv pd`.
+    /// Builds the configuration for `nokv pd`.
     pub(super) fn of_pd(cli: &Cli, args: &PdArgs) -> Result<Self> {
         let file = cli.config.as_deref().map(Topology::load).transpose()?.unwrap_or_default();
         let dir = cli.workdir.clone().or_else(|| given(file.pd_dir(args.scope)).map(PathBuf::from));

@@ -1,7 +1,7 @@
-//! The shape of a cluster as Prometheus metrics. `docs/stats.md` has the same names.
+//! Cluster-wide Prometheus metrics, rendered from an [`Overview`].
 //!
-//! Who may call it: the metrics of a node, and of `nokv cluster`. All of them tell the same numbers, those of the leader of the
-//! control region.
+//! Nodes, Redis gateways and `nokv cluster` all export the same values, which come from the leader of the control
+//! region.
 
 use nokv_client::StoreState;
 use nokv_proto::v1::StoreOverview;
@@ -9,9 +9,9 @@ use nokv_proto::v1::StoreOverview;
 use super::overview::{Overview, disk_problem, free, id_of};
 use crate::metrics::prometheus::gauge;
 
-/// Name, help and number of a metric about the whole cluster.
+/// Name, HELP text and value of a metric about the whole cluster.
 type ClusterMetric = (&'static str, &'static str, fn(&Overview) -> usize);
-/// The same about each store.
+/// Name, HELP text and value of a per-store metric.
 type StoreMetric = (&'static str, &'static str, fn(&StoreOverview) -> f64);
 
 const CLUSTER_METRICS: [ClusterMetric; 5] = [
@@ -22,8 +22,16 @@ const CLUSTER_METRICS: [ClusterMetric; 5] = [
         overview.0.stores.len()
     }),
     ("nokv_cluster_regions", "Regions in the cluster.", |overview| overview.0.regions.len()),
-    ("nokv_cluster_leaderless_regions", "Regions without a leader; their keys cannot be written.", Overview::regions_without_leader),
-    ("nokv_cluster_short_regions", "Under-replicated regions: fewer voters than required, not counting those on removed stores.", Overview::under_replicated_regions),
+    (
+        "nokv_cluster_leaderless_regions",
+        "Regions without a leader; their keys cannot be written.",
+        Overview::regions_without_leader,
+    ),
+    (
+        "nokv_cluster_short_regions",
+        "Under-replicated regions: fewer voters than required, not counting those on removed stores.",
+        Overview::under_replicated_regions,
+    ),
 ];
 
 const STORE_METRICS: [StoreMetric; 8] = [
@@ -43,13 +51,17 @@ const STORE_METRICS: [StoreMetric; 8] = [
     }),
     ("nokv_cluster_store_replicas", "Region replicas on the store.", |store| store.replicas as f64),
     ("nokv_cluster_store_leaders", "Region leaders on the store.", |store| store.led as f64),
-    ("nokv_cluster_store_bytes", "Approximate size of the replicas on the store.", |store| store.bytes as f64),
-    ("nokv_cluster_store_silent_seconds", "Time since the last store heartbeat; stores send one per second.", |store| {
-        store.silent_ms as f64 / 1000.0
+    ("nokv_cluster_store_bytes", "Approximate size of the replicas on the store.", |store| {
+        store.bytes as f64
     }),
+    (
+        "nokv_cluster_store_silent_seconds",
+        "Time since the last store heartbeat; stores send one per second.",
+        |store| store.silent_ms as f64 / 1000.0,
+    ),
 ];
 
-/// Appends the metrics to `text`. `None`: the control region did not answer.
+/// Appends the metrics to `text`. `overview` is `None` if the control region did not respond.
 pub(super) fn render(overview: Option<&Overview>, text: &mut String) {
     let is_up = f64::from(u8::from(overview.is_some()));
     gauge(
@@ -93,7 +105,9 @@ mod tests {
         ] {
             assert!(text.lines().any(|l| l == line), "{line}\n{text}");
         }
-        for name in text.lines().filter(|line| !line.starts_with('#')).flat_map(|l| l.split([' ', '{']).next()) {
+        for name in
+            text.lines().filter(|line| !line.starts_with('#')).flat_map(|l| l.split([' ', '{']).next())
+        {
             let help = text.lines().find_map(|line| line.strip_prefix(&format!("# HELP {name} ")));
             assert!(help.is_some_and(|help| !help.trim().is_empty()), "{name} has no HELP line");
         }

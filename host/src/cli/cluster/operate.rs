@@ -1,7 +1,7 @@
-//! `nokv cluster COMMAND`: what operators ask of a cluster that runs.
+//! The `nokv cluster` subcommands that administer a running cluster.
 //!
-//! The client asks for a change again and again until it is done or the time is over. A change that was given up may still
-//! happen.
+//! The client retries a change until it completes or the deadline passes. A change that timed out may still take
+//! effect.
 
 use std::time::{Duration, Instant};
 
@@ -23,14 +23,14 @@ use crate::cluster::{Client, ClusterError, ClusterOptions};
 mod changes;
 mod data;
 
-/// How often a command that waits looks at the cluster.
+/// How often a waiting command polls the cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// All members of a region know of a change after this time. Until then, some may still count on the store that left.
+/// Time for a membership change to reach all peers of a region. Until then, some may still depend on the removed store.
 const SETTLED_AFTER: Duration = Duration::from_secs(2);
-/// Two notes about progress are so far apart.
+/// Minimum interval between progress notes.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A cluster, and the time that there is for it.
+/// An admin client for a cluster, with the deadline of the command.
 struct Admin {
     client: Client,
     addresses: Vec<String>,
@@ -53,7 +53,7 @@ impl Admin {
         Ok(Self { client, addresses: addresses.to_vec(), waiting, until, timeout })
     }
 
-    /// As [`Admin::new`], for a cluster that was formed before: new nodes would be asked until the time is over.
+    /// Like [`Admin::new`], but fails at once if no node is bootstrapped, instead of retrying until the deadline.
     fn of_cluster(addresses: &[String], deadline: DeadlineArgs) -> Result<Self> {
         let admin = Self::new(addresses, deadline)?;
         let status = |address: &String| admin.client.wait(admin.client.cluster().status(address)).ok();
@@ -63,7 +63,7 @@ impl Admin {
         Ok(admin)
     }
 
-    /// Asks a store until `accept` takes its answer.
+    /// Polls the status of a store until `accept` returns true or the deadline passes.
     fn status(&self, address: &str, accept: impl Fn(&StatusAnswer) -> bool) -> Result<StatusAnswer> {
         loop {
             let answer = self.client.wait(self.client.cluster().status(address));
@@ -99,7 +99,7 @@ impl Admin {
         }
     }
 
-    /// The time is over.
+    /// The error for a missed deadline.
     fn timed_out(&self, what: &str) -> Failure {
         let what = format!("{what} after {}", whole_seconds(self.timeout.as_secs()));
         let next =
@@ -111,7 +111,7 @@ impl Admin {
         self.wait(self.client.cluster().overview()).map(Overview)
     }
 
-    /// The shape, with a store that must be part of it.
+    /// Fetches the overview, and fails if it does not contain `store`.
     fn overview_with(&self, store: u64) -> Result<Overview> {
         let overview = self.overview()?;
         if overview.store(store).is_some() {
@@ -131,7 +131,7 @@ impl<B: Backend> Session<'_, B> {
     pub(super) fn operate(&mut self, addresses: &[String], command: &ClusterCommand) -> Result<()> {
         let open = |deadline: &DeadlineArgs| Admin::of_cluster(addresses, *deadline);
         match command {
-            // The nodes of a topology form their cluster by themselves.
+            // With `--wait`, accept nodes that are not yet bootstrapped: those of a topology bootstrap automatically.
             ClusterCommand::Status(args) if args.wait => {
                 self.cluster_status(&Admin::new(addresses, args.deadline)?, args)
             }
@@ -198,14 +198,14 @@ impl<B: Backend> Session<'_, B> {
         }
     }
 
-    /// `nokv top`. No note of a slow answer disturbs its screen.
+    /// Runs `nokv top` on a cluster. Bypasses the slow-request note, which would garble the screen.
     pub(super) fn top_of_cluster(&mut self, addresses: &[String], args: &TopArgs) -> Result<()> {
         let admin = Admin::of_cluster(addresses, DeadlineArgs { timeout: REFUSED_TIMEOUT })?;
         let fetch = || admin.client.wait(admin.client.cluster().overview());
         self.watch_cluster(&|| fetch().map(Overview).map_err(|error| admin.fail(&error)), args)
     }
 
-    /// Says what was done.
+    /// Prints the result of a command as text or JSON.
     fn done(&mut self, text: String, json: Json) -> Result<()> {
         if self.json {
             return self.answer(&json);
@@ -218,7 +218,7 @@ impl<B: Backend> Session<'_, B> {
         let overview = loop {
             let waited_ms = begun.elapsed().as_millis() as u64;
             let overview = admin.overview()?;
-            // A node that has just died still looks well.
+            // A node that has just died still looks healthy, so `--wait` also requires heartbeats newer than its start.
             let is_healthy = overview.problems().is_empty();
             if !args.wait || is_healthy && overview.is_newer_than(waited_ms) {
                 break overview;
@@ -236,7 +236,7 @@ impl<B: Backend> Session<'_, B> {
         }
         match overview.problems().is_empty() {
             true => Ok(()),
-            // All is said.
+            // The problems are already printed; only the exit code remains.
             false => Err(Failure { quiet: true, ..Failure::new("", "", "") }.with_exit(Exit::Negative)),
         }
     }
@@ -257,7 +257,7 @@ impl<B: Backend> Session<'_, B> {
             ),
             error => admin.fail(&error),
         })?;
-        // Whichever is asked next knows it.
+        // Wait until every given node knows the cluster, so that the next command can use any of them.
         for address in &admin.addresses {
             admin.status(address, |status| status.cluster != 0)?;
         }
@@ -277,7 +277,7 @@ impl<B: Backend> Session<'_, B> {
     }
 
     fn merge(&mut self, admin: &Admin, region: u64) -> Result<()> {
-        // To the cluster, a region that never was looks like one that is merged already.
+        // The cluster cannot distinguish an unknown region from one that is already merged, so check here.
         let overview = admin.overview()?;
         if overview.covers_all_keys()
             && overview.0.regions.iter().flat_map(|r| &r.region).all(|r| r.id != region)
@@ -288,7 +288,7 @@ impl<B: Backend> Session<'_, B> {
         self.done(format!("region {region} is part of its left neighbour now"), json!({ "region": region }))
     }
 
-    /// A store is to have no replicas; says how many it still has.
+    /// Marks a store as draining or removed, and reports how many replicas it still has.
     fn leave(&mut self, admin: &Admin, args: &LeaveArgs, state: StoreState) -> Result<()> {
         let store = args.store;
         admin.set_store(store, state)?;

@@ -1,7 +1,7 @@
-//! The shape of a cluster: its stores and regions, as tables and as JSON, and what is wrong with them.
+//! An overview of a cluster's stores and regions: health checks, and rendering as tables and JSON.
 //!
-//! Who may call it: the commands of operators and the metrics of a node, with what the leader of the control region told.
-//! Nothing is asked here.
+//! Used by the admin commands and the metrics. Works on a reply from the leader of the control region, and sends no
+//! requests itself.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -14,16 +14,16 @@ use serde_json::{Value as Json, json};
 use crate::cli::records::tsv;
 use crate::cli::units::{Unit, amount, whole_seconds};
 
-/// A store that was not heard of for so long may be down. They speak once a second.
+/// A store without a heartbeat for this long may be down. Stores send one heartbeat per second.
 const HEARTBEAT_TIMEOUT_MS: u64 = 5_000;
-/// Characters of a key in a table.
+/// Maximum width of a key in a table, in characters.
 const KEY_WIDTH: usize = 24;
 
-/// What the cluster said of itself.
+/// The stores and regions of a cluster, as reported by the control region.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Overview(pub(super) OverviewAnswer);
 
-/// A border of a region: `user:1`, `family 3: a`. The user's key is escaped as in the output of `scan`.
+/// Formats a region boundary, such as `user:1` or `family 3: a`. The user key is escaped as in `nokv scan`.
 fn boundary(key: &[u8]) -> String {
     let Some((_, rest)) = key.split_first() else { return String::new() };
     let mut text = space::describe(&key[..1]);
@@ -31,12 +31,12 @@ fn boundary(key: &[u8]) -> String {
         text.push_str(": ");
     }
     let mut escaped = Vec::new();
-    // Memory takes everything.
+    // Writing to a `Vec` cannot fail.
     let _ = tsv::write_escaped(&mut escaped, rest);
     text + &String::from_utf8_lossy(&escaped)
 }
 
-/// A border in a table. The first and the last key have none.
+/// Truncates a boundary for a table cell. An unbounded start or end is shown as `-`.
 fn cell(boundary: &str) -> String {
     if boundary.is_empty() {
         return "-".to_owned();
@@ -55,7 +55,7 @@ const fn name(state: StoreState) -> &'static str {
     }
 }
 
-/// Why a store should not lead: a word, and what it means.
+/// Returns why a store is degraded and should not lead regions, as a keyword and a description.
 pub(super) fn disk_problem(store: &StoreOverview) -> Option<(&'static str, &'static str)> {
     Some(match store.sick() {
         Sickness::Well => return None,
@@ -66,7 +66,7 @@ pub(super) fn disk_problem(store: &StoreOverview) -> Option<(&'static str, &'sta
     })
 }
 
-/// Free bytes of its disk, if it has told them.
+/// Returns the store's free disk space in bytes, if it has reported it.
 pub(super) fn free(store: &StoreOverview) -> Option<u64> {
     Some(store.free_bytes).filter(|bytes| *bytes != 0)
 }
@@ -75,7 +75,7 @@ fn no_data(store: &StoreOverview) -> bool {
     store.store.as_ref().is_some_and(|info| info.no_data)
 }
 
-/// Does this store take replicas of such a region?
+/// Returns whether the store can hold a replica of the region. A PD node holds only the control region.
 fn may_hold(store: &StoreOverview, region: &RegionOverview) -> bool {
     !no_data(store) || region.region.as_ref().is_some_and(|region| region.id == control::REGION)
 }
@@ -84,7 +84,7 @@ fn size(bytes: u64) -> String {
     amount(bytes as f64, Unit::Bytes, 0)
 }
 
-/// The stores of a region, its leader first.
+/// Returns the store ids of a region's replicas, the leader first.
 fn stores_of(region: &RegionOverview) -> Vec<u64> {
     let mut stores: Vec<u64> =
         region.region.iter().flat_map(|region| &region.peers).map(|peer| peer.store).collect();
@@ -92,12 +92,12 @@ fn stores_of(region: &RegionOverview) -> Vec<u64> {
     stores
 }
 
-/// Replicas of a region that vote.
+/// Returns the peer ids of a region's voters.
 fn voters(region: &RegionOverview) -> &[u64] {
     region.report.as_ref().and_then(|report| report.members.as_ref()).map_or(&[], |members| &members.voters)
 }
 
-/// The stores whose replica of a region has a vote, or has none.
+/// Returns the store ids of a region's voters (`with_vote`) or learners.
 fn stores_by_role(region: &RegionOverview, with_vote: bool) -> Vec<u64> {
     let peers = region.region.iter().flat_map(|region| &region.peers);
     peers.filter(|peer| voters(region).contains(&peer.id) == with_vote).map(|peer| peer.store).collect()
@@ -111,7 +111,7 @@ fn address_of(store: &StoreOverview) -> &str {
     store.store.as_ref().map_or("", |info| &info.address)
 }
 
-/// Rows below a head, in columns. Numbers and sizes stand at the right.
+/// Prints an aligned table with a header row. Numbers and sizes are right-aligned.
 fn table(out: &mut dyn Write, head: &[&str], rows: &[Vec<String>]) -> io::Result<()> {
     let cells = |at: usize| rows.iter().filter_map(move |row| row.get(at));
     let columns: Vec<(usize, bool)> = (0..head.len())
@@ -137,12 +137,12 @@ impl Overview {
         self.0.stores.iter().find(|store| id_of(store) == id)
     }
 
-    /// Is this store good for new replicas?
+    /// Returns whether the store is in service and sending heartbeats, so that it can accept new replicas.
     fn is_good(store: &StoreOverview) -> bool {
         store.state() == StoreState::Good && store.silent_ms < HEARTBEAT_TIMEOUT_MS
     }
 
-    /// Is there a region of every key?
+    /// Returns whether the known regions cover the key space without gaps.
     pub(super) fn covers_all_keys(&self) -> bool {
         let mut regions = self.0.regions.iter().filter_map(|region| region.region.as_ref());
         let Some(first) = regions.next().filter(|first| first.start[..] <= [0][..]) else { return false };
@@ -150,8 +150,8 @@ impl Overview {
         end.is_some_and(|end| end.is_empty())
     }
 
-    /// Regions that have a replica on a store, or may still need one there because their members are changing; `None` while some
-    /// regions are unknown.
+    /// Counts the regions that have a replica on `store`, or that are in a joint configuration and may still need it.
+    /// Returns `None` while some regions are unknown.
     pub(super) fn regions_on(&self, store: u64) -> Option<usize> {
         let is_changing = |region: &RegionOverview| {
             let members = region.report.as_ref().and_then(|report| report.members.as_ref());
@@ -161,7 +161,7 @@ impl Overview {
         self.covers_all_keys().then(|| self.0.regions.iter().filter(has).count())
     }
 
-    /// A region of this store that would have too few replicas without it, because there are not enough other stores.
+    /// Returns a region that could not be fully replicated without `store`, because there are too few other stores.
     pub(super) fn stuck(&self, store: u64) -> Option<u64> {
         let others = |region: &RegionOverview| {
             let good = self.0.stores.iter().filter(|other| id_of(other) != store && Self::is_good(other));
@@ -175,7 +175,7 @@ impl Overview {
         stuck.region.as_ref().map(|region| region.id)
     }
 
-    /// Replicas that a region is to have now.
+    /// The target number of voters: the configured count, capped at the largest odd number of eligible stores.
     fn wanted(&self, region: &RegionOverview) -> usize {
         let good = self
             .0
@@ -187,7 +187,7 @@ impl Overview {
         usize::try_from(self.0.replicas).unwrap_or(usize::MAX).min(odd)
     }
 
-    /// Regions with fewer replicas that vote than they are to have, without counting those on stores that are gone.
+    /// Counts the regions with fewer voters than their target. Voters on removed stores do not count.
     pub(super) fn under_replicated_regions(&self) -> usize {
         let is_gone = |id| self.store(id).is_none_or(|store| store.state() == StoreState::Gone);
         let is_short = |region: &&RegionOverview| {
@@ -203,21 +203,22 @@ impl Overview {
         self.0.regions.iter().filter(|region| region.leader == 0).count()
     }
 
-    /// Has each store spoken within so many milliseconds, but for those that are known to be silent?
+    /// Returns whether every store that is not known to be down has sent a heartbeat within the last `ms` milliseconds.
     pub(super) fn is_newer_than(&self, ms: u64) -> bool {
         self.0.stores.iter().filter(|store| store.silent_ms < HEARTBEAT_TIMEOUT_MS).all(|store| {
-            // A new leader counts from its election for those that it has not heard.
+            // A new control leader measures silence from its election, so also require that the store has reported its
+            // replicas.
             store.silent_ms < ms && (store.replicas > 0 || self.regions_on(id_of(store)) == Some(0))
         })
     }
 
-    /// What is wrong, for people.
+    /// Describes each problem of the cluster. Empty if the cluster is healthy.
     pub(super) fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
         for store in &self.0.stores {
             let (id, address) = (id_of(store), address_of(store));
             let silent = whole_seconds(store.silent_ms / 1000);
-            // One that was given up and has nothing any more is nobody's trouble.
+            // A removed store without replicas is expected to be silent.
             let has_replicas = self.regions_on(id).is_some_and(|count| count > 0);
             if store.silent_ms >= HEARTBEAT_TIMEOUT_MS && (has_replicas || store.state() == StoreState::Good)
             {
@@ -242,12 +243,12 @@ impl Overview {
         problems
     }
 
-    /// The fewest voters that a region has.
+    /// The smallest number of voters in any region.
     fn voters_min(&self) -> Option<usize> {
         self.0.regions.iter().map(|region| voters(region).len()).min()
     }
 
-    /// Where the cluster survives fewer failures than its number of stores suggests. None of it is a fault.
+    /// Warnings that the cluster tolerates fewer failures than its store count suggests. They do not make it unhealthy.
     fn caveats(&self) -> Vec<String> {
         let list = |ids: BTreeSet<u64>| ids.iter().map(u64::to_string).collect::<Vec<_>>().join(", ");
         let mut caveats = Vec::new();
@@ -268,7 +269,8 @@ impl Overview {
         caveats
     }
 
-    /// Stores whose wall clock differs from that of the majority. The cluster works all the same.
+    /// Describes the stores whose wall clock differs from the majority's. Clock skew does not make the cluster
+    /// unhealthy.
     fn wrong_clocks(&self) -> Vec<String> {
         let describe = |store: &StoreOverview| {
             let way = if store.clock_skew_ms > 0 { "ahead of" } else { "behind" };
@@ -278,7 +280,7 @@ impl Overview {
         self.0.stores.iter().filter(|store| store.clock_skew_ms != 0).map(describe).collect()
     }
 
-    /// Bytes of all regions, each counted once.
+    /// The total size of all regions in bytes, counting one replica of each.
     fn bytes(&self) -> u64 {
         self.0.regions.iter().filter_map(|region| region.report.as_ref()).map(|report| report.bytes).sum()
     }
@@ -302,8 +304,8 @@ impl Overview {
 
     pub(super) fn status(&self, out: &mut dyn Write) -> io::Result<()> {
         let (stores, regions) = (self.0.stores.len() as u64, self.0.regions.len() as u64);
-        // With too few stores, regions have fewer than they are to have. Learners do not count. Of the control region, stores
-        // without data may hold more.
+        // Report the actual voter count, which is below the target if there are too few stores. Cap it at the target,
+        // because the control region may have extra voters on PD nodes.
         let replicas = self.0.replicas.min(self.voters_min().map_or(u64::MAX, |voters| voters as u64));
         let plural = crate::cli::output::plural;
         writeln!(
@@ -366,7 +368,7 @@ impl Overview {
         )
     }
 
-    /// The stores in a table that is narrow enough for a screen.
+    /// Prints the narrow store table of `nokv top`.
     pub(super) fn loads(&self, out: &mut dyn Write) -> io::Result<()> {
         let row = |store: &StoreOverview| {
             vec![

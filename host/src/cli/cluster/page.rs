@@ -1,4 +1,4 @@
-//! The metrics of `nokv cluster` and `nokv serve`: a node's own, and what the nodes say of each other.
+//! Metrics sources for cluster processes: a node's own statistics, and the cluster state collected from the nodes.
 
 use std::path::Path;
 use std::pin::Pin;
@@ -19,10 +19,10 @@ use crate::metrics::{
 };
 use crate::stats::RedisMetrics;
 
-/// The counters of a Redis server, once it serves.
+/// Returns the counters of the Redis server, or `None` until it has started.
 pub(super) type Counters = Box<dyn Fn() -> Option<Arc<dyn RedisMetrics>> + Send + Sync>;
 
-/// The place of the metrics: taken first, so that a port which is not free leaves nothing behind.
+/// Binds the metrics address. Called first, so that a port conflict leaves no files behind.
 pub(super) fn listener(service: &ServiceArgs) -> Result<Option<Listener>> {
     let options = MetricsOptions { allow_remote: service.metrics_allow_remote };
     let bound = service.metrics_addr.as_ref().map(|addr| Listener::bind(addr, options));
@@ -37,7 +37,7 @@ fn no_client(error: ClusterError) -> Failure {
     Failure::new(error.to_string(), "--metrics-addr", "leave it out")
 }
 
-/// Serves the metrics of a node, which knows these others.
+/// Serves the metrics of a node. `others` are the other nodes that it was configured with.
 pub(super) fn serve_node(
     listener: Listener,
     node: &Node,
@@ -60,7 +60,7 @@ pub(super) fn serve_node(
     )
 }
 
-/// Serves those of the cluster whose file is in `dir`.
+/// Serves the metrics of the local cluster whose `cluster.json` is in `dir`.
 pub(super) fn serve_cluster(
     listener: Listener,
     dir: &Path,
@@ -73,7 +73,7 @@ pub(super) fn serve_cluster(
     start(listener, ClusterSource { view, dir: name, since: Instant::now(), redis })
 }
 
-/// Serves those of a client of the cluster at `addresses`, such as a Redis server.
+/// Serves the metrics of a client of the cluster at `addresses`, such as a Redis gateway.
 pub(super) fn serve_client(
     listener: Listener,
     addresses: &[String],
@@ -85,7 +85,7 @@ pub(super) fn serve_client(
 
 type Later<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 
-/// A node together with what it knows of the others.
+/// The metrics source of a node: its own database, plus its view of the cluster.
 struct NodeSource {
     own: Handle<nokv_vfs_std::StdFs, BuiltinIndex>,
     traffic: nokv_raftstore::server::Traffic,
@@ -119,7 +119,12 @@ impl Source for NodeSource {
     fn add_metrics(&self, text: &mut String) {
         self.view.add_metrics(text);
         let moved = &self.snapshots;
-        total(text, "nokv_snapshot_sent_bytes_total", "Raft snapshot bytes sent, including retransmissions.", moved.sent_bytes());
+        total(
+            text,
+            "nokv_snapshot_sent_bytes_total",
+            "Raft snapshot bytes sent, including retransmissions.",
+            moved.sent_bytes(),
+        );
         total(
             text,
             "nokv_snapshot_received_bytes_total",
@@ -141,7 +146,7 @@ impl Source for NodeSource {
     }
 }
 
-/// All of a cluster, seen by a process that is none of its nodes.
+/// The metrics source of a process that is a client of the cluster, not a node.
 struct ClusterSource {
     view: View,
     dir: String,
@@ -163,7 +168,7 @@ impl Source for ClusterSource {
         self.view.add_metrics(text);
     }
 
-    /// Those of the Redis server: this process has no database.
+    /// Only the Redis counters: this process has no database.
     fn stats(&self) -> Option<Json> {
         Some((self.redis)().map_or_else(|| json!({}), |redis| json!({"redis": redis.counts()})))
     }

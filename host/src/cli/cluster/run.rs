@@ -1,4 +1,4 @@
-//! The commands of a cluster.
+//! Dispatches commands that target a cluster, and runs a local cluster for `nokv cluster`.
 
 use std::io::Write;
 use std::path::Path;
@@ -19,9 +19,9 @@ use crate::cli::store::{Backend, Exit, Failure, Result};
 use crate::cluster::local::{FILE, Local, read_nodes};
 use crate::cluster::{Client, ClusterError, ClusterOptions, StoreInfo};
 
-/// How often a node looks whether it is to end, and `nokv cluster` after its nodes.
+/// How often a node checks for shutdown, and `nokv cluster` checks its child processes.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// How long nodes may take until they answer: one that recovers a large log takes a while.
+/// How long nodes may take to respond after starting. Replaying a large WAL can be slow.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs a command on the cluster at `addresses`.
@@ -64,7 +64,7 @@ pub(super) fn split_list(addresses: &str) -> Vec<String> {
     addresses.split(',').map(str::trim).filter(|one| !one.is_empty()).map(str::to_owned).collect()
 }
 
-/// The nodes of the cluster that runs in a directory of this machine.
+/// Returns the node addresses of the local cluster in `dir`.
 fn nodes_in(dir: &Path) -> Result<Vec<String>> {
     let nodes = read_nodes(dir).into_iter().filter_map(|node| node["addr"].as_str().map(str::to_owned));
     let nodes: Vec<String> = nodes.collect();
@@ -79,8 +79,8 @@ pub(super) fn signals() -> Result<Signals> {
     Signals::new([SIGINT, SIGTERM]).map_err(|error| Failure::new(error.to_string(), "signals", "try again"))
 }
 
-/// Waits until all nodes answer, and makes a cluster of them if none was ever part of one. A cluster that exists goes on
-/// without a minority that ends.
+/// Waits until all nodes respond, and bootstraps a cluster if all of them are new. An existing cluster starts even if a
+/// minority of its nodes exits.
 fn form(client: &Client, local: &mut Local, signals: &mut Signals, location: &str) -> Result<()> {
     let stores: Vec<StoreInfo> = local
         .nodes()
@@ -194,7 +194,7 @@ impl<B: Backend> Session<'_, B> {
     }
 }
 
-/// Looks after the nodes until the end, and ends them then.
+/// Restarts crashed nodes until `end` is set, then stops all nodes.
 fn watch(local: &mut Local, end: &AtomicBool) -> std::io::Result<()> {
     let mut result = Ok(());
     while !end.load(Ordering::Acquire) {
@@ -203,7 +203,7 @@ fn watch(local: &mut Local, end: &AtomicBool) -> std::io::Result<()> {
                 events.iter().for_each(|line| tracing::warn!("{line}"));
                 result = Ok(());
             }
-            // Such as a full disk: the nodes that run go on.
+            // For example a full disk. The other nodes keep running.
             Err(error) => {
                 tracing::error!(%error, "cannot restart a node");
                 result = Err(error);

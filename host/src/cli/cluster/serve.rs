@@ -1,4 +1,4 @@
-//! `nokv serve` and `nokv pd`: one node, until it is told to end.
+//! `nokv serve` and `nokv pd`: run one node until shutdown.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,11 +16,11 @@ use crate::cli::store::{Backend, Failure, Result};
 use crate::cluster::{Client, ClusterError, ClusterOptions, Node, NodeError, NodeOptions, StoreInfo};
 use crate::{Error, Options};
 
-/// How long a node waits for its directory.
+/// How long a node waits for its predecessor to release the directory lock.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(25);
-/// Between two tries to start on a full disk.
+/// Pause between attempts to start on a full disk.
 const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
-/// How long a new node waits for its PD.
+/// How long a new node waits for PD to respond.
 const PD_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn node_failure(dir: &Path, error: &NodeError) -> Failure {
@@ -49,22 +49,22 @@ fn node_failure(dir: &Path, error: &NodeError) -> Failure {
     }
 }
 
-/// Set when standard input ends.
+/// Returns a flag that is set when standard input is closed.
 fn end_of_input() -> Arc<AtomicBool> {
     let ended = Arc::new(AtomicBool::new(false));
     let flag = ended.clone();
     std::thread::spawn(move || {
-        // However it ends, it has ended.
+        // A read error counts as end of input.
         let _ = std::io::copy(&mut std::io::stdin().lock(), &mut std::io::sink());
         flag.store(true, Ordering::Release);
     });
     ended
 }
 
-/// Starts a node. One that was started by another process may find its directory in the hands of the node before it, which is
-/// about to end because that process has ended.
+/// Starts a node. With `may_follow_another`, waits for the directory lock: the node of a previous parent process may
+/// still be shutting down.
 ///
-/// On a full disk it waits for room, as a running node does. Returns `None` if it is told to stop meanwhile.
+/// On a full disk, waits for free space, as a running node does. Returns `None` if `must_stop` becomes true meanwhile.
 fn start(
     options: NodeOptions,
     may_follow_another: bool,
@@ -91,13 +91,13 @@ fn start(
     }
 }
 
-/// A client for the questions of a node that starts.
+/// Creates a client for the requests made during startup.
 fn client(address: &str, launch: &Launch) -> std::result::Result<Client, ClusterError> {
     let ms = launch.timeout.clamp(POLL_INTERVAL, LOCK_TIMEOUT).as_millis() as u64;
     Client::new(&[address], ClusterOptions { deadline_ms: ms, try_ms: ms, ..ClusterOptions::default() })
 }
 
-/// Adds PD to the nodes that this one knows. Only a new node asks it: for a member, the address is a hint.
+/// Adds PD to the node's known peers. Only a new node contacts PD; a member uses the address just to find moved nodes.
 fn contact_pd(launch: &mut Launch, address: &str) -> std::result::Result<(), ClusterError> {
     if !launch.is_new {
         launch.options.join.push(address.to_owned());
@@ -171,7 +171,7 @@ impl<B: Backend> Session<'_, B> {
         let started = start(launch.options.clone(), args.end_with_stdin, &mut must_stop);
         let Some(node) = started.map_err(|error| node_failure(&dir, &error))? else { return Ok(()) };
         let (at, others) = (node.address(), &launch.options.others);
-        // Commands that meet the lock say how to ask the cluster instead.
+        // Record the address in the lock file, so that commands that find the directory locked can suggest `--pd-addr`.
         crate::cli::db::announce(&dir.to_string_lossy(), &format!("nokv://{at}"));
         let own = StoreInfo { id, address: at.to_string(), ..StoreInfo::default() };
         let page = page.map(|listener| page::serve_node(listener, &node, &own, others)).transpose()?;
@@ -202,7 +202,7 @@ impl<B: Backend> Session<'_, B> {
         self.out.flush().map_err(|error| Failure::output(&error))?;
         while !must_stop() && !node.has_ended() {
             bootstrapper.as_mut().map(Bootstrapper::step).transpose().map_err(not_formed)?;
-            // Each look costs a node that is otherwise idle.
+            // Poll slowly: each wakeup costs CPU time on an otherwise idle node.
             std::thread::sleep(5 * POLL_INTERVAL);
         }
         node.stop().map_err(|error| node_failure(&dir, &error))

@@ -1,4 +1,4 @@
-//! A cluster as the commands use it: `--pd-addr` instead of `--workdir`.
+//! Implements [`Backend`] and [`Store`] on a cluster, so that commands accept `--pd-addr` in place of `--workdir`.
 
 use std::io;
 use std::net::{TcpStream, ToSocketAddrs};
@@ -22,36 +22,36 @@ use crate::cluster::{Client, ClusterError, ClusterOptions, Span, overwrite, spac
 use crate::metrics::{Listener, MetricsOptions, MetricsServer};
 use crate::{CfId, CoreApi, IterOptions};
 
-/// How long an operation waits for a cluster that does not answer, such as one that elects a leader.
+/// How long an operation retries while the cluster is unavailable, for example during a leader election.
 const DEADLINE_MS: u64 = 30_000;
-/// How long a command waits while nobody listens at any address: a node that died is back within seconds.
+/// How long a command waits while every address refuses connections. A crashed node restarts within seconds.
 pub(super) const REFUSED_TIMEOUT: Duration = Duration::from_secs(5);
-/// A machine that does not answer a connection by then is left to the client.
+/// Timeout of the connection probe. If it expires, the client's own retries take over.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
-/// How often the addresses are tried.
+/// Interval between connection attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Clusters, by the addresses of some of their nodes.
+/// The backend for clusters. Its "directory" is a comma-separated list of node addresses.
 #[derive(Debug)]
 pub struct Clusters {
-    /// How long [`Backend::open`] waits while nobody listens at any address.
+    /// How long [`Backend::open`] waits while every address refuses connections.
     refused_for: Duration,
-    /// How long an operation is repeated.
+    /// How long an operation is retried.
     deadline_ms: u64,
-    /// [`Backend::open`] waits until the cluster serves, however long that takes.
+    /// If set, [`Backend::open`] waits indefinitely until the cluster is available.
     is_server: bool,
 }
 
-/// One of them.
+/// A client connection to one cluster.
 pub struct ClusterStore {
     client: Client,
     addresses: String,
     waiting: Waiting,
-    /// Those of the Redis server, once there is one.
+    /// The counters of the Redis server, once it has started.
     counters: Arc<OnceLock<page::Counters>>,
 }
 
-/// Does no address have a listener? Only a refused connection says so.
+/// Returns whether every address refuses connections. Timeouts and other errors do not count as refusals.
 fn is_refused(addresses: &[&str]) -> bool {
     let refuses = |at| {
         TcpStream::connect_timeout(&at, CONNECT_TIMEOUT)
@@ -60,7 +60,7 @@ fn is_refused(addresses: &[&str]) -> bool {
     addresses.iter().all(|name| name.to_socket_addrs().is_ok_and(|mut all| all.all(refuses)))
 }
 
-/// Waits until somebody listens at one of the addresses.
+/// Waits until at least one address stops refusing connections.
 pub(super) fn wait_for_listener(addresses: &[&str], timeout: Duration, waiting: &Waiting) -> Result<()> {
     let _slow = waiting.begin();
     let end = Instant::now() + timeout;
@@ -75,7 +75,7 @@ pub(super) fn wait_for_listener(addresses: &[&str], timeout: Duration, waiting: 
     Ok(())
 }
 
-/// What people can do about an error.
+/// Returns the hint to print with a cluster error.
 pub(super) const fn next_step(error: &ClusterError) -> &'static str {
     match error {
         ClusterError::NoCluster(_) => "bootstrap the cluster first with nokv cluster init",
@@ -93,12 +93,13 @@ pub(super) const fn next_step(error: &ClusterError) -> &'static str {
 }
 
 impl Clusters {
-    /// For a command, which ends soon if there is no cluster, or for a server, which may start before the cluster.
+    /// A one-off command fails soon if there is no cluster. A server (`is_server`) waits, because it may start first.
     pub(super) const fn new(is_server: bool) -> Self {
         Self { refused_for: REFUSED_TIMEOUT, deadline_ms: DEADLINE_MS, is_server }
     }
 
-    /// With `max_retries` of a topology file. An election takes any number of quick tries, so a try stands for a share of time.
+    /// Applies `max_retries` of a topology file. Each retry stands for 6 s of deadline, because a leader election can
+    /// outlast any number of quick retries.
     #[cfg(feature = "redis")]
     pub(super) fn with_tries(self, tries: i64) -> Self {
         const DEFAULT_TRIES: u64 = 5;
@@ -151,13 +152,13 @@ impl Backend for Clusters {
 }
 
 impl ClusterStore {
-    /// Waits for an operation, and says so if it takes long.
+    /// Blocks on an operation, and prints a note if it is slow.
     fn wait<T>(&self, operation: impl Future<Output = nokv_client::Result<T>>) -> Result<T> {
         let _slow = self.waiting.begin();
         self.client.wait(operation).map_err(|error| self.fail(error))
     }
 
-    /// Waits until the cluster hands out timestamps. After a power failure, its nodes may start long after this process.
+    /// Waits until the cluster issues timestamps. After a power failure, its nodes may start long after this process.
     fn wait_until_served(&self) -> Result<()> {
         let _slow = self.waiting.begin();
         loop {
@@ -264,12 +265,13 @@ impl Store for ClusterStore {
     }
 
     fn export_note(&self) -> Result<Option<String>> {
-        // Any key behind the family default, or the fence: it is written before the first attached row.
+        // Look for any key beyond the default column family, or for the fence key, which is written before the first
+        // co-located row.
         let start = space::cluster_key(CfId(1), b"").map_err(|error| self.fail(error))?;
         let mut rest = Some(Span { start, keys_only: true, ..Span::default() });
         while let Some(span) = rest {
             let page = match self.client.wait(self.client.cluster().scan(0, &span, 1)) {
-                // The caller cannot copy what it may not read.
+                // The caller could not export data that it may not read, so there is nothing to point out.
                 Err(ClusterError::Denied { .. }) => return Ok(None),
                 page => page.map_err(|error| self.fail(error))?,
             };
@@ -283,7 +285,7 @@ impl Store for ClusterStore {
         Ok(None)
     }
 
-    /// A write that returned is on the disks of a majority.
+    /// Does nothing: an acknowledged write is already synced on a majority of the replicas.
     fn sync(&self) -> Result<()> {
         Ok(())
     }

@@ -1,7 +1,7 @@
-//! The Raft flags of `nokv serve` as options of its groups.
+//! Converts the Raft flags of `nokv serve` into `RaftOptions`.
 //!
-//! A store's clock always ticks at the same rate, because its reports and its housekeeping count the same ticks. The flags give
-//! times, and these are counted in the store's ticks.
+//! A store always ticks at a fixed rate, because its heartbeats and housekeeping count the same ticks. The flags are
+//! therefore converted to durations, and those to store ticks.
 
 use std::time::Duration;
 
@@ -11,12 +11,12 @@ use nokv_raftstore::server::ServerOptions;
 use super::legacy_args::RaftArgs;
 use crate::cli::store::{Failure, Result};
 
-/// The defaults of NoKV 0.7: a tick, ticks before an election, messages in flight.
+/// The defaults of NoKV 0.7: tick interval, election ticks, maximum in-flight messages.
 const LEGACY_DEFAULTS: (Duration, usize, usize) = (Duration::from_millis(100), 10, 256);
-/// Clients give up long before a slower election ends.
+/// The longest allowed election timeout. Clients would time out long before a slower election.
 const ELECTION_MAX: Duration = Duration::from_secs(60);
 
-/// The options that the flags ask for. `is_original`: what they leave open is as in NoKV 0.7.
+/// Builds the Raft options from the flags. With `is_legacy`, omitted flags take the defaults of NoKV 0.7.
 pub(super) fn options(args: &RaftArgs, is_legacy: bool) -> Result<RaftOptions> {
     let ServerOptions { tick: own_tick, raft, .. } = ServerOptions::new(0, ([127, 0, 0, 1], 0).into(), 0);
     let (tick, election, inflight) =

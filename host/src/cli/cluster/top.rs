@@ -1,4 +1,4 @@
-//! `nokv top --pd-addr`: a whole cluster on one screen. What is wrong comes first, then the stores, then the largest regions.
+//! `nokv top --pd-addr`: shows a cluster's problems, its stores and its largest regions on one screen.
 
 use std::cmp::Reverse;
 use std::io::{self, Write};
@@ -9,17 +9,17 @@ use crate::cli::screen::WIDTH;
 use crate::cli::store::{Backend, Result};
 use crate::cli::top::{self, Line, ONCE_ROWS, Screen, Style, TopArgs};
 
-/// The last answer of a cluster, and why no newer one came.
+/// The latest cluster overview, and the error of the last refresh if it failed.
 struct Watched<'a> {
     ask: &'a dyn Fn() -> Result<Overview>,
     overview: Overview,
     missed: Option<String>,
 }
 
-/// What `write` prints: a title, and lines that look so.
+/// Converts the output of `write` to screen lines: the first as a title, the rest in `style`.
 fn part(style: Style, write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> Vec<Line> {
     let mut text = Vec::new();
-    // Memory takes everything.
+    // Writing to a `Vec` cannot fail.
     let _ = write(&mut text);
     let styles = std::iter::once(Style::Title).chain(std::iter::repeat(style));
     String::from_utf8_lossy(&text).lines().map(str::to_owned).zip(styles).collect()

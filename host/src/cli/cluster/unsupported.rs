@@ -1,4 +1,4 @@
-//! The same commands in a build without the feature `cluster`.
+//! Stubs of the cluster commands for builds without the feature `cluster`. Each returns an error.
 
 use std::io::Write;
 use std::path::Path;

@@ -1,7 +1,7 @@
-//! What the page of a cluster shows: its nodes, which of them answer, which regions they hold and lead.
+//! The cluster state for the web page: which nodes respond, and which regions they hold and lead.
 //!
-//! Who may call it: [`super::page`]. Nothing is asked before somebody looks. All nodes are
-//! asked at once, and one that does not answer within [`NODE_TIMEOUT_MS`] is down.
+//! Used by [`super::page`]. Nodes are polled only when an HTTP request needs the data, all concurrently. A node that
+//! does not respond within [`NODE_TIMEOUT_MS`] counts as down.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,26 +18,26 @@ use crate::cluster::{Client, ClusterError, ClusterOptions};
 use crate::metrics::{HEALTH_KEY, STATS_KEY};
 use crate::stats::HotKeyStat;
 
-/// A node that does not answer by then is down.
+/// A node that does not respond within this time counts as down.
 const NODE_TIMEOUT_MS: u64 = 1_000;
 
-/// The nodes that there are, in the form of `cluster.json`: `id`, `addr`, and maybe `pid`, `workdir`, `metrics`.
+/// Lists the nodes in the format of `cluster.json`: `id`, `addr`, and optionally `pid`, `workdir` and `metrics`.
 type Members = Box<dyn Fn() -> Vec<Json> + Send + Sync>;
 
-/// The nodes, and how they were when somebody looked last.
+/// The nodes of a cluster and the result of the last poll.
 pub(super) struct View {
     client: Client,
     members: Members,
     nodes: Mutex<Vec<Node>>,
-    /// What the control region said last; `None` if it did not answer.
+    /// The last overview from the control region, or `None` if the request failed.
     overview: Mutex<Option<Overview>>,
 }
 
-/// A node that was asked.
+/// The result of polling one node.
 struct Node {
     member: Json,
     status: Result<StatusAnswer, String>,
-    /// What it tells at `/debug/vars`, if that is known to be served.
+    /// The node's `/debug/vars`, if its metrics address is known.
     vars: Option<Json>,
 }
 
@@ -59,8 +59,8 @@ impl Node {
     }
 }
 
-/// The part `hot` of a node's statistics with the keys as users know them. A node has a key in several families, and hot keys of its
-/// own; a cluster's are those of the family `default`.
+/// Returns the `hot` section of a node's statistics, translated to user keys. A node stores each key in several column
+/// families and has internal keys too; only the cluster's `default` column family is shown.
 pub(super) fn hot(stats: &Json) -> Json {
     let mut hot = stats["hot"].clone();
     for list in ["read_keys", "write_keys"] {
@@ -69,7 +69,7 @@ pub(super) fn hot(stats: &Json) -> Json {
         let mut found: Vec<HotKeyStat> = Vec::new();
         for HotKeyStat { key, count } in keys_of_node {
             let Some(key) = space::default_key(&key) else { continue };
-            // Hottest first: what comes again is counted already.
+            // The list is sorted by count, so the first occurrence of a key is the one to keep.
             if found.iter().all(|known| known.key != key) {
                 found.push(HotKeyStat { key: key.to_vec(), count });
             }
@@ -106,12 +106,12 @@ impl View {
         })
     }
 
-    /// Asks all nodes.
+    /// Polls all nodes concurrently.
     pub(super) async fn poll_nodes(&self) {
         let cluster = self.client.cluster();
         let mut members = (self.members)();
         if members.is_empty() {
-            // A client learns them from the cluster.
+            // Without a member list, get the members from the cluster.
             let stores = cluster.overview().await.unwrap_or_default().stores;
             let stores = stores
                 .into_iter()
@@ -122,24 +122,24 @@ impl View {
         let asked = members.into_iter().map(|member| tokio::spawn(ask(cluster.clone(), member)));
         let mut nodes = Vec::new();
         for node in asked.collect::<Vec<_>>() {
-            // It ends early only together with the server.
+            // The task is cancelled only when the server shuts down.
             nodes.extend(node.await);
         }
         *self.nodes.lock() = nodes;
     }
 
-    /// Asks the control region for the shape of the cluster.
+    /// Fetches the cluster overview from the control region.
     pub(super) async fn fetch_overview(&self) {
         let overview = self.client.cluster().overview().await.ok().map(Overview);
         *self.overview.lock() = overview;
     }
 
-    /// Adds the shape to the metrics.
+    /// Appends the cluster metrics from the last overview.
     pub(super) fn add_metrics(&self, text: &mut String) {
         metrics::render(self.overview.lock().as_ref(), text);
     }
 
-    /// Nodes and regions.
+    /// Returns the nodes and regions as JSON for the web page.
     pub(super) fn to_json(&self) -> Json {
         let nodes = self.nodes.lock();
         let regions = regions(&nodes).into_values().map(|(region, leader)| {
@@ -158,7 +158,7 @@ impl View {
         })
     }
 
-    /// Why the cluster takes no writes, or not all of them; and what is wrong beside that.
+    /// Returns why some or all keys cannot be written, and any other problem such as a node that is down.
     pub(super) fn problem(&self) -> (Option<String>, Option<String>) {
         let nodes = self.nodes.lock();
         let down: Vec<u64> = nodes.iter().filter(|node| node.status.is_err()).map(Node::id).collect();
@@ -183,12 +183,12 @@ fn names(down: &[u64]) -> Option<String> {
     }
 }
 
-/// The regions as the best informed node describes them, and who leads them.
+/// Returns the newest epoch of each region that any node reports, with the id of the leading node.
 fn regions(nodes: &[Node]) -> BTreeMap<u64, (Region, Option<u64>)> {
     let age = |region: &Region| (region.version, region.members_version);
     let mut found: BTreeMap<u64, (Region, Option<u64>)> = BTreeMap::new();
     for (node, status) in nodes.iter().filter_map(|node| Some((node, node.status.as_ref().ok()?))) {
-        // A region of version 0 is not there yet.
+        // Version 0 marks an uninitialized replica.
         for region in status.regions.iter().filter(|region| region.version > 0) {
             let leader = status.led.contains(&region.id).then(|| node.id());
             let (known, leads) = found.entry(region.id).or_insert_with(|| (region.clone(), None));
@@ -201,7 +201,7 @@ fn regions(nodes: &[Node]) -> BTreeMap<u64, (Region, Option<u64>)> {
     found
 }
 
-/// Why some keys cannot be written.
+/// Returns why some keys cannot be written: a region has lost its majority or has no leader.
 fn halted(nodes: &[Node], down: &[u64]) -> Option<String> {
     if down.len() == nodes.len() {
         return Some("no node answers".to_owned());

@@ -1,21 +1,22 @@
-//! Says on standard error that a command still waits for its cluster.
+//! Prints a note to standard error when a command has been waiting for its cluster for a while.
 //!
-//! Who may call it: the thread that waits. Another thread looks at the time and writes; it ends with the [`Waiting`].
+//! The waiting thread calls [`Waiting::begin`]. A background thread checks the elapsed time and prints the note; it
+//! exits when the [`Waiting`] is dropped.
 
 use std::io::Write;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// A wait that takes longer is worth a note.
+/// The note is printed once a wait has lasted this long.
 const NOTE_AFTER: Duration = Duration::from_millis(1500);
-/// How often the other thread looks.
+/// How often the background thread checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What the two threads share.
+/// State shared with the background thread.
 struct State {
     from: Instant,
-    /// When the wait began, in milliseconds from `from`, plus 1; 0 while nothing waits.
+    /// The start of the current wait in milliseconds after `from`, plus 1; 0 if there is no wait.
     since: AtomicU64,
 }
 
@@ -24,7 +25,7 @@ impl State {
         u64::try_from(self.from.elapsed().as_millis()).unwrap_or(u64::MAX).saturating_add(1)
     }
 
-    /// When the wait began that is worth a note by now.
+    /// Returns the start of the current wait if it has lasted at least [`NOTE_AFTER`].
     fn slow(&self) -> Option<u64> {
         let since = self.since.load(Ordering::Relaxed);
         let quiet = u64::try_from(NOTE_AFTER.as_millis()).unwrap_or(u64::MAX);
@@ -32,14 +33,14 @@ impl State {
     }
 }
 
-/// Watches the waits of one command.
+/// Monitors the waits of one command.
 pub(super) struct Waiting(Arc<State>);
 
-/// A wait; it is over when this is dropped.
+/// A guard that ends the wait when dropped.
 pub(super) struct Wait<'a>(&'a State);
 
 impl Waiting {
-    /// For waits for the cluster at `addresses`.
+    /// Starts the background thread. `addresses` appears in the note.
     pub(super) fn new(addresses: String) -> Self {
         let state = Arc::new(State { from: Instant::now(), since: AtomicU64::new(0) });
         let watched = Arc::downgrade(&state);
@@ -48,7 +49,7 @@ impl Waiting {
             while let Some(state) = watched.upgrade() {
                 if let Some(since) = state.slow().filter(|since| *since != said) {
                     said = since;
-                    // A note that cannot be shown is no reason to fail.
+                    // Failing to print a note is not an error.
                     let _ = writeln!(
                         std::io::stderr(),
                         "nokv: note: still trying to reach the cluster: {addresses}"
@@ -61,7 +62,7 @@ impl Waiting {
         Self(state)
     }
 
-    /// A wait begins.
+    /// Marks the start of a wait.
     pub(super) fn begin(&self) -> Wait<'_> {
         self.0.since.store(self.0.now(), Ordering::Relaxed);
         Wait(&self.0)

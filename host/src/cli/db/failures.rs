@@ -1,6 +1,6 @@
-//! What went wrong in a directory, as one line for people: what, where, and what to do next.
+//! Converts engine errors into one-line messages: what failed, where, and what to do next.
 //!
-//! Who may call it: commands that work on directories, with or without a database around them. Only [`announce`] writes.
+//! Used by all commands that operate on a directory. Only [`announce`] writes to the disk.
 
 use std::path::Path;
 
@@ -16,13 +16,13 @@ use crate::{Error, OpenReport};
 /// The lock file of a database.
 const LOCK: &str = "LOCK";
 
-/// The column family that the nodes of a cluster have, and no other database.
+/// A column family that exists only in the databases of cluster nodes.
 pub(super) const NODE_FAMILY: &str = "nokv.peers";
 
-/// The directory as text.
+/// Returns the directory path as UTF-8.
 ///
 /// # Errors
-/// It is a file, or its name is not UTF-8.
+/// Fails if the path is a file or is not UTF-8.
 pub(in crate::cli) fn text_of(dir: &Path) -> Result<&str> {
     let place = || dir.display().to_string();
     if dir.exists() && !dir.is_dir() {
@@ -32,7 +32,7 @@ pub(in crate::cli) fn text_of(dir: &Path) -> Result<&str> {
     dir.to_str().ok_or_else(|| Failure::new("the name is not UTF-8", place(), next))
 }
 
-/// Does this directory hold a database? The files that say which others count are there then.
+/// Returns whether the directory holds a database, judging by its `CURRENT` or `MANIFEST-` files.
 pub(in crate::cli) fn is_database(dir: &Path) -> bool {
     let ours =
         |name: &str| ["CURRENT", "CURRENT-A", "CURRENT-B"].contains(&name) || name.starts_with("MANIFEST-");
@@ -45,13 +45,13 @@ pub(super) fn no_database(dir: &str) -> Failure {
     Failure::new("there is no database here", dir, next)
 }
 
-/// The first address that the `cluster.json` in `dir` names.
+/// Returns the first node address in the `cluster.json` of `dir`.
 fn address_in(dir: &Path) -> Option<String> {
     let file: Json = serde_json::from_slice(&std::fs::read(dir.join("cluster.json")).ok()?).ok()?;
     file.get("pd")?.get(0)?.as_str().map(str::to_owned)
 }
 
-/// How to reach the cluster in `dir`.
+/// Returns a hint on how to reach the local cluster in `dir`.
 fn ask_cluster(dir: &Path) -> String {
     let address = address_in(dir).unwrap_or_else(|| "HOST:PORT".to_owned());
     format!(
@@ -60,7 +60,7 @@ fn ask_cluster(dir: &Path) -> String {
     )
 }
 
-/// The failure for a directory that holds something else than a database.
+/// Returns an error if the directory holds something other than a database.
 pub(super) fn not_a_database(dir: &str) -> Option<Failure> {
     let ours = |name: &str| {
         ["tables", "vlog", "wal"].contains(&name)
@@ -76,7 +76,7 @@ pub(super) fn not_a_database(dir: &str) -> Option<Failure> {
         .then(|| Failure::new("the directory holds other files and no database", dir, next))
 }
 
-/// The failure for a command that asks one node's directory for records of its cluster.
+/// The error for a command that tries to access cluster records through one node's directory.
 pub(in crate::cli) fn node_failure(dir: &Path) -> Failure {
     let next = match dir.parent().filter(|parent| address_in(parent).is_some()) {
         Some(parent) => ask_cluster(parent),
@@ -86,7 +86,7 @@ pub(in crate::cli) fn node_failure(dir: &Path) -> Failure {
     Failure::new(what, dir.display().to_string(), next)
 }
 
-/// The error for a process that has the database open, if there is one.
+/// Returns `Error::Locked` if a process has the database open.
 pub(super) fn in_use(dir: &str) -> Option<Error> {
     let path = join(dir, LOCK);
     match StdFs::new().probe_lock(&path) {
@@ -94,18 +94,18 @@ pub(super) fn in_use(dir: &str) -> Option<Error> {
             let pid = u32::try_from(error.code).ok().filter(|pid| *pid != 0);
             Some(Error::Locked { file: path, pid })
         }
-        // Any other trouble with the lock file shows up in the next step, too.
+        // Any other problem with the lock file is reported by the next step.
         _ => None,
     }
 }
 
-/// Tells other processes the URL at which this one serves the database in `dir`.
+/// Records in the lock file the URL at which this process serves the database in `dir`.
 pub(in crate::cli) fn announce(dir: &str, url: &str) {
-    // It only makes a message of others more helpful.
+    // Best effort: the URL only improves the error messages of other processes.
     let _ = StdFs::new().set_lock_note(&join(dir, LOCK), url);
 }
 
-/// What to do while the process that holds the lock `file` has the database open.
+/// Returns the hint for a database whose lock `file` is held by another process.
 fn beside_holder(file: &str, pid: Option<u32>) -> String {
     let kill = pid.map_or_else(String::new, |pid| format!(" (kill {pid})"));
     let note = StdFs::new().lock_note(file).unwrap_or_default();
@@ -120,7 +120,7 @@ fn beside_holder(file: &str, pid: Option<u32>) -> String {
     format!("{ask} or stop it{kill}; stats, manifest, vlog and regions work while it runs")
 }
 
-/// The call of `redis-cli` that reaches a server at `HOST:PORT`.
+/// Returns the `redis-cli` command line for a server at `HOST:PORT`.
 fn redis_cli(at: &str, tls: &str) -> String {
     let (host, port) = at.rsplit_once(':').unwrap_or(("", at));
     let host = host.trim_start_matches('[').trim_end_matches(']');
@@ -130,7 +130,7 @@ fn redis_cli(at: &str, tls: &str) -> String {
     }
 }
 
-/// Says what went wrong in the database in `dir`, where, and what to do next.
+/// Converts an engine error for the database in `dir` into a [`Failure`].
 pub(in crate::cli) fn failure(dir: &str, error: &Error) -> Failure {
     let beside = |next: &str| match in_use(dir) {
         Some(Error::Locked { pid, .. }) if pid != Some(std::process::id()) => format!(
@@ -190,7 +190,7 @@ fn holder(pid: Option<u32>) -> String {
     pid.map_or_else(|| "another process".to_owned(), |pid| format!("process {pid}"))
 }
 
-/// What an open found at the ends of the log and the manifest, if they were incomplete.
+/// Returns notes about torn tails that the open found in the WAL or the manifest.
 pub(super) fn notes_of(dir: &str, report: &OpenReport, read_only: bool) -> Vec<String> {
     let mut notes = Vec::new();
     if let Some(cut) = &report.cut {
@@ -219,7 +219,7 @@ pub(super) fn finding(dir: &str, error: &Error) -> Finding {
     }
 }
 
-/// What the next open cuts off the log, or what this one cut off.
+/// Describes the WAL tail that this open truncated or, if `read_only`, that the next open will truncate.
 pub(super) fn cut_note(dir: &str, cut: &Cut, read_only: bool) -> String {
     let Cut { at, bytes, records, .. } = cut;
     let done = match (read_only, *records) {

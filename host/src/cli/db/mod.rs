@@ -1,9 +1,9 @@
-//! Joins the commands to the database handle, on the system's files.
+//! Implements [`Backend`] for databases in local directories.
 //!
-//! 1. What only reads opens read-only: it writes nothing and takes no lock. Records are read only where no process
-//!    has the database open. [`Backend::look`] works beside one: it sees that process's files at some moment, and
-//!    begins again when they change under it.
-//! 2. Every error becomes one line: what, where, and what to do next.
+//! 1. Commands that only read open the database read-only, which writes nothing and takes no lock. Records are read
+//!    only if no process has the database open. [`Backend::look`] also works while one has: it retries if the files
+//!    change underneath it.
+//! 2. Every error becomes one line: what failed, where, and what to do next.
 
 mod failures;
 #[cfg(feature = "cluster")]
@@ -33,18 +33,17 @@ pub(super) use failures::{failure, is_database, node_failure, text_of};
 pub(super) use replicas::replicas;
 pub use store::FileStore;
 
-/// How long looks begin again beside a process that changes files.
+/// How long [`Backend::look`] retries while another process keeps changing the files.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause before the second look, and the longest one.
+/// The pause between retries grows by this step, up to `BACKOFF_MAX`.
 const BACKOFF_STEP: Duration = Duration::from_millis(5);
 const BACKOFF_MAX: Duration = Duration::from_millis(100);
 
-/// Databases in directories.
+/// The backend for databases in local directories.
 #[derive(Debug, Default)]
 pub struct Files;
 
-/// What a process that has the database open changes while it works: names, lengths and times of the files at the
-/// top.
+/// Returns the names, sizes and modification times of the top-level files, to detect changes by another process.
 fn stamp(dir: &str) -> Vec<(std::ffi::OsString, u64, Option<SystemTime>)> {
     let Ok(entries) = std::fs::read_dir(dir) else { return Vec::new() };
     let of = |entry: std::fs::DirEntry| {
@@ -56,20 +55,20 @@ fn stamp(dir: &str) -> Vec<(std::ffi::OsString, u64, Option<SystemTime>)> {
     stamp
 }
 
-/// Where the database is when `dir` may have files of other kinds: there, or in `nokv` below it. A database that is there
-/// already stays there.
+/// Chooses the database directory when `dir` may hold other files: `dir` itself, or its subdirectory `nokv`. An
+/// existing database in `dir` stays there.
 #[cfg(feature = "redis")]
 pub(super) fn beside_others(dir: &Path, has_others: bool) -> std::path::PathBuf {
     let Some(name) = dir.to_str() else { return dir.to_owned() };
     let is_free = match probe(&StdFs::new(), name) {
         Ok(is_database) => is_database || !has_others,
-        // What is damaged, or belongs to a cluster, is told when it is opened.
+        // Corruption, or a cluster's directory, is reported by the open.
         Err(_) => dir.join("cluster.json").exists() || not_a_database(name).is_none(),
     };
     if is_free { dir.to_owned() } else { dir.join("nokv") }
 }
 
-/// Are the keys those of a replica of a Redis server? Then its master says when they expire, and may renew them.
+/// Returns whether the database belongs to a Redis replica. Its master then controls expiry and may extend a TTL.
 fn follows_a_master(db: &Db) -> std::result::Result<bool, Error> {
     let Some(system) = db.cf(redis::FAMILY_SYSTEM) else { return Ok(false) };
     Ok(db.get_cf(system, redis::SYSTEM_MASTER)?.is_some())
@@ -107,7 +106,7 @@ impl Backend for Files {
             let mut options = Options { work_dir: dir.into(), keep_expired: true, ..options.clone() };
             options.create_if_missing = access.creates();
             if access != Access::Serve {
-                // One command is too short a time for it; `compact` collects itself.
+                // A one-off command is too short for background value-log GC; `compact` runs GC explicitly.
                 options.value_log_gc_interval = Duration::ZERO;
             }
             Db::open(options).and_then(|db| {
@@ -135,7 +134,7 @@ impl Backend for Files {
             if answer.is_ok() || started.elapsed() >= RETRY_TIMEOUT || !is_changing() {
                 return answer;
             }
-            // Each time longer: the process may be in the middle of a burst.
+            // Back off: the other process may be in the middle of a burst of writes.
             std::thread::sleep(pause);
             pause = (pause + BACKOFF_STEP).min(BACKOFF_MAX);
         }
@@ -177,14 +176,14 @@ impl Backend for Files {
                 summary["entries"] = report.entries.into();
                 summary["separate_values"] = report.values.into();
                 summary["checked_bytes"] = report.bytes.into();
-                // What no table holds yet was read from the log by the open, every checksum of it.
+                // The open has already verified the checksums of all unflushed WAL records.
                 if let (Some(fields), Json::Object(log)) = (summary.as_object_mut(), log) {
                     fields.extend(log);
                 }
                 report.problems
             }
             Err(error @ (Error::Corrupt { .. } | Error::Unsupported { .. })) => {
-                // Where opening stops, nothing behind it was looked at.
+                // The open failed, so nothing beyond this error was checked.
                 summary["opens"] = false.into();
                 vec![error]
             }
@@ -204,7 +203,7 @@ impl Backend for Files {
         let plan = repair::plan(&fs, dir).map_err(|e| failure(dir, &e))?;
         let applied = apply && !plan.is_empty();
         let notes = if plan.is_empty() {
-            // What an open does by itself is no step of the plan.
+            // Recovery that a normal open performs is reported as a note, not as a repair step.
             let opened = open_read_only(dir).map_err(|e| failure(dir, &e))?;
             notes_of(dir, opened.engine().open_report(), true)
         } else {

@@ -1,4 +1,4 @@
-//! The regions in the directory of a node, as far as its tables tell them.
+//! Reads the region replicas from a node's directory. The files of a running node may lag behind.
 
 use nokv_raftstore::group::control::{REGION, map};
 use nokv_raftstore::rows;
@@ -6,8 +6,8 @@ use nokv_raftstore::rows;
 use crate::cluster::tinykv::keys;
 use crate::{Db, Error, RegionEpoch, RegionMeta, RegionPeer, RegionState};
 
-/// The regions of plain keys that a node has replicas of, by id. A node that has only the control region tells its map of the
-/// cluster. `None`: the database belongs to no cluster.
+/// Returns the node's replicas of regions with user keys, sorted by region id. For a node that holds only the control
+/// region, returns that region's map of the cluster. Returns `None` if the database belongs to no cluster.
 pub(in crate::cli) fn replicas(db: &Db) -> Result<Option<Vec<RegionMeta>>, Error> {
     if db.cf(rows::FAMILY_NAME).is_none() {
         return Ok(None);

@@ -1,6 +1,6 @@
-//! An open database as the commands use it.
+//! Implements [`Store`] for an open local database.
 //!
-//! Who may call it: the commands, on one thread; bars move on that thread while another one works.
+//! Called from one thread. Long operations run on a worker thread while the caller updates the progress bar.
 
 use std::path::Path;
 use std::sync::mpsc::{RecvTimeoutError, channel};
@@ -19,9 +19,9 @@ use crate::cli::store::{Failure, Result, Store, Visit, Walk};
 use crate::metrics::{self, MetricsOptions, MetricsServer};
 use crate::{CfId, Db, Error, IterOptions, Seq, WriteBatch, WriteOptions};
 
-/// `nokv compact` collects value-log segments with at least this share of dead bytes.
+/// `nokv compact` garbage-collects value-log segments with at least this fraction of dead bytes.
 const COMPACT_DISCARD_RATIO: f64 = 0.1;
-/// How often a bar moves while another thread works.
+/// Interval between progress bar updates.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// An open database in a directory.
@@ -31,7 +31,7 @@ pub struct FileStore {
 }
 
 impl FileStore {
-    /// Notes a region in the catalog.
+    /// Records a region in the manifest's region catalog.
     pub(in crate::cli) fn set_region(&self, region: &crate::RegionMeta) -> Result<()> {
         self.db.set_region(region).map_err(|error| self.fail(&error))
     }
@@ -40,10 +40,10 @@ impl FileStore {
         failure(&self.dir, error)
     }
 
-    /// What an entry with this byte holds instead of a value: a collection of the Redis server, whose elements are elsewhere.
+    /// If the meta byte marks a Redis collection, whose elements are stored separately, returns the name of its type.
     fn collection(&self, meta: u8) -> Option<&'static str> {
         let name = match Kind::from_byte(meta)? {
-            // The text of a document is all there is.
+            // A JSON document is stored entirely in the value.
             Kind::String | Kind::Json => return None,
             Kind::List => "a list",
             Kind::Set => "a set",
@@ -52,12 +52,12 @@ impl FileStore {
             Kind::Bloom => "a Bloom filter",
             Kind::Stream => "a stream",
         };
-        // In a database that never had such a server the byte means what its program likes.
+        // If no Redis server ever used the database, the meta byte is application-defined.
         self.db.cf(FAMILY_ELEMENTS).map(|_| name)
     }
 }
 
-/// Runs `work` on a thread of its own while the bar shows `measure` on this one.
+/// Runs `work` on another thread, while this thread updates the progress bar from `measure`.
 fn watch<T: Send>(
     progress: &Progress,
     total: u64,
@@ -81,7 +81,7 @@ fn watch<T: Send>(
     })
 }
 
-/// Bytes of all files below `dir`; what cannot be read counts nothing.
+/// Returns the total size of the files under `dir`, skipping unreadable entries.
 fn bytes_below(dir: &Path) -> u64 {
     let Ok(entries) = std::fs::read_dir(dir) else { return 0 };
     let of = |entry: std::fs::DirEntry| match entry.metadata() {
@@ -189,7 +189,7 @@ impl Store for FileStore {
 
     fn stats(&self) -> Result<Json> {
         let stats = self.db.stats();
-        // A command that only looks is not the process whose numbers these would be.
+        // In a read-only open, counters would describe this command instead of the database's owner, so omit them.
         let stats = if self.db.options().read_only { stats.of_files() } else { stats };
         serde_json::to_value(stats)
             .map_err(|e| Failure::new(format!("statistics cannot be shown ({e})"), &self.dir, ""))
@@ -306,7 +306,7 @@ impl Store for FileStore {
             self.db.cfs().iter().try_for_each(|(_, cf)| self.db.compact_range(*cf, None, None))
         })
         .map_err(fail)?;
-        // Each run frees at least one segment and leaves none of its size behind.
+        // The loop ends: each run frees at least one segment and rewrites fewer bytes than it frees.
         let collected = watch(progress, before.0, measure, || {
             let mut segments = 0;
             loop {
@@ -335,9 +335,7 @@ impl Store for FileStore {
         let total = stats.table_bytes() + stats.engine.space.value_log_bytes;
         let made = watch(progress, total, || bytes_below(to), || self.db.checkpoint(target));
         let seq = made.map_err(|error| match error {
-            Error::InvalidArgument(what) => {
-                Failure::new(what, target, "use a new or empty directory")
-            }
+            Error::InvalidArgument(what) => Failure::new(what, target, "use a new or empty directory"),
             error => self.fail(&error),
         })?;
         Ok(json!({ "to": target, "seq": seq.0, "bytes": bytes_below(to) }))

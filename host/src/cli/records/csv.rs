@@ -1,15 +1,15 @@
-//! Tables as spreadsheets and databases save them: rows of cells, the first with the names of the columns.
+//! CSV input as spreadsheets and databases write it, with a header row.
 //!
 //! ```text
 //! row   = cell *(separator cell) end       separator: comma, semicolon, TAB or "|"; end: LF or CR LF
 //! cell  = *byte | DQUOTE *(byte | DQUOTE DQUOTE) DQUOTE     in quotes with separators and line ends
 //! ```
-//! The value is the row as a JSON object of strings, such as `{"id":"7","name":"Ada"}`: cells stay as they were
-//! written, and `007` is no number. Without the name of a key the columns are `key` and `value`, and the value is
-//! the cell.
+//! The value is the row as a JSON object of strings, such as `{"id":"7","name":"Ada"}`. Cells are not converted, so
+//! `007` stays a string. Without a key column name, the table must have the columns `key` and `value`, and the value is
+//! that cell.
 //!
-//! Rows without any text are passed over, and so is what stands above the names, such as a title: rows in which
-//! fewer cells have text than in that of the names.
+//! Empty rows are skipped. So are rows above the header, such as a title, if they have fewer non-empty cells than the
+//! header.
 
 use std::collections::HashSet;
 use std::io::BufRead;
@@ -20,18 +20,18 @@ use super::limits::{self, BlankRun, RECORD_BYTES_DEFAULT};
 use super::text::Head;
 use super::{ReadError, Record, RecordReader, check_limits, fill};
 
-/// The separators that are looked for, the most usual first.
+/// The candidate delimiters, the most common first.
 const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
 
-/// The names of all columns. Each record repeats them.
+/// Maximum total size of the column names, which every record repeats.
 const NAMES_BYTES_MAX: usize = 1 << 20;
-/// Bytes of a cell that are escaped, or shown in a message, at once.
+/// Maximum bytes of a cell that are escaped at once or shown in a message.
 const PIECE_BYTES: usize = 4096;
-/// Cells of a row: what the largest spreadsheets have.
+/// Maximum cells per row, the column limit of common spreadsheets.
 const CELLS_MAX: usize = 16 << 10;
-/// The names of the columns stand in one of the first rows.
+/// The header must be within this many rows of the start.
 const ROWS_ABOVE_MAX: usize = 100;
-/// Rows by which a separator is judged.
+/// Rows sampled to detect the delimiter.
 const ROWS_SAMPLED: usize = 20;
 
 const CONVERT: &str = "save it as UTF-8 (in spreadsheets: \"CSV UTF-8\"), or convert it: \
@@ -42,10 +42,11 @@ pub struct Reader<R> {
     input: R,
     parser: csv_core::Reader,
     line: u64,
-    /// Of the text of a row, and of its JSON object. With a quote that is never closed, everything behind it is one cell.
+    /// Maximum size of a row and of its JSON object. Also bounds an unclosed quote, which would swallow the rest of the
+    /// input.
     bytes_max: u64,
     blank: BlankRun,
-    /// Cells of the last row, one behind the other, and where each ends.
+    /// The cells of the last row, concatenated. `ends` holds the end offset of each.
     text: Vec<u8>,
     ends: Vec<usize>,
     cells: usize,
@@ -56,12 +57,12 @@ pub struct Reader<R> {
     value: Vec<u8>,
 }
 
-/// The names of the columns.
+/// The parsed header row.
 struct Columns {
-    /// Each as the JSON text before its cell; empty for one without a name.
+    /// Each column name as a JSON prefix (`"name":`), or empty for an unnamed column.
     names: Vec<String>,
     key: usize,
-    /// Only for pairs.
+    /// The index of the `value` column, if no key column name was given.
     value: Option<usize>,
 }
 
@@ -84,13 +85,13 @@ impl<R: BufRead> Reader<R> {
         }
     }
 
-    /// Refuses records of more than `bytes_max` bytes.
+    /// Rejects records longer than `bytes_max` bytes.
     pub(in crate::cli) const fn limited(mut self, bytes_max: u64) -> Self {
         self.bytes_max = bytes_max;
         self
     }
 
-    /// Reads the next row that has any text; gives its first line, or `None` at the end.
+    /// Reads the next non-empty row and returns its first line number, or `None` at the end.
     fn row(&mut self) -> Result<Option<u64>, ReadError> {
         loop {
             let row = self.any_row()?;
@@ -104,7 +105,7 @@ impl<R: BufRead> Reader<R> {
     }
 
     fn any_row(&mut self) -> Result<Option<u64>, ReadError> {
-        // The parser passes over empty lines, too, but does not say where the row begins.
+        // The parser skips empty lines too, but would not report the line on which the row starts.
         while let Some(end @ (b'\n' | b'\r')) = fill(&mut self.input, self.line)?.first().copied() {
             self.blank.add(1, self.line)?;
             self.line += u64::from(end == b'\n');
@@ -149,12 +150,12 @@ impl<R: BufRead> Reader<R> {
         if at < self.cells { cell_of(&self.text, &self.ends, at) } else { b"" }
     }
 
-    /// How many cells have text.
+    /// Counts the non-empty cells.
     fn filled(&self) -> usize {
         (0..self.cells).filter(|at| !self.cell(*at).trim_ascii().is_empty()).count()
     }
 
-    /// The column with this name, or else the only one that has it in other letter case.
+    /// Finds the column with this exact name or, failing that, the only case-insensitive match.
     fn find(&self, name: &str) -> Option<usize> {
         let cells = || (0..self.cells).map(|at| (at, self.cell(at).trim_ascii()));
         let mut alike = cells().filter(|(_, cell)| cell.eq_ignore_ascii_case(name.as_bytes()));
@@ -162,9 +163,9 @@ impl<R: BufRead> Reader<R> {
         same.or_else(|| alike.next().filter(|_| alike.next().is_none())).map(|(at, _)| at)
     }
 
-    /// Reads up to the row with the names of the columns.
+    /// Reads up to and including the header row.
     fn find_columns(&mut self) -> Result<Columns, ReadError> {
-        // The row with most cells, which is most like one of names, for the message.
+        // Track the row with the most cells, the likeliest header, for the error message.
         let mut most = (0, 1, String::new());
         for _ in 0..ROWS_ABOVE_MAX {
             let Some(line) = self.row()? else { break };
@@ -223,7 +224,8 @@ impl<R: BufRead> Reader<R> {
             let Ok(cell) = std::str::from_utf8(self.cell(at)) else {
                 return Err(ReadError::new(line, "the text is not UTF-8", CONVERT));
             };
-            // Spreadsheets save empty columns behind the others; some programs number rows in one without a name.
+            // Skip empty unnamed columns, which spreadsheets append. Keep non-empty ones, which some programs use for
+            // row numbers.
             if name.is_empty() && cell.is_empty() {
                 continue;
             }
@@ -267,9 +269,10 @@ impl<R: BufRead> Reader<R> {
     }
 }
 
-/// Appends `text` as a JSON string. Escapes make it up to six times as long, so a long one is checked piece by piece.
+/// Appends `text` as a JSON string. Escaping can grow it sixfold, so the limit is checked chunk by chunk.
 fn push_string(to: &mut Vec<u8>, mut text: &str, bytes_max: u64, line: u64) -> Result<(), ReadError> {
-    let not_json = |e| ReadError::new(line, format!("the row cannot be encoded as JSON ({e})"), "check --format");
+    let not_json =
+        |e| ReadError::new(line, format!("the row cannot be encoded as JSON ({e})"), "check --format");
     if text.len() <= PIECE_BYTES {
         serde_json::to_writer(&mut *to, text).map_err(not_json)?;
         return limits::reserve(to, 0, bytes_max, line);
@@ -310,8 +313,8 @@ impl<R: BufRead> RecordReader for Reader<R> {
     }
 }
 
-/// The separator of a table by its first rows: the one with which they have the columns that are asked for, and equally
-/// many cells. `None` if there is none.
+/// Detects the delimiter: the one that yields the required columns and the most rows with the same cell count. Returns
+/// `None` if no delimiter yields the columns.
 pub fn find_separator(head: &Head, field: Option<&str>) -> Option<u8> {
     let score_of = |separator: u8| {
         let mut reader = Reader::new(head.lines(), separator, field);
@@ -325,7 +328,7 @@ pub fn find_separator(head: &Head, field: Option<&str>) -> Option<u8> {
         }
         Some((columns > 1, like_it, columns))
     };
-    // Of equals the last wins.
+    // `max_by_key` picks the last of equal scores, so reverse to prefer the more common delimiter.
     SEPARATORS
         .into_iter()
         .rev()
@@ -334,7 +337,7 @@ pub fn find_separator(head: &Head, field: Option<&str>) -> Option<u8> {
         .map(|(_, s)| s)
 }
 
-/// The separator that the first line has most of, for a table without the columns that are asked for.
+/// Returns the most frequent delimiter in the first line, as a fallback when the required columns are missing.
 pub fn usual_separator(head: &Head) -> u8 {
     let line = head.bytes.trim_ascii_start().split(|b| *b == b'\n').next().unwrap_or_default();
     SEPARATORS.into_iter().rev().max_by_key(|separator| count(line, *separator)).unwrap_or(b',')

@@ -29,13 +29,13 @@ impl<R: BufRead> Reader<R> {
         Self { lines: Lines::new(input), field: field.to_owned(), stanza: Vec::new(), key: Vec::new() }
     }
 
-    /// Refuses records of more than `bytes_max` bytes.
+    /// Rejects records longer than `bytes_max` bytes.
     pub(in crate::cli) const fn limited(mut self, bytes_max: u64) -> Self {
         self.lines.bytes_max = bytes_max;
         self
     }
 
-    /// Collects the next stanza; gives its first line, or `None` at the end.
+    /// Reads the next stanza and returns its first line number, or `None` at the end.
     fn collect(&mut self) -> Result<Option<u64>, ReadError> {
         self.stanza.clear();
         self.stanza.shrink_to(1 << 20);
@@ -110,7 +110,7 @@ impl<R: BufRead> Reader<R> {
     }
 }
 
-/// Is it the line between two stanzas?
+/// Returns whether the line is empty and thus separates stanzas.
 fn is_blank(line: &[u8]) -> bool {
     matches!(line, b"\n" | b"")
 }

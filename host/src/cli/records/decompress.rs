@@ -1,8 +1,8 @@
-//! Packed input: gzip, bzip2, xz, zstd and lz4, found by their first bytes.
+//! Decompresses gzip, bzip2, xz, zstd and lz4 input, detected by magic bytes.
 //!
-//! 1. A file may hold several packed parts, as `cat a.gz b.gz` makes it; what they hold is read as one text.
-//! 2. What a header claims never decides how much memory is used: the largest window is [`WINDOW_BYTES_MAX`].
-//! 3. A file that was cut off is an error, not a shorter text.
+//! 1. Concatenated streams, as from `cat a.gz b.gz`, are read as one.
+//! 2. A header cannot force a large allocation: the window is limited to [`WINDOW_BYTES_MAX`].
+//! 3. A truncated file is an error, not a shorter input.
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read};
 
@@ -14,16 +14,16 @@ use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder as ZstdFrame};
 
 use super::source::BUFFER_BYTES;
 
-/// The first bytes of an input that decide how it is packed.
+/// The number of bytes needed to detect the compression format.
 pub const MAGIC_BYTES: usize = 6;
 
-/// How far back a packed text may refer: that of `xz -9` and `zstd --long=27`.
+/// The largest back-reference window, enough for `xz -9` and `zstd --long=27`.
 const WINDOW_BYTES_MAX: u64 = 128 << 20;
 
 const ZSTD: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 const LZ4: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 
-/// The text in `packed`, whose first bytes are `magic`, and whether it was compressed.
+/// Returns a reader of the decompressed input, and whether the input was compressed. `magic` holds its first bytes.
 pub fn decompress(magic: &[u8], compressed: impl BufRead + 'static) -> (Box<dyn BufRead>, bool) {
     let decompressed: Box<dyn Read> = if magic.starts_with(&[0x1f, 0x8b]) {
         Box::new(MultiGzDecoder::new(compressed))
@@ -42,7 +42,7 @@ pub fn decompress(magic: &[u8], compressed: impl BufRead + 'static) -> (Box<dyn 
     (Box::new(BufReader::with_capacity(BUFFER_BYTES, decompressed)), true)
 }
 
-/// zstd and lz4 share frames that a reader passes over: four bytes of magic, a length, and as many bytes.
+/// Detects a skippable frame, shared by zstd and lz4: four magic bytes, a length, and that many bytes.
 fn is_skippable(magic: &[u8]) -> bool {
     matches!(magic, [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..])
 }
@@ -51,7 +51,7 @@ fn invalid(what: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Err
     io::Error::new(ErrorKind::InvalidData, what)
 }
 
-/// The magic of the next frame behind those that are passed over; `None` at the end.
+/// Returns the magic of the next frame that is not skippable, or `None` at the end.
 fn next_frame(compressed: &mut impl BufRead) -> io::Result<Option<[u8; 4]>> {
     while !compressed.fill_buf()?.is_empty() {
         let mut magic = [0; 4];
@@ -69,7 +69,7 @@ fn next_frame(compressed: &mut impl BufRead) -> io::Result<Option<[u8; 4]>> {
     Ok(None)
 }
 
-/// The text of zstd frames.
+/// Decompresses a sequence of zstd frames.
 struct Zstd<R> {
     compressed: R,
     frame: ZstdFrame,
@@ -112,20 +112,20 @@ impl<R: BufRead> Read for Zstd<R> {
     }
 }
 
-/// The text of lz4 frames.
+/// Decompresses a sequence of lz4 frames.
 struct Lz4<R: BufRead> {
     frame: Option<Lz4Frame<Ended<R>>>,
-    /// Between two frames.
+    /// Holds the input between frames, while there is no decoder.
     compressed: Option<Ended<R>>,
 }
 
-/// Remembers the last bytes that were read: the decoder takes a file that ends between two blocks for a whole one.
+/// Remembers the last bytes read, to detect truncation: the decoder accepts a file that ends between two blocks.
 struct Ended<R> {
     compressed: R,
     last: [u8; 8],
-    /// Bytes of the header that wait to be read.
+    /// The frame's magic, already consumed from the input and still to be passed to the decoder.
     magic: Option<[u8; 4]>,
-    /// Bytes of the frame so far, and its flags.
+    /// Bytes read of the current frame. `flags` is the frame's FLG byte.
     read: u64,
     flags: u8,
 }
@@ -142,8 +142,10 @@ impl<R: BufRead> Lz4<R> {
 impl<R: BufRead> Read for Ended<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         if let Some(magic) = self.magic.take() {
-            // The decoder asks for exactly these first.
-            let Some(start) = buf.get_mut(..4) else { return Err(invalid("the buffer is too small for the frame header")) };
+            // The decoder's first read is for exactly the four magic bytes.
+            let Some(start) = buf.get_mut(..4) else {
+                return Err(invalid("the buffer is too small for the frame header"));
+            };
             start.copy_from_slice(&magic);
             self.read = 4;
             return Ok(4);
@@ -162,7 +164,7 @@ impl<R: BufRead> Read for Ended<R> {
 }
 
 impl<R> Ended<R> {
-    /// Did the frame end with its end mark: four zeros, and a checksum behind them if the flags say so?
+    /// Returns whether the frame ended with its end mark: four zero bytes, then a checksum if the flags call for one.
     fn is_whole(&self) -> bool {
         const HAS_CHECKSUM: u8 = 1 << 2;
         if self.flags & HAS_CHECKSUM != 0 { self.last[..4] == [0; 4] } else { self.last[4..] == [0; 4] }

@@ -1,4 +1,4 @@
-//! Which format an input has, where its first lines say it clearly.
+//! Detects the input format from the first lines.
 
 use serde::de::IgnoredAny;
 
@@ -7,13 +7,14 @@ use super::text::Head;
 use super::tsv::is_blank;
 use crate::cli::args::InputFormat;
 
-/// The format of an input that begins with `head`; `field` is the name of the key, if one was given.
+/// Returns the format of an input that starts with `head`, or `None` if it is unclear. `field` is the value of `--key`.
 pub fn format_of(head: &Head, field: Option<&str>) -> Option<InputFormat> {
     let text = head.lines();
     match text.trim_ascii_start().first()? {
         b'[' => return Some(InputFormat::Json),
         b'{' => {
-            // An object that goes on behind its first line; if no line end is seen, that line is only long.
+            // An object that continues past its first line means JSON. Without a line ending, it may just be one long
+            // JSON line.
             let line = text.trim_ascii_start().split_inclusive(|b| *b == b'\n').next()?;
             let is_open = serde_json::from_slice::<IgnoredAny>(line).is_err_and(|error| error.is_eof());
             let goes_on = is_open && line.ends_with(b"\n");

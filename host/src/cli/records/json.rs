@@ -11,20 +11,20 @@ use std::io::BufRead;
 use super::limits::{self, BlankRun};
 use super::{RECORD_BYTES_MAX, ReadError, Record, RecordReader, check_limits, fill, jsonl};
 
-/// Where the reader stands between two objects.
+/// The parser state between objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     /// At the start of the input.
     Start,
-    /// Behind an object that is in no array.
+    /// After a top-level object.
     Outside,
-    /// Behind the opening bracket.
+    /// After the opening bracket.
     Opened,
-    /// Behind an object of an array.
+    /// After an object in the array.
     AfterObject,
-    /// Behind a comma.
+    /// After a comma.
     AfterComma,
-    /// Behind the closing bracket.
+    /// After the closing bracket.
     Closed,
 }
 
@@ -43,7 +43,7 @@ pub struct Reader<R> {
 const NEXT: &str = "write an array of JSON objects, or check --format";
 
 impl<R: BufRead> Reader<R> {
-    /// Reads from `input`: pairs, or with `field` any objects.
+    /// Creates a reader of key/value objects or, if `field` names the key field, of arbitrary objects.
     pub fn new(input: R, field: Option<&str>) -> Self {
         let (text, key, value) = (Vec::new(), Vec::new(), Vec::new());
         Self {
@@ -58,13 +58,13 @@ impl<R: BufRead> Reader<R> {
         }
     }
 
-    /// Refuses records of more than `bytes_max` bytes.
+    /// Rejects records longer than `bytes_max` bytes.
     pub(in crate::cli) const fn limited(mut self, bytes_max: u64) -> Self {
         self.bytes_max = bytes_max;
         self
     }
 
-    /// Goes to the opening brace of the next object; false at the end.
+    /// Advances to the opening brace of the next object. Returns false at the end of the input.
     fn find_object(&mut self) -> Result<bool, ReadError> {
         let mut blank = BlankRun::default();
         loop {
@@ -105,7 +105,7 @@ impl<R: BufRead> Reader<R> {
         }
     }
 
-    /// Collects the object that starts here, without white space between its parts.
+    /// Reads the object at the current position into `text`, dropping insignificant white space.
     fn collect(&mut self) -> Result<(), ReadError> {
         self.text.clear();
         self.text.shrink_to(1 << 20);
@@ -141,7 +141,7 @@ impl<R: BufRead> Reader<R> {
                         b'}' | b']' => depth -= 1,
                         _ => {}
                     }
-                    // `1 2` is a mistake, and must not become 12.
+                    // `1 2` is invalid JSON and must not become `12`.
                     if gap && is_of_word(*byte) && self.text.last().copied().is_some_and(is_of_word) {
                         self.text.push(b' ');
                     }
@@ -161,7 +161,7 @@ impl<R: BufRead> Reader<R> {
     }
 }
 
-/// Can it be part of a number, or of true, false and null?
+/// Returns whether the byte can be part of a number or of `true`, `false` or `null`.
 const fn is_of_word(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'-' | b'.')
 }
@@ -176,7 +176,7 @@ impl<R: BufRead> RecordReader for Reader<R> {
         let field = self.field.as_deref();
         jsonl::read_object(&self.text, field, line, &mut self.key, &mut self.value).map_err(
             |mut error| {
-                // The column is that of the object without white space.
+                // Drop the column number: it refers to the object with white space removed.
                 if let Some(end) = error.what.rfind(" at column ") {
                     error.what.truncate(end);
                 }

@@ -5,9 +5,9 @@
 //!                                                and holds hexadecimal
 //! keyed = any JSON object LF                     with the name of the field that is the key
 //! ```
-//! Of a keyed line the key is the field's string, or the text of its number as it stands in the line; the value
-//! is the whole line without its end. `user.id` names the field `id` of the object `user`, unless a field has
-//! this very name. Empty lines are skipped.
+//! For a keyed line, the key is the field's string or the literal text of its number, and the value is the whole line
+//! without its line ending. `user.id` means the field `id` of the nested object `user`, unless a field has exactly that
+//! name. Empty lines are skipped.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -33,7 +33,8 @@ struct Pair<'a> {
     value_hex: Option<Text<'a>>,
 }
 
-/// Characters of an unknown field's name that an error shows. A derived parser would copy all of it, several times.
+/// Maximum characters of an unknown field name in an error. A derived deserializer would copy the whole name several
+/// times.
 const NAME_CHARS_SHOWN: usize = 100;
 
 impl<'de> Visitor<'de> for Pair<'de> {
@@ -81,7 +82,7 @@ impl<R: BufRead> Reader<R> {
         Self { lines: Lines::new(input), field, line: Vec::new(), key: Vec::new(), value: Vec::new() }
     }
 
-    /// Refuses records of more than `bytes_max` bytes.
+    /// Rejects records longer than `bytes_max` bytes.
     pub(in crate::cli) const fn limited(mut self, bytes_max: u64) -> Self {
         self.lines.bytes_max = bytes_max;
         self
@@ -99,7 +100,7 @@ impl<R: BufRead> RecordReader for Reader<R> {
             }
         }
         let line = self.lines.number;
-        // The parser would take a list for an object with its fields in order.
+        // Check explicitly, because serde would accept an array as a struct with positional fields.
         if self.line.trim_ascii_start().first() != Some(&b'{') {
             let next = "write one JSON object on each line, or check --format";
             return Err(ReadError::new(line, "the line is not a JSON object", next));
@@ -111,7 +112,7 @@ impl<R: BufRead> RecordReader for Reader<R> {
     }
 }
 
-/// Reads the object `text`, which starts at `line`: with `field` its key alone, else key and value.
+/// Parses the object `text`, which starts at `line`. With `field`, extracts only the key; otherwise key and value.
 pub(super) fn read_object(
     text: &[u8],
     field: Option<&str>,
@@ -120,7 +121,7 @@ pub(super) fn read_object(
     value: &mut Vec<u8>,
 ) -> Result<(), ReadError> {
     if let Some(field) = field {
-        // What is stored is the line, whichever of its fields is read here.
+        // The whole line is stored, so validate all of it, not just the key field.
         if std::str::from_utf8(text).is_err() {
             let next =
                 "save it as UTF-8, or convert it: iconv -f WINDOWS-1252 -t UTF-8 FILE | nokv import ... -";
@@ -156,9 +157,9 @@ pub(super) fn read_object(
     Ok(())
 }
 
-/// What the parser says, in plain words, and where in the line.
+/// Rephrases a `serde_json` error and keeps its column number.
 fn describe(error: &serde_json::Error) -> String {
-    // Its line number is always 1.
+    // The line number is always 1, because each object is parsed separately.
     let text = error.to_string();
     let (what, column) = match text.rsplit_once(" at line 1 column ") {
         Some((what, column)) => (what, format!(" at column {column}")),
@@ -172,7 +173,7 @@ fn describe(error: &serde_json::Error) -> String {
     what + &column
 }
 
-/// What the parser says of text that is no JSON, by how its message begins.
+/// Maps prefixes of `serde_json` syntax errors to plainer messages.
 const SYNTAX: &[(&str, &str)] = &[
     ("expected value", "a value is missing or is not valid JSON"),
     ("expected ident", "a word is not true, false or null"),
@@ -197,7 +198,7 @@ fn syntax_in_words(what: &str) -> String {
     known.map_or_else(|| format!("the line is not JSON ({what})"), |(_, words)| (*words).to_owned())
 }
 
-/// What the parser says of JSON that is something else than was asked for.
+/// Rephrases a `serde_json` error about a value of the wrong type.
 fn data_in_words(what: &str) -> String {
     if let Some((found, wanted)) =
         what.strip_prefix("invalid type: ").and_then(|rest| rest.split_once(", expected "))
@@ -268,7 +269,7 @@ impl<'de> Visitor<'de> for FieldOf<'_> {
         let missing = || A::Error::custom(format!("there is no field {}", self.0));
         match (found, below) {
             (Some(found), _) => Ok(found),
-            // Each step is a shorter name, and the parser has seen how deep the value is.
+            // The recursion ends: the path gets shorter, and the outer parse has already walked the nested value.
             (None, Some((rest, object))) if object.get().starts_with('{') => {
                 let mut parser = serde_json::Deserializer::from_str(object.get());
                 FieldOf(rest).deserialize(&mut parser).map_err(|_| missing())
@@ -294,7 +295,7 @@ impl Writer {
             }
             Err(_) => {
                 write!(out, "\"{name}_hex\":\"")?;
-                // By pieces: the text of a value of a gigabyte need not stand in memory.
+                // Encode in chunks, so that the hex text of a huge value is never held in memory.
                 for piece in bytes.chunks(16 << 10) {
                     self.hex.clear();
                     push_hex(&mut self.hex, piece);

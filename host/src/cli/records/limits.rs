@@ -11,22 +11,22 @@ use super::ReadError;
 
 /// Default of `--max-record-bytes`.
 pub const RECORD_BYTES_DEFAULT: u64 = 256 << 20;
-/// Blank lines or empty rows in a row. A spreadsheet may save a million empty rows of a hundred columns.
+/// Limits on consecutive blank lines or empty rows. A spreadsheet may save a million empty rows of a hundred columns.
 const BLANK_BYTES_MAX: u64 = 128 << 20;
 const BLANK_LINES_MAX: u64 = 4 << 20;
-/// Bytes of content for each compressed byte. Logs reach about 100, and gzip at most 1,032.
+/// Maximum compression ratio. Logs reach about 100, and gzip at most 1,032.
 const RATIO_MAX: u64 = 500;
-/// Text that any compressed input may hold in addition.
+/// Decompressed text bytes allowed on top of [`RATIO_MAX`].
 pub const TEXT_BYTES_FREE: u64 = 1 << 30;
-/// The same for an RDB file, whose long strings Redis has compressed already.
+/// The same allowance for an RDB file. It is smaller because Redis already compresses long strings.
 pub const RDB_BYTES_FREE: u64 = 64 << 20;
-/// Records for each byte of input, and those that any input may hold in addition. Only repeated records compress so well.
+/// Maximum records per input byte, on top of `RECORDS_FREE`. Only repeated records compress that well.
 const RECORDS_PER_BYTE_MAX: u64 = 100;
 const RECORDS_FREE: u64 = 1 << 20;
 
 const DECOMPRESS: &str = "if you trust the file, decompress it first and import the result";
 
-/// The record that starts at `line` is above the limit.
+/// The error for a record at `line` that exceeds `bytes_max`.
 pub fn too_long(line: u64, bytes_max: u64) -> ReadError {
     let next = "check --format and look for a quote that is not closed, or raise --max-record-bytes";
     ReadError::new(line, format!("the record is longer than {bytes_max} bytes"), next)
@@ -45,7 +45,7 @@ pub fn reserve(record: &mut Vec<u8>, more: usize, bytes_max: u64, line: u64) -> 
     Ok(())
 }
 
-/// Counts what was skipped since the last text.
+/// Measures a run of consecutive blank input.
 #[derive(Debug, Default)]
 pub struct BlankRun {
     bytes: u64,
@@ -53,7 +53,7 @@ pub struct BlankRun {
 }
 
 impl BlankRun {
-    /// More blank bytes at `line`.
+    /// Adds blank bytes at `line`, and fails if the run exceeds the limits.
     pub fn add(&mut self, bytes: u64, line: u64) -> Result<(), ReadError> {
         self.bytes += bytes;
         let what = if self.bytes > BLANK_BYTES_MAX {
@@ -66,13 +66,13 @@ impl BlankRun {
         Err(ReadError::new(line, what, "remove them, or check the input"))
     }
 
-    /// There was text.
+    /// Ends the run, because non-blank input was found.
     pub fn end(&mut self) {
         *self = Self::default();
     }
 }
 
-/// Refuses the record at `line` if it makes `records` too many for `input_bytes`.
+/// Fails if `records` exceeds the number allowed for `input_bytes` of input.
 pub fn check_records(records: u64, input_bytes: u64, line: u64) -> Result<(), ReadError> {
     if records <= input_bytes.saturating_mul(RECORDS_PER_BYTE_MAX).saturating_add(RECORDS_FREE) {
         return Ok(());
@@ -83,7 +83,7 @@ pub fn check_records(records: u64, input_bytes: u64, line: u64) -> Result<(), Re
     Err(ReadError::new(line, what, DECOMPRESS))
 }
 
-/// The content of a compressed input, which fails when it has expanded too much.
+/// Wraps a decompressor and fails when the output exceeds the allowed compression ratio.
 pub struct Expansion<R> {
     content: R,
     content_bytes: u64,

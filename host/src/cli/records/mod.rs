@@ -1,10 +1,9 @@
-//! Records as text: what `import` reads and what `export` and `scan` print.
+//! Text formats for records: the input of `import`, and the output of `export` and `scan`.
 //!
-//! - Readers stream: they hold one record at a time, and memory grows with the bytes that arrive, never with
-//!   a declared size.
-//! - `limits` bounds what one record, and a compressed input, may cost.
-//! - A line ends with LF or CR LF, which belong to no value. Empty lines between records are passed over.
-//! - Every complaint names the line, counted from 1, where the record starts or where it is wrong.
+//! - Readers stream one record at a time. Memory grows with the bytes actually read, never with a declared size.
+//! - `limits` bounds the cost of one record and of compressed input.
+//! - Line endings (LF or CR LF) are not part of a value. Empty lines between records are skipped.
+//! - Every error has a 1-based line number: that of the error, or of the start of its record.
 
 pub mod csv;
 pub mod deb822;
@@ -27,7 +26,7 @@ use self::limits::BlankRun;
 /// The longest line or stanza, in bytes: the largest key and value with every byte as a six-byte JSON escape.
 pub const RECORD_BYTES_MAX: u64 = 6 * (KEY_BYTES_MAX as u64 + VALUE_BYTES_MAX as u64) + 1024;
 
-/// One record, lent from the reader until the next is asked for.
+/// One record, borrowed from the reader until the next call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Record<'a> {
     /// The key.
@@ -38,19 +37,19 @@ pub struct Record<'a> {
     pub line: u64,
 }
 
-/// Why reading stopped.
+/// A parse or read error.
 #[derive(Debug)]
 pub struct ReadError {
     /// The line, counted from 1.
     pub line: u64,
-    /// What is wrong there.
+    /// The error description.
     pub what: String,
-    /// What to do about it.
+    /// A hint on how to fix the error.
     pub next: &'static str,
 }
 
 impl ReadError {
-    /// A complaint about `line`.
+    /// Creates an error at `line`.
     pub fn new(line: u64, what: impl Into<String>, next: &'static str) -> Self {
         Self { line, what: what.into(), next }
     }
@@ -69,7 +68,7 @@ pub trait RecordReader {
     /// The next record, or `None` at the end. After an error the reader is not used again.
     ///
     /// # Errors
-    /// Bytes that are not of the format, a side above the limits, or a failed read.
+    /// Fails on malformed input, an oversized key or value, or an I/O error.
     fn next(&mut self) -> Result<Option<Record<'_>>, ReadError>;
 }
 
@@ -78,7 +77,7 @@ pub trait RecordWriter {
     /// Prints one record as one line.
     ///
     /// # Errors
-    /// What the output says.
+    /// Returns the error of `out`.
     fn write(&mut self, out: &mut dyn Write, key: &[u8], value: &[u8]) -> io::Result<()>;
 }
 
@@ -96,7 +95,7 @@ fn check_limits(key: &[u8], value: &[u8], line: u64) -> Result<(), ReadError> {
     Ok(())
 }
 
-/// What is there to read, nothing at the end. `line` is for the message.
+/// Returns the buffered input, refilling it if necessary; empty at the end. `line` is used in errors.
 fn fill(input: &mut impl BufRead, line: u64) -> Result<&[u8], ReadError> {
     loop {
         match input.fill_buf() {
@@ -108,16 +107,16 @@ fn fill(input: &mut impl BufRead, line: u64) -> Result<&[u8], ReadError> {
             }
         }
     }
-    // Asked again, a buffer that is filled answers without a read; the loop above could not give it away.
+    // The borrow checker rejects returning the buffer from the loop. A second call on a filled buffer does not read.
     input
         .fill_buf()
         .map_err(|e| ReadError::new(line, format!("the input cannot be read ({e})"), "import it again"))
 }
 
-/// Lines of a stream, counted and bounded.
+/// A line reader with line numbers and a length limit.
 struct Lines<R> {
     input: R,
-    /// Number of the last line given, from 1.
+    /// The 1-based number of the last line returned.
     number: u64,
     bytes_max: u64,
     blank: BlankRun,
@@ -128,9 +127,8 @@ impl<R: BufRead> Lines<R> {
         Self { input, number: 0, bytes_max: RECORD_BYTES_MAX, blank: BlankRun::default() }
     }
 
-    /// Appends the next line to `to`, its line feed included, without carriage returns before it: a file that was converted
-    /// twice has two. False at the end.
-    /// `to` never grows above the bound.
+    /// Appends the next line to `to`, with its line feed but without trailing carriage returns (a file that was
+    /// converted twice has two). Returns false at the end. `to` never grows beyond `bytes_max`.
     fn append(&mut self, to: &mut Vec<u8>) -> Result<bool, ReadError> {
         self.number += 1;
         let (start, line) = (to.len(), self.number);
@@ -156,7 +154,7 @@ impl<R: BufRead> Lines<R> {
         Ok(any)
     }
 
-    /// The next line without its line feed, in place of what `to` held; false at the end.
+    /// Replaces `to` with the next line, without its line feed. Returns false at the end.
     fn next(&mut self, to: &mut Vec<u8>) -> Result<bool, ReadError> {
         to.clear();
         // One huge record must not hold its memory for the rest of the stream.
@@ -171,7 +169,7 @@ impl<R: BufRead> Lines<R> {
     }
 }
 
-/// Lower-case hexadecimal of `bytes`, appended.
+/// Appends `bytes` as lower-case hexadecimal.
 pub fn push_hex(to: &mut String, bytes: &[u8]) {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     for byte in bytes {
@@ -190,7 +188,7 @@ fn hex_digit(digit: u8) -> Option<u8> {
     }
 }
 
-/// Reads hexadecimal of any case into `to`, in place of what it held; false if it is not that.
+/// Replaces `to` with the bytes decoded from hexadecimal `text`. Returns false if `text` is invalid.
 pub(super) fn read_hex(text: &str, to: &mut Vec<u8>) -> bool {
     to.clear();
     let (pairs, rest) = text.as_bytes().as_chunks::<2>();

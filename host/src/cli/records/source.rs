@@ -1,4 +1,4 @@
-//! Where `import` reads from: a file or standard input, plain or packed, as text with the usual line ends.
+//! The input of `import`: a file or standard input, decompressed and converted to UTF-8 with LF or CR LF line endings.
 
 use std::cell::Cell;
 use std::fs::File;
@@ -18,13 +18,13 @@ pub const BUFFER_BYTES: usize = 256 << 10;
 
 /// An open input.
 pub struct Source {
-    /// Its text, unpacked and without a byte order mark.
+    /// The decompressed content, without a byte order mark.
     pub reader: Box<dyn BufRead>,
-    /// The beginning of the text, which `reader` gives, too.
+    /// A copy of the first bytes of `reader`, for format detection.
     pub head: Head,
-    /// Its name for messages.
+    /// The name used in messages.
     pub name: String,
-    /// Length in bytes as stored, if known.
+    /// The size in bytes before decompression, if known.
     pub bytes_total: Option<u64>,
     bytes_read: Rc<Cell<u64>>,
 }
@@ -33,7 +33,7 @@ impl Source {
     /// Opens `path`, or standard input for `-`.
     ///
     /// # Errors
-    /// The file cannot be read or unpacked, or its text is in an encoding that is not read.
+    /// Fails if the file cannot be read or decompressed, or has an unsupported encoding.
     pub fn open(path: &Path) -> Result<Self> {
         if path.as_os_str() == "-" {
             return Self::new(io::stdin().lock(), "standard input".to_owned(), None);
@@ -62,7 +62,7 @@ impl Source {
             let next = "check that the input is complete and readable";
             Failure::new(format!("the input cannot be read ({error})"), name.clone(), next)
         };
-        // All that is there at once: a format is known by more than the first line.
+        // Read a whole buffer, because format detection needs more than the first line.
         let (mut start, mut piece) = (Vec::new(), vec![0; BUFFER_BYTES]);
         while start.len() < MAGIC_BYTES {
             match input.read(&mut piece) {
@@ -94,7 +94,7 @@ impl Source {
         Ok(Self { reader, head, name, bytes_total, bytes_read })
     }
 
-    /// A counter of the stored bytes read so far, packed ones where the input is packed.
+    /// Returns a shared counter of the bytes consumed so far, before decompression.
     pub fn bytes_read(&self) -> Rc<Cell<u64>> {
         Rc::clone(&self.bytes_read)
     }

@@ -1,7 +1,8 @@
-//! How the text of an input is written: its encoding, and how its lines end.
+//! Detects and normalizes the encoding and line endings of an input.
 //!
-//! 1. UTF-8, with or without a byte order mark, or bytes that are meant as they are. UTF-16 becomes UTF-8, and UTF-32 is refused.
-//! 2. Lines end with LF or CR LF. An input without any LF may end them with CR, as an old Macintosh does.
+//! 1. UTF-8, with or without a byte order mark, and raw bytes pass through. UTF-16 is converted to UTF-8. UTF-32 is
+//!    rejected.
+//! 2. Lines end with LF or CR LF. An input without any LF may use CR, as classic Mac OS did.
 
 use std::io::{self, BufRead, BufReader, Read};
 
@@ -10,42 +11,42 @@ use nokv_db::text::{MARK_BYTES_MAX, Unreadable, after_mark};
 
 use super::source::BUFFER_BYTES;
 
-/// What a dump of Redis begins with.
+/// The magic bytes of a Redis RDB file.
 const RDB_MAGIC: &[u8] = b"REDIS0";
-/// An input is judged by so many bytes at most.
+/// Maximum bytes inspected to detect the encoding and format.
 const HEAD_BYTES_MAX: usize = 16 << 10;
 
-/// The beginning of a text, up to some line end at least.
+/// The first bytes of an input: at least one line, unless that exceeds 16 KiB.
 #[derive(Debug, Default)]
 pub struct Head {
-    /// Its bytes, without a mark.
+    /// The bytes, without a byte order mark.
     pub bytes: Vec<u8>,
-    /// There is nothing behind them.
+    /// `bytes` is the entire input.
     pub is_whole: bool,
-    /// There was a byte order mark, or it is UTF-16: another program wrote it.
+    /// The input had a byte order mark or was UTF-16, so `nokv export` did not write it.
     pub had_mark: bool,
 }
 
 impl Head {
-    /// Is it a dump of Redis, and no text?
+    /// Returns whether the input is a Redis RDB file.
     pub fn is_rdb(&self) -> bool {
         self.bytes.starts_with(RDB_MAGIC)
     }
 
-    /// The lines that are there whole, with their ends.
+    /// Returns the complete lines, with their line endings.
     pub fn lines(&self) -> &[u8] {
         let end = self.bytes.iter().rposition(|b| *b == b'\n').map_or(0, |at| at + 1);
         if self.is_whole || end == 0 { &self.bytes } else { &self.bytes[..end] }
     }
 }
 
-/// The beginning of an input, and all of it.
+/// The head of an input, and a reader for the whole input including the head.
 pub type Opened = (Head, Box<dyn BufRead>);
 
-/// Takes the beginning of `input`; true if there is nothing behind it.
+/// Reads the head of `input`. The flag is true if the input ended.
 fn take_head(input: &mut dyn BufRead) -> io::Result<(Vec<u8>, bool)> {
     let mut bytes = Vec::new();
-    // Of a pipe only what is needed: whoever writes to it may wait for us.
+    // Read no more than necessary: the writer of a pipe may be waiting for our output.
     while bytes.len() < HEAD_BYTES_MAX && (bytes.len() < MARK_BYTES_MAX || !bytes.contains(&b'\n')) {
         let there = match input.fill_buf() {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
@@ -61,14 +62,14 @@ fn take_head(input: &mut dyn BufRead) -> io::Result<(Vec<u8>, bool)> {
     Ok((bytes, false))
 }
 
-/// Looks at the beginning of `input`, and gives it back as UTF-8 that ends its lines with LF or CR LF.
+/// Inspects the head of `input`, and returns a reader that yields UTF-8 with LF or CR LF line endings.
 ///
 /// # Errors
-/// A failed read.
+/// The outer error is an I/O error, the inner one an unsupported encoding.
 pub fn open(mut input: Box<dyn BufRead>) -> io::Result<Result<Opened, Unreadable>> {
     let (mut bytes, mut is_whole) = take_head(&mut input)?;
     if bytes.starts_with(RDB_MAGIC) {
-        // Its bytes stay as they are.
+        // RDB is binary, so pass it through unchanged.
         let input = io::Cursor::new(bytes.clone()).chain(input);
         return Ok(Ok((Head { bytes, is_whole, had_mark: false }, Box::new(input))));
     }
@@ -93,8 +94,8 @@ pub fn open(mut input: Box<dyn BufRead>) -> io::Result<Result<Opened, Unreadable
     Ok(Ok((Head { bytes, is_whole, had_mark }, text)))
 }
 
-/// Is it UTF-16 without a mark? Every character of ASCII has a zero on the same side then, line ends and separators too,
-/// and no character is zero.
+/// Detects UTF-16 without a byte order mark: all ASCII characters, including line endings and tabs, have their zero
+/// byte on the same side, and no code unit is zero.
 fn find_utf16(head: &[u8]) -> Option<Order> {
     let (pairs, _) = head.as_chunks::<2>();
     let zeros = [0, 1].map(|side| pairs.iter().filter(|pair| pair[side] == 0).count());
@@ -114,7 +115,7 @@ fn to_lf(text: &mut [u8]) {
     text.iter_mut().filter(|b| **b == b'\r').for_each(|b| *b = b'\n');
 }
 
-/// A text that ends its lines with CR, read as if it were LF.
+/// A reader that converts CR line endings to LF.
 struct CrToLf<R>(R);
 
 impl<R: Read> Read for CrToLf<R> {

@@ -1,14 +1,14 @@
-//! The server as a process of the system: in the background, under systemd, with a file that has its number.
+//! Process management for the Redis server: daemonizing, systemd notification and the pidfile.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::super::store::{Failure, Result};
 
-/// Says to the new process that it is the one in the background.
+/// The environment variable that marks the daemonized child process.
 const VARIABLE: &str = "NOKV_IN_BACKGROUND";
 
-/// Should this process start another one that serves? Whoever waits for word of this one (systemd) gets the server itself.
+/// Returns whether to spawn a background child. Never under systemd, which waits for a notification from this process.
 pub(super) fn should_daemonize(daemonize: bool) -> bool {
     daemonize && !is_background() && std::env::var_os("NOTIFY_SOCKET").is_none()
 }
@@ -17,10 +17,10 @@ fn is_background() -> bool {
     std::env::var_os(VARIABLE).is_some()
 }
 
-/// Starts this program again with the same arguments, and gives what it says when it serves.
+/// Re-executes this program with the same arguments, and returns the child's startup line once it is serving.
 ///
 /// # Errors
-/// It could not start, or does not serve. Then it has said why.
+/// Fails if the child cannot be spawned, or exits before serving. In the latter case it has printed its own error.
 #[cfg(unix)]
 pub(super) fn start_background() -> Result<Vec<u8>> {
     use std::io::Read;
@@ -37,7 +37,7 @@ pub(super) fn start_background() -> Result<Vec<u8>> {
         .stdout(Stdio::piped())
         .spawn()
         .map_err(wrong)?;
-    // It closes its output when it serves, or ends.
+    // The child closes its standard output when it is ready or exits.
     let mut said = Vec::new();
     if let Some(mut out) = child.stdout.take() {
         out.read_to_end(&mut said).map_err(wrong)?;
@@ -52,7 +52,7 @@ pub(super) fn start_background() -> Result<Vec<u8>> {
     Ok(said)
 }
 
-/// There is no way to.
+/// Daemonizing is not supported on this platform.
 ///
 /// # Errors
 /// Always.
@@ -62,7 +62,7 @@ pub(super) fn start_background() -> Result<Vec<u8>> {
     Err(Failure::new("this platform does not support daemonizing", "daemonize yes", next))
 }
 
-/// The server serves: whoever started it is told. A process in the background leaves its terminal.
+/// Notifies systemd that the server is ready. A daemonized process also detaches from its terminal.
 pub(super) fn notify_ready() {
     #[cfg(unix)]
     {
@@ -77,7 +77,7 @@ pub(super) fn notify_ready() {
 
 #[cfg(unix)]
 fn leave_terminal() {
-    // Both work in a process that was just started; where they do not, it only hears more of its terminal.
+    // Both steps succeed in a newly spawned process. A failure only leaves it attached to the terminal.
     let _ = rustix::process::setsid();
     if let Ok(null) = fs::OpenOptions::new().read(true).write(true).open("/dev/null") {
         let _ = rustix::stdio::dup2_stderr(&null);
@@ -85,7 +85,7 @@ fn leave_terminal() {
     }
 }
 
-/// Sends a line to the socket that systemd names.
+/// Sends a state line to `NOTIFY_SOCKET`, if that is set.
 #[cfg(unix)]
 fn notify_systemd(line: &str) -> std::io::Result<()> {
     use std::os::unix::ffi::OsStrExt;
@@ -102,11 +102,11 @@ fn notify_systemd(line: &str) -> std::io::Result<()> {
     UnixDatagram::unbound()?.send_to_addr(line.as_bytes(), &address).map(drop)
 }
 
-/// A file with the number of this process. It goes with the value.
+/// A pidfile, deleted on drop.
 pub(super) struct PidFile(PathBuf);
 
 impl PidFile {
-    /// Writes it. As in Redis, a server without it serves all the same.
+    /// Writes the pidfile. As in Redis, a failure is only logged.
     pub(super) fn write(path: Option<&Path>) -> Option<Self> {
         let path = path?;
         match fs::write(path, format!("{}\n", std::process::id())) {

@@ -1,6 +1,7 @@
 //! Settings of the Redis server as arguments: `--NAME VALUE...`, as `redis-server` takes them.
 //!
-//! Flags of `nokv redis` itself come first. A setting becomes a line of a `redis.conf` behind the hidden flag `--setting`.
+//! The flags of `nokv redis` take precedence over settings of the same name. Each setting is rewritten to a
+//! `redis.conf` line and passed through the hidden flag `--setting`.
 
 use std::ffi::{OsStr, OsString};
 
@@ -17,16 +18,16 @@ fn flags(command: &Command) -> Vec<(String, bool)> {
     command.get_arguments().filter_map(of).collect()
 }
 
-/// Is it a setting, or a line that is none but stands among them?
+/// Returns whether `name` is a setting or another `redis.conf` directive.
 fn is_setting(name: &str) -> bool {
     settings::find(name).is_some() || ["include", "rename-command", "user"].contains(&name)
 }
 
-/// The arguments, with settings behind the hidden flag.
+/// Rewrites each `--NAME VALUE...` setting to `--setting LINE`.
 pub(in crate::cli) fn take(command: &Command, args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut args = args.into_iter().peekable();
     let mut own = flags(command);
-    // Up to the name of the command.
+    // Copy the arguments up to the subcommand.
     let mut out: Vec<OsString> = args.next().into_iter().collect();
     while let Some(arg) = args.next() {
         let takes_value = |(name, takes): &(String, bool)| *takes && arg == *format!("--{name}");
@@ -44,7 +45,7 @@ pub(in crate::cli) fn take(command: &Command, args: impl IntoIterator<Item = OsS
         }
     }
     own.extend(command.find_subcommand("redis").map(flags).unwrap_or_default());
-    // The flag stands in the help. Here it is a setting like others, which may come twice.
+    // `--port` is declared as a flag only for the help. Treat it as a setting, which may be repeated.
     own.retain(|(name, _)| name != "port");
     own.extend([("help".to_owned(), false), ("version".to_owned(), false)]);
     while let Some(arg) = args.next() {
@@ -72,7 +73,7 @@ pub(in crate::cli) fn take(command: &Command, args: impl IntoIterator<Item = OsS
         let is_joined = text.contains(' ');
         let mut values: Vec<OsString> = first.into_iter().collect();
         if values.is_empty() && !(name == "save" && args.peek().is_some_and(|next| is_named(next))) {
-            // The first is a value whatever it looks like.
+            // The first argument is always a value, even if it starts with `--`.
             values.extend(args.next());
         }
         while let Some(next) = args.next_if(|next| !next.as_encoded_bytes().starts_with(b"--")) {
@@ -86,7 +87,7 @@ pub(in crate::cli) fn take(command: &Command, args: impl IntoIterator<Item = OsS
         let mut line = name;
         for value in &values {
             line.push(' ');
-            // What comes as one argument has its own quotes.
+            // A value that was passed as a single argument carries its own quoting.
             match value.to_str().filter(|_| is_joined) {
                 Some(text) => line.push_str(text),
                 None => line.push_str(&conf_file::quoted(value.as_encoded_bytes())),

@@ -1,4 +1,4 @@
-//! What the screen shows: the last two answers of the process, and what follows from them.
+//! The data behind `nokv top`: the last two statistics samples and the rates derived from them.
 
 use std::time::Instant;
 
@@ -7,7 +7,7 @@ use serde_json::Value as Json;
 use crate::StatsSnapshot;
 use crate::metrics::{HEALTH_KEY, PROCESS_KEY, STATS_KEY};
 
-/// One answer.
+/// One statistics sample and the time it was taken.
 struct Sample {
     stats: StatsSnapshot,
     at: Instant,
@@ -15,13 +15,13 @@ struct Sample {
 
 /// The state of the screen.
 pub(super) struct Model {
-    /// Where the numbers come from.
+    /// The URL or directory that the statistics come from.
     pub(super) source: String,
     now: Option<Sample>,
     before: Option<Sample>,
     health: Json,
     process: Json,
-    /// Why there was no answer the last time.
+    /// The error of the last refresh, if it failed.
     missed: Option<String>,
 }
 
@@ -30,13 +30,13 @@ impl Model {
         Self { source, now: None, before: None, health: Json::Null, process: Json::Null, missed: None }
     }
 
-    /// Takes an answer in. Fields that are missing in it are 0.
+    /// Records a new sample. Missing fields are 0.
     pub(super) fn take(&mut self, mut vars: Json, at: Instant) {
         let mut part = |key| vars.get_mut(key).map_or(Json::Null, Json::take);
         match serde_json::from_value(part(STATS_KEY)) {
             Ok(stats) => {
                 let process = part(PROCESS_KEY);
-                // Numbers of another process give no rates.
+                // Do not compute rates across a restart of the process.
                 let is_same = process.get("pid") == self.process.get("pid");
                 self.before = self.now.take().filter(|_| is_same);
                 self.now = Some(Sample { stats, at });
@@ -48,7 +48,7 @@ impl Model {
         }
     }
 
-    /// There was no answer.
+    /// Records a failed refresh.
     pub(super) fn miss(&mut self, what: String) {
         self.missed = Some(what);
     }
@@ -57,7 +57,7 @@ impl Model {
         self.now.as_ref().map(|sample| &sample.stats)
     }
 
-    /// How fast a counter grows, by the second; `None` before the second answer, or when it began anew.
+    /// Returns the counter's rate per second, or `None` before the second sample or after a counter reset.
     pub(super) fn rate(&self, counter: impl Fn(&StatsSnapshot) -> u64) -> Option<f64> {
         let (now, before) = (self.now.as_ref()?, self.before.as_ref()?);
         let seconds = now.at.checked_duration_since(before.at)?.as_secs_f64();
@@ -65,7 +65,7 @@ impl Model {
         (seconds > 0.0).then(|| grown as f64 / seconds)
     }
 
-    /// The process, for the title.
+    /// Describes the process for the title line.
     pub(super) fn process(&self) -> String {
         match (
             self.process.get("pid").and_then(Json::as_u64),
@@ -76,7 +76,7 @@ impl Model {
         }
     }
 
-    /// One line about how it is, and whether that is fine.
+    /// Returns the status line, and whether the process is healthy.
     pub(super) fn status(&self) -> (String, bool) {
         let text = |name: &str| self.health.get(name).and_then(Json::as_str);
         if let Some(missed) = &self.missed {

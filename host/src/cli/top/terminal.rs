@@ -1,5 +1,5 @@
-//! The terminal while `nokv top` has it: a screen of its own, without echo. Dropping it gives the terminal back, after a
-//! panic too.
+//! Puts the terminal into raw mode on the alternate screen for `nokv top`. Dropping the guard restores it, also after a
+//! panic.
 
 use std::io::{self, BufWriter, Stdout, Write, stdout};
 
@@ -23,7 +23,7 @@ impl Terminal {
         Ok(terminal)
     }
 
-    /// Shows what `lines` gives for this many columns and rows.
+    /// Draws the result of `lines`, which receives the terminal's columns and rows.
     pub fn draw(&mut self, lines: impl FnOnce(usize, usize) -> Vec<Line>) -> io::Result<()> {
         let (columns, rows) = size()?;
         let out = &mut self.0;
@@ -44,7 +44,7 @@ impl Terminal {
 
 impl Drop for Terminal {
     fn drop(&mut self) {
-        // Nobody is left to hear of an error.
+        // There is nowhere to report an error.
         let _ = queue!(self.0, cursor::Show, LeaveAlternateScreen).and_then(|()| self.0.flush());
         let _ = disable_raw_mode();
     }

@@ -6,19 +6,19 @@ use crate::cli::screen::WIDTH;
 use crate::cli::units::{Unit, WIDTH_MAX, amount, clip, count};
 use crate::stats::{HotKeyStat, LsmLevelStats};
 
-/// One of three columns of numbers: a name, and a value at its right end.
+/// Width of each of the three columns, which hold a name and a right-aligned value.
 const COLUMN: usize = 25;
 const NAME: usize = COLUMN - WIDTH_MAX;
-/// Operations whose latency has a place, in this order.
+/// The operations whose latency can be shown, in order of priority.
 const OPERATIONS: &[&str] = &["get", "set", "sync", "scan", "flush"];
-/// As many as fit a line.
+/// The number of latencies that fit on one line.
 const OPERATIONS_MAX: usize = 3;
-/// Of a key.
+/// Width of a hot key.
 const KEY: usize = 27;
-/// What the keyboard does.
+/// The keyboard hint.
 const KEYS: &str = "   q quits";
 
-/// How a line looks.
+/// The text style of a line.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::cli) enum Style {
     Plain,
@@ -28,14 +28,14 @@ pub(in crate::cli) enum Style {
 
 pub(in crate::cli) type Line = (String, Style);
 
-/// The screen as text that nobody watches: no keys.
+/// Renders the screen as plain text for `--once`, without the keyboard hint.
 pub(super) fn text(model: &Model, rows: usize, now: u64) -> Vec<String> {
     let mut lines = screen(model, rows, now, "");
     lines.truncate(rows);
     lines.into_iter().map(|(text, _)| text.trim_end().to_owned()).collect()
 }
 
-/// What fits a terminal of this size.
+/// Renders the screen for a terminal of this size.
 pub(super) fn lines(model: &Model, columns: usize, rows: usize, now: u64) -> Vec<Line> {
     let mut lines = screen(model, rows, now, KEYS);
     lines.truncate(rows);
@@ -120,7 +120,8 @@ fn pressure(stats: &StatsSnapshot, now: u64) -> Vec<String> {
     ]
 }
 
-/// Of operations that there were; `None` without any, as from files.
+/// Formats the latencies of the operations that have samples. Returns `None` if there are none, as with offline
+/// statistics.
 fn latency(stats: &StatsSnapshot) -> Option<String> {
     let known = OPERATIONS.iter().filter_map(|name| Some((*name, stats.engine.latency.get(*name)?)));
     let title = "p50/p99";
@@ -132,7 +133,7 @@ fn latency(stats: &StatsSnapshot) -> Option<String> {
     (line != title).then(|| clip(line.as_bytes(), WIDTH))
 }
 
-/// Levels that hold anything, level 0 always.
+/// Appends a row for level 0 and for each non-empty level.
 fn levels(lines: &mut Vec<Line>, stats: &StatsSnapshot) {
     let row = |cells: [String; 8]| {
         let [level, numbers @ ..] = cells;
@@ -178,7 +179,7 @@ fn hot_keys(lines: &mut Vec<Line>, stats: &StatsSnapshot, rows: usize) {
     }
 }
 
-/// Numbers of the original are signed, and never negative.
+/// Converts a statistic that is signed, as in NoKV 0.7, but never negative.
 fn unsigned(number: i64) -> u64 {
     u64::try_from(number).unwrap_or(0)
 }

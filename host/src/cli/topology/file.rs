@@ -11,20 +11,20 @@ use serde_json::Value as Json;
 use super::Scope;
 use crate::cli::store::{self, Failure};
 
-/// A longer file is something else.
+/// Maximum bytes read from a topology file.
 const BYTES_MAX: u64 = 16 << 20;
 
-/// The file.
+/// A parsed topology file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Topology {
-    /// Tries of a client for each request; 0 = 5.
+    /// Client attempts per request; 0 means 5.
     pub max_retries: i64,
-    /// Where PD is.
+    /// The addresses and directories of PD.
     pub pd: Option<Pd>,
-    /// Directory of a store that names none; `{id}` is its number.
+    /// The directory for stores that name none. `{id}` is replaced by the store id.
     pub store_work_dir_template: String,
-    /// The same in containers.
+    /// The directory template for containers.
     pub store_docker_work_dir_template: String,
     /// The stores.
     pub stores: Vec<Store>,
@@ -32,7 +32,7 @@ pub struct Topology {
     pub regions: Vec<Region>,
 }
 
-/// Where PD is, on this machine and in containers.
+/// The address and directory of PD, on the host and in containers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Pd {
@@ -67,7 +67,7 @@ pub struct Region {
     pub leader_store_id: u64,
 }
 
-/// The age of a region.
+/// A region epoch.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Epoch {
@@ -83,12 +83,12 @@ pub struct Peer {
     pub peer_id: u64,
 }
 
-/// The first of these that is not blank, without its blanks; else nothing.
+/// Returns the first non-blank string, trimmed, or an empty string.
 fn first<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
     texts.into_iter().map(str::trim).find(|text| !text.is_empty()).unwrap_or_default().to_owned()
 }
 
-/// The bytes of a key in the file: plain text, or `hex:` and digits. `-` stands for none.
+/// Decodes a key: plain text, or `hex:` followed by hex digits. `-` is the empty key. Returns `None` for invalid hex.
 pub fn key(text: &str) -> Option<Vec<u8>> {
     let Some(digits) = text.strip_prefix("hex:") else {
         return Some(if text == "-" { Vec::new() } else { text.as_bytes().to_vec() });
@@ -98,12 +98,12 @@ pub fn key(text: &str) -> Option<Vec<u8>> {
     is_whole.then(|| (0..digits.len()).step_by(2).filter_map(byte).collect())
 }
 
-/// What counts in a scope: in containers their own value, if there is one.
+/// Returns the container value if the scope is `Docker` and the value is set, otherwise the host value.
 fn in_scope(scope: Scope, docker: &str, host: &str) -> String {
     first([if scope == Scope::Docker { docker } else { "" }, host])
 }
 
-/// As Go reads JSON: the case of a name does not count, and `null` is a value that is left out.
+/// Normalizes JSON the way Go decodes it: field names are case-insensitive, and `null` fields count as absent.
 fn relax(value: Json) -> Json {
     match value {
         Json::Object(fields) => {
@@ -116,12 +116,12 @@ fn relax(value: Json) -> Json {
 }
 
 impl Store {
-    /// Where others reach it; empty if the file does not say.
+    /// Returns the advertised address, or an empty string if it is not set.
     pub fn address(&self, scope: Scope) -> String {
         in_scope(scope, &self.docker_addr, &self.addr)
     }
 
-    /// Where it listens.
+    /// Returns the listen address.
     pub fn listen_address(&self, scope: Scope) -> String {
         in_scope(scope, &self.docker_listen_addr, &first([self.listen_addr.as_str(), &self.addr]))
     }
@@ -131,7 +131,7 @@ impl Topology {
     /// Reads a file.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Fails if the file is unreadable, malformed or inconsistent.
     pub fn load(path: &Path) -> store::Result<Self> {
         let failed = |what: String| {
             let next = "name a topology file: JSON in UTF-8, with the keys that docs/migrate.md lists";
@@ -143,17 +143,17 @@ impl Topology {
         Self::parse(text.trim_start_matches('\u{feff}')).map_err(failed)
     }
 
-    /// The address of PD; empty if the file does not say.
+    /// Returns the address of PD, or an empty string if it is not set.
     pub fn pd_address(&self, scope: Scope) -> String {
         self.pd.as_ref().map(|pd| in_scope(scope, &pd.docker_addr, &pd.addr)).unwrap_or_default()
     }
 
-    /// Its directory.
+    /// Returns the directory of PD, or an empty string if it is not set.
     pub fn pd_dir(&self, scope: Scope) -> String {
         self.pd.as_ref().map(|pd| in_scope(scope, &pd.docker_work_dir, &pd.work_dir)).unwrap_or_default()
     }
 
-    /// The regions, as `nokv config manifest` would note them.
+    /// Returns the initial regions, as `nokv config manifest` would record them.
     #[cfg(feature = "cluster")]
     pub fn seeds(&self) -> Vec<crate::RegionMeta> {
         let peer = |&Peer { store_id, peer_id }: &Peer| crate::RegionPeer { store_id, peer_id };
@@ -181,11 +181,11 @@ impl Topology {
     /// Reads the text of a file.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Returns a description of the first syntax or consistency error.
     pub fn parse(text: &str) -> Result<Self, String> {
         let topology: Self =
             serde_json::from_str(text).map(relax).and_then(serde_json::from_value).map_err(|error| {
-                // Only the text knows the line of a value of the wrong type.
+                // Parse the original text again, because errors from the normalized value have no line number.
                 let with_line = serde_json::from_str::<Self>(text).err().map(|error| error.to_string());
                 with_line
                     .filter(|message| message.starts_with(&error.to_string()))
@@ -194,7 +194,7 @@ impl Topology {
         topology.validate().map_or(Ok(topology.clone()), Err)
     }
 
-    /// The first thing that cannot be.
+    /// Returns the first inconsistency in the topology, if any.
     fn validate(&self) -> Option<String> {
         for template in [&self.store_work_dir_template, &self.store_docker_work_dir_template] {
             if !template.trim().is_empty() && !template.contains("{id}") {
@@ -236,7 +236,9 @@ impl Topology {
             }
         }
         let wrong = [&region.start_key, &region.end_key].into_iter().find(|text| key(text).is_none());
-        wrong.map(|text| format!("region {id} has the key {text}: hex: must be followed by pairs of hex digits"))
+        wrong.map(|text| {
+            format!("region {id} has the key {text}: hex: must be followed by pairs of hex digits")
+        })
     }
 
     /// The directory of a store, on this machine or in a container.

@@ -51,7 +51,9 @@ fn peer(text: &str) -> std::result::Result<RegionPeer, &'static str> {
 /// Writes the region to the manifest and returns the confirmation line.
 pub(super) fn write(dir: &Path, args: &ManifestArgs) -> Result<String> {
     let key = |text: &str| {
-        key(text).ok_or_else(|| Failure::new("this is not a key", text, "hex: must be followed by pairs of hex digits"))
+        key(text).ok_or_else(|| {
+            Failure::new("this is not a key", text, "hex: must be followed by pairs of hex digits")
+        })
     };
     let conf_version =
         if args.epoch_conf_version == 0 { args.peer.len() as u64 } else { args.epoch_conf_version };

@@ -1,12 +1,11 @@
-//! The web page of a running process: a screen for people in place of `nokv top`.
+//! The status web page of a running process, the browser counterpart of `nokv top`.
 //!
 //! ```text
-//! page.html   titles and empty places          page.js    asks /debug/vars again and again, fills the places
+//! page.html   headings and empty containers    page.js    polls /debug/vars and fills the containers
 //! page.css    light, dark, narrow              icon.svg   the icon
 //! ```
-//! 1. All of it is in the program. [`POLICY`] lets a browser ask this server alone, and run nothing but `page.js`.
-//! 2. Names of keys and whatever else comes from users reach the page as text, never as HTML: `page.js` makes elements
-//!    and sets their text.
+//! 1. All files are embedded in the binary. [`POLICY`] allows requests only to this server and no script but `page.js`.
+//! 2. Keys and other user data are inserted as text, never as HTML: `page.js` creates elements and sets their text.
 
 use hyper::HeaderMap;
 use hyper::header::ACCEPT;
@@ -22,18 +21,18 @@ pub(super) struct File {
 pub(super) const PAGE: File =
     File { path: "/", kind: "text/html; charset=utf-8", text: include_str!("page.html") };
 
-/// What the page loads.
+/// The resources that the page loads.
 pub(super) const PARTS: [File; 3] = [
     File { path: "/page.js", kind: "text/javascript; charset=utf-8", text: include_str!("page.js") },
     File { path: "/page.css", kind: "text/css; charset=utf-8", text: include_str!("page.css") },
     File { path: "/icon.svg", kind: "image/svg+xml", text: include_str!("icon.svg") },
 ];
 
-/// What a browser may do for the page.
+/// The Content-Security-Policy of the page.
 pub(super) const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// Does the client name HTML among what it takes? `*/*` is not enough: curl sends that, and has always got text.
+/// Returns whether the `Accept` header lists HTML explicitly. `*/*` does not count, so that curl gets plain text.
 pub(super) fn is_wanted(headers: &HeaderMap) -> bool {
     let ranges = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
     ranges.flat_map(|value| value.split(',')).any(|range| {

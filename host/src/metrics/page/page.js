@@ -1,7 +1,7 @@
-// The page of a running process. It asks `debug/vars` again and again; a rate is the difference of two answers.
+// The status page of a running process. It polls `debug/vars`; a rate is the difference between two samples.
 //
-// 1. What comes from users (keys, commands) becomes text of elements, never HTML.
-// 2. `fill` changes only what differs, so focus, selection and the place of a screen reader stay.
+// 1. User data (keys, commands) is inserted as text, never as HTML.
+// 2. `fill` changes only what differs, which preserves focus, selection and the position of a screen reader.
 "use strict";
 
 const EVERY_MS = 2000;
@@ -12,13 +12,13 @@ const SPAN_MS_MIN = 60_000;
 const SVG = "http://www.w3.org/2000/svg";
 
 const state = {
-  /** The last answer, and when it came. */
+  /** The last sample and its time. */
   vars: null, at: 0,
-  /** Why there was none after it. */
+  /** The error of the last poll, if it failed. */
   missed: null,
-  /** Of each process: its last counters, and the points of its curves. */
+  /** Per process: its last counters and its chart points. */
   curves: new Map(),
-  /** The node that is shown, of a cluster; the moment that the pointer shows. */
+  /** The selected cluster node, and the chart time under the pointer. */
   node: null, moment: null,
   paused: false,
 };
@@ -28,7 +28,7 @@ const state = {
 const place = (id) => document.getElementById(id);
 const h = (tag, attributes, ...children) => ({ tag, attributes: attributes ?? {}, children });
 
-/** Makes the children of `parent` what is `wanted`. */
+/** Updates the children of `parent` to match `wanted`. */
 function fill(parent, ...wanted) {
   const nodes = wanted.flat(9).filter((node) => node !== null && node !== undefined && node !== false);
   while (parent.childNodes.length > nodes.length) parent.lastChild.remove();
@@ -60,7 +60,7 @@ const key = (tone) => h("span", { class: `key ${tone}` });
 const facts = (pairs) => h("dl", { class: "facts" }, pairs.filter(Boolean).map(([name, value]) =>
   h("div", null, h("dt", null, name), h("dd", null, value))));
 
-/** Shares of a whole, each with its tone. */
+/** A stacked bar with one colour per part. */
 function bar(parts, whole, kind = "bar") {
   let x = 0;
   return h("svg", { class: kind, "aria-hidden": "true" }, parts.map(([tone, part]) => {
@@ -114,7 +114,7 @@ const CURVES = {
   set: { name: "Write", tone: "b", unit: nanos },
 };
 
-/** What a curve is made of: counters, and times with how many there were. */
+/** Extracts the chart inputs: counters, and latency sums with their counts. */
 function counters({ "NoKV.Stats": stats, "NoKV.Redis": redis }) {
   const latency = (name) => {
     const { sum_ns, count } = stats.engine?.latency?.[name] ?? {};
@@ -130,7 +130,7 @@ function counters({ "NoKV.Stats": stats, "NoKV.Redis": redis }) {
   };
 }
 
-/** Adds the point that follows from an answer. After a pause or a restart the curve begins anew. */
+/** Adds a chart point for a sample. A pause or a restart leaves a gap in the curve. */
 function note(id, vars, at) {
   const now = counters(vars);
   const pid = vars["NoKV.Process"]?.pid;
@@ -201,7 +201,7 @@ function chart(id, title, curves) {
   ));
 }
 
-/** Points in a row that are known. */
+/** Splits the points into runs without gaps. */
 function pieces(points) {
   const found = [[]];
   for (const point of points) {
@@ -316,7 +316,7 @@ function hot({ read_keys, write_keys, read_ring, write_ring }, isCluster) {
   return isCluster ? read : h("div", { class: "pair" }, read, list("Most written", write_keys, "b", "No key was written yet."));
 }
 
-/** A key as people read it: long ones cut. Bytes that are no text read `\xff`, and so do signs that nobody sees. */
+/** Formats a key: truncates long keys, and escapes non-text bytes and invisible characters as `\xff`. */
 function name({ key, key_hex }) {
   const byte = (code) => `\\x${code.toString(16).padStart(2, "0")}`;
   const text = key ?? key_hex.replace(/../g, (hex) => {
@@ -397,7 +397,7 @@ function render() {
   fill(place("work"), stats.engine ? work(stats) : none);
 }
 
-// ---- Asking
+// ---- Polling
 
 async function ask() {
   try {

@@ -1,4 +1,4 @@
-//! `nokv cluster changes`: a change feed as lines.
+//! `nokv cluster changes`: prints a change feed, one line per event.
 //!
 //! ```text
 //! line := position TAB "put" TAB key TAB value | position TAB "delete" TAB key | position TAB "resolved"
@@ -17,10 +17,12 @@ use crate::cli::records::{push_hex, tsv};
 use crate::cli::store::{Backend, Failure, Result};
 use crate::cli::{Session, output};
 
-/// A quiet feed prints its position so often, so that a stored one does not fall behind the cluster's history.
+/// An idle feed prints its resolved position at this interval, so that a saved position stays ahead of the GC safe
+/// point.
 const RESOLVED_INTERVAL: Duration = Duration::from_secs(5);
 
-/// As `nokv export` names bytes: `name` for text, `name_hex` for others.
+/// Adds `bytes` to the JSON object as `nokv export` does: under `name` if UTF-8, otherwise hex-encoded under
+/// `name_hex`.
 fn insert(line: &mut Json, name: &str, bytes: &[u8]) {
     if let Ok(text) = std::str::from_utf8(bytes) {
         line[name] = text.into();

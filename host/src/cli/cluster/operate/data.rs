@@ -19,7 +19,7 @@ use crate::cluster::backup::{self, Backup, BackupError, Backups, EMBEDDED_DIR, P
 use crate::cluster::ttl_keys;
 use crate::{CfId, Options};
 
-/// For each request. A command takes as long as its data needs.
+/// The deadline of each request. The command as a whole has no time limit.
 const REQUEST_DEADLINE: DeadlineArgs = DeadlineArgs { timeout: Duration::from_secs(60) };
 
 impl RangeArgs {
@@ -31,7 +31,9 @@ impl RangeArgs {
         let key = |arg: &Option<OsString>| arg.as_ref().map(|arg| bytes_of(arg, self.escaped)).transpose();
         let (prefix, start) = (key(&self.prefix)?.unwrap_or_default(), key(&self.start)?.unwrap_or_default());
         space::family_span(CfId(self.family.unwrap_or_default()), &prefix, &start, key(&self.end)?.as_deref())
-            .map_err(|error| Failure::new(error.to_string(), "--family", "use the id of an existing column family"))
+            .map_err(|error| {
+                Failure::new(error.to_string(), "--family", "use the id of an existing column family")
+            })
     }
 }
 
@@ -50,7 +52,7 @@ fn failure(error: &BackupError, dir: &Path) -> Failure {
     Failure::new(error.to_string(), dir.display().to_string(), next)
 }
 
-/// Runs `work` on a directory with a progress bar. Also gives the keys that it counted.
+/// Runs `work` with a progress bar. Returns its result and the number of keys processed.
 fn counted<T>(
     dir: impl AsRef<Path>,
     work: impl FnOnce(backup::Progress<'_>) -> backup::Result<T>,
@@ -72,7 +74,7 @@ fn text_of(backup: &Backup) -> String {
     format!("backup {} at timestamp {}: {keys}; {kind}, {bytes}", backup.number, backup.timestamp)
 }
 
-/// Timestamps are strings: many readers of JSON round numbers of this size.
+/// Timestamps are strings, because many JSON parsers round integers of this size.
 fn json_of(backup: &Backup) -> Json {
     json!({
         "number": backup.number,
@@ -86,7 +88,7 @@ fn json_of(backup: &Backup) -> Json {
 }
 
 impl<B: Backend> Session<'_, B> {
-    /// Runs a command if it needs no cluster.
+    /// Runs `command` if it needs no running cluster; otherwise returns `None`.
     pub(in crate::cli) fn on_files(&mut self, workdir: &Path, command: &DataCommand) -> Option<Result<()>> {
         match command {
             DataCommand::Backups { dir, verify } => Some(self.backups(dir, *verify)),
@@ -123,9 +125,9 @@ impl<B: Backend> Session<'_, B> {
         }
     }
 
-    /// Ends `nokv cluster status` if the only trouble is a restore that is not finished.
+    /// Fails `nokv cluster status` if the cluster is otherwise healthy but a restore is unfinished.
     pub(super) fn check_not_restoring(&mut self, admin: &Admin, overview: &Overview) -> Result<()> {
-        // A caller may have no right to read the mark.
+        // Ignore errors: the caller may lack permission to read the restore marker.
         if !overview.problems().is_empty() || backup::is_being_restored(&admin.client) != Ok(true) {
             return Ok(());
         }
