@@ -151,7 +151,7 @@ pub(super) fn load(path: Option<&Path>, lines: &[String]) -> Result<Option<Confi
             Some(_) => format!("\n  {}: {}", place(other), other.what),
         };
         let others: String = error.others.iter().map(other).collect();
-        let next = "docs/configuration.md lists the settings; a file of database options ends in .toml";
+        let next = "docs/redis-compatibility.md lists the settings; a file of database options ends in .toml";
         Failure::new(&*error.what, place(&error), format!("{next}{others}"))
     };
     if let Some(path) = path {
@@ -263,7 +263,7 @@ fn listen_hint(error: &std::io::Error) -> &'static str {
         std::io::ErrorKind::AddrInUse => {
             "another program uses this port: choose another one with --addr HOST:PORT (--redis-addr for nokv cluster)"
         }
-        std::io::ErrorKind::InvalidInput => "docs/configuration.md lists the settings",
+        std::io::ErrorKind::InvalidInput => "docs/redis-compatibility.md lists the settings",
         std::io::ErrorKind::PermissionDenied => {
             "ports below 1024 need special permissions: choose another one with --addr"
         }

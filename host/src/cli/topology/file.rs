@@ -134,7 +134,7 @@ impl Topology {
     /// Fails if the file is unreadable, malformed or inconsistent.
     pub fn load(path: &Path) -> store::Result<Self> {
         let failed = |what: String| {
-            let next = "name a topology file: JSON in UTF-8, with the keys that docs/migrate.md lists";
+            let next = "name a topology file: JSON in UTF-8, with the keys that host/packaging/cluster/README.md lists";
             Failure::new(what, path.display().to_string(), next)
         };
         let mut text = String::new();
