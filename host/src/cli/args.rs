@@ -37,7 +37,7 @@ Examples:
 
 Exit codes:
   0    success
-  1    the key does not exist, or check, wal dump or wal verify found corruption,
+  1    the key does not exist; check, wal dump or wal verify found corruption;
        or cluster status found a problem
   2    any other error: bad arguments, no database, database in use, I/O
   130  a workload or the start of a cluster was interrupted

@@ -106,7 +106,7 @@ mod tests {
             assert!(text.lines().any(|l| l == line), "{line}\n{text}");
         }
         for name in
-            text.lines().filter(|line| !line.starts_with('#')).flat_map(|l| l.split([' ', '{']).next())
+            text.lines().filter(|line| !line.starts_with('#')).filter_map(|l| l.split([' ', '{']).next())
         {
             let help = text.lines().find_map(|line| line.strip_prefix(&format!("# HELP {name} ")));
             assert!(help.is_some_and(|help| !help.trim().is_empty()), "{name} has no HELP line");
