@@ -256,7 +256,7 @@ impl Life {
     fn verify(&self) {
         let cluster = self.client.cluster();
         let at = self.client.wait(cluster.timestamps(1)).expect("a timestamp");
-        let _hold = cluster.hold(at);
+        let _hold = cluster.pin_snapshot(at);
         let mut expected = (0..self.keys()).filter(|n| stays(*n));
         let mut rest = Some(Span { start: key(0), ..Span::default() });
         while let Some(span) = rest {

@@ -63,9 +63,9 @@ impl Drop for Threads {
     }
 }
 
-struct Awake(Thread);
+struct ThreadWaker(Thread);
 
-impl Wake for Awake {
+impl Wake for ThreadWaker {
     fn wake(self: Arc<Self>) {
         self.0.unpark();
     }
@@ -137,7 +137,7 @@ impl<N: BlockingNet> Client<N> {
 
 impl BlockingNet for Wire {
     fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
-        let waker = Waker::from(Arc::new(Awake(std::thread::current())));
+        let waker = Waker::from(Arc::new(ThreadWaker(std::thread::current())));
         // In a task of another runtime, its budget would run out: that runtime wakes nobody before this thread goes back to it.
         let work = tokio::task::unconstrained(work);
         let (mut work, mut context) = (pin!(work), Context::from_waker(&waker));

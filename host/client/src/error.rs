@@ -122,7 +122,7 @@ pub enum NextStep {
 
 impl ClusterError {
     /// Did another write come in the way of this one, which wrote nothing?
-    pub(crate) const fn is_rivalry(&self) -> bool {
+    pub(crate) const fn is_contention(&self) -> bool {
         matches!(self, Self::Conflict { .. } | Self::RolledBack | Self::Locked { .. })
     }
 

@@ -5,13 +5,14 @@
 //! for programs that block.
 #![forbid(unsafe_code)]
 
+mod backoff;
 #[cfg(feature = "wire")]
 mod blocking;
 mod cluster;
+mod deprecated;
 mod error;
 mod net;
 mod options;
-mod patience;
 pub mod space;
 #[cfg(feature = "wire")]
 mod wire;
@@ -20,7 +21,9 @@ mod wire;
 pub use blocking::{BlockingNet, Client};
 #[doc(hidden)]
 pub use cluster::Decision;
-pub use cluster::{ClockOffset, Cluster, Feed, Hold, Page, Position, Span, Txn};
+pub use cluster::{ClockOffset, Cluster, Feed, Page, Position, SnapshotPin, Span, Txn};
+#[expect(deprecated, reason = "re-exports the alias")]
+pub use deprecated::Hold;
 pub use error::{ClusterError, NextStep, Result};
 pub use net::{Job, Net, Unreachable};
 #[cfg(feature = "wire")]

@@ -49,11 +49,11 @@ pub(crate) const REQUEST_KEYS_MAX: usize = 1024;
 pub(crate) const REQUEST_BYTES: usize = 1 << 20;
 
 /// Requests of one operation that are under way at the same time.
-pub(crate) const REQUESTS_AT_ONCE: usize = 16;
+pub(crate) const CONCURRENT_REQUESTS_MAX: usize = 16;
 
 /// A write to one region goes in one round up to this size; above it, in two phases with several requests. A store takes
 /// commands of twice this size.
-pub(crate) const ONE_ROUND_BYTES: usize = 4 << 20;
+pub(crate) const ONE_PHASE_BYTES: usize = 4 << 20;
 
 /// One key with its value. A store takes commands of 8 MiB, and the first key of a transaction goes along.
 pub const PAIR_BYTES_MAX: usize = (8 << 20) - (256 << 10);
@@ -62,23 +62,23 @@ pub const PAIR_BYTES_MAX: usize = (8 << 20) - (256 << 10);
 pub(crate) const WRITE_BYTES_MAX: usize = 64 << 20;
 
 /// Timestamps in one request.
-pub(crate) const TIMES_MAX: u32 = 1 << 16;
+pub(crate) const TSO_BATCH_MAX: u32 = 1 << 16;
 
 /// Transactions that a reader remembers because their locks are not in its way. When there are more it forgets the oldest one,
 /// and asks again if it meets it.
-pub(crate) const PASSED_MAX: usize = 1024;
+pub(crate) const BYPASSED_TXNS_MAX: usize = 1024;
 
 /// Operations whose last step goes on in the background. When there are more, the next operation waits for its last step.
 pub(crate) const BACKGROUND_MAX: usize = 256;
 
-/// The first wait between two tries. Each next one is twice as long, up to [`PAUSE_MS_MAX`].
-pub(crate) const PAUSE_MS_MIN: u64 = 2;
+/// The first wait between two tries. Each next one is twice as long, up to [`BACKOFF_MS_MAX`].
+pub(crate) const BACKOFF_MS_MIN: u64 = 2;
 
 /// The longest wait between two tries, unless a store asks for more.
-pub(crate) const PAUSE_MS_MAX: u64 = 100;
+pub(crate) const BACKOFF_MS_MAX: u64 = 100;
 
 /// Tries that follow at once, because the answer before said where to go.
-pub(crate) const HOPS_MAX: u32 = 3;
+pub(crate) const REDIRECTS_MAX: u32 = 3;
 
 /// An operation ends when it was denied so often. That is once for each replica: a single store may have a bad certificate.
 pub(crate) const DENIALS_MAX: u32 = 5;
@@ -87,6 +87,6 @@ pub(crate) const DENIALS_MAX: u32 = 5;
 pub(crate) const HEDGE_MS: u64 = 200;
 
 /// How long a transaction that holds locks waits for those of an older one, before it gives way.
-pub(crate) const YIELD_MS: u64 = 100;
+pub(crate) const DEADLOCK_WAIT_MS: u64 = 100;
 
-const _: () = assert!(REQUEST_BYTES <= ONE_ROUND_BYTES && ONE_ROUND_BYTES <= WRITE_BYTES_MAX);
+const _: () = assert!(REQUEST_BYTES <= ONE_PHASE_BYTES && ONE_PHASE_BYTES <= WRITE_BYTES_MAX);

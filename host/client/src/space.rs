@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn borders_are_told_to_people() {
+    fn region_boundaries_are_formatted_for_display() {
         for (key, text) in [
             (&b""[..], ""),
             (b"\0", "control"),

@@ -36,11 +36,11 @@ const KEEP_ALIVE: Duration = Duration::from_secs(5);
 type Answer = Result<Response, Unreachable>;
 
 /// Who waits for an answer, by the request's number; `None` once the stream has ended.
-type Waiting = Mutex<Option<BTreeMap<u64, oneshot::Sender<Answer>>>>;
+type PendingRequests = Mutex<Option<BTreeMap<u64, oneshot::Sender<Answer>>>>;
 
-struct Link {
+struct Stream {
     requests: mpsc::Sender<Request>,
-    waiting: Waiting,
+    waiting: PendingRequests,
     last: AtomicU64,
 }
 
@@ -49,9 +49,9 @@ pub struct Wire {
     runtime: Handle,
     credentials: Credentials,
     since: Instant,
-    chance: RandomState,
-    drawn: AtomicU64,
-    links: Arc<Mutex<BTreeMap<String, Arc<Link>>>>,
+    hasher: RandomState,
+    rng_counter: AtomicU64,
+    streams: Arc<Mutex<BTreeMap<String, Arc<Stream>>>>,
 }
 
 impl Wire {
@@ -66,23 +66,23 @@ impl Wire {
             runtime,
             credentials,
             since: Instant::now(),
-            chance: RandomState::new(),
-            drawn: AtomicU64::new(0),
-            links: Arc::default(),
+            hasher: RandomState::new(),
+            rng_counter: AtomicU64::new(0),
+            streams: Arc::default(),
         }
     }
 
     /// The stream to a store.
-    fn link(&self, address: &str) -> Arc<Link> {
-        let mut links = self.links.lock();
-        if let Some(link) = links.get(address) {
-            return link.clone();
+    fn stream(&self, address: &str) -> Arc<Stream> {
+        let mut streams = self.streams.lock();
+        if let Some(stream) = streams.get(address) {
+            return stream.clone();
         }
         let (requests, receiver) = mpsc::channel(REQUESTS_MAX);
         let waiting = Mutex::new(Some(BTreeMap::new()));
-        let link = Arc::new(Link { requests, waiting, last: AtomicU64::new(0) });
-        links.insert(address.to_owned(), link.clone());
-        let (links, address, own) = (self.links.clone(), address.to_owned(), link.clone());
+        let stream = Arc::new(Stream { requests, waiting, last: AtomicU64::new(0) });
+        streams.insert(address.to_owned(), stream.clone());
+        let (streams, address, own) = (self.streams.clone(), address.to_owned(), stream.clone());
         let credentials = self.credentials.clone();
         self.runtime.spawn(async move {
             let last = match connect(&credentials, &address, receiver).await {
@@ -94,23 +94,23 @@ impl Wire {
                     Ok(Response { id: 0, answer: Some(response::Answer::Refusal(refusal)) })
                 }
             };
-            links.lock().retain(|_, link| !Arc::ptr_eq(link, &own));
+            streams.lock().retain(|_, stream| !Arc::ptr_eq(stream, &own));
             let waiting = own.waiting.lock().take().unwrap_or_default();
             for caller in waiting.into_values() {
                 // One that is gone need not be told.
                 let _ = caller.send(last.clone());
             }
         });
-        link
+        stream
     }
 }
 
 /// Hands out answers until the stream ends, and says why it did.
-async fn run(mut answers: Streaming<Response>, link: &Link) -> String {
+async fn run(mut answers: Streaming<Response>, stream: &Stream) -> String {
     loop {
         match answers.message().await {
             Ok(Some(response)) => {
-                let caller = link.waiting.lock().as_mut().and_then(|waiting| waiting.remove(&response.id));
+                let caller = stream.waiting.lock().as_mut().and_then(|waiting| waiting.remove(&response.id));
                 if let Some(caller) = caller {
                     // It may have stopped waiting.
                     let _ = caller.send(Ok(response));
@@ -139,21 +139,21 @@ async fn connect(
 
 impl Net for Wire {
     async fn call(&self, address: &str, mut request: Request) -> Answer {
-        let link = self.link(address);
-        let id = link.last.fetch_add(1, Ordering::Relaxed) + 1;
+        let stream = self.stream(address);
+        let id = stream.last.fetch_add(1, Ordering::Relaxed) + 1;
         request.id = id;
-        let (give, given) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let closed = || Unreachable { sent: false, why: "the connection was closed".to_owned() };
-        match link.waiting.lock().as_mut() {
-            Some(waiting) => waiting.insert(id, give),
+        match stream.waiting.lock().as_mut() {
+            Some(waiting) => waiting.insert(id, sender),
             None => return Err(closed()),
         };
         // Who stops waiting leaves nothing behind.
-        let _forget = Forget { link: &link, id };
-        if link.requests.send(request).await.is_err() {
-            return given.await.unwrap_or_else(|_| Err(closed()));
+        let _guard = PendingGuard { stream: &stream, id };
+        if stream.requests.send(request).await.is_err() {
+            return receiver.await.unwrap_or_else(|_| Err(closed()));
         }
-        given.await.unwrap_or_else(|_| Err(Unreachable { sent: true, ..closed() }))
+        receiver.await.unwrap_or_else(|_| Err(Unreachable { sent: true, ..closed() }))
     }
 
     fn now_ms(&self) -> u64 {
@@ -169,7 +169,7 @@ impl Net for Wire {
     }
 
     fn random(&self) -> u64 {
-        self.chance.hash_one(self.drawn.fetch_add(1, Ordering::Relaxed))
+        self.hasher.hash_one(self.rng_counter.fetch_add(1, Ordering::Relaxed))
     }
 
     fn spawn(&self, job: Job) {
@@ -177,14 +177,14 @@ impl Net for Wire {
     }
 }
 
-struct Forget<'a> {
-    link: &'a Link,
+struct PendingGuard<'a> {
+    stream: &'a Stream,
     id: u64,
 }
 
-impl Drop for Forget<'_> {
+impl Drop for PendingGuard<'_> {
     fn drop(&mut self) {
-        if let Some(waiting) = self.link.waiting.lock().as_mut() {
+        if let Some(waiting) = self.stream.waiting.lock().as_mut() {
             waiting.remove(&self.id);
         }
     }

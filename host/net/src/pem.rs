@@ -20,16 +20,16 @@ use tokio_rustls::rustls::{RootCertStore, ServerConfig};
 pub struct PemFile<'a>(pub &'a str, pub &'a Path);
 
 impl PemFile<'_> {
-    pub(crate) fn wrong(self, error: impl Display) -> io::Error {
+    pub(crate) fn invalid_file(self, error: impl Display) -> io::Error {
         io::Error::new(io::ErrorKind::InvalidInput, format!("{} {}: {error}", self.0, self.1.display()))
     }
 
     /// The parser's own errors quote the file, which may hold a key.
     fn unreadable(self, error: pem::Error, wanted: &str) -> io::Error {
         match error {
-            pem::Error::Io(error) => self.wrong(error),
-            pem::Error::NoItemsFound => self.wrong(format_args!("there is no {wanted} in it")),
-            _ => self.wrong("it is not valid PEM"),
+            pem::Error::Io(error) => self.invalid_file(error),
+            pem::Error::NoItemsFound => self.invalid_file(format_args!("there is no {wanted} in it")),
+            _ => self.invalid_file("it is not valid PEM"),
         }
     }
 
@@ -49,10 +49,10 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
 ///
 /// # Errors
 /// The file cannot be read, or holds none.
-pub fn authorities(file: PemFile<'_>) -> io::Result<Arc<RootCertStore>> {
+pub fn ca_certificates(file: PemFile<'_>) -> io::Result<Arc<RootCertStore>> {
     let mut roots = RootCertStore::empty();
     for root in file.certificates()? {
-        roots.add(root).map_err(|error| file.wrong(error))?;
+        roots.add(root).map_err(|error| file.invalid_file(error))?;
     }
     Ok(Arc::new(roots))
 }
@@ -66,8 +66,8 @@ pub fn identity(cert: PemFile<'_>, key: PemFile<'_>) -> io::Result<Arc<Certified
     let secret = PrivateKeyDer::from_pem_file(key.1).map_err(|error| key.unreadable(error, "private key"))?;
     match CertifiedKey::from_der(chain, secret, &provider()) {
         Ok(identity) => Ok(Arc::new(identity)),
-        Err(error @ tokio_rustls::rustls::Error::InvalidCertificate(_)) => Err(cert.wrong(error)),
-        Err(error) => Err(key.wrong(error)),
+        Err(error @ tokio_rustls::rustls::Error::InvalidCertificate(_)) => Err(cert.invalid_file(error)),
+        Err(error) => Err(key.invalid_file(error)),
     }
 }
 
@@ -94,4 +94,13 @@ pub fn server(
         .map_err(io::Error::other)?
         .with_client_cert_verifier(clients.unwrap_or_else(WebPkiClientVerifier::no_client_auth))
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(identity))))
+}
+
+/// Former name of [`ca_certificates`].
+///
+/// # Errors
+/// See [`ca_certificates`].
+#[deprecated(note = "renamed to `ca_certificates`")]
+pub fn authorities(file: PemFile<'_>) -> io::Result<Arc<RootCertStore>> {
+    ca_certificates(file)
 }

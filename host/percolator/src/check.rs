@@ -1,7 +1,7 @@
 //! What became of a transaction: asked at its first key by whoever meets one of its locks.
 
-use crate::two_phase::give_up;
-use crate::types::{Change, Lock, Outcome, Refusal, Rows, expiry_of_lock, unix_ms};
+use crate::two_phase::roll_back_key;
+use crate::types::{Change, FinalStatus, Lock, Refusal, Rows, expiry_of_lock, unix_ms};
 
 /// The state of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,18 +30,18 @@ pub fn check<R: Rows>(
     push: u64,
 ) -> Result<Status, Refusal<R::Error>> {
     match rows.outcome(primary, start)? {
-        Some(Outcome::Committed(commit)) => return Ok(Status::Committed(commit)),
-        Some(Outcome::RolledBack) => return Ok(Status::RolledBack),
+        Some(FinalStatus::Committed(commit)) => return Ok(Status::Committed(commit)),
+        Some(FinalStatus::RolledBack) => return Ok(Status::RolledBack),
         None => {}
     }
     let Some(lock) = rows.lock(primary)?.filter(|lock| lock.start == start) else {
         // Its prewrite may still be on the way: it will find this row.
-        give_up(rows, start, primary)?;
+        roll_back_key(rows, start, primary)?;
         return Ok(Status::RolledBack);
     };
     let left_ms = expiry_of_lock(&lock).saturating_sub(unix_ms(now));
     if left_ms == 0 {
-        give_up(rows, start, primary)?;
+        roll_back_key(rows, start, primary)?;
         return Ok(Status::RolledBack);
     }
     if push >= lock.commit_min {
@@ -66,10 +66,10 @@ pub fn check_lock<R: Rows>(
     now: u64,
     push: u64,
 ) -> Result<Option<Status>, Refusal<R::Error>> {
-    let lives = unix_ms(start).saturating_add(ttl_ms) > unix_ms(now);
+    let is_alive = unix_ms(start).saturating_add(ttl_ms) > unix_ms(now);
     let is_unknown =
         rows.outcome(primary, start)?.is_none() && rows.lock(primary)?.is_none_or(|lock| lock.start != start);
-    if lives && is_unknown {
+    if is_alive && is_unknown {
         return Ok(None);
     }
     check(rows, primary, start, now, push).map(Some)

@@ -16,13 +16,19 @@
 #![forbid(unsafe_code)]
 
 mod check;
+mod deprecated;
 mod read;
 mod two_phase;
 mod types;
 mod write;
 
 pub use check::{Status, check, check_lock};
-pub use read::{Reader, is_in_the_way};
-pub use two_phase::{commit, commit_first, commit_first_before, prewrite, rollback};
-pub use types::{Change, Lock, Mutation, MutationKind, Outcome, Refusal, Rows, expiry_of_lock, unix_ms};
+#[expect(deprecated, reason = "re-exports the aliases")]
+pub use deprecated::{commit_first, is_in_the_way};
+pub use read::{Reader, blocks_read};
+pub use two_phase::{commit, commit_primary, commit_primary_before, prewrite, rollback};
+#[doc(hidden)]
+#[deprecated(note = "renamed to `FinalStatus`")]
+pub use types::FinalStatus as Outcome;
+pub use types::{Change, FinalStatus, Lock, Mutation, MutationKind, Refusal, Rows, expiry_of_lock, unix_ms};
 pub use write::{Written, write, write_before};

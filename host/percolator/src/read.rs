@@ -14,7 +14,7 @@ pub struct Reader<'a> {
 
 /// May the transaction of `lock` have committed, or still commit, at a timestamp that the reader sees? Then it has to ask at the
 /// lock's first key before it reads on.
-pub fn is_in_the_way(lock: &Lock, reader: &Reader<'_>) -> bool {
+pub fn blocks_read(lock: &Lock, reader: &Reader<'_>) -> bool {
     let seen = reader.at.is_none_or(|at| lock.start <= at && lock.commit_min <= at);
     writes(lock.kind) && seen && !reader.pushed.contains(&lock.start)
 }

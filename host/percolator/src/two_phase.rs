@@ -6,7 +6,9 @@
 //! | b. commit of the first key: version and outcome, in one step | the transaction is committed; locks lead to the outcome |
 //! | c. commit of the other keys | nothing |
 
-use crate::types::{Change, Lock, Mutation, MutationKind, Outcome, Refusal, Rows, is_expired, version_of};
+use crate::types::{
+    Change, FinalStatus, Lock, Mutation, MutationKind, Refusal, Rows, is_expired, version_of,
+};
 
 /// Locks `mutations` for the transaction that started at `start` and is decided at `primary`.
 ///
@@ -25,8 +27,8 @@ pub fn prewrite<R: Rows>(
     for mutation in mutations {
         // A rollback may have come first: it leaves a row under each key that it was sent for.
         match rows.outcome(mutation.key, start)? {
-            Some(Outcome::RolledBack) => return Err(Refusal::RolledBack),
-            Some(Outcome::Committed(commit)) => return Err(Refusal::Committed(commit)),
+            Some(FinalStatus::RolledBack) => return Err(Refusal::RolledBack),
+            Some(FinalStatus::Committed(commit)) => return Err(Refusal::Committed(commit)),
             None => {}
         }
         if let Some(lock) = rows.lock(mutation.key)? {
@@ -76,18 +78,18 @@ pub fn commit<R: Rows>(
     let mut locked = Vec::with_capacity(keys.len());
     for key in keys {
         let lock = rows.lock(key)?.filter(|lock| lock.start == start);
-        let is_first = *key == primary;
+        let is_primary = *key == primary;
         match lock {
-            Some(lock) if is_first && commit < lock.commit_min => {
+            Some(lock) if is_primary && commit < lock.commit_min => {
                 return Err(Refusal::CommitTooLow(lock.commit_min));
             }
             Some(lock) => locked.push((*key, lock)),
             // The truth about the others stands at the first key.
-            None if !is_first => {}
+            None if !is_primary => {}
             None => match rows.outcome(primary, start)? {
-                Some(Outcome::Committed(at)) if at == commit => {}
-                Some(Outcome::Committed(at)) => return Err(Refusal::Committed(at)),
-                Some(Outcome::RolledBack) | None => return Err(Refusal::RolledBack),
+                Some(FinalStatus::Committed(at)) if at == commit => {}
+                Some(FinalStatus::Committed(at)) => return Err(Refusal::Committed(at)),
+                Some(FinalStatus::RolledBack) | None => return Err(Refusal::RolledBack),
             },
         }
     }
@@ -98,7 +100,7 @@ pub fn commit<R: Rows>(
         }
         rows.change(Change::Unlock(key));
         if *key == primary {
-            rows.change(Change::Outcome(primary, start, Outcome::Committed(commit)));
+            rows.change(Change::Outcome(primary, start, FinalStatus::Committed(commit)));
         }
     }
     Ok(())
@@ -112,21 +114,21 @@ pub fn commit<R: Rows>(
 ///
 /// # Errors
 /// [`Refusal`]: nothing was written.
-pub fn commit_first<R: Rows>(
+pub fn commit_primary<R: Rows>(
     rows: &mut R,
     start: u64,
     primary: &[u8],
     keys: &[&[u8]],
     least: u64,
 ) -> Result<u64, Refusal<R::Error>> {
-    commit_first_before(rows, start, primary, keys, (least, 0))?.ok_or(Refusal::RolledBack)
+    commit_primary_before(rows, start, primary, keys, (least, 0))?.ok_or(Refusal::RolledBack)
 }
 
-/// As [`commit_first`], with the deadline of [`write_before`](crate::write_before).
+/// As [`commit_primary`], with the deadline of [`write_before`](crate::write_before).
 ///
 /// # Errors
 /// [`Refusal`]: nothing was written.
-pub fn commit_first_before<R: Rows>(
+pub fn commit_primary_before<R: Rows>(
     rows: &mut R,
     start: u64,
     primary: &[u8],
@@ -138,8 +140,8 @@ pub fn commit_first_before<R: Rows>(
     }
     let at = match rows.outcome(primary, start)? {
         // A repetition: the answer is the same.
-        Some(Outcome::Committed(at)) => at,
-        Some(Outcome::RolledBack) => return Err(Refusal::RolledBack),
+        Some(FinalStatus::Committed(at)) => at,
+        Some(FinalStatus::RolledBack) => return Err(Refusal::RolledBack),
         None => {
             let lock = rows.lock(primary)?.filter(|lock| lock.start == start);
             let at = lock.map_or(least, |lock| least.max(lock.commit_min));
@@ -160,23 +162,23 @@ pub fn rollback<R: Rows>(rows: &mut R, start: u64, keys: &[&[u8]]) -> Result<(),
     let mut open = Vec::with_capacity(keys.len());
     for key in keys {
         match rows.outcome(key, start)? {
-            Some(Outcome::Committed(commit)) => return Err(Refusal::Committed(commit)),
-            Some(Outcome::RolledBack) => {}
+            Some(FinalStatus::Committed(commit)) => return Err(Refusal::Committed(commit)),
+            Some(FinalStatus::RolledBack) => {}
             None => open.push(*key),
         }
     }
     for key in open {
-        give_up(rows, start, key)?;
+        roll_back_key(rows, start, key)?;
     }
     Ok(())
 }
 
 /// Removes the lock of a transaction and notes that it is over.
-pub(crate) fn give_up<R: Rows>(rows: &mut R, start: u64, key: &[u8]) -> Result<(), R::Error> {
+pub(crate) fn roll_back_key<R: Rows>(rows: &mut R, start: u64, key: &[u8]) -> Result<(), R::Error> {
     if rows.lock(key)?.is_some_and(|lock| lock.start == start) {
         rows.change(Change::Unlock(key));
     }
-    rows.change(Change::Outcome(key, start, Outcome::RolledBack));
+    rows.change(Change::Outcome(key, start, FinalStatus::RolledBack));
     Ok(())
 }
 

@@ -49,7 +49,7 @@ pub struct Lock {
 
 /// What became of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Outcome {
+pub enum FinalStatus {
     /// It committed at this timestamp.
     Committed(u64),
     /// It never will.
@@ -77,7 +77,7 @@ pub enum Change<'a> {
     /// A lock goes.
     Unlock(&'a [u8]),
     /// What became of the transaction with this first key and start.
-    Outcome(&'a [u8], u64, Outcome),
+    Outcome(&'a [u8], u64, FinalStatus),
 }
 
 /// The rows of a region as its leader sees them: those that were applied, under those that were proposed.
@@ -101,7 +101,7 @@ pub trait Rows {
     ///
     /// # Errors
     /// What the store met.
-    fn outcome(&self, first_key: &[u8], start: u64) -> Result<Option<Outcome>, Self::Error>;
+    fn outcome(&self, primary: &[u8], start: u64) -> Result<Option<FinalStatus>, Self::Error>;
 
     /// Writes. Later reads see it.
     fn change(&mut self, change: Change<'_>);

@@ -1,6 +1,6 @@
 //! A transaction whose keys are all in one region, or a plain write: one round, no lock.
 
-use crate::types::{Change, Mutation, Outcome, Refusal, Rows, is_expired};
+use crate::types::{Change, FinalStatus, Mutation, Refusal, Rows, is_expired};
 
 /// What came of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -11,10 +11,10 @@ pub struct Written {
     pub before: bool,
 }
 
-/// Commits `mutations` at once. `served` is the highest timestamp that the region served to a reader; a `blind` write does not
+/// Commits `mutations` at once. `max_read_ts` is the highest timestamp that the region served to a reader; a `blind` write does not
 /// mind what was written after `start`.
 ///
-/// The commit timestamp is the lowest one above `start`, `served` and all versions of the keys.
+/// The commit timestamp is the lowest one above `start`, `max_read_ts` and all versions of the keys.
 ///
 /// # Errors
 /// [`Refusal`]: nothing was written.
@@ -23,9 +23,9 @@ pub fn write<R: Rows>(
     start: u64,
     mutations: &[Mutation<'_>],
     blind: bool,
-    served: u64,
+    max_read_ts: u64,
 ) -> Result<Written, Refusal<R::Error>> {
-    write_before(rows, start, mutations, blind, (served, 0))?.ok_or(Refusal::RolledBack)
+    write_before(rows, start, mutations, blind, (max_read_ts, 0))?.ok_or(Refusal::RolledBack)
 }
 
 /// As [`write()`], for a transaction that relies on a value which expires at `deadline_ms` (0: on none). `None`: it cannot commit
@@ -38,15 +38,15 @@ pub fn write_before<R: Rows>(
     start: u64,
     mutations: &[Mutation<'_>],
     blind: bool,
-    (served, deadline_ms): (u64, u64),
+    (max_read_ts, deadline_ms): (u64, u64),
 ) -> Result<Option<Written>, Refusal<R::Error>> {
     let Some(first) = mutations.first() else { return Err(Refusal::Invalid("a write without keys")) };
     match rows.outcome(first.key, start)? {
-        Some(Outcome::Committed(commit)) => return Ok(Some(Written { commit, before: true })),
-        Some(Outcome::RolledBack) => return Err(Refusal::RolledBack),
+        Some(FinalStatus::Committed(commit)) => return Ok(Some(Written { commit, before: true })),
+        Some(FinalStatus::RolledBack) => return Err(Refusal::RolledBack),
         None => {}
     }
-    let mut above = start.max(served);
+    let mut above = start.max(max_read_ts);
     for mutation in mutations {
         if let Some(lock) = rows.lock(mutation.key)? {
             return Err(Refusal::Locked { key: mutation.key.to_vec(), lock: Box::new(lock) });
@@ -66,6 +66,6 @@ pub fn write_before<R: Rows>(
             rows.change(version);
         }
     }
-    rows.change(Change::Outcome(first.key, start, Outcome::Committed(commit)));
+    rows.change(Change::Outcome(first.key, start, FinalStatus::Committed(commit)));
     Ok(Some(Written { commit, before: false }))
 }

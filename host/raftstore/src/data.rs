@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use nokv_db::core::formats::{KeyRef, cluster};
 use nokv_db::{CfId, Db, Entry, Error, IterOptions, MemIndex, Result, Version, Vfs};
-use nokv_percolator::{Lock, MutationKind, Outcome};
+use nokv_percolator::{FinalStatus, Lock, MutationKind};
 use nokv_proto::v1::{OldLock, StoredLock};
 use nokv_proto::{Message, attached};
 
@@ -35,7 +35,7 @@ pub trait Data {
     ///
     /// # Errors
     /// As [`Data::lock`].
-    fn outcome(&self, first_key: &[u8], start: u64) -> Result<Option<Outcome>>;
+    fn outcome(&self, first_key: &[u8], start: u64) -> Result<Option<FinalStatus>>;
 
     /// Of the first keys in `start..end`: the newest version that a newer one, or being deleted, hides from everyone who reads
     /// at `from` or above. All versions below it are hidden, too. Lowers `expires_at` to the first expiry that is still to come.
@@ -118,7 +118,7 @@ impl<V: Vfs, I: MemIndex> Data for Db<V, I> {
             .map_or(0, |hit| hit.version.0))
     }
 
-    fn outcome(&self, first_key: &[u8], start: u64) -> Result<Option<Outcome>> {
+    fn outcome(&self, first_key: &[u8], start: u64) -> Result<Option<FinalStatus>> {
         Ok(self.outcome_with_reply(first_key, start)?.map(|(outcome, _)| outcome))
     }
 

@@ -7,7 +7,7 @@
 
 use nokv_db::core::formats::cluster;
 use nokv_db::{CfId, Db, Error, IterOptions, MemIndex, Result, Snapshot, Version, Vfs};
-use nokv_percolator::{Reader, is_in_the_way};
+use nokv_percolator::{Reader, blocks_read};
 use nokv_proto::attached;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::response::Answer;
@@ -101,7 +101,7 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
             }
             if let Some(entry) = self.db.get_at(self.snapshot, CfId::LOCK, key, Version::MAX)? {
                 let lock = decode_lock(&entry.value)?;
-                if is_in_the_way(&lock, &reader) && !planted::is(Bug::LocksAreIgnored) {
+                if blocks_read(&lock, &reader) && !planted::is(Bug::LocksAreIgnored) {
                     return Ok(refused(Why::Locked(lock_of(key, &lock))));
                 }
             }
@@ -141,7 +141,7 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
         for row in self.db.iter_at(self.snapshot, options)? {
             let (key, row) = row?;
             let lock = decode_lock(&row)?;
-            if is_in_the_way(&lock, reader)
+            if blocks_read(&lock, reader)
                 && !is_hidden(&key, with_attached)
                 && !planted::is(Bug::ScansPassLocks)
             {

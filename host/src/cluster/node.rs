@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nokv_client::{Cluster, Wire};
-use nokv_net::{Gate, TokenFile};
+use nokv_net::{Authenticator, TokenFile};
 use nokv_raftstore::limits::SNAPSHOT_RATE;
 use nokv_raftstore::rows;
 use nokv_raftstore::server::{Server, ServerOptions, StartError};
@@ -99,11 +99,11 @@ impl NodeOptions {
     }
 
     /// Whom the node lets in.
-    fn gate(&self) -> Result<Gate, NodeError> {
+    fn gate(&self) -> Result<Authenticator, NodeError> {
         let needs_certificate = self.require_client_cert;
         let tokens =
             self.tokens.clone().map(|path| TokenFile { path, parse: tokens::parse, needs_certificate });
-        let gate = Gate::load(self.credentials.clone(), tokens).map_err(NodeError::Credentials)?;
+        let gate = Authenticator::load(self.credentials.clone(), tokens).map_err(NodeError::Credentials)?;
         if gate.is_open() && needs_certificate {
             let what = "client certificates need TLS, and no authority is named";
             return Err(NodeError::Credentials(std::io::Error::other(what)));

@@ -477,7 +477,7 @@ impl<N: BlockingNet> Gateway<N> {
     fn cursor(&self, table: Table, span: Span, skip: usize) -> Result<Box<dyn Cursor>> {
         let (client, outage, at) = (self.client.clone(), self.outage.clone(), self.at()?);
         let (mut rest, mut limit) = (Some(span), FIRST_PAGE);
-        let hold = client.cluster().hold(at);
+        let hold = client.cluster().pin_snapshot(at);
         let expiry_index = self.expiry_index.clone();
         Ok(PageCursor::over(self.layout.clone(), table, skip, move || {
             // A cursor may outlive its transaction.

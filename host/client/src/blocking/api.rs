@@ -9,7 +9,7 @@ use nokv_db::{BoxedIter, CoreApi, Entry, Error, Expiry, IterOptions, Seq, StatsS
 use nokv_proto::v1::{self, Mutation};
 
 use super::Client;
-use crate::cluster::{ClockOffset, Hold, Page, Span};
+use crate::cluster::{ClockOffset, Page, SnapshotPin, Span};
 use crate::error::ClusterError;
 use crate::space::{cluster_key, family_span, redis_collection, user_key};
 use crate::{Wire, delete, put};
@@ -105,7 +105,7 @@ impl CoreApi for Client {
         Ok(Box::new(Pages {
             client: self.clone(),
             at,
-            _hold: self.cluster.hold(at),
+            _pin: self.cluster.pin_snapshot(at),
             rest: Some(span),
             page: Vec::new().into_iter(),
         }))
@@ -127,7 +127,7 @@ impl CoreApi for Client {
 struct Pages {
     client: Client,
     at: u64,
-    _hold: Hold<Wire>,
+    _pin: SnapshotPin<Wire>,
     rest: Option<Span>,
     page: std::vec::IntoIter<v1::Pair>,
 }

@@ -11,10 +11,10 @@ use nokv_proto::v1::{
 
 use super::Cluster;
 use super::locate::CONTROL;
-use super::send::{Refused, protocol};
+use super::send::{TxnRefusal, protocol};
+use crate::backoff::Backoff;
 use crate::error::{ClusterError, Result};
 use crate::net::Net;
-use crate::patience::Patience;
 
 impl<N: Net> Cluster<N> {
     /// What the store at `address` says of itself.
@@ -22,7 +22,7 @@ impl<N: Net> Cluster<N> {
     /// # Errors
     /// [`ClusterError::Unreachable`].
     pub async fn status(&self, address: &str) -> Result<StatusAnswer> {
-        match self.ask(address, Command::Status(Status {}), &self.patience()).await? {
+        match self.ask(address, Command::Status(Status {}), &self.backoff()).await? {
             Answer::StatusAnswer(status) => Ok(status),
             _ => Err(protocol(address, "no status when asked for one")),
         }
@@ -101,13 +101,13 @@ impl<N: Net> Cluster<N> {
     }
 
     async fn operate(&self, command: Command) -> Result<Answer> {
-        let answer = self.send(&CONTROL, &command, &mut self.patience()).await?;
-        answer.map_err(Refused::into_error)
+        let answer = self.send(&CONTROL, &command, &mut self.backoff()).await?;
+        answer.map_err(TxnRefusal::into_error)
     }
 
-    pub(super) async fn ask(&self, address: &str, command: Command, patience: &Patience) -> Result<Answer> {
+    pub(super) async fn ask(&self, address: &str, command: Command, backoff: &Backoff) -> Result<Answer> {
         let request = Request { command: Some(command), ..Request::default() };
-        match self.call(address, request, patience).await.map_err(|(error, _)| error)? {
+        match self.call(address, request, backoff).await.map_err(|(error, _)| error)? {
             Answer::Refusal(refusal) => Err(match refusal.why {
                 Some(Why::OtherCluster(found)) => {
                     ClusterError::OtherCluster { address: address.to_owned(), expected: 0, found }

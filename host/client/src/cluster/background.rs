@@ -23,7 +23,7 @@ struct State {
 
 impl<N: Net> Cluster<N> {
     /// Runs `job` by itself, unless there is too much already: then it comes back.
-    pub(super) fn try_later<J: Future<Output = ()> + Send + 'static>(&self, job: J) -> Result<(), J> {
+    pub(super) fn try_spawn<J: Future<Output = ()> + Send + 'static>(&self, job: J) -> Result<(), J> {
         {
             let mut state = self.inner.background.0.lock();
             if state.running >= BACKGROUND_MAX {
@@ -32,9 +32,9 @@ impl<N: Net> Cluster<N> {
             state.running += 1;
         }
         // Made here, so that it counts even if the job never starts.
-        let end = End(self.clone());
+        let guard = JobGuard(self.clone());
         self.inner.net.spawn(Box::pin(async move {
-            let _end = end;
+            let _guard = guard;
             job.await;
         }));
         Ok(())
@@ -48,8 +48,8 @@ impl<N: Net> Cluster<N> {
             if state.running == 0 {
                 return;
             }
-            let (tell, done) = oneshot::channel();
-            state.waiting.push(tell);
+            let (sender, done) = oneshot::channel();
+            state.waiting.push(sender);
             done
         };
         let _ = within(&self.inner.net, self.inner.options.deadline_ms, done).await;
@@ -57,9 +57,9 @@ impl<N: Net> Cluster<N> {
 }
 
 /// A job ends when this is dropped.
-struct End<N: Net>(Cluster<N>);
+struct JobGuard<N: Net>(Cluster<N>);
 
-impl<N: Net> Drop for End<N> {
+impl<N: Net> Drop for JobGuard<N> {
     fn drop(&mut self) {
         let waiting = {
             let mut state = self.0.inner.background.0.lock();

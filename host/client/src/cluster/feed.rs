@@ -17,9 +17,9 @@ use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{Change, ChangeList, Changes, FeedHint, FeedPosition};
 
 use super::group::check_key;
-use super::locks::Reader;
-use super::send::{Miss, Refused, protocol, run_all};
-use super::{Cluster, Hold, Position, Span};
+use super::lock_resolver::Reader;
+use super::send::{AttemptError, TxnRefusal, protocol, run_all};
+use super::{Cluster, Position, SnapshotPin, Span};
 use crate::error::{ClusterError, Result};
 use crate::net::Net;
 use crate::space::{FIRST_KEY, RESTORE_MARK};
@@ -45,7 +45,7 @@ struct Part {
     /// The cluster of the position that the feed was opened with; 0 if unknown.
     origin: u64,
     /// How often the time for a try was doubled in this round.
-    stretches: u32,
+    timeout_doublings: u32,
 }
 
 impl Part {
@@ -59,8 +59,8 @@ impl Part {
             let in_range = change.key >= self.start && is_below(&change.key, &list.end);
             in_range && (&self.next..&next).contains(&&Position::before(change))
         };
-        let goes_on = self.next < next && next <= Position::after(at);
-        (ends_within && goes_on && list.changes.iter().all(is_within)).then_some(next)
+        let advances = self.next < next && next <= Position::after(at);
+        (ends_within && advances && list.changes.iter().all(is_within)).then_some(next)
     }
 }
 
@@ -73,13 +73,13 @@ pub struct Feed<N: Net> {
     /// In the order of their keys, without gaps.
     parts: Vec<Part>,
     /// Read, but some part is still behind them.
-    waiting: BTreeMap<Position, Change>,
-    hold: Hold<N>,
+    buffered: BTreeMap<Position, Change>,
+    pin: SnapshotPin<N>,
 }
 
 impl<N: Net> Cluster<N> {
     /// The changes of the keys from `span.start` to `span.end`, from a position on. While the feed lives, the cluster keeps its
-    /// history back to the feed's position, as for [`Cluster::hold`].
+    /// history back to the feed's position, as for [`Cluster::pin_snapshot`].
     ///
     /// # Errors
     /// [`ClusterError::Invalid`] for a position in the future. [`ClusterError::HistoryGone`] for one of another cluster, and for
@@ -100,11 +100,11 @@ impl<N: Net> Cluster<N> {
             has_answered: false,
             with_attached: span.shows_attached(),
             origin,
-            stretches: 0,
+            timeout_doublings: 0,
         };
         let parts = if all.end.is_empty() || all.start < all.end { vec![all] } else { Vec::new() };
-        let hold = self.hold(from.after);
-        Ok(Feed { cluster: self.clone(), position: from, at, parts, waiting: BTreeMap::new(), hold })
+        let pin = self.pin_snapshot(from.after);
+        Ok(Feed { cluster: self.clone(), position: from, at, parts, buffered: BTreeMap::new(), pin })
     }
 
     /// Checks that a position can belong to this cluster. Gives the cluster's id if it is known to, else 0.
@@ -125,12 +125,12 @@ impl<N: Net> Cluster<N> {
 
     /// A page, and the part that it covers as that is afterwards.
     async fn changes_of(&self, part: &Part, at: u64, mut bytes: usize) -> Result<(Vec<Change>, Part)> {
-        let (mut patience, mut reader) = (self.patience(), Reader::at(at));
+        let (mut backoff, mut reader) = (self.backoff(), Reader::at(at));
         // Each page walks all keys of its part. If each had to lose tries again, all would be small, and a backlog quadratic.
-        let mut stretches = part.stretches;
-        (0..stretches).for_each(|_| patience.stretch());
+        let mut timeout_doublings = part.timeout_doublings;
+        (0..timeout_doublings).for_each(|_| backoff.double_timeout());
         loop {
-            let route = self.locate(&part.start, &mut patience).await?;
+            let route = self.locate(&part.start, &mut backoff).await?;
             let changes = Command::Changes(Changes {
                 start: part.start.clone(),
                 end: part.end.clone(),
@@ -140,38 +140,44 @@ impl<N: Net> Cluster<N> {
                     cluster: part.origin,
                 }),
                 at,
-                pushed: reader.passed(),
+                pushed: reader.bypassed(),
                 bytes: bytes as u32,
                 hint: Some(part.hint),
                 with_attached: Some(part.with_attached),
             });
-            let unfit = || protocol(&route.address, "other changes than were asked for");
-            match self.try_at(&route, changes, 0, &patience).await {
+            let mismatch = || protocol(&route.address, "other changes than were asked for");
+            match self.try_command(&route, changes, 0, &backoff).await {
                 Ok(Answer::ChangeList(list)) => {
                     let (next, hint) =
-                        (part.next_after(&list, at).ok_or_else(unfit)?, list.hint.unwrap_or_default());
-                    let read =
-                        Part { end: list.end, next, hint, has_answered: true, stretches, ..part.clone() };
+                        (part.next_after(&list, at).ok_or_else(mismatch)?, list.hint.unwrap_or_default());
+                    let read = Part {
+                        end: list.end,
+                        next,
+                        hint,
+                        has_answered: true,
+                        timeout_doublings,
+                        ..part.clone()
+                    };
                     return Ok((list.changes, read));
                 }
-                Ok(_) => return Err(unfit()),
-                Err(Miss::Never(error)) => return Err(error),
-                Err(Miss::Again(again)) => {
-                    if again.lost {
+                Ok(_) => return Err(mismatch()),
+                Err(AttemptError::Fatal(error)) => return Err(error),
+                Err(AttemptError::Retry(retry)) => {
+                    if retry.lost {
                         // The page may be too much for a slow store. The same try would then fail for ever.
                         bytes = FIRST_PAGE_BYTES.max(bytes / 2);
-                        stretches += 1;
-                        patience.stretch();
+                        timeout_doublings += 1;
+                        backoff.double_timeout();
                     }
-                    self.go_on(again, &mut patience).await?;
+                    self.prepare_retry(retry, &mut backoff).await?;
                 }
-                Err(Miss::Refused(Refused::Locked(lock))) => {
-                    self.read_past(lock, &mut reader, &mut patience).await?;
+                Err(AttemptError::Refused(TxnRefusal::Locked(lock))) => {
+                    self.resolve_for_read(lock, &mut reader, &mut backoff).await?;
                 }
-                Err(Miss::Refused(Refused::RolledBack)) => {
+                Err(AttemptError::Refused(TxnRefusal::RolledBack)) => {
                     return Err(ClusterError::HistoryGone(part.next.after));
                 }
-                Err(Miss::Refused(refused)) => return Err(refused.into_error()),
+                Err(AttemptError::Refused(refused)) => return Err(refused.into_error()),
             }
         }
     }
@@ -199,18 +205,18 @@ impl<N: Net> Feed<N> {
     /// [`ClusterError::HistoryGone`]. After any other error, call again.
     pub async fn next(&mut self) -> Result<Vec<Change>> {
         // Not earlier: the caller may still fail to store the last changes, and open a new feed before them.
-        self.hold = self.cluster.hold(self.position.after);
+        self.pin = self.cluster.pin_snapshot(self.position.after);
         if self.is_caught_up() {
             self.at = self.cluster.timestamps(1).await?;
             self.join_parts();
         }
         loop {
-            self.read_hindmost().await?;
-            let hindmost = self.parts.iter().map(|part| &part.next).min();
+            self.read_slowest_parts().await?;
+            let slowest = self.parts.iter().map(|part| &part.next).min();
             self.position =
-                hindmost.cloned().unwrap_or(Position::after(self.at)).in_cluster(self.cluster.id());
-            let later = self.waiting.split_off(&self.position);
-            let ready = std::mem::replace(&mut self.waiting, later);
+                slowest.cloned().unwrap_or(Position::after(self.at)).in_cluster(self.cluster.id());
+            let later = self.buffered.split_off(&self.position);
+            let ready = std::mem::replace(&mut self.buffered, later);
             if !ready.is_empty() || self.is_caught_up() {
                 return Ok(ready.into_values().collect());
             }
@@ -227,11 +233,11 @@ impl<N: Net> Feed<N> {
             }
             is_one
         });
-        self.parts.iter_mut().for_each(|part| (part.has_answered, part.stretches) = (false, 0));
+        self.parts.iter_mut().for_each(|part| (part.has_answered, part.timeout_doublings) = (false, 0));
     }
 
     /// Reads a page of each part that stands at the feed's position.
-    async fn read_hindmost(&mut self) -> Result<()> {
+    async fn read_slowest_parts(&mut self) -> Result<()> {
         let (cluster, at) = (&self.cluster, self.at);
         let share = (PAGES_BYTES / self.parts.len().max(1)).clamp(FIRST_PAGE_BYTES, PAGE_BYTES_MAX);
         let mut reads = Vec::new();
@@ -243,14 +249,15 @@ impl<N: Net> Feed<N> {
         }
         let pages = run_all(reads).await.into_iter().collect::<Result<Vec<_>>>();
         // A try as long as the deadline would never get past a store that hangs.
-        let pages = pages.inspect_err(|_| self.parts.iter_mut().for_each(|part| part.stretches = 0))?;
+        let pages =
+            pages.inspect_err(|_| self.parts.iter_mut().for_each(|part| part.timeout_doublings = 0))?;
         for (index, (changes, read)) in pages {
-            let (start, stretches) = (read.end.clone(), read.stretches);
+            let (start, timeout_doublings) = (read.end.clone(), read.timeout_doublings);
             let part = std::mem::replace(&mut self.parts[index], read);
             if start != part.end {
-                self.parts.push(Part { start, stretches, ..part });
+                self.parts.push(Part { start, timeout_doublings, ..part });
             }
-            self.waiting.extend(changes.into_iter().map(|change| (Position::before(&change), change)));
+            self.buffered.extend(changes.into_iter().map(|change| (Position::before(&change), change)));
         }
         self.parts.sort_by(|a, b| a.start.cmp(&b.start));
         Ok(())

@@ -11,16 +11,16 @@ use nokv_proto::{Bytes, attached};
 
 use super::Cluster;
 use super::locate::CONTROL;
-use super::locks::Asker;
-use super::send::{Miss, Refused, protocol};
+use super::lock_resolver::StatusQuery;
+use super::send::{AttemptError, TxnRefusal, protocol};
+use crate::backoff::Backoff;
 use crate::error::{ClusterError, Result};
 use crate::net::Net;
-use crate::patience::Patience;
 
 impl<N: Net> Cluster<N> {
     /// The region of `key`, if this client knows one. It may have changed since.
     pub fn known_region(&self, key: &[u8]) -> Option<std::sync::Arc<Region>> {
-        self.inner.routes.lock().find(key).map(|route| route.region)
+        self.inner.region_cache.lock().find(key).map(|route| route.region)
     }
 
     /// Runs a program at the leader of the region of `key`, and gives its reply. `None`: the store declined it, and it has no
@@ -28,17 +28,17 @@ impl<N: Net> Cluster<N> {
     ///
     /// # Errors
     /// [`ClusterError`].
-    pub async fn run(
+    pub async fn run_coprocessor(
         &self,
         key: Bytes,
-        program: Bytes,
+        request: Bytes,
         writes: bool,
         timestamps: u32,
     ) -> Result<Option<Bytes>> {
-        let mut patience = self.patience();
-        let start = self.time(timestamps.saturating_add(2), 0, &patience).await?;
-        let mut run = Run { start, key, program, writes, repeated: false };
-        match self.repeat_run(&mut run, &mut patience).await {
+        let mut backoff = self.backoff();
+        let start = self.get_timestamps(timestamps.saturating_add(2), 0, &backoff).await?;
+        let mut run = Run { start, key, program: request, writes, repeated: false };
+        match self.retry_coprocessor(&mut run, &mut backoff).await {
             Err(why) if run.repeated => Err(ClusterError::OutcomeUnknown { start, why: Box::new(why) }),
             // A program needs rights to all keys; a transaction only to those that it uses.
             Err(ClusterError::Denied { .. }) => Ok(None),
@@ -46,12 +46,12 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    async fn repeat_run(&self, run: &mut Run, patience: &mut Patience) -> Result<Option<Bytes>> {
+    async fn retry_coprocessor(&self, run: &mut Run, backoff: &mut Backoff) -> Result<Option<Bytes>> {
         loop {
-            let route = self.locate(&run.key, patience).await?;
+            let route = self.locate(&run.key, backoff).await?;
             let (command, clock_offset_ms) = (Some(Command::Run(run.clone())), self.clock_offset().0);
             match self
-                .try_request(&route, Request { command, clock_offset_ms, ..Request::default() }, patience)
+                .try_request(&route, Request { command, clock_offset_ms, ..Request::default() }, backoff)
                 .await
             {
                 Ok(answer) => {
@@ -60,23 +60,23 @@ impl<N: Net> Cluster<N> {
                     let Answer::Ran(ran) = answer else {
                         return Err(protocol(&route.address, "no reply to a program"));
                     };
-                    self.pass(ran.pass, patience).await?;
+                    self.advance_tso(ran.pass, backoff).await?;
                     return Ok(Some(ran.reply));
                 }
-                Err(Miss::Again(again)) => {
-                    run.repeated |= again.lost && run.writes;
-                    self.go_on(again, patience).await?;
+                Err(AttemptError::Retry(retry)) => {
+                    run.repeated |= retry.lost && run.writes;
+                    self.prepare_retry(retry, backoff).await?;
                 }
-                Err(Miss::Refused(_) | Miss::Never(_)) if !run.repeated => return Ok(None),
-                Err(Miss::Refused(refused)) => return Err(refused.into_error()),
-                Err(Miss::Never(error)) => {
-                    let asker = Asker { now: self.time(1, 0, patience).await?, push: 0, ttl_ms: 0 };
-                    if let Status::RolledBack(_) =
-                        self.check_txn(&run.key, run.start, asker, patience).await?
+                Err(AttemptError::Refused(_) | AttemptError::Fatal(_)) if !run.repeated => return Ok(None),
+                Err(AttemptError::Refused(refused)) => return Err(refused.into_error()),
+                Err(AttemptError::Fatal(error)) => {
+                    let query =
+                        StatusQuery { now: self.get_timestamps(1, 0, backoff).await?, push: 0, ttl_ms: 0 };
+                    if let Status::RolledBack(_) = self.check_txn(&run.key, run.start, query, backoff).await?
                     {
                         return Ok(None);
                     }
-                    patience.pause(&self.inner.net, 0, error).await?;
+                    backoff.wait(&self.inner.net, 0, error).await?;
                 }
             }
         }
@@ -87,9 +87,9 @@ impl<N: Net> Cluster<N> {
     /// # Errors
     /// [`ClusterError::Locked`] at the deadline; any other [`ClusterError`].
     pub async fn wait_for_lock(&self, lock: Lock) -> Result<()> {
-        let mut patience = self.patience();
-        while let Some(held) = self.remove_if_over(lock.clone(), &mut patience).await? {
-            patience.pause(&self.inner.net, 0, held).await?;
+        let mut backoff = self.backoff();
+        while let Some(locked) = self.resolve_if_finished(lock.clone(), &mut backoff).await? {
+            backoff.wait(&self.inner.net, 0, locked).await?;
         }
         Ok(())
     }
@@ -99,11 +99,11 @@ impl<N: Net> Cluster<N> {
     /// # Errors
     /// [`ClusterError`]; `Invalid` if the cluster stays below that level.
     pub async fn allow_attached(&self) -> Result<()> {
-        let mut patience = self.patience();
+        let mut backoff = self.backoff();
         while self.post(Post::default()).await?.level < attached::LEVEL {
             let why =
                 format!("this Redis data needs a cluster of level {}: upgrade all nodes", attached::LEVEL);
-            patience.pause(&self.inner.net, 0, ClusterError::Invalid(why)).await?;
+            backoff.wait(&self.inner.net, 0, ClusterError::Invalid(why)).await?;
         }
         if self.get(attached::FENCE.into()).await?.is_none() {
             self.write(vec![crate::put(attached::FENCE, "")]).await?;
@@ -116,7 +116,7 @@ impl<N: Net> Cluster<N> {
     /// # Errors
     /// [`ClusterError`]; `Invalid` from a store that has no board.
     pub async fn post(&self, post: Post) -> Result<Heard> {
-        self.ask_board(Command::Post(post)).await
+        self.call_message_bus(Command::Post(post)).await
     }
 
     /// Waits for news on the board, for a second at most.
@@ -124,11 +124,11 @@ impl<N: Net> Cluster<N> {
     /// # Errors
     /// As [`Cluster::post`].
     pub async fn listen(&self, listen: Listen) -> Result<Heard> {
-        self.ask_board(Command::Listen(listen)).await
+        self.call_message_bus(Command::Listen(listen)).await
     }
 
-    async fn ask_board(&self, command: Command) -> Result<Heard> {
-        match self.send(&CONTROL, &command, &mut self.patience()).await?.map_err(Refused::into_error)? {
+    async fn call_message_bus(&self, command: Command) -> Result<Heard> {
+        match self.send(&CONTROL, &command, &mut self.backoff()).await?.map_err(TxnRefusal::into_error)? {
             Answer::Heard(heard) => Ok(heard),
             _ => Err(protocol("the control region", "no board when asked for it")),
         }

@@ -8,11 +8,11 @@ use nokv_proto::v1::Mutation;
 
 use super::Cluster;
 use super::locate::CONTROL;
-use super::routes::Route;
+use super::region_cache::Route;
+use crate::backoff::Backoff;
 use crate::error::{ClusterError, Result};
 use crate::net::Net;
 use crate::options::{REQUEST_BYTES, REQUEST_KEYS_MAX};
-use crate::patience::Patience;
 
 /// What a mutation takes beside its key and value, at most.
 const MUTATION_BYTES: usize = 32;
@@ -62,7 +62,7 @@ impl<N: Net> Cluster<N> {
         &self,
         items: Vec<T>,
         more: usize,
-        patience: &mut Patience,
+        backoff: &mut Backoff,
     ) -> Result<Vec<Group<T>>> {
         let mut groups: Vec<Group<T>> = Vec::new();
         let mut bytes = 0;
@@ -79,7 +79,7 @@ impl<N: Net> Cluster<N> {
                 }
                 _ => {
                     bytes = item.bytes() + more;
-                    let route = self.locate(item.key(), patience).await?;
+                    let route = self.locate(item.key(), backoff).await?;
                     groups.push(Group { route, items: vec![item] });
                 }
             }

@@ -14,21 +14,21 @@ use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{Locate, Request, Status};
 
-use super::routes::{Route, covers};
+use super::region_cache::{Route, covers};
 use super::send::protocol;
 use super::{Cluster, Inner};
+use crate::backoff::Backoff;
 use crate::error::{ClusterError, Result};
 use crate::net::{Net, within};
 use crate::options::HEDGE_MS;
-use crate::patience::Patience;
 
 /// The first key of the control region.
 pub(super) const CONTROL: Bytes = Bytes::from_static(&[0]);
 
 impl<N: Net> Inner<N> {
     /// Stores that may know the map: those of the control region, then all others.
-    fn who_knows(&self) -> Vec<Arc<str>> {
-        let mut addresses = self.routes.lock().addresses(&CONTROL);
+    fn routing_stores(&self) -> Vec<Arc<str>> {
+        let mut addresses = self.region_cache.lock().addresses(&CONTROL);
         for address in &self.addresses {
             if !addresses.contains(address) {
                 addresses.push(address.clone());
@@ -40,29 +40,29 @@ impl<N: Net> Inner<N> {
 
 impl<N: Net> Cluster<N> {
     /// The way to the region of `key`.
-    pub(super) async fn locate(&self, key: &Bytes, patience: &mut Patience) -> Result<Route> {
+    pub(super) async fn locate(&self, key: &Bytes, backoff: &mut Backoff) -> Result<Route> {
         loop {
             // Not in the condition below: the lock would be held across the wait.
-            let known = self.inner.routes.lock().find(key);
+            let known = self.inner.region_cache.lock().find(key);
             if let Some(route) = known {
                 return Ok(route);
             }
-            if let Err(error) = self.ask_for_region(key, patience).await {
-                patience.pause(&self.inner.net, 0, error).await?;
+            if let Err(error) = self.ask_for_region(key, backoff).await {
+                backoff.wait(&self.inner.net, 0, error).await?;
             }
         }
     }
 
-    async fn ask_for_region(&self, key: &Bytes, patience: &Patience) -> Result<()> {
+    async fn ask_for_region(&self, key: &Bytes, backoff: &Backoff) -> Result<()> {
         if self.inner.id.load(Ordering::Relaxed) == 0 {
-            self.ask_for_cluster(patience).await?;
+            self.ask_for_cluster(backoff).await?;
         }
         let request = Request {
             cluster: self.inner.id.load(Ordering::Relaxed),
             command: Some(Command::Locate(Locate { key: key.clone() })),
             ..Request::default()
         };
-        self.ask_any(request, patience, |address, answer| {
+        self.ask_any(request, backoff, |address, answer| {
             let Answer::Location(location) = answer else {
                 return Err(protocol(address, "no location when asked for one"));
             };
@@ -71,20 +71,20 @@ impl<N: Net> Cluster<N> {
                 return Err(protocol(address, "the location of another key"));
             }
             let id = region.id;
-            let mut routes = self.inner.routes.lock();
-            routes.learn_stores(&location.stores);
+            let mut region_cache = self.inner.region_cache.lock();
+            region_cache.learn_stores(&location.stores);
             // Its description may be older than what other stores said: the next one may know more.
-            if routes.learn(region, location.leader) { Ok(()) } else { Err(ClusterError::NoLeader(id)) }
+            if region_cache.learn(region, location.leader) { Ok(()) } else { Err(ClusterError::NoLeader(id)) }
         })
         .await
     }
 
-    async fn ask_for_cluster(&self, patience: &Patience) -> Result<()> {
+    async fn ask_for_cluster(&self, backoff: &Backoff) -> Result<()> {
         let request = Request { command: Some(Command::Status(Status {})), ..Request::default() };
         let id = self
-            .ask_any(request, patience, |address, answer| match answer {
+            .ask_any(request, backoff, |address, answer| match answer {
                 Answer::StatusAnswer(status) if status.cluster != 0 => {
-                    self.inner.routes.lock().learn_stores(status.store.as_slice());
+                    self.inner.region_cache.lock().learn_stores(status.store.as_slice());
                     Ok(status.cluster)
                 }
                 Answer::StatusAnswer(_) => Err(ClusterError::NoCluster(address.to_string())),
@@ -100,13 +100,13 @@ impl<N: Net> Cluster<N> {
     async fn ask_any<T>(
         &self,
         request: Request,
-        patience: &Patience,
+        backoff: &Backoff,
         accept: impl Fn(&str, Answer) -> Result<T> + Sync,
     ) -> Result<T> {
         let net = &self.inner.net;
-        let addresses = self.inner.who_knows();
+        let addresses = self.inner.routing_stores();
         // Who comes again asks another one first: the one before may be behind.
-        let first = patience.pauses() % addresses.len().max(1);
+        let first = backoff.retries() % addresses.len().max(1);
         let mut open = addresses.iter().cycle().skip(first).take(addresses.len());
         let mut asked = FuturesUnordered::new();
         let mut error = ClusterError::Invalid("a client needs the address of a store".to_string());
@@ -114,12 +114,12 @@ impl<N: Net> Cluster<N> {
             let next = open.next();
             if let Some(address) = next {
                 let request = request.clone();
-                asked.push(async move { (address, self.call(address, request, patience).await) });
+                asked.push(async move { (address, self.call(address, request, backoff).await) });
             }
-            let wait_ms = if next.is_some() { HEDGE_MS } else { patience.left_ms(net) };
+            let wait_ms = if next.is_some() { HEDGE_MS } else { backoff.left_ms(net) };
             match within(net, wait_ms, asked.next()).await {
                 Some(Some((address, answer))) => match answer.map_err(|(error, _)| error) {
-                    Ok(Answer::Refusal(refusal)) => error = self.not_here(address, refusal.why),
+                    Ok(Answer::Refusal(refusal)) => error = self.refusal_error(address, refusal.why),
                     Ok(answer) => match accept(address, answer) {
                         Ok(answer) => return Ok(answer),
                         Err(other) => error = other,
@@ -135,10 +135,10 @@ impl<N: Net> Cluster<N> {
     }
 
     /// Why a store knows no map; it may say who does.
-    fn not_here(&self, address: &str, why: Option<Why>) -> ClusterError {
+    fn refusal_error(&self, address: &str, why: Option<Why>) -> ClusterError {
         match why {
             Some(Why::NotLeader(hint)) => {
-                self.inner.routes.lock().learn_stores(hint.store.as_slice());
+                self.inner.region_cache.lock().learn_stores(hint.store.as_slice());
                 ClusterError::NoLeader(hint.region)
             }
             Some(Why::UnknownRegion(region)) => ClusterError::NoLeader(region),

@@ -28,44 +28,44 @@ use std::sync::atomic::AtomicU64;
 
 use parking_lot::Mutex;
 
+use crate::backoff::Backoff;
 use crate::error::Result;
 use crate::net::Net;
 use crate::options::ClusterOptions;
-use crate::patience::Patience;
 
 mod admin;
 mod background;
+mod bootstrap;
 mod feed;
-mod form;
 mod gateway;
 mod group;
-mod holds;
 mod locate;
-mod locks;
+mod lock_resolver;
 mod position;
 mod primary;
 mod read;
-mod replicas;
-mod routes;
+mod region_cache;
+mod replica_read;
 mod scan;
 mod send;
-mod times;
+mod snapshot_pins;
+mod tso;
 mod two_phase;
 mod txn;
 mod write;
 
 pub use feed::Feed;
-pub use holds::Hold;
 pub use position::Position;
 pub use primary::Decision;
 pub use scan::{Page, Span};
-pub use times::ClockOffset;
+pub use snapshot_pins::SnapshotPin;
+pub use tso::ClockOffset;
 pub use txn::Txn;
 
 use background::Background;
-use holds::Holds;
-use routes::Routes;
-use times::Times;
+use region_cache::RegionCache;
+use snapshot_pins::SnapshotPins;
+use tso::TsoClient;
 
 struct Inner<N> {
     net: N,
@@ -74,9 +74,9 @@ struct Inner<N> {
     options: ClusterOptions,
     /// The cluster's id; 0 while it is unknown.
     id: AtomicU64,
-    routes: Mutex<Routes>,
-    times: Times,
-    holds: Holds,
+    region_cache: Mutex<RegionCache>,
+    tso: TsoClient,
+    pins: SnapshotPins,
     background: Background,
 }
 
@@ -105,9 +105,9 @@ impl<N: Net> Cluster<N> {
             addresses: addresses.iter().map(|address| Arc::from(address.as_ref())).collect(),
             id: AtomicU64::new(options.cluster),
             options,
-            routes: Mutex::new(Routes::default()),
-            times: Times::default(),
-            holds: Holds::default(),
+            region_cache: Mutex::new(RegionCache::default()),
+            tso: TsoClient::default(),
+            pins: SnapshotPins::default(),
             background: Background::default(),
         };
         Self { inner: Arc::new(inner) }
@@ -125,7 +125,7 @@ impl<N: Net> Cluster<N> {
 
     /// Regions that this client knows at the moment.
     pub fn known_regions(&self) -> usize {
-        self.inner.routes.lock().regions()
+        self.inner.region_cache.lock().regions()
     }
 
     /// `count` timestamps in a row, above all that were handed out before this call: the first of them.
@@ -133,10 +133,10 @@ impl<N: Net> Cluster<N> {
     /// # Errors
     /// [`ClusterError::NoTime`](crate::ClusterError::NoTime).
     pub async fn timestamps(&self, count: u32) -> Result<u64> {
-        self.time(count, 0, &self.patience()).await
+        self.get_timestamps(count, 0, &self.backoff()).await
     }
 
-    fn patience(&self) -> Patience {
-        Patience::new(&self.inner.net, self.inner.options.deadline_ms)
+    fn backoff(&self) -> Backoff {
+        Backoff::new(&self.inner.net, self.inner.options.deadline_ms)
     }
 }

@@ -9,8 +9,8 @@ use nokv_proto::v1::txn_status::Status;
 use nokv_proto::v1::{CheckTxn, Commit, Lock, TxnStatus};
 
 use super::Cluster;
-use super::locks::Reader;
-use super::send::{Refused, protocol};
+use super::lock_resolver::Reader;
+use super::send::{TxnRefusal, protocol};
 use crate::error::Result;
 use crate::net::Net;
 
@@ -34,8 +34,8 @@ impl<N: Net> Cluster<N> {
     #[doc(hidden)]
     pub async fn check_primary(&self, primary: &Bytes, start: u64, push: u64) -> Result<Status> {
         let check = CheckTxn { primary: primary.clone(), start, now: start, push, ttl_ms: u64::MAX };
-        let answer = self.send(primary, &Command::CheckTxn(check), &mut self.patience()).await?;
-        match answer.map_err(Refused::into_error)? {
+        let answer = self.send(primary, &Command::CheckTxn(check), &mut self.backoff()).await?;
+        match answer.map_err(TxnRefusal::into_error)? {
             Answer::TxnStatus(TxnStatus { status: Some(status) }) => Ok(status),
             _ => Err(protocol("a leader", "no status of a transaction when asked for one")),
         }
@@ -54,18 +54,18 @@ impl<N: Net> Cluster<N> {
         commit: u64,
         at_least: bool,
     ) -> Result<Decision> {
-        let (keys, mut patience) = (vec![primary.clone()], self.patience());
+        let (keys, mut backoff) = (vec![primary.clone()], self.backoff());
         let command = Command::Commit(Commit { start, primary: primary.clone(), keys, commit, at_least });
-        let at = match self.send(primary, &command, &mut patience).await? {
+        let at = match self.send(primary, &command, &mut backoff).await? {
             Ok(Answer::Done(_)) => commit,
             Ok(Answer::TxnStatus(TxnStatus { status: Some(Status::Committed(at)) }))
-            | Err(Refused::Committed(at)) => at,
+            | Err(TxnRefusal::Committed(at)) => at,
             Ok(_) => return Err(protocol("a leader", "no word on a commit")),
-            Err(Refused::CommitTooLow(least)) => return Ok(Decision::TooLow(least)),
-            Err(Refused::RolledBack) => return Ok(Decision::Aborted),
+            Err(TxnRefusal::CommitTooLow(least)) => return Ok(Decision::TooLow(least)),
+            Err(TxnRefusal::RolledBack) => return Ok(Decision::Aborted),
             Err(refused) => return Err(refused.into_error()),
         };
-        self.pass(at, &patience).await?;
+        self.advance_tso(at, &backoff).await?;
         Ok(Decision::Committed(at))
     }
 
@@ -77,7 +77,7 @@ impl<N: Net> Cluster<N> {
     #[doc(hidden)]
     pub async fn push_lock(&self, lock: Lock, at: u64) -> Result<bool> {
         let mut reader = Reader::at(at);
-        self.read_past(lock, &mut reader, &mut self.patience()).await?;
-        Ok(!reader.passed().is_empty())
+        self.resolve_for_read(lock, &mut reader, &mut self.backoff()).await?;
+        Ok(!reader.bypassed().is_empty())
     }
 }

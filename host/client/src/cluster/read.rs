@@ -14,14 +14,14 @@ use nokv_proto::v1::{Get, Value, Values};
 
 use super::Cluster;
 use super::group::Group;
-use super::locks::Reader;
-use super::send::{Miss, Refused, protocol, run_all};
+use super::lock_resolver::Reader;
+use super::send::{AttemptError, TxnRefusal, protocol, run_all};
+use crate::backoff::Backoff;
 use crate::error::Result;
 use crate::net::Net;
-use crate::patience::Patience;
 
 /// A key, and its place among those that were asked for.
-type Asked = (Bytes, usize);
+type IndexedKey = (Bytes, usize);
 
 /// What is known so far.
 struct Found {
@@ -44,7 +44,7 @@ impl<N: Net> Cluster<N> {
     /// # Errors
     /// [`ClusterError`](crate::ClusterError).
     pub async fn get_many(&self, keys: &[Bytes]) -> Result<Vec<Option<Value>>> {
-        self.read(keys, &mut Reader::default(), &mut self.patience()).await
+        self.read(keys, &mut Reader::default(), &mut self.backoff()).await
     }
 
     /// The values of `keys`, in their order, at a timestamp that [`Cluster::timestamps`] or a transaction gave.
@@ -52,7 +52,7 @@ impl<N: Net> Cluster<N> {
     /// # Errors
     /// [`ClusterError`](crate::ClusterError).
     pub async fn get_many_at(&self, at: u64, keys: &[Bytes]) -> Result<Vec<Option<Value>>> {
-        self.read(keys, &mut Reader::at(at), &mut self.patience()).await
+        self.read(keys, &mut Reader::at(at), &mut self.backoff()).await
     }
 
     /// What is stored under `keys`, in their order, at a timestamp (0: as of now): also what is deleted, or expired. A key that
@@ -61,9 +61,9 @@ impl<N: Net> Cluster<N> {
     /// # Errors
     /// [`ClusterError`](crate::ClusterError).
     pub async fn stored(&self, at: u64, keys: &[Bytes]) -> Result<Vec<Value>> {
-        let mut patience = self.patience();
-        let found = self.find(keys, &mut Reader::at(at), &mut patience).await?;
-        self.pass(found.pass, &patience).await?;
+        let mut backoff = self.backoff();
+        let found = self.find(keys, &mut Reader::at(at), &mut backoff).await?;
+        self.advance_tso(found.pass, &backoff).await?;
         Ok(found.values)
     }
 
@@ -71,45 +71,45 @@ impl<N: Net> Cluster<N> {
         &self,
         keys: &[Bytes],
         reader: &mut Reader,
-        patience: &mut Patience,
+        backoff: &mut Backoff,
     ) -> Result<Vec<Option<Value>>> {
-        let mut found = self.find(keys, reader, patience).await?;
+        let mut found = self.find(keys, reader, backoff).await?;
         let mut now = reader.at;
         if now == 0 && found.values.iter().any(|value| value.expires_at != 0) {
-            now = self.time(1, found.pass, patience).await?;
+            now = self.get_timestamps(1, found.pass, backoff).await?;
             if found.values.iter().any(|value| is_expired(value, now)) {
                 reader.at = now;
-                found = self.find(keys, reader, patience).await?;
+                found = self.find(keys, reader, backoff).await?;
             }
         }
-        self.pass(found.pass, patience).await?;
+        self.advance_tso(found.pass, backoff).await?;
         Ok(found.values.into_iter().map(|value| is_visible(&value, now).then_some(value)).collect())
     }
 
-    async fn find(&self, keys: &[Bytes], reader: &mut Reader, patience: &mut Patience) -> Result<Found> {
+    async fn find(&self, keys: &[Bytes], reader: &mut Reader, backoff: &mut Backoff) -> Result<Found> {
         let mut found = Found { values: vec![Value::default(); keys.len()], pass: 0 };
-        let all = || -> Vec<Asked> { keys.iter().cloned().zip(0..).collect() };
-        let mut open = all();
-        while !open.is_empty() {
-            open.sort_unstable();
-            let groups = self.group(open, 0, patience).await?;
+        let all = || -> Vec<IndexedKey> { keys.iter().cloned().zip(0..).collect() };
+        let mut remaining = all();
+        while !remaining.is_empty() {
+            remaining.sort_unstable();
+            let groups = self.group(remaining, 0, backoff).await?;
             if groups.len() > 1 {
-                self.fix_moment(reader, patience).await?;
+                self.ensure_timestamp(reader, backoff).await?;
             }
             let at_before = reader.at;
-            open = self.read_groups(groups, &mut found, reader, patience).await?;
-            if at_before == 0 && reader.at != 0 && !open.is_empty() {
+            remaining = self.read_groups(groups, &mut found, reader, backoff).await?;
+            if at_before == 0 && reader.at != 0 && !remaining.is_empty() {
                 // What was read without a timestamp is of another moment.
-                open = all();
+                remaining = all();
             }
         }
         Ok(found)
     }
 
     /// From now on the reader sees one moment.
-    async fn fix_moment(&self, reader: &mut Reader, patience: &Patience) -> Result<()> {
+    async fn ensure_timestamp(&self, reader: &mut Reader, backoff: &Backoff) -> Result<()> {
         if reader.at == 0 {
-            reader.at = self.time(1, 0, patience).await?;
+            reader.at = self.get_timestamps(1, 0, backoff).await?;
         }
         Ok(())
     }
@@ -117,56 +117,58 @@ impl<N: Net> Cluster<N> {
     /// One try for each group: gives the keys that are still to be read.
     async fn read_groups(
         &self,
-        groups: Vec<Group<Asked>>,
+        groups: Vec<Group<IndexedKey>>,
         found: &mut Found,
         reader: &mut Reader,
-        patience: &mut Patience,
-    ) -> Result<Vec<Asked>> {
-        let (mut open, mut again, mut locks) = (Vec::new(), None, Vec::new());
-        for (mut group, answer) in self.ask_groups(groups, reader, patience).await {
+        backoff: &mut Backoff,
+    ) -> Result<Vec<IndexedKey>> {
+        let (mut remaining, mut retry, mut locks) = (Vec::new(), None, Vec::new());
+        for (mut group, answer) in self.ask_groups(groups, reader, backoff).await {
             match answer {
                 Ok(values) => {
                     let rest = group.split_off(values.values.len());
                     if !rest.is_empty() {
-                        self.fix_moment(reader, patience).await?;
+                        self.ensure_timestamp(reader, backoff).await?;
                     }
                     found.pass = found.pass.max(values.pass);
                     group
                         .into_iter()
                         .zip(values.values)
                         .for_each(|((_, at), value)| found.values[at] = value);
-                    open.extend(rest);
+                    remaining.extend(rest);
                     continue;
                 }
-                Err(Miss::Never(error)) => return Err(error),
-                Err(Miss::Again(other)) => again = Some(other.or_longer(again)),
-                Err(Miss::Refused(Refused::Locked(lock))) => locks.push(lock),
-                Err(Miss::Refused(refused)) => return Err(refused.into_error()),
+                Err(AttemptError::Fatal(error)) => return Err(error),
+                Err(AttemptError::Retry(other)) => retry = Some(other.max_delay(retry)),
+                Err(AttemptError::Refused(TxnRefusal::Locked(lock))) => locks.push(lock),
+                Err(AttemptError::Refused(refused)) => return Err(refused.into_error()),
             }
-            open.extend(group);
+            remaining.extend(group);
         }
         for lock in locks {
-            self.read_past(lock, reader, patience).await?;
+            self.resolve_for_read(lock, reader, backoff).await?;
         }
-        if let Some(again) = again {
-            self.go_on(again, patience).await?;
+        if let Some(retry) = retry {
+            self.prepare_retry(retry, backoff).await?;
         }
-        Ok(open)
+        Ok(remaining)
     }
 
     async fn ask_groups(
         &self,
-        groups: Vec<Group<Asked>>,
+        groups: Vec<Group<IndexedKey>>,
         reader: &Reader,
-        patience: &Patience,
-    ) -> Vec<(Vec<Asked>, std::result::Result<Values, Miss>)> {
+        backoff: &Backoff,
+    ) -> Vec<(Vec<IndexedKey>, std::result::Result<Values, AttemptError>)> {
         let tries = groups.into_iter().map(|Group { route, items }| async move {
             let keys = items.iter().map(|(key, _)| key.clone()).collect();
-            let get = Command::Get(Get { keys, at: reader.at, pushed: reader.passed() });
-            let answer = match self.try_at(&route, get, 0, patience).await {
+            let get = Command::Get(Get { keys, at: reader.at, pushed: reader.bypassed() });
+            let answer = match self.try_command(&route, get, 0, backoff).await {
                 // A store may answer the first keys only, if their values are large.
                 Ok(Answer::Values(values)) if (1..=items.len()).contains(&values.values.len()) => Ok(values),
-                Ok(_) => Err(Miss::Never(protocol(&route.address, "other values than were asked for"))),
+                Ok(_) => {
+                    Err(AttemptError::Fatal(protocol(&route.address, "other values than were asked for")))
+                }
                 Err(miss) => Err(miss),
             };
             (items, answer)

@@ -11,13 +11,13 @@ use nokv_proto::v1::{Pair, Pairs, Scan};
 
 use super::Cluster;
 use super::group::check_key;
-use super::locks::Reader;
+use super::lock_resolver::Reader;
 use super::read::is_visible;
-use super::routes::Route;
-use super::send::{Miss, Refused, protocol};
+use super::region_cache::Route;
+use super::send::{AttemptError, TxnRefusal, protocol};
+use crate::backoff::Backoff;
 use crate::error::Result;
 use crate::net::Net;
-use crate::patience::Patience;
 
 /// A range of keys, and how to go through it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -58,14 +58,14 @@ impl Span {
         !self.end.is_empty() && self.end <= self.start
     }
 
-    /// What is left of it when everything up to `border` is done.
-    fn beyond(&self, border: Bytes) -> Option<Self> {
+    /// What is left of it when everything up to `boundary` is done.
+    fn beyond(&self, boundary: Bytes) -> Option<Self> {
         // Only the end of the key space is empty as a border.
-        let at_the_end = border.is_empty();
+        let at_the_end = boundary.is_empty();
         let rest = if self.reverse {
-            Self { end: border, with_attached: self.shows_attached(), ..self.clone() }
+            Self { end: boundary, with_attached: self.shows_attached(), ..self.clone() }
         } else {
-            Self { start: border, ..self.clone() }
+            Self { start: boundary, ..self.clone() }
         };
         (!at_the_end && !rest.is_empty()).then_some(rest)
     }
@@ -88,7 +88,7 @@ impl<N: Net> Cluster<N> {
     /// # Errors
     /// [`ClusterError`](crate::ClusterError).
     pub async fn scan(&self, at: u64, span: &Span, limit: u32) -> Result<Page> {
-        let at = if at == 0 { self.time(1, 0, &self.patience()).await? } else { at };
+        let at = if at == 0 { self.get_timestamps(1, 0, &self.backoff()).await? } else { at };
         self.scan_page(&mut Reader::at(at), span, limit).await
     }
 
@@ -97,12 +97,12 @@ impl<N: Net> Cluster<N> {
             return Ok(Page { at: reader.at, pairs: Vec::new(), rest: None });
         }
         check_key(&span.start)?;
-        let mut patience = self.patience();
+        let mut backoff = self.backoff();
         loop {
             let route = if span.reverse {
-                self.locate_last(span, &mut patience).await?
+                self.locate_last(span, &mut backoff).await?
             } else {
-                self.locate(&span.start, &mut patience).await?
+                self.locate(&span.start, &mut backoff).await?
             };
             let part = span.within(&route);
             let scan = Command::Scan(Scan {
@@ -114,11 +114,11 @@ impl<N: Net> Cluster<N> {
                 keys_only: span.keys_only,
                 values_above: span.values_above,
                 with_attached: Some(span.shows_attached()),
-                pushed: reader.passed(),
+                pushed: reader.bypassed(),
             });
-            match self.try_at(&route, scan, 0, &patience).await {
+            match self.try_command(&route, scan, 0, &backoff).await {
                 Ok(Answer::Pairs(pairs)) => {
-                    let border = border(&part, &pairs).ok_or_else(|| {
+                    let boundary = boundary(&part, &pairs).ok_or_else(|| {
                         protocol(
                             &route.address,
                             "pairs that are not in the range, or a scan that does not go on",
@@ -130,25 +130,25 @@ impl<N: Net> Cluster<N> {
                             pair.value.as_ref().is_some_and(|value| is_visible(value, reader.at))
                         });
                     }
-                    return Ok(Page { at: reader.at, pairs, rest: span.beyond(border) });
+                    return Ok(Page { at: reader.at, pairs, rest: span.beyond(boundary) });
                 }
                 Ok(_) => return Err(protocol(&route.address, "no pairs when asked for some")),
-                Err(Miss::Never(error)) => return Err(error),
-                Err(Miss::Again(again)) => self.go_on(again, &mut patience).await?,
-                Err(Miss::Refused(Refused::Locked(lock))) => {
-                    self.read_past(lock, reader, &mut patience).await?;
+                Err(AttemptError::Fatal(error)) => return Err(error),
+                Err(AttemptError::Retry(retry)) => self.prepare_retry(retry, &mut backoff).await?,
+                Err(AttemptError::Refused(TxnRefusal::Locked(lock))) => {
+                    self.resolve_for_read(lock, reader, &mut backoff).await?;
                 }
-                Err(Miss::Refused(refused)) => return Err(refused.into_error()),
+                Err(AttemptError::Refused(refused)) => return Err(refused.into_error()),
             }
         }
     }
 
     /// The way to the region that holds the last keys of a range. There is no key "just before the end" to ask for: the search
     /// begins a little lower, and goes up region by region.
-    async fn locate_last(&self, span: &Span, patience: &mut Patience) -> Result<Route> {
+    async fn locate_last(&self, span: &Span, backoff: &mut Backoff) -> Result<Route> {
         let mut key = just_below(&span.end).max(span.start.clone());
         loop {
-            let route = self.locate(&key, patience).await?;
+            let route = self.locate(&key, backoff).await?;
             let end = &route.region.end;
             if end.is_empty() || (!span.end.is_empty() && *end >= span.end) {
                 return Ok(route);
@@ -171,7 +171,7 @@ fn just_below(end: &[u8]) -> Bytes {
 }
 
 /// Up to where the answer covers `part`, in the direction of the scan. `None` if it does not fit the question.
-fn border(part: &Span, pairs: &Pairs) -> Option<Bytes> {
+fn boundary(part: &Span, pairs: &Pairs) -> Option<Bytes> {
     let inside = |key: &Bytes| *key >= part.start && (part.end.is_empty() || *key < part.end);
     let in_order = pairs.pairs.is_sorted_by(|a, b| if part.reverse { a.key > b.key } else { a.key < b.key });
     if !in_order || !pairs.pairs.iter().all(|pair| inside(&pair.key)) {

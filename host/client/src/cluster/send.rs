@@ -2,7 +2,7 @@
 //!
 //! Who may call it: the other files of the core, with a command that may be carried out twice under the same start.
 //!
-//! 1. After [`Miss::Again`] the routes are better than before: find the regions of the keys again, then repeat.
+//! 1. After [`AttemptError::Retry`] the routes are better than before: find the regions of the keys again, then repeat.
 //! 2. `lost` is set if the command may have been carried out, or may still be.
 
 use std::sync::atomic::Ordering;
@@ -16,40 +16,40 @@ use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{Conflict, Lock, Mutation, MutationKind, Refusal, Request, Response, Write};
 
 use super::Cluster;
-use super::routes::Route;
+use super::region_cache::Route;
+use crate::backoff::Backoff;
 use crate::error::{ClusterError, Result};
 use crate::net::{Net, Unreachable, within};
-use crate::options::REQUESTS_AT_ONCE;
-use crate::patience::Patience;
+use crate::options::CONCURRENT_REQUESTS_MAX;
 
 /// Why a try brought no answer.
 #[derive(Debug)]
-pub(super) enum Miss {
+pub(super) enum AttemptError {
     /// It has nothing to do with the command. Repeat it.
-    Again(Again),
+    Retry(Retry),
     /// The rules of transactions refuse it. Nothing was written.
-    Refused(Refused),
+    Refused(TxnRefusal),
     /// Repeating it now does not help.
-    Never(ClusterError),
+    Fatal(ClusterError),
 }
 
 /// How to repeat a command.
 #[derive(Debug)]
-pub(super) struct Again {
+pub(super) struct Retry {
     cause: ClusterError,
     /// Not before so many milliseconds; `None`: at once, because it is known now where to go.
     after_ms: Option<u64>,
     /// It may have been carried out.
     pub(super) lost: bool,
     /// A new leader has to see a timestamp from after this answer first.
-    pub(super) stale: Option<Stale>,
+    pub(super) challenge: Option<TimestampChallenge>,
     /// The command has a timestamp above this one, the highest that the store knows of.
     pub(super) time_limit: Option<u64>,
 }
 
 /// What a new leader asks for, because earlier leaders may have served readers at higher timestamps than it knows.
 #[derive(Debug)]
-pub(super) struct Stale {
+pub(super) struct TimestampChallenge {
     /// Goes with the timestamp.
     pub(super) token: u64,
     /// A key of the region.
@@ -58,7 +58,7 @@ pub(super) struct Stale {
 
 /// What the rules of transactions say against a command.
 #[derive(Debug)]
-pub(super) enum Refused {
+pub(super) enum TxnRefusal {
     /// A lock is in the way.
     Locked(Lock),
     /// Somebody wrote the key after the start.
@@ -73,7 +73,7 @@ pub(super) enum Refused {
     Forgotten(u64),
 }
 
-impl Refused {
+impl TxnRefusal {
     /// For commands that the rules refuse for no other reason than a transaction's end.
     pub(super) fn into_error(self) -> ClusterError {
         match self {
@@ -92,9 +92,9 @@ impl Refused {
     }
 }
 
-impl Again {
+impl Retry {
     const fn at_once(cause: ClusterError) -> Self {
-        Self { cause, after_ms: None, lost: false, stale: None, time_limit: None }
+        Self { cause, after_ms: None, lost: false, challenge: None, time_limit: None }
     }
 
     pub(super) fn soon(cause: ClusterError) -> Self {
@@ -102,18 +102,19 @@ impl Again {
     }
 
     /// Waits as it says.
-    pub(super) async fn wait<N: Net>(self, net: &N, patience: &mut Patience) -> Result<()> {
+    pub(super) async fn wait<N: Net>(self, net: &N, backoff: &mut Backoff) -> Result<()> {
         match self.after_ms {
-            Some(ms) => patience.pause(net, ms, self.cause).await,
-            None => patience.hop(net, self.cause).await,
+            Some(ms) => backoff.wait(net, ms, self.cause).await,
+            None => backoff.redirect(net, self.cause).await,
         }
     }
 
     /// Of two that failed together, the one that has more to do before the next try.
-    pub(super) fn or_longer(self, other: Option<Self>) -> Self {
+    pub(super) fn max_delay(self, other: Option<Self>) -> Self {
         match other {
             Some(other)
-                if (other.stale.is_some(), other.after_ms) > (self.stale.is_some(), self.after_ms) =>
+                if (other.challenge.is_some(), other.after_ms)
+                    > (self.challenge.is_some(), self.after_ms) =>
             {
                 other
             }
@@ -124,19 +125,15 @@ impl Again {
 
 impl<N: Net> Cluster<N> {
     /// Sends `command` to the store of `route`.
-    pub(super) async fn try_at(
+    pub(super) async fn try_command(
         &self,
         route: &Route,
         command: Command,
         time_token: u64,
-        patience: &Patience,
-    ) -> std::result::Result<Answer, Miss> {
-        self.try_request(
-            route,
-            Request { time_token, command: Some(command), ..Request::default() },
-            patience,
-        )
-        .await
+        backoff: &Backoff,
+    ) -> std::result::Result<Answer, AttemptError> {
+        self.try_request(route, Request { time_token, command: Some(command), ..Request::default() }, backoff)
+            .await
     }
 
     /// The same for a command that comes with other fields of a request.
@@ -144,26 +141,26 @@ impl<N: Net> Cluster<N> {
         &self,
         route: &Route,
         request: Request,
-        patience: &Patience,
-    ) -> std::result::Result<Answer, Miss> {
+        backoff: &Backoff,
+    ) -> std::result::Result<Answer, AttemptError> {
         let request = Request {
             cluster: self.inner.id.load(Ordering::Relaxed),
             region: route.region.id,
             region_version: route.region.version,
             ..request
         };
-        if let Some(answer) = self.try_replica(route, &request, patience).await {
+        if let Some(answer) = self.try_replica(route, &request, backoff).await {
             return Ok(answer);
         }
-        match self.call(&route.address, request, patience).await {
+        match self.call(&route.address, request, backoff).await {
             Ok(Answer::Refusal(refusal)) => Err(self.refused(route, refusal)),
             Ok(answer) => {
-                self.inner.routes.lock().served(route);
+                self.inner.region_cache.lock().record_success(route);
                 Ok(answer)
             }
             Err((cause, lost)) => {
-                self.inner.routes.lock().turn(route);
-                Err(Miss::Again(Again { lost, ..Again::soon(cause) }))
+                self.inner.region_cache.lock().switch_peer(route);
+                Err(AttemptError::Retry(Retry { lost, ..Retry::soon(cause) }))
             }
         }
     }
@@ -173,10 +170,10 @@ impl<N: Net> Cluster<N> {
         &self,
         address: &str,
         mut request: Request,
-        patience: &Patience,
+        backoff: &Backoff,
     ) -> std::result::Result<Answer, (ClusterError, bool)> {
         let net = &self.inner.net;
-        let ms = patience.try_ms(net, self.inner.options.try_ms);
+        let ms = backoff.try_ms(net, self.inner.options.try_ms);
         request.timeout_ms = u32::try_from(ms).unwrap_or(u32::MAX);
         let silent = || Err(Unreachable { sent: true, why: format!("no answer within {ms} ms") });
         match within(net, ms, net.call(address, request)).await.unwrap_or_else(silent) {
@@ -191,86 +188,94 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    fn refused(&self, route: &Route, refusal: Refusal) -> Miss {
-        let mut routes = self.inner.routes.lock();
+    fn refused(&self, route: &Route, refusal: Refusal) -> AttemptError {
+        let mut region_cache = self.inner.region_cache.lock();
         let address = || route.address.to_string();
         let no_leader = ClusterError::NoLeader(route.region.id);
-        let busy = || Again::soon(ClusterError::Busy(address()));
-        let again = match refusal.why {
-            Some(Why::NotLeader(hint)) if routes.hint(route, &hint) => Again::at_once(no_leader),
+        let busy = || Retry::soon(ClusterError::Busy(address()));
+        let retry = match refusal.why {
+            Some(Why::NotLeader(hint)) if region_cache.update_leader(route, &hint) => {
+                Retry::at_once(no_leader)
+            }
             Some(Why::NotLeader(_)) => {
-                routes.turn(route);
-                Again::soon(no_leader)
+                region_cache.switch_peer(route);
+                Retry::soon(no_leader)
             }
             Some(Why::RegionChanged(changed)) => {
-                let learned =
-                    changed.regions.into_iter().filter(|region| routes.learn(region.clone(), 0)).count();
+                let learned = changed
+                    .regions
+                    .into_iter()
+                    .filter(|region| region_cache.learn(region.clone(), 0))
+                    .count();
                 if learned == 0 {
                     // The store is behind the client.
-                    routes.turn(route);
-                    Again::soon(no_leader)
+                    region_cache.switch_peer(route);
+                    Retry::soon(no_leader)
                 } else {
-                    Again::at_once(no_leader)
+                    Retry::at_once(no_leader)
                 }
             }
             Some(Why::UnknownRegion(_)) => {
-                routes.turn(route);
-                Again::at_once(no_leader)
+                region_cache.switch_peer(route);
+                Retry::at_once(no_leader)
             }
-            Some(Why::Busy(ms)) => Again { after_ms: Some(u64::from(ms)), ..busy() },
-            Some(Why::Denied(why)) => Again::soon(ClusterError::Denied { address: address(), why }),
+            Some(Why::Busy(ms)) => Retry { after_ms: Some(u64::from(ms)), ..busy() },
+            Some(Why::Denied(why)) => Retry::soon(ClusterError::Denied { address: address(), why }),
             Some(Why::Deadline(_)) => busy(),
             // The store has not heard of the newest timestamps yet.
-            Some(Why::TimeAhead(limit)) => Again { time_limit: Some(limit), ..busy() },
-            Some(Why::UnknownOutcome(_)) => Again { lost: true, ..Again::soon(no_leader) },
+            Some(Why::TimeAhead(limit)) => Retry { time_limit: Some(limit), ..busy() },
+            Some(Why::UnknownOutcome(_)) => Retry { lost: true, ..Retry::soon(no_leader) },
             Some(Why::OtherCluster(found)) => {
-                routes.turn(route);
+                region_cache.switch_peer(route);
                 let expected = self.inner.id.load(Ordering::Relaxed);
-                Again::soon(ClusterError::OtherCluster { address: address(), expected, found })
+                Retry::soon(ClusterError::OtherCluster { address: address(), expected, found })
             }
             // What it had sent to the others before may still be committed by them.
             Some(Why::Failed(why)) => {
-                routes.turn(route);
-                Again { lost: true, ..Again::soon(ClusterError::Failed { address: address(), why }) }
+                region_cache.switch_peer(route);
+                Retry { lost: true, ..Retry::soon(ClusterError::Failed { address: address(), why }) }
             }
             Some(Why::StaleTime(token)) => {
-                let stale = Some(Stale { token, key: route.region.start.clone() });
-                Again { stale, ..Again::at_once(ClusterError::Busy(address())) }
+                let challenge = Some(TimestampChallenge { token, key: route.region.start.clone() });
+                Retry { challenge, ..Retry::at_once(ClusterError::Busy(address())) }
             }
-            Some(Why::Locked(lock)) => return Miss::Refused(Refused::Locked(lock)),
-            Some(Why::Conflict(conflict)) => return Miss::Refused(Refused::Conflict(conflict)),
-            Some(Why::RolledBack(_)) => return Miss::Refused(Refused::RolledBack),
-            Some(Why::Committed(at)) => return Miss::Refused(Refused::Committed(at)),
-            Some(Why::CommitTooLow(least)) => return Miss::Refused(Refused::CommitTooLow(least)),
-            Some(Why::Forgotten(start)) => return Miss::Refused(Refused::Forgotten(start)),
-            Some(Why::DisksFull(_)) => return Miss::Never(ClusterError::DisksFull(route.region.id)),
-            Some(Why::TooLarge(bytes)) => return Miss::Never(ClusterError::TooLarge(bytes)),
-            Some(Why::Invalid(why)) => return Miss::Never(ClusterError::Invalid(why)),
+            Some(Why::Locked(lock)) => return AttemptError::Refused(TxnRefusal::Locked(lock)),
+            Some(Why::Conflict(conflict)) => return AttemptError::Refused(TxnRefusal::Conflict(conflict)),
+            Some(Why::RolledBack(_)) => return AttemptError::Refused(TxnRefusal::RolledBack),
+            Some(Why::Committed(at)) => return AttemptError::Refused(TxnRefusal::Committed(at)),
+            Some(Why::CommitTooLow(least)) => return AttemptError::Refused(TxnRefusal::CommitTooLow(least)),
+            Some(Why::Forgotten(start)) => return AttemptError::Refused(TxnRefusal::Forgotten(start)),
+            Some(Why::DisksFull(_)) => return AttemptError::Fatal(ClusterError::DisksFull(route.region.id)),
+            Some(Why::TooLarge(bytes)) => return AttemptError::Fatal(ClusterError::TooLarge(bytes)),
+            Some(Why::Invalid(why)) => return AttemptError::Fatal(ClusterError::Invalid(why)),
             None => {
-                return Miss::Never(protocol(&route.address, "a refusal that this version does not know"));
+                return AttemptError::Fatal(protocol(
+                    &route.address,
+                    "a refusal that this version does not know",
+                ));
             }
         };
-        Miss::Again(again)
+        AttemptError::Retry(retry)
     }
 
     /// Does what has to be done before the next try.
-    pub(super) async fn go_on(&self, again: Again, patience: &mut Patience) -> Result<()> {
-        if let Some(stale) = &again.stale {
-            self.show_time(stale, patience).await?;
+    pub(super) async fn prepare_retry(&self, retry: Retry, backoff: &mut Backoff) -> Result<()> {
+        if let Some(challenge) = &retry.challenge {
+            self.answer_challenge(challenge, backoff).await?;
         }
-        again.wait(&self.inner.net, patience).await
+        retry.wait(&self.inner.net, backoff).await
     }
 
     /// Shows a new leader a new timestamp. Most commands can't: theirs is that of a snapshot, or the id of a write that was sent
     /// before. So a write that changes nothing brings one.
-    async fn show_time(&self, stale: &Stale, patience: &mut Patience) -> Result<()> {
-        let start = self.time(2, 0, patience).await?;
+    async fn answer_challenge(&self, challenge: &TimestampChallenge, backoff: &mut Backoff) -> Result<()> {
+        let start = self.get_timestamps(2, 0, backoff).await?;
         let nothing =
-            Mutation { kind: MutationKind::Check.into(), key: stale.key.clone(), ..Mutation::default() };
+            Mutation { kind: MutationKind::Check.into(), key: challenge.key.clone(), ..Mutation::default() };
         let write = Command::Write(Write { start, mutations: vec![nothing], blind: true });
-        let route = self.locate(&stale.key, patience).await?;
+        let route = self.locate(&challenge.key, backoff).await?;
         // Any answer will do. If none came, the command is refused once more, and this is repeated.
-        let _ = self.try_at(&route, write, stale.token, patience).await;
+        let _ = self.try_command(&route, write, challenge.token, backoff).await;
         Ok(())
     }
 
@@ -279,15 +284,15 @@ impl<N: Net> Cluster<N> {
         &self,
         key: &Bytes,
         command: &Command,
-        patience: &mut Patience,
-    ) -> Result<std::result::Result<Answer, Refused>> {
+        backoff: &mut Backoff,
+    ) -> Result<std::result::Result<Answer, TxnRefusal>> {
         loop {
-            let route = self.locate(key, patience).await?;
-            match self.try_at(&route, command.clone(), 0, patience).await {
+            let route = self.locate(key, backoff).await?;
+            match self.try_command(&route, command.clone(), 0, backoff).await {
                 Ok(answer) => return Ok(Ok(answer)),
-                Err(Miss::Refused(refused)) => return Ok(Err(refused)),
-                Err(Miss::Never(error)) => return Err(error),
-                Err(Miss::Again(again)) => self.go_on(again, patience).await?,
+                Err(AttemptError::Refused(refused)) => return Ok(Err(refused)),
+                Err(AttemptError::Fatal(error)) => return Err(error),
+                Err(AttemptError::Retry(retry)) => self.prepare_retry(retry, backoff).await?,
             }
         }
     }
@@ -297,7 +302,7 @@ impl<N: Net> Cluster<N> {
 pub(super) async fn run_all<T, F: Future<Output = T>>(tries: Vec<F>) -> Vec<T> {
     let mut results = Vec::with_capacity(tries.len());
     let mut waiting = tries.into_iter();
-    let mut running: FuturesUnordered<F> = waiting.by_ref().take(REQUESTS_AT_ONCE).collect();
+    let mut running: FuturesUnordered<F> = waiting.by_ref().take(CONCURRENT_REQUESTS_MAX).collect();
     while let Some(result) = running.next().await {
         results.push(result);
         running.extend(waiting.next());

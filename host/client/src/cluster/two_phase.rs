@@ -17,16 +17,16 @@ use nokv_proto::v1::{Commit, Lock, Mutation, Prewrite, Rollback, TxnStatus};
 
 use super::Cluster;
 use super::group::{Group, Item};
-use super::send::{Miss, Refused, protocol, run_all};
-use super::write::Plan;
+use super::send::{AttemptError, TxnRefusal, protocol, run_all};
+use super::write::PendingWrite;
+use crate::backoff::Backoff;
 use crate::error::{ClusterError, Result};
 use crate::net::Net;
-use crate::options::{ONE_ROUND_BYTES, REQUEST_KEYS_MAX, YIELD_MS};
-use crate::patience::Patience;
+use crate::options::{DEADLOCK_WAIT_MS, ONE_PHASE_BYTES, REQUEST_KEYS_MAX};
 
 /// How a transaction ended: what its other keys are told.
 #[derive(Debug, Clone)]
-struct End {
+struct Resolution {
     start: u64,
     primary: Bytes,
     /// `None`: given up.
@@ -35,18 +35,18 @@ struct End {
 
 /// A key that the transaction has locked, and what its commit writes there.
 #[derive(Debug, Clone)]
-struct Held {
+struct LockedKey {
     key: Bytes,
     bytes: usize,
 }
 
-impl Held {
+impl LockedKey {
     fn of(mutation: &Mutation) -> Self {
         Self { key: mutation.key.clone(), bytes: mutation.bytes() }
     }
 }
 
-impl Item for Held {
+impl Item for LockedKey {
     fn key(&self) -> &Bytes {
         &self.key
     }
@@ -56,7 +56,7 @@ impl Item for Held {
     }
 }
 
-impl End {
+impl Resolution {
     fn command(&self, keys: Vec<Bytes>) -> Command {
         let Self { start, ref primary, commit } = *self;
         let primary = primary.clone();
@@ -69,23 +69,27 @@ impl End {
 
 impl<N: Net> Cluster<N> {
     /// The commit timestamp.
-    pub(super) async fn in_two_phases(&self, plan: &Plan, patience: &mut Patience) -> Result<u64> {
-        let decided = match self.prewrite(plan, patience).await {
-            Ok(()) => self.decide(plan, patience).await,
+    pub(super) async fn commit_two_phase(
+        &self,
+        pending: &PendingWrite,
+        backoff: &mut Backoff,
+    ) -> Result<u64> {
+        let decided = match self.prewrite(pending, backoff).await {
+            Ok(()) => self.commit_primary_batch(pending, backoff).await,
             Err(error) => Err(error),
         };
-        let (start, primary) = (plan.start, plan.primary().clone());
+        let (start, primary) = (pending.start, pending.primary().clone());
         match decided {
             Ok((commit, rest)) => {
-                self.finish(End { start, primary, commit: Some(commit) }, rest).await;
+                self.finish(Resolution { start, primary, commit: Some(commit) }, rest).await;
                 Ok(commit)
             }
             // It may be committed: who meets a lock finds out.
             Err(error @ ClusterError::OutcomeUnknown { .. }) => Err(error),
             Err(error) => {
                 self.finish(
-                    End { start, primary, commit: None },
-                    plan.mutations.iter().map(Held::of).collect(),
+                    Resolution { start, primary, commit: None },
+                    pending.mutations.iter().map(LockedKey::of).collect(),
                 )
                 .await;
                 Err(error)
@@ -93,58 +97,58 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    async fn prewrite(&self, plan: &Plan, patience: &mut Patience) -> Result<()> {
+    async fn prewrite(&self, pending: &PendingWrite, backoff: &mut Backoff) -> Result<()> {
         let net = &self.inner.net;
-        let age_ms = net.now_ms().saturating_sub(plan.begun_ms);
+        let age_ms = net.now_ms().saturating_sub(pending.begun_ms);
         let ttl_ms = age_ms.saturating_add(self.inner.options.lock_ms);
-        let mut open = plan.mutations.clone();
+        let mut remaining = pending.mutations.clone();
         let mut yield_at = None;
-        while !open.is_empty() {
-            open.sort_by(|a, b| a.key.cmp(&b.key));
+        while !remaining.is_empty() {
+            remaining.sort_by(|a, b| a.key.cmp(&b.key));
             // Each lock names the first key.
-            let groups = self.group(open, plan.primary().len(), patience).await?;
-            let (mut again, mut locks, mut failure) = (None, Vec::new(), None);
-            open = Vec::new();
+            let groups = self.group(remaining, pending.primary().len(), backoff).await?;
+            let (mut retry, mut locks, mut failure) = (None, Vec::new(), None);
+            remaining = Vec::new();
             // All are awaited, so that none is still on its way when the locks go.
-            for (group, answer) in self.ask_for_locks(plan, groups, ttl_ms, patience).await {
+            for (group, answer) in self.send_prewrites(pending, groups, ttl_ms, backoff).await {
                 match answer {
                     Ok(_) => continue,
-                    Err(Miss::Again(other)) => again = Some(other.or_longer(again)),
-                    Err(Miss::Refused(Refused::Locked(lock))) => locks.push(lock),
-                    Err(Miss::Refused(refused)) => failure = Some(refused.into_error()),
-                    Err(Miss::Never(error)) => failure = Some(error),
+                    Err(AttemptError::Retry(other)) => retry = Some(other.max_delay(retry)),
+                    Err(AttemptError::Refused(TxnRefusal::Locked(lock))) => locks.push(lock),
+                    Err(AttemptError::Refused(refused)) => failure = Some(refused.into_error()),
+                    Err(AttemptError::Fatal(error)) => failure = Some(error),
                 }
-                open.extend(group);
+                remaining.extend(group);
             }
             if let Some(failure) = failure {
                 return Err(failure);
             }
-            let holds_any = open.len() < plan.mutations.len();
+            let holds_any = remaining.len() < pending.mutations.len();
             for lock in locks {
                 if holds_any {
-                    self.wait_or_yield(plan, lock, &mut yield_at, patience).await?;
+                    self.wait_or_yield(pending, lock, &mut yield_at, backoff).await?;
                 } else {
-                    self.give_way(lock, patience).await?;
+                    self.resolve_for_write(lock, backoff).await?;
                 }
             }
-            if let Some(again) = again {
-                self.go_on(again, patience).await?;
+            if let Some(retry) = retry {
+                self.prepare_retry(retry, backoff).await?;
             }
         }
         Ok(())
     }
 
-    async fn ask_for_locks(
+    async fn send_prewrites(
         &self,
-        plan: &Plan,
+        pending: &PendingWrite,
         groups: Vec<Group<Mutation>>,
         ttl_ms: u64,
-        patience: &Patience,
-    ) -> Vec<(Vec<Mutation>, std::result::Result<Answer, Miss>)> {
+        backoff: &Backoff,
+    ) -> Vec<(Vec<Mutation>, std::result::Result<Answer, AttemptError>)> {
         let tries = groups.into_iter().map(|Group { route, items }| async move {
-            let (start, primary) = (plan.start, plan.primary().clone());
+            let (start, primary) = (pending.start, pending.primary().clone());
             let prewrite = Prewrite { start, primary, mutations: items.clone(), ttl_ms };
-            (items, self.try_at(&route, Command::Prewrite(prewrite), 0, patience).await)
+            (items, self.try_command(&route, Command::Prewrite(prewrite), 0, backoff).await)
         });
         run_all(tries.collect()).await
     }
@@ -153,26 +157,30 @@ impl<N: Net> Cluster<N> {
     /// for this one.
     async fn wait_or_yield(
         &self,
-        plan: &Plan,
+        pending: &PendingWrite,
         lock: Lock,
         yield_at: &mut Option<u64>,
-        patience: &mut Patience,
+        backoff: &mut Backoff,
     ) -> Result<()> {
-        let is_older = lock.start < plan.start;
-        let Some(held) = self.remove_if_over(lock, patience).await? else { return Ok(()) };
+        let is_older = lock.start < pending.start;
+        let Some(locked) = self.resolve_if_finished(lock, backoff).await? else { return Ok(()) };
         let now_ms = self.inner.net.now_ms();
-        if is_older && now_ms >= *yield_at.get_or_insert(now_ms + YIELD_MS) {
-            return Err(held);
+        if is_older && now_ms >= *yield_at.get_or_insert(now_ms + DEADLOCK_WAIT_MS) {
+            return Err(locked);
         }
-        patience.pause(&self.inner.net, 0, held).await
+        backoff.wait(&self.inner.net, 0, locked).await
     }
 
     /// Commits at the first key, and at what else lies in its region: the commit timestamp, and the keys that are left.
-    async fn decide(&self, plan: &Plan, patience: &mut Patience) -> Result<(u64, Vec<Held>)> {
-        let mut commit = self.time(1, 0, patience).await?;
+    async fn commit_primary_batch(
+        &self,
+        pending: &PendingWrite,
+        backoff: &mut Backoff,
+    ) -> Result<(u64, Vec<LockedKey>)> {
+        let mut commit = self.get_timestamps(1, 0, backoff).await?;
         let mut lost = false;
         let result = loop {
-            match self.try_to_decide(plan, &mut commit, &mut lost, patience).await {
+            match self.try_commit_primary_batch(pending, &mut commit, &mut lost, backoff).await {
                 Ok(None) => {}
                 Ok(Some(decided)) => break Ok(decided),
                 Err(error) => break Err(error),
@@ -181,35 +189,35 @@ impl<N: Net> Cluster<N> {
         match result {
             // What passes by itself says nothing about the try whose answer was lost.
             Err(why) if lost && why != ClusterError::RolledBack => {
-                Err(ClusterError::OutcomeUnknown { start: plan.start, why: Box::new(why) })
+                Err(ClusterError::OutcomeUnknown { start: pending.start, why: Box::new(why) })
             }
             result => result,
         }
     }
 
-    async fn try_to_decide(
+    async fn try_commit_primary_batch(
         &self,
-        plan: &Plan,
+        pending: &PendingWrite,
         commit: &mut u64,
         lost: &mut bool,
-        patience: &mut Patience,
-    ) -> Result<Option<(u64, Vec<Held>)>> {
-        let (start, primary) = (plan.start, plan.primary().clone());
-        let route = self.locate(&primary, patience).await?;
+        backoff: &mut Backoff,
+    ) -> Result<Option<(u64, Vec<LockedKey>)>> {
+        let (start, primary) = (pending.start, pending.primary().clone());
+        let route = self.locate(&primary, backoff).await?;
         // The first key decides; others come with it for as long as all of it fits into one entry.
         let (mut keys, mut rest, mut bytes) = (Vec::new(), Vec::new(), 0);
-        for mutation in &plan.mutations {
+        for mutation in &pending.mutations {
             bytes += Item::bytes(mutation);
             let comes_along =
-                route.covers(&mutation.key) && keys.len() < REQUEST_KEYS_MAX && bytes <= ONE_ROUND_BYTES;
+                route.covers(&mutation.key) && keys.len() < REQUEST_KEYS_MAX && bytes <= ONE_PHASE_BYTES;
             if keys.is_empty() || comes_along {
                 keys.push(mutation.key.clone());
             } else {
-                rest.push(Held::of(mutation));
+                rest.push(LockedKey::of(mutation));
             }
         }
         let command = Command::Commit(Commit { start, primary, keys, commit: *commit, at_least: true });
-        let at = match self.try_request(&route, plan.deciding(command), patience).await {
+        let at = match self.try_request(&route, pending.commit_request(command), backoff).await {
             Ok(Answer::Done(_)) => *commit,
             Ok(Answer::TxnStatus(TxnStatus { status: Some(Status::Committed(at)) })) => at,
             Ok(_) => {
@@ -217,71 +225,78 @@ impl<N: Net> Cluster<N> {
                 return Err(protocol(&route.address, "no word on a commit"));
             }
             // An earlier try did it.
-            Err(Miss::Refused(Refused::Committed(at))) => at,
-            Err(Miss::Refused(Refused::Forgotten(_))) if !*lost => return Err(ClusterError::RolledBack),
-            Err(Miss::Refused(Refused::CommitTooLow(least))) => {
-                *commit = self.time(1, least.saturating_sub(1), patience).await?;
+            Err(AttemptError::Refused(TxnRefusal::Committed(at))) => at,
+            Err(AttemptError::Refused(TxnRefusal::Forgotten(_))) if !*lost => {
+                return Err(ClusterError::RolledBack);
+            }
+            Err(AttemptError::Refused(TxnRefusal::CommitTooLow(least))) => {
+                *commit = self.get_timestamps(1, least.saturating_sub(1), backoff).await?;
                 return Ok(None);
             }
-            Err(Miss::Refused(refused)) => return Err(refused.into_error()),
-            Err(Miss::Never(error)) => return Err(error),
-            Err(Miss::Again(again)) => {
-                *lost |= again.lost;
-                self.go_on(again, patience).await?;
+            Err(AttemptError::Refused(refused)) => return Err(refused.into_error()),
+            Err(AttemptError::Fatal(error)) => return Err(error),
+            Err(AttemptError::Retry(retry)) => {
+                *lost |= retry.lost;
+                self.prepare_retry(retry, backoff).await?;
                 return Ok(None);
             }
         };
         if at > *commit {
             *lost = true;
-            self.pass(at, patience).await?;
+            self.advance_tso(at, backoff).await?;
         }
         Ok(Some((at, rest)))
     }
 
     /// Tells `keys` how their transaction ended, the first key before the others; in the background unless too much is going on
     /// there. What fails is left to those who meet the locks.
-    async fn finish(&self, end: End, keys: Vec<Held>) {
+    async fn finish(&self, resolution: Resolution, keys: Vec<LockedKey>) {
         if keys.is_empty() {
             return;
         }
         let cluster = self.clone();
         let job = async move {
-            let mut patience = cluster.patience();
-            let (first, rest) = keys.into_iter().partition(|held| held.key == end.primary);
-            if cluster.tell(&end, first, &mut patience).await.is_ok() {
-                let _ = cluster.tell(&end, rest, &mut patience).await;
+            let mut backoff = cluster.backoff();
+            let (first, rest) = keys.into_iter().partition(|locked| locked.key == resolution.primary);
+            if cluster.resolve_keys(&resolution, first, &mut backoff).await.is_ok() {
+                let _ = cluster.resolve_keys(&resolution, rest, &mut backoff).await;
             }
         };
-        if let Err(job) = self.try_later(job) {
+        if let Err(job) = self.try_spawn(job) {
             job.await;
         }
     }
 
-    async fn tell(&self, end: &End, mut keys: Vec<Held>, patience: &mut Patience) -> Result<()> {
+    async fn resolve_keys(
+        &self,
+        resolution: &Resolution,
+        mut keys: Vec<LockedKey>,
+        backoff: &mut Backoff,
+    ) -> Result<()> {
         while !keys.is_empty() {
             keys.sort_unstable_by(|a, b| a.key.cmp(&b.key));
-            let groups = self.group(keys, 0, patience).await?;
-            let now: &Patience = patience;
+            let groups = self.group(keys, 0, backoff).await?;
+            let now: &Backoff = backoff;
             let tries = groups.into_iter().map(|Group { route, items }| async move {
-                let command = end.command(items.iter().map(|held| held.key.clone()).collect());
-                (items, self.try_at(&route, command, 0, now).await)
+                let command = resolution.command(items.iter().map(|locked| locked.key.clone()).collect());
+                (items, self.try_command(&route, command, 0, now).await)
             });
-            let mut again = None;
+            let mut retry = None;
             keys = Vec::new();
             for (group, answer) in run_all(tries.collect()).await {
                 match answer {
-                    Err(Miss::Again(other)) => {
-                        again = Some(other.or_longer(again));
+                    Err(AttemptError::Retry(other)) => {
+                        retry = Some(other.max_delay(retry));
                         keys.extend(group);
                     }
                     // It ended otherwise than this client believes: the other keys are left to who finds that out.
-                    Err(Miss::Refused(refused)) => return Err(refused.into_error()),
-                    Err(Miss::Never(error)) => return Err(error),
+                    Err(AttemptError::Refused(refused)) => return Err(refused.into_error()),
+                    Err(AttemptError::Fatal(error)) => return Err(error),
                     Ok(_) => {}
                 }
             }
-            if let Some(again) = again {
-                self.go_on(again, patience).await?;
+            if let Some(retry) = retry {
+                self.prepare_retry(retry, backoff).await?;
             }
         }
         Ok(())

@@ -14,9 +14,9 @@ use nokv_percolator::unix_ms;
 use nokv_proto::Bytes;
 use nokv_proto::v1::{Mutation, MutationKind, Pair, Value};
 
-use super::locks::Reader;
+use super::lock_resolver::Reader;
 use super::read::is_visible;
-use super::{Cluster, Hold, Page, Span};
+use super::{Cluster, Page, SnapshotPin, Span};
 use crate::error::Result;
 use crate::net::Net;
 
@@ -27,7 +27,7 @@ const EXPIRING_MAX: usize = 65_536;
 pub struct Txn<N: Net> {
     cluster: Cluster<N>,
     reader: Reader,
-    _hold: Hold<N>,
+    _pin: SnapshotPin<N>,
     begun_ms: u64,
     writes: BTreeMap<Bytes, Mutation>,
     checks: BTreeSet<Bytes>,
@@ -45,11 +45,11 @@ impl<N: Net> Cluster<N> {
     /// [`ClusterError::NoTime`](crate::ClusterError::NoTime).
     pub async fn begin(&self) -> Result<Txn<N>> {
         let begun_ms = self.inner.net.now_ms();
-        let at = self.time(2, 0, &self.patience()).await?;
+        let at = self.get_timestamps(2, 0, &self.backoff()).await?;
         Ok(Txn {
             cluster: self.clone(),
             reader: Reader::at(at),
-            _hold: self.hold(at),
+            _pin: self.pin_snapshot(at),
             begun_ms,
             writes: BTreeMap::new(),
             checks: BTreeSet::new(),
@@ -110,8 +110,8 @@ impl<N: Net> Txn<N> {
             self.checks.extend(keys.iter().cloned());
         }
         let others: Vec<Bytes> = keys.iter().filter(|key| !self.writes.contains_key(*key)).cloned().collect();
-        let mut patience = self.cluster.patience();
-        let read = self.cluster.read(&others, &mut self.reader, &mut patience).await?;
+        let mut backoff = self.cluster.backoff();
+        let read = self.cluster.read(&others, &mut self.reader, &mut backoff).await?;
         others.iter().zip(&read).for_each(|(key, value)| self.note_expiry(key, value.as_ref()));
         let mut read = read.into_iter();
         let own_or_read = |key| match self.writes.get(key) {
@@ -129,10 +129,10 @@ impl<N: Net> Txn<N> {
         let mut page = self.cluster.scan_page(&mut self.reader, span, limit).await?;
         page.pairs.iter().for_each(|pair| self.note_expiry(&pair.key, pair.value.as_ref()));
         // The part of the range that this page covers.
-        let border = page.rest.as_ref().map(|rest| if span.reverse { &rest.end } else { &rest.start });
-        let (start, end) = match (border, span.reverse) {
-            (Some(border), true) => (border, &span.end),
-            (Some(border), false) => (&span.start, border),
+        let boundary = page.rest.as_ref().map(|rest| if span.reverse { &rest.end } else { &rest.start });
+        let (start, end) = match (boundary, span.reverse) {
+            (Some(boundary), true) => (boundary, &span.end),
+            (Some(boundary), false) => (&span.start, boundary),
             (None, _) => (&span.start, &span.end),
         };
         let end = if end.is_empty() { Bound::Unbounded } else { Bound::Excluded(end) };
@@ -201,7 +201,7 @@ impl<N: Net> Txn<N> {
             ..Mutation::default()
         });
         let mutations = writes.into_values().chain(checks).collect();
-        cluster.write_after((reader.at, begun_ms), mutations, deadline_ms).await
+        cluster.commit_txn((reader.at, begun_ms), mutations, deadline_ms).await
     }
 }
 

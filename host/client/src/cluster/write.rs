@@ -15,17 +15,17 @@ use nokv_proto::v1::{Mutation, MutationKind, Request, Write};
 
 use super::Cluster;
 use super::group::{Item, check_key};
-use super::locks::Asker;
-use super::routes::Route;
-use super::send::{Miss, Refused, protocol};
+use super::lock_resolver::StatusQuery;
+use super::region_cache::Route;
+use super::send::{AttemptError, TxnRefusal, protocol};
+use crate::backoff::Backoff;
 use crate::error::{ClusterError, NextStep, Result};
 use crate::net::Net;
-use crate::options::{ONE_ROUND_BYTES, PAIR_BYTES_MAX, WRITE_BYTES_MAX};
-use crate::patience::Patience;
+use crate::options::{ONE_PHASE_BYTES, PAIR_BYTES_MAX, WRITE_BYTES_MAX};
 
 /// A write on its way.
 #[derive(Debug, Clone)]
-pub(super) struct Plan {
+pub(super) struct PendingWrite {
     pub(super) start: u64,
     /// When the start was asked for, by [`Net::now_ms`]: its locks live from there.
     pub(super) begun_ms: u64,
@@ -44,11 +44,11 @@ pub(super) struct Plan {
 enum Step {
     Committed(u64),
     /// It will never happen under this start.
-    Dead,
-    Again,
+    Aborted,
+    Retry,
 }
 
-impl Plan {
+impl PendingWrite {
     /// Of several mutations of a key, the last one counts.
     fn new((start, begun_ms): (u64, u64), mut mutations: Vec<Mutation>, blind: bool) -> Result<Self> {
         // The sort keeps the order of equal keys.
@@ -77,13 +77,13 @@ impl Plan {
     }
 
     /// The request for a command that decides it.
-    pub(super) fn deciding(&self, command: Command) -> Request {
+    pub(super) fn commit_request(&self, command: Command) -> Request {
         Request { command: Some(command), commit_before_ms: self.deadline_ms, ..Request::default() }
     }
 
-    fn fits_one_round(&self, route: &Route) -> bool {
+    fn fits_one_phase(&self, route: &Route) -> bool {
         let last = self.mutations.last().is_some_and(|mutation| route.covers(&mutation.key));
-        last && (self.bytes <= ONE_ROUND_BYTES || self.mutations.len() == 1)
+        last && (self.bytes <= ONE_PHASE_BYTES || self.mutations.len() == 1)
     }
 }
 
@@ -102,9 +102,9 @@ impl<N: Net> Cluster<N> {
     /// # Errors
     /// [`ClusterError`].
     pub async fn write_with(&self, make: impl FnOnce(u64) -> Vec<Mutation> + Send) -> Result<u64> {
-        let mut patience = self.patience();
+        let mut backoff = self.backoff();
         let begun_ms = self.inner.net.now_ms();
-        let start = self.time(2, 0, &patience).await?;
+        let start = self.get_timestamps(2, 0, &backoff).await?;
         let mutations = make(nokv_percolator::unix_ms(start));
         if mutations.iter().any(|mutation| mutation.kind() == MutationKind::Check) {
             return Err(ClusterError::Invalid(
@@ -114,115 +114,122 @@ impl<N: Net> Cluster<N> {
         if mutations.is_empty() {
             return Ok(start);
         }
-        self.carry_out(Plan::new((start, begun_ms), mutations, true)?, &mut patience).await
+        self.execute_write(PendingWrite::new((start, begun_ms), mutations, true)?, &mut backoff).await
     }
 
     /// Commits what depends on the snapshot at `start`.
-    pub(super) async fn write_after(
+    pub(super) async fn commit_txn(
         &self,
         (start, begun_ms): (u64, u64),
         mutations: Vec<Mutation>,
         deadline_ms: u64,
     ) -> Result<u64> {
-        let plan = Plan { deadline_ms, ..Plan::new((start, begun_ms), mutations, false)? };
-        self.carry_out(plan, &mut self.patience()).await
+        let pending = PendingWrite { deadline_ms, ..PendingWrite::new((start, begun_ms), mutations, false)? };
+        self.execute_write(pending, &mut self.backoff()).await
     }
 
     /// Writes it, or says why not.
-    async fn carry_out(&self, mut plan: Plan, patience: &mut Patience) -> Result<u64> {
-        match self.repeat(&mut plan, patience).await {
+    async fn execute_write(&self, mut pending: PendingWrite, backoff: &mut Backoff) -> Result<u64> {
+        match self.retry_write(&mut pending, backoff).await {
             // What passes by itself says nothing about the try whose answer was lost.
-            Err(why) if plan.lost && why.next_step() != NextStep::BeginAgain => {
-                Err(ClusterError::OutcomeUnknown { start: plan.start, why: Box::new(why) })
+            Err(why) if pending.lost && why.next_step() != NextStep::BeginAgain => {
+                Err(ClusterError::OutcomeUnknown { start: pending.start, why: Box::new(why) })
             }
             result => result,
         }
     }
 
-    async fn repeat(&self, plan: &mut Plan, patience: &mut Patience) -> Result<u64> {
+    async fn retry_write(&self, pending: &mut PendingWrite, backoff: &mut Backoff) -> Result<u64> {
         loop {
-            let route = self.locate(plan.primary(), patience).await?;
-            let step = if plan.fits_one_round(&route) {
-                self.in_one_round(plan, &route, patience).await?
-            } else if plan.lost {
-                self.look_up(plan, patience).await?
+            let route = self.locate(pending.primary(), backoff).await?;
+            let step = if pending.fits_one_phase(&route) {
+                self.commit_one_phase(pending, &route, backoff).await?
+            } else if pending.lost {
+                self.check_lost_write(pending, backoff).await?
             } else {
-                match self.in_two_phases(plan, patience).await {
+                match self.commit_two_phase(pending, backoff).await {
                     Ok(commit) => Step::Committed(commit),
                     // Others were faster. A plain write comes after them.
-                    Err(error) if plan.blind && error.is_rivalry() => {
-                        patience.pause(&self.inner.net, 0, error).await?;
-                        Step::Dead
+                    Err(error) if pending.blind && error.is_contention() => {
+                        backoff.wait(&self.inner.net, 0, error).await?;
+                        Step::Aborted
                     }
                     Err(error) => return Err(error),
                 }
             };
             match step {
                 Step::Committed(commit) => return Ok(commit),
-                Step::Dead if plan.blind => {
-                    plan.lost = false;
-                    plan.begun_ms = self.inner.net.now_ms();
-                    plan.start = self.time(2, 0, patience).await?;
+                Step::Aborted if pending.blind => {
+                    pending.lost = false;
+                    pending.begun_ms = self.inner.net.now_ms();
+                    pending.start = self.get_timestamps(2, 0, backoff).await?;
                 }
-                Step::Dead => return Err(ClusterError::RolledBack),
-                Step::Again => {}
+                Step::Aborted => return Err(ClusterError::RolledBack),
+                Step::Retry => {}
             }
         }
     }
 
-    async fn in_one_round(&self, plan: &mut Plan, route: &Route, patience: &mut Patience) -> Result<Step> {
-        let &mut Plan { start, blind, .. } = plan;
-        let write = Command::Write(Write { start, mutations: plan.mutations.clone(), blind });
-        match self.try_request(route, plan.deciding(write), patience).await {
+    async fn commit_one_phase(
+        &self,
+        pending: &mut PendingWrite,
+        route: &Route,
+        backoff: &mut Backoff,
+    ) -> Result<Step> {
+        let &mut PendingWrite { start, blind, .. } = pending;
+        let write = Command::Write(Write { start, mutations: pending.mutations.clone(), blind });
+        match self.try_request(route, pending.commit_request(write), backoff).await {
             Ok(Answer::Written(written)) => {
                 // Until the control region has passed it, nobody may be told.
-                plan.lost = true;
-                self.pass(written.pass, patience).await?;
+                pending.lost = true;
+                self.advance_tso(written.pass, backoff).await?;
                 Ok(Step::Committed(written.commit))
             }
             Ok(_) => {
-                plan.lost = true;
+                pending.lost = true;
                 Err(protocol(&route.address, "no commit timestamp to a write"))
             }
-            Err(Miss::Never(error)) => Err(error),
-            Err(Miss::Again(mut again)) => {
-                if let Some(stale) = &mut again.stale {
+            Err(AttemptError::Fatal(error)) => Err(error),
+            Err(AttemptError::Retry(mut retry)) => {
+                if let Some(challenge) = &mut retry.challenge {
                     // The client's token may not cover any other key of the region.
-                    stale.key = plan.primary().clone();
+                    challenge.key = pending.primary().clone();
                 }
-                plan.lost |= again.lost;
+                pending.lost |= retry.lost;
                 // Under the same start: a copy of the command may still be on its way.
-                self.go_on(again, patience).await.map(|()| Step::Again)
+                self.prepare_retry(retry, backoff).await.map(|()| Step::Retry)
             }
-            Err(Miss::Refused(Refused::Locked(lock))) => {
-                self.give_way(lock, patience).await?;
-                Ok(Step::Again)
+            Err(AttemptError::Refused(TxnRefusal::Locked(lock))) => {
+                self.resolve_for_write(lock, backoff).await?;
+                Ok(Step::Retry)
             }
-            Err(Miss::Refused(Refused::RolledBack)) => Ok(Step::Dead),
-            Err(Miss::Refused(Refused::Forgotten(_))) if !plan.lost => Ok(Step::Dead),
-            Err(Miss::Refused(Refused::Committed(commit))) => self.committed(plan, commit, patience).await,
-            Err(Miss::Refused(refused)) => Err(refused.into_error()),
+            Err(AttemptError::Refused(TxnRefusal::RolledBack)) => Ok(Step::Aborted),
+            Err(AttemptError::Refused(TxnRefusal::Forgotten(_))) if !pending.lost => Ok(Step::Aborted),
+            Err(AttemptError::Refused(TxnRefusal::Committed(commit))) => {
+                self.committed(pending, commit, backoff).await
+            }
+            Err(AttemptError::Refused(refused)) => Err(refused.into_error()),
         }
     }
 
     /// An earlier try did it, and nobody made sure yet that later timestamps are above.
-    async fn committed(&self, plan: &mut Plan, commit: u64, patience: &Patience) -> Result<Step> {
-        plan.lost = true;
-        self.pass(commit, patience).await?;
+    async fn committed(&self, pending: &mut PendingWrite, commit: u64, backoff: &Backoff) -> Result<Step> {
+        pending.lost = true;
+        self.advance_tso(commit, backoff).await?;
         Ok(Step::Committed(commit))
     }
 
     /// Has the write happened? If not, it never will under this start.
-    async fn look_up(&self, plan: &mut Plan, patience: &mut Patience) -> Result<Step> {
-        let now = self.time(1, 0, patience).await?;
-        let asker = Asker { now, push: 0, ttl_ms: 0 };
-        match self.check_txn(plan.primary(), plan.start, asker, patience).await? {
-            Status::Committed(commit) => self.committed(plan, commit, patience).await,
-            Status::RolledBack(_) => Ok(Step::Dead),
+    async fn check_lost_write(&self, pending: &mut PendingWrite, backoff: &mut Backoff) -> Result<Step> {
+        let now = self.get_timestamps(1, 0, backoff).await?;
+        let query = StatusQuery { now, push: 0, ttl_ms: 0 };
+        match self.check_txn(pending.primary(), pending.start, query, backoff).await? {
+            Status::Committed(commit) => self.committed(pending, commit, backoff).await,
+            Status::RolledBack(_) => Ok(Step::Aborted),
             Status::AliveMs(_) | Status::NotLockedYet(_) => {
-                let held = ClusterError::Locked { key: plan.primary().clone(), start: plan.start };
-                patience.pause(&self.inner.net, 0, held).await?;
-                Ok(Step::Again)
+                let locked = ClusterError::Locked { key: pending.primary().clone(), start: pending.start };
+                backoff.wait(&self.inner.net, 0, locked).await?;
+                Ok(Step::Retry)
             }
         }
     }

@@ -17,8 +17,8 @@ use tonic::codegen::http::{HeaderMap, Request, Response};
 use tonic::metadata::GRPC_CONTENT_TYPE;
 
 use super::inbound::{HEAD_BYTES, Inbound, OVERHEAD_BYTES};
-use super::seats::Class;
-use super::{Account, Caller, Held};
+use super::quota::Class;
+use super::{Account, Caller, MemoryCharge};
 
 /// What an open call takes: its state here, in HTTP/2 and in its service.
 const CALL_BYTES: usize = 32 << 10;
@@ -39,22 +39,22 @@ pub trait Service: Send + Sync {
 }
 
 /// Messages on their way to a caller. They count against its connection until the socket has them.
-pub struct Parcel {
+pub struct ResponseBuffer {
     bytes: Vec<u8>,
-    held: Held,
+    charge: MemoryCharge,
 }
 
-impl Parcel {
+impl ResponseBuffer {
     /// An empty one.
     pub fn new(account: &Account) -> Self {
-        Self { bytes: Vec::new(), held: account.hold(0) }
+        Self { bytes: Vec::new(), charge: account.charge(0) }
     }
 
     /// Adds a message of `len` bytes, which `write` appends.
     pub fn push(&mut self, len: usize, write: impl FnOnce(&mut Vec<u8>)) {
         if self.bytes.capacity() - self.bytes.len() < HEAD_BYTES + len {
             self.bytes.reserve(HEAD_BYTES + len);
-            self.held.set(self.bytes.capacity() + 4 * OVERHEAD_BYTES);
+            self.charge.set(self.bytes.capacity() + 4 * OVERHEAD_BYTES);
         }
         self.bytes.push(0);
         self.bytes.extend_from_slice(&(len as u32).to_be_bytes());
@@ -62,7 +62,7 @@ impl Parcel {
     }
 }
 
-impl AsRef<[u8]> for Parcel {
+impl AsRef<[u8]> for ResponseBuffer {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
@@ -74,7 +74,7 @@ struct Outbound {
     stream: Option<SendStream<Bytes>>,
 }
 
-fn gone<E>(_: E) -> Status {
+fn disconnected<E>(_: E) -> Status {
     Status::cancelled("the caller has left")
 }
 
@@ -90,7 +90,7 @@ impl Outbound {
             none => {
                 let mut response = Response::new(());
                 response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
-                Ok(none.insert(self.respond.send_response(response, false).map_err(gone)?))
+                Ok(none.insert(self.respond.send_response(response, false).map_err(disconnected)?))
             }
         }
     }
@@ -99,7 +99,7 @@ impl Outbound {
         let stream = self.open()?;
         stream.reserve_capacity(1);
         while stream.capacity() == 0 {
-            ready!(stream.poll_capacity(cx)).ok_or(()).map_err(gone)?.map_err(gone)?;
+            ready!(stream.poll_capacity(cx)).ok_or(()).map_err(disconnected)?.map_err(disconnected)?;
         }
         Poll::Ready(Ok(()))
     }
@@ -127,7 +127,7 @@ pub struct Call {
     account: Account,
     inbound: Mutex<Inbound>,
     outbound: Mutex<Outbound>,
-    _held: Held,
+    _charge: MemoryCharge,
 }
 
 impl Call {
@@ -143,7 +143,7 @@ impl Call {
             account: account.clone(),
             inbound: Mutex::new(Inbound::new(request.into_body(), service.message_bytes_max(), account)),
             outbound: Mutex::new(Outbound { respond, stream: None }),
-            _held: account.hold(CALL_BYTES),
+            _charge: account.charge(CALL_BYTES),
         }
     }
 
@@ -155,12 +155,12 @@ impl Call {
         };
         let result = poll_fn(|cx| {
             self.inbound.lock().fill(cx, &self.account)?;
-            if self.account.seats.is_clearing() {
+            if self.account.quota.is_evicting() {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
             match serving.as_mut().poll(cx) {
-                Poll::Pending if self.outbound.lock().is_reset(cx) => Poll::Ready(Err(gone(()))),
+                Poll::Pending if self.outbound.lock().is_reset(cx) => Poll::Ready(Err(disconnected(()))),
                 polled => polled,
             }
         });
@@ -219,8 +219,8 @@ impl Call {
     ///
     /// # Errors
     /// The caller has left.
-    pub fn send(&self, parcel: Parcel) -> Result<(), Status> {
+    pub fn send(&self, buffer: ResponseBuffer) -> Result<(), Status> {
         self.account.touch();
-        self.outbound.lock().open()?.send_data(Bytes::from_owner(parcel), false).map_err(gone)
+        self.outbound.lock().open()?.send_data(Bytes::from_owner(buffer), false).map_err(disconnected)
     }
 }

@@ -1,6 +1,6 @@
 //! HTTP/2 on one connection. All its calls run in its task, so its end frees all that they hold.
 //!
-//! Every request passes the [`Gate`]. A connection has a narrow window; stores and a bounded number of busy clients get a wide one.
+//! Every request passes the [`Authenticator`]. A connection has a narrow window; stores and a bounded number of busy clients get a wide one.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -16,10 +16,13 @@ use tonic::Status;
 use tonic::codegen::Bytes;
 use tonic::codegen::http::Request;
 
+use super::authenticator::Peer;
 use super::call::refuse;
-use super::gate::Visitor;
-use super::seats::Class;
-use super::{Account, Bounds, CONNECTION_WINDOW_BYTES, Call, Caller, Gate, Io, STREAM_WINDOW_BYTES, Service};
+use super::quota::Class;
+use super::{
+    Account, Authenticator, CONNECTION_WINDOW_BYTES, Call, Caller, ConnectionLimits, Io, STREAM_WINDOW_BYTES,
+    Service,
+};
 
 /// Open calls of a connection. gRPC clients queue further ones.
 const STREAMS_MAX: u32 = 256;
@@ -28,22 +31,22 @@ const NARROW_WINDOW_BYTES: u32 = 256 << 10;
 /// A client keeps a wide window for so long after it last held half of a narrow one.
 const WIDE_FOR: Duration = Duration::from_secs(5);
 /// Between two pings, and how long the answer may take.
-const PING_EVERY: Duration = Duration::from_secs(10);
-const PING_PATIENCE: Duration = Duration::from_secs(20);
+const PING_INTERVAL: Duration = Duration::from_secs(10);
+const PING_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What the connections of a store share.
-pub(super) struct Port {
-    pub gate: Gate,
+pub(super) struct Server {
+    pub authenticator: Authenticator,
     services: Vec<Box<dyn Service>>,
     wide_windows: Semaphore,
 }
 
 /// Ends when the other side stops answering pings.
-async fn silence(pings: Option<PingPong>) {
+async fn keepalive(pings: Option<PingPong>) {
     let Some(mut pings) = pings else { return };
-    sleep(PING_EVERY).await;
-    while let Ok(Ok(_)) = timeout(PING_PATIENCE, pings.ping(Ping::opaque())).await {
-        sleep(PING_EVERY).await;
+    sleep(PING_INTERVAL).await;
+    while let Ok(Ok(_)) = timeout(PING_TIMEOUT, pings.ping(Ping::opaque())).await {
+        sleep(PING_INTERVAL).await;
     }
 }
 
@@ -60,29 +63,33 @@ async fn handshake(io: Box<dyn Io>) -> Result<Connection<Box<dyn Io>, Bytes>, h2
         .await
 }
 
-impl Port {
-    pub fn new(gate: Gate, services: Vec<Box<dyn Service>>, bounds: Bounds) -> Self {
-        let wide_windows = Semaphore::new(bounds.client_bytes / 4 / STREAM_WINDOW_BYTES as usize);
-        Self { gate, services, wide_windows }
+impl Server {
+    pub fn new(
+        authenticator: Authenticator,
+        services: Vec<Box<dyn Service>>,
+        limits: ConnectionLimits,
+    ) -> Self {
+        let wide_windows = Semaphore::new(limits.client_bytes / 4 / STREAM_WINDOW_BYTES as usize);
+        Self { authenticator, services, wide_windows }
     }
 
     /// Serves a connection until it ends.
-    pub async fn run(&self, io: Box<dyn Io>, visitor: &Visitor, account: &Account) -> Result<(), h2::Error> {
+    pub async fn run(&self, io: Box<dyn Io>, peer: &Peer, account: &Account) -> Result<(), h2::Error> {
         let mut connection = handshake(io).await?;
-        if self.gate.is_open() {
-            visitor.admitted.notify_one();
+        if self.authenticator.is_open() {
+            peer.authenticated.notify_one();
         }
-        let mut silence = pin!(silence(connection.ping_pong()));
+        let mut keepalive = pin!(keepalive(connection.ping_pong()));
         let mut calls = FuturesUnordered::new();
         let (mut window, mut wide) = (NARROW_WINDOW_BYTES, None);
         poll_fn(|cx| {
-            if account.seats.is_clearing() {
+            if account.quota.is_evicting() {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
             while let Poll::Ready(next) = connection.poll_accept(cx)? {
                 let Some((request, mut respond)) = next else { return Poll::Ready(Ok(())) };
-                match self.admit(&request, visitor, account) {
+                match self.authenticate(&request, peer, account) {
                     Ok((service, caller)) => {
                         calls.push(Call::new((request, respond), service, caller, account).run(service));
                     }
@@ -94,19 +101,20 @@ impl Port {
             if std::mem::replace(&mut window, wanted) != wanted {
                 connection.set_target_window_size(wanted);
             }
-            silence.as_mut().poll(cx).map(Ok)
+            keepalive.as_mut().poll(cx).map(Ok)
         })
         .await
     }
 
-    fn admit(
+    fn authenticate(
         &self,
         request: &Request<RecvStream>,
-        visitor: &Visitor,
+        peer: &Peer,
         account: &Account,
     ) -> Result<(&dyn Service, Caller), Status> {
-        let caller = self.gate.admit(visitor, request.headers()).map_err(Status::unauthenticated)?;
-        visitor.admitted.notify_one();
+        let caller =
+            self.authenticator.authenticate(peer, request.headers()).map_err(Status::unauthenticated)?;
+        peer.authenticated.notify_one();
         account.promote(Class::Client);
         let name = request.uri().path().split('/').nth(1);
         let service = self.services.iter().find(|service| Some(service.name()) == name);

@@ -86,13 +86,14 @@ pub(super) fn unreachable(why: impl ToString) -> ConnectError {
 }
 
 fn read_token(path: &Path) -> io::Result<AsciiMetadataValue> {
-    let wrong = |what: &dyn fmt::Display| invalid(format!("token file {}: {what}", path.display()));
-    let text = std::fs::read_to_string(path).map_err(|error| wrong(&error))?;
+    let invalid_file = |what: &dyn fmt::Display| invalid(format!("token file {}: {what}", path.display()));
+    let text = std::fs::read_to_string(path).map_err(|error| invalid_file(&error))?;
     let token = text.trim();
     if !(1..=TOKEN_BYTES_MAX).contains(&token.len()) || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err(wrong(&"it must hold one token and nothing else"));
+        return Err(invalid_file(&"it must hold one token and nothing else"));
     }
-    let mut header: AsciiMetadataValue = format!("Bearer {token}").parse().map_err(|error| wrong(&error))?;
+    let mut header: AsciiMetadataValue =
+        format!("Bearer {token}").parse().map_err(|error| invalid_file(&error))?;
     header.set_sensitive(true);
     Ok(header)
 }

@@ -14,7 +14,7 @@ use h2::RecvStream;
 use tonic::Status;
 use tonic::codegen::Bytes;
 
-use super::{Account, Held};
+use super::{Account, MemoryCharge};
 
 pub(super) const HEAD_BYTES: usize = 5;
 /// What a message takes beside its bytes.
@@ -29,19 +29,29 @@ pub(super) struct Inbound {
     bytes_max: usize,
     /// The message that is arriving.
     head: Vec<u8>,
-    part: Vec<u8>,
-    whole: VecDeque<Vec<u8>>,
-    /// Bytes of `whole` on the wire, and bytes of the window that are not given back.
+    partial: Vec<u8>,
+    complete: VecDeque<Vec<u8>>,
+    /// Bytes of `complete` on the wire, and bytes of the window that are not given back.
     waiting: usize,
     used: usize,
-    held: Held,
+    charge: MemoryCharge,
     end: Option<Result<(), Status>>,
 }
 
 impl Inbound {
     pub fn new(stream: RecvStream, bytes_max: usize, account: &Account) -> Self {
-        let (head, part, whole) = Default::default();
-        Self { stream, bytes_max, head, part, whole, waiting: 0, used: 0, held: account.hold(0), end: None }
+        let (head, partial, complete) = Default::default();
+        Self {
+            stream,
+            bytes_max,
+            head,
+            partial,
+            complete,
+            waiting: 0,
+            used: 0,
+            charge: account.charge(0),
+            end: None,
+        }
     }
 
     /// Takes all that has arrived. An error ends the call.
@@ -51,7 +61,7 @@ impl Inbound {
             && let Poll::Ready(data) = self.stream.poll_data(cx)
         {
             self.end = match data {
-                Some(Ok(data)) => self.cut(&data).err().map(Err),
+                Some(Ok(data)) => self.split_messages(&data).err().map(Err),
                 Some(Err(error)) => Some(Err(Status::cancelled(error.to_string()))),
                 None if self.head.is_empty() => Some(Ok(())),
                 None => Some(Err(Status::invalid_argument("the stream ends inside a message"))),
@@ -59,12 +69,12 @@ impl Inbound {
         }
         if self.used > before {
             account.touch();
-            self.settle();
+            self.update_accounting();
         }
         self.end.clone().unwrap_or(Ok(()))
     }
 
-    fn cut(&mut self, mut data: &[u8]) -> Result<(), Status> {
+    fn split_messages(&mut self, mut data: &[u8]) -> Result<(), Status> {
         self.used += data.len();
         loop {
             let (head, rest) = data.split_at(data.len().min(HEAD_BYTES - self.head.len()));
@@ -78,27 +88,27 @@ impl Inbound {
                 let what = format!("a message of {len} bytes: the limit is {}", self.bytes_max);
                 return Err(Status::out_of_range(what));
             }
-            let (more, rest) = rest.split_at(rest.len().min(len - self.part.len()));
-            let arrived = self.part.len() + more.len();
-            if arrived > self.part.capacity() {
-                self.part.reserve_exact(len.min(4 * arrived) - self.part.len());
+            let (more, rest) = rest.split_at(rest.len().min(len - self.partial.len()));
+            let arrived = self.partial.len() + more.len();
+            if arrived > self.partial.capacity() {
+                self.partial.reserve_exact(len.min(4 * arrived) - self.partial.len());
             }
-            self.part.extend_from_slice(more);
+            self.partial.extend_from_slice(more);
             if arrived < len {
                 return Ok(());
             }
             self.head.clear();
-            self.whole.push_back(std::mem::take(&mut self.part));
+            self.complete.push_back(std::mem::take(&mut self.partial));
             self.waiting += HEAD_BYTES + len;
             data = rest;
         }
     }
 
     /// Brings the account and the window up to date.
-    fn settle(&mut self) {
-        self.held.set(self.part.capacity() + self.waiting + self.whole.len() * OVERHEAD_BYTES);
+    fn update_accounting(&mut self) {
+        self.charge.set(self.partial.capacity() + self.waiting + self.complete.len() * OVERHEAD_BYTES);
         let free = self.used.saturating_sub(self.waiting);
-        if free >= RELEASE_BYTES || (free > 0 && self.whole.is_empty()) {
+        if free >= RELEASE_BYTES || (free > 0 && self.complete.is_empty()) {
             self.used -= free;
             // A stream that has ended needs no window.
             let _ = self.stream.flow_control().release_capacity(free);
@@ -107,14 +117,14 @@ impl Inbound {
 
     /// The next message, or the end. Only [`Inbound::fill`] changes a `Pending`, and it has the waker.
     pub fn next(&mut self) -> Poll<Option<Bytes>> {
-        let Some(message) = self.whole.pop_front() else {
+        let Some(message) = self.complete.pop_front() else {
             return if self.end.is_some() { Poll::Ready(None) } else { Poll::Pending };
         };
-        if self.whole.capacity() > QUEUE_KEPT.max(4 * self.whole.len()) {
-            self.whole.shrink_to(QUEUE_KEPT);
+        if self.complete.capacity() > QUEUE_KEPT.max(4 * self.complete.len()) {
+            self.complete.shrink_to(QUEUE_KEPT);
         }
         self.waiting -= HEAD_BYTES + message.len();
-        self.settle();
+        self.update_accounting();
         Poll::Ready(Some(message.into()))
     }
 }

@@ -16,24 +16,27 @@ use std::io;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
+mod authenticator;
 mod call;
 mod connection;
 mod credentials;
-mod gate;
+mod deprecated;
 mod inbound;
 mod listen;
+mod quota;
 mod reloaded;
 mod rights;
-mod seats;
 #[cfg_attr(not(feature = "tls"), path = "no_tls.rs")]
 mod tls;
 
-pub use call::{Call, Parcel, Service, Serving};
+pub use authenticator::{Authenticator, TokenFile, TokenHash, Tokens, hash_token};
+pub use call::{Call, ResponseBuffer, Service, Serving};
 pub use credentials::{ConnectError, Connection, CredentialFiles, Credentials};
-pub use gate::{Gate, TokenFile, TokenHash, Tokens, hash_token};
+#[expect(deprecated, reason = "re-exports the aliases")]
+pub use deprecated::{Bounds, Gate, Held, Parcel};
 pub use listen::serve;
+pub use quota::{Account, ConnectionLimits, MemoryCharge};
 pub use rights::{Caller, Grant, Level, Right};
-pub use seats::{Account, Bounds, Held};
 
 /// The DNS name that makes a certificate that of a store. It has one label, so no wildcard matches it.
 pub const STORE_NAME: &str = "nokv-store";
@@ -48,7 +51,7 @@ trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
 /// What the other side showed in the handshake.
-enum Shown {
+enum PeerIdentity {
     /// It does not speak TLS.
     Plain,
     /// TLS, with a valid certificate or none.

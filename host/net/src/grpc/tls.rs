@@ -59,7 +59,7 @@ fn store_name() -> ServerName<'static> {
 impl Tls {
     /// Reads the authorities, and a certificate with its key. A store's own certificate must be one that it would accept.
     pub fn load(ca: &Path, own: Option<(&Path, &Path)>, is_store: bool) -> io::Result<Self> {
-        let roots = pem::authorities(PemFile("authority", ca))?;
+        let roots = pem::ca_certificates(PemFile("authority", ca))?;
         let clients = pem::verifier(roots.clone(), true)?;
         let stores = WebPkiServerVerifier::builder_with_provider(roots, pem::provider())
             .build()
@@ -78,7 +78,7 @@ impl Tls {
                     stores
                         .verify_server_cert(first, rest, &store_name(), &[], UnixTime::now())
                         .and_then(|_| clients.verify_client_cert(first, rest, UnixTime::now()))
-                        .map_err(|error| cert.wrong(format_args!("it {}", flaw(&error))))?;
+                        .map_err(|error| cert.invalid_file(format_args!("it {}", flaw(&error))))?;
                     let mut server = pem::server(identity.clone(), Some(clients.clone()))?;
                     server.alpn_protocols = vec![HTTP_2.to_vec()];
                     server.session_storage = Arc::new(NoServerSessionStorage {});
@@ -106,8 +106,8 @@ impl Tls {
     }
 
     /// Would this certificate pass a handshake now?
-    pub fn trusts(&self, shown: &Certificate) -> bool {
-        self.clients.verify_client_cert(&shown.own, &shown.intermediates, UnixTime::now()).is_ok()
+    pub fn trusts(&self, certificate: &Certificate) -> bool {
+        self.clients.verify_client_cert(&certificate.own, &certificate.intermediates, UnixTime::now()).is_ok()
     }
 }
 

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use nokv_db::Result;
-use nokv_percolator::{self as rules, Outcome, Rows, unix_ms};
+use nokv_percolator::{self as rules, FinalStatus, Rows, unix_ms};
 use nokv_proto::Bytes;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::response::Answer;
@@ -100,7 +100,7 @@ impl<R: Rows<Error = nokv_db::Error>> Rows for Admitted<'_, R> {
         self.0.newest(key)
     }
 
-    fn outcome(&self, first_key: &[u8], start: u64) -> Result<Option<Outcome>> {
+    fn outcome(&self, first_key: &[u8], start: u64) -> Result<Option<FinalStatus>> {
         self.0.outcome(first_key, start)
     }
 
@@ -171,8 +171,8 @@ impl Group {
             pending => pending,
         };
         Ok(outcome.map(|(outcome, reply)| match outcome {
-            Outcome::Committed(commit) => self.coprocessor_answer(reply, commit),
-            Outcome::RolledBack => refused(Why::RolledBack(true)),
+            FinalStatus::Committed(commit) => self.coprocessor_answer(reply, commit),
+            FinalStatus::RolledBack => refused(Why::RolledBack(true)),
         }))
     }
 

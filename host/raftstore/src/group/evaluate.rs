@@ -5,7 +5,7 @@ use nokv_db::core::formats::batch::Op;
 use nokv_db::core::formats::cluster::{self, encode_outcome};
 use nokv_db::core::formats::{CfId, KeyRef, Kind, NEVER, Version};
 use nokv_db::{Error, Result};
-use nokv_percolator::{Change, Lock, Outcome, Rows};
+use nokv_percolator::{Change, FinalStatus, Lock, Rows};
 use nokv_proto::Bytes;
 use nokv_proto::v1::Value;
 
@@ -52,7 +52,7 @@ impl Rows for Evaluation<'_> {
         proposed.map_or_else(|| self.data.newest(key), |value| Ok(value.version))
     }
 
-    fn outcome(&self, first_key: &[u8], start: u64) -> Result<Option<Outcome>> {
+    fn outcome(&self, first_key: &[u8], start: u64) -> Result<Option<FinalStatus>> {
         let outcome = match self.overlay.outcome(first_key, start) {
             Some((outcome, _)) => Some(outcome),
             None => self.data.outcome(first_key, start)?,
@@ -86,8 +86,8 @@ impl Rows for Evaluation<'_> {
             }
             Change::Outcome(key, start, outcome) => {
                 let commit = match outcome {
-                    Outcome::Committed(commit) => Some(commit),
-                    Outcome::RolledBack => None,
+                    FinalStatus::Committed(commit) => Some(commit),
+                    FinalStatus::RolledBack => None,
                 };
                 let mut stored = Vec::new();
                 encode_outcome(commit, &mut stored);

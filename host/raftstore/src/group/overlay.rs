@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use nokv_percolator::{Lock, Outcome};
+use nokv_percolator::{FinalStatus, Lock};
 use nokv_proto::Bytes;
 use nokv_proto::v1::Value;
 
@@ -20,7 +20,7 @@ pub struct Pending {
     /// The key's proposed lock. `Some(None)` means that the lock is being removed.
     lock: Option<Option<Lock>>,
     /// Status records of transactions with this primary key: log index, start timestamp, status and coprocessor reply.
-    outcomes: Vec<(u64, u64, Outcome, Bytes)>,
+    outcomes: Vec<(u64, u64, FinalStatus, Bytes)>,
 }
 
 /// Proposed but unapplied writes, by key.
@@ -48,7 +48,7 @@ impl Overlay {
     }
 
     /// The pending status record of a transaction, with its coprocessor reply.
-    pub fn outcome(&self, first_key: &[u8], start: u64) -> Option<(Outcome, Bytes)> {
+    pub fn outcome(&self, first_key: &[u8], start: u64) -> Option<(FinalStatus, Bytes)> {
         let outcomes = &self.keys.get(first_key)?.outcomes;
         outcomes.iter().find(|(_, of, ..)| *of == start).map(|(.., outcome, reply)| (*outcome, reply.clone()))
     }
@@ -77,7 +77,14 @@ impl Overlay {
     }
 
     /// Records that the entry at `index` writes a transaction's status.
-    pub fn set_outcome(&mut self, first_key: &[u8], index: u64, start: u64, outcome: Outcome, reply: Bytes) {
+    pub fn set_outcome(
+        &mut self,
+        first_key: &[u8],
+        index: u64,
+        start: u64,
+        outcome: FinalStatus,
+        reply: Bytes,
+    ) {
         self.pending(first_key, index).outcomes.push((index, start, outcome, reply));
     }
 

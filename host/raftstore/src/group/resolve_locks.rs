@@ -8,7 +8,7 @@
 //! Both steps use the commands that a client would send. If a message is lost, the lock is reported again.
 
 use nokv_db::Result;
-use nokv_percolator::Outcome;
+use nokv_percolator::FinalStatus;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::{CheckTxn, Commit, OldLock, Rollback, Verdict};
 
@@ -28,9 +28,9 @@ impl Group {
             return Ok(());
         }
         let commit = match ctx.data.outcome(&lock.primary, lock.start)? {
-            Some(Outcome::Committed(_)) if planted::is(Bug::OldLocksAreRolledBack) => 0,
-            Some(Outcome::Committed(commit)) => commit,
-            Some(Outcome::RolledBack) => 0,
+            Some(FinalStatus::Committed(_)) if planted::is(Bug::OldLocksAreRolledBack) => 0,
+            Some(FinalStatus::Committed(commit)) => commit,
+            Some(FinalStatus::RolledBack) => 0,
             None => {
                 let (primary, now) = (lock.primary.clone(), self.state.readable_from);
                 let check = CheckTxn { primary, start: lock.start, now, ..CheckTxn::default() };

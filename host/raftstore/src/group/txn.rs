@@ -86,7 +86,7 @@ impl Group {
                 let (start, primary) = (commit.start, &commit.primary[..]);
                 if commit.at_least {
                     let bounds = (commit.commit, times.deadline_ms);
-                    rules::commit_first_before(rows, start, primary, &keys, bounds).and_then(|at| {
+                    rules::commit_primary_before(rows, start, primary, &keys, bounds).and_then(|at| {
                         let Some(at) = at else { return expire(rows, start, primary) };
                         count_as_read(&mut self.max_read_ts, at);
                         Ok(txn_answer(txn_status::Status::Committed(at)))

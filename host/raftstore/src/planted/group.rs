@@ -4,7 +4,7 @@
 
 use nokv_db::Result;
 use nokv_db::core::formats::{CfId, Kind, Version};
-use nokv_percolator::Outcome;
+use nokv_percolator::FinalStatus;
 use nokv_proto::Bytes;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
@@ -63,10 +63,10 @@ impl Group {
 
 impl Evaluation<'_> {
     /// Hides a transaction's commit record or rollback record.
-    pub(super) fn wrong_outcome(outcome: Option<Outcome>) -> Option<Outcome> {
+    pub(super) fn wrong_outcome(outcome: Option<FinalStatus>) -> Option<FinalStatus> {
         outcome.filter(|outcome| match outcome {
-            Outcome::Committed(_) => !is(Bug::OutcomesAreForgotten),
-            Outcome::RolledBack => !is(Bug::RollbacksAreForgotten),
+            FinalStatus::Committed(_) => !is(Bug::OutcomesAreForgotten),
+            FinalStatus::RolledBack => !is(Bug::RollbacksAreForgotten),
         })
     }
 

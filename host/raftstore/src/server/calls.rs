@@ -8,7 +8,7 @@
 use std::time::{Duration, Instant};
 
 use nokv_db::{Db, MemIndex, Vfs};
-use nokv_net::{Call, Held, Parcel};
+use nokv_net::{Call, MemoryCharge, ResponseBuffer};
 use nokv_proto::tonic::Status;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
@@ -41,7 +41,7 @@ pub(super) struct Calls<V: Vfs, I: MemIndex> {
 /// What a command holds of its stream until its answer leaves.
 struct Share {
     id: u64,
-    held: Held,
+    held: MemoryCharge,
     /// Bytes of the stream's large answers that have not left; `None` if this answer is not among them.
     backlog: Option<watch::Sender<usize>>,
     _quota: Quota,
@@ -123,7 +123,7 @@ impl<V: Vfs, I: MemIndex> Calls<V, I> {
         let filter = ResponseFilter { caller: call.caller().clone(), resolver: self.resolver.clone() };
         let mut reads = JoinSet::new();
         let may_read = |running: usize| {
-            running == 0 || (running < limits::READS_AT_ONCE && !call.account().is_crowded())
+            running == 0 || (running < limits::READS_AT_ONCE && !call.account().is_under_memory_pressure())
         };
         loop {
             let mut next = tokio::select! {
@@ -133,7 +133,7 @@ impl<V: Vfs, I: MemIndex> Calls<V, I> {
                 }
                 else => return Ok(()),
             };
-            let mut parcel = Parcel::new(call.account());
+            let mut parcel = ResponseBuffer::new(call.account());
             while let Some((reply, share)) = next {
                 if let Some(backlog) = &share.backlog {
                     backlog.send_modify(|bytes| *bytes -= share.held.bytes());

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
-use nokv_net::Held;
+use nokv_net::MemoryCharge;
 use nokv_proto::v1::{Request, StoreInfo};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
@@ -41,7 +41,7 @@ impl Pool {
 /// See the module.
 pub(super) enum Input {
     Call { request: Request, to: ReplyTo, quotas: Quotas, deadline: Instant },
-    Event(Event, Option<(Quota, Held)>),
+    Event(Event, Option<(Quota, MemoryCharge)>),
     Hints(Vec<StoreInfo>),
     Stop,
 }

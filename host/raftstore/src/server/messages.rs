@@ -1,6 +1,6 @@
 //! The messages of a call: weighed before they are decoded, and counted for as long as they live.
 
-use nokv_net::{Call, Held, Parcel};
+use nokv_net::{Call, MemoryCharge, ResponseBuffer};
 use nokv_proto::tonic::Status;
 use nokv_proto::{Bytes, Message, weight};
 
@@ -13,7 +13,7 @@ pub(super) const OVERHEAD_BYTES: usize = 1024;
 pub struct RawMessage {
     bytes: Bytes,
     lists: usize,
-    held: Held,
+    held: MemoryCharge,
 }
 
 fn malformed() -> Status {
@@ -31,7 +31,7 @@ impl RawMessage {
         if lists > lists_max {
             return Err(Status::resource_exhausted("the message has too many elements"));
         }
-        Ok(Some(Self { held: call.account().hold(bytes.len()), bytes, lists }))
+        Ok(Some(Self { held: call.account().charge(bytes.len()), bytes, lists }))
     }
 
     /// The memory that its lists will take.
@@ -48,13 +48,13 @@ impl RawMessage {
     ///
     /// # Errors
     /// It is malformed.
-    pub fn decode<M: Message + Default>(mut self) -> Result<(M, Held), Status> {
+    pub fn decode<M: Message + Default>(mut self) -> Result<(M, MemoryCharge), Status> {
         self.held.set(self.weight());
         Ok((M::decode(self.bytes).map_err(|_| malformed())?, self.held))
     }
 }
 
-pub(super) fn pack(parcel: &mut Parcel, message: &impl Message) {
+pub(super) fn pack(parcel: &mut ResponseBuffer, message: &impl Message) {
     parcel.push(message.encoded_len(), |bytes| message.encode(bytes).expect("a Vec grows"));
 }
 
@@ -63,7 +63,7 @@ pub(super) fn pack(parcel: &mut Parcel, message: &impl Message) {
 /// # Errors
 /// The caller has left.
 pub fn send(call: &Call, message: &impl Message) -> Result<(), Status> {
-    let mut parcel = Parcel::new(call.account());
+    let mut parcel = ResponseBuffer::new(call.account());
     pack(&mut parcel, message);
     call.send(parcel)
 }

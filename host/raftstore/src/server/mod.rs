@@ -29,7 +29,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nokv_db::{Db, Error, MemIndex, Result, Vfs};
-use nokv_net::{Bounds, Gate};
+use nokv_net::{Authenticator, ConnectionLimits};
 use nokv_proto::v1::{Lock, StoreInfo};
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Handle};
@@ -84,7 +84,7 @@ pub struct ServerOptions {
     /// A snapshot is given up when none of its pieces gets through for so long.
     pub snapshot_patience: Duration,
     /// Whom it lets in, and what it shows to other stores.
-    pub gate: Gate,
+    pub gate: Authenticator,
     /// Takes the locks that are in the way of callers who may not resolve them.
     pub resolver: Option<mpsc::Sender<Lock>>,
     /// A region that takes more on the disk is split.
@@ -121,7 +121,7 @@ impl ServerOptions {
             raft: RaftOptions::of_node(),
             snapshot_rate: limits::SNAPSHOT_RATE,
             snapshot_patience: Duration::from_secs(30),
-            gate: Gate::default(),
+            gate: Authenticator::default(),
             resolver: None,
             split_bytes: limits::SPLIT_BYTES,
             history: limits::GC_LIFETIME,
@@ -216,7 +216,7 @@ impl Server {
         let (parts, snapshots) = (Parts::new(db.clone(), budget.clone()), budget.counters.clone());
         runtime.spawn(parts.clone().sweep());
         let links = Links::new(inputs.clone(), options.gate.credentials().clone(), budget);
-        let bounds = Bounds {
+        let bounds = ConnectionLimits {
             clients: options.clients,
             client_bytes: options.client_bytes.max(limits::CLIENT_BYTES_MIN),
             files: db.options().open_files_max.saturating_add(limits::OWN_FILES),

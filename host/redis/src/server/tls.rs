@@ -36,7 +36,7 @@ impl Tls {
                             no asks for none";
                 return Err(io::Error::new(io::ErrorKind::InvalidInput, what));
             };
-            let roots = pem::authorities(PemFile("tls-ca-cert-file", ca))?;
+            let roots = pem::ca_certificates(PemFile("tls-ca-cert-file", ca))?;
             Some(pem::verifier(roots, config.clients == TlsClients::Optional)?)
         };
         let config = pem::server(identity, clients)?;

@@ -34,7 +34,7 @@ pub fn export(client: &Client, span: &Span, dir: &Path, progress: Progress<'_>) 
         return Err(BackupError::Occupied(dir.display().to_string()));
     }
     let at = client.wait(client.cluster().timestamps(1))?;
-    let _hold = client.cluster().hold(at);
+    let _hold = client.cluster().pin_snapshot(at);
     check_not_restoring(client, at)?;
     let (files, partial) = (StdFs::new(), format!("{}.nokv-export", dir.display()));
     create_dir(&files, &partial)?;

@@ -47,7 +47,7 @@ impl<V: Vfs> Backups<V> {
         create_dir(&self.fs, &self.dir)?;
         let _lock = lock(&self.fs, &self.dir)?;
         let at = client.wait(client.cluster().timestamps(1))?;
-        let _hold = client.cluster().hold(at);
+        let _hold = client.cluster().pin_snapshot(at);
         check_not_restoring(client, at)?;
         let cluster = client.cluster().id();
         let base = match self.get(None) {

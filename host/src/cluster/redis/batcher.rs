@@ -163,7 +163,7 @@ impl<N: BlockingNet> Batcher<N> {
         let (cluster, count) = (self.client.cluster(), batches.len());
         let commands = batches.iter().map(|batch| batch.commands.len() as u32).sum();
         let program = RedisProgram { batches, attaches: self.layout.colocates() }.encode_to_vec().into();
-        let ran = cluster.run(key, program, writes, if writes { commands } else { 0 }).await;
+        let ran = cluster.run_coprocessor(key, program, writes, if writes { commands } else { 0 }).await;
         let Some(reply) = ran.inspect_err(|error| self.outage.note(error, cluster))? else {
             self.paused_until_ms.store(cluster.net().now_ms() + PAUSE_MS, Ordering::Relaxed);
             return Ok(vec![RedisReport { declined: true, ..RedisReport::default() }; count]);

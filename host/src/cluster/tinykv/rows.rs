@@ -5,7 +5,7 @@
 
 use nokv_client::space::default_key;
 use nokv_net::Caller;
-use nokv_percolator::{Lock, Outcome};
+use nokv_percolator::{FinalStatus, Lock};
 use nokv_proto::Bytes;
 use nokv_proto::pb::KeyError;
 use nokv_proto::tonic::Status;
@@ -49,7 +49,7 @@ impl Rows {
 
     /// Was the transaction rolled back at this key?
     pub fn is_rolled_back(&self, key: &[u8], start: u64) -> RequestResult<bool> {
-        Ok(self.0.outcome(key, start)? == Some(Outcome::RolledBack))
+        Ok(self.0.outcome(key, start)? == Some(FinalStatus::RolledBack))
     }
 
     /// For a key without a lock or an outcome of the transaction: did a native client commit its lock, at `least` or later? That
@@ -89,7 +89,7 @@ impl Rows {
         for _ in 0..STEPS_MAX {
             let Some(entry) = self.0.get_versioned_entry(CfId::WRITE, key, below)? else { return Ok(None) };
             let start = entry.version.0;
-            if let Some(Outcome::Committed(commit)) = self.0.outcome(key, start)? {
+            if let Some(FinalStatus::Committed(commit)) = self.0.outcome(key, start)? {
                 return Ok(Some((start, commit)));
             }
             let Some(earlier) = start.checked_sub(1) else { return Ok(None) };

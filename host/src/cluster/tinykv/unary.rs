@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 
-use nokv_net::{Call, Held};
+use nokv_net::{Call, MemoryCharge};
 use nokv_proto::Message;
 use nokv_proto::tonic::Status;
 use nokv_raftstore::limits::REQUEST_LISTS_BYTES_MAX;
@@ -16,7 +16,7 @@ pub const REQUEST_BYTES_MAX: usize = 4 << 20;
 const WORK_PER_ELEMENT: usize = 6;
 
 tokio::task_local! {
-    static HELD: RefCell<Held>;
+    static HELD: RefCell<MemoryCharge>;
     static CONNECTION: u64;
 }
 
@@ -60,7 +60,7 @@ pub async fn serve<Q: Message + Default, A: Message, F: Future<Output = Result<A
     else {
         return Err(Status::invalid_argument("this method takes one request"));
     };
-    let _work = call.account().hold(WORK_PER_ELEMENT * arrived.lists());
+    let _work = call.account().charge(WORK_PER_ELEMENT * arrived.lists());
     let (request, held) = arrived.decode()?;
     let work = HELD.scope(RefCell::new(held), answer(request));
     let response = CONNECTION.scope(call.account().connection(), work).await?;

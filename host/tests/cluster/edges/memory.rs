@@ -30,7 +30,11 @@ fn get_program() -> Bytes {
 
 /// Gives the reply to `GET large`.
 pub fn wait_for_programs(site: &Site) -> Bytes {
-    until(|| site.client.wait(site.client.cluster().run("\x01large".into(), get_program(), false, 0)).ok()?)
+    until(|| {
+        site.client
+            .wait(site.client.cluster().run_coprocessor("\x01large".into(), get_program(), false, 0))
+            .ok()?
+    })
 }
 
 fn get(site: &Site, key: &'static str, times: usize) -> Vec<u8> {

@@ -231,7 +231,7 @@ fn an_expiry_without_a_hint_happens_and_a_hint_without_an_expiry_does_nothing() 
     // The test is a server that dies before it writes or deletes a hint.
     let program = program("set a 1 px 1\nsadd b x\npexpire b 1\nsadd c x", true);
     until("the program runs", || {
-        client.wait(cluster.run(key("a"), program.clone(), true, 4)).expect("an answer")
+        client.wait(cluster.run_coprocessor(key("a"), program.clone(), true, 4)).expect("an answer")
     });
     client.wait(cluster.write(vec![put(attached::hint(b"\xcc\0\0\0\0\0\0\0\0\x09c"), "")])).expect("a hint");
     until("the sweep reports it, and drops the keys", || {

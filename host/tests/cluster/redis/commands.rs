@@ -188,7 +188,8 @@ fn below_level_2_commands_are_transactions() {
     let world = World::at_level(1, Some(1));
     let server = world.server();
     assert_eq!(server.connect().pipeline("INCR n\nINCR n\nGET n"), [":1", ":2", "2"]);
-    let ran = world.client.wait(world.client.cluster().run(key("n"), Default::default(), true, 0));
+    let ran =
+        world.client.wait(world.client.cluster().run_coprocessor(key("n"), Default::default(), true, 0));
     assert_eq!(ran.expect("an answer"), None);
 }
 

@@ -82,7 +82,7 @@ fn a_repeated_program_gets_its_first_reply_after_a_split_a_leader_change_and_a_m
 
     assert_eq!([once("flushall"), once("get"), once("nonsense")], ["declined"; 3]);
     for (program, writes) in [(Bytes::from_static(b"\xff\xff"), true), (program("set a 1", false), false)] {
-        let ran = world.client.wait(world.client.cluster().run(key("a"), program, writes, 1));
+        let ran = world.client.wait(world.client.cluster().run_coprocessor(key("a"), program, writes, 1));
         assert_eq!(ran.expect("an answer"), None);
     }
     assert_eq!(once("exists a"), ":0 ");

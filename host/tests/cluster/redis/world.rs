@@ -35,7 +35,9 @@ pub fn key(name: &str) -> Bytes {
 
 /// Waits until the stores run programs.
 pub fn await_programs(client: &Client) {
-    until("programs run", || client.wait(client.cluster().run(key(""), Bytes::new(), false, 0)).ok()?);
+    until("programs run", || {
+        client.wait(client.cluster().run_coprocessor(key(""), Bytes::new(), false, 0)).ok()?
+    });
 }
 
 /// The region of a key, and which of `addresses` leads it.

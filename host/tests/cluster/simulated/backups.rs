@@ -171,7 +171,7 @@ impl Scene {
     }
 
     async fn snapshot(&self, at: u64) -> Option<Rows> {
-        let _hold = self.cluster.hold(at);
+        let _hold = self.cluster.pin_snapshot(at);
         loop {
             match rows(&self.cluster, at).await {
                 Err(error) if error.next_step() == NextStep::TryAgain => self.visit.net.sleep(100).await,

@@ -2,7 +2,7 @@
 
 use nokv_db::core::formats::cluster::decode_outcome;
 use nokv_db::{CfId, Db, Error, IterOptions, MemIndex, Result, Version, Vfs};
-use nokv_percolator::Outcome;
+use nokv_percolator::FinalStatus;
 use nokv_proto::Bytes;
 use nokv_proto::v1::Value;
 
@@ -41,14 +41,14 @@ pub trait Applied: Data + Send + Sync {
     ///
     /// # Errors
     /// As [`Applied::value`].
-    fn outcome_with_reply(&self, first_key: &[u8], start: u64) -> Result<Option<(Outcome, Bytes)>>;
+    fn outcome_with_reply(&self, first_key: &[u8], start: u64) -> Result<Option<(FinalStatus, Bytes)>>;
 }
 
 /// Splits a row of the `write` column family into the transaction status and the coprocessor reply.
-fn split_outcome(row: &[u8]) -> Result<(Outcome, &[u8])> {
+fn split_outcome(row: &[u8]) -> Result<(FinalStatus, &[u8])> {
     let (outcome, reply) = row.split_at(row.len().min(COMMITTED_BYTES));
     let commit = decode_outcome(outcome).map_err(|m| Error::malformed("family write", 0, m))?;
-    Ok((commit.map_or(Outcome::RolledBack, Outcome::Committed), reply))
+    Ok((commit.map_or(FinalStatus::RolledBack, FinalStatus::Committed), reply))
 }
 
 fn between((start, end): (&[u8], &[u8])) -> IterOptions {
@@ -85,7 +85,7 @@ impl<V: Vfs, I: MemIndex> Applied for Db<V, I> {
         locks.take(most).map(|row| row.map(|(key, _)| key)).collect()
     }
 
-    fn outcome_with_reply(&self, first_key: &[u8], start: u64) -> Result<Option<(Outcome, Bytes)>> {
+    fn outcome_with_reply(&self, first_key: &[u8], start: u64) -> Result<Option<(FinalStatus, Bytes)>> {
         let entry = self.get_versioned_entry(CfId::WRITE, first_key, Version(start))?;
         let Some(entry) = entry.filter(|entry| entry.version.0 == start) else { return Ok(None) };
         let (outcome, reply) = split_outcome(&entry.value)?;

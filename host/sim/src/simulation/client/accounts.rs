@@ -73,7 +73,7 @@ impl Client {
     pub async fn back_up(mut self) {
         while self.rest(1_000).await {
             let Ok(at) = self.cluster.timestamps(1).await else { continue };
-            let _hold = self.rng.chance(500).then(|| self.cluster.hold(at));
+            let _hold = self.rng.chance(500).then(|| self.cluster.pin_snapshot(at));
             self.recorder.observed().is_backing_up = true;
             if self.scan(at, 4_000).await.is_ok() {
                 self.recorder.count("clients: slow snapshots read whole");

@@ -77,7 +77,7 @@ impl Client {
         let value = self.recorder.observed().tick();
         let (append, program) =
             (Step::Append { key, value }, [&value.to_le_bytes()[..], &key_of(key)].concat());
-        match self.cluster.run(key_of(key), program.into(), true, 0).await {
+        match self.cluster.run_coprocessor(key_of(key), program.into(), true, 0).await {
             Ok(Some(old)) => {
                 self.recorder.count("clients: programs that ran at a leader");
                 self.note_txn(vec![read(key, &old), append], value, Ok(()))

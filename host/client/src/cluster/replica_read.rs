@@ -6,13 +6,13 @@ use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 
 use super::Cluster;
-use super::routes::Route;
+use super::region_cache::Route;
+use crate::backoff::Backoff;
 use crate::net::Net;
 use crate::options::ReadFrom;
-use crate::patience::Patience;
 
 /// A replica that did not help is left out for so many times the wait that it cost.
-const SHUN_FACTOR: u64 = 10;
+const EXCLUSION_FACTOR: u64 = 10;
 
 impl<N: Net> Cluster<N> {
     /// The answer of a replica, if this is a read, the options want one asked, and it has an answer.
@@ -20,22 +20,25 @@ impl<N: Net> Cluster<N> {
         &self,
         route: &Route,
         request: &Request,
-        patience: &Patience,
+        backoff: &Backoff,
     ) -> Option<Answer> {
         let (net, from) = (&self.inner.net, &self.inner.options.read_from);
         if *from == ReadFrom::Leader || !matches!(request.command, Some(Command::Get(_) | Command::Scan(_))) {
             return None;
         }
         let began_ms = net.now_ms();
-        let readers = self.inner.routes.lock().readers(route, from, began_ms);
+        let readers = self.inner.region_cache.lock().readers(route, from, began_ms);
         let chosen = readers.get(net.random() as usize % readers.len().max(1));
         let (store, address) = chosen.filter(|(store, _)| *store != route.store)?;
-        let half = Patience::new(net, patience.left_ms(net) / 2);
+        let half = Backoff::new(net, backoff.left_ms(net) / 2);
         match self.call(address, Request { any_replica: true, ..request.clone() }, &half).await {
             Ok(Answer::Refusal(refusal)) if matches!(refusal.why, Some(Why::Locked(_))) => None,
             Ok(Answer::Refusal(_)) | Err(_) => {
                 let now_ms = net.now_ms();
-                self.inner.routes.lock().shun(*store, now_ms + (now_ms - began_ms + 1) * SHUN_FACTOR);
+                self.inner
+                    .region_cache
+                    .lock()
+                    .exclude(*store, now_ms + (now_ms - began_ms + 1) * EXCLUSION_FACTOR);
                 None
             }
             Ok(answer) => Some(answer),

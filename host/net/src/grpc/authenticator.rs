@@ -18,10 +18,10 @@ use tokio::sync::{Notify, watch};
 use tonic::codegen::http::HeaderMap;
 
 use super::reloaded::Reloaded;
-use super::{Caller, CredentialFiles, Credentials, Grant, Shown, invalid};
+use super::{Caller, CredentialFiles, Credentials, Grant, PeerIdentity, invalid};
 
 /// Between two looks at the files.
-const RELOAD_EVERY: Duration = Duration::from_secs(1);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The SHA-256 of a token.
 pub type TokenHash = [u8; 32];
@@ -48,34 +48,34 @@ pub struct TokenFile {
 
 /// Whom a store lets in. The default lets in everybody, without TLS.
 #[derive(Clone, Default)]
-pub struct Gate {
+pub struct Authenticator {
     credentials: Credentials,
     tokens: Option<Arc<Reloaded<Tokens>>>,
     needs_certificate: bool,
 }
 
-impl fmt::Debug for Gate {
+impl fmt::Debug for Authenticator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Gate").field("credentials", &self.credentials).finish_non_exhaustive()
     }
 }
 
 /// The other end of a connection.
-pub(super) struct Visitor {
-    shown: Shown,
+pub(super) struct Peer {
+    identity: PeerIdentity,
     /// The tokens that it has used, with the rights they had then.
     used: Mutex<Tokens>,
     /// Told when the connection may stay.
-    pub admitted: Notify,
+    pub authenticated: Notify,
 }
 
-impl Visitor {
-    pub fn new(shown: Shown) -> Self {
-        Self { shown, used: Mutex::default(), admitted: Notify::new() }
+impl Peer {
+    pub fn new(identity: PeerIdentity) -> Self {
+        Self { identity, used: Mutex::default(), authenticated: Notify::new() }
     }
 }
 
-impl Gate {
+impl Authenticator {
     /// Reads the files of a store.
     ///
     /// # Errors
@@ -107,15 +107,15 @@ impl Gate {
     }
 
     /// Who sends a request with these headers, or why it is refused.
-    pub(super) fn admit(&self, visitor: &Visitor, headers: &HeaderMap) -> Result<Caller, &'static str> {
-        match &visitor.shown {
-            Shown::Plain if self.is_open() => return Ok(Caller::Store),
-            Shown::Plain => return Err("the node accepts only TLS"),
-            Shown::Tls(Some(certificate)) if certificate.is_store() => return Ok(Caller::Store),
-            Shown::Tls(None) if self.needs_certificate => {
+    pub(super) fn authenticate(&self, peer: &Peer, headers: &HeaderMap) -> Result<Caller, &'static str> {
+        match &peer.identity {
+            PeerIdentity::Plain if self.is_open() => return Ok(Caller::Store),
+            PeerIdentity::Plain => return Err("the node accepts only TLS"),
+            PeerIdentity::Tls(Some(certificate)) if certificate.is_store() => return Ok(Caller::Store),
+            PeerIdentity::Tls(None) if self.needs_certificate => {
                 return Err("the node asks for a client certificate");
             }
-            Shown::Tls(_) => {}
+            PeerIdentity::Tls(_) => {}
         }
         let Some(tokens) = &self.tokens else { return Ok(Caller::Client) };
         let header = headers.get("authorization").and_then(|header| header.to_str().ok()?.split_once(' '));
@@ -123,21 +123,21 @@ impl Gate {
             .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
             .ok_or("the node asks for a token")?;
         let hash = hash_token(token);
-        // ORDER: the lock before the list, so that `still_admits` misses no token of an older list.
-        let mut used = visitor.used.lock();
+        // ORDER: the lock before the list, so that `is_still_valid` misses no token of an older list.
+        let mut used = peer.used.lock();
         let grant = tokens.get().get(&hash).cloned().ok_or("the token is unknown, or was revoked")?;
         Ok(Caller::Token(used.entry(hash).or_insert(grant).clone()))
     }
 
     /// Does everything that a visitor has shown still count, with the same rights?
-    pub(super) fn still_admits(&self, visitor: &Visitor) -> bool {
-        if let (Shown::Tls(Some(certificate)), Some(tls)) = (&visitor.shown, &self.credentials.tls)
+    pub(super) fn is_still_valid(&self, peer: &Peer) -> bool {
+        if let (PeerIdentity::Tls(Some(certificate)), Some(tls)) = (&peer.identity, &self.credentials.tls)
             && !tls.get().trusts(certificate)
         {
             return false;
         }
         let Some(tokens) = &self.tokens else { return true };
-        visitor.used.lock().iter().all(|(hash, grant)| tokens.get().get(hash) == Some(grant))
+        peer.used.lock().iter().all(|(hash, grant)| tokens.get().get(hash) == Some(grant))
     }
 
     /// Keeps reading the files, and tells of every change.
@@ -145,7 +145,7 @@ impl Gate {
         let Some(tls) = &self.credentials.tls else { return };
         let (mut last_tls, mut last_tokens) = (tls.get(), self.tokens.as_ref().map(|tokens| tokens.get()));
         loop {
-            tokio::time::sleep(RELOAD_EVERY).await;
+            tokio::time::sleep(RELOAD_INTERVAL).await;
             let mut is_changed = has_changed(tls, &mut last_tls).await;
             if let Some((tokens, last)) = self.tokens.as_ref().zip(last_tokens.as_mut()) {
                 is_changed |= has_changed(tokens, last).await;

@@ -5,73 +5,83 @@
 
 use crate::error::ClusterError;
 use crate::net::Net;
-use crate::options::{DENIALS_MAX, HOPS_MAX, PAUSE_MS_MAX, PAUSE_MS_MIN};
+use crate::options::{BACKOFF_MS_MAX, BACKOFF_MS_MIN, DENIALS_MAX, REDIRECTS_MAX};
 
 /// The time that an operation has left.
 #[derive(Debug, Clone)]
-pub(crate) struct Patience {
-    until: u64,
-    pauses: u32,
-    hops: u32,
+pub(crate) struct Backoff {
+    deadline_ms: u64,
+    retries: u32,
+    redirects: u32,
     /// A try may take so many times as long as usual.
-    stretch: u64,
+    timeout_factor: u64,
     denials: u32,
 }
 
-impl Patience {
+impl Backoff {
     /// For an operation that begins now and may take so long.
     pub(crate) fn new<N: Net>(net: &N, ms: u64) -> Self {
-        Self { until: net.now_ms().saturating_add(ms), pauses: 0, hops: 0, stretch: 1, denials: 0 }
+        Self {
+            deadline_ms: net.now_ms().saturating_add(ms),
+            retries: 0,
+            redirects: 0,
+            timeout_factor: 1,
+            denials: 0,
+        }
     }
 
     pub(crate) fn left_ms<N: Net>(&self, net: &N) -> u64 {
-        self.until.saturating_sub(net.now_ms())
+        self.deadline_ms.saturating_sub(net.now_ms())
     }
 
     /// How long the next try may take.
     pub(crate) fn try_ms<N: Net>(&self, net: &N, usual_ms: u64) -> u64 {
-        self.left_ms(net).min(usual_ms.saturating_mul(self.stretch)).max(1)
+        self.left_ms(net).min(usual_ms.saturating_mul(self.timeout_factor)).max(1)
     }
 
     /// Gives one try all the time.
-    pub(crate) const fn for_one_try(self) -> Self {
-        Self { stretch: u64::MAX, ..self }
+    pub(crate) const fn for_single_attempt(self) -> Self {
+        Self { timeout_factor: u64::MAX, ..self }
     }
 
     /// Gives further tries twice the time.
-    pub(crate) const fn stretch(&mut self) {
-        self.stretch = self.stretch.saturating_mul(2);
+    pub(crate) const fn double_timeout(&mut self) {
+        self.timeout_factor = self.timeout_factor.saturating_mul(2);
     }
 
     /// How often it has waited.
-    pub(crate) const fn pauses(&self) -> usize {
-        self.pauses as usize
+    pub(crate) const fn retries(&self) -> usize {
+        self.retries as usize
     }
 
     /// Waits, `at_least` so many milliseconds, or gives up with `cause`.
-    pub(crate) async fn pause<N: Net>(
+    pub(crate) async fn wait<N: Net>(
         &mut self,
         net: &N,
         at_least: u64,
         cause: ClusterError,
     ) -> Result<(), ClusterError> {
-        let longest = PAUSE_MS_MIN.saturating_mul(1 << self.pauses.min(16)).min(PAUSE_MS_MAX);
+        let longest = BACKOFF_MS_MIN.saturating_mul(1 << self.retries.min(16)).min(BACKOFF_MS_MAX);
         let ms = at_least.saturating_add(longest / 2 + net.random() % (longest / 2 + 1));
         self.denials += u32::from(matches!(cause, ClusterError::Denied { .. }));
         if ms >= self.left_ms(net) || self.denials >= DENIALS_MAX {
             return Err(cause);
         }
-        self.pauses = self.pauses.saturating_add(1);
+        self.retries = self.retries.saturating_add(1);
         net.sleep(ms).await;
         Ok(())
     }
 
     /// Goes on at once, because the answer said where to. Who is sent around in circles waits.
-    pub(crate) async fn hop<N: Net>(&mut self, net: &N, cause: ClusterError) -> Result<(), ClusterError> {
-        if self.hops < HOPS_MAX {
-            self.hops += 1;
+    pub(crate) async fn redirect<N: Net>(
+        &mut self,
+        net: &N,
+        cause: ClusterError,
+    ) -> Result<(), ClusterError> {
+        if self.redirects < REDIRECTS_MAX {
+            self.redirects += 1;
             return Ok(());
         }
-        self.pause(net, 0, cause).await
+        self.wait(net, 0, cause).await
     }
 }

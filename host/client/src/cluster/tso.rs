@@ -17,11 +17,11 @@ use parking_lot::Mutex;
 
 use super::Cluster;
 use super::locate::CONTROL;
-use super::send::{Miss, protocol};
+use super::send::{AttemptError, protocol};
+use crate::backoff::Backoff;
 use crate::error::{ClusterError, Result};
 use crate::net::{Net, within};
-use crate::options::TIMES_MAX;
-use crate::patience::Patience;
+use crate::options::TSO_BATCH_MAX;
 
 /// The wall time of most nodes minus cluster time, in milliseconds.
 ///
@@ -42,29 +42,29 @@ impl ClockOffset {
 }
 
 #[derive(Default)]
-pub(super) struct Times(Mutex<State>);
+pub(super) struct TsoClient(Mutex<State>);
 
 #[derive(Default)]
 struct State {
     waiting: Vec<Waiter>,
     /// Somebody asks for those who wait.
-    asking: bool,
+    in_flight: bool,
     /// The highest timestamp that this client was given.
     last: u64,
     /// The clock offset that came with it.
     clock_offset_ms: i64,
     /// Why there is none, since the last one came.
-    trouble: Option<ClusterError>,
+    last_error: Option<ClusterError>,
 }
 
 struct Waiter {
     count: u32,
     above: u64,
-    give: oneshot::Sender<Result<u64>>,
+    sender: oneshot::Sender<Result<u64>>,
 }
 
 /// What a request brought.
-enum Asked {
+enum TsoReply {
     Range(TimeRange),
     /// Nobody can have a timestamp above this one yet.
     Limit(u64),
@@ -72,26 +72,28 @@ enum Asked {
 
 impl<N: Net> Cluster<N> {
     /// The first of `count` timestamps in a row that lie above `above`, and above all that were handed out before.
-    pub(super) async fn time(&self, count: u32, above: u64, patience: &Patience) -> Result<u64> {
-        if !(1..=TIMES_MAX).contains(&count) {
-            return Err(ClusterError::Invalid(format!("{count} timestamps at once, of 1 to {TIMES_MAX}")));
+    pub(super) async fn get_timestamps(&self, count: u32, above: u64, backoff: &Backoff) -> Result<u64> {
+        if !(1..=TSO_BATCH_MAX).contains(&count) {
+            return Err(ClusterError::Invalid(format!(
+                "{count} timestamps at once, of 1 to {TSO_BATCH_MAX}"
+            )));
         }
-        let (give, given) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let is_first = {
-            let mut state = self.inner.times.0.lock();
-            state.waiting.push(Waiter { count, above, give });
-            !mem::replace(&mut state.asking, true)
+            let mut state = self.inner.tso.0.lock();
+            state.waiting.push(Waiter { count, above, sender });
+            !mem::replace(&mut state.in_flight, true)
         };
         if is_first {
             let cluster = self.clone();
-            self.inner.net.spawn(Box::pin(async move { cluster.ask_for_all().await }));
+            self.inner.net.spawn(Box::pin(async move { cluster.run_tso_batches().await }));
         }
-        match within(&self.inner.net, patience.left_ms(&self.inner.net), given).await {
-            Some(Ok(given)) => given,
+        match within(&self.inner.net, backoff.left_ms(&self.inner.net), receiver).await {
+            Some(Ok(result)) => result,
             Some(Err(oneshot::Canceled)) => Err(ClusterError::Closed),
             None => {
-                let trouble = self.inner.times.0.lock().trouble.clone();
-                Err(ClusterError::NoTime(Box::new(trouble.unwrap_or(ClusterError::NoLeader(1)))))
+                let last_error = self.inner.tso.0.lock().last_error.clone();
+                Err(ClusterError::NoTime(Box::new(last_error.unwrap_or(ClusterError::NoLeader(1)))))
             }
         }
     }
@@ -99,64 +101,64 @@ impl<N: Net> Cluster<N> {
     /// How cluster time relates to wall time, as of the last timestamp that this client was given. Expiries in [`Value`](crate::Value)
     /// and [`Mutation`](crate::Mutation) are in cluster time.
     pub fn clock_offset(&self) -> ClockOffset {
-        ClockOffset(self.inner.times.0.lock().clock_offset_ms)
+        ClockOffset(self.inner.tso.0.lock().clock_offset_ms)
     }
 
     /// Makes sure that every timestamp from now on is above `passed`, before anyone is told of it.
-    pub(super) async fn pass(&self, passed: u64, patience: &Patience) -> Result<()> {
-        if passed <= self.inner.times.0.lock().last {
+    pub(super) async fn advance_tso(&self, passed: u64, backoff: &Backoff) -> Result<()> {
+        if passed <= self.inner.tso.0.lock().last {
             return Ok(());
         }
-        self.time(1, passed, patience).await.map(|_| ())
+        self.get_timestamps(1, passed, backoff).await.map(|_| ())
     }
 
     /// Asks until nobody waits.
-    async fn ask_for_all(&self) {
-        let times = &self.inner.times;
-        let mut pace = Patience::new(&self.inner.net, u64::MAX);
+    async fn run_tso_batches(&self) {
+        let tso = &self.inner.tso;
+        let mut backoff = Backoff::new(&self.inner.net, u64::MAX);
         loop {
-            let batch = times.take_waiting();
+            let batch = tso.take_waiting();
             if batch.is_empty() {
                 return;
             }
-            match self.ask_for(&batch).await {
-                Ok(Asked::Range(range)) => {
-                    times.hand_out(batch, range);
-                    pace = Patience::new(&self.inner.net, u64::MAX);
+            match self.request_batch(&batch).await {
+                Ok(TsoReply::Range(range)) => {
+                    tso.distribute(batch, range);
+                    backoff = Backoff::new(&self.inner.net, u64::MAX);
                 }
-                Ok(Asked::Limit(limit)) => times.refuse_above(batch, limit),
+                Ok(TsoReply::Limit(limit)) => tso.refuse_above(batch, limit),
                 Err(error @ ClusterError::Denied { .. }) => {
-                    batch.into_iter().for_each(|waiter| drop(waiter.give.send(Err(error.clone()))));
+                    batch.into_iter().for_each(|waiter| drop(waiter.sender.send(Err(error.clone()))));
                 }
                 Err(error) => {
-                    times.put_back(batch, error.clone());
-                    let _ = pace.pause(&self.inner.net, 0, error).await;
+                    tso.requeue(batch, error.clone());
+                    let _ = backoff.wait(&self.inner.net, 0, error).await;
                 }
             }
         }
     }
 
     /// Tries for the time of one try. After that, those who came meanwhile count, too.
-    async fn ask_for(&self, batch: &[Waiter]) -> Result<Asked> {
+    async fn request_batch(&self, batch: &[Waiter]) -> Result<TsoReply> {
         let net = &self.inner.net;
         let count = batch.iter().map(|waiter| waiter.count).sum();
-        let last = self.inner.times.0.lock().last;
+        let last = self.inner.tso.0.lock().last;
         let above = batch.iter().map(|waiter| waiter.above).max().unwrap_or(0);
-        let mut patience = Patience::new(net, self.inner.options.try_ms);
+        let mut backoff = Backoff::new(net, self.inner.options.try_ms);
         loop {
-            let route = self.locate(&CONTROL, &mut patience).await?;
+            let route = self.locate(&CONTROL, &mut backoff).await?;
             let command = Command::Time(Time { count, above });
-            match self.try_at(&route, command, 0, &patience).await {
+            match self.try_command(&route, command, 0, &backoff).await {
                 Ok(Answer::TimeRange(range)) if is_above(&range, above.max(last)) => {
-                    return Ok(Asked::Range(range));
+                    return Ok(TsoReply::Range(range));
                 }
                 Ok(_) => return Err(protocol(&route.address, "no new timestamps when asked for some")),
-                Err(Miss::Again(again)) => match again.time_limit {
-                    Some(limit) if limit < above => return Ok(Asked::Limit(limit)),
-                    _ => again.wait(net, &mut patience).await?,
+                Err(AttemptError::Retry(retry)) => match retry.time_limit {
+                    Some(limit) if limit < above => return Ok(TsoReply::Limit(limit)),
+                    _ => retry.wait(net, &mut backoff).await?,
                 },
-                Err(Miss::Refused(refused)) => return Err(refused.into_error()),
-                Err(Miss::Never(error)) => return Err(error),
+                Err(AttemptError::Refused(refused)) => return Err(refused.into_error()),
+                Err(AttemptError::Fatal(error)) => return Err(error),
             }
         }
     }
@@ -167,23 +169,23 @@ fn is_above(range: &TimeRange, last: u64) -> bool {
     range.count > 0 && range.first > last && range.first.checked_add(u64::from(range.count)).is_some()
 }
 
-impl Times {
+impl TsoClient {
     /// Those whom the next request serves. If there are none, who comes next has to ask.
     fn take_waiting(&self) -> Vec<Waiter> {
         let mut state = self.0.lock();
-        state.waiting.retain(|waiter| !waiter.give.is_canceled());
+        state.waiting.retain(|waiter| !waiter.sender.is_canceled());
         let mut count = 0;
         let fits = state.waiting.iter().take_while(|waiter| {
             count += waiter.count;
-            count <= TIMES_MAX
+            count <= TSO_BATCH_MAX
         });
         let fits = fits.count();
         let batch: Vec<Waiter> = state.waiting.drain(..fits).collect();
-        state.asking = !batch.is_empty();
+        state.in_flight = !batch.is_empty();
         batch
     }
 
-    fn hand_out(&self, batch: Vec<Waiter>, range: TimeRange) {
+    fn distribute(&self, batch: Vec<Waiter>, range: TimeRange) {
         let mut state = self.0.lock();
         let (mut next, end) = (range.first, range.first + u64::from(range.count));
         (state.last, state.clock_offset_ms) = (end - 1, range.clock_offset_ms);
@@ -195,10 +197,10 @@ impl Times {
                 continue;
             }
             // If it is gone, so is its timestamp.
-            let _ = waiter.give.send(Ok(next));
+            let _ = waiter.sender.send(Ok(next));
             next = after;
         }
-        state.trouble = None;
+        state.last_error = None;
         state.waiting.splice(..0, unserved);
     }
 
@@ -206,14 +208,14 @@ impl Times {
     fn refuse_above(&self, batch: Vec<Waiter>, limit: u64) {
         let (refused, others): (Vec<_>, Vec<_>) = batch.into_iter().partition(|waiter| waiter.above > limit);
         for waiter in refused {
-            let _ = waiter.give.send(Err(protocol("a store", "a timestamp far above the cluster's time")));
+            let _ = waiter.sender.send(Err(protocol("a store", "a timestamp far above the cluster's time")));
         }
         self.0.lock().waiting.splice(..0, others);
     }
 
-    fn put_back(&self, batch: Vec<Waiter>, trouble: ClusterError) {
+    fn requeue(&self, batch: Vec<Waiter>, last_error: ClusterError) {
         let mut state = self.0.lock();
         state.waiting.splice(..0, batch);
-        state.trouble = Some(trouble);
+        state.last_error = Some(last_error);
     }
 }

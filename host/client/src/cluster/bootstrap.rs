@@ -22,10 +22,10 @@ use nokv_proto::v1::{Form, FormAnswer, Init, StoreInfo};
 
 use super::Cluster;
 use super::send::{protocol, run_all};
+use crate::backoff::Backoff;
 use crate::error::{ClusterError, NextStep, Result};
 use crate::net::Net;
 use crate::options::STORES_MAX;
-use crate::patience::Patience;
 
 /// Between two attempts, at least.
 const RETRY_MS: u64 = 50;
@@ -42,14 +42,14 @@ struct Voter {
 }
 
 #[derive(Default)]
-struct Survey {
+struct Discovery {
     /// In the order in which they were found.
     voters: Vec<Voter>,
     /// Stores that are named and do not answer, by id (0 = unknown) and address.
     missing: BTreeMap<(u64, String), ClusterError>,
 }
 
-impl Survey {
+impl Discovery {
     fn voter(&self, id: u64) -> Option<&Voter> {
         self.voters.iter().find(|voter| voter.info.id == id)
     }
@@ -78,7 +78,7 @@ impl Survey {
     }
 
     /// An address that does not answer, and whose store nobody knows the id of.
-    fn nameless(&self) -> Option<&String> {
+    fn unidentified(&self) -> Option<&String> {
         // An address without an id may be that of a store which is counted already.
         let is_counted = |address: &String| self.missing.keys().any(|(id, at)| *id != 0 && at == address);
         self.missing.keys().find(|(id, address)| *id == 0 && !is_counted(address)).map(|(_, address)| address)
@@ -87,7 +87,7 @@ impl Survey {
     /// The store that all are to vote for.
     fn founder(&self) -> Result<&Voter> {
         // Without its id the cluster could not call it in later, and it could found a second one.
-        if let Some(address) = self.nameless() {
+        if let Some(address) = self.unidentified() {
             let why = "no answer; a node names it with --join, so it must run for init".to_owned();
             return Err(ClusterError::Unreachable { address: address.clone(), why });
         }
@@ -123,8 +123,9 @@ impl<N: Net> Cluster<N> {
             .iter()
             .map(|address| StoreInfo { address: address.clone(), ..StoreInfo::default() })
             .collect();
-        let members =
-            |survey: &Survey, _: &Voter| survey.voters.iter().map(|voter| voter.info.clone()).collect();
+        let members = |discovery: &Discovery, _: &Voter| {
+            discovery.voters.iter().map(|voter| voter.info.clone()).collect()
+        };
         let stores =
             self.form_with(&seeds, seeds.len(), Init { replicas, ..Init::default() }, members).await?;
         Ok(stores.iter().map(|store| store.id).collect())
@@ -137,7 +138,7 @@ impl<N: Net> Cluster<N> {
         cuts: Vec<Bytes>,
         replicas: u32,
     ) -> Result<()> {
-        let members = |_: &Survey, founder: &Voter| {
+        let members = |_: &Discovery, founder: &Voter| {
             // A concurrent attempt may have chosen a store that this caller left out.
             let is_listed =
                 stores.iter().any(|store| store.id == founder.info.id || store.address == founder.address);
@@ -152,28 +153,28 @@ impl<N: Net> Cluster<N> {
         seeds: &[StoreInfo],
         required: usize,
         mut init: Init,
-        members: impl Fn(&Survey, &Voter) -> Vec<StoreInfo> + Sync,
+        members: impl Fn(&Discovery, &Voter) -> Vec<StoreInfo> + Sync,
     ) -> Result<Vec<StoreInfo>> {
         if seeds.is_empty() {
             return Err(ClusterError::Invalid("a cluster without stores".to_owned()));
         }
         // 0 stands for none.
         init.cluster = self.inner.net.random().max(1);
-        let (mut patience, replicas) = (self.patience(), init.replicas);
+        let (mut backoff, replicas) = (self.backoff(), init.replicas);
         loop {
             let attempt = async {
-                let survey = self.survey(seeds, required, &patience).await?;
-                let founder = survey.founder()?;
-                self.vote(&survey, founder.info.id, &patience).await?;
-                init.stores = members(&survey, founder);
+                let discovery = self.discover(seeds, required, &backoff).await?;
+                let founder = discovery.founder()?;
+                self.vote(&discovery, founder.info.id, &backoff).await?;
+                init.stores = members(&discovery, founder);
                 // The stores that are down will join, so they count for the default.
                 let with_data = init.stores.iter().filter(|store| !store.no_data).count();
                 let is_large =
-                    survey.missing_count() > 0 && with_data + survey.missing_count() >= LARGE as usize;
+                    discovery.missing_count() > 0 && with_data + discovery.missing_count() >= LARGE as usize;
                 init.replicas = if replicas == 0 && is_large { LARGE } else { replicas };
                 // It waits for several syncs.
-                let patience = patience.clone().for_one_try();
-                match self.ask(&founder.address, Command::Init(init.clone()), &patience).await? {
+                let backoff = backoff.clone().for_single_attempt();
+                match self.ask(&founder.address, Command::Init(init.clone()), &backoff).await? {
                     Answer::Done(_) => Ok(()),
                     _ => Err(protocol(&founder.address, "no word on a new cluster")),
                 }
@@ -185,7 +186,7 @@ impl<N: Net> Cluster<N> {
                     return Ok(init.stores);
                 }
                 Err(error) if error.next_step() == NextStep::TryAgain => {
-                    patience.pause(&self.inner.net, RETRY_MS, error).await?;
+                    backoff.wait(&self.inner.net, RETRY_MS, error).await?;
                 }
                 Err(error) => return Err(error),
             }
@@ -193,13 +194,13 @@ impl<N: Net> Cluster<N> {
     }
 
     /// Has all stores of the survey vote for store `id`.
-    async fn vote(&self, survey: &Survey, id: u64, patience: &Patience) -> Result<()> {
-        let mut order: Vec<&Voter> = survey.voters.iter().collect();
+    async fn vote(&self, discovery: &Discovery, id: u64, backoff: &Backoff) -> Result<()> {
+        let mut order: Vec<&Voter> = discovery.voters.iter().collect();
         // ORDER: the founder stands before it gets votes, and other candidates give way before their votes move.
         order.sort_by_key(|voter| (voter.info.id != id, voter.vote != Some(voter.info.id), voter.info.id));
         for voter in order {
             let Some(previous) = voter.vote.filter(|vote| *vote != id) else { continue };
-            let answer = self.ask_form(&voter.address, Form { founder: id, previous }, patience).await?;
+            let answer = self.ask_form(&voter.address, Form { founder: id, previous }, backoff).await?;
             if answer.is_none_or(|answer| answer.founder != id) {
                 return Err(ClusterError::Busy("another init".to_owned()));
             }
@@ -208,8 +209,8 @@ impl<N: Net> Cluster<N> {
     }
 
     /// `None`: the store is of an earlier release.
-    async fn ask_form(&self, address: &str, form: Form, patience: &Patience) -> Result<Option<FormAnswer>> {
-        match self.ask(address, Command::Form(form), patience).await {
+    async fn ask_form(&self, address: &str, form: Form, backoff: &Backoff) -> Result<Option<FormAnswer>> {
+        match self.ask(address, Command::Form(form), backoff).await {
             Ok(Answer::FormAnswer(answer)) => Ok(Some(answer)),
             Ok(_) => Err(protocol(address, "no vote when asked for one")),
             // An earlier release refuses all that it does not know as meant for another cluster.
@@ -219,9 +220,9 @@ impl<N: Net> Cluster<N> {
     }
 
     /// The store at an address, and those that it names. `id` is the one that it must have, or 0.
-    async fn inspect(&self, id: u64, address: &str, patience: &Patience) -> Result<(Voter, Vec<StoreInfo>)> {
+    async fn inspect(&self, id: u64, address: &str, backoff: &Backoff) -> Result<(Voter, Vec<StoreInfo>)> {
         let Answer::StatusAnswer(status) =
-            self.ask(address, Command::Status(Default::default()), patience).await?
+            self.ask(address, Command::Status(Default::default()), backoff).await?
         else {
             return Err(protocol(address, "no status when asked for one"));
         };
@@ -235,28 +236,28 @@ impl<N: Net> Cluster<N> {
         if !status.empty {
             return Err(ClusterError::OtherCluster { address, expected: 0, found: status.cluster });
         }
-        let answer = self.ask_form(&address, Form::default(), patience).await?;
+        let answer = self.ask_form(&address, Form::default(), backoff).await?;
         let vote = answer.as_ref().map(|answer| answer.founder);
         Ok((Voter { info, address, vote }, answer.unwrap_or_default().peers))
     }
 
-    async fn survey(&self, seeds: &[StoreInfo], required: usize, patience: &Patience) -> Result<Survey> {
-        let mut survey = Survey::default();
+    async fn discover(&self, seeds: &[StoreInfo], required: usize, backoff: &Backoff) -> Result<Discovery> {
+        let mut discovery = Discovery::default();
         let mut wave: Vec<(u64, String)> = seeds.iter().map(|seed| (0, seed.address.clone())).collect();
         let (mut asked, mut are_seeds) = (BTreeSet::new(), true);
         while !wave.is_empty() {
             let answers = wave
                 .iter()
                 .enumerate()
-                .map(|(at, (id, address))| async move { (at, self.inspect(*id, address, patience).await) });
+                .map(|(at, (id, address))| async move { (at, self.inspect(*id, address, backoff).await) });
             let answers: BTreeMap<usize, _> = run_all(answers.collect()).await.into_iter().collect();
             let mut next = Vec::new();
             for (target, (at, answer)) in wave.into_iter().zip(answers) {
                 match answer {
                     Ok((voter, peers)) => {
                         next.extend(peers.into_iter().map(|peer| (peer.id, peer.address)));
-                        match survey.voter(voter.info.id) {
-                            None => survey.voters.push(voter),
+                        match discovery.voter(voter.info.id) {
+                            None => discovery.voters.push(voter),
                             Some(twin) if twin.info.address == voter.info.address => {}
                             Some(twin) => {
                                 let (one, other, id) = (&twin.address, voter.address, voter.info.id);
@@ -270,17 +271,17 @@ impl<N: Net> Cluster<N> {
                     Err(error) if are_seeds && at < required => return Err(error),
                     // It counts if a store names it.
                     Err(_) if are_seeds => {}
-                    Err(error) => drop(survey.missing.insert(target, error)),
+                    Err(error) => drop(discovery.missing.insert(target, error)),
                 }
             }
-            next.retain(|target| survey.voter(target.0).is_none() && asked.insert(target.clone()));
+            next.retain(|target| discovery.voter(target.0).is_none() && asked.insert(target.clone()));
             if asked.len() > STORES_MAX {
                 return Err(ClusterError::Invalid(format!("the stores name more than {STORES_MAX} others")));
             }
             (wave, are_seeds) = (next, false);
         }
-        let voters = &survey.voters;
-        survey.missing.retain(|(id, _), _| voters.iter().all(|voter| voter.info.id != *id));
-        Ok(survey)
+        let voters = &discovery.voters;
+        discovery.missing.retain(|(id, _), _| voters.iter().all(|voter| voter.info.id != *id));
+        Ok(discovery)
     }
 }

@@ -37,7 +37,7 @@ pub(crate) fn covers(region: &Region, key: &[u8]) -> bool {
 }
 
 #[derive(Debug)]
-struct Known {
+struct CachedRegion {
     region: Arc<Region>,
     /// The store to ask: its leader's, as far as is known.
     store: u64,
@@ -46,24 +46,24 @@ struct Known {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Routes {
+pub(crate) struct RegionCache {
     /// By first key.
-    regions: BTreeMap<Bytes, Known>,
+    regions: BTreeMap<Bytes, CachedRegion>,
     stores: BTreeMap<u64, Arc<str>>,
     /// Zones of stores, and until when a store is not asked to read for a leader.
     zones: BTreeMap<u64, String>,
-    shunned: BTreeMap<u64, u64>,
+    excluded_until: BTreeMap<u64, u64>,
 }
 
-impl Routes {
+impl RegionCache {
     /// The way to the region of `key`, if it is known.
     pub(crate) fn find(&self, key: &[u8]) -> Option<Route> {
-        let (_, known) =
+        let (_, cached) =
             self.regions.range::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back()?;
-        let address = self.stores.get(&known.store)?;
-        covers(&known.region, key).then(|| Route {
-            region: known.region.clone(),
-            store: known.store,
+        let address = self.stores.get(&cached.store)?;
+        covers(&cached.region, key).then(|| Route {
+            region: cached.region.clone(),
+            store: cached.store,
             address: address.clone(),
         })
     }
@@ -91,13 +91,14 @@ impl Routes {
             ReadFrom::Zone(zone) => self.zones.get(store) == Some(zone),
         };
         let stores = route.region.peers.iter().map(|peer| peer.store).filter(is_wanted);
-        let stores = stores.filter(|store| self.shunned.get(store).is_none_or(|until| *until <= now_ms));
+        let stores =
+            stores.filter(|store| self.excluded_until.get(store).is_none_or(|until| *until <= now_ms));
         stores.filter_map(|store| Some((store, self.stores.get(&store)?.clone()))).collect()
     }
 
-    /// A store is not among the [`Routes::readers`] until then.
-    pub(crate) fn shun(&mut self, store: u64, until_ms: u64) {
-        self.shunned.insert(store, until_ms);
+    /// A store is not among the [`RegionCache::readers`] until then.
+    pub(crate) fn exclude(&mut self, store: u64, until_ms: u64) {
+        self.excluded_until.insert(store, until_ms);
     }
 
     pub(crate) fn regions(&self) -> usize {
@@ -109,11 +110,11 @@ impl Routes {
             if !store.zone.is_empty() {
                 self.zones.insert(store.id, store.zone.clone());
             }
-            if self.stores.get(&store.id).is_some_and(|known| **known == *store.address) {
+            if self.stores.get(&store.id).is_some_and(|cached| **cached == *store.address) {
                 continue;
             }
             if self.stores.len() >= STORES_MAX {
-                (self.stores, self.zones, self.shunned) = Default::default();
+                (self.stores, self.zones, self.excluded_until) = Default::default();
             }
             self.stores.insert(store.id, Arc::from(&*store.address));
         }
@@ -127,8 +128,8 @@ impl Routes {
         }
         let overlapping = self.overlapping(&region);
         let same = overlapping.iter().map(|start| &self.regions[start]).find(|k| k.region.id == region.id);
-        let age = |region: &Region| (region.version, region.members_version);
-        if same.is_some_and(|same| age(&same.region) > age(&region)) {
+        let epoch = |region: &Region| (region.version, region.members_version);
+        if same.is_some_and(|same| epoch(&same.region) > epoch(&region)) {
             return false;
         }
         let led = region.peers.iter().find(|peer| peer.id == leader && leader != 0).map(|peer| peer.store);
@@ -142,7 +143,8 @@ impl Routes {
         if self.regions.len() >= REGIONS_MAX {
             self.regions.clear();
         }
-        self.regions.insert(region.start.clone(), Known { region: Arc::new(region), store, failures: 0 });
+        self.regions
+            .insert(region.start.clone(), CachedRegion { region: Arc::new(region), store, failures: 0 });
         true
     }
 
@@ -150,57 +152,58 @@ impl Routes {
     fn overlapping(&self, region: &Region) -> Vec<Bytes> {
         let start = &region.start[..];
         let before = self.regions.range::<[u8], _>((Bound::Unbounded, Bound::Excluded(start))).next_back();
-        let before = before.filter(|(_, known)| covers(&known.region, start));
+        let before = before.filter(|(_, cached)| covers(&cached.region, start));
         let inside = self.regions.range::<[u8], _>((Bound::Included(start), Bound::Unbounded));
         let inside = inside.take_while(|(start, _)| region.end.is_empty() || **start < region.end);
         before.into_iter().chain(inside).map(|(start, _)| start.clone()).collect()
     }
 
-    fn known(&mut self, route: &Route) -> Option<&mut Known> {
-        self.regions.get_mut(&route.region.start).filter(|known| known.region.id == route.region.id)
+    fn cached(&mut self, route: &Route) -> Option<&mut CachedRegion> {
+        self.regions.get_mut(&route.region.start).filter(|cached| cached.region.id == route.region.id)
     }
 
     /// The store answered for the region.
-    pub(crate) fn served(&mut self, route: &Route) {
-        if let Some(known) = self.known(route) {
-            known.failures = 0;
+    pub(crate) fn record_success(&mut self, route: &Route) {
+        if let Some(cached) = self.cached(route) {
+            cached.failures = 0;
         }
     }
 
     /// Nothing of this region is right any more.
-    pub(crate) fn forget(&mut self, route: &Route) {
-        if self.known(route).is_some() {
+    pub(crate) fn invalidate(&mut self, route: &Route) {
+        if self.cached(route).is_some() {
             self.regions.remove(&route.region.start);
         }
     }
 
     /// A store says who leads. False if that says nothing new.
-    pub(crate) fn hint(&mut self, route: &Route, hint: &NotLeader) -> bool {
+    pub(crate) fn update_leader(&mut self, route: &Route, hint: &NotLeader) -> bool {
         self.learn_stores(hint.store.as_slice());
         let Some(leader) = hint.leader.filter(|leader| leader.store != route.store) else { return false };
         if !self.stores.contains_key(&leader.store) {
             return false;
         }
-        let Some(known) = self.known(route) else { return true };
-        known.store = leader.store;
+        let Some(cached) = self.cached(route) else { return true };
+        cached.store = leader.store;
         true
     }
 
     /// The store did not help: the next peer is asked. When all were, the region is forgotten, because its members may have
     /// changed.
-    pub(crate) fn turn(&mut self, route: &Route) {
+    pub(crate) fn switch_peer(&mut self, route: &Route) {
         let Self { regions, stores, .. } = self;
-        let known = regions.get_mut(&route.region.start).filter(|known| known.region.id == route.region.id);
+        let cached =
+            regions.get_mut(&route.region.start).filter(|cached| cached.region.id == route.region.id);
         // Somebody else may have turned already.
-        let Some(known) = known.filter(|known| known.store == route.store) else { return };
-        let peers = &known.region.peers;
-        let at = peers.iter().position(|peer| peer.store == known.store).unwrap_or(0);
+        let Some(cached) = cached.filter(|cached| cached.store == route.store) else { return };
+        let peers = &cached.region.peers;
+        let at = peers.iter().position(|peer| peer.store == cached.store).unwrap_or(0);
         let others = peers.iter().cycle().skip(at + 1).take(peers.len()).map(|peer| peer.store);
-        let next = others.into_iter().find(|store| *store != known.store && stores.contains_key(store));
-        known.failures += 1;
+        let next = others.into_iter().find(|store| *store != cached.store && stores.contains_key(store));
+        cached.failures += 1;
         match next {
-            Some(next) if known.failures < known.region.peers.len() => known.store = next,
-            _ => self.forget(route),
+            Some(next) if cached.failures < cached.region.peers.len() => cached.store = next,
+            _ => self.invalidate(route),
         }
     }
 }
@@ -217,67 +220,69 @@ mod tests {
         Region { id, start, end, version, members_version: 1, peers }
     }
 
-    fn routes() -> Routes {
-        let mut routes = Routes::default();
+    fn region_cache() -> RegionCache {
+        let mut region_cache = RegionCache::default();
         let store = |id| StoreInfo { id, address: format!("store{id}:1"), ..StoreInfo::default() };
-        routes.learn_stores(&[store(1), store(2), store(3)]);
-        routes
+        region_cache.learn_stores(&[store(1), store(2), store(3)]);
+        region_cache
     }
 
-    fn found(routes: &Routes, key: &str) -> Option<(u64, u64)> {
-        routes.find(key.as_bytes()).map(|route| (route.region.id, route.store))
+    fn found(region_cache: &RegionCache, key: &str) -> Option<(u64, u64)> {
+        region_cache.find(key.as_bytes()).map(|route| (route.region.id, route.store))
     }
 
     #[test]
     fn a_split_replaces_what_it_covers_and_an_older_description_does_not_come_back() {
-        let mut routes = routes();
-        assert!(routes.learn(region(1, 1, "a", ""), 12));
-        assert_eq!(found(&routes, "x"), Some((1, 2)));
-        assert_eq!(found(&routes, "A"), None);
-        assert!(routes.learn(region(1, 2, "a", "m"), 0) && routes.learn(region(2, 2, "m", ""), 23));
-        assert_eq!(found(&routes, "b"), Some((1, 2)), "its leader is the one from before");
-        assert_eq!(found(&routes, "m"), Some((2, 3)));
-        assert!(!routes.learn(region(1, 1, "a", ""), 11));
-        assert_eq!(found(&routes, "x"), Some((2, 3)));
+        let mut region_cache = region_cache();
+        assert!(region_cache.learn(region(1, 1, "a", ""), 12));
+        assert_eq!(found(&region_cache, "x"), Some((1, 2)));
+        assert_eq!(found(&region_cache, "A"), None);
+        assert!(
+            region_cache.learn(region(1, 2, "a", "m"), 0) && region_cache.learn(region(2, 2, "m", ""), 23)
+        );
+        assert_eq!(found(&region_cache, "b"), Some((1, 2)), "its leader is the one from before");
+        assert_eq!(found(&region_cache, "m"), Some((2, 3)));
+        assert!(!region_cache.learn(region(1, 1, "a", ""), 11));
+        assert_eq!(found(&region_cache, "x"), Some((2, 3)));
         // A merge: the left one takes the range of the right one.
-        assert!(routes.learn(region(1, 3, "a", ""), 0));
-        assert_eq!((found(&routes, "x"), routes.regions()), (Some((1, 2)), 1));
+        assert!(region_cache.learn(region(1, 3, "a", ""), 0));
+        assert_eq!((found(&region_cache, "x"), region_cache.regions()), (Some((1, 2)), 1));
     }
 
     #[test]
-    fn who_does_not_help_is_followed_by_the_next_until_all_were_asked() {
-        let mut routes = routes();
-        routes.learn(region(1, 1, "a", ""), 12);
+    fn failures_rotate_through_all_peers_and_then_invalidate_the_region() {
+        let mut region_cache = region_cache();
+        region_cache.learn(region(1, 1, "a", ""), 12);
         let mut asked = Vec::new();
-        while let Some(route) = routes.find(b"k") {
+        while let Some(route) = region_cache.find(b"k") {
             asked.push(route.store);
-            routes.turn(&route);
+            region_cache.switch_peer(&route);
             // A second command that failed at the same store changes nothing.
-            routes.turn(&route);
+            region_cache.switch_peer(&route);
         }
         assert_eq!(asked, [2, 3, 1]);
     }
 
     #[test]
     fn a_hint_is_followed_unless_it_names_the_store_that_gave_it() {
-        let mut routes = routes();
-        routes.learn(region(1, 1, "a", ""), 11);
-        let route = routes.find(b"k").expect("just learned");
+        let mut region_cache = region_cache();
+        region_cache.learn(region(1, 1, "a", ""), 11);
+        let route = region_cache.find(b"k").expect("just learned");
         let hint = |store| NotLeader { region: 1, leader: Some(Peer { id: 10 + store, store }), store: None };
-        assert!(!routes.hint(&route, &hint(1)));
-        assert!(!routes.hint(&route, &hint(9)), "nobody knows where store 9 is");
-        assert!(routes.hint(&route, &hint(3)));
-        assert_eq!(found(&routes, "k"), Some((1, 3)));
+        assert!(!region_cache.update_leader(&route, &hint(1)));
+        assert!(!region_cache.update_leader(&route, &hint(9)), "nobody knows where store 9 is");
+        assert!(region_cache.update_leader(&route, &hint(3)));
+        assert_eq!(found(&region_cache, "k"), Some((1, 3)));
         let info = StoreInfo { id: 9, address: "store9:1".to_string(), ..StoreInfo::default() };
-        assert!(routes.hint(&route, &NotLeader { store: Some(info), ..hint(9) }));
-        assert_eq!(found(&routes, "k"), Some((1, 9)));
+        assert!(region_cache.update_leader(&route, &NotLeader { store: Some(info), ..hint(9) }));
+        assert_eq!(found(&region_cache, "k"), Some((1, 9)));
     }
 
     #[test]
     fn an_impossible_region_is_not_learned() {
-        let mut routes = routes();
-        assert!(!routes.learn(region(1, 1, "m", "a"), 0));
-        assert!(!routes.learn(Region { peers: Vec::new(), ..region(1, 1, "a", "m") }, 0));
-        assert_eq!(routes.regions(), 0);
+        let mut region_cache = region_cache();
+        assert!(!region_cache.learn(region(1, 1, "m", "a"), 0));
+        assert!(!region_cache.learn(Region { peers: Vec::new(), ..region(1, 1, "a", "m") }, 0));
+        assert_eq!(region_cache.regions(), 0);
     }
 }

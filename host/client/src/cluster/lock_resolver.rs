@@ -15,11 +15,11 @@ use nokv_proto::v1::txn_status::Status;
 use nokv_proto::v1::{CheckTxn, Commit, Lock, Rollback};
 
 use super::Cluster;
-use super::send::{Refused, protocol};
+use super::send::{TxnRefusal, protocol};
+use crate::backoff::Backoff;
 use crate::error::{ClusterError, Result};
 use crate::net::Net;
-use crate::options::PASSED_MAX;
-use crate::patience::Patience;
+use crate::options::BYPASSED_TXNS_MAX;
 
 /// Where a reader stands.
 #[derive(Debug, Clone, Default)]
@@ -27,29 +27,29 @@ pub(super) struct Reader {
     /// Its timestamp; 0 = the newest values.
     pub(super) at: u64,
     /// Starts of transactions that cannot commit at or below it any more.
-    passed: Vec<u64>,
+    bypassed: Vec<u64>,
 }
 
 impl Reader {
     pub(super) const fn at(at: u64) -> Self {
-        Self { at, passed: Vec::new() }
+        Self { at, bypassed: Vec::new() }
     }
 
-    pub(super) fn passed(&self) -> Vec<u64> {
-        self.passed.clone()
+    pub(super) fn bypassed(&self) -> Vec<u64> {
+        self.bypassed.clone()
     }
 
-    fn pass(&mut self, start: u64) {
-        if self.passed.len() >= PASSED_MAX {
-            self.passed.remove(0);
+    fn bypass(&mut self, start: u64) {
+        if self.bypassed.len() >= BYPASSED_TXNS_MAX {
+            self.bypassed.remove(0);
         }
-        self.passed.push(start);
+        self.bypassed.push(start);
     }
 }
 
 /// Who wants to know about a transaction.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Asker {
+pub(super) struct StatusQuery {
     /// A timestamp from after the reason to ask.
     pub(super) now: u64,
     /// The transaction may not commit at or below this one any more; 0: leave it.
@@ -60,36 +60,36 @@ pub(super) struct Asker {
 
 impl<N: Net> Cluster<N> {
     /// Gets a lock out of a reader's way.
-    pub(super) async fn read_past(
+    pub(super) async fn resolve_for_read(
         &self,
         lock: Lock,
         reader: &mut Reader,
-        patience: &mut Patience,
+        backoff: &mut Backoff,
     ) -> Result<()> {
-        let now = self.time(1, 0, patience).await?;
+        let now = self.get_timestamps(1, 0, backoff).await?;
         let at = if reader.at == 0 { now } else { reader.at };
-        let asker = Asker { now, push: at, ttl_ms: lock.ttl_ms };
-        let status = self.check_txn(&lock.primary, lock.start, asker, patience).await?;
+        let query = StatusQuery { now, push: at, ttl_ms: lock.ttl_ms };
+        let status = self.check_txn(&lock.primary, lock.start, query, backoff).await?;
         match status {
             Status::AliveMs(_) => {
                 reader.at = at;
-                reader.pass(lock.start);
+                reader.bypass(lock.start);
             }
             Status::Committed(commit) if reader.at == 0 || commit <= reader.at => {
-                self.remove_lock(lock, status, patience).await?;
+                self.finish_lock(lock, status, backoff).await?;
             }
             _ => {
-                reader.pass(lock.start);
-                self.remove_lock_later(lock, status);
+                reader.bypass(lock.start);
+                self.finish_lock_in_background(lock, status);
             }
         }
         Ok(())
     }
 
     /// A writer met a lock: it waits a little, unless the lock's transaction is over.
-    pub(super) async fn give_way(&self, lock: Lock, patience: &mut Patience) -> Result<()> {
-        match self.remove_if_over(lock, patience).await? {
-            Some(held) => patience.pause(&self.inner.net, 0, held).await,
+    pub(super) async fn resolve_for_write(&self, lock: Lock, backoff: &mut Backoff) -> Result<()> {
+        match self.resolve_if_finished(lock, backoff).await? {
+            Some(locked) => backoff.wait(&self.inner.net, 0, locked).await,
             None => Ok(()),
         }
     }
@@ -99,22 +99,22 @@ impl<N: Net> Cluster<N> {
     /// # Errors
     /// [`ClusterError::Locked`] while the transaction lives; any other [`ClusterError`].
     pub async fn resolve_lock(&self, lock: Lock) -> Result<()> {
-        self.remove_if_over(lock, &mut self.patience()).await?.map_or(Ok(()), Err)
+        self.resolve_if_finished(lock, &mut self.backoff()).await?.map_or(Ok(()), Err)
     }
 
     /// Removes a lock whose transaction is over. Else it gives the error of who can't wait.
-    pub(super) async fn remove_if_over(
+    pub(super) async fn resolve_if_finished(
         &self,
         lock: Lock,
-        patience: &mut Patience,
+        backoff: &mut Backoff,
     ) -> Result<Option<ClusterError>> {
-        let now = self.time(1, 0, patience).await?;
-        let asker = Asker { now, push: 0, ttl_ms: lock.ttl_ms };
-        let status = self.check_txn(&lock.primary, lock.start, asker, patience).await?;
+        let now = self.get_timestamps(1, 0, backoff).await?;
+        let query = StatusQuery { now, push: 0, ttl_ms: lock.ttl_ms };
+        let status = self.check_txn(&lock.primary, lock.start, query, backoff).await?;
         if matches!(status, Status::AliveMs(_)) {
             return Ok(Some(ClusterError::Locked { key: lock.key, start: lock.start }));
         }
-        self.remove_lock(lock, status, patience).await.map(|()| None)
+        self.finish_lock(lock, status, backoff).await.map(|()| None)
     }
 
     /// What became of a transaction. One that expired is given up by this question.
@@ -122,24 +122,24 @@ impl<N: Net> Cluster<N> {
         &self,
         primary: &Bytes,
         start: u64,
-        asker: Asker,
-        patience: &mut Patience,
+        query: StatusQuery,
+        backoff: &mut Backoff,
     ) -> Result<Status> {
-        let Asker { mut now, push, ttl_ms } = asker;
+        let StatusQuery { mut now, push, ttl_ms } = query;
         loop {
             let command = Command::CheckTxn(CheckTxn { primary: primary.clone(), start, now, push, ttl_ms });
-            let status = match self.send(primary, &command, patience).await? {
+            let status = match self.send(primary, &command, backoff).await? {
                 Ok(Answer::TxnStatus(status)) => status.status,
                 Ok(_) => None,
                 // The lock that was met is gone since, and so are all others: nothing is left to do, as after a rollback.
-                Err(Refused::Forgotten(_)) if ttl_ms != 0 => Some(Status::RolledBack(true)),
+                Err(TxnRefusal::Forgotten(_)) if ttl_ms != 0 => Some(Status::RolledBack(true)),
                 Err(refused) => return Err(refused.into_error()),
             };
             match status {
                 Some(Status::NotLockedYet(_)) => {
-                    let held = ClusterError::Locked { key: primary.clone(), start };
-                    patience.pause(&self.inner.net, 0, held).await?;
-                    now = self.time(1, 0, patience).await?;
+                    let locked = ClusterError::Locked { key: primary.clone(), start };
+                    backoff.wait(&self.inner.net, 0, locked).await?;
+                    now = self.get_timestamps(1, 0, backoff).await?;
                 }
                 Some(status) => return Ok(status),
                 None => return Err(protocol("a leader", "no status of a transaction when asked for one")),
@@ -148,7 +148,7 @@ impl<N: Net> Cluster<N> {
     }
 
     /// Ends a transaction that is over at the key of `lock`, too.
-    async fn remove_lock(&self, lock: Lock, status: Status, patience: &mut Patience) -> Result<()> {
+    async fn finish_lock(&self, lock: Lock, status: Status, backoff: &mut Backoff) -> Result<()> {
         let Lock { key, primary, start, .. } = lock;
         // What decides a transaction also removes the lock of its first key.
         if key == primary {
@@ -161,20 +161,20 @@ impl<N: Net> Cluster<N> {
             }
             _ => Command::Rollback(Rollback { start, primary, keys }),
         };
-        match self.send(&key, &command, patience).await? {
-            Ok(_) | Err(Refused::Forgotten(_)) => Ok(()),
+        match self.send(&key, &command, backoff).await? {
+            Ok(_) | Err(TxnRefusal::Forgotten(_)) => Ok(()),
             Err(refused) => Err(refused.into_error()),
         }
     }
 
     /// The same in the background. If too much goes on there already, the lock stays for the next one who meets it.
-    fn remove_lock_later(&self, lock: Lock, status: Status) {
+    fn finish_lock_in_background(&self, lock: Lock, status: Status) {
         if lock.key == lock.primary {
             return;
         }
         let cluster = self.clone();
-        let _ = self.try_later(async move {
-            let _ = cluster.remove_lock(lock, status, &mut cluster.patience()).await;
+        let _ = self.try_spawn(async move {
+            let _ = cluster.finish_lock(lock, status, &mut cluster.backoff()).await;
         });
     }
 }
