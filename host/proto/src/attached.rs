@@ -1,53 +1,58 @@
-//! Attached rows: rows that belong to a Redis key and lie directly behind it, so that one region holds both.
+//! Co-located ("attached") rows: rows that sort directly after the Redis key that owns them, so that one region holds
+//! both.
 //!
 //! ```text
-//! attached row := owner MARK 'e' row           an element; `row` is its key in the table of the Redis server
-//!               | owner MARK 's' row           a score
+//! attached row := owner MARK 'e' row           an element; `row` is its key in the Redis server's table
+//!               | owner MARK 's' row           a sorted-set score
 //!               | owner MARK 'x' unix_ms u64   the owner's expiry
-//! hint         := key in the order of expiry, MARK
-//! homed value  := 0x80 value | 0x81 length u16, key, value      names the owner of a collection's rows; 0x80: its own key
+//! hint         := expiry index key, MARK       an expiry index entry that refers to a co-located expiry
+//! homed value  := 0x80 value | 0x81 length u16, key, value
 //! ```
-//! Integers are big-endian.
+//! Integers are big-endian. A homed value is a collection's header, prefixed with its *home*: the key under which its
+//! rows are stored. 0x80 means the collection's own key.
 //!
-//! 1. They are ordinary versioned rows. Scans and feeds leave them out unless the caller asks for them.
-//! 2. No key of a user contains [`MARK`]. Only its first byte is zero, so its first occurrence ends the owner.
-//! 3. [`FENCE`] is written before the first of them.
+//! 1. Co-located rows are ordinary MVCC rows. Scans and change feeds omit them unless the caller requests them.
+//! 2. No user key contains [`MARK`]. Only the marker's first byte is zero, so its first occurrence ends the owner key.
+//! 3. [`FENCE`] is written before the first co-located row.
 
-/// The level from which stores know attached rows.
+/// The cluster version that introduced co-located rows.
 pub const LEVEL: u32 = 3;
-/// Stands between a key and its rows.
+/// Separates the owner key from the suffix of a co-located row.
 pub const MARK: &[u8] = b"\0\x01\xf5nokv\xc0\x9e\xd3";
-/// Every backup and export reads across this key. Once it exists, stores refuse that to callers that would miss attached rows.
+/// A key that every backup and export scans. Once it exists, stores reject such scans from clients that would miss
+/// co-located rows.
 pub const FENCE: &[u8] = b"\xcd";
-/// The longest key that gets elements attached. Each row repeats it.
+/// Maximum length of a key whose elements are co-located with it. Each row repeats the key.
 pub const HOME_BYTES_MAX: usize = 512;
-/// As the next expiry in a region's report: an attached expiry is older than the history, and no server has acted on it.
+/// Special value of `RegionReport::expires_at`: a co-located expiry is older than the GC safe point, and no Redis
+/// server has handled it.
 pub const OVERDUE: u64 = 1;
 
-/// The byte behind the mark of an element.
+/// The tag byte that follows [`MARK`] in an element row.
 pub const ELEMENT: u8 = b'e';
-/// That of a score.
+/// The tag byte of a sorted-set score row.
 pub const SCORE: u8 = b's';
-/// That of an expiry.
+/// The tag byte of an expiry row.
 pub const EXPIRY: u8 = b'x';
 
-/// Bits in the kind byte of a homed head. Earlier releases do not know that kind, so they refuse a command before it changes anything.
+/// Bits set in the type byte of a collection with co-located rows. Older releases do not recognise the type, so they
+/// reject a command before it changes anything.
 pub const HOMED_KIND: u8 = 0xd0;
 
-/// The spaces of Redis keys, and that of the order of expiry.
+/// The key-space prefixes of Redis keys, and of the expiry index.
 const KEY_SPACES: [u8; 2] = [1, 201];
 const EXPIRY_SPACE: u8 = 204;
-/// Bytes before the key in that order: two spaces and a time.
+/// Length of the prefix of an expiry index key: two space bytes and the expiry time.
 const EXPIRY_PREFIX_BYTES: usize = 10;
 const OWN_HOME: u8 = 0x80;
 const OTHER_HOME: u8 = 0x81;
 
-/// The key of a row of `owner`.
+/// Builds the key of a row co-located with `owner`.
 pub fn key(owner: &[u8], tag: u8, row: &[u8]) -> Vec<u8> {
     [owner, MARK, &[tag], row].concat()
 }
 
-/// The owner of an attached row or a hint, and what follows the mark. `None` for any other key.
+/// Splits the key of a co-located row or expiry index entry at [`MARK`]. Returns `None` for any other key.
 pub fn split(key: &[u8]) -> Option<(&[u8], &[u8])> {
     let from = match key.first()? {
         space if KEY_SPACES.contains(space) => 1,
@@ -58,34 +63,35 @@ pub fn split(key: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((&key[..at], &key[at + MARK.len()..]))
 }
 
-/// The owner of an attached row. Any other key is its own.
+/// Returns the owner of a co-located row, or the key itself for any other key.
 pub fn owner(key: &[u8]) -> &[u8] {
     split(key).map_or(key, |(owner, _)| owner)
 }
 
-/// The first key behind all rows of `owner`.
+/// Returns the smallest key greater than all co-located rows of `owner`.
 pub fn behind(owner: &[u8]) -> Vec<u8> {
     let mut end = [owner, MARK].concat();
     end[owner.len() + MARK.len() - 1] += 1;
     end
 }
 
-/// The key of the hint that stands for this key in the order of expiry.
+/// Appends [`MARK`] to an expiry index key, which marks the entry as referring to a co-located expiry.
 pub fn hint(key: &[u8]) -> Vec<u8> {
     [key, MARK].concat()
 }
 
-/// Is this the key of a hint?
+/// Returns whether `key` is an expiry index entry built by [`hint`].
 pub fn is_hint(key: &[u8]) -> bool {
     key.first() == Some(&EXPIRY_SPACE) && split(key).is_some()
 }
 
-/// The time of an attached expiry, in Unix milliseconds.
+/// Returns the expiry time, in milliseconds, if `key` is a co-located expiry row.
 pub fn expiry(key: &[u8]) -> Option<u64> {
     split(key)?.1.strip_prefix(&[EXPIRY])?.try_into().ok().map(u64::from_be_bytes)
 }
 
-/// A homed value. `home` has at most [`HOME_BYTES_MAX`] bytes; `None`: the value's own key.
+/// Prefixes a collection header with its home, the key that owns its rows (at most [`HOME_BYTES_MAX`] bytes). `None`
+/// means the collection's own key.
 pub fn with_home(home: Option<&[u8]>, value: &[u8]) -> Vec<u8> {
     match home {
         None => [&[OWN_HOME], value].concat(),
@@ -93,7 +99,7 @@ pub fn with_home(home: Option<&[u8]>, value: &[u8]) -> Vec<u8> {
     }
 }
 
-/// The arguments of [`with_home`], if these bytes can be its result.
+/// The inverse of [`with_home`]. Returns `None` if the bytes have no valid home prefix.
 pub fn split_home(bytes: &[u8]) -> Option<(Option<&[u8]>, &[u8])> {
     match bytes {
         [OWN_HOME, value @ ..] => Some((None, value)),
@@ -105,8 +111,8 @@ pub fn split_home(bytes: &[u8]) -> Option<(Option<&[u8]>, &[u8])> {
     }
 }
 
-/// The kind byte and value of a Redis key, without the home if it has one. `None` for a string, and for a row that is no
-/// Redis key.
+/// Returns the type byte and value of a Redis key, with any home prefix removed. Returns `None` for a string, and for a
+/// row that is not a Redis key.
 pub fn without_home<'a>(key: &[u8], meta: u8, value: &'a [u8]) -> Option<(u8, &'a [u8])> {
     let plain = match split_home(value) {
         Some((_, plain)) => (meta ^ HOMED_KIND, plain),

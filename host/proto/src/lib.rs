@@ -1,11 +1,11 @@
-//! The messages of a cluster on the wire, and the service that takes them.
+//! The cluster's wire protocol: protobuf messages and gRPC services.
 //!
-//! Who may call it: the packages of the cluster. The `.proto` files in `proto/` are the source, also for clients in other
-//! languages. The code in `src/generated` is made from them: `NOKV_BLESS=1 cargo test -p nokv-proto` writes it again, and the
-//! same test fails when it is out of date. So building needs neither `protoc` nor a generator.
+//! The `.proto` files in `proto/` are the source, also for clients in other languages. The code generated from them is
+//! checked in under `src/generated`, so building needs neither `protoc` nor a generator. `NOKV_BLESS=1 cargo test -p
+//! nokv-proto` regenerates it; without the variable, the test fails if the code is out of date.
 //!
-//! 1. Numbers of fields are never used for anything else.
-//! 2. A field that a reader does not know is passed over; one that is missing has its zero value.
+//! 1. Field numbers are never reused.
+//! 2. A reader skips unknown fields, and a missing field has its zero value.
 #![forbid(unsafe_code)]
 
 pub use bytes::{Buf, BufMut, Bytes};
@@ -15,13 +15,13 @@ pub use tonic;
 pub mod attached;
 pub mod weight;
 
-/// Version 1 of the wire.
+/// Version 1 of the native protocol.
 #[allow(missing_docs, clippy::all, reason = "generated; the .proto files have the comments")]
 pub mod v1 {
     include!("generated/nokv.v1.rs");
 }
 
-/// The wire of NoKV 0.7, for its clients.
+/// The protocol of NoKV 0.7, served for compatibility with its clients.
 #[allow(missing_docs, clippy::all, reason = "generated; the .proto files have the comments")]
 pub mod pb {
     include!("generated/pb.rs");

@@ -1,24 +1,24 @@
-//! The memory that a request will take once it is decoded, found without allocating.
+//! Estimates, without allocating, how much memory a request will need once it is decoded.
 //!
-//! An empty element of a list has two bytes on the wire and up to hundreds in memory. The table of all lists is generated from
-//! the `.proto` files.
+//! An empty element of a repeated field takes two bytes on the wire but up to hundreds in memory. The table of repeated
+//! fields is generated from the `.proto` files.
 
 use prost::encoding::{WireType, decode_key, decode_varint};
 
-/// A field that is a list, or leads to one.
+/// A repeated field, or a message field that contains one.
 enum Field {
-    /// Numbers, packed or not.
+    /// A repeated numeric field, packed or not.
     Numbers,
-    /// Bytes of each element (0 if it is no list), and the fields inside it by their numbers.
+    /// The in-memory size of each element (0 if the field is not repeated), and its nested fields by field number.
     Items(usize, &'static [(u32, Field)]),
 }
 
 include!("generated/lists.rs");
 
-/// Bytes of the lists in a request to the method `path`; `None` if the request is malformed or the method unknown.
-/// Counting stops once they are above `most`.
+/// Returns the decoded size in bytes of the repeated fields in a request to the gRPC method `path`; `None` if the
+/// request is malformed or the method unknown. Counting stops once the size exceeds `most`.
 pub fn of_lists(path: &str, request: &[u8], most: usize) -> Option<usize> {
-    // A list grows by doubling.
+    // A `Vec` grows by doubling, so it may allocate twice its length.
     walk(fields_of(path)?, request, most / 2).map(|bytes| bytes.saturating_mul(2))
 }
 
