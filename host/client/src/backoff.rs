@@ -1,25 +1,25 @@
-//! How long an operation goes on, and how it waits between tries.
+//! An operation's deadline and its exponential retry backoff.
 //!
-//! 1. A wait that would pass the deadline does not begin: the operation ends with what stood in its way last.
-//! 2. Waits grow, and differ from client to client, so that those who failed together do not come back together.
+//! 1. If a backoff would pass the deadline, the operation fails immediately with its last error.
+//! 2. Backoff has random jitter, so that clients that failed together do not retry together.
 
 use crate::error::ClusterError;
 use crate::net::Net;
 use crate::options::{BACKOFF_MS_MAX, BACKOFF_MS_MIN, DENIALS_MAX, REDIRECTS_MAX};
 
-/// The time that an operation has left.
+/// The deadline and retry state of one operation.
 #[derive(Debug, Clone)]
 pub(crate) struct Backoff {
     deadline_ms: u64,
     retries: u32,
     redirects: u32,
-    /// A try may take so many times as long as usual.
+    /// Multiplier for the timeout of a single attempt.
     timeout_factor: u64,
     denials: u32,
 }
 
 impl Backoff {
-    /// For an operation that begins now and may take so long.
+    /// Starts an operation whose deadline is `ms` milliseconds from now.
     pub(crate) fn new<N: Net>(net: &N, ms: u64) -> Self {
         Self {
             deadline_ms: net.now_ms().saturating_add(ms),
@@ -34,27 +34,28 @@ impl Backoff {
         self.deadline_ms.saturating_sub(net.now_ms())
     }
 
-    /// How long the next try may take.
+    /// Returns the timeout of the next attempt, in milliseconds.
     pub(crate) fn try_ms<N: Net>(&self, net: &N, usual_ms: u64) -> u64 {
         self.left_ms(net).min(usual_ms.saturating_mul(self.timeout_factor)).max(1)
     }
 
-    /// Gives one try all the time.
+    /// Lets a single attempt use all the time until the deadline.
     pub(crate) const fn for_single_attempt(self) -> Self {
         Self { timeout_factor: u64::MAX, ..self }
     }
 
-    /// Gives further tries twice the time.
+    /// Doubles the timeout of later attempts.
     pub(crate) const fn double_timeout(&mut self) {
         self.timeout_factor = self.timeout_factor.saturating_mul(2);
     }
 
-    /// How often it has waited.
+    /// Returns the number of backoffs so far.
     pub(crate) const fn retries(&self) -> usize {
         self.retries as usize
     }
 
-    /// Waits, `at_least` so many milliseconds, or gives up with `cause`.
+    /// Sleeps for `at_least` milliseconds plus the next backoff. Returns `cause` instead if the sleep would pass the
+    /// deadline or access was denied too often.
     pub(crate) async fn wait<N: Net>(
         &mut self,
         net: &N,
@@ -72,7 +73,8 @@ impl Backoff {
         Ok(())
     }
 
-    /// Goes on at once, because the answer said where to. Who is sent around in circles waits.
+    /// Allows an immediate retry after a redirect. Backs off after [`REDIRECTS_MAX`] redirects, so that a redirect loop
+    /// does not spin.
     pub(crate) async fn redirect<N: Net>(
         &mut self,
         net: &N,

@@ -1,8 +1,12 @@
-//! The client for programs that block: each call waits in the thread that makes it.
+//! The blocking client: each call blocks the calling thread.
 //!
-//! One thread more carries the connections. Calls may come from any thread, also from one that runs a runtime of its
-//! own.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "here the client meets threads")]
+//! One background thread drives the connections. Any thread may make calls, including a worker of another async
+//! runtime.
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "this module implements the real threads"
+)]
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -21,19 +25,19 @@ use crate::wire::Wire;
 
 mod api;
 
-/// More of them would wake each other for nothing: they only pass messages on.
+/// One I/O thread is enough: it only forwards messages, and more threads would add wake-ups.
 const THREADS: usize = 1;
 
 /// A [`Net`] whose callers can block.
 pub trait BlockingNet: Net {
-    /// Holds up the caller until `work` is done. The jobs of [`Net::spawn`] go on meanwhile.
+    /// Blocks the calling thread until `work` completes. Tasks started by [`Net::spawn`] keep running.
     fn block_on<T>(&self, work: impl Future<Output = T>) -> T;
 }
 
-/// A client of a cluster. Clones are the same client; its connections end with the last one.
+/// A blocking cluster client. Clones share their state and connections, which close when the last clone is dropped.
 ///
-/// It implements [`nokv_db::CoreApi`], so one program runs on a directory or on a cluster. For all that a cluster can do, such as
-/// transactions, see [`Client::cluster`].
+/// It implements [`nokv_db::CoreApi`], so the same code can run on an embedded database or on a cluster. For the full
+/// API, including transactions, see [`Client::cluster`].
 pub struct Client<N: Net = Wire> {
     cluster: Cluster<N>,
     closed: Arc<AtomicBool>,
@@ -52,7 +56,7 @@ impl<N: Net> std::fmt::Debug for Client<N> {
     }
 }
 
-/// May end in a thread that must not wait for others.
+/// Owns the runtime and shuts it down without blocking, because it may be dropped in an async context.
 struct Threads(Option<Runtime>);
 
 impl Drop for Threads {
@@ -72,33 +76,35 @@ impl Wake for ThreadWaker {
 }
 
 impl Client {
-    /// A client of the cluster of which some stores are at `addresses` (`HOST:PORT`). Nothing is sent before the first operation.
-    /// It uses [`Credentials::of_process`].
+    /// Creates a client from the `addresses` (`HOST:PORT`) of one or more stores, using [`Credentials::of_process`]. It
+    /// connects on the first operation.
     ///
     /// # Errors
-    /// [`ClusterError::Invalid`]: no address, or the system gives no threads.
+    /// [`ClusterError::Invalid`] if `addresses` is empty or the I/O thread cannot be started.
     pub fn new<A: AsRef<str>>(addresses: &[A], options: ClusterOptions) -> Result<Self> {
         Self::with_credentials(addresses, options, Credentials::of_process())
     }
 
-    /// The same with other credentials.
+    /// Like [`Client::new`], with explicit credentials.
     ///
     /// # Errors
-    /// As [`Client::new`].
+    /// See [`Client::new`].
     pub fn with_credentials<A: AsRef<str>>(
         addresses: &[A],
         options: ClusterOptions,
         credentials: Credentials,
     ) -> Result<Self> {
         if addresses.is_empty() {
-            return Err(ClusterError::Invalid("a client needs the address of a store".to_owned()));
+            return Err(ClusterError::Invalid("a client needs the address of at least one store".to_owned()));
         }
         let runtime = Builder::new_multi_thread()
             .worker_threads(THREADS)
             .thread_name("nokv-client")
             .enable_all()
             .build()
-            .map_err(|error| ClusterError::Invalid(format!("the system gives no threads: {error}")))?;
+            .map_err(|error| {
+                ClusterError::Invalid(format!("cannot start the client's I/O thread: {error}"))
+            })?;
         let cluster =
             Cluster::new(Wire::with_credentials(runtime.handle().clone(), credentials), addresses, options);
         Ok(Self { cluster, closed: Arc::default(), threads: Arc::new(Threads(Some(runtime))) })
@@ -106,20 +112,20 @@ impl Client {
 }
 
 impl<N: BlockingNet> Client<N> {
-    /// A client on the caller's own network, such as a simulated one. It starts no thread.
+    /// Creates a blocking client over a custom [`Net`], such as a simulated one. It starts no thread.
     pub fn on(cluster: Cluster<N>) -> Self {
         Self { cluster, closed: Arc::default(), threads: Arc::new(Threads(None)) }
     }
 
-    /// All that the cluster can do; [`Client::wait`] waits for it.
+    /// Returns the full asynchronous API. Pass its futures to [`Client::wait`].
     pub const fn cluster(&self) -> &Cluster<N> {
         &self.cluster
     }
 
-    /// Waits for an operation of [`Client::cluster`].
+    /// Blocks until an operation of [`Client::cluster`] completes.
     ///
     /// # Errors
-    /// Those of the operation; [`ClusterError::Closed`].
+    /// The operation's error, or [`ClusterError::Closed`] after [`Client::close`].
     pub fn wait<T>(&self, operation: impl Future<Output = Result<T>>) -> Result<T> {
         if self.closed.load(Ordering::Acquire) {
             return Err(ClusterError::Closed);
@@ -127,7 +133,7 @@ impl<N: BlockingNet> Client<N> {
         self.cluster.net().block_on(operation)
     }
 
-    /// Waits for the last steps of earlier writes, and takes no more operations.
+    /// Rejects new operations, and waits for the background lock resolution of earlier writes.
     pub fn close(&self) {
         if !self.closed.swap(true, Ordering::AcqRel) {
             self.cluster.net().block_on(self.cluster.settle());
@@ -138,7 +144,8 @@ impl<N: BlockingNet> Client<N> {
 impl BlockingNet for Wire {
     fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
         let waker = Waker::from(Arc::new(ThreadWaker(std::thread::current())));
-        // In a task of another runtime, its budget would run out: that runtime wakes nobody before this thread goes back to it.
+        // Disable Tokio's cooperative budget. If the caller is a task of another runtime, an exhausted budget would
+        // park this thread for ever.
         let work = tokio::task::unconstrained(work);
         let (mut work, mut context) = (pin!(work), Context::from_waker(&waker));
         loop {

@@ -1,105 +1,108 @@
-//! What can go wrong, and what to do then.
+//! Client errors, and how a caller should react to each.
 
 use nokv_proto::Bytes;
 
 /// Result of the cluster's operations.
 pub type Result<T> = std::result::Result<T, ClusterError>;
 
-/// Why an operation failed. What passes by itself (a store that restarts, an election, a region that splits) was repeated until
-/// the deadline: the error is the last thing that stood in the way.
+/// The error of a cluster operation. The client retries transient failures (a store restart, an election, a region
+/// split) until the deadline, and then returns the last one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClusterError {
-    /// A store does not answer. Look whether it runs, and whether this machine reaches it.
+    /// A store did not respond. Check that it is running and reachable from this machine.
     #[error("{address} does not answer: {why}")]
     Unreachable {
-        /// The store.
+        /// The store's address.
         address: String,
-        /// What the connection said.
+        /// The connection error.
         why: String,
     },
-    /// A region has no leader that can serve. It needs a majority of its stores.
-    #[error("region {0} has no leader that can serve")]
+    /// A region has no available leader. A majority of its replicas must be up.
+    #[error("region {0} has no available leader: a majority of its replicas must be up")]
     NoLeader(u64),
-    /// The cluster hands out no timestamps: the control region has no majority. The newest values can be read all the same.
-    #[error("the cluster hands out no timestamps: {0}")]
+    /// The timestamp oracle (TSO) is unavailable because the control region has no quorum. Reads of the latest value
+    /// still work.
+    #[error("the timestamp oracle is unavailable: {0}")]
     NoTime(Box<ClusterError>),
-    /// The stores answer, but none of them is part of a cluster yet. Make one with `init`.
+    /// The stores are running but no cluster has been initialised. Create one with `init`.
     #[error("{0} belongs to no cluster yet")]
     NoCluster(String),
-    /// A store belongs to another cluster. Look at the list of addresses.
+    /// A store belongs to a different cluster. Check the list of addresses.
     #[error("{address} belongs to cluster {found}, not to {expected}")]
     OtherCluster {
-        /// The store.
+        /// The store's address.
         address: String,
-        /// The cluster of this client.
+        /// The cluster id that this client expects.
         expected: u64,
-        /// The cluster of the store.
+        /// The store's cluster id.
         found: u64,
     },
-    /// A store and this client do not accept each other, or the token lacks a right. Look at certificates and token.
+    /// Authentication failed, or the token lacks a permission. Check the certificates and the token.
     #[error("no access to {address}: {why}")]
     Denied {
-        /// The store.
+        /// The store's address.
         address: String,
-        /// What is wrong.
+        /// The reason for the denial.
         why: String,
     },
-    /// A store has too much to do. Send less at a time.
+    /// A store is overloaded. Reduce the request rate.
     #[error("{0} is busy")]
     Busy(String),
-    /// Most stores of a region have full disks. Delete something, make room or add stores.
-    #[error("the disks of region {0} are full: only deletes are taken")]
+    /// A majority of a region's stores are out of disk space. Delete data, free space or add stores.
+    #[error("the disks of region {0} are full: only deletes are accepted; free space or add nodes")]
     DisksFull(u64),
-    /// A store cannot go on. Its log says more.
-    #[error("{address} cannot go on: {why}")]
+    /// A store has hit a fatal error. See its log for details.
+    #[error("{address} has failed: {why}")]
     Failed {
-        /// The store.
+        /// The store's address.
         address: String,
-        /// Its words.
+        /// The store's error message.
         why: String,
     },
-    /// Another transaction, which still lives, holds a key. Try again when it is over.
-    #[error("key \"{}\" is held by transaction {start}", .key.escape_ascii())]
+    /// A key is locked by a transaction that is still in progress. Retry after it finishes.
+    #[error("key \"{}\" is locked by transaction {start}", .key.escape_ascii())]
     Locked {
-        /// The key.
+        /// The locked key.
         key: Bytes,
-        /// The transaction.
+        /// The start timestamp of the transaction that holds the lock.
         start: u64,
     },
-    /// Somebody wrote a key after the transaction began. Begin it again, with new reads.
+    /// Write conflict: another transaction wrote a key after this one began. Restart the transaction and repeat its
+    /// reads.
     #[error("key \"{}\" was written since the transaction began", .key.escape_ascii())]
     Conflict {
-        /// The key.
+        /// The conflicting key.
         key: Bytes,
     },
-    /// Others gave the transaction up, because it took too long or its first key could not be found locked. Begin it again.
-    #[error("the transaction was given up by others, or its snapshot is too old")]
+    /// The transaction was rolled back because its locks expired or its primary lock was missing, or its snapshot is
+    /// older than the GC safe point. Restart the transaction.
+    #[error("the transaction was rolled back, or its snapshot is too old")]
     RolledBack,
-    /// The last answer did not come: the write may be there or not. Read to find out.
+    /// The response to a commit was lost, so the write may or may not have been applied. Read the keys to find out.
     #[error("the outcome of write {start} is unknown: {why}")]
     OutcomeUnknown {
-        /// Its start timestamp.
+        /// The write's start timestamp.
         start: u64,
-        /// Why no answer came.
+        /// The last error before the client gave up.
         why: Box<ClusterError>,
     },
-    /// The position of a change feed is not in the cluster's history: it is too old, belongs to another cluster, or precedes a
-    /// restore. Start again from a snapshot.
+    /// A change feed cannot resume at this position: it is older than the GC safe point, belongs to another cluster, or
+    /// precedes a restore. Start again from a snapshot.
     #[error("the cluster no longer has all changes since timestamp {0}")]
     HistoryGone(u64),
-    /// The command is larger than the cluster takes. Cut it.
+    /// The request exceeds this size limit, in bytes. Split it into smaller ones.
     #[error("the command is above the cluster's limit of {0} bytes")]
     TooLarge(u64),
-    /// The command makes no sense.
+    /// The request or one of its arguments is invalid.
     #[error("{0}")]
     Invalid(String),
-    /// A store answered what does not fit the question. Are its version and the client's compatible?
-    #[error("{address} answered {what}")]
+    /// A store's response does not match the request. Check that the store and client versions are compatible.
+    #[error("unexpected response from {address}: {what}")]
     Protocol {
-        /// The store.
+        /// The store's address.
         address: String,
-        /// What is wrong.
+        /// A description of the unexpected response.
         what: &'static str,
     },
     /// The client is closed.
@@ -107,26 +110,26 @@ pub enum ClusterError {
     Closed,
 }
 
-/// What a program can do about an error.
+/// How a caller should react to a [`ClusterError`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NextStep {
     /// Nothing was written. The same call may succeed later.
     TryAgain,
-    /// Nothing was written. Begin the transaction again and read anew.
+    /// Nothing was written. Restart the transaction and repeat its reads.
     BeginAgain,
-    /// It may have been written or not. Read first.
+    /// The write may or may not have been applied. Read the keys before retrying.
     Look,
-    /// The same call will fail again: change the call, the options or the cluster.
+    /// A retry will fail too. Fix the call, the options or the cluster.
     Change,
 }
 
 impl ClusterError {
-    /// Did another write come in the way of this one, which wrote nothing?
+    /// Returns whether the write failed, without effect, because of contention with another transaction.
     pub(crate) const fn is_contention(&self) -> bool {
         matches!(self, Self::Conflict { .. } | Self::RolledBack | Self::Locked { .. })
     }
 
-    /// What to do next.
+    /// Returns how the caller should react to this error.
     pub const fn next_step(&self) -> NextStep {
         match self {
             Self::Unreachable { .. }

@@ -1,8 +1,8 @@
-//! The client of a cluster.
+//! Client library for a NoKV cluster: region routing, retries and transactions.
 //!
-//! Who may call it: programs. [`Cluster`] is its core, and does nothing to the world but through a [`Net`]: with a simulated one,
-//! many clients run in one thread, the same way each time. With the feature `wire` there is a real one, and `Client` on top of it
-//! for programs that block.
+//! [`Cluster`] is the asynchronous core. All of its I/O, time and randomness go through a [`Net`], so a simulator can
+//! run many clients deterministically in one thread. The `wire` feature adds the gRPC implementation of `Net` and the
+//! blocking `Client`.
 #![forbid(unsafe_code)]
 
 mod backoff;

@@ -1,10 +1,10 @@
-//! The seam between the client and the world: connections, time, chance and background work.
+//! The client's interface to its environment: network, clock, randomness and background tasks.
 //!
-//! Who may call it: the core of the client, which does nothing to the world by any other way. Programs use [`crate::Client`],
-//! which brings a real one; a simulator brings its own and runs many clients in one thread.
+//! The client core has no other side effects. [`crate::Client`] supplies the real implementation; a simulator supplies
+//! its own and runs many clients in one thread.
 //!
-//! 1. A future that is dropped stops waiting. What it sent may still arrive.
-//! 2. Time never goes back, and has no relation to a calendar.
+//! 1. Dropping a future cancels the wait, but a request that was already sent may still be executed.
+//! 2. The clock is monotonic and unrelated to wall time.
 
 use std::fmt;
 use std::future::Future;
@@ -13,40 +13,41 @@ use std::pin::{Pin, pin};
 use futures_util::future::{Either, select};
 use nokv_proto::v1::{Request, Response};
 
-/// Work that goes on by itself.
+/// A background task.
 pub type Job = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// What a client needs of the world.
+/// The network, clock, random number generator and task spawner that a client runs on.
 pub trait Net: Send + Sync + 'static {
-    /// Sends a request to the store at `address` (`HOST:PORT`) and waits for its answer, for as long as the future is kept. The
-    /// number in [`Request::id`] is the connection's own matter.
+    /// Sends a request to the store at `address` (`HOST:PORT`) and waits for the response, with no timeout. The
+    /// implementation assigns [`Request::id`].
     ///
-    /// It must not repeat a request and then give an answer: a refusal says nothing of what became of the other copy.
+    /// An implementation must not retry: a rejection of the second copy would hide that the first may have been
+    /// executed.
     fn call(
         &self,
         address: &str,
         request: Request,
     ) -> impl Future<Output = Result<Response, Unreachable>> + Send;
 
-    /// Milliseconds since some moment.
+    /// Returns monotonic time in milliseconds, from an arbitrary origin.
     fn now_ms(&self) -> u64;
 
-    /// Waits so many milliseconds.
+    /// Sleeps for `ms` milliseconds.
     fn sleep(&self, ms: u64) -> impl Future<Output = ()> + Send;
 
-    /// Any number.
+    /// Returns a random number.
     fn random(&self) -> u64;
 
-    /// Runs a job to its end, unless the program ends first.
+    /// Runs `job` in the background until it completes or the process exits.
     fn spawn(&self, job: Job);
 }
 
-/// A store did not answer.
+/// A transport error: no response was received from a store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unreachable {
-    /// The request may have arrived, and may have been carried out.
+    /// True if the request may have reached the store and been executed.
     pub sent: bool,
-    /// What the connection said.
+    /// The connection error.
     pub why: String,
 }
 
@@ -58,7 +59,7 @@ impl fmt::Display for Unreachable {
 
 impl std::error::Error for Unreachable {}
 
-/// The result of `work`, unless it takes longer than `ms`.
+/// Runs `work` with a timeout of `ms` milliseconds. Returns `None` on timeout.
 pub(crate) async fn within<N: Net, T>(net: &N, ms: u64, work: impl Future<Output = T> + Send) -> Option<T> {
     match select(pin!(work), pin!(net.sleep(ms))).await {
         Either::Left((result, _)) => Some(result),

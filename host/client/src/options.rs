@@ -1,32 +1,34 @@
 //! Options and limits of the client.
 
-/// How a client behaves.
+/// Client configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterOptions {
-    /// The cluster's id: stores of another one are refused. 0: that of the store which answers first.
+    /// The expected cluster id; stores of other clusters are rejected. 0 adopts the id of the first store that
+    /// responds.
     pub cluster: u64,
-    /// How long an operation may take, all repetitions included.
+    /// Deadline of an operation in milliseconds, including all retries.
     pub deadline_ms: u64,
-    /// How long one store may take to answer before another one is tried. At most what is left of the operation's time.
+    /// Timeout of one attempt in milliseconds, after which another store is tried. Capped by the operation's deadline.
     pub try_ms: u64,
-    /// How long the locks of a transaction live after its commit began. If the client dies, others wait so long to write these
-    /// keys; a commit that takes longer may be given up by them.
+    /// Lock TTL in milliseconds, counted from the start of the commit. If the client crashes, other writers of the keys
+    /// wait this long. They may also roll back a commit that takes longer.
     pub lock_ms: u64,
-    /// Which replicas are asked to read.
+    /// Which replicas serve reads.
     pub read_from: ReadFrom,
 }
 
-/// Which replicas serve reads. The answers are the same: one that does not lead asks its leader first, which takes one round more.
+/// Which replicas serve reads. Consistency is the same for all: a follower first gets a ReadIndex from its leader,
+/// which costs one more round trip.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum ReadFrom {
     /// The leader.
     #[default]
     Leader,
-    /// Any replica, by chance. Spreads the reads of a busy region.
+    /// A random replica. Spreads the read load of a hot region.
     Any,
     /// Followers and learners. Keeps large scans away from leaders.
     Followers,
-    /// Those in this zone, if there are any. Keeps the bytes of answers there.
+    /// Replicas in this zone, if there are any. Avoids cross-zone traffic for responses.
     Zone(String),
 }
 
@@ -36,57 +38,59 @@ impl Default for ClusterOptions {
     }
 }
 
-/// Regions that a client remembers. When there are more it forgets all of them, and asks again.
+/// Capacity of the region cache. When full, the cache is cleared and refilled on demand.
 pub(crate) const REGIONS_MAX: usize = 100_000;
 
-/// Addresses of stores that a client remembers. When there are more it forgets all of them, and asks again.
+/// Capacity of the store address cache. When full, the cache is cleared and refilled on demand.
 pub(crate) const STORES_MAX: usize = 10_000;
 
-/// Keys in one request.
+/// Maximum number of keys in one request.
 pub(crate) const REQUEST_KEYS_MAX: usize = 1024;
 
-/// Bytes of keys and values in one request of a larger operation. A single key with its value may be above it.
+/// Maximum key and value bytes per request when an operation is split into several. A single pair may exceed it.
 pub(crate) const REQUEST_BYTES: usize = 1 << 20;
 
-/// Requests of one operation that are under way at the same time.
+/// Maximum number of requests that one operation has in flight.
 pub(crate) const CONCURRENT_REQUESTS_MAX: usize = 16;
 
-/// A write to one region goes in one round up to this size; above it, in two phases with several requests. A store takes
-/// commands of twice this size.
+/// Size limit for one-phase commit. A larger write to one region uses two-phase commit with several requests. A store
+/// accepts commands of twice this size.
 pub(crate) const ONE_PHASE_BYTES: usize = 4 << 20;
 
-/// One key with its value. A store takes commands of 8 MiB, and the first key of a transaction goes along.
+/// Maximum size of one key plus its value, in bytes. It leaves room for the primary key within a store's 8 MiB command
+/// limit.
 pub const PAIR_BYTES_MAX: usize = (8 << 20) - (256 << 10);
 
-/// Keys and values of one transaction, in bytes.
+/// Maximum total size of a transaction's keys and values, in bytes.
 pub(crate) const WRITE_BYTES_MAX: usize = 64 << 20;
 
-/// Timestamps in one request.
+/// Maximum number of timestamps in one TSO request.
 pub(crate) const TSO_BATCH_MAX: u32 = 1 << 16;
 
-/// Transactions that a reader remembers because their locks are not in its way. When there are more it forgets the oldest one,
-/// and asks again if it meets it.
+/// Maximum number of transactions whose locks a reader remembers it may ignore. When the list is full, the oldest entry
+/// is dropped; meeting that lock again costs another status check.
 pub(crate) const BYPASSED_TXNS_MAX: usize = 1024;
 
-/// Operations whose last step goes on in the background. When there are more, the next operation waits for its last step.
+/// Maximum number of background lock resolutions. Beyond it, a commit resolves its secondary locks before it returns.
 pub(crate) const BACKGROUND_MAX: usize = 256;
 
-/// The first wait between two tries. Each next one is twice as long, up to [`BACKOFF_MS_MAX`].
+/// Initial retry backoff. It doubles with each retry, up to [`BACKOFF_MS_MAX`].
 pub(crate) const BACKOFF_MS_MIN: u64 = 2;
 
-/// The longest wait between two tries, unless a store asks for more.
+/// Maximum retry backoff, unless a store asks for a longer delay.
 pub(crate) const BACKOFF_MS_MAX: u64 = 100;
 
-/// Tries that follow at once, because the answer before said where to go.
+/// Number of redirects that an operation follows without backoff.
 pub(crate) const REDIRECTS_MAX: u32 = 3;
 
-/// An operation ends when it was denied so often. That is once for each replica: a single store may have a bad certificate.
+/// An operation fails after this many access denials: one per replica, since a single store may have a bad certificate.
 pub(crate) const DENIALS_MAX: u32 = 5;
 
-/// When any store will do: how long the first one is waited for before the next is asked, too.
+/// Hedging delay for requests that any store can serve: after this time without a response, the next store is asked
+/// too.
 pub(crate) const HEDGE_MS: u64 = 200;
 
-/// How long a transaction that holds locks waits for those of an older one, before it gives way.
+/// Deadlock avoidance: how long a transaction that holds locks waits for an older transaction's lock before it aborts.
 pub(crate) const DEADLOCK_WAIT_MS: u64 = 100;
 
 const _: () = assert!(REQUEST_BYTES <= ONE_PHASE_BYTES && ONE_PHASE_BYTES <= WRITE_BYTES_MAX);

@@ -1,15 +1,14 @@
-//! Where a key of a column family lies in the cluster's one key space. [`attached`] adds rows behind the keys of the Redis front.
+//! Maps column families and user keys into the cluster's single key space. [`attached`] describes the rows that are
+//! co-located with a Redis key.
 //!
 //! ```text
-//! cluster key = space u8, user's key
+//! cluster key = space u8, user key
 //! space         0  the control region
 //!          1..=200  column family 0..=199
-//!        201..=255  the Redis front, and the mark of a restore
+//!        201..=255  tables of the Redis server, and the restore marker
 //! ```
-//! Who may call it: whoever turns keys of users into keys of the cluster, or back.
-//!
-//! 1. Order is kept: within a family, cluster keys are ordered as the user's keys are.
-//! 2. A range never leaves its family.
+//! 1. Within a column family, cluster keys sort in the same order as user keys.
+//! 2. A range built here never extends beyond its column family.
 
 use nokv_formats::CfId;
 use nokv_formats::key::KEY_BYTES_MAX;
@@ -21,27 +20,27 @@ use nokv_proto::{Bytes, attached};
 use crate::cluster::Span;
 use crate::error::{ClusterError, Result};
 
-/// Column families of a cluster: 0 to 199.
+/// Number of column families in a cluster. Their ids are 0 to 199.
 pub const FAMILIES: u32 = 200;
 
-/// The longest key of a user, in bytes.
+/// Maximum length of a user key, in bytes.
 pub const USER_KEY_BYTES_MAX: usize = KEY_BYTES_MAX - 1;
 
-/// The first key behind the control region.
+/// The first key after the control region.
 pub const FIRST_KEY: Bytes = Bytes::from_static(&[1]);
 
 /// This key exists while a backup is being restored.
 pub const RESTORE_MARK: Bytes = Bytes::from_static(nokv_proto::RESTORE_MARK);
 
-/// A part of the key space that belongs to somebody.
+/// The part of the key space, identified by a one-byte prefix, that holds one column family or Redis table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Space(u8);
 
 impl Space {
-    /// That of a column family.
+    /// Returns the space of a column family.
     ///
     /// # Errors
-    /// [`ClusterError::Invalid`]: no such family.
+    /// [`ClusterError::Invalid`] if the id is 200 or higher.
     pub fn of_family(family: CfId) -> Result<Self> {
         match u8::try_from(family.0) {
             Ok(family) if u32::from(family) < FAMILIES => Ok(Self(family + 1)),
@@ -51,16 +50,17 @@ impl Space {
         }
     }
 
-    /// A table of the Redis front: 0 to 54, and no other number is one.
+    /// Returns the space of a table of the Redis server. Panics unless `table` is 0 to 54.
     pub const fn of_front(table: u8) -> Self {
         assert!(table < u8::MAX - FAMILIES as u8, "no such table");
         Self(FAMILIES as u8 + 1 + table)
     }
 
-    /// The cluster's key for `key`.
+    /// Returns the cluster key for the user key `key`.
     ///
     /// # Errors
-    /// [`ClusterError::Invalid`]: a key above [`USER_KEY_BYTES_MAX`], or one that would pass for an attached row.
+    /// [`ClusterError::Invalid`] if the key is longer than [`USER_KEY_BYTES_MAX`] or contains the marker of co-located
+    /// rows.
     pub fn key(self, key: &[u8]) -> Result<Bytes> {
         if key.len() > USER_KEY_BYTES_MAX {
             let what = format!(
@@ -77,12 +77,13 @@ impl Space {
         Ok(key.into())
     }
 
-    /// The user's key in a cluster key of this space; `None` for any other key.
+    /// Returns the user key of a cluster key in this space; `None` for any other key.
     pub fn strip(self, key: &[u8]) -> Option<&[u8]> {
         key.strip_prefix(&[self.0])
     }
 
-    /// The keys in `lower..upper` that start with `prefix`. No `upper`: to the end of the space.
+    /// Returns the range of keys in `lower..upper` that start with `prefix`. Without `upper`, it extends to the end of
+    /// the space.
     pub fn span(self, prefix: &[u8], lower: &[u8], upper: Option<&[u8]>) -> Span {
         let within = |key: &[u8]| -> Bytes { [&[self.0], key].concat().into() };
         let mut end = after_prefix(&within(prefix));
@@ -93,38 +94,38 @@ impl Space {
     }
 }
 
-/// The tables of the Redis front.
+/// The tables of the Redis server.
 pub mod front {
     use super::Space;
 
-    /// Keys of the databases from 1 on.
+    /// Keys of Redis databases 1 and higher. Database 0 uses the default column family.
     pub const KEYS: Space = Space::of_front(0);
-    /// Elements of collections.
+    /// Elements of Redis collections.
     pub const ELEMENTS: Space = Space::of_front(1);
-    /// Members of sorted sets by score.
+    /// Index of sorted-set members by score.
     pub const SCORES: Space = Space::of_front(2);
-    /// Keys by expiry.
+    /// Index of keys by expiry time.
     pub const EXPIRIES: Space = Space::of_front(3);
-    /// Functions, and what describes the other tables.
+    /// Redis functions, and metadata about the other tables.
     pub const SYSTEM: Space = Space::of_front(4);
-    /// Where running servers leave notes for each other.
+    /// Short-lived state that running Redis servers share with each other.
     pub const NOTES: Space = Space::of_front(5);
 }
 
-/// The cluster's key for `key` of a column family.
+/// Returns the cluster key for a user key in a column family.
 ///
 /// # Errors
-/// [`ClusterError::Invalid`]: no such family, or a key above [`USER_KEY_BYTES_MAX`].
+/// [`ClusterError::Invalid`] if the family does not exist or [`Space::key`] rejects the key.
 pub fn cluster_key(family: CfId, key: &[u8]) -> Result<Bytes> {
     Space::of_family(family)?.key(key)
 }
 
-/// The user's key in a cluster key.
+/// Returns the user key: the cluster key without its space prefix.
 pub fn user_key(key: &Bytes) -> Bytes {
     key.slice(key.len().min(1)..)
 }
 
-/// The user's key in a cluster key of the family `default`; `None` for any other key.
+/// Returns the user key of a cluster key in the default column family; `None` for any other key.
 pub fn default_key(key: &[u8]) -> Option<&[u8]> {
     key.split_first().filter(|(space, _)| **space == 1 && attached::split(key).is_none()).map(|(_, key)| key)
 }
@@ -146,7 +147,7 @@ pub fn redis_collection(key: &[u8], value: &Value) -> Option<&'static str> {
     Head::decode(head).is_ok().then_some(name)
 }
 
-/// A border of a region, for people: `user:1`, `family 3: a`. Bytes that are no text read `\xff`.
+/// Formats a region boundary for display, such as `user:1` or `family 3: a`. Non-text bytes are escaped as `\xff`.
 pub fn describe(key: &[u8]) -> String {
     let Some((space, rest)) = key.split_first() else { return String::new() };
     let mut text = match *space {
@@ -161,15 +162,16 @@ pub fn describe(key: &[u8]) -> String {
     text + &Shown(rest).to_string()
 }
 
-/// The keys of a column family in `lower..upper` that start with `prefix`. No `upper`: to the end of the family.
+/// Returns the range of a column family's keys in `lower..upper` that start with `prefix`. Without `upper`, it extends
+/// to the end of the family.
 ///
 /// # Errors
-/// [`ClusterError::Invalid`]: no such family.
+/// [`ClusterError::Invalid`] if the family does not exist.
 pub fn family_span(family: CfId, prefix: &[u8], lower: &[u8], upper: Option<&[u8]>) -> Result<Span> {
     Ok(Space::of_family(family)?.span(prefix, lower, upper))
 }
 
-/// The first key behind all that start with `prefix`; empty if no key is.
+/// Returns the smallest key greater than every key with `prefix`; empty if there is none.
 fn after_prefix(prefix: &[u8]) -> Bytes {
     let kept = prefix.iter().rposition(|byte| *byte != u8::MAX).map_or(0, |last| last + 1);
     let mut end = prefix[..kept].to_vec();

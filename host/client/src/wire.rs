@@ -1,10 +1,10 @@
-//! The world as programs have it: connections to stores, the clock, a runtime for what goes on by itself.
+//! The production [`Net`]: gRPC connections, the system clock and a Tokio runtime.
 //!
-//! One stream to each store carries the requests of all callers. It is made when it is used first, and again after it ended.
+//! All requests to a store are multiplexed over one stream, which is opened on first use and reopened after it ends.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
-    reason = "here the client meets clocks and sockets"
+    reason = "this module implements the real clock and sockets"
 )]
 
 use std::collections::BTreeMap;
@@ -26,16 +26,16 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::net::{Job, Net, Unreachable};
 
-/// Requests that wait to be sent to one store.
+/// Capacity of the send queue of one store.
 const REQUESTS_MAX: usize = 1024;
-/// The largest answer.
+/// Maximum size of a gRPC message, in either direction.
 const ANSWER_BYTES_MAX: usize = 128 << 20;
-/// A store that is silent for so long is pinged.
+/// Idle time after which a store is sent a keepalive ping.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
 type Answer = Result<Response, Unreachable>;
 
-/// Who waits for an answer, by the request's number; `None` once the stream has ended.
+/// Response channels of in-flight requests, by request id; `None` once the stream has ended.
 type PendingRequests = Mutex<Option<BTreeMap<u64, oneshot::Sender<Answer>>>>;
 
 struct Stream {
@@ -44,7 +44,7 @@ struct Stream {
     last: AtomicU64,
 }
 
-/// Connections over TCP.
+/// A [`Net`] that talks to stores with gRPC over TCP.
 pub struct Wire {
     runtime: Handle,
     credentials: Credentials,
@@ -55,12 +55,12 @@ pub struct Wire {
 }
 
 impl Wire {
-    /// One whose connections live on this runtime, which has timers and sockets. It uses [`Credentials::of_process`].
+    /// Creates a transport on `runtime`, which must have I/O and timers enabled. It uses [`Credentials::of_process`].
     pub fn new(runtime: Handle) -> Self {
         Self::with_credentials(runtime, Credentials::of_process())
     }
 
-    /// The same with other credentials.
+    /// Like [`Wire::new`], with explicit credentials.
     pub fn with_credentials(runtime: Handle, credentials: Credentials) -> Self {
         Self {
             runtime,
@@ -72,7 +72,7 @@ impl Wire {
         }
     }
 
-    /// The stream to a store.
+    /// Returns the stream to a store, opening it if necessary.
     fn stream(&self, address: &str) -> Arc<Stream> {
         let mut streams = self.streams.lock();
         if let Some(stream) = streams.get(address) {
@@ -88,7 +88,7 @@ impl Wire {
             let last = match connect(&credentials, &address, receiver).await {
                 Ok(answers) => Err(Unreachable { sent: true, why: run(answers, &own).await }),
                 Err((sent, ConnectError::Unreachable(why))) => Err(Unreachable { sent, why }),
-                // The store has read none of the requests.
+                // The store denied the stream, so it has executed none of the requests.
                 Err((_, ConnectError::Denied(why))) => {
                     let refusal = Refusal { why: Some(Why::Denied(why)) };
                     Ok(Response { id: 0, answer: Some(response::Answer::Refusal(refusal)) })
@@ -97,7 +97,7 @@ impl Wire {
             streams.lock().retain(|_, stream| !Arc::ptr_eq(stream, &own));
             let waiting = own.waiting.lock().take().unwrap_or_default();
             for caller in waiting.into_values() {
-                // One that is gone need not be told.
+                // The caller may have stopped waiting.
                 let _ = caller.send(last.clone());
             }
         });
@@ -105,14 +105,14 @@ impl Wire {
     }
 }
 
-/// Hands out answers until the stream ends, and says why it did.
+/// Dispatches responses to their callers until the stream ends. Returns the reason it ended.
 async fn run(mut answers: Streaming<Response>, stream: &Stream) -> String {
     loop {
         match answers.message().await {
             Ok(Some(response)) => {
                 let caller = stream.waiting.lock().as_mut().and_then(|waiting| waiting.remove(&response.id));
                 if let Some(caller) = caller {
-                    // It may have stopped waiting.
+                    // The caller may have stopped waiting.
                     let _ = caller.send(Ok(response));
                 }
             }
@@ -122,7 +122,7 @@ async fn run(mut answers: Streaming<Response>, stream: &Stream) -> String {
     }
 }
 
-/// Opens the stream. An error says whether any request may have left.
+/// Opens the request stream. The flag in the error is true if a request may have been sent.
 async fn connect(
     credentials: &Credentials,
     address: &str,
@@ -148,7 +148,7 @@ impl Net for Wire {
             Some(waiting) => waiting.insert(id, sender),
             None => return Err(closed()),
         };
-        // Who stops waiting leaves nothing behind.
+        // Removes the pending entry if this future is dropped.
         let _guard = PendingGuard { stream: &stream, id };
         if stream.requests.send(request).await.is_err() {
             return receiver.await.unwrap_or_else(|_| Err(closed()));

@@ -1,6 +1,6 @@
-//! The limit of open files, which bounds the connections of every server.
+//! The process's open-file limit (`RLIMIT_NOFILE`), which bounds the number of connections.
 
-/// Raises the process's limit of open files towards `wanted`, and gives it.
+/// Raises the soft open-file limit to `wanted`, or as far as the hard limit allows. Returns the resulting limit.
 #[cfg(unix)]
 pub fn raise_descriptor_limit(wanted: u64) -> u64 {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -11,7 +11,7 @@ pub fn raise_descriptor_limit(wanted: u64) -> u64 {
     if better > current && raise() { better } else { current }
 }
 
-/// This system has no such limit.
+/// Returns `wanted`: this platform has no open-file limit to raise.
 #[cfg(not(unix))]
 pub const fn raise_descriptor_limit(wanted: u64) -> u64 {
     wanted

@@ -1,6 +1,6 @@
-//! Connections: how they are encrypted, and who is at the other end.
+//! Networking shared by NoKV's servers and clients: TLS, authentication, authorisation and the gRPC server.
 //!
-//! Who may call it: the servers and clients of NoKV. No error, log line or `Debug` output of this package holds a key or a token.
+//! No error, log line or `Debug` output of this crate contains a private key or a token.
 #![forbid(unsafe_code)]
 
 mod descriptors;

@@ -1,6 +1,6 @@
-//! Certificates, keys and authorities from PEM files, for rustls: TLS 1.2 and 1.3.
+//! Loads certificates, private keys and CA certificates from PEM files, for rustls (TLS 1.2 and 1.3).
 //!
-//! Who may call it: the Redis server and the cluster. Nothing else reads such files.
+//! The Redis server and the cluster read all their PEM files through this module.
 
 use std::fmt::Display;
 use std::io;
@@ -15,7 +15,7 @@ use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{RootCertStore, ServerConfig};
 
-/// A file, and what errors call it.
+/// A PEM file: its label in error messages, and its path.
 #[derive(Debug, Clone, Copy)]
 pub struct PemFile<'a>(pub &'a str, pub &'a Path);
 
@@ -24,7 +24,7 @@ impl PemFile<'_> {
         io::Error::new(io::ErrorKind::InvalidInput, format!("{} {}: {error}", self.0, self.1.display()))
     }
 
-    /// The parser's own errors quote the file, which may hold a key.
+    /// Replaces the parser's error message, which quotes the file and could leak a private key.
     fn unreadable(self, error: pem::Error, wanted: &str) -> io::Error {
         match error {
             pem::Error::Io(error) => self.invalid_file(error),
@@ -45,10 +45,10 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// Reads the certificates of authorities.
+/// Reads the trusted certificate authority (CA) certificates.
 ///
 /// # Errors
-/// The file cannot be read, or holds none.
+/// Fails if the file cannot be read or contains no valid certificate.
 pub fn ca_certificates(file: PemFile<'_>) -> io::Result<Arc<RootCertStore>> {
     let mut roots = RootCertStore::empty();
     for root in file.certificates()? {
@@ -57,10 +57,10 @@ pub fn ca_certificates(file: PemFile<'_>) -> io::Result<Arc<RootCertStore>> {
     Ok(Arc::new(roots))
 }
 
-/// Reads a certificate chain and its key.
+/// Reads a certificate chain and its private key.
 ///
 /// # Errors
-/// A file cannot be read, or the two do not belong together.
+/// Fails if a file cannot be read, or if the key does not match the certificate.
 pub fn identity(cert: PemFile<'_>, key: PemFile<'_>) -> io::Result<Arc<CertifiedKey>> {
     let chain = cert.certificates()?;
     let secret = PrivateKeyDer::from_pem_file(key.1).map_err(|error| key.unreadable(error, "private key"))?;
@@ -71,20 +71,21 @@ pub fn identity(cert: PemFile<'_>, key: PemFile<'_>) -> io::Result<Arc<Certified
     }
 }
 
-/// What checks the certificates of clients. If they are optional, a client may show none, but never a bad one.
+/// Builds a verifier for client certificates. With `are_optional`, a client may present no certificate, but never an
+/// invalid one.
 ///
 /// # Errors
-/// There is no authority.
+/// Fails if `roots` is empty.
 pub fn verifier(roots: Arc<RootCertStore>, are_optional: bool) -> io::Result<Arc<dyn ClientCertVerifier>> {
     let builder = WebPkiClientVerifier::builder_with_provider(roots, provider());
     let builder = if are_optional { builder.allow_unauthenticated() } else { builder };
     builder.build().map_err(io::Error::other)
 }
 
-/// The settings of a server. Without `clients` it asks for no certificates.
+/// Builds a TLS server configuration. Without `clients`, the server requests no client certificates.
 ///
 /// # Errors
-/// None with the built-in cipher suites.
+/// Fails if the crypto provider supports no default TLS version, which cannot happen with the built-in provider.
 pub fn server(
     identity: Arc<CertifiedKey>,
     clients: Option<Arc<dyn ClientCertVerifier>>,

@@ -1,27 +1,30 @@
-//! What became of a transaction: asked at its first key by whoever meets one of its locks.
+//! Transaction status checks, like TiKV's `CheckTxnStatus`. A client that finds a lock runs one on the lock's primary
+//! key.
 
 use crate::two_phase::roll_back_key;
 use crate::types::{Change, FinalStatus, Lock, Refusal, Rows, expiry_of_lock, unix_ms};
 
-/// The state of a transaction.
+/// The status of a transaction, as recorded at its primary key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Status {
-    /// Committed at this timestamp: commit its other keys, too.
+    /// Committed at this timestamp. The caller should commit the secondary keys.
     Committed(u64),
-    /// Given up: roll its other keys back, too.
+    /// Rolled back. The caller should roll back the secondary keys.
     RolledBack,
-    /// Under way for so many milliseconds more, if its client does not prolong it.
+    /// In progress: the primary lock has not expired.
     Alive {
-        /// Milliseconds that its lock has left.
+        /// Remaining TTL of the primary lock, in milliseconds.
         left_ms: u64,
     },
 }
 
-/// Looks a transaction up. `now` is a timestamp that was asked for after the lock was met. One that expired is given up. One
-/// that lives may not commit at or below `push` any more (0: leave it), so that a reader at `push` need not wait for it.
+/// Returns the status of a transaction, and rolls it back if its primary lock has expired or is missing.
+///
+/// `now` is a timestamp obtained after the caller found the lock. If the transaction is alive, its minimum commit
+/// timestamp is raised above `push` (0: unchanged), so that a reader at `push` need not wait for it.
 ///
 /// # Errors
-/// [`Refusal::Store`].
+/// [`Refusal::Store`] if a storage read fails.
 pub fn check<R: Rows>(
     rows: &mut R,
     primary: &[u8],
@@ -35,7 +38,7 @@ pub fn check<R: Rows>(
         None => {}
     }
     let Some(lock) = rows.lock(primary)?.filter(|lock| lock.start == start) else {
-        // Its prewrite may still be on the way: it will find this row.
+        // The prewrite may still be in flight. The rollback record makes it fail when it arrives.
         roll_back_key(rows, start, primary)?;
         return Ok(Status::RolledBack);
     };
@@ -51,14 +54,13 @@ pub fn check<R: Rows>(
     Ok(Status::Alive { left_ms })
 }
 
-/// As [`check`], for someone who met a lock of the transaction at another key. `ttl_ms` is how long that lock lives, counted
-/// from its start.
+/// Like [`check`], for a caller that found a secondary lock with a TTL of `ttl_ms`, counted from the start timestamp.
 ///
-/// All keys are locked at the same time, so the first key may get its lock last. While the lock that was met lives, a first key
-/// without a lock is not given up: `None` says to ask again soon.
+/// All keys are prewritten in parallel, so the primary may be locked last. Until the secondary lock expires, a missing
+/// primary lock therefore causes no rollback: the function returns `None`, and the caller should retry shortly.
 ///
 /// # Errors
-/// [`Refusal::Store`].
+/// [`Refusal::Store`] if a storage read fails.
 pub fn check_lock<R: Rows>(
     rows: &mut R,
     primary: &[u8],

@@ -1,18 +1,19 @@
-//! The rules of transactions in a cluster: snapshot isolation after Percolator, as pure functions over reads and writes.
+//! The Percolator transaction protocol (snapshot isolation), as pure functions over a region's rows.
 //!
-//! Who may call it: the leader of a region, for one command after the other. Nothing here knows of clocks, threads, Raft or
-//! files. What a store holds of a key:
+//! A region's leader calls these functions for one command at a time. They use no clocks, threads, Raft or files. A
+//! store keeps three kinds of rows:
 //!
 //! ```text
-//! versions   (key, commit)  -> value, or "deleted"
-//! lock       key            -> the transaction that is about to write it, with the value
-//! outcomes   (key, start)   -> what became of the transaction that started then; `key` is its first one
+//! version   (key, commit timestamp)         -> value or tombstone
+//! lock      key                             -> the transaction that prewrote the key, and the new value
+//! status    (primary key, start timestamp)  -> committed or rolled back
 //! ```
-//! 1. The start of a transaction is its id, and the timestamp of its snapshot.
-//! 2. The first key decides. Its outcome is written in the same step that makes its value visible, or that gives it up.
-//! 3. An outcome never changes.
-//! 4. A commit timestamp is above every timestamp that was served to a reader of the region before.
-//! 5. A transaction that saw a value alive commits before that value expires, or not at all.
+//! 1. A transaction's start timestamp is both its id and its snapshot timestamp.
+//! 2. The primary key is the commit point. The status record is written atomically with the primary's commit or
+//!    rollback.
+//! 3. A status record never changes.
+//! 4. A commit timestamp is greater than the region's `max_read_ts`, the highest timestamp of any earlier read.
+//! 5. A transaction that depends on a value with a TTL commits before that value expires, or not at all.
 #![forbid(unsafe_code)]
 
 mod check;

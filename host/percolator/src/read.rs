@@ -1,19 +1,19 @@
-//! Which locks hide what a reader asks for.
+//! Decides whether a lock blocks a read.
 
 use crate::two_phase::writes;
 use crate::types::Lock;
 
-/// Who reads.
+/// The snapshot of a read request.
 #[derive(Debug, Clone, Copy)]
 pub struct Reader<'a> {
-    /// The timestamp; `None` for the newest value.
+    /// The read timestamp; `None` reads the latest value.
     pub at: Option<u64>,
-    /// Starts of transactions that cannot commit at or below it any more.
+    /// Start timestamps of transactions that can no longer commit at or below `at`. Their locks are ignored.
     pub pushed: &'a [u64],
 }
 
-/// May the transaction of `lock` have committed, or still commit, at a timestamp that the reader sees? Then it has to ask at the
-/// lock's first key before it reads on.
+/// Returns whether the transaction that holds `lock` may commit, or may have committed, within the reader's snapshot.
+/// If so, the reader must check the transaction's status at its primary key before it continues.
 pub fn blocks_read(lock: &Lock, reader: &Reader<'_>) -> bool {
     let seen = reader.at.is_none_or(|at| lock.start <= at && lock.commit_min <= at);
     writes(lock.kind) && seen && !reader.pushed.contains(&lock.start)

@@ -1,21 +1,25 @@
-//! A transaction over several regions: locks that hold the values, then the commit of the first key, then the others.
+//! Two-phase commit, for transactions that span regions: prewrite all keys, commit the primary, then commit the
+//! secondaries.
 //!
-//! | step | a crash of the client after it leaves |
+//! | step | state if the client crashes after the step |
 //! |---|---|
-//! | a. prewrites: a lock on each key | locks; whoever meets one asks at the first key, which gives up once it expired |
-//! | b. commit of the first key: version and outcome, in one step | the transaction is committed; locks lead to the outcome |
-//! | c. commit of the other keys | nothing |
+//! | a. prewrite: lock each key; the lock holds the value | locks remain; a status check rolls the transaction back after the TTL |
+//! | b. commit the primary: version and status record, atomically | committed; other clients resolve the secondary locks |
+//! | c. commit the secondaries | nothing is left to clean up |
 
 use crate::types::{
     Change, FinalStatus, Lock, Mutation, MutationKind, Refusal, Rows, is_expired, version_of,
 };
 
-/// Locks `mutations` for the transaction that started at `start` and is decided at `primary`.
+/// Locks the keys of `mutations` for the transaction with start timestamp `start` and primary key `primary`.
 ///
-/// The commit timestamp is asked for after the last prewrite was answered, so it is above everything served until now.
+/// The client requests the commit timestamp after the last prewrite has succeeded, so it exceeds the timestamp of every
+/// read served before the locks existed.
 ///
 /// # Errors
-/// [`Refusal`]: nothing was written.
+/// [`Refusal::Locked`] or [`Refusal::Conflict`] if another transaction has locked a key or written it after `start`;
+/// [`Refusal::RolledBack`] or [`Refusal::Committed`] if this transaction has already finished. Nothing is written on
+/// error.
 pub fn prewrite<R: Rows>(
     rows: &mut R,
     start: u64,
@@ -25,7 +29,7 @@ pub fn prewrite<R: Rows>(
 ) -> Result<(), Refusal<R::Error>> {
     let mut fresh = Vec::with_capacity(mutations.len());
     for mutation in mutations {
-        // A rollback may have come first: it leaves a row under each key that it was sent for.
+        // A rollback may have overtaken this prewrite. It leaves a rollback record on each of its keys.
         match rows.outcome(mutation.key, start)? {
             Some(FinalStatus::RolledBack) => return Err(Refusal::RolledBack),
             Some(FinalStatus::Committed(commit)) => return Err(Refusal::Committed(commit)),
@@ -35,7 +39,7 @@ pub fn prewrite<R: Rows>(
             if lock.start != start {
                 return Err(Refusal::Locked { key: mutation.key.to_vec(), lock: Box::new(lock) });
             }
-            // A repetition. The lock stays: readers may have pushed it.
+            // A retried prewrite. Keep the existing lock: readers may have raised its minimum commit timestamp.
             continue;
         }
         let newest = rows.newest(mutation.key)?;
@@ -60,11 +64,12 @@ pub fn prewrite<R: Rows>(
     Ok(())
 }
 
-/// Makes the locked values of `keys` visible at `commit`. For the first key this decides the transaction.
+/// Commits the locked `keys` at timestamp `commit`. Committing the primary key commits the transaction.
 ///
 /// # Errors
-/// [`Refusal`]: nothing was written. [`Refusal::CommitTooLow`]: a reader was promised that nothing appears at or below that
-/// timestamp; ask for a new one.
+/// [`Refusal::CommitTooLow`] if a reader has pushed the minimum commit timestamp above `commit`: retry with a new
+/// timestamp. [`Refusal::RolledBack`] or [`Refusal::Committed`] if the transaction has already finished differently.
+/// Nothing is written on error.
 pub fn commit<R: Rows>(
     rows: &mut R,
     start: u64,
@@ -73,7 +78,7 @@ pub fn commit<R: Rows>(
     commit: u64,
 ) -> Result<(), Refusal<R::Error>> {
     if commit <= start {
-        return Err(Refusal::Invalid("a commit timestamp at or below the start"));
+        return Err(Refusal::Invalid("the commit timestamp must be greater than the start timestamp"));
     }
     let mut locked = Vec::with_capacity(keys.len());
     for key in keys {
@@ -84,7 +89,7 @@ pub fn commit<R: Rows>(
                 return Err(Refusal::CommitTooLow(lock.commit_min));
             }
             Some(lock) => locked.push((*key, lock)),
-            // The truth about the others stands at the first key.
+            // A missing secondary lock is no error: only the primary key records the transaction's status.
             None if !is_primary => {}
             None => match rows.outcome(primary, start)? {
                 Some(FinalStatus::Committed(at)) if at == commit => {}
@@ -106,14 +111,15 @@ pub fn commit<R: Rows>(
     Ok(())
 }
 
-/// Decides a transaction: commits `keys`, the first key among them, at `least` or just above what readers were promised.
-/// Returns the commit timestamp, which is also that of the keys in other regions.
+/// Commits `keys`, which must include the primary, at `least` or at the primary lock's minimum commit timestamp,
+/// whichever is higher. Returns the commit timestamp, which the caller must also use for the remaining keys.
 ///
-/// [`commit`] would refuse a timestamp that is too low. On a key that is read all the time, readers could then push the
-/// transaction faster than its client asks for new timestamps, and it would never commit.
+/// [`commit`] rejects a timestamp that is too low. On a hot key, readers could then push the minimum faster than the
+/// client fetches new timestamps, and the transaction would starve.
 ///
 /// # Errors
-/// [`Refusal`]: nothing was written.
+/// [`Refusal::RolledBack`] if the transaction was rolled back; [`Refusal::Invalid`] if `keys` lacks the primary.
+/// Nothing is written on error.
 pub fn commit_primary<R: Rows>(
     rows: &mut R,
     start: u64,
@@ -124,10 +130,11 @@ pub fn commit_primary<R: Rows>(
     commit_primary_before(rows, start, primary, keys, (least, 0))?.ok_or(Refusal::RolledBack)
 }
 
-/// As [`commit_primary`], with the deadline of [`write_before`](crate::write_before).
+/// Like [`commit_primary`], with a commit deadline as in [`write_before`](crate::write_before). Returns `None` if the
+/// deadline has passed.
 ///
 /// # Errors
-/// [`Refusal`]: nothing was written.
+/// See [`commit_primary`].
 pub fn commit_primary_before<R: Rows>(
     rows: &mut R,
     start: u64,
@@ -136,10 +143,10 @@ pub fn commit_primary_before<R: Rows>(
     (least, deadline_ms): (u64, u64),
 ) -> Result<Option<u64>, Refusal<R::Error>> {
     if !keys.contains(&primary) {
-        return Err(Refusal::Invalid("the first key decides, and is not among the keys"));
+        return Err(Refusal::Invalid("the keys to commit must include the primary key"));
     }
     let at = match rows.outcome(primary, start)? {
-        // A repetition: the answer is the same.
+        // A retried commit returns the original commit timestamp.
         Some(FinalStatus::Committed(at)) => at,
         Some(FinalStatus::RolledBack) => return Err(Refusal::RolledBack),
         None => {
@@ -154,10 +161,10 @@ pub fn commit_primary_before<R: Rows>(
     commit(rows, start, primary, keys, at).map(|()| Some(at))
 }
 
-/// Gives a transaction up at `keys`. A prewrite that comes later fails.
+/// Rolls back the transaction on `keys`, and leaves rollback records so that a delayed prewrite fails.
 ///
 /// # Errors
-/// [`Refusal::Committed`] if the transaction has committed at one of them.
+/// [`Refusal::Committed`] if one of the keys has a commit record of this transaction.
 pub fn rollback<R: Rows>(rows: &mut R, start: u64, keys: &[&[u8]]) -> Result<(), Refusal<R::Error>> {
     let mut open = Vec::with_capacity(keys.len());
     for key in keys {
@@ -173,7 +180,7 @@ pub fn rollback<R: Rows>(rows: &mut R, start: u64, keys: &[&[u8]]) -> Result<(),
     Ok(())
 }
 
-/// Removes the lock of a transaction and notes that it is over.
+/// Removes the transaction's lock on `key`, if any, and writes a rollback record.
 pub(crate) fn roll_back_key<R: Rows>(rows: &mut R, start: u64, key: &[u8]) -> Result<(), R::Error> {
     if rows.lock(key)?.is_some_and(|lock| lock.start == start) {
         rows.change(Change::Unlock(key));
@@ -182,7 +189,7 @@ pub(crate) fn roll_back_key<R: Rows>(rows: &mut R, start: u64, key: &[u8]) -> Re
     Ok(())
 }
 
-/// Does a lock of this kind change what readers see?
+/// Returns whether committing a lock of this kind creates a new version.
 pub(crate) const fn writes(kind: MutationKind) -> bool {
     !matches!(kind, MutationKind::Check)
 }

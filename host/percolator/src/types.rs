@@ -1,138 +1,138 @@
-//! What the rules read and write.
+//! Mutations, locks, status records and the storage interface of the transaction protocol.
 
-/// What a mutation does.
+/// The operation that a mutation performs on its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MutationKind {
     /// Sets a key.
     Put,
-    /// Removes it.
+    /// Deletes a key.
     Delete,
-    /// Writes nothing, but nobody may have written the key after the start.
+    /// Writes nothing, but conflicts with any write to the key after the start timestamp.
     Check,
 }
 
-/// One key of a transaction.
+/// A transaction's operation on one key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mutation<'a> {
-    /// What is done to it.
+    /// The operation.
     pub kind: MutationKind,
     /// The key.
     pub key: &'a [u8],
-    /// Its new value; empty unless put.
+    /// The new value; empty unless `kind` is `Put`.
     pub value: &'a [u8],
-    /// The caller's byte.
+    /// User metadata byte, stored with the value.
     pub meta: u8,
-    /// Milliseconds of cluster time; 0 = never.
+    /// Expiry time in milliseconds of cluster time; 0 = never.
     pub expires_at: u64,
 }
 
-/// A key that a transaction is about to write.
+/// A prewrite lock on a key. It holds the value that the commit will write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lock {
-    /// The key that decides the transaction.
+    /// The transaction's primary key.
     pub primary: Vec<u8>,
-    /// The transaction.
+    /// The transaction's start timestamp, which is also its id.
     pub start: u64,
-    /// How long it may live, counted from its start.
+    /// Time to live in milliseconds, counted from the start timestamp.
     pub ttl_ms: u64,
-    /// It commits at this timestamp or later.
+    /// Minimum commit timestamp (`min_commit_ts` in TiKV). Readers raise it instead of waiting.
     pub commit_min: u64,
-    /// What the commit will write.
+    /// The operation that the commit applies to the key.
     pub kind: MutationKind,
-    /// The value.
+    /// The value that the commit writes.
     pub value: Vec<u8>,
-    /// The caller's byte.
+    /// User metadata byte, stored with the value.
     pub meta: u8,
-    /// Milliseconds of cluster time; 0 = never.
+    /// Expiry time of the value in milliseconds of cluster time; 0 = never.
     pub expires_at: u64,
 }
 
-/// What became of a transaction.
+/// The status of a finished transaction, as stored in its status record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FinalStatus {
-    /// It committed at this timestamp.
+    /// The transaction committed at this timestamp.
     Committed(u64),
-    /// It never will.
+    /// The transaction was rolled back and can never commit.
     RolledBack,
 }
 
-/// One write of the rules.
+/// A row update that the protocol asks the store to make.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Change<'a> {
-    /// A version of a key; `value` is `None` for a key that was deleted.
+    /// Writes an MVCC version of a key.
     Version {
         /// The key.
         key: &'a [u8],
         /// The commit timestamp.
         commit: u64,
-        /// Its value.
+        /// The value; `None` for a tombstone.
         value: Option<&'a [u8]>,
-        /// The caller's byte.
+        /// User metadata byte, stored with the value.
         meta: u8,
-        /// Milliseconds of cluster time; 0 = never.
+        /// Expiry time in milliseconds of cluster time; 0 = never.
         expires_at: u64,
     },
-    /// A lock is set, in place of one that the same transaction may have there.
+    /// Locks a key, replacing any lock of the same transaction.
     Lock(&'a [u8], &'a Lock),
-    /// A lock goes.
+    /// Removes the lock on a key.
     Unlock(&'a [u8]),
-    /// What became of the transaction with this first key and start.
+    /// Writes the status record of the transaction with this primary key and start timestamp.
     Outcome(&'a [u8], u64, FinalStatus),
 }
 
-/// The rows of a region as its leader sees them: those that were applied, under those that were proposed.
+/// A region's rows as its leader sees them: the applied state, overlaid with proposed but unapplied writes.
 pub trait Rows {
-    /// Why a row cannot be read.
+    /// The error of a failed storage read.
     type Error;
 
-    /// The lock of a key.
+    /// Returns the lock on `key`, if any.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns the storage error if the read fails.
     fn lock(&self, key: &[u8]) -> Result<Option<Lock>, Self::Error>;
 
-    /// The newest commit timestamp of a key, a deleted one included; 0 if it was never written.
+    /// Returns the commit timestamp of the latest version of `key`, tombstones included; 0 if there is none.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns the storage error if the read fails.
     fn newest(&self, key: &[u8]) -> Result<u64, Self::Error>;
 
-    /// What became of a transaction.
+    /// Returns the status record of the transaction with this primary key and start timestamp, if any.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns the storage error if the read fails.
     fn outcome(&self, primary: &[u8], start: u64) -> Result<Option<FinalStatus>, Self::Error>;
 
-    /// Writes. Later reads see it.
+    /// Applies a row update. Later reads through `self` see it.
     fn change(&mut self, change: Change<'_>);
 }
 
-/// Why a command has no effect. Nothing was written.
+/// The reason a transaction command was rejected. Nothing was written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Refusal<E> {
-    /// Another transaction has a lock there.
+    /// Another transaction holds a lock on a key.
     Locked {
-        /// The key.
+        /// The locked key.
         key: Vec<u8>,
-        /// Its lock.
+        /// The other transaction's lock.
         lock: Box<Lock>,
     },
-    /// Somebody wrote the key after the start.
+    /// Write conflict: a key has a version newer than the start timestamp.
     Conflict {
-        /// The key.
+        /// The conflicting key.
         key: Vec<u8>,
-        /// The commit timestamp of that write.
+        /// The commit timestamp of the conflicting write.
         version: u64,
     },
     /// The transaction was rolled back.
     RolledBack,
-    /// The transaction committed before, at this timestamp.
+    /// The transaction has already committed, at this timestamp.
     Committed(u64),
-    /// The commit timestamp must be at least this one.
+    /// The commit timestamp is below this minimum.
     CommitTooLow(u64),
-    /// The command makes no sense.
+    /// The command is malformed.
     Invalid(&'static str),
-    /// The store cannot read.
+    /// A storage read failed.
     Store(E),
 }
 
@@ -142,30 +142,30 @@ impl<E> From<E> for Refusal<E> {
     }
 }
 
-/// The milliseconds of a timestamp, in cluster time: 46 bits of them stand above an 18-bit counter. Cluster time starts as Unix
-/// time, and does not follow later steps of wall clocks.
+/// Returns the physical part of a timestamp, in milliseconds of cluster time. A timestamp has 46 physical bits above an
+/// 18-bit logical counter. Cluster time starts as Unix time, but does not follow later wall-clock adjustments.
 pub const fn unix_ms(timestamp: u64) -> u64 {
     timestamp >> 18
 }
 
-/// Has a value that expires at `expires_at` (0: never) expired at `timestamp`?
+/// Returns whether a value with expiry time `expires_at` (0: never) has expired at `timestamp`.
 pub(crate) const fn is_expired(expires_at: u64, timestamp: u64) -> bool {
     expires_at != 0 && expires_at <= unix_ms(timestamp)
 }
 
-/// When a lock is over, in milliseconds of cluster time.
+/// Returns the time at which a lock expires, in milliseconds of cluster time.
 pub const fn expiry_of_lock(lock: &Lock) -> u64 {
     unix_ms(lock.start).saturating_add(lock.ttl_ms)
 }
 
 impl Mutation<'_> {
-    /// The version that it becomes.
+    /// Returns the MVCC version that committing this mutation writes.
     pub(crate) const fn version(&self, commit: u64) -> Option<Change<'_>> {
         version_of(self.kind, self.key, commit, self.value, (self.meta, self.expires_at))
     }
 }
 
-/// The version that a mutation or lock becomes; `None` for a mere check.
+/// Returns the MVCC version that committing a mutation or lock writes; `None` for [`MutationKind::Check`].
 pub(crate) const fn version_of<'a>(
     kind: MutationKind,
     key: &'a [u8],

@@ -1,23 +1,24 @@
-//! A transaction whose keys are all in one region, or a plain write: one round, no lock.
+//! One-phase commit (1PC), for writes and transactions whose keys lie in one region: one round trip and no locks.
 
 use crate::types::{Change, FinalStatus, Mutation, Refusal, Rows, is_expired};
 
-/// What came of a write.
+/// The result of a one-phase commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Written {
-    /// Its commit timestamp.
+    /// The commit timestamp.
     pub commit: u64,
-    /// It had committed before: this was a repetition, and nothing was written now.
+    /// True if the request was a retry of a write that had already committed. Nothing was written this time.
     pub before: bool,
 }
 
-/// Commits `mutations` at once. `max_read_ts` is the highest timestamp that the region served to a reader; a `blind` write does not
-/// mind what was written after `start`.
+/// Commits `mutations` in one phase. `max_read_ts` is the highest timestamp at which the region has served a read. A
+/// `blind` write skips the check for write conflicts.
 ///
-/// The commit timestamp is the lowest one above `start`, `max_read_ts` and all versions of the keys.
+/// The commit timestamp is the lowest one above `start`, `max_read_ts` and all existing versions of the keys.
 ///
 /// # Errors
-/// [`Refusal`]: nothing was written.
+/// [`Refusal::Locked`] or [`Refusal::Conflict`] if another transaction has locked a key or written it after `start`;
+/// [`Refusal::RolledBack`] if this one was rolled back. Nothing is written on error.
 pub fn write<R: Rows>(
     rows: &mut R,
     start: u64,
@@ -28,11 +29,12 @@ pub fn write<R: Rows>(
     write_before(rows, start, mutations, blind, (max_read_ts, 0))?.ok_or(Refusal::RolledBack)
 }
 
-/// As [`write()`], for a transaction that relies on a value which expires at `deadline_ms` (0: on none). `None`: it cannot commit
-/// before that time, and nothing was written. A reader may have seen the value expired.
+/// Like [`write()`], for a transaction that depends on a value which expires at `deadline_ms` (0: no deadline). Returns
+/// `None` and writes nothing if the commit would not precede the deadline, because a reader may already have seen the
+/// value as expired.
 ///
 /// # Errors
-/// [`Refusal`]: nothing was written.
+/// See [`write()`].
 pub fn write_before<R: Rows>(
     rows: &mut R,
     start: u64,
@@ -40,7 +42,9 @@ pub fn write_before<R: Rows>(
     blind: bool,
     (max_read_ts, deadline_ms): (u64, u64),
 ) -> Result<Option<Written>, Refusal<R::Error>> {
-    let Some(first) = mutations.first() else { return Err(Refusal::Invalid("a write without keys")) };
+    let Some(first) = mutations.first() else {
+        return Err(Refusal::Invalid("a write needs at least one key"));
+    };
     match rows.outcome(first.key, start)? {
         Some(FinalStatus::Committed(commit)) => return Ok(Some(Written { commit, before: true })),
         Some(FinalStatus::RolledBack) => return Err(Refusal::RolledBack),
@@ -57,7 +61,9 @@ pub fn write_before<R: Rows>(
         }
         above = above.max(newest);
     }
-    let Some(commit) = above.checked_add(1) else { return Err(Refusal::Invalid("no timestamp is left")) };
+    let Some(commit) = above.checked_add(1) else {
+        return Err(Refusal::Invalid("the commit timestamp would overflow"));
+    };
     if is_expired(deadline_ms, commit) {
         return Ok(None);
     }

@@ -105,7 +105,7 @@ impl NodeOptions {
             self.tokens.clone().map(|path| TokenFile { path, parse: tokens::parse, needs_certificate });
         let gate = Authenticator::load(self.credentials.clone(), tokens).map_err(NodeError::Credentials)?;
         if gate.is_open() && needs_certificate {
-            let what = "client certificates need TLS, and no authority is named";
+            let what = "client certificates need TLS, but no CA certificate is configured";
             return Err(NodeError::Credentials(std::io::Error::other(what)));
         }
         if gate.is_open() && !self.listen.ip().is_loopback() && !self.insecure {

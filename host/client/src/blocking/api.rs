@@ -1,8 +1,8 @@
-//! The calls that a program makes on a directory and on a cluster alike.
+//! Implements [`CoreApi`], the interface shared with the embedded database, for a cluster.
 //!
-//! 1. An entry's version and its place in commit order are its commit timestamp.
-//! 2. A write is on the disks of a majority when it returns.
-//! 3. A Redis collection is no value: reading its key is an error, and iterators with values skip it.
+//! 1. An entry's version and sequence number are both its commit timestamp.
+//! 2. A write is durable on a majority of replicas when it returns.
+//! 3. Reading a key that holds a Redis collection is an error. Iterators skip such keys, unless they return keys only.
 
 use nokv_db::core::formats::CfId;
 use nokv_db::{BoxedIter, CoreApi, Entry, Error, Expiry, IterOptions, Seq, StatsSnapshot, Value, Version};
@@ -44,7 +44,7 @@ fn entry_of(found: v1::Value, offset: ClockOffset) -> Entry {
 }
 
 impl Client {
-    /// The stored form of an expiry, for a write at the cluster time `now_ms`. For mutations of transactions.
+    /// Converts `expiry` to the value of [`Mutation::expires_at`], for a write at cluster time `now_ms`.
     #[doc(hidden)]
     pub fn expires_at(&self, expiry: Expiry, now_ms: u64) -> u64 {
         match expiry {
@@ -111,7 +111,7 @@ impl CoreApi for Client {
         }))
     }
 
-    /// A client has none: each store shows its own at its metrics address.
+    /// Always fails: statistics are per store, and are served at each store's metrics address.
     fn stats(&self) -> Result<StatsSnapshot> {
         let what = "a client has no statistics: each node shows its own at its metrics address";
         Err(Error::InvalidArgument(what.to_owned()))
@@ -123,7 +123,7 @@ impl CoreApi for Client {
     }
 }
 
-/// A range at one moment.
+/// An iterator that fetches a key range page by page from one snapshot.
 struct Pages {
     client: Client,
     at: u64,

@@ -1,4 +1,4 @@
-//! What operators ask: the state of a store and of the cluster, and changes of its shape.
+//! Administrative operations: store and cluster status, initialisation, splits, merges and replica moves.
 
 use nokv_proto::Bytes;
 use nokv_proto::v1::refusal::Why;
@@ -17,85 +17,90 @@ use crate::error::{ClusterError, Result};
 use crate::net::Net;
 
 impl<N: Net> Cluster<N> {
-    /// What the store at `address` says of itself.
+    /// Returns the status of the store at `address`.
     ///
     /// # Errors
-    /// [`ClusterError::Unreachable`].
+    /// [`ClusterError::Unreachable`] if the store does not respond.
     pub async fn status(&self, address: &str) -> Result<StatusAnswer> {
         match self.ask(address, Command::Status(Status {}), &self.backoff()).await? {
             Answer::StatusAnswer(status) => Ok(status),
-            _ => Err(protocol(address, "no status when asked for one")),
+            _ => Err(protocol(address, "expected a store status")),
         }
     }
 
-    /// Makes a cluster of `stores`, none of which has been part of one, by way of the first of them. The others join as soon as
-    /// they are reached. `cuts` are keys at which the data is cut into regions from the start.
+    /// Initialises a cluster from empty `stores`, by contacting the first one. The others join as soon as they are
+    /// reachable. `cuts` are the keys at which the key space is pre-split into regions.
     ///
-    /// Stores that name each other form one cluster, however often this is called: a majority of them must answer.
+    /// Stores that list each other as peers form exactly one cluster, however often this is called. A majority of them
+    /// must respond.
     ///
     /// # Errors
-    /// [`ClusterError::OtherCluster`] if one of these stores is part of a cluster; [`ClusterError::Unreachable`] without that
-    /// majority; [`ClusterError::Invalid`] for what cannot be.
+    /// [`ClusterError::OtherCluster`] if a store already belongs to a cluster; [`ClusterError::Unreachable`] if no
+    /// majority responds; [`ClusterError::Invalid`] for invalid arguments.
     pub async fn init(&self, stores: Vec<StoreInfo>, cuts: Vec<Bytes>) -> Result<()> {
         self.init_with(stores, cuts, 0).await
     }
 
-    /// [`Cluster::init`] with so many replicas of each region: 1, 3 or 5. 0 stands for 5 with five stores or more, else 3.
+    /// Like [`Cluster::init`], with a replication factor of 1, 3 or 5. 0 selects 5 if there are at least five stores,
+    /// otherwise 3.
     ///
     /// # Errors
-    /// As [`Cluster::init`].
+    /// See [`Cluster::init`].
     pub async fn init_with(&self, stores: Vec<StoreInfo>, cuts: Vec<Bytes>, replicas: u32) -> Result<()> {
         self.form_from(stores, cuts, replicas).await
     }
 
-    /// What the leader of the control region knows of stores and regions. It may be some seconds old.
+    /// Returns the scheduler's view of all stores and regions. It may be a few seconds out of date.
     ///
     /// # Errors
-    /// [`ClusterError`].
+    /// Fails if the control region's leader is unavailable until the deadline.
     pub async fn overview(&self) -> Result<OverviewAnswer> {
         match self.operate(Command::Overview(Overview {})).await? {
             Answer::OverviewAnswer(overview) => Ok(overview),
-            _ => Err(protocol("the control region", "no overview when asked for one")),
+            _ => Err(protocol("the control region", "expected a cluster overview")),
         }
     }
 
-    /// Cuts the region of `key` there. Done when a region starts at it.
+    /// Splits the region that contains `key`. Returns once a region starts at `key`.
     ///
     /// # Errors
-    /// [`ClusterError`]; after [`ClusterError::Busy`] it may still happen.
+    /// [`ClusterError::Invalid`] if the scheduler rejects the request. After [`ClusterError::Busy`], the change may
+    /// still complete.
     pub async fn split_at(&self, key: Bytes) -> Result<()> {
         self.operate(Command::SplitAt(SplitAt { key })).await.map(drop)
     }
 
-    /// Joins a region to its left neighbour. Done when there is no such region any more.
+    /// Merges a region into its left neighbour. Returns once the region no longer exists.
     ///
     /// # Errors
-    /// As [`Cluster::split_at`].
+    /// See [`Cluster::split_at`].
     pub async fn merge(&self, region: u64) -> Result<()> {
         self.operate(Command::Merge(Merge { region })).await.map(drop)
     }
 
-    /// Moves a replica of a region from one store to another. Done when the new one has all data and a vote, and the old one has none.
+    /// Moves a region's replica to another store. Returns once the new replica is a caught-up voter and the old one is
+    /// removed.
     ///
     /// # Errors
-    /// As [`Cluster::split_at`].
+    /// See [`Cluster::split_at`].
     pub async fn move_replica(&self, region: u64, from_store: u64, to_store: u64) -> Result<()> {
         let wanted = MoveReplica { region, from_store, to_store };
         self.operate(Command::MoveReplica(wanted)).await.map(drop)
     }
 
-    /// Has a region led by the replica on another store.
+    /// Transfers a region's leadership to its replica on `to_store`.
     ///
     /// # Errors
-    /// As [`Cluster::split_at`].
+    /// See [`Cluster::split_at`].
     pub async fn move_leader(&self, region: u64, to_store: u64) -> Result<()> {
         self.operate(Command::MoveLeader(MoveLeader { region, to_store })).await.map(drop)
     }
 
-    /// Says what a store is good for: one that is leaving gives away its replicas, one that is gone has them made anew elsewhere.
+    /// Sets a store's administrative state. A leaving store is drained of its replicas; the replicas of a store marked
+    /// as gone are rebuilt on other stores.
     ///
     /// # Errors
-    /// [`ClusterError`].
+    /// Fails if the scheduler rejects the change or is unavailable until the deadline.
     pub async fn set_store(&self, store: u64, state: StoreState) -> Result<()> {
         self.operate(Command::SetStore(SetStore { store, state: state.into() })).await.map(drop)
     }

@@ -1,8 +1,7 @@
-//! Work that goes on after its operation was answered: the last steps of commits, and locks that are over.
+//! Background tasks that outlive their operation: committing secondary keys and cleaning up stale locks.
 //!
-//! Who may call it: the core. All of it may fail or never run: whoever meets a lock later does the same.
-//!
-//! 1. Its amount is bounded: see [`BACKGROUND_MAX`].
+//! These tasks are best-effort, because any client that finds a leftover lock resolves it. At most [`BACKGROUND_MAX`]
+//! run at once.
 
 use futures_channel::oneshot;
 use parking_lot::Mutex;
@@ -17,12 +16,12 @@ pub(super) struct Background(Mutex<State>);
 #[derive(Default)]
 struct State {
     running: usize,
-    /// Those who wait for the end of all.
+    /// Callers of [`Cluster::settle`], woken when the last task ends.
     waiting: Vec<oneshot::Sender<()>>,
 }
 
 impl<N: Net> Cluster<N> {
-    /// Runs `job` by itself, unless there is too much already: then it comes back.
+    /// Spawns `job`, or returns it to the caller if [`BACKGROUND_MAX`] tasks are running.
     pub(super) fn try_spawn<J: Future<Output = ()> + Send + 'static>(&self, job: J) -> Result<(), J> {
         {
             let mut state = self.inner.background.0.lock();
@@ -31,7 +30,7 @@ impl<N: Net> Cluster<N> {
             }
             state.running += 1;
         }
-        // Made here, so that it counts even if the job never starts.
+        // Create the guard outside the task, so that the count is decremented even if the task is never polled.
         let guard = JobGuard(self.clone());
         self.inner.net.spawn(Box::pin(async move {
             let _guard = guard;
@@ -40,8 +39,8 @@ impl<N: Net> Cluster<N> {
         Ok(())
     }
 
-    /// Waits until the last steps of earlier writes are done, for the time of one operation at most. A program that ends without
-    /// it leaves locks behind, which the next reader removes.
+    /// Waits, for at most one operation deadline, until earlier writes have resolved their secondary locks. A process
+    /// that exits without calling this may leave locks behind, which the next reader resolves.
     pub async fn settle(&self) {
         let done = {
             let mut state = self.inner.background.0.lock();
@@ -56,7 +55,7 @@ impl<N: Net> Cluster<N> {
     }
 }
 
-/// A job ends when this is dropped.
+/// Decrements the count of running background tasks when dropped.
 struct JobGuard<N: Net>(Cluster<N>);
 
 impl<N: Net> Drop for JobGuard<N> {
@@ -67,7 +66,7 @@ impl<N: Net> Drop for JobGuard<N> {
             if state.running == 0 { std::mem::take(&mut state.waiting) } else { Vec::new() }
         };
         for waiter in waiting {
-            // One that is gone need not be told.
+            // The waiter may have timed out.
             let _ = waiter.send(());
         }
     }

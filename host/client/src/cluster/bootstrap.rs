@@ -1,17 +1,21 @@
-//! Forms one cluster from stores that name each other, however many clients try it at once.
+//! Cluster bootstrap. Stores that list each other as peers form exactly one cluster, even if several clients run `init`
+//! at once.
 //!
 //! ```text
-//! survey   ask the given stores, the stores that they name, and so on
-//! vote     every store that answers votes for one founder, the founder first
-//! init     the founder creates the cluster; the others join when it writes to them
+//! discover   query the seed stores, then their peers, transitively
+//! vote       every responding store votes for one founder, the founder first
+//! init       the founder creates the cluster; the other stores join when it contacts them
 //! ```
-//! 1. A majority of the surveyed stores must answer, and all that answer must vote for the founder. Two majorities share a store.
-//! 2. A store founds a cluster only while it votes for itself. Once it has voted for another one, it never does again.
-//! 3. A vote moves from one candidate to another only after the first was seen voting for another store. So a candidate that does
-//!    not answer is waited for: it may have founded the cluster.
-//! 4. Votes are durable. The next attempt completes an interrupted one, because it adopts the lowest candidate.
+//! 1. A majority of the discovered stores must respond, and all that respond must vote for the founder. Any two
+//!    majorities overlap.
+//! 2. A store founds a cluster only while it votes for itself. After voting for another store, it never votes for
+//!    itself again.
+//! 3. A vote moves away from a candidate only after that candidate was seen voting for another store. An unreachable
+//!    candidate therefore blocks the bootstrap: it may already have founded the cluster.
+//! 4. Votes are durable. A new attempt completes an interrupted one, because it adopts the candidate with the lowest
+//!    id.
 //!
-//! Stores of earlier releases neither vote nor name others. They count as answering.
+//! Stores of older releases neither vote nor list peers. They count as responding.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,25 +31,25 @@ use crate::error::{ClusterError, NextStep, Result};
 use crate::net::Net;
 use crate::options::STORES_MAX;
 
-/// Between two attempts, at least.
+/// Minimum delay between bootstrap attempts.
 const RETRY_MS: u64 = 50;
-/// A cluster of so many stores or more has so many replicas by default.
+/// A cluster with at least this many stores uses this number as its default replication factor.
 const LARGE: u32 = 5;
 
-/// A store that answered.
+/// A store that responded during discovery.
 struct Voter {
     info: StoreInfo,
-    /// Where it answered.
+    /// The address at which the store was reached.
     address: String,
-    /// Its vote, 0 if it has none; `None` for a store of an earlier release.
+    /// The id of the store it votes for, or 0; `None` for a store of an older release.
     vote: Option<u64>,
 }
 
 #[derive(Default)]
 struct Discovery {
-    /// In the order in which they were found.
+    /// The responding stores, in discovery order.
     voters: Vec<Voter>,
-    /// Stores that are named and do not answer, by id (0 = unknown) and address.
+    /// Listed peers that did not respond, by store id (0 = unknown) and address.
     missing: BTreeMap<(u64, String), ClusterError>,
 }
 
@@ -54,7 +58,7 @@ impl Discovery {
         self.voters.iter().find(|voter| voter.info.id == id)
     }
 
-    /// Why a store is waited for: that with this id, or any.
+    /// Builds the error for an unreachable store that blocks the bootstrap: store `id`, or any missing store if `None`.
     fn waits_for(&self, id: Option<u64>, reason: &str) -> ClusterError {
         let mut missing = self.missing.iter();
         match missing.find(|((store, _), _)| id.is_none_or(|id| id == *store)) {
@@ -72,28 +76,28 @@ impl Discovery {
         }
     }
 
-    /// How many different stores are named and do not answer.
+    /// Returns the number of distinct listed stores that did not respond.
     fn missing_count(&self) -> usize {
         self.missing.keys().map(|(id, _)| *id).filter(|id| *id != 0).collect::<BTreeSet<_>>().len()
     }
 
-    /// An address that does not answer, and whose store nobody knows the id of.
+    /// Returns an unreachable address whose store id is unknown, if there is one.
     fn unidentified(&self) -> Option<&String> {
-        // An address without an id may be that of a store which is counted already.
+        // The same address may also be listed with its store id.
         let is_counted = |address: &String| self.missing.keys().any(|(id, at)| *id != 0 && at == address);
         self.missing.keys().find(|(id, address)| *id == 0 && !is_counted(address)).map(|(_, address)| address)
     }
 
-    /// The store that all are to vote for.
+    /// Chooses the founder, the store that will create the cluster.
     fn founder(&self) -> Result<&Voter> {
-        // Without its id the cluster could not call it in later, and it could found a second one.
+        // Without the store's id, the cluster could not make it join later, and it could found a second cluster.
         if let Some(address) = self.unidentified() {
-            let why = "no answer; a node names it with --join, so it must run for init".to_owned();
+            let why = "no answer; another node lists it in --join, so it must be running for init".to_owned();
             return Err(ClusterError::Unreachable { address: address.clone(), why });
         }
         if self.voters.len() <= self.missing_count() {
             return Err(
-                self.waits_for(None, "a cluster is formed by a majority of the nodes that name each other")
+                self.waits_for(None, "init needs a majority of the nodes that list each other in --join")
             );
         }
         let mut votes = self.voters.iter().filter_map(|voter| voter.vote);
@@ -103,7 +107,9 @@ impl Discovery {
         let candidates = self.voters.iter().filter(|voter| voter.vote == Some(voter.info.id));
         let mut with_data = self.voters.iter().filter(|voter| !voter.info.no_data).peekable();
         if with_data.peek().is_none() {
-            return Err(ClusterError::Invalid("a cluster needs a store that takes data".to_owned()));
+            return Err(ClusterError::Invalid(
+                "a cluster needs at least one store that holds data".to_owned(),
+            ));
         }
         candidates
             .min_by_key(|voter| voter.info.id)
@@ -113,11 +119,12 @@ impl Discovery {
 }
 
 impl<N: Net> Cluster<N> {
-    /// Forms a cluster from the stores at `addresses`, which must answer, and from those that they name and that answer. Returns
-    /// their ids. Stores that are named and down join when they start. `replicas` is as for [`Cluster::init_with`].
+    /// Initialises a cluster from the stores at `addresses`, which must respond, and from their reachable peers.
+    /// Returns the ids of these stores. Peers that are down join when they start. For `replicas`, see
+    /// [`Cluster::init_with`].
     ///
     /// # Errors
-    /// As [`Cluster::init`].
+    /// See [`Cluster::init`].
     pub async fn form(&self, addresses: &[String], replicas: u32) -> Result<Vec<u64>> {
         let seeds: Vec<StoreInfo> = addresses
             .iter()
@@ -131,7 +138,7 @@ impl<N: Net> Cluster<N> {
         Ok(stores.iter().map(|store| store.id).collect())
     }
 
-    /// [`Cluster::init_with`].
+    /// Implements [`Cluster::init_with`].
     pub(super) async fn form_from(
         &self,
         stores: Vec<StoreInfo>,
@@ -139,7 +146,7 @@ impl<N: Net> Cluster<N> {
         replicas: u32,
     ) -> Result<()> {
         let members = |_: &Discovery, founder: &Voter| {
-            // A concurrent attempt may have chosen a store that this caller left out.
+            // A concurrent attempt may have chosen a founder that this caller did not list.
             let is_listed =
                 stores.iter().any(|store| store.id == founder.info.id || store.address == founder.address);
             stores.iter().chain((!is_listed).then_some(&founder.info)).cloned().collect()
@@ -147,7 +154,8 @@ impl<N: Net> Cluster<N> {
         self.form_with(&stores, 1, Init { cuts, replicas, ..Init::default() }, members).await.map(drop)
     }
 
-    /// Repeats the three steps until there is a cluster, and returns its stores. The first `required` of `seeds` must answer.
+    /// Retries discovery, vote and init until a cluster exists, and returns its stores. The first `required` seeds must
+    /// respond.
     async fn form_with(
         &self,
         seeds: &[StoreInfo],
@@ -156,9 +164,9 @@ impl<N: Net> Cluster<N> {
         members: impl Fn(&Discovery, &Voter) -> Vec<StoreInfo> + Sync,
     ) -> Result<Vec<StoreInfo>> {
         if seeds.is_empty() {
-            return Err(ClusterError::Invalid("a cluster without stores".to_owned()));
+            return Err(ClusterError::Invalid("a cluster needs at least one store".to_owned()));
         }
-        // 0 stands for none.
+        // Cluster id 0 means "no cluster".
         init.cluster = self.inner.net.random().max(1);
         let (mut backoff, replicas) = (self.backoff(), init.replicas);
         loop {
@@ -167,21 +175,21 @@ impl<N: Net> Cluster<N> {
                 let founder = discovery.founder()?;
                 self.vote(&discovery, founder.info.id, &backoff).await?;
                 init.stores = members(&discovery, founder);
-                // The stores that are down will join, so they count for the default.
+                // Stores that are down will join later, so they count towards the default replication factor.
                 let with_data = init.stores.iter().filter(|store| !store.no_data).count();
                 let is_large =
                     discovery.missing_count() > 0 && with_data + discovery.missing_count() >= LARGE as usize;
                 init.replicas = if replicas == 0 && is_large { LARGE } else { replicas };
-                // It waits for several syncs.
+                // `Init` waits for several disk syncs, so it may need more than the usual attempt timeout.
                 let backoff = backoff.clone().for_single_attempt();
                 match self.ask(&founder.address, Command::Init(init.clone()), &backoff).await? {
                     Answer::Done(_) => Ok(()),
-                    _ => Err(protocol(&founder.address, "no word on a new cluster")),
+                    _ => Err(protocol(&founder.address, "expected a confirmation of init")),
                 }
             };
             match attempt.await {
                 Ok(()) => return Ok(init.stores),
-                // The answer to an earlier attempt was lost.
+                // An earlier attempt succeeded, but its response was lost.
                 Err(ClusterError::OtherCluster { found, .. }) if found == init.cluster => {
                     return Ok(init.stores);
                 }
@@ -193,10 +201,11 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    /// Has all stores of the survey vote for store `id`.
+    /// Makes all discovered stores vote for store `id`.
     async fn vote(&self, discovery: &Discovery, id: u64, backoff: &Backoff) -> Result<()> {
         let mut order: Vec<&Voter> = discovery.voters.iter().collect();
-        // ORDER: the founder stands before it gets votes, and other candidates give way before their votes move.
+        // ORDER: the founder votes for itself first. Rival candidates withdraw next, before their supporters' votes
+        // move.
         order.sort_by_key(|voter| (voter.info.id != id, voter.vote != Some(voter.info.id), voter.info.id));
         for voter in order {
             let Some(previous) = voter.vote.filter(|vote| *vote != id) else { continue };
@@ -208,23 +217,23 @@ impl<N: Net> Cluster<N> {
         Ok(())
     }
 
-    /// `None`: the store is of an earlier release.
+    /// Reads or changes a store's vote. Returns `None` for a store of an older release.
     async fn ask_form(&self, address: &str, form: Form, backoff: &Backoff) -> Result<Option<FormAnswer>> {
         match self.ask(address, Command::Form(form), backoff).await {
             Ok(Answer::FormAnswer(answer)) => Ok(Some(answer)),
-            Ok(_) => Err(protocol(address, "no vote when asked for one")),
-            // An earlier release refuses all that it does not know as meant for another cluster.
+            Ok(_) => Err(protocol(address, "expected a bootstrap vote")),
+            // Older releases reject unknown commands with a cluster id mismatch.
             Err(ClusterError::OtherCluster { found: 0, .. }) => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    /// The store at an address, and those that it names. `id` is the one that it must have, or 0.
+    /// Queries the store at `address` for its vote and its peers. `id` is the expected store id, or 0 for any.
     async fn inspect(&self, id: u64, address: &str, backoff: &Backoff) -> Result<(Voter, Vec<StoreInfo>)> {
         let Answer::StatusAnswer(status) =
             self.ask(address, Command::Status(Default::default()), backoff).await?
         else {
-            return Err(protocol(address, "no status when asked for one"));
+            return Err(protocol(address, "expected a store status"));
         };
         let (info, address) = (status.store.unwrap_or_default(), address.to_owned());
         if id != 0 && info.id != id {
@@ -269,14 +278,14 @@ impl<N: Net> Cluster<N> {
                     }
                     Err(error @ ClusterError::OtherCluster { .. }) => return Err(error),
                     Err(error) if are_seeds && at < required => return Err(error),
-                    // It counts if a store names it.
+                    // An unreachable optional seed counts as missing only if another store lists it.
                     Err(_) if are_seeds => {}
                     Err(error) => drop(discovery.missing.insert(target, error)),
                 }
             }
             next.retain(|target| discovery.voter(target.0).is_none() && asked.insert(target.clone()));
             if asked.len() > STORES_MAX {
-                return Err(ClusterError::Invalid(format!("the stores name more than {STORES_MAX} others")));
+                return Err(ClusterError::Invalid(format!("the stores list more than {STORES_MAX} peers")));
             }
             (wave, are_seeds) = (next, false);
         }

@@ -1,13 +1,14 @@
-//! The change feed: all committed changes of a key range, ordered by commit timestamp and then by key.
+//! The change feed: all committed changes in a key range, ordered by commit timestamp and then by key.
 //!
-//! A feed works in rounds. A round takes a timestamp and reads every part of the range up to it, always the parts that are
-//! furthest behind. A part lies in one region: a store that answers for fewer keys cuts it in two.
+//! The feed polls. Each polling round takes a new timestamp and reads every part (subrange) up to it, slowest parts
+//! first. A part lies within one region; it is split when a store's response covers only some of its keys.
 //!
-//! 1. A change is given out when no part is behind it.
-//! 2. Once a part was read at a timestamp, nothing commits there at or below it. So no change appears behind a position.
-//! 3. An error or a dropped future loses nothing: the next call goes on at the same position.
-//! 4. Positions that a feed gives out name its cluster. A feed from a position without a cluster never crosses a restore: that
-//!    position may come from the cluster that was backed up.
+//! 1. A change is emitted only after every part has been read up to its position.
+//! 2. After a part has been read at a timestamp, nothing can commit there at or below it. So no change appears before a
+//!    position that was already returned.
+//! 3. The feed is cancel-safe: after an error or a dropped future, the next call resumes at the same position.
+//! 4. Returned positions carry the cluster id. A position without one cannot resume across a restore, because it may
+//!    come from the cluster that was backed up.
 
 use std::collections::BTreeMap;
 
@@ -24,32 +25,32 @@ use crate::error::{ClusterError, Result};
 use crate::net::Net;
 use crate::space::{FIRST_KEY, RESTORE_MARK};
 
-/// The first page of each part in a round.
+/// Size of each part's first page in a polling round.
 const FIRST_PAGE_BYTES: usize = 64 << 10;
-/// Each later page.
+/// Maximum size of a later page.
 const PAGE_BYTES_MAX: usize = 4 << 20;
-/// Later pages of all parts together.
+/// Total size budget that all parts share for their later pages.
 const PAGES_BYTES: usize = 64 << 20;
 
-/// Keys that are asked for together.
+/// A subrange of the feed that is fetched with one request.
 #[derive(Debug, Clone)]
 struct Part {
     start: Bytes,
     end: Bytes,
-    /// Its changes before this position were read.
+    /// All changes of this subrange before this position have been read.
     next: Position,
     hint: FeedHint,
-    /// It has answered in this round.
+    /// True once a page has been received in the current polling round.
     has_answered: bool,
     with_attached: bool,
     /// The cluster of the position that the feed was opened with; 0 if unknown.
     origin: u64,
-    /// How often the time for a try was doubled in this round.
+    /// How often the attempt timeout was doubled in the current polling round.
     timeout_doublings: u32,
 }
 
 impl Part {
-    /// Where the part goes on after an answer. `None` if that does not fit the question.
+    /// Validates a response and returns the part's next position; `None` if the response does not match the request.
     fn next_after(&self, list: &ChangeList, at: u64) -> Option<Position> {
         let next =
             list.next.clone().map(|FeedPosition { after, key, cluster }| Position { after, key, cluster })?;
@@ -64,26 +65,27 @@ impl Part {
     }
 }
 
-/// See [`Cluster::changes_since`].
+/// A change feed over a key range. Open one with [`Cluster::changes_since`].
 pub struct Feed<N: Net> {
     cluster: Cluster<N>,
     position: Position,
-    /// The timestamp of the round.
+    /// The timestamp up to which the current polling round reads.
     at: u64,
-    /// In the order of their keys, without gaps.
+    /// Contiguous subranges, in key order.
     parts: Vec<Part>,
-    /// Read, but some part is still behind them.
+    /// Changes that were fetched but cannot be emitted until the slower parts catch up.
     buffered: BTreeMap<Position, Change>,
     pin: SnapshotPin<N>,
 }
 
 impl<N: Net> Cluster<N> {
-    /// The changes of the keys from `span.start` to `span.end`, from a position on. While the feed lives, the cluster keeps its
-    /// history back to the feed's position, as for [`Cluster::pin_snapshot`].
+    /// Opens a change feed over `span.start..span.end`, starting at `from`. While the feed exists, it holds back
+    /// garbage collection at its position, like [`Cluster::pin_snapshot`].
     ///
     /// # Errors
-    /// [`ClusterError::Invalid`] for a position in the future. [`ClusterError::HistoryGone`] for one of another cluster, and for
-    /// one without a cluster from before a restore. One that is too old fails in [`Feed::next`].
+    /// [`ClusterError::Invalid`] if the position is in the future. [`ClusterError::HistoryGone`] if it belongs to
+    /// another cluster, or has no cluster id and precedes a restore. A position older than the GC safe point fails
+    /// later, in [`Feed::next`].
     pub async fn changes_since(&self, span: &Span, from: Position) -> Result<Feed<N>> {
         let at = self.timestamps(1).await?;
         let origin = self.origin_of(&from).await?;
@@ -107,15 +109,15 @@ impl<N: Net> Cluster<N> {
         Ok(Feed { cluster: self.clone(), position: from, at, parts, buffered: BTreeMap::new(), pin })
     }
 
-    /// Checks that a position can belong to this cluster. Gives the cluster's id if it is known to, else 0.
+    /// Checks that a position can belong to this cluster. Returns the cluster id if it certainly does, otherwise 0.
     async fn origin_of(&self, position: &Position) -> Result<u64> {
         let is_foreign = match position.cluster() {
             Some(cluster) => cluster != self.id(),
-            // An empty copy fits every cluster.
+            // A consumer that starts from the beginning has no state, so any cluster will do.
             None if *position == Position::after(0) => return Ok(self.id()),
             None => match self.stored(0, &[RESTORE_MARK]).await {
                 Ok(marks) => marks.iter().any(|mark| position.after < mark.version),
-                // A token for a key range cannot read the mark. The stores check it, too.
+                // A token restricted to a key range cannot read the restore marker. The stores repeat this check.
                 Err(ClusterError::Denied { .. }) => false,
                 Err(error) => return Err(error),
             },
@@ -123,10 +125,11 @@ impl<N: Net> Cluster<N> {
         if is_foreign { Err(ClusterError::HistoryGone(position.after)) } else { Ok(position.cluster) }
     }
 
-    /// A page, and the part that it covers as that is afterwards.
+    /// Fetches one page of a part. Returns the changes, and the part with its new end key and position.
     async fn changes_of(&self, part: &Part, at: u64, mut bytes: usize) -> Result<(Vec<Change>, Part)> {
         let (mut backoff, mut reader) = (self.backoff(), Reader::at(at));
-        // Each page walks all keys of its part. If each had to lose tries again, all would be small, and a backlog quadratic.
+        // Keep the longer timeout from earlier pages. Every page scans all keys of its part, so if each page had to
+        // time out and shrink again, reading a backlog would take quadratic time.
         let mut timeout_doublings = part.timeout_doublings;
         (0..timeout_doublings).for_each(|_| backoff.double_timeout());
         loop {
@@ -145,7 +148,7 @@ impl<N: Net> Cluster<N> {
                 hint: Some(part.hint),
                 with_attached: Some(part.with_attached),
             });
-            let mismatch = || protocol(&route.address, "other changes than were asked for");
+            let mismatch = || protocol(&route.address, "the changes do not match the request");
             match self.try_command(&route, changes, 0, &backoff).await {
                 Ok(Answer::ChangeList(list)) => {
                     let (next, hint) =
@@ -164,7 +167,7 @@ impl<N: Net> Cluster<N> {
                 Err(AttemptError::Fatal(error)) => return Err(error),
                 Err(AttemptError::Retry(retry)) => {
                     if retry.lost {
-                        // The page may be too much for a slow store. The same try would then fail for ever.
+                        // A slow store may always time out on this page size, so halve the page and double the timeout.
                         bytes = FIRST_PAGE_BYTES.max(bytes / 2);
                         timeout_doublings += 1;
                         backoff.double_timeout();
@@ -184,27 +187,31 @@ impl<N: Net> Cluster<N> {
 }
 
 impl<N: Net> Feed<N> {
-    /// Behind all changes that were given out. It also moves on while nothing changes.
+    /// Returns the position after all changes emitted so far. It advances even when there are no changes.
     pub const fn position(&self) -> &Position {
         &self.position
     }
 
-    /// Right behind a change that this feed gave out.
+    /// Returns the position immediately after a change that this feed emitted.
     pub fn position_behind(&self, change: &Change) -> Position {
         Position::behind(change).in_cluster(self.cluster.id())
     }
 
-    /// Has it given out all changes of its round? The next call starts another round: pause before it.
+    /// Returns whether all changes up to the last polled timestamp have been emitted. The next call to [`Feed::next`]
+    /// then polls again, so sleep before making it.
     pub const fn is_caught_up(&self) -> bool {
         self.position.after >= self.at
     }
 
-    /// The next changes. It does not wait for new ones: there are none only if the feed [is caught up](Feed::is_caught_up).
+    /// Returns the next changes without waiting for new commits. The result is empty only if the feed [is caught
+    /// up](Feed::is_caught_up).
     ///
     /// # Errors
-    /// [`ClusterError::HistoryGone`]. After any other error, call again.
+    /// [`ClusterError::HistoryGone`] if the changes have been garbage-collected. After any other error, the call can be
+    /// retried.
     pub async fn next(&mut self) -> Result<Vec<Change>> {
-        // Not earlier: the caller may still fail to store the last changes, and open a new feed before them.
+        // Advance the pin only now: until this call, the consumer might fail to store the previous batch and reopen the
+        // feed before it.
         self.pin = self.cluster.pin_snapshot(self.position.after);
         if self.is_caught_up() {
             self.at = self.cluster.timestamps(1).await?;
@@ -223,7 +230,8 @@ impl<N: Net> Feed<N> {
         }
     }
 
-    /// Between rounds all parts have one position. Neighbours that one replica answered for become one part again.
+    /// Merges adjacent parts that the same replica served. Called between polling rounds, when all parts have the same
+    /// position.
     fn join_parts(&mut self) {
         self.parts.dedup_by(|right, left| {
             let is_one = (left.hint.peer, left.hint.term) == (right.hint.peer, right.hint.term);
@@ -236,7 +244,7 @@ impl<N: Net> Feed<N> {
         self.parts.iter_mut().for_each(|part| (part.has_answered, part.timeout_doublings) = (false, 0));
     }
 
-    /// Reads a page of each part that stands at the feed's position.
+    /// Reads one page of each part that has not advanced beyond the feed's position.
     async fn read_slowest_parts(&mut self) -> Result<()> {
         let (cluster, at) = (&self.cluster, self.at);
         let share = (PAGES_BYTES / self.parts.len().max(1)).clamp(FIRST_PAGE_BYTES, PAGE_BYTES_MAX);
@@ -248,7 +256,8 @@ impl<N: Net> Feed<N> {
             }
         }
         let pages = run_all(reads).await.into_iter().collect::<Result<Vec<_>>>();
-        // A try as long as the deadline would never get past a store that hangs.
+        // Reset the timeouts after a failure: an attempt that lasts the whole deadline could never fail over from a
+        // hung store.
         let pages =
             pages.inspect_err(|_| self.parts.iter_mut().for_each(|part| part.timeout_doublings = 0))?;
         for (index, (changes, read)) in pages {

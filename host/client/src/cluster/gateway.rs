@@ -1,7 +1,8 @@
-//! What gateways need beside transactions: programs that run at a leader, and the board of the control region.
+//! Operations for Redis gateways: coprocessor requests, which run on a region's leader, and the control region's
+//! message bus.
 //!
-//! 1. A program keeps its start and its key through all tries, so it takes effect once.
-//! 2. A program is reported as declined only when no earlier try can take effect any more.
+//! 1. A coprocessor request keeps its start timestamp and key across retries, so it takes effect at most once.
+//! 2. A coprocessor request is reported as declined only when no earlier attempt can still take effect.
 
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
@@ -18,16 +19,18 @@ use crate::error::{ClusterError, Result};
 use crate::net::Net;
 
 impl<N: Net> Cluster<N> {
-    /// The region of `key`, if this client knows one. It may have changed since.
+    /// Returns the cached region of `key`, if any. The entry may be stale.
     pub fn known_region(&self, key: &[u8]) -> Option<std::sync::Arc<Region>> {
         self.inner.region_cache.lock().find(key).map(|route| route.region)
     }
 
-    /// Runs a program at the leader of the region of `key`, and gives its reply. `None`: the store declined it, and it has no
-    /// effect. The program owns `timestamps` timestamps, from its start + 2 on.
+    /// Runs a coprocessor request on the leader of the region that contains `key`, and returns its reply. `None` means
+    /// that the store declined the request and it had no effect. The request may use `timestamps` timestamps, beginning
+    /// at its start timestamp + 2.
     ///
     /// # Errors
-    /// [`ClusterError`].
+    /// [`ClusterError::OutcomeUnknown`] if a writing request may have been applied. After any other error it had no
+    /// effect.
     pub async fn run_coprocessor(
         &self,
         key: Bytes,
@@ -40,7 +43,8 @@ impl<N: Net> Cluster<N> {
         let mut run = Run { start, key, program: request, writes, repeated: false };
         match self.retry_coprocessor(&mut run, &mut backoff).await {
             Err(why) if run.repeated => Err(ClusterError::OutcomeUnknown { start, why: Box::new(why) }),
-            // A program needs rights to all keys; a transaction only to those that it uses.
+            // A coprocessor request needs access to all keys. The caller can fall back to a transaction, which needs
+            // only its own.
             Err(ClusterError::Denied { .. }) => Ok(None),
             result => result,
         }
@@ -55,10 +59,10 @@ impl<N: Net> Cluster<N> {
                 .await
             {
                 Ok(answer) => {
-                    // An error from here on does not mean that nothing was written.
+                    // The request has been applied, so any later error must be reported as an unknown outcome.
                     run.repeated = run.writes;
                     let Answer::Ran(ran) = answer else {
-                        return Err(protocol(&route.address, "no reply to a program"));
+                        return Err(protocol(&route.address, "expected a coprocessor reply"));
                     };
                     self.advance_tso(ran.pass, backoff).await?;
                     return Ok(Some(ran.reply));
@@ -82,10 +86,12 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    /// Waits until a lock that a program met is gone. It is removed if its transaction is over.
+    /// Waits until a lock that blocked a coprocessor request is gone. Resolves the lock if its transaction has
+    /// finished.
     ///
     /// # Errors
-    /// [`ClusterError::Locked`] at the deadline; any other [`ClusterError`].
+    /// [`ClusterError::Locked`] if the transaction is still in progress at the deadline; other errors if a region is
+    /// unavailable.
     pub async fn wait_for_lock(&self, lock: Lock) -> Result<()> {
         let mut backoff = self.backoff();
         while let Some(locked) = self.resolve_if_finished(lock.clone(), &mut backoff).await? {
@@ -94,15 +100,15 @@ impl<N: Net> Cluster<N> {
         Ok(())
     }
 
-    /// Prepares the cluster for [`attached`] rows. It waits for their level, which a new cluster reaches in a moment.
+    /// Enables [co-located rows](attached). Waits for the cluster version that supports them, which a new cluster
+    /// reaches shortly after `init`.
     ///
     /// # Errors
-    /// [`ClusterError`]; `Invalid` if the cluster stays below that level.
+    /// [`ClusterError::Invalid`] if the cluster version is still too low at the deadline.
     pub async fn allow_attached(&self) -> Result<()> {
         let mut backoff = self.backoff();
         while self.post(Post::default()).await?.level < attached::LEVEL {
-            let why =
-                format!("this Redis data needs a cluster of level {}: upgrade all nodes", attached::LEVEL);
+            let why = format!("this Redis data needs cluster version {}: upgrade all nodes", attached::LEVEL);
             backoff.wait(&self.inner.net, 0, ClusterError::Invalid(why)).await?;
         }
         if self.get(attached::FENCE.into()).await?.is_none() {
@@ -111,18 +117,19 @@ impl<N: Net> Cluster<N> {
         Ok(())
     }
 
-    /// Leaves notices on the board. They may arrive twice.
+    /// Publishes messages on the control region's message bus. A retry may deliver them twice.
     ///
     /// # Errors
-    /// [`ClusterError`]; `Invalid` from a store that has no board.
+    /// [`ClusterError::Invalid`] if the store's release has no message bus; other errors if the control region is
+    /// unavailable.
     pub async fn post(&self, post: Post) -> Result<Heard> {
         self.call_message_bus(Command::Post(post)).await
     }
 
-    /// Waits for news on the board, for a second at most.
+    /// Long-polls the message bus for events, for at most one second.
     ///
     /// # Errors
-    /// As [`Cluster::post`].
+    /// See [`Cluster::post`].
     pub async fn listen(&self, listen: Listen) -> Result<Heard> {
         self.call_message_bus(Command::Listen(listen)).await
     }
@@ -130,7 +137,7 @@ impl<N: Net> Cluster<N> {
     async fn call_message_bus(&self, command: Command) -> Result<Heard> {
         match self.send(&CONTROL, &command, &mut self.backoff()).await?.map_err(TxnRefusal::into_error)? {
             Answer::Heard(heard) => Ok(heard),
-            _ => Err(protocol("the control region", "no board when asked for it")),
+            _ => Err(protocol("the control region", "expected a message bus reply")),
         }
     }
 }

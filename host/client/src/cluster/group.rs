@@ -1,6 +1,4 @@
-//! Cuts the keys of an operation into requests.
-//!
-//! Who may call it: the core, with items in the order of their keys.
+//! Groups an operation's keys into size-limited requests, each for a single region.
 
 use nokv_formats::key::KEY_BYTES_MAX;
 use nokv_proto::Bytes;
@@ -14,21 +12,21 @@ use crate::error::{ClusterError, Result};
 use crate::net::Net;
 use crate::options::{REQUEST_BYTES, REQUEST_KEYS_MAX};
 
-/// What a mutation takes beside its key and value, at most.
+/// Upper bound on a mutation's encoding overhead, beyond its key and value.
 const MUTATION_BYTES: usize = 32;
 
-/// What goes into one request: items of one region.
+/// The items of one request, all in the same region.
 #[derive(Debug)]
 pub(super) struct Group<T> {
     pub(super) route: Route,
     pub(super) items: Vec<T>,
 }
 
-/// Something under a key.
+/// A key, or an item with a key, that can be grouped by region.
 pub(super) trait Item: Send {
     fn key(&self) -> &Bytes;
 
-    /// Bytes that it takes in a request.
+    /// Returns the item's size in a request, in bytes.
     fn bytes(&self) -> usize {
         self.key().len()
     }
@@ -57,7 +55,7 @@ impl Item for Mutation {
 }
 
 impl<N: Net> Cluster<N> {
-    /// Cuts `items`, which are in the order of their keys. Each brings `more` bytes with it.
+    /// Splits `items`, which must be sorted by key, into requests. `more` is an additional size per item, in bytes.
     pub(super) async fn group<T: Item>(
         &self,
         items: Vec<T>,
@@ -88,10 +86,10 @@ impl<N: Net> Cluster<N> {
     }
 }
 
-/// May data be under this key?
+/// Rejects keys that are too long or belong to the control region.
 pub(super) fn check_key(key: &Bytes) -> Result<()> {
     if key.is_empty() || key.starts_with(&CONTROL) {
-        return Err(ClusterError::Invalid("a key of the control region".to_string()));
+        return Err(ClusterError::Invalid("the key is empty or reserved for the control region".to_string()));
     }
     if key.len() > KEY_BYTES_MAX {
         let what = format!("the key of {} bytes is above the limit of {KEY_BYTES_MAX}", key.len());

@@ -1,7 +1,7 @@
-//! Which cluster this is, and which region has a key.
+//! Discovers the cluster id, and looks up a key's region on a region cache miss.
 //!
-//! Any store answers `Status`, and any that holds the control region `Locate`. So several are asked, one after the other in
-//! short steps, and the first good answer counts: stores that are down cost little.
+//! Any store can answer `Status`, and any replica of the control region can answer `Locate`. These requests are hedged:
+//! stores are asked in quick succession and the first valid response wins, so a store that is down adds little latency.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -26,7 +26,7 @@ use crate::options::HEDGE_MS;
 pub(super) const CONTROL: Bytes = Bytes::from_static(&[0]);
 
 impl<N: Net> Inner<N> {
-    /// Stores that may know the map: those of the control region, then all others.
+    /// Returns the addresses to ask for routing information: the control region's stores first, then all others.
     fn routing_stores(&self) -> Vec<Arc<str>> {
         let mut addresses = self.region_cache.lock().addresses(&CONTROL);
         for address in &self.addresses {
@@ -39,10 +39,10 @@ impl<N: Net> Inner<N> {
 }
 
 impl<N: Net> Cluster<N> {
-    /// The way to the region of `key`.
+    /// Returns the route to the region that contains `key`, from the cache if possible.
     pub(super) async fn locate(&self, key: &Bytes, backoff: &mut Backoff) -> Result<Route> {
         loop {
-            // Not in the condition below: the lock would be held across the wait.
+            // A separate statement, so that the mutex guard is dropped before the `await` below.
             let known = self.inner.region_cache.lock().find(key);
             if let Some(route) = known {
                 return Ok(route);
@@ -64,16 +64,16 @@ impl<N: Net> Cluster<N> {
         };
         self.ask_any(request, backoff, |address, answer| {
             let Answer::Location(location) = answer else {
-                return Err(protocol(address, "no location when asked for one"));
+                return Err(protocol(address, "expected a region location"));
             };
             let region = location.region.unwrap_or_default();
             if !covers(&region, key) {
-                return Err(protocol(address, "the location of another key"));
+                return Err(protocol(address, "the region does not contain the requested key"));
             }
             let id = region.id;
             let mut region_cache = self.inner.region_cache.lock();
             region_cache.learn_stores(&location.stores);
-            // Its description may be older than what other stores said: the next one may know more.
+            // Reject a descriptor that is older than the cached one. The next store may have a newer one.
             if region_cache.learn(region, location.leader) { Ok(()) } else { Err(ClusterError::NoLeader(id)) }
         })
         .await
@@ -88,15 +88,15 @@ impl<N: Net> Cluster<N> {
                     Ok(status.cluster)
                 }
                 Answer::StatusAnswer(_) => Err(ClusterError::NoCluster(address.to_string())),
-                _ => Err(protocol(address, "no status when asked for one")),
+                _ => Err(protocol(address, "expected a store status")),
             })
             .await?;
-        // Two that ask at once may meet stores of two clusters. The first one counts.
+        // Concurrent callers may reach stores of different clusters. The first id wins.
         let _ = self.inner.id.compare_exchange(0, id, Ordering::Relaxed, Ordering::Relaxed);
         Ok(())
     }
 
-    /// Asks one store after the other, without waiting long for any, until `accept` takes an answer.
+    /// Sends a hedged request to one store after another, until `accept` approves a response.
     async fn ask_any<T>(
         &self,
         request: Request,
@@ -105,11 +105,11 @@ impl<N: Net> Cluster<N> {
     ) -> Result<T> {
         let net = &self.inner.net;
         let addresses = self.inner.routing_stores();
-        // Who comes again asks another one first: the one before may be behind.
+        // Each retry starts with a different store, because the previous one may be lagging.
         let first = backoff.retries() % addresses.len().max(1);
         let mut open = addresses.iter().cycle().skip(first).take(addresses.len());
         let mut asked = FuturesUnordered::new();
-        let mut error = ClusterError::Invalid("a client needs the address of a store".to_string());
+        let mut error = ClusterError::Invalid("a client needs the address of at least one store".to_string());
         loop {
             let next = open.next();
             if let Some(address) = next {
@@ -126,7 +126,7 @@ impl<N: Net> Cluster<N> {
                     },
                     Err(other) => error = other,
                 },
-                // All were asked, and none is left that could answer.
+                // Every store has been asked and has failed.
                 Some(None) => return Err(error),
                 None if next.is_none() => return Err(error),
                 None => {}
@@ -134,7 +134,7 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    /// Why a store knows no map; it may say who does.
+    /// Converts a store's rejection of a routing request to an error, and caches the leader address in it, if any.
     fn refusal_error(&self, address: &str, why: Option<Why>) -> ClusterError {
         match why {
             Some(Why::NotLeader(hint)) => {

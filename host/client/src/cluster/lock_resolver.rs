@@ -1,12 +1,12 @@
-//! Locks of others: what became of their transaction is asked at its first key.
+//! Resolves other transactions' locks, by checking the transaction status at the primary key.
 //!
-//! Who may call it: reads and writes that were refused because of a lock.
+//! Reads and writes call this module after a lock has blocked them.
 //!
-//! | the transaction | a reader | a writer |
+//! | the lock's transaction | a reader | a writer |
 //! |---|---|---|
-//! | is under way | makes it commit above the reader's timestamp, and reads on | waits a little |
-//! | was given up, or committed above the reader's timestamp | reads on; the lock goes in the background | removes the lock |
-//! | committed at or below it | commits this key, too, and reads again | commits this key, too |
+//! | is in progress | pushes its commit above the read timestamp, and ignores the lock | backs off |
+//! | rolled back, or committed above the read timestamp | ignores the lock, and resolves it in the background | resolves the lock |
+//! | committed at or below the read timestamp | commits the locked key, and reads again | commits the locked key |
 
 use nokv_proto::Bytes;
 use nokv_proto::v1::request::Command;
@@ -21,12 +21,12 @@ use crate::error::{ClusterError, Result};
 use crate::net::Net;
 use crate::options::BYPASSED_TXNS_MAX;
 
-/// Where a reader stands.
+/// A read's timestamp, and the locks that it may ignore.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Reader {
-    /// Its timestamp; 0 = the newest values.
+    /// The read timestamp; 0 reads the latest values.
     pub(super) at: u64,
-    /// Starts of transactions that cannot commit at or below it any more.
+    /// Start timestamps of transactions that can no longer commit at or below `at`.
     bypassed: Vec<u64>,
 }
 
@@ -47,19 +47,20 @@ impl Reader {
     }
 }
 
-/// Who wants to know about a transaction.
+/// Parameters of a transaction status check.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct StatusQuery {
-    /// A timestamp from after the reason to ask.
+    /// A timestamp obtained after the lock was found, used to decide whether the lock has expired.
     pub(super) now: u64,
-    /// The transaction may not commit at or below this one any more; 0: leave it.
+    /// Raises the transaction's minimum commit timestamp above this value; 0 leaves it unchanged.
     pub(super) push: u64,
-    /// How long the lock that was met lives. 0: there was none, and a transaction that has no lock at its first key is given up.
+    /// TTL of the lock that was found. With 0 (no lock found), a transaction without a primary lock is rolled back
+    /// immediately.
     pub(super) ttl_ms: u64,
 }
 
 impl<N: Net> Cluster<N> {
-    /// Gets a lock out of a reader's way.
+    /// Unblocks a read: resolves the lock, or records in `reader` that it can be ignored.
     pub(super) async fn resolve_for_read(
         &self,
         lock: Lock,
@@ -86,7 +87,7 @@ impl<N: Net> Cluster<N> {
         Ok(())
     }
 
-    /// A writer met a lock: it waits a little, unless the lock's transaction is over.
+    /// Unblocks a write: resolves the lock if its transaction has finished, and otherwise backs off.
     pub(super) async fn resolve_for_write(&self, lock: Lock, backoff: &mut Backoff) -> Result<()> {
         match self.resolve_if_finished(lock, backoff).await? {
             Some(locked) => backoff.wait(&self.inner.net, 0, locked).await,
@@ -94,15 +95,16 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    /// Removes a lock that somebody else met, if its transaction is over.
+    /// Resolves a lock if its transaction has finished or expired.
     ///
     /// # Errors
-    /// [`ClusterError::Locked`] while the transaction lives; any other [`ClusterError`].
+    /// [`ClusterError::Locked`] if the transaction is still in progress; other errors if a region is unavailable.
     pub async fn resolve_lock(&self, lock: Lock) -> Result<()> {
         self.resolve_if_finished(lock, &mut self.backoff()).await?.map_or(Ok(()), Err)
     }
 
-    /// Removes a lock whose transaction is over. Else it gives the error of who can't wait.
+    /// Resolves a lock if its transaction has finished. Otherwise returns the `Locked` error to report if the caller
+    /// stops waiting.
     pub(super) async fn resolve_if_finished(
         &self,
         lock: Lock,
@@ -117,7 +119,7 @@ impl<N: Net> Cluster<N> {
         self.finish_lock(lock, status, backoff).await.map(|()| None)
     }
 
-    /// What became of a transaction. One that expired is given up by this question.
+    /// Returns a transaction's status. The check rolls back a transaction whose primary lock has expired.
     pub(super) async fn check_txn(
         &self,
         primary: &Bytes,
@@ -131,7 +133,8 @@ impl<N: Net> Cluster<N> {
             let status = match self.send(primary, &command, backoff).await? {
                 Ok(Answer::TxnStatus(status)) => status.status,
                 Ok(_) => None,
-                // The lock that was met is gone since, and so are all others: nothing is left to do, as after a rollback.
+                // The status record was garbage-collected, so all of the transaction's locks are already resolved.
+                // Treat it as a rollback.
                 Err(TxnRefusal::Forgotten(_)) if ttl_ms != 0 => Some(Status::RolledBack(true)),
                 Err(refused) => return Err(refused.into_error()),
             };
@@ -142,15 +145,15 @@ impl<N: Net> Cluster<N> {
                     now = self.get_timestamps(1, 0, backoff).await?;
                 }
                 Some(status) => return Ok(status),
-                None => return Err(protocol("a leader", "no status of a transaction when asked for one")),
+                None => return Err(protocol("a leader", "expected a transaction status")),
             }
         }
     }
 
-    /// Ends a transaction that is over at the key of `lock`, too.
+    /// Commits or rolls back the locked key, according to the `status` of its finished transaction.
     async fn finish_lock(&self, lock: Lock, status: Status, backoff: &mut Backoff) -> Result<()> {
         let Lock { key, primary, start, .. } = lock;
-        // What decides a transaction also removes the lock of its first key.
+        // The primary lock was removed when the transaction committed or rolled back.
         if key == primary {
             return Ok(());
         }
@@ -167,7 +170,8 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    /// The same in the background. If too much goes on there already, the lock stays for the next one who meets it.
+    /// Resolves a lock in the background. If too many tasks are running, the lock is left for the next client that
+    /// finds it.
     fn finish_lock_in_background(&self, lock: Lock, status: Status) {
         if lock.key == lock.primary {
             return;

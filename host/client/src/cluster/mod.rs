@@ -1,27 +1,25 @@
-//! The core of the client: finds the regions of keys, repeats what fails in passing, and runs transactions.
+//! The asynchronous client core: routes keys to regions, retries transient failures and runs transactions.
 //!
-//! Who may call it: any program or simulator with a [`Net`]; [`crate::Client`] for programs that want to block. Keys are those
-//! of the cluster: see [`crate::space`].
+//! It runs on any [`Net`]; [`crate::Client`] is the blocking wrapper. All keys are cluster keys: see [`crate::space`].
 //!
 //! ```text
-//! read, scan, txn    what programs call
-//! feed, position     the changes of a range, in commit order
-//! write              a write or commit: in one round if one region has all its keys, else by `two_phase`
-//! locks              what others left behind, or are busy with
-//! primary            single steps at the first key, for callers that run the two phases themselves
-//! gateway            programs that run at a leader; the board
-//! admin              one store's state, and changes of the cluster's shape
-//! form               a new cluster
-//! times              timestamps, one request for all who wait
-//! holds              open snapshots, of which the control region is told
-//! background         what goes on after the answer
-//! locate, group      which region has a key; which cluster this is; keys cut into requests
-//! send               one command, one try: what the answer means
-//! replicas           reads that go to another replica than the leader
-//! routes             what is known of regions and stores
+//! read, scan, txn    point reads, range scans and transactions
+//! feed, position     the change feed
+//! write, two_phase   one-phase commit within a region, two-phase commit otherwise
+//! lock_resolver      resolves other transactions' locks
+//! primary            primary-key operations for callers that run two-phase commit themselves
+//! gateway            coprocessor requests and the message bus
+//! admin, bootstrap   administrative operations; cluster initialisation
+//! tso                batches timestamp requests
+//! snapshot_pins      holds back garbage collection for open snapshots
+//! background         bounded background tasks
+//! locate, group      region lookup; grouping keys into requests
+//! send               sends one attempt and classifies its result
+//! replica_read       follower reads
+//! region_cache       cached regions, leaders and store addresses
 //! ```
-//! 1. A timestamp is asked for after the operation that needs it began, and is never kept for another one.
-//! 2. A write keeps its start, which is its id, as long as it may have been carried out under it.
+//! 1. A timestamp is requested after the operation that needs it has begun, and is never reused for another operation.
+//! 2. A write keeps its start timestamp, which is its id, as long as an earlier attempt may have been applied.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -69,7 +67,7 @@ use tso::TsoClient;
 
 struct Inner<N> {
     net: N,
-    /// Where to begin.
+    /// Seed addresses, used until the region cache knows the stores.
     addresses: Vec<Arc<str>>,
     options: ClusterOptions,
     /// The cluster's id; 0 while it is unknown.
@@ -80,7 +78,7 @@ struct Inner<N> {
     background: Background,
 }
 
-/// A cluster. Clones share what they know of it.
+/// An asynchronous cluster client. Clones share the region cache and the TSO client.
 pub struct Cluster<N: Net> {
     inner: Arc<Inner<N>>,
 }
@@ -98,7 +96,7 @@ impl<N: Net> std::fmt::Debug for Cluster<N> {
 }
 
 impl<N: Net> Cluster<N> {
-    /// The cluster of which some stores are at `addresses`. Nothing is sent before the first operation.
+    /// Creates a client from the `addresses` of one or more stores. It connects on the first operation.
     pub fn new<A: AsRef<str>>(net: N, addresses: &[A], options: ClusterOptions) -> Self {
         let inner = Inner {
             net,
@@ -113,7 +111,7 @@ impl<N: Net> Cluster<N> {
         Self { inner: Arc::new(inner) }
     }
 
-    /// The world that it was made with.
+    /// Returns the [`Net`] that this client runs on.
     pub fn net(&self) -> &N {
         &self.inner.net
     }
@@ -123,15 +121,16 @@ impl<N: Net> Cluster<N> {
         self.inner.id.load(std::sync::atomic::Ordering::Relaxed)
     }
 
-    /// Regions that this client knows at the moment.
+    /// Returns the number of regions in the region cache.
     pub fn known_regions(&self) -> usize {
         self.inner.region_cache.lock().regions()
     }
 
-    /// `count` timestamps in a row, above all that were handed out before this call: the first of them.
+    /// Allocates `count` consecutive timestamps and returns the first. They are greater than all timestamps issued
+    /// before this call.
     ///
     /// # Errors
-    /// [`ClusterError::NoTime`](crate::ClusterError::NoTime).
+    /// [`ClusterError::NoTime`](crate::ClusterError::NoTime) if the timestamp oracle is unavailable.
     pub async fn timestamps(&self, count: u32) -> Result<u64> {
         self.get_timestamps(count, 0, &self.backoff()).await
     }

@@ -17,24 +17,27 @@ use crate::error::{ClusterError, Result};
 
 const TAG: &[u8] = b"\0\0nokv";
 
-/// A place between two changes. Store it as text. Comparisons ignore [its cluster](Position::cluster).
+/// A change feed cursor, between two changes. Persist it as text. Comparisons ignore the [cluster
+/// id](Position::cluster).
 #[derive(Debug, Clone)]
 pub struct Position {
-    /// All commits up to this timestamp are before it,
+    /// All commits up to and including this timestamp precede the position.
     pub(super) after: u64,
-    /// and the keys below this one of the next timestamp.
+    /// Within the commit at `after + 1`, changes to keys less than this one also precede the position.
     pub(super) key: Bytes,
-    /// 0 if unknown.
+    /// The cluster id; 0 if unknown.
     pub(super) cluster: u64,
 }
 
 impl Position {
-    /// Behind all that a snapshot at `timestamp` shows. It names no cluster: see [`Position::in_cluster`].
+    /// Returns the position after all changes visible in a snapshot at `timestamp`. It has no cluster id: see
+    /// [`Position::in_cluster`].
     pub const fn after(timestamp: u64) -> Self {
         Self { after: timestamp, key: Bytes::new(), cluster: 0 }
     }
 
-    /// Right behind a change. It names no cluster: prefer [`Feed::position_behind`](super::Feed::position_behind).
+    /// Returns the position immediately after `change`. It has no cluster id, so prefer
+    /// [`Feed::position_behind`](super::Feed::position_behind).
     pub fn behind(change: &Change) -> Self {
         Self { key: [&change.key[..], &[0]].concat().into(), ..Self::before(change) }
     }
@@ -49,12 +52,12 @@ impl Position {
         Self { cluster, ..self }
     }
 
-    /// The id of its cluster, if it names one.
+    /// Returns the id of the cluster that the position belongs to, if it has one.
     pub const fn cluster(&self) -> Option<u64> {
         if self.cluster == 0 { None } else { Some(self.cluster) }
     }
 
-    /// All transactions up to this timestamp lie wholly before the position.
+    /// Returns the timestamp up to which all transactions entirely precede this position.
     pub const fn timestamp(&self) -> u64 {
         self.after
     }
@@ -88,7 +91,7 @@ impl fmt::Display for Position {
     }
 }
 
-/// The key and the cluster id in the bytes behind the dot.
+/// Splits the decoded hex part of a position into the key and the cluster id.
 fn split_tag(bytes: &[u8]) -> Option<(&[u8], u64)> {
     let (rest, id) = bytes.split_last_chunk()?;
     Some((rest.strip_suffix(TAG)?, u64::from_be_bytes(*id)))

@@ -1,6 +1,6 @@
-//! Single steps at the primary key of a transaction, in whichever region it lies.
+//! Individual two-phase commit operations on a transaction's primary key, routed to its region.
 //!
-//! Who may call it: the services of NoKV 0.7, whose clients run the two phases themselves.
+//! The NoKV 0.7 compatibility services use them, because their clients drive two-phase commit themselves.
 
 use nokv_proto::Bytes;
 use nokv_proto::v1::request::Command;
@@ -19,33 +19,33 @@ use crate::net::Net;
 pub enum Decision {
     /// Committed at this timestamp, now or earlier.
     Committed(u64),
-    /// Not committed: the timestamp must be at least this one.
+    /// Not committed: the commit timestamp is below this minimum.
     TooLow(u64),
     /// The primary key is not locked and not committed.
     Aborted,
 }
 
 impl<N: Net> Cluster<N> {
-    /// The status of a transaction, which is never rolled back by this call. If it is alive, it can no longer commit at or below
-    /// `push`.
+    /// Returns a transaction's status without ever rolling it back. If it is in progress, its minimum commit timestamp
+    /// is raised above `push`.
     ///
     /// # Errors
-    /// [`ClusterError`](crate::ClusterError).
+    /// Fails if the primary key's region is unavailable until the deadline.
     #[doc(hidden)]
     pub async fn check_primary(&self, primary: &Bytes, start: u64, push: u64) -> Result<Status> {
         let check = CheckTxn { primary: primary.clone(), start, now: start, push, ttl_ms: u64::MAX };
         let answer = self.send(primary, &Command::CheckTxn(check), &mut self.backoff()).await?;
         match answer.map_err(TxnRefusal::into_error)? {
             Answer::TxnStatus(TxnStatus { status: Some(status) }) => Ok(status),
-            _ => Err(protocol("a leader", "no status of a transaction when asked for one")),
+            _ => Err(protocol("a leader", "expected a transaction status")),
         }
     }
 
-    /// Commits the primary key at `commit`, or with `at_least` at the lowest allowed timestamp from there on. Later timestamps are
-    /// above a commit that this returns.
+    /// Commits the primary key at `commit` or, with `at_least`, at the lowest permitted timestamp not below `commit`.
+    /// After a successful commit, all new timestamps are greater than the commit timestamp.
     ///
     /// # Errors
-    /// [`ClusterError`](crate::ClusterError). The transaction may have committed.
+    /// Fails if a region is unavailable until the deadline. The transaction may have committed nevertheless.
     #[doc(hidden)]
     pub async fn commit_primary(
         &self,
@@ -60,7 +60,7 @@ impl<N: Net> Cluster<N> {
             Ok(Answer::Done(_)) => commit,
             Ok(Answer::TxnStatus(TxnStatus { status: Some(Status::Committed(at)) }))
             | Err(TxnRefusal::Committed(at)) => at,
-            Ok(_) => return Err(protocol("a leader", "no word on a commit")),
+            Ok(_) => return Err(protocol("a leader", "expected a commit result")),
             Err(TxnRefusal::CommitTooLow(least)) => return Ok(Decision::TooLow(least)),
             Err(TxnRefusal::RolledBack) => return Ok(Decision::Aborted),
             Err(refused) => return Err(refused.into_error()),
@@ -69,11 +69,11 @@ impl<N: Net> Cluster<N> {
         Ok(Decision::Committed(at))
     }
 
-    /// Gets a lock out of the way of a reader at `at`. True: the reader may ignore all locks of that transaction. False: this lock
-    /// was resolved.
+    /// Unblocks a read at timestamp `at`. Returns true if the reader may ignore all locks of the transaction, or false
+    /// if this lock was resolved.
     ///
     /// # Errors
-    /// [`ClusterError`](crate::ClusterError).
+    /// Fails if a region is unavailable until the deadline.
     #[doc(hidden)]
     pub async fn push_lock(&self, lock: Lock, at: u64) -> Result<bool> {
         let mut reader = Reader::at(at);

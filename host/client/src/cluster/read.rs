@@ -1,10 +1,12 @@
-//! Reads of single keys: the newest value, or that of a snapshot.
+//! Point reads of the latest value or of a snapshot.
 //!
-//! 1. The newest value is read without a timestamp. Several requests have no common moment without one: then, and when a lock of
-//!    a living transaction is met, the read takes a timestamp and goes on as a snapshot.
-//! 2. What a snapshot saw stays: a transaction that is met on the way can no longer commit at or below its timestamp.
-//! 3. Expiry is judged by the milliseconds of a timestamp, never by a clock of this machine.
-//! 4. A newest value that has expired is read again at that timestamp: after that read, no renewal from before can commit.
+//! 1. Reading the latest value needs no timestamp. If the read takes several requests, or finds the lock of a live
+//!    transaction, it obtains a timestamp and continues as a snapshot read.
+//! 2. Snapshot reads are repeatable: a live transaction whose lock is found is pushed to commit above the read
+//!    timestamp.
+//! 3. Expiry is evaluated against the physical part of a timestamp, never against the local clock.
+//! 4. If the latest value has expired, it is read again at that timestamp. This prevents an in-flight TTL renewal from
+//!    committing in the past.
 
 use nokv_percolator::unix_ms;
 use nokv_proto::Bytes;
@@ -20,46 +22,48 @@ use crate::backoff::Backoff;
 use crate::error::Result;
 use crate::net::Net;
 
-/// A key, and its place among those that were asked for.
+/// A key and its index in the caller's list.
 type IndexedKey = (Bytes, usize);
 
-/// What is known so far.
+/// The results that a multi-key read has collected so far.
 struct Found {
     values: Vec<Value>,
-    /// The control region has to pass this timestamp before the values are shown.
+    /// The TSO must be advanced beyond this timestamp before the values are returned.
     pass: u64,
 }
 
 impl<N: Net> Cluster<N> {
-    /// The newest value of `key`.
+    /// Returns the latest value of `key`.
     ///
     /// # Errors
-    /// [`ClusterError`](crate::ClusterError).
+    /// Fails if the key is invalid, access is denied, or its region is unavailable until the deadline.
     pub async fn get(&self, key: Bytes) -> Result<Option<Value>> {
         Ok(self.get_many(&[key]).await?.pop().flatten())
     }
 
-    /// The values of `keys`, in their order, all as of one moment after the call began.
+    /// Returns the latest values of `keys`, in the same order, from one snapshot taken after the call began.
     ///
     /// # Errors
-    /// [`ClusterError`](crate::ClusterError).
+    /// See [`Cluster::get`].
     pub async fn get_many(&self, keys: &[Bytes]) -> Result<Vec<Option<Value>>> {
         self.read(keys, &mut Reader::default(), &mut self.backoff()).await
     }
 
-    /// The values of `keys`, in their order, at a timestamp that [`Cluster::timestamps`] or a transaction gave.
+    /// Returns the values of `keys`, in the same order, at a timestamp from [`Cluster::timestamps`] or from a
+    /// transaction.
     ///
     /// # Errors
-    /// [`ClusterError`](crate::ClusterError).
+    /// [`ClusterError::RolledBack`](crate::ClusterError::RolledBack) if `at` is below the GC safe point. See also
+    /// [`Cluster::get`].
     pub async fn get_many_at(&self, at: u64, keys: &[Bytes]) -> Result<Vec<Option<Value>>> {
         self.read(keys, &mut Reader::at(at), &mut self.backoff()).await
     }
 
-    /// What is stored under `keys`, in their order, at a timestamp (0: as of now): also what is deleted, or expired. A key that
-    /// nobody wrote has version 0.
+    /// Returns the stored versions of `keys` at timestamp `at` (0: latest), including tombstones and expired values. A
+    /// key without any version is returned with version 0.
     ///
     /// # Errors
-    /// [`ClusterError`](crate::ClusterError).
+    /// See [`Cluster::get_many_at`].
     pub async fn stored(&self, at: u64, keys: &[Bytes]) -> Result<Vec<Value>> {
         let mut backoff = self.backoff();
         let found = self.find(keys, &mut Reader::at(at), &mut backoff).await?;
@@ -99,14 +103,15 @@ impl<N: Net> Cluster<N> {
             let at_before = reader.at;
             remaining = self.read_groups(groups, &mut found, reader, backoff).await?;
             if at_before == 0 && reader.at != 0 && !remaining.is_empty() {
-                // What was read without a timestamp is of another moment.
+                // The read now has a timestamp. Values read before it had one may be from a different snapshot, so read
+                // all keys again.
                 remaining = all();
             }
         }
         Ok(found)
     }
 
-    /// From now on the reader sees one moment.
+    /// Turns a read of the latest values into a snapshot read, by giving it a timestamp.
     async fn ensure_timestamp(&self, reader: &mut Reader, backoff: &Backoff) -> Result<()> {
         if reader.at == 0 {
             reader.at = self.get_timestamps(1, 0, backoff).await?;
@@ -114,7 +119,7 @@ impl<N: Net> Cluster<N> {
         Ok(())
     }
 
-    /// One try for each group: gives the keys that are still to be read.
+    /// Sends one attempt for each group. Returns the keys that remain to be read.
     async fn read_groups(
         &self,
         groups: Vec<Group<IndexedKey>>,
@@ -164,10 +169,10 @@ impl<N: Net> Cluster<N> {
             let keys = items.iter().map(|(key, _)| key.clone()).collect();
             let get = Command::Get(Get { keys, at: reader.at, pushed: reader.bypassed() });
             let answer = match self.try_command(&route, get, 0, backoff).await {
-                // A store may answer the first keys only, if their values are large.
+                // If the values are large, a store may return only a prefix of them.
                 Ok(Answer::Values(values)) if (1..=items.len()).contains(&values.values.len()) => Ok(values),
                 Ok(_) => {
-                    Err(AttemptError::Fatal(protocol(&route.address, "other values than were asked for")))
+                    Err(AttemptError::Fatal(protocol(&route.address, "the values do not match the request")))
                 }
                 Err(miss) => Err(miss),
             };
@@ -181,7 +186,7 @@ const fn is_expired(value: &Value, now: u64) -> bool {
     value.expires_at != 0 && value.expires_at <= unix_ms(now)
 }
 
-/// Is the value there for a reader at `now`?
+/// Returns whether the value exists, is no tombstone and has not expired at timestamp `now`.
 pub(super) const fn is_visible(value: &Value, now: u64) -> bool {
     value.version != 0 && !value.deleted && !is_expired(value, now)
 }

@@ -1,11 +1,11 @@
-//! Which regions there are, and which store to ask for each: what the client was told last.
+//! The region cache: region descriptors, presumed leaders and store addresses.
 //!
-//! Who may call it: the cluster's core, under one lock that is never held across a wait.
+//! One mutex protects the cache, and is never held across an `await`.
 //!
-//! 1. Regions do not overlap.
-//! 2. Nothing here has to be right: every command names the region and version that it is meant for, and a store refuses it when
-//!    it knows better. Then the better knowledge comes in.
-//! 3. It is bounded: see [`REGIONS_MAX`] and [`STORES_MAX`].
+//! 1. Cached regions do not overlap.
+//! 2. Stale entries are harmless. Every request carries a region id and version; a store rejects a mismatch and returns
+//!    newer descriptors.
+//! 3. The cache is bounded by [`REGIONS_MAX`] and [`STORES_MAX`].
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -20,7 +20,7 @@ use crate::options::{REGIONS_MAX, ReadFrom, STORES_MAX};
 #[derive(Debug, Clone)]
 pub(crate) struct Route {
     pub(crate) region: Arc<Region>,
-    /// The store that is asked.
+    /// The id of the target store, normally the leader's.
     pub(crate) store: u64,
     pub(crate) address: Arc<str>,
 }
@@ -31,7 +31,7 @@ impl Route {
     }
 }
 
-/// Does the region hold this key?
+/// Returns whether the region's range contains `key`.
 pub(crate) fn covers(region: &Region, key: &[u8]) -> bool {
     *region.start <= *key && (region.end.is_empty() || *key < *region.end)
 }
@@ -39,24 +39,24 @@ pub(crate) fn covers(region: &Region, key: &[u8]) -> bool {
 #[derive(Debug)]
 struct CachedRegion {
     region: Arc<Region>,
-    /// The store to ask: its leader's, as far as is known.
+    /// The store of the presumed leader.
     store: u64,
-    /// Stores in a row that did not help.
+    /// Number of consecutive stores that failed to serve the region.
     failures: usize,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct RegionCache {
-    /// By first key.
+    /// Regions by start key.
     regions: BTreeMap<Bytes, CachedRegion>,
     stores: BTreeMap<u64, Arc<str>>,
-    /// Zones of stores, and until when a store is not asked to read for a leader.
+    /// The zone of each store. The next field holds the time until which a store is excluded from follower reads.
     zones: BTreeMap<u64, String>,
     excluded_until: BTreeMap<u64, u64>,
 }
 
 impl RegionCache {
-    /// The way to the region of `key`, if it is known.
+    /// Returns the cached route to the region that contains `key`.
     pub(crate) fn find(&self, key: &[u8]) -> Option<Route> {
         let (_, cached) =
             self.regions.range::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back()?;
@@ -68,7 +68,8 @@ impl RegionCache {
         })
     }
 
-    /// Addresses of the stores that hold the region of `key`, the leader's first; then of all others.
+    /// Returns all known store addresses: the leader of the region of `key`, then its other replicas, then the
+    /// remaining stores.
     pub(crate) fn addresses(&self, key: &[u8]) -> Vec<Arc<str>> {
         let region = self.find(key);
         let peers = region.iter().flat_map(|route| route.region.peers.iter().map(|peer| peer.store));
@@ -82,7 +83,7 @@ impl RegionCache {
         addresses
     }
 
-    /// The stores of a region that may be asked to read, and their addresses.
+    /// Returns the ids and addresses of the region's stores that are eligible to serve a read.
     pub(crate) fn readers(&self, route: &Route, from: &ReadFrom, now_ms: u64) -> Vec<(u64, Arc<str>)> {
         let is_wanted = |store: &u64| match from {
             ReadFrom::Leader => *store == route.store,
@@ -96,7 +97,7 @@ impl RegionCache {
         stores.filter_map(|store| Some((store, self.stores.get(&store)?.clone()))).collect()
     }
 
-    /// A store is not among the [`RegionCache::readers`] until then.
+    /// Excludes a store from [`RegionCache::readers`] until `until_ms`.
     pub(crate) fn exclude(&mut self, store: u64, until_ms: u64) {
         self.excluded_until.insert(store, until_ms);
     }
@@ -120,8 +121,8 @@ impl RegionCache {
         }
     }
 
-    /// A region as somebody described it; `leader` is the peer that was seen leading, or 0. False if it is older than what is
-    /// known, or no range at all.
+    /// Caches a region descriptor, replacing overlapping entries. `leader` is the leader's peer id, or 0 if unknown.
+    /// Returns false if the descriptor is invalid or older than the cached one.
     pub(crate) fn learn(&mut self, region: Region, leader: u64) -> bool {
         if !region.end.is_empty() && region.end <= region.start {
             return false;
@@ -148,7 +149,7 @@ impl RegionCache {
         true
     }
 
-    /// First keys of the known regions that share keys with this one.
+    /// Returns the start keys of the cached regions that overlap `region`.
     fn overlapping(&self, region: &Region) -> Vec<Bytes> {
         let start = &region.start[..];
         let before = self.regions.range::<[u8], _>((Bound::Unbounded, Bound::Excluded(start))).next_back();
@@ -162,21 +163,21 @@ impl RegionCache {
         self.regions.get_mut(&route.region.start).filter(|cached| cached.region.id == route.region.id)
     }
 
-    /// The store answered for the region.
+    /// Resets the region's failure count after a successful request.
     pub(crate) fn record_success(&mut self, route: &Route) {
         if let Some(cached) = self.cached(route) {
             cached.failures = 0;
         }
     }
 
-    /// Nothing of this region is right any more.
+    /// Removes the region from the cache.
     pub(crate) fn invalidate(&mut self, route: &Route) {
         if self.cached(route).is_some() {
             self.regions.remove(&route.region.start);
         }
     }
 
-    /// A store says who leads. False if that says nothing new.
+    /// Applies the leader hint of a `NotLeader` error. Returns false if it names no other store with a known address.
     pub(crate) fn update_leader(&mut self, route: &Route, hint: &NotLeader) -> bool {
         self.learn_stores(hint.store.as_slice());
         let Some(leader) = hint.leader.filter(|leader| leader.store != route.store) else { return false };
@@ -188,13 +189,13 @@ impl RegionCache {
         true
     }
 
-    /// The store did not help: the next peer is asked. When all were, the region is forgotten, because its members may have
-    /// changed.
+    /// Switches to the region's next peer after a failure. Once all peers have failed, invalidates the region, because
+    /// its membership may have changed.
     pub(crate) fn switch_peer(&mut self, route: &Route) {
         let Self { regions, stores, .. } = self;
         let cached =
             regions.get_mut(&route.region.start).filter(|cached| cached.region.id == route.region.id);
-        // Somebody else may have turned already.
+        // A concurrent request may already have switched to another peer.
         let Some(cached) = cached.filter(|cached| cached.store == route.store) else { return };
         let peers = &cached.region.peers;
         let at = peers.iter().position(|peer| peer.store == cached.store).unwrap_or(0);
@@ -244,7 +245,7 @@ mod tests {
         assert_eq!(found(&region_cache, "m"), Some((2, 3)));
         assert!(!region_cache.learn(region(1, 1, "a", ""), 11));
         assert_eq!(found(&region_cache, "x"), Some((2, 3)));
-        // A merge: the left one takes the range of the right one.
+        // A merge: the left region takes over the range of the right one.
         assert!(region_cache.learn(region(1, 3, "a", ""), 0));
         assert_eq!((found(&region_cache, "x"), region_cache.regions()), (Some((1, 2)), 1));
     }

@@ -1,4 +1,4 @@
-//! Reads at another replica than the leader. Whatever goes wrong there, the leader is asked next.
+//! Follower reads. After any failure, the read falls back to the leader.
 
 use nokv_proto::v1::Request;
 use nokv_proto::v1::refusal::Why;
@@ -11,11 +11,12 @@ use crate::backoff::Backoff;
 use crate::net::Net;
 use crate::options::ReadFrom;
 
-/// A replica that did not help is left out for so many times the wait that it cost.
+/// A replica that failed a read is avoided for this multiple of the time that the failed attempt took.
 const EXCLUSION_FACTOR: u64 = 10;
 
 impl<N: Net> Cluster<N> {
-    /// The answer of a replica, if this is a read, the options want one asked, and it has an answer.
+    /// Tries to serve a read from a non-leader replica, as [`ReadFrom`] allows. Returns `None` if the request should go
+    /// to the leader.
     pub(super) async fn try_replica(
         &self,
         route: &Route,

@@ -1,8 +1,8 @@
-//! Ranges of a snapshot, page by page.
+//! Paginated range scans of a snapshot.
 //!
-//! 1. All pages of a scan have one timestamp, so they show one moment however long it takes. Without a timestamp of the caller's
-//!    that is the moment at which the first page was asked for: what was acknowledged before is in it.
-//! 2. A page ends where its region ends, or earlier. It may be empty though more follows.
+//! 1. All pages of a scan use one timestamp. Unless the caller supplies one, it is obtained for the first page, so the
+//!    scan sees every write acknowledged before it began.
+//! 2. A page never crosses a region boundary. It may be empty even though more pages follow.
 
 use nokv_proto::Bytes;
 use nokv_proto::v1::request::Command;
@@ -19,33 +19,34 @@ use crate::backoff::Backoff;
 use crate::error::Result;
 use crate::net::Net;
 
-/// A range of keys, and how to go through it.
+/// A key range and its scan options.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Span {
-    /// First key.
+    /// Inclusive start key.
     pub start: Bytes,
-    /// Behind the last key; empty: to the end of the key space.
+    /// Exclusive end key; empty means the end of the key space.
     pub end: Bytes,
-    /// From the last key to the first.
+    /// Scan in descending key order.
     pub reverse: bool,
-    /// Without values.
+    /// Return keys without their values.
     pub keys_only: bool,
-    /// With pairs that expired.
+    /// Include expired pairs.
     pub with_expired: bool,
-    /// With the elements and expiries that are attached to Redis keys. A range to the end of the key space always has them.
+    /// Include the rows co-located with Redis keys (collection elements and expiry index entries). Implied if `end` is
+    /// empty.
     pub with_attached: bool,
-    /// Values that were committed up to this timestamp may come empty: the caller has them.
+    /// Values committed at or below this timestamp may be returned empty. Incremental readers already have them.
     pub values_above: u64,
 }
 
-/// A piece of a range.
+/// One page of a range scan.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Page {
-    /// The timestamp that it shows. The next page needs it.
+    /// The snapshot timestamp. Pass it when requesting the next page.
     pub at: u64,
-    /// In the order of the scan.
+    /// The key-value pairs, in scan order.
     pub pairs: Vec<Pair>,
-    /// What is left of the range.
+    /// The range that remains to be scanned; `None` after the last page.
     pub rest: Option<Span>,
 }
 
@@ -58,9 +59,9 @@ impl Span {
         !self.end.is_empty() && self.end <= self.start
     }
 
-    /// What is left of it when everything up to `boundary` is done.
+    /// Returns the range that remains after scanning up to `boundary`, if any.
     fn beyond(&self, boundary: Bytes) -> Option<Self> {
-        // Only the end of the key space is empty as a border.
+        // An empty boundary key means the end of the key space.
         let at_the_end = boundary.is_empty();
         let rest = if self.reverse {
             Self { end: boundary, with_attached: self.shows_attached(), ..self.clone() }
@@ -70,7 +71,7 @@ impl Span {
         (!at_the_end && !rest.is_empty()).then_some(rest)
     }
 
-    /// The part that lies in a region.
+    /// Returns the intersection of this range with the route's region.
     fn within(&self, route: &Route) -> Self {
         let start = self.start.clone().max(route.region.start.clone());
         let end = match (&self.end, &route.region.end) {
@@ -83,10 +84,11 @@ impl Span {
 }
 
 impl<N: Net> Cluster<N> {
-    /// The next pairs of a range at the timestamp `at` (0: as of now): at most `limit`, or as many as fit an answer if it is 0.
+    /// Returns the first page of `span` at timestamp `at` (0: a new timestamp). The page has at most `limit` pairs;
+    /// with 0, as many as fit in one response.
     ///
     /// # Errors
-    /// [`ClusterError`](crate::ClusterError).
+    /// See [`Cluster::get_many_at`].
     pub async fn scan(&self, at: u64, span: &Span, limit: u32) -> Result<Page> {
         let at = if at == 0 { self.get_timestamps(1, 0, &self.backoff()).await? } else { at };
         self.scan_page(&mut Reader::at(at), span, limit).await
@@ -119,10 +121,7 @@ impl<N: Net> Cluster<N> {
             match self.try_command(&route, scan, 0, &backoff).await {
                 Ok(Answer::Pairs(pairs)) => {
                     let boundary = boundary(&part, &pairs).ok_or_else(|| {
-                        protocol(
-                            &route.address,
-                            "pairs that are not in the range, or a scan that does not go on",
-                        )
+                        protocol(&route.address, "the scan result is out of range or makes no progress")
                     })?;
                     let mut pairs = pairs.pairs;
                     if !span.with_expired {
@@ -132,7 +131,7 @@ impl<N: Net> Cluster<N> {
                     }
                     return Ok(Page { at: reader.at, pairs, rest: span.beyond(boundary) });
                 }
-                Ok(_) => return Err(protocol(&route.address, "no pairs when asked for some")),
+                Ok(_) => return Err(protocol(&route.address, "expected a scan result")),
                 Err(AttemptError::Fatal(error)) => return Err(error),
                 Err(AttemptError::Retry(retry)) => self.prepare_retry(retry, &mut backoff).await?,
                 Err(AttemptError::Refused(TxnRefusal::Locked(lock))) => {
@@ -143,8 +142,8 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    /// The way to the region that holds the last keys of a range. There is no key "just before the end" to ask for: the search
-    /// begins a little lower, and goes up region by region.
+    /// Returns the route to the region that holds the last keys of `span`. The exclusive end key has no immediate
+    /// predecessor to look up, so the search starts slightly below it and walks forward region by region.
     async fn locate_last(&self, span: &Span, backoff: &mut Backoff) -> Result<Route> {
         let mut key = just_below(&span.end).max(span.start.clone());
         loop {
@@ -158,11 +157,11 @@ impl<N: Net> Cluster<N> {
     }
 }
 
-/// A key below `end` (empty: below no key) that has few others between.
+/// Returns a key slightly less than `end`. An empty `end` means the end of the key space.
 fn just_below(end: &[u8]) -> Bytes {
     let mut key = end.to_vec();
     match key.pop() {
-        // Nothing is between "k" and "k\0".
+        // "k" is the immediate predecessor of "k\0".
         Some(0) => {}
         Some(last) => key.extend([last - 1, 0xff, 0xff, 0xff, 0xff]),
         None => key.extend([0xff; 8]),
@@ -170,7 +169,8 @@ fn just_below(end: &[u8]) -> Bytes {
     key.into()
 }
 
-/// Up to where the answer covers `part`, in the direction of the scan. `None` if it does not fit the question.
+/// Validates a response and returns the key up to which it covers `part`, in scan direction; `None` if it does not
+/// match the request.
 fn boundary(part: &Span, pairs: &Pairs) -> Option<Bytes> {
     let inside = |key: &Bytes| *key >= part.start && (part.end.is_empty() || *key < part.end);
     let in_order = pairs.pairs.is_sorted_by(|a, b| if part.reverse { a.key > b.key } else { a.key < b.key });
@@ -180,7 +180,7 @@ fn boundary(part: &Span, pairs: &Pairs) -> Option<Bytes> {
     if !pairs.more {
         return Some(if part.reverse { part.start.clone() } else { part.end.clone() });
     }
-    // The next page begins behind the pairs of this one, and the scan goes on.
+    // The resume key must lie beyond the returned pairs, and must make progress.
     let next = &pairs.next;
     let last = pairs.pairs.last().map(|pair| &pair.key);
     let fits = if part.reverse {

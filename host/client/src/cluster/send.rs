@@ -1,9 +1,9 @@
-//! One command, one try, and what the answer means for the next one.
+//! Sends one attempt of a command, and classifies the result for the retry loop.
 //!
-//! Who may call it: the other files of the core, with a command that may be carried out twice under the same start.
+//! Commands must be idempotent for a given start timestamp, because a retry may execute them twice.
 //!
-//! 1. After [`AttemptError::Retry`] the routes are better than before: find the regions of the keys again, then repeat.
-//! 2. `lost` is set if the command may have been carried out, or may still be.
+//! 1. [`AttemptError::Retry`] may have updated the region cache: look up the keys' regions again before retrying.
+//! 2. [`Retry::lost`] is set if the command may have been executed, or may still be.
 
 use std::sync::atomic::Ordering;
 
@@ -22,71 +22,73 @@ use crate::error::{ClusterError, Result};
 use crate::net::{Net, Unreachable, within};
 use crate::options::CONCURRENT_REQUESTS_MAX;
 
-/// Why a try brought no answer.
+/// The reason one attempt failed.
 #[derive(Debug)]
 pub(super) enum AttemptError {
-    /// It has nothing to do with the command. Repeat it.
+    /// A transient error, unrelated to the command itself. Retry it.
     Retry(Retry),
-    /// The rules of transactions refuse it. Nothing was written.
+    /// The transaction protocol rejected the command. Nothing was written.
     Refused(TxnRefusal),
-    /// Repeating it now does not help.
+    /// An error that retrying will not fix.
     Fatal(ClusterError),
 }
 
-/// How to repeat a command.
+/// How to retry after a transient error.
 #[derive(Debug)]
 pub(super) struct Retry {
     cause: ClusterError,
-    /// Not before so many milliseconds; `None`: at once, because it is known now where to go.
+    /// Minimum delay in milliseconds; `None` for a redirect, which is followed immediately.
     after_ms: Option<u64>,
-    /// It may have been carried out.
+    /// True if the failed attempt may have been executed.
     pub(super) lost: bool,
-    /// A new leader has to see a timestamp from after this answer first.
+    /// Set if a new leader must be sent a fresh timestamp before it can serve the command.
     pub(super) challenge: Option<TimestampChallenge>,
-    /// The command has a timestamp above this one, the highest that the store knows of.
+    /// Set if the command's timestamp was too high: the highest timestamp that the store accepts.
     pub(super) time_limit: Option<u64>,
 }
 
-/// What a new leader asks for, because earlier leaders may have served readers at higher timestamps than it knows.
+/// A new leader's request for a fresh timestamp. It needs one to initialise `max_read_ts`, because it does not know at
+/// which timestamps earlier leaders served reads.
 #[derive(Debug)]
 pub(super) struct TimestampChallenge {
-    /// Goes with the timestamp.
+    /// Sent back with the timestamp, to prove that the timestamp was obtained after the challenge.
     pub(super) token: u64,
-    /// A key of the region.
+    /// A key in the leader's region, used for routing.
     pub(super) key: Bytes,
 }
 
-/// What the rules of transactions say against a command.
+/// The reason the transaction protocol rejected a command.
 #[derive(Debug)]
 pub(super) enum TxnRefusal {
-    /// A lock is in the way.
+    /// Another transaction holds a lock on a key.
     Locked(Lock),
-    /// Somebody wrote the key after the start.
+    /// Write conflict: a key has a version newer than the start timestamp.
     Conflict(Conflict),
-    /// The transaction was given up.
+    /// The transaction was rolled back.
     RolledBack,
-    /// The transaction has committed before, at this timestamp.
+    /// The transaction has already committed, at this timestamp.
     Committed(u64),
-    /// The commit timestamp must be at least this one.
+    /// The commit timestamp is below this minimum.
     CommitTooLow(u64),
-    /// The transaction with this start ended so long ago that nobody knows how.
+    /// The transaction with this start timestamp is so old that its status record may have been garbage-collected.
     Forgotten(u64),
 }
 
 impl TxnRefusal {
-    /// For commands that the rules refuse for no other reason than a transaction's end.
+    /// Converts a rejection that the caller cannot handle into a public error.
     pub(super) fn into_error(self) -> ClusterError {
         match self {
             Self::Locked(lock) => ClusterError::Locked { key: lock.key, start: lock.start },
             Self::Conflict(conflict) => ClusterError::Conflict { key: conflict.key },
             Self::RolledBack => ClusterError::RolledBack,
             Self::Forgotten(start) => {
-                let why =
-                    Box::new(ClusterError::Invalid("it is older than the cluster's history".to_owned()));
+                let why = Box::new(ClusterError::Invalid(
+                    "the transaction is older than the GC safe point".to_owned(),
+                ));
                 ClusterError::OutcomeUnknown { start, why }
             }
             Self::Committed(_) | Self::CommitTooLow(_) => {
-                ClusterError::Invalid("the command does not fit the state of its transaction".to_string())
+                ClusterError::Invalid("the command conflicts with the status of its transaction".to_string())
             }
         }
     }
@@ -101,7 +103,7 @@ impl Retry {
         Self { after_ms: Some(0), ..Self::at_once(cause) }
     }
 
-    /// Waits as it says.
+    /// Backs off, or returns immediately for a redirect.
     pub(super) async fn wait<N: Net>(self, net: &N, backoff: &mut Backoff) -> Result<()> {
         match self.after_ms {
             Some(ms) => backoff.wait(net, ms, self.cause).await,
@@ -109,7 +111,8 @@ impl Retry {
         }
     }
 
-    /// Of two that failed together, the one that has more to do before the next try.
+    /// Of two concurrent failures, keeps the one that needs more before a retry: a timestamp challenge, or else the
+    /// longer delay.
     pub(super) fn max_delay(self, other: Option<Self>) -> Self {
         match other {
             Some(other)
@@ -136,7 +139,7 @@ impl<N: Net> Cluster<N> {
             .await
     }
 
-    /// The same for a command that comes with other fields of a request.
+    /// Like [`Cluster::try_command`], for a request in which the caller has set further fields.
     pub(super) async fn try_request(
         &self,
         route: &Route,
@@ -165,7 +168,8 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    /// An answer of the store at `address`, or why there is none, and whether the request may have arrived.
+    /// Sends one request to `address`, with the attempt timeout. The flag in the error is true if the request may have
+    /// arrived.
     pub(super) async fn call(
         &self,
         address: &str,
@@ -181,7 +185,7 @@ impl<N: Net> Cluster<N> {
                 answer: Some(Answer::Refusal(Refusal { why: Some(Why::Denied(why)) })), ..
             }) => Err((ClusterError::Denied { address: address.to_string(), why }, false)),
             Ok(Response { answer: Some(answer), .. }) => Ok(answer),
-            Ok(_) => Err((protocol(address, "nothing that this version knows"), true)),
+            Ok(_) => Err((protocol(address, "unknown response type"), true)),
             Err(Unreachable { sent, why }) => {
                 Err((ClusterError::Unreachable { address: address.to_string(), why }, sent))
             }
@@ -208,7 +212,7 @@ impl<N: Net> Cluster<N> {
                     .filter(|region| region_cache.learn(region.clone(), 0))
                     .count();
                 if learned == 0 {
-                    // The store is behind the client.
+                    // The store's region descriptors are older than the cached ones, so try another peer.
                     region_cache.switch_peer(route);
                     Retry::soon(no_leader)
                 } else {
@@ -222,7 +226,7 @@ impl<N: Net> Cluster<N> {
             Some(Why::Busy(ms)) => Retry { after_ms: Some(u64::from(ms)), ..busy() },
             Some(Why::Denied(why)) => Retry::soon(ClusterError::Denied { address: address(), why }),
             Some(Why::Deadline(_)) => busy(),
-            // The store has not heard of the newest timestamps yet.
+            // The store has not yet learned that the TSO has issued this timestamp.
             Some(Why::TimeAhead(limit)) => Retry { time_limit: Some(limit), ..busy() },
             Some(Why::UnknownOutcome(_)) => Retry { lost: true, ..Retry::soon(no_leader) },
             Some(Why::OtherCluster(found)) => {
@@ -230,7 +234,7 @@ impl<N: Net> Cluster<N> {
                 let expected = self.inner.id.load(Ordering::Relaxed);
                 Retry::soon(ClusterError::OtherCluster { address: address(), expected, found })
             }
-            // What it had sent to the others before may still be committed by them.
+            // The store may have replicated the command before it failed, and the other replicas may still commit it.
             Some(Why::Failed(why)) => {
                 region_cache.switch_peer(route);
                 Retry { lost: true, ..Retry::soon(ClusterError::Failed { address: address(), why }) }
@@ -249,16 +253,13 @@ impl<N: Net> Cluster<N> {
             Some(Why::TooLarge(bytes)) => return AttemptError::Fatal(ClusterError::TooLarge(bytes)),
             Some(Why::Invalid(why)) => return AttemptError::Fatal(ClusterError::Invalid(why)),
             None => {
-                return AttemptError::Fatal(protocol(
-                    &route.address,
-                    "a refusal that this version does not know",
-                ));
+                return AttemptError::Fatal(protocol(&route.address, "unknown error type"));
             }
         };
         AttemptError::Retry(retry)
     }
 
-    /// Does what has to be done before the next try.
+    /// Answers a new leader's timestamp challenge, if there is one, and backs off.
     pub(super) async fn prepare_retry(&self, retry: Retry, backoff: &mut Backoff) -> Result<()> {
         if let Some(challenge) = &retry.challenge {
             self.answer_challenge(challenge, backoff).await?;
@@ -266,20 +267,20 @@ impl<N: Net> Cluster<N> {
         retry.wait(&self.inner.net, backoff).await
     }
 
-    /// Shows a new leader a new timestamp. Most commands can't: theirs is that of a snapshot, or the id of a write that was sent
-    /// before. So a write that changes nothing brings one.
+    /// Sends a fresh timestamp to a new leader in a no-op write. The original command usually cannot carry it, because
+    /// its timestamp is fixed: it identifies a snapshot or a write that was already sent.
     async fn answer_challenge(&self, challenge: &TimestampChallenge, backoff: &mut Backoff) -> Result<()> {
         let start = self.get_timestamps(2, 0, backoff).await?;
         let nothing =
             Mutation { kind: MutationKind::Check.into(), key: challenge.key.clone(), ..Mutation::default() };
         let write = Command::Write(Write { start, mutations: vec![nothing], blind: true });
         let route = self.locate(&challenge.key, backoff).await?;
-        // Any answer will do. If none came, the command is refused once more, and this is repeated.
+        // Ignore the result. If the write was lost, the original command is challenged again.
         let _ = self.try_command(&route, write, challenge.token, backoff).await;
         Ok(())
     }
 
-    /// Sends a command to the region of `key` until it is answered, or refused by the rules.
+    /// Sends a command to the region of `key`, retrying transient errors until the deadline.
     pub(super) async fn send(
         &self,
         key: &Bytes,
@@ -298,7 +299,7 @@ impl<N: Net> Cluster<N> {
     }
 }
 
-/// Runs `tries` to their ends, a bounded number of them at the same time.
+/// Runs all futures, at most [`CONCURRENT_REQUESTS_MAX`] at a time. Returns their results in completion order.
 pub(super) async fn run_all<T, F: Future<Output = T>>(tries: Vec<F>) -> Vec<T> {
     let mut results = Vec::with_capacity(tries.len());
     let mut waiting = tries.into_iter();
@@ -310,7 +311,7 @@ pub(super) async fn run_all<T, F: Future<Output = T>>(tries: Vec<F>) -> Vec<T> {
     results
 }
 
-/// A store answered what does not fit the question.
+/// Builds the error for a response that does not match its request.
 pub(super) fn protocol(address: &str, what: &'static str) -> ClusterError {
     ClusterError::Protocol { address: address.to_string(), what }
 }

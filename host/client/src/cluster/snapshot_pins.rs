@@ -1,7 +1,7 @@
-//! Open snapshots, which hold back the removal of old versions.
+//! Snapshot pins, which keep the GC safe point from passing a snapshot that is in use.
 //!
-//! The client tells the control region of its oldest one at intervals, so taking a hold sends nothing. A client that dies stops
-//! telling, and its holds lapse. A hold that fails causes an error at a later read, never a wrong answer.
+//! The client periodically reports its oldest pin to the control region, so creating a pin sends no request. The pins
+//! of a crashed client expire. If a report is lost, a later read may fail, but never returns wrong data.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -15,7 +15,7 @@ use super::Cluster;
 use super::locate::CONTROL;
 use crate::net::Net;
 
-/// Between two looks at the open snapshots.
+/// Interval at which the reporting task checks the pins.
 const POLL_MS: u64 = 500;
 
 #[derive(Default)]
@@ -23,14 +23,14 @@ pub(super) struct SnapshotPins(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// How many holds each timestamp has.
+    /// Number of pins on each timestamp.
     open: BTreeMap<u64, usize>,
-    /// A job tells the control region of them.
+    /// True while the task that reports pins to the control region is running.
     is_reporting: bool,
 }
 
-/// Keeps a snapshot readable until it is dropped. See [`Cluster::pin_snapshot`].
-#[must_use = "the snapshot is held only while this lives"]
+/// Protects a snapshot from garbage collection until dropped. See [`Cluster::pin_snapshot`].
+#[must_use = "the snapshot is unpinned when this is dropped"]
 pub struct SnapshotPin<N: Net> {
     cluster: Cluster<N>,
     at: u64,
@@ -47,8 +47,8 @@ impl<N: Net> Drop for SnapshotPin<N> {
 }
 
 impl<N: Net> Cluster<N> {
-    /// Keeps what is readable at the timestamp `at` or later, until that is a day old. Transactions and iterators do this by
-    /// themselves. What is gone already does not come back.
+    /// Keeps snapshots at timestamp `at` and later readable, until `at` is one day old. Transactions and iterators pin
+    /// their snapshots automatically. A pin cannot bring back versions that were already garbage-collected.
     pub fn pin_snapshot(&self, at: u64) -> SnapshotPin<N> {
         let is_reporting = {
             let mut state = self.inner.pins.0.lock();
@@ -79,7 +79,7 @@ impl<N: Net> Cluster<N> {
             }
             let answer = self.send(&CONTROL, &Command::Hold(v1::Hold { at }), &mut self.backoff()).await;
             if let Ok(Ok(Answer::Held(held))) = answer {
-                // One that is too old must not stand for the others.
+                // If this pin is too old to be honoured, report the next oldest one without delay.
                 let wait_ms = if at < held.lowest { 0 } else { held.again_ms };
                 (reported, due_ms, lowest) = (at, net.now_ms().saturating_add(wait_ms), held.lowest);
             }

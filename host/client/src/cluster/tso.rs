@@ -1,11 +1,11 @@
-//! Timestamps: one request is under way for all who wait.
+//! The timestamp oracle (TSO) client. It batches all waiting callers into one in-flight request.
 //!
-//! Who may call it: the core, after the operation that needs a timestamp began.
+//! An operation may request a timestamp only after it has begun.
 //!
-//! 1. A request serves only those who came before it was sent. Who comes later waits for the next one: a timestamp from before
-//!    could miss what was acknowledged meanwhile.
-//! 2. What a request brings and nobody waits for any more is thrown away.
-//! 3. Timestamps only grow. A range that does not is refused, whoever sends it.
+//! 1. A request serves only callers that arrived before it was sent. An older timestamp could miss a write acknowledged
+//!    in between.
+//! 2. Timestamps are never cached: those of callers that stopped waiting are discarded.
+//! 3. Timestamps strictly increase. A response that would go backwards is rejected.
 
 use std::mem;
 
@@ -25,17 +25,18 @@ use crate::options::TSO_BATCH_MAX;
 
 /// The wall time of most nodes minus cluster time, in milliseconds.
 ///
-/// Cluster time is the milliseconds of a timestamp. It measures elapsed time, and stays behind when wall clocks are set.
+/// Cluster time is the physical part of a timestamp. It measures elapsed time, and does not jump when wall clocks are
+/// adjusted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ClockOffset(pub i64);
 
 impl ClockOffset {
-    /// The cluster time of a Unix time. 0, which as an expiry means never, stays 0; no other time becomes 0.
+    /// Converts Unix time to cluster time, in milliseconds. 0 (no expiry) maps to 0, and no other value does.
     pub fn to_cluster(self, unix_ms: u64) -> u64 {
         Self(self.0.saturating_neg()).to_wall(unix_ms)
     }
 
-    /// The Unix time of a cluster time, with the same rule for 0.
+    /// Converts cluster time to Unix time, in milliseconds. 0 (no expiry) maps to 0, and no other value does.
     pub fn to_wall(self, cluster_ms: u64) -> u64 {
         if cluster_ms == 0 { 0 } else { cluster_ms.saturating_add_signed(self.0).max(1) }
     }
@@ -47,13 +48,13 @@ pub(super) struct TsoClient(Mutex<State>);
 #[derive(Default)]
 struct State {
     waiting: Vec<Waiter>,
-    /// Somebody asks for those who wait.
+    /// True while the task that sends the batches is running.
     in_flight: bool,
-    /// The highest timestamp that this client was given.
+    /// The highest timestamp that this client has received.
     last: u64,
-    /// The clock offset that came with it.
+    /// The clock offset in the latest TSO response.
     clock_offset_ms: i64,
-    /// Why there is none, since the last one came.
+    /// The latest error since the last successful request, reported to callers that time out.
     last_error: Option<ClusterError>,
 }
 
@@ -63,19 +64,19 @@ struct Waiter {
     sender: oneshot::Sender<Result<u64>>,
 }
 
-/// What a request brought.
+/// The result of one TSO request.
 enum TsoReply {
     Range(TimeRange),
-    /// Nobody can have a timestamp above this one yet.
+    /// The request's lower bound was rejected: the TSO accepts none above this timestamp.
     Limit(u64),
 }
 
 impl<N: Net> Cluster<N> {
-    /// The first of `count` timestamps in a row that lie above `above`, and above all that were handed out before.
+    /// Allocates `count` consecutive timestamps greater than `above` and than all earlier ones, and returns the first.
     pub(super) async fn get_timestamps(&self, count: u32, above: u64, backoff: &Backoff) -> Result<u64> {
         if !(1..=TSO_BATCH_MAX).contains(&count) {
             return Err(ClusterError::Invalid(format!(
-                "{count} timestamps at once, of 1 to {TSO_BATCH_MAX}"
+                "cannot allocate {count} timestamps: the count must be 1 to {TSO_BATCH_MAX}"
             )));
         }
         let (sender, receiver) = oneshot::channel();
@@ -98,13 +99,14 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    /// How cluster time relates to wall time, as of the last timestamp that this client was given. Expiries in [`Value`](crate::Value)
-    /// and [`Mutation`](crate::Mutation) are in cluster time.
+    /// Returns the offset between wall time and cluster time, as of the latest timestamp that this client received.
+    /// Expiry times in [`Value`](crate::Value) and [`Mutation`](crate::Mutation) are in cluster time.
     pub fn clock_offset(&self) -> ClockOffset {
         ClockOffset(self.inner.tso.0.lock().clock_offset_ms)
     }
 
-    /// Makes sure that every timestamp from now on is above `passed`, before anyone is told of it.
+    /// Ensures that all future timestamps are greater than `passed`. Must be called before a commit at that timestamp
+    /// is exposed, because a leader can choose a commit timestamp that the TSO has not issued yet.
     pub(super) async fn advance_tso(&self, passed: u64, backoff: &Backoff) -> Result<()> {
         if passed <= self.inner.tso.0.lock().last {
             return Ok(());
@@ -112,7 +114,7 @@ impl<N: Net> Cluster<N> {
         self.get_timestamps(1, passed, backoff).await.map(|_| ())
     }
 
-    /// Asks until nobody waits.
+    /// Sends batched TSO requests until no caller is waiting.
     async fn run_tso_batches(&self) {
         let tso = &self.inner.tso;
         let mut backoff = Backoff::new(&self.inner.net, u64::MAX);
@@ -138,7 +140,8 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    /// Tries for the time of one try. After that, those who came meanwhile count, too.
+    /// Requests timestamps for one batch, retrying for at most one attempt timeout. After that, the batch is rebuilt to
+    /// include new callers.
     async fn request_batch(&self, batch: &[Waiter]) -> Result<TsoReply> {
         let net = &self.inner.net;
         let count = batch.iter().map(|waiter| waiter.count).sum();
@@ -152,7 +155,7 @@ impl<N: Net> Cluster<N> {
                 Ok(Answer::TimeRange(range)) if is_above(&range, above.max(last)) => {
                     return Ok(TsoReply::Range(range));
                 }
-                Ok(_) => return Err(protocol(&route.address, "no new timestamps when asked for some")),
+                Ok(_) => return Err(protocol(&route.address, "expected timestamps above all earlier ones")),
                 Err(AttemptError::Retry(retry)) => match retry.time_limit {
                     Some(limit) if limit < above => return Ok(TsoReply::Limit(limit)),
                     _ => retry.wait(net, &mut backoff).await?,
@@ -164,13 +167,14 @@ impl<N: Net> Cluster<N> {
     }
 }
 
-/// Is it a range, and new?
+/// Returns whether `range` is non-empty, does not overflow and starts above `last`.
 fn is_above(range: &TimeRange, last: u64) -> bool {
     range.count > 0 && range.first > last && range.first.checked_add(u64::from(range.count)).is_some()
 }
 
 impl TsoClient {
-    /// Those whom the next request serves. If there are none, who comes next has to ask.
+    /// Takes the next batch of waiters. If there are none, clears `in_flight` so that the next caller starts a new
+    /// task.
     fn take_waiting(&self) -> Vec<Waiter> {
         let mut state = self.0.lock();
         state.waiting.retain(|waiter| !waiter.sender.is_canceled());
@@ -196,7 +200,7 @@ impl TsoClient {
                 unserved.push(waiter);
                 continue;
             }
-            // If it is gone, so is its timestamp.
+            // If the caller has stopped waiting, its timestamps are discarded.
             let _ = waiter.sender.send(Ok(next));
             next = after;
         }
@@ -204,11 +208,12 @@ impl TsoClient {
         state.waiting.splice(..0, unserved);
     }
 
-    /// One caller that asks for too much must not hold up the others.
+    /// Fails the waiters whose lower bound exceeds `limit` and requeues the rest, so that one bad caller does not block
+    /// the batch.
     fn refuse_above(&self, batch: Vec<Waiter>, limit: u64) {
         let (refused, others): (Vec<_>, Vec<_>) = batch.into_iter().partition(|waiter| waiter.above > limit);
         for waiter in refused {
-            let _ = waiter.sender.send(Err(protocol("a store", "a timestamp far above the cluster's time")));
+            let _ = waiter.sender.send(Err(protocol("a store", "a timestamp is far ahead of cluster time")));
         }
         self.0.lock().waiting.splice(..0, others);
     }

@@ -1,13 +1,14 @@
-//! A write whose keys lie in several regions, or that is too large for one command.
+//! Two-phase commit, for writes that span regions or are too large for one command.
 //!
 //! ```text
-//! a. prewrite   each key is locked and holds its value, all regions at once
-//! b. commit     at the first key, with a timestamp from after the last answer of a: this decides
-//! c. the rest   in the background: until then, who meets a lock asks at the first key
+//! a. prewrite      lock every key and store its value, in all regions in parallel
+//! b. commit        commit the primary key: this is the commit point
+//! c. secondaries   commit the other keys in the background; until then, readers check the primary
 //! ```
-//! 1. The commit timestamp is asked for after the last prewrite was answered.
-//! 2. After a failed prewrite nothing is ever committed under this start, and the locks go in the background.
-//! 3. Two transactions that wait for each other's locks: the younger one gives way.
+//! 1. The commit timestamp is requested after the last prewrite has succeeded.
+//! 2. After a failed prewrite, nothing ever commits with this start timestamp, and the locks are rolled back in the
+//!    background.
+//! 3. If two transactions wait for each other's locks, the younger one aborts.
 
 use nokv_proto::Bytes;
 use nokv_proto::v1::request::Command;
@@ -24,16 +25,16 @@ use crate::error::{ClusterError, Result};
 use crate::net::Net;
 use crate::options::{DEADLOCK_WAIT_MS, ONE_PHASE_BYTES, REQUEST_KEYS_MAX};
 
-/// How a transaction ended: what its other keys are told.
+/// The final status of a transaction, to be applied to its remaining locks.
 #[derive(Debug, Clone)]
 struct Resolution {
     start: u64,
     primary: Bytes,
-    /// `None`: given up.
+    /// The commit timestamp; `None` for a rollback.
     commit: Option<u64>,
 }
 
-/// A key that the transaction has locked, and what its commit writes there.
+/// A key that the transaction has locked, with the size in bytes of the write that commits it.
 #[derive(Debug, Clone)]
 struct LockedKey {
     key: Bytes,
@@ -68,7 +69,7 @@ impl Resolution {
 }
 
 impl<N: Net> Cluster<N> {
-    /// The commit timestamp.
+    /// Runs two-phase commit and returns the commit timestamp.
     pub(super) async fn commit_two_phase(
         &self,
         pending: &PendingWrite,
@@ -84,7 +85,7 @@ impl<N: Net> Cluster<N> {
                 self.finish(Resolution { start, primary, commit: Some(commit) }, rest).await;
                 Ok(commit)
             }
-            // It may be committed: who meets a lock finds out.
+            // The transaction may have committed, so do not roll back. Other clients will resolve the locks.
             Err(error @ ClusterError::OutcomeUnknown { .. }) => Err(error),
             Err(error) => {
                 self.finish(
@@ -105,11 +106,11 @@ impl<N: Net> Cluster<N> {
         let mut yield_at = None;
         while !remaining.is_empty() {
             remaining.sort_by(|a, b| a.key.cmp(&b.key));
-            // Each lock names the first key.
+            // Every lock stores the primary key, which counts towards the request size.
             let groups = self.group(remaining, pending.primary().len(), backoff).await?;
             let (mut retry, mut locks, mut failure) = (None, Vec::new(), None);
             remaining = Vec::new();
-            // All are awaited, so that none is still on its way when the locks go.
+            // Wait for all prewrites, so that none is still in flight when a rollback starts.
             for (group, answer) in self.send_prewrites(pending, groups, ttl_ms, backoff).await {
                 match answer {
                     Ok(_) => continue,
@@ -153,8 +154,8 @@ impl<N: Net> Cluster<N> {
         run_all(tries.collect()).await
     }
 
-    /// A lock is in the way while this transaction holds others. Waits for an older transaction a short time only: it may wait
-    /// for this one.
+    /// Waits for a lock while this transaction holds other locks. To break deadlocks, it waits for an older transaction
+    /// only for [`DEADLOCK_WAIT_MS`], and then aborts.
     async fn wait_or_yield(
         &self,
         pending: &PendingWrite,
@@ -171,7 +172,8 @@ impl<N: Net> Cluster<N> {
         backoff.wait(&self.inner.net, 0, locked).await
     }
 
-    /// Commits at the first key, and at what else lies in its region: the commit timestamp, and the keys that are left.
+    /// Commits the primary key together with other keys in its region. Returns the commit timestamp and the keys that
+    /// are still locked.
     async fn commit_primary_batch(
         &self,
         pending: &PendingWrite,
@@ -187,7 +189,8 @@ impl<N: Net> Cluster<N> {
             }
         };
         match result {
-            // What passes by itself says nothing about the try whose answer was lost.
+            // Only a rollback is conclusive. Any other error leaves the outcome of the attempt with the lost response
+            // unknown.
             Err(why) if lost && why != ClusterError::RolledBack => {
                 Err(ClusterError::OutcomeUnknown { start: pending.start, why: Box::new(why) })
             }
@@ -204,7 +207,7 @@ impl<N: Net> Cluster<N> {
     ) -> Result<Option<(u64, Vec<LockedKey>)>> {
         let (start, primary) = (pending.start, pending.primary().clone());
         let route = self.locate(&primary, backoff).await?;
-        // The first key decides; others come with it for as long as all of it fits into one entry.
+        // Commit other keys of the region along with the primary, as many as fit in one Raft entry.
         let (mut keys, mut rest, mut bytes) = (Vec::new(), Vec::new(), 0);
         for mutation in &pending.mutations {
             bytes += Item::bytes(mutation);
@@ -222,9 +225,9 @@ impl<N: Net> Cluster<N> {
             Ok(Answer::TxnStatus(TxnStatus { status: Some(Status::Committed(at)) })) => at,
             Ok(_) => {
                 *lost = true;
-                return Err(protocol(&route.address, "no word on a commit"));
+                return Err(protocol(&route.address, "expected a commit result"));
             }
-            // An earlier try did it.
+            // An earlier attempt has already committed the transaction.
             Err(AttemptError::Refused(TxnRefusal::Committed(at))) => at,
             Err(AttemptError::Refused(TxnRefusal::Forgotten(_))) if !*lost => {
                 return Err(ClusterError::RolledBack);
@@ -248,8 +251,8 @@ impl<N: Net> Cluster<N> {
         Ok(Some((at, rest)))
     }
 
-    /// Tells `keys` how their transaction ended, the first key before the others; in the background unless too much is going on
-    /// there. What fails is left to those who meet the locks.
+    /// Commits or rolls back `keys`, the primary first. Runs in the background unless too many tasks are running. Locks
+    /// that remain after a failure are resolved by the clients that find them.
     async fn finish(&self, resolution: Resolution, keys: Vec<LockedKey>) {
         if keys.is_empty() {
             return;
@@ -289,7 +292,8 @@ impl<N: Net> Cluster<N> {
                         retry = Some(other.max_delay(retry));
                         keys.extend(group);
                     }
-                    // It ended otherwise than this client believes: the other keys are left to who finds that out.
+                    // The transaction's status differs from what this client assumed. Leave the remaining locks to
+                    // other clients' status checks.
                     Err(AttemptError::Refused(refused)) => return Err(refused.into_error()),
                     Err(AttemptError::Fatal(error)) => return Err(error),
                     Ok(_) => {}

@@ -1,11 +1,11 @@
-//! Transactions: reads at one snapshot, writes that all happen at once or not at all.
+//! Optimistic transactions with snapshot isolation.
 //!
-//! 1. What was acknowledged before [`Cluster::begin`] was called is seen; what others commit later is not.
-//! 2. Of two transactions that write the same key, the one that commits later fails. What a transaction only read may change
-//!    meanwhile, unless it is checked: see [`Txn::check`] and [`Txn::check_reads`].
-//! 3. Nothing is sent before the commit but reads. Dropping a transaction writes nothing.
-//! 4. If it read a value that expires, and writes or checks that key, it commits before the expiry or fails. Others may have seen
-//!    the key gone.
+//! 1. A transaction sees all writes acknowledged before [`Cluster::begin`] was called, and no later commits.
+//! 2. Of two concurrent transactions that write the same key, the second to commit fails. Keys that were only read are
+//!    not validated unless requested: see [`Txn::check`] and [`Txn::check_reads`].
+//! 3. Writes are buffered until the commit, so dropping a transaction writes nothing.
+//! 4. If a transaction reads a value with a TTL and writes or checks that key, it must commit before the value expires.
+//!    Other clients may already have seen the key as expired.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -20,10 +20,11 @@ use super::{Cluster, Page, SnapshotPin, Span};
 use crate::error::Result;
 use crate::net::Net;
 
-/// Keys whose expiry a transaction remembers. The expiries of further keys count even if it does not write them.
+/// Maximum number of keys whose expiry a transaction tracks individually. The expiry of any further key becomes a
+/// commit deadline, even if the key is only read.
 const EXPIRING_MAX: usize = 65_536;
 
-/// A transaction.
+/// An optimistic transaction with snapshot isolation. Start one with [`Cluster::begin`].
 pub struct Txn<N: Net> {
     cluster: Cluster<N>,
     reader: Reader,
@@ -32,7 +33,7 @@ pub struct Txn<N: Net> {
     writes: BTreeMap<Bytes, Mutation>,
     checks: BTreeSet<Bytes>,
     checks_reads: bool,
-    /// The expiries of the values that it has read.
+    /// Expiry times of the values that the transaction has read, by key.
     expiring: BTreeMap<Bytes, u64>,
     /// See [`Txn::commit_before`].
     deadline_ms: Option<u64>,
@@ -42,7 +43,7 @@ impl<N: Net> Cluster<N> {
     /// Begins a transaction.
     ///
     /// # Errors
-    /// [`ClusterError::NoTime`](crate::ClusterError::NoTime).
+    /// [`ClusterError::NoTime`](crate::ClusterError::NoTime) if the timestamp oracle is unavailable.
     pub async fn begin(&self) -> Result<Txn<N>> {
         let begun_ms = self.inner.net.now_ms();
         let at = self.get_timestamps(2, 0, &self.backoff()).await?;
@@ -61,30 +62,30 @@ impl<N: Net> Cluster<N> {
 }
 
 impl<N: Net> Txn<N> {
-    /// Its snapshot, which is also its id.
+    /// Returns the start timestamp, which is the transaction's snapshot and its id.
     pub const fn start(&self) -> u64 {
         self.reader.at
     }
 
-    /// From now on, the commit depends on every key that is read by itself: it fails if somebody wrote one since the beginning.
-    /// Keys that a scan shows are not among them.
+    /// Applies [`Txn::check`] to every key that later point reads access. Keys returned by scans are not checked.
     pub const fn check_reads(&mut self) {
         self.checks_reads = true;
     }
 
-    /// The commit fails if somebody wrote `key` since the beginning.
+    /// Makes the commit fail if another transaction has written `key` since this one began.
     pub fn check(&mut self, key: Bytes) {
         self.checks.insert(key);
     }
 
-    /// The commit fails unless its timestamp is before this cluster time. For an expiry that was read past the transaction.
+    /// Makes the commit fail unless its timestamp is before `deadline_ms`, in cluster time. Use it for the expiry of a
+    /// value that was read outside the transaction.
     pub fn commit_before(&mut self, deadline_ms: u64) {
         self.deadline_ms = Some(self.deadline_ms.unwrap_or(u64::MAX).min(deadline_ms.max(1)));
     }
 
     fn note_expiry(&mut self, key: &Bytes, value: Option<&Value>) {
         match value.map(|value| value.expires_at).filter(|at| *at > unix_ms(self.reader.at)) {
-            // The key may be a part of a large answer.
+            // Copy the key, so that it does not keep a large response buffer alive.
             Some(at) if self.expiring.len() < EXPIRING_MAX => {
                 self.expiring.insert(Bytes::copy_from_slice(key), at);
             }
@@ -93,18 +94,18 @@ impl<N: Net> Txn<N> {
         }
     }
 
-    /// The value of `key`, own writes included.
+    /// Returns the value of `key` in the snapshot, or the transaction's own buffered write.
     ///
     /// # Errors
-    /// [`ClusterError`](crate::ClusterError).
+    /// See [`Cluster::get_many_at`].
     pub async fn get(&mut self, key: Bytes) -> Result<Option<Value>> {
         Ok(self.get_many(&[key]).await?.pop().flatten())
     }
 
-    /// The values of `keys`, in their order.
+    /// Like [`Txn::get`] for several keys. The values are in the order of `keys`.
     ///
     /// # Errors
-    /// [`ClusterError`](crate::ClusterError).
+    /// See [`Cluster::get_many_at`].
     pub async fn get_many(&mut self, keys: &[Bytes]) -> Result<Vec<Option<Value>>> {
         if self.checks_reads {
             self.checks.extend(keys.iter().cloned());
@@ -121,10 +122,11 @@ impl<N: Net> Txn<N> {
         Ok(keys.iter().map(own_or_read).collect())
     }
 
-    /// The next pairs of a range, own writes included. With `limit`, the cluster is asked for so many; own writes come on top.
+    /// Returns the first page of `span`, merged with the transaction's buffered writes. `limit` applies only to the
+    /// pairs read from the cluster, so the page may be larger.
     ///
     /// # Errors
-    /// [`ClusterError`](crate::ClusterError).
+    /// See [`Cluster::get_many_at`].
     pub async fn scan(&mut self, span: &Span, limit: u32) -> Result<Page> {
         let mut page = self.cluster.scan_page(&mut self.reader, span, limit).await?;
         page.pairs.iter().for_each(|pair| self.note_expiry(&pair.key, pair.value.as_ref()));
@@ -171,7 +173,7 @@ impl<N: Net> Txn<N> {
         self.write(crate::delete(key));
     }
 
-    /// Writes a key when the transaction commits. The last write of a key counts.
+    /// Buffers a mutation until the commit. It replaces any earlier write of the same key.
     pub fn write(&mut self, mutation: Mutation) {
         if mutation.kind() == MutationKind::Check {
             self.check(mutation.key);
@@ -180,11 +182,13 @@ impl<N: Net> Txn<N> {
         }
     }
 
-    /// Commits: the commit timestamp. Without writes nothing is sent, because all reads were of one snapshot.
+    /// Commits the transaction and returns the commit timestamp. A read-only transaction sends nothing and returns its
+    /// start timestamp.
     ///
     /// # Errors
-    /// [`ClusterError`](crate::ClusterError). If its [next step](crate::NextStep) is to try or begin again, nothing was written:
-    /// begin a new transaction, and read again.
+    /// [`ClusterError::OutcomeUnknown`](crate::ClusterError::OutcomeUnknown) if the transaction may have committed.
+    /// After an error whose [next step](crate::NextStep) is `TryAgain` or `BeginAgain`, nothing was written: begin a
+    /// new transaction and repeat the reads.
     pub async fn commit(self) -> Result<u64> {
         let Self { cluster, reader, begun_ms, writes, mut checks, expiring, deadline_ms, .. } = self;
         if writes.is_empty() {
@@ -193,7 +197,7 @@ impl<N: Net> Txn<N> {
         let relied_on =
             expiring.into_iter().filter(|(key, _)| writes.contains_key(key) || checks.contains(key));
         let deadline_ms = relied_on.map(|(_, at)| at).chain(deadline_ms).min().unwrap_or(0);
-        // A write checks its key by itself.
+        // Written keys are already checked for conflicts.
         checks.retain(|key| !writes.contains_key(key));
         let checks = checks.into_iter().map(|key| Mutation {
             kind: MutationKind::Check.into(),
@@ -205,7 +209,7 @@ impl<N: Net> Txn<N> {
     }
 }
 
-/// What an own write shows to its transaction.
+/// Returns the value that a buffered write shows to its own transaction.
 fn own_value(write: &Mutation, at: u64) -> Option<Value> {
     let value = Value {
         value: write.value.clone(),

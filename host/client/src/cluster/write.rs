@@ -1,11 +1,13 @@
-//! Writes and commits: in one round where one region has all keys, else in two phases.
+//! The write path: one-phase commit if one region holds all keys, otherwise two-phase commit.
 //!
-//! Who may call it: [`Cluster::write`] for plain writes, [`super::Txn`] for those that depend on a snapshot.
+//! [`Cluster::write`] uses it for blind writes, and [`super::Txn`] for writes that depend on a snapshot.
 //!
-//! 1. The start is the write's id, and its outcome is a row under the first key. So the same write can be sent again after its
-//!    answer was lost, and takes effect once.
-//! 2. A plain write may go on under another start, but only after the first key said that it will never happen under the old one.
-//! 3. After a lost answer the first key is asked alone before the write is cut into several: as a whole it may be there already.
+//! 1. A write is identified by its start timestamp, and its status is recorded under the primary key. Resending it
+//!    after a lost response is therefore idempotent.
+//! 2. A blind write may restart with a new start timestamp, but only once the primary key confirms that the old one can
+//!    never commit.
+//! 3. After a lost one-phase response, the client checks the status before it switches to two-phase commit, because the
+//!    write may already have committed.
 
 use nokv_proto::Bytes;
 use nokv_proto::v1::request::Command;
@@ -23,35 +25,35 @@ use crate::error::{ClusterError, NextStep, Result};
 use crate::net::Net;
 use crate::options::{ONE_PHASE_BYTES, PAIR_BYTES_MAX, WRITE_BYTES_MAX};
 
-/// A write on its way.
+/// The state of a write across its retries.
 #[derive(Debug, Clone)]
 pub(super) struct PendingWrite {
     pub(super) start: u64,
-    /// When the start was asked for, by [`Net::now_ms`]: its locks live from there.
+    /// When the start timestamp was requested, by [`Net::now_ms`]. Lock TTLs count from this time.
     pub(super) begun_ms: u64,
-    /// In the order of their keys, each key once. Never empty.
+    /// Sorted by key, without duplicates. Never empty.
     pub(super) mutations: Vec<Mutation>,
     bytes: usize,
-    /// It must commit before this cluster time; 0 = at any.
+    /// The write must commit before this cluster time, in milliseconds; 0 = no deadline.
     deadline_ms: u64,
-    /// Does not mind what was written after the start.
+    /// True if the write skips the check for write conflicts.
     blind: bool,
-    /// An answer was lost: it may be there as a whole, or still come.
+    /// True if a response was lost, so the write may have committed or may still commit.
     lost: bool,
 }
 
-/// What came of one try.
+/// The result of one write attempt.
 enum Step {
     Committed(u64),
-    /// It will never happen under this start.
+    /// The write can never commit with this start timestamp.
     Aborted,
     Retry,
 }
 
 impl PendingWrite {
-    /// Of several mutations of a key, the last one counts.
+    /// Sorts and validates the mutations. Of several mutations of one key, the last one wins.
     fn new((start, begun_ms): (u64, u64), mut mutations: Vec<Mutation>, blind: bool) -> Result<Self> {
-        // The sort keeps the order of equal keys.
+        // The sort is stable, so mutations of the same key stay in order.
         mutations.sort_by(|a, b| a.key.cmp(&b.key));
         mutations.dedup_by(|later, earlier| {
             let is_same = later.key == earlier.key;
@@ -71,12 +73,12 @@ impl PendingWrite {
         Ok(Self { start, begun_ms, mutations, bytes, deadline_ms: 0, blind, lost: false })
     }
 
-    /// The key that decides.
+    /// Returns the primary key, which is the smallest key.
     pub(super) fn primary(&self) -> &Bytes {
         &self.mutations[0].key
     }
 
-    /// The request for a command that decides it.
+    /// Wraps a committing command in a request that carries the commit deadline.
     pub(super) fn commit_request(&self, command: Command) -> Request {
         Request { command: Some(command), commit_before_ms: self.deadline_ms, ..Request::default() }
     }
@@ -88,19 +90,21 @@ impl PendingWrite {
 }
 
 impl<N: Net> Cluster<N> {
-    /// Writes all of `mutations` or none: the commit timestamp. Who else writes the same keys at the same time does not matter.
-    /// Of several mutations of one key, the last one counts.
+    /// Applies `mutations` atomically and returns the commit timestamp. This is a blind write: concurrent writes to the
+    /// same keys cause no conflict. Of several mutations of one key, the last one wins.
     ///
     /// # Errors
-    /// [`ClusterError`].
+    /// [`ClusterError::OutcomeUnknown`] if the write may have been applied. After any other error, such as
+    /// [`ClusterError::TooLarge`], nothing was written.
     pub async fn write(&self, mutations: Vec<Mutation>) -> Result<u64> {
         self.write_with(|_| mutations).await
     }
 
-    /// The same, for values whose expiry counts from now: `make` is given cluster time, in milliseconds.
+    /// Like [`Cluster::write`], for values with a relative TTL: `make` receives the current cluster time in
+    /// milliseconds.
     ///
     /// # Errors
-    /// [`ClusterError`].
+    /// See [`Cluster::write`].
     pub async fn write_with(&self, make: impl FnOnce(u64) -> Vec<Mutation> + Send) -> Result<u64> {
         let mut backoff = self.backoff();
         let begun_ms = self.inner.net.now_ms();
@@ -108,7 +112,7 @@ impl<N: Net> Cluster<N> {
         let mutations = make(nokv_percolator::unix_ms(start));
         if mutations.iter().any(|mutation| mutation.kind() == MutationKind::Check) {
             return Err(ClusterError::Invalid(
-                "a plain write depends on nothing: use a transaction".to_string(),
+                "a plain write cannot contain a check: use a transaction".to_string(),
             ));
         }
         if mutations.is_empty() {
@@ -117,7 +121,7 @@ impl<N: Net> Cluster<N> {
         self.execute_write(PendingWrite::new((start, begun_ms), mutations, true)?, &mut backoff).await
     }
 
-    /// Commits what depends on the snapshot at `start`.
+    /// Commits the mutations of a transaction that read the snapshot at `start`.
     pub(super) async fn commit_txn(
         &self,
         (start, begun_ms): (u64, u64),
@@ -128,10 +132,11 @@ impl<N: Net> Cluster<N> {
         self.execute_write(pending, &mut self.backoff()).await
     }
 
-    /// Writes it, or says why not.
+    /// Runs the write with retries. Reports a failure after a lost response as an unknown outcome.
     async fn execute_write(&self, mut pending: PendingWrite, backoff: &mut Backoff) -> Result<u64> {
         match self.retry_write(&mut pending, backoff).await {
-            // What passes by itself says nothing about the try whose answer was lost.
+            // Only a conflict or rollback is conclusive. Any other error leaves the outcome of the attempt with the
+            // lost response unknown.
             Err(why) if pending.lost && why.next_step() != NextStep::BeginAgain => {
                 Err(ClusterError::OutcomeUnknown { start: pending.start, why: Box::new(why) })
             }
@@ -149,7 +154,7 @@ impl<N: Net> Cluster<N> {
             } else {
                 match self.commit_two_phase(pending, backoff).await {
                     Ok(commit) => Step::Committed(commit),
-                    // Others were faster. A plain write comes after them.
+                    // A blind write that loses to another transaction restarts with a new timestamp.
                     Err(error) if pending.blind && error.is_contention() => {
                         backoff.wait(&self.inner.net, 0, error).await?;
                         Step::Aborted
@@ -180,23 +185,25 @@ impl<N: Net> Cluster<N> {
         let write = Command::Write(Write { start, mutations: pending.mutations.clone(), blind });
         match self.try_request(route, pending.commit_request(write), backoff).await {
             Ok(Answer::Written(written)) => {
-                // Until the control region has passed it, nobody may be told.
+                // The write has committed, but may be acknowledged only after the TSO has passed its timestamp. If that
+                // fails, the outcome is unknown.
                 pending.lost = true;
                 self.advance_tso(written.pass, backoff).await?;
                 Ok(Step::Committed(written.commit))
             }
             Ok(_) => {
                 pending.lost = true;
-                Err(protocol(&route.address, "no commit timestamp to a write"))
+                Err(protocol(&route.address, "expected a commit timestamp"))
             }
             Err(AttemptError::Fatal(error)) => Err(error),
             Err(AttemptError::Retry(mut retry)) => {
                 if let Some(challenge) = &mut retry.challenge {
-                    // The client's token may not cover any other key of the region.
+                    // Answer the challenge on the primary key: the client's access token may not cover the region's
+                    // start key.
                     challenge.key = pending.primary().clone();
                 }
                 pending.lost |= retry.lost;
-                // Under the same start: a copy of the command may still be on its way.
+                // Retry with the same start timestamp, because the previous attempt may still be in flight.
                 self.prepare_retry(retry, backoff).await.map(|()| Step::Retry)
             }
             Err(AttemptError::Refused(TxnRefusal::Locked(lock))) => {
@@ -212,14 +219,14 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    /// An earlier try did it, and nobody made sure yet that later timestamps are above.
+    /// Handles a commit by an earlier attempt: advances the TSO past the commit timestamp before reporting success.
     async fn committed(&self, pending: &mut PendingWrite, commit: u64, backoff: &Backoff) -> Result<Step> {
         pending.lost = true;
         self.advance_tso(commit, backoff).await?;
         Ok(Step::Committed(commit))
     }
 
-    /// Has the write happened? If not, it never will under this start.
+    /// Checks whether a write with a lost response has committed. If not, the check rolls it back so that it never can.
     async fn check_lost_write(&self, pending: &mut PendingWrite, backoff: &mut Backoff) -> Result<Step> {
         let now = self.get_timestamps(1, 0, backoff).await?;
         let query = StatusQuery { now, push: 0, ttl_ms: 0 };

@@ -1,6 +1,6 @@
-//! Whom a store lets in, and as what.
+//! Authenticates incoming requests. The caller's role depends on the store's configuration and the peer's certificate:
 //!
-//! | the store has | a store's certificate | another certificate | no certificate |
+//! | store configuration | store certificate | other certificate | no certificate |
 //! |---|---|---|---|
 //! | no TLS | | | [`Caller::Store`] |
 //! | TLS | [`Caller::Store`] | [`Caller::Client`] | refused |
@@ -20,7 +20,7 @@ use tonic::codegen::http::HeaderMap;
 use super::reloaded::Reloaded;
 use super::{Caller, CredentialFiles, Credentials, Grant, PeerIdentity, invalid};
 
-/// Between two looks at the files.
+/// Interval at which certificate and token files are checked for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The SHA-256 of a token.
@@ -29,24 +29,24 @@ pub type TokenHash = [u8; 32];
 /// The tokens that a store accepts.
 pub type Tokens = BTreeMap<TokenHash, Arc<Grant>>;
 
-/// What a store keeps of a token. Tokens are long and random, so they need neither salt nor a slow hash, and the time that a
-/// lookup of the hash takes tells nothing about them.
+/// Hashes a token; stores keep only this hash. Tokens are long and random, so they need neither a salt nor a slow hash,
+/// and the timing of a hash lookup reveals nothing about them.
 pub fn hash_token(token: &str) -> TokenHash {
     Sha256::digest(token).into()
 }
 
-/// The list of tokens of a store.
+/// The file that lists the tokens a store accepts.
 #[derive(Debug, Clone)]
 pub struct TokenFile {
-    /// Where it is.
+    /// The path of the file.
     pub path: PathBuf,
-    /// Reads its text, or says what is wrong.
+    /// Parses the file's contents, or returns an error message.
     pub parse: fn(&str) -> Result<Tokens, String>,
-    /// A token counts only together with a client certificate.
+    /// Require a client certificate in addition to the token.
     pub needs_certificate: bool,
 }
 
-/// Whom a store lets in. The default lets in everybody, without TLS.
+/// Authenticates the requests that a store receives. The default accepts everyone, without TLS.
 #[derive(Clone, Default)]
 pub struct Authenticator {
     credentials: Credentials,
@@ -60,12 +60,12 @@ impl fmt::Debug for Authenticator {
     }
 }
 
-/// The other end of a connection.
+/// The authentication state of one connection.
 pub(super) struct Peer {
     identity: PeerIdentity,
-    /// The tokens that it has used, with the rights they had then.
+    /// The tokens used on this connection, with the permissions they had at first use.
     used: Mutex<Tokens>,
-    /// Told when the connection may stay.
+    /// Notified once the peer is authenticated, which cancels the authentication timeout.
     pub authenticated: Notify,
 }
 
@@ -76,17 +76,18 @@ impl Peer {
 }
 
 impl Authenticator {
-    /// Reads the files of a store.
+    /// Loads a store's certificates and token list.
     ///
     /// # Errors
-    /// A file is missing or wrong, the certificate is not that of a store, or there are tokens without TLS.
+    /// Fails if a file is missing or invalid, the certificate is not a store certificate, or tokens are configured
+    /// without TLS.
     pub fn load(files: CredentialFiles, tokens: Option<TokenFile>) -> io::Result<Self> {
         let credentials = Credentials::load_as(CredentialFiles { token: None, ..files }, true)?;
         let Some(TokenFile { path, parse, needs_certificate }) = tokens else {
             return Ok(Self { credentials, tokens: None, needs_certificate: true });
         };
         if credentials.tls.is_none() {
-            return Err(invalid("tokens need TLS, and no authority is named"));
+            return Err(invalid("tokens need TLS, but no CA certificate is configured"));
         }
         let tokens = Reloaded::new(vec![path.clone()], move || {
             let text = std::fs::read_to_string(&path).map_err(|error| error.to_string());
@@ -96,24 +97,24 @@ impl Authenticator {
         Ok(Self { credentials, tokens: Some(tokens), needs_certificate })
     }
 
-    /// What the store shows to other stores.
+    /// Returns the credentials with which this store connects to other stores.
     pub const fn credentials(&self) -> &Credentials {
         &self.credentials
     }
 
-    /// Does it let in everybody?
+    /// Returns whether authentication is disabled, which is the case without TLS.
     pub const fn is_open(&self) -> bool {
         self.credentials.tls.is_none()
     }
 
-    /// Who sends a request with these headers, or why it is refused.
+    /// Identifies the caller of a request with these headers, or returns the reason for rejecting it.
     pub(super) fn authenticate(&self, peer: &Peer, headers: &HeaderMap) -> Result<Caller, &'static str> {
         match &peer.identity {
             PeerIdentity::Plain if self.is_open() => return Ok(Caller::Store),
             PeerIdentity::Plain => return Err("the node accepts only TLS"),
             PeerIdentity::Tls(Some(certificate)) if certificate.is_store() => return Ok(Caller::Store),
             PeerIdentity::Tls(None) if self.needs_certificate => {
-                return Err("the node asks for a client certificate");
+                return Err("the node requires a client certificate");
             }
             PeerIdentity::Tls(_) => {}
         }
@@ -121,15 +122,17 @@ impl Authenticator {
         let header = headers.get("authorization").and_then(|header| header.to_str().ok()?.split_once(' '));
         let (_, token) = header
             .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
-            .ok_or("the node asks for a token")?;
+            .ok_or("the node requires a token")?;
         let hash = hash_token(token);
-        // ORDER: the lock before the list, so that `is_still_valid` misses no token of an older list.
+        // ORDER: lock `used` before reading the token list, so that `is_still_valid` cannot miss a token accepted from
+        // an older list.
         let mut used = peer.used.lock();
         let grant = tokens.get().get(&hash).cloned().ok_or("the token is unknown, or was revoked")?;
         Ok(Caller::Token(used.entry(hash).or_insert(grant).clone()))
     }
 
-    /// Does everything that a visitor has shown still count, with the same rights?
+    /// Returns whether the peer's certificate is still trusted, and all tokens it has used still have the same
+    /// permissions.
     pub(super) fn is_still_valid(&self, peer: &Peer) -> bool {
         if let (PeerIdentity::Tls(Some(certificate)), Some(tls)) = (&peer.identity, &self.credentials.tls)
             && !tls.get().trusts(certificate)
@@ -140,7 +143,7 @@ impl Authenticator {
         peer.used.lock().iter().all(|(hash, grant)| tokens.get().get(hash) == Some(grant))
     }
 
-    /// Keeps reading the files, and tells of every change.
+    /// Polls the certificate and token files, and signals `changed` after each reload.
     pub(super) async fn watch(self, changed: watch::Sender<()>) {
         let Some(tls) = &self.credentials.tls else { return };
         let (mut last_tls, mut last_tokens) = (tls.get(), self.tokens.as_ref().map(|tokens| tokens.get()));

@@ -1,7 +1,7 @@
-//! One gRPC call, as a service sees it: messages in, messages out, a status at the end.
+//! The server side of one gRPC call: request messages, response messages and a final status.
 //!
-//! Who may call it: the future of [`Service::serve`], directly or through `join!` and `select!`. That future is polled whenever
-//! data has arrived, and dropped when the caller leaves.
+//! Only the future returned by [`Service::serve`] may use a [`Call`], directly or through `join!` and `select!`. That
+//! future is polled whenever data arrives, and is dropped when the client disconnects.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -20,32 +20,32 @@ use super::inbound::{HEAD_BYTES, Inbound, OVERHEAD_BYTES};
 use super::quota::Class;
 use super::{Account, Caller, MemoryCharge};
 
-/// What an open call takes: its state here, in HTTP/2 and in its service.
+/// Memory charged for each open call: its state in this module, in HTTP/2 and in the service.
 const CALL_BYTES: usize = 32 << 10;
 
-/// A call that is being served.
+/// The future that handles one call.
 pub type Serving<'a> = Pin<Box<dyn Future<Output = Result<(), Status>> + Send + 'a>>;
 
-/// A gRPC service. It must not block, and has to check the rights of [`Call::caller`].
+/// A gRPC service. It must not block, and must check the permissions of [`Call::caller`].
 pub trait Service: Send + Sync {
-    /// Its name with its package, such as `pb.PD`.
+    /// Returns the fully qualified service name, such as `pb.PD`.
     fn name(&self) -> &'static str;
 
-    /// The longest message that it takes.
+    /// Returns the maximum size of a request message, in bytes.
     fn message_bytes_max(&self) -> usize;
 
-    /// Serves a call; `None` if it has no such method.
+    /// Returns the handler for a call to `method`; `None` if the service has no such method.
     fn serve<'a>(&'a self, method: &str, call: &'a Call) -> Option<Serving<'a>>;
 }
 
-/// Messages on their way to a caller. They count against its connection until the socket has them.
+/// A buffer of framed response messages. Its memory is charged to the connection until it is written to the socket.
 pub struct ResponseBuffer {
     bytes: Vec<u8>,
     charge: MemoryCharge,
 }
 
 impl ResponseBuffer {
-    /// An empty one.
+    /// Creates an empty buffer that is charged to `account`.
     pub fn new(account: &Account) -> Self {
         Self { bytes: Vec::new(), charge: account.charge(0) }
     }
@@ -70,15 +70,16 @@ impl AsRef<[u8]> for ResponseBuffer {
 
 struct Outbound {
     respond: SendResponse<Bytes>,
-    /// Once the headers are sent.
+    /// The response body; `None` until the headers are sent.
     stream: Option<SendStream<Bytes>>,
 }
 
 fn disconnected<E>(_: E) -> Status {
-    Status::cancelled("the caller has left")
+    Status::cancelled("the client has disconnected")
 }
 
-/// Ends a call whose answer has not begun. A caller that has left does not mind.
+/// Rejects a call before any response headers were sent. Sending fails only if the client has disconnected, which is
+/// ignored.
 pub(super) fn refuse(respond: &mut SendResponse<Bytes>, status: Status) {
     let _ = respond.send_response(status.into_http(), true);
 }
@@ -120,7 +121,7 @@ impl Outbound {
     }
 }
 
-/// See the module.
+/// The server side of one gRPC call. Use it only from the future that [`Service::serve`] returns.
 pub struct Call {
     path: String,
     caller: Caller,
@@ -147,7 +148,7 @@ impl Call {
         }
     }
 
-    /// Lets `service` serve it, and sends the status.
+    /// Runs the service's handler for this call, and sends the final status.
     pub(super) async fn run(self, service: &dyn Service) {
         let method = self.path.splitn(3, '/').nth(2).unwrap_or_default();
         let Some(mut serving) = service.serve(method, &self) else {
@@ -168,57 +169,58 @@ impl Call {
         self.outbound.lock().end(status);
     }
 
-    /// `/SERVICE/METHOD`.
+    /// Returns the request path, `/SERVICE/METHOD`.
     pub fn path(&self) -> &str {
         &self.path
     }
 
-    /// Who calls.
+    /// Returns the authenticated caller.
     pub const fn caller(&self) -> &Caller {
         &self.caller
     }
 
-    /// That of its connection.
+    /// Returns the memory account of the call's connection.
     pub const fn account(&self) -> &Account {
         &self.account
     }
 
-    /// Counts the connection among those of stores from now on.
+    /// Requires the caller to be a store, and moves the connection to the quota for stores.
     ///
     /// # Errors
-    /// The caller is no store.
+    /// `PERMISSION_DENIED` if the caller is a client.
     pub fn require_store(&self) -> Result<(), Status> {
         self.caller.require_store().map(|()| self.account.promote(Class::Store))
     }
 
-    /// The next message; `None` after the last one. From here on the service has to count it.
+    /// Returns the next request message; `None` after the last one. The service must charge the message's memory from
+    /// here on.
     pub async fn receive(&self) -> Option<Bytes> {
         poll_fn(|_| self.inbound.lock().next()).await
     }
 
-    /// Sends the headers. Callers that stream in both directions wait for them.
+    /// Sends the response headers, which clients of a bidirectional stream wait for.
     ///
     /// # Errors
-    /// The caller has left.
+    /// `CANCELLED` if the client has disconnected.
     pub fn accept(&self) -> Result<(), Status> {
         self.outbound.lock().open().map(drop)
     }
 
-    /// Waits until the caller has taken most of what was sent.
+    /// Waits until the client has read enough of the earlier responses to open the flow-control window.
     ///
     /// # Errors
-    /// The caller has left.
+    /// `CANCELLED` if the client has disconnected.
     pub async fn drained(&self) -> Result<(), Status> {
         poll_fn(|cx| self.outbound.lock().poll_window(cx)).await?;
-        // An idle stream must not keep a part of the connection's window.
+        // Release the reservation, so that an idle stream does not hold part of the connection's window.
         self.outbound.lock().open()?.reserve_capacity(0);
         Ok(())
     }
 
-    /// Sends messages. Wait for [`Call::drained`] before making more.
+    /// Queues response messages. For backpressure, wait for [`Call::drained`] before producing more.
     ///
     /// # Errors
-    /// The caller has left.
+    /// `CANCELLED` if the client has disconnected.
     pub fn send(&self, buffer: ResponseBuffer) -> Result<(), Status> {
         self.account.touch();
         self.outbound.lock().open()?.send_data(Bytes::from_owner(buffer), false).map_err(disconnected)

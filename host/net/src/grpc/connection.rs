@@ -1,6 +1,8 @@
-//! HTTP/2 on one connection. All its calls run in its task, so its end frees all that they hold.
+//! Serves HTTP/2 on one connection. All of its calls run in the connection's task, so closing it frees all their
+//! memory.
 //!
-//! Every request passes the [`Authenticator`]. A connection has a narrow window; stores and a bounded number of busy clients get a wide one.
+//! The [`Authenticator`] checks every request. A connection starts with a small flow-control window; stores and a
+//! limited number of busy clients get a large one.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -24,24 +26,24 @@ use super::{
     Service,
 };
 
-/// Open calls of a connection. gRPC clients queue further ones.
+/// Maximum number of concurrent calls per connection. gRPC clients queue further calls.
 const STREAMS_MAX: u32 = 256;
 const HEADER_BYTES_MAX: u32 = 16 << 10;
 const NARROW_WINDOW_BYTES: u32 = 256 << 10;
-/// A client keeps a wide window for so long after it last held half of a narrow one.
+/// A client keeps its large window for this long after its memory use was last at least half of the small window.
 const WIDE_FOR: Duration = Duration::from_secs(5);
-/// Between two pings, and how long the answer may take.
+/// Keepalive ping interval, followed by the timeout for the reply.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What the connections of a store share.
+/// State shared by all connections of a store's gRPC server.
 pub(super) struct Server {
     pub authenticator: Authenticator,
     services: Vec<Box<dyn Service>>,
     wide_windows: Semaphore,
 }
 
-/// Ends when the other side stops answering pings.
+/// Sends keepalive pings, and returns when the peer fails to answer one.
 async fn keepalive(pings: Option<PingPong>) {
     let Some(mut pings) = pings else { return };
     sleep(PING_INTERVAL).await;
@@ -56,7 +58,8 @@ async fn handshake(io: Box<dyn Io>) -> Result<Connection<Box<dyn Io>, Bytes>, h2
         .initial_connection_window_size(NARROW_WINDOW_BYTES)
         .max_concurrent_streams(STREAMS_MAX)
         .max_header_list_size(HEADER_BYTES_MAX)
-        // Small frames and cancelled calls of honest callers pile up in the socket while the store syncs.
+        // Raise h2's flood limits: small frames and cancelled calls of legitimate clients pile up while the store waits
+        // for a disk sync.
         .data_frame_budget(CONNECTION_WINDOW_BYTES as usize / 2)
         .max_pending_accept_reset_streams(4 * STREAMS_MAX as usize)
         .handshake(io)
@@ -121,7 +124,8 @@ impl Server {
         Ok((&**service.ok_or_else(|| Status::unimplemented("there is no such service"))?, caller))
     }
 
-    /// The window that a connection is to have. `wide` is its claim to a wide one, and when that was last of use.
+    /// Returns the flow-control window that the connection should have. `wide` holds its permit for a large window, and
+    /// the time that window was last needed.
     fn window<'a>(&'a self, account: &Account, wide: &mut Option<(SemaphorePermit<'a>, Instant)>) -> u32 {
         let before = wide.take();
         *wide = match account.state() {

@@ -1,7 +1,7 @@
-//! What a process shows to stores and whom it trusts, and the one way to connect to a store.
+//! A process's TLS identity, trusted CAs and access token. All connections to stores are opened here.
 //!
-//! 1. The files are looked at again for every connection.
-//! 2. A token is sent only over TLS, to a server that has shown the certificate of a store.
+//! 1. The credential files are checked for changes before every connection.
+//! 2. A token is sent only over TLS, and only to a server that has presented a store certificate.
 
 use std::future::{Ready, ready};
 use std::path::{Path, PathBuf};
@@ -24,27 +24,27 @@ use super::reloaded::Reloaded;
 use super::tls::Tls;
 use super::{CONNECTION_WINDOW_BYTES, Io, STREAM_WINDOW_BYTES, invalid};
 
-/// How long a TCP connection may take to come about, and then its handshake.
+/// Timeouts for the TCP connection and for the TLS handshake.
 const CONNECT: Duration = Duration::from_secs(1);
 const HANDSHAKE: Duration = Duration::from_secs(5);
 const TOKEN_BYTES_MAX: usize = 1024;
 
 static OF_PROCESS: Mutex<Option<Credentials>> = Mutex::new(None);
 
-/// Where credentials are kept. With none of the files, connections are not encrypted.
+/// Paths of the credential files. If none is set, connections are not encrypted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CredentialFiles {
-    /// Certificates of the cluster's authorities (PEM). It turns TLS on.
+    /// The cluster's CA certificates (PEM). Setting this enables TLS.
     pub ca: Option<PathBuf>,
     /// The certificate chain of this process (PEM).
     pub cert: Option<PathBuf>,
-    /// Its private key (PEM).
+    /// The private key of `cert` (PEM).
     pub key: Option<PathBuf>,
-    /// A file that holds a token.
+    /// A file that contains an access token.
     pub token: Option<PathBuf>,
 }
 
-/// What a process shows to stores, and whom it trusts. The default is nothing: connections without TLS.
+/// The certificate, trusted CAs and token with which a process connects to stores. The default connects without TLS.
 #[derive(Clone, Default)]
 pub struct Credentials {
     files: CredentialFiles,
@@ -58,16 +58,16 @@ impl fmt::Debug for Credentials {
     }
 }
 
-/// One connection to a store, for a generated client. When it breaks, connect again.
+/// A connection to a store, for use with a generated gRPC client. It does not reconnect after a failure.
 pub type Connection = InterceptedService<Channel, Bearer>;
 
-/// Why there is no connection, or no stream on it.
+/// The reason a connection or stream could not be opened.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ConnectError {
-    /// It may work the next time.
+    /// A network failure. A retry may succeed.
     #[error("{0}")]
     Unreachable(String),
-    /// One side does not accept the other. That lasts until credentials change.
+    /// Authentication or authorisation failed. Retries fail until the credentials change.
     #[error("{0}")]
     Denied(String),
 }
@@ -90,7 +90,7 @@ fn read_token(path: &Path) -> io::Result<AsciiMetadataValue> {
     let text = std::fs::read_to_string(path).map_err(|error| invalid_file(&error))?;
     let token = text.trim();
     if !(1..=TOKEN_BYTES_MAX).contains(&token.len()) || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err(invalid_file(&"it must hold one token and nothing else"));
+        return Err(invalid_file(&"it must contain exactly one token"));
     }
     let mut header: AsciiMetadataValue =
         format!("Bearer {token}").parse().map_err(|error| invalid_file(&error))?;
@@ -99,10 +99,10 @@ fn read_token(path: &Path) -> io::Result<AsciiMetadataValue> {
 }
 
 impl Credentials {
-    /// Reads the files of a client.
+    /// Loads a client's credentials.
     ///
     /// # Errors
-    /// A file is missing or wrong, or this build has no TLS.
+    /// Fails if a file is missing or invalid, or if this build has no TLS support.
     pub fn load(files: CredentialFiles) -> io::Result<Self> {
         Self::load_as(files, false)
     }
@@ -113,9 +113,11 @@ impl Credentials {
         }
         let CredentialFiles { ca, cert, key, token } = files.clone();
         let paths = [&ca, &cert, &key].into_iter().flatten().cloned().collect();
-        let ca = ca.ok_or_else(|| invalid("certificates and tokens need TLS, and no authority is named"))?;
+        let ca = ca.ok_or_else(|| {
+            invalid("certificates and tokens need TLS, but no CA certificate is configured")
+        })?;
         if cert.is_some() != key.is_some() {
-            return Err(invalid("a certificate and its key must be named together"));
+            return Err(invalid("a certificate and its key must be configured together"));
         }
         if is_store && cert.is_none() {
             return Err(invalid("a node with TLS needs a certificate and its key"));
@@ -126,28 +128,29 @@ impl Credentials {
         Ok(Self { files, tls: Some(tls), token: token.transpose()? })
     }
 
-    /// Those that clients and nodes of this process use unless they are given others.
+    /// Returns the process-wide default credentials, which clients and nodes use unless they are given others.
     pub fn of_process() -> Self {
         OF_PROCESS.lock().clone().unwrap_or_default()
     }
 
-    /// Makes these [`Credentials::of_process`]. For `main` of a program: clients that exist already keep theirs.
+    /// Sets the process-wide default credentials. Call it early in `main`: existing clients keep their credentials.
     pub fn set_for_process(self) {
         *OF_PROCESS.lock() = Some(self);
     }
 
-    /// Where they are kept.
+    /// Returns the paths from which the credentials were loaded.
     pub const fn files(&self) -> &CredentialFiles {
         &self.files
     }
 
-    /// Connects to the store at `address` (`HOST:PORT`). After a silence of `keep_alive` the store is pinged, and has as long to answer.
+    /// Connects to the store at `address` (`HOST:PORT`). `keep_alive` is both the idle time before a ping and the
+    /// timeout for its reply.
     ///
     /// # Errors
-    /// [`ConnectError`]. No request was sent.
+    /// [`ConnectError`] if the connection or the TLS handshake fails. No request has been sent.
     pub async fn connect(&self, address: &str, keep_alive: Duration) -> Result<Connection, ConnectError> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
-            .map_err(|_| unreachable("this is no address: HOST:PORT is one"))?
+            .map_err(|_| unreachable("invalid address: expected HOST:PORT"))?
             .http2_keep_alive_interval(keep_alive)
             .keep_alive_timeout(keep_alive)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
@@ -171,9 +174,9 @@ impl Credentials {
     }
 }
 
-/// Tries each address of a name.
+/// Resolves `address` and tries each resulting IP address in turn.
 async fn dial(address: &str) -> io::Result<TcpStream> {
-    let mut error = invalid("the name has no address");
+    let mut error = invalid("the host name resolves to no address");
     for at in tokio::net::lookup_host(address).await? {
         match timeout(CONNECT, TcpStream::connect(at)).await {
             Ok(Ok(socket)) => return socket.set_nodelay(true).map(|()| socket),
@@ -197,7 +200,7 @@ impl Interceptor for Bearer {
     }
 }
 
-/// Hands tonic a connection that is open already.
+/// A connector that gives tonic one already established connection.
 struct Once(Option<Box<dyn Io>>);
 
 impl Service<Uri> for Once {

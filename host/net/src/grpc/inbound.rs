@@ -1,11 +1,12 @@
-//! The messages that a caller sends on one stream.
+//! Reassembles the gRPC request messages of one HTTP/2 stream.
 //!
 //! ```text
 //! message := compressed u8 = 0, length u32 BE, bytes
 //! ```
-//! 1. Bytes leave HTTP/2 as they arrive, so all are counted. A message has its own buffer, which grows with what has arrived.
-//! 2. Whole messages use up the caller's window until they are taken: that is the back pressure. A part of one never does, so
-//!    streams that share a window cannot block each other for ever.
+//! 1. Data is taken from HTTP/2 as it arrives, so that all of it is charged to the connection. Each message has its own
+//!    buffer, which grows with the data received.
+//! 2. Complete messages occupy the flow-control window until the service takes them, which provides backpressure.
+//!    Partial messages never do, so streams that share a window cannot deadlock.
 
 use std::collections::VecDeque;
 use std::task::{Context, Poll};
@@ -17,21 +18,21 @@ use tonic::codegen::Bytes;
 use super::{Account, MemoryCharge};
 
 pub(super) const HEAD_BYTES: usize = 5;
-/// What a message takes beside its bytes.
+/// Memory overhead per message, beyond its payload.
 pub(super) const OVERHEAD_BYTES: usize = 128;
-/// While messages wait, the window opens in steps of this size.
+/// While messages are queued, flow-control capacity is released in steps of at least this size.
 const RELEASE_BYTES: usize = 16 << 10;
-/// Places that an empty queue keeps.
+/// Capacity, in messages, below which the queue is not shrunk.
 const QUEUE_KEPT: usize = 128;
 
 pub(super) struct Inbound {
     stream: RecvStream,
     bytes_max: usize,
-    /// The message that is arriving.
+    /// The header of the message being received.
     head: Vec<u8>,
     partial: Vec<u8>,
     complete: VecDeque<Vec<u8>>,
-    /// Bytes of `complete` on the wire, and bytes of the window that are not given back.
+    /// Wire size of the queued messages. The next field counts the flow-control bytes not yet released.
     waiting: usize,
     used: usize,
     charge: MemoryCharge,
@@ -54,7 +55,7 @@ impl Inbound {
         }
     }
 
-    /// Takes all that has arrived. An error ends the call.
+    /// Reads all data that has arrived on the stream. An error ends the call.
     pub fn fill(&mut self, cx: &mut Context<'_>, account: &Account) -> Result<(), Status> {
         let before = self.used;
         while self.end.is_none()
@@ -104,18 +105,19 @@ impl Inbound {
         }
     }
 
-    /// Brings the account and the window up to date.
+    /// Updates the memory charge and releases flow-control capacity.
     fn update_accounting(&mut self) {
         self.charge.set(self.partial.capacity() + self.waiting + self.complete.len() * OVERHEAD_BYTES);
         let free = self.used.saturating_sub(self.waiting);
         if free >= RELEASE_BYTES || (free > 0 && self.complete.is_empty()) {
             self.used -= free;
-            // A stream that has ended needs no window.
+            // This fails only if the stream has ended, when the window no longer matters.
             let _ = self.stream.flow_control().release_capacity(free);
         }
     }
 
-    /// The next message, or the end. Only [`Inbound::fill`] changes a `Pending`, and it has the waker.
+    /// Returns the next message, or `None` at the end of the stream. It registers no waker: [`Inbound::fill`] does
+    /// that.
     pub fn next(&mut self) -> Poll<Option<Bytes>> {
         let Some(message) = self.complete.pop_front() else {
             return if self.end.is_some() { Poll::Ready(None) } else { Poll::Pending };

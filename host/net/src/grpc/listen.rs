@@ -1,8 +1,9 @@
-//! A store's connections, from the handshake until their credentials are withdrawn.
+//! Accepts a store's connections, and closes them when their credentials are revoked.
 //!
-//! 1. A connection has [`AUTH_TIMEOUT`] to begin HTTP/2; with TLS also to have a request let in.
-//! 2. It is closed, with all its streams, when its certificate or one of its tokens no longer counts as it did, or when it loses
-//!    its place among the [`ConnectionQuota`].
+//! 1. Within [`AUTH_TIMEOUT`], a connection must complete the HTTP/2 handshake and, with TLS, send an authenticated
+//!    request.
+//! 2. A connection is closed, with all its streams, when its certificate is no longer trusted, one of its tokens is
+//!    revoked or changed, or the [`ConnectionQuota`] evicts it.
 
 use std::io;
 use std::sync::Arc;
@@ -18,12 +19,12 @@ use super::quota::ConnectionQuota;
 use super::{Account, Authenticator, ConnectionLimits, Io, PeerIdentity, Service};
 
 const AUTH_TIMEOUT: Duration = Duration::from_secs(5);
-/// After a failed `accept`, such as when the process has too many open files.
+/// Delay after a failed `accept`, for example when the process has too many open files.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(20);
 /// The first byte of a TLS handshake.
 const TLS_HELLO: u8 = 0x16;
 
-/// Offers `services` to those whom `authenticator` lets in, until the runtime ends.
+/// Serves `services` to the callers that `authenticator` accepts, until the runtime shuts down.
 pub async fn serve(
     listener: TcpListener,
     authenticator: Authenticator,
@@ -43,7 +44,7 @@ pub async fn serve(
         tokio::spawn(async move {
             let ended = tokio::select! {
                 biased;
-                _ = closed => Err(io::Error::other("it had to make room")),
+                _ = closed => Err(io::Error::other("evicted by the connection quota")),
                 ended = serve_connection(socket, &server, &slot.0, changes) => ended,
             };
             drop(slot);
@@ -68,7 +69,8 @@ async fn handshake(
     let mut first = [0];
     socket.peek(&mut first).await?;
     if first != [TLS_HELLO] {
-        // The gate refuses its requests, in words that every gRPC client can show.
+        // Accept the plaintext connection, so that the authenticator can reject its requests with a readable gRPC
+        // status.
         return Ok((Box::new(socket), PeerIdentity::Plain));
     }
     tls.get().accept(socket).await.map(|(io, certificate)| (io, PeerIdentity::Tls(certificate)))

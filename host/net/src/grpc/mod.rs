@@ -1,15 +1,15 @@
-//! Connections to and between the stores of a cluster.
+//! gRPC connections to and between the stores of a cluster.
 //!
 //! ```text
-//! credentials   what a process shows and trusts, and how it connects
-//! gate          whom a store lets in, and as what
-//! listen        a store's connections, from the handshake until their credentials are withdrawn
-//! seats         how many there may be, and how much memory they may hold
-//! connection    HTTP/2 on one of them
-//! call, inbound one gRPC call, and the messages that come with it
-//! rights        what a caller may do with which keys
-//! reloaded      files that may change while the process runs
-//! tls           handshakes
+//! credentials     a process's certificate, CAs and token; outgoing connections
+//! authenticator   identifies the caller of each request
+//! listen          accept loop, authentication timeout and revocation
+//! quota           limits on the number and memory of connections
+//! connection      HTTP/2 on one connection
+//! call, inbound   one gRPC call and its request messages
+//! rights          permissions on key ranges
+//! reloaded        reloads files when they change
+//! tls             TLS handshakes
 //! ```
 
 use std::io;
@@ -38,10 +38,10 @@ pub use listen::serve;
 pub use quota::{Account, ConnectionLimits, MemoryCharge};
 pub use rights::{Caller, Grant, Level, Right};
 
-/// The DNS name that makes a certificate that of a store. It has one label, so no wildcard matches it.
+/// The DNS name that identifies a certificate as a store's. It has a single label, so no wildcard matches it.
 pub const STORE_NAME: &str = "nokv-store";
 
-/// Flow control of HTTP/2, at both ends.
+/// HTTP/2 flow-control windows, used by both clients and servers.
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 
@@ -50,11 +50,11 @@ trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
-/// What the other side showed in the handshake.
+/// The identity that the peer presented in the handshake.
 enum PeerIdentity {
-    /// It does not speak TLS.
+    /// A plaintext connection.
     Plain,
-    /// TLS, with a valid certificate or none.
+    /// A TLS connection, with a verified client certificate or without one.
     Tls(Option<tls::Certificate>),
 }
 

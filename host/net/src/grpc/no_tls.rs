@@ -1,4 +1,4 @@
-//! In place of `tls.rs` in a build without the feature `tls`: whoever asks for encryption is refused.
+//! Replaces `tls.rs` in builds without the `tls` feature. Loading a TLS configuration fails.
 
 use std::io;
 use std::path::Path;

@@ -1,10 +1,13 @@
-//! The connections of a store, and the memory that each one holds.
+//! Limits the number of a store's connections and the memory that they hold.
 //!
-//! 1. Clients and other stores have separate bounds, so neither shuts the other out. Strangers take the places that are left.
-//! 2. A newcomer always gets a place: the connection of its class that was quiet for longest is closed.
-//! 3. Counting memory never waits. Above the bound, the connection with the highest bytes × quiet time is closed. Flow control
-//!    keeps callers that read their answers far below that.
-//! 4. While a closed connection still has its memory and socket, nobody takes more: see [`ConnectionQuota::is_evicting`].
+//! 1. Clients and other stores have separate quotas, so neither can starve the other. Unauthenticated connections use
+//!    the remaining slots.
+//! 2. A new connection is always admitted. If its class is full, the connection of that class that has been idle
+//!    longest is evicted.
+//! 3. Charging memory never blocks. Above the limit, the connection with the highest product of bytes and idle time is
+//!    evicted. Flow control keeps clients that read their responses far below the limit.
+//! 4. Until an evicted connection has freed its memory and socket, all others pause: see
+//!    [`ConnectionQuota::is_evicting`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,31 +17,31 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-/// Connections of other stores, and their memory.
+/// Limits on the number and total memory of connections from other stores.
 const STORES_MAX: usize = 512;
 const STORE_BYTES_MAX: usize = 512 << 20;
-/// Places that only strangers can have.
+/// Slots reserved for connections that have not authenticated yet.
 const UNAUTHENTICATED_MIN: usize = 256;
-/// Added to each quiet time, so that size decides among connections that are all active.
+/// Added to every idle time in the eviction score, so that memory use decides among active connections.
 const IDLE_MS_MIN: u128 = 100;
 
-/// What the clients of a store may take.
+/// Resource limits for the client connections of a store.
 #[derive(Debug, Clone, Copy)]
 pub struct ConnectionLimits {
-    /// Connections.
+    /// Maximum number of client connections.
     pub clients: usize,
-    /// Bytes of their requests and answers.
+    /// Maximum total memory of client requests and responses, in bytes.
     pub client_bytes: usize,
-    /// File descriptors that connections leave to the rest of the process.
+    /// Number of file descriptors reserved for the rest of the process.
     pub files: usize,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Class {
-    /// None of its requests was let in yet.
+    /// No request on the connection has been authenticated yet.
     Unauthenticated,
     Client,
-    /// It carries Raft messages or snapshots.
+    /// The connection carries Raft messages or snapshots.
     Store,
 }
 
@@ -46,7 +49,7 @@ struct Entry {
     class: Class,
     bytes: usize,
     active: Instant,
-    /// The connection ends when this is dropped.
+    /// Dropping this sender closes the connection.
     _open: oneshot::Sender<()>,
 }
 
@@ -54,7 +57,7 @@ struct Entry {
 struct Table {
     entries: BTreeMap<u64, Entry>,
     last: u64,
-    /// By class.
+    /// Connection counts and memory totals, indexed by [`Class`].
     counts: [usize; 3],
     bytes: [usize; 3],
     closed: u64,
@@ -75,16 +78,17 @@ impl Table {
     }
 }
 
-/// See the module.
+/// Tracks a store's connections, and evicts some when a limit is exceeded.
 pub(super) struct ConnectionQuota {
-    /// By class.
+    /// Connection and memory limits, indexed by [`Class`].
     counts_max: [usize; 3],
     bytes_max: [usize; 3],
     table: Mutex<Table>,
     closing: AtomicUsize,
 }
 
-/// Places by class. If descriptors are short, all classes shrink alike, down to a quarter of the descriptors.
+/// Returns the connection limit of each class. If file descriptors are short, the limits shrink proportionally, but
+/// connections always get at least a quarter of the descriptors.
 fn slot_limits(limits: ConnectionLimits) -> [usize; 3] {
     let counts = [UNAUTHENTICATED_MIN, limits.clients.min(1 << 20), STORES_MAX].map(|count| count as u64);
     let (wanted, files) = (counts.iter().sum::<u64>(), limits.files as u64);
@@ -108,7 +112,7 @@ impl ConnectionQuota {
         })
     }
 
-    /// A place for a stranger, and what ends when it has to leave.
+    /// Allocates a slot for a new, unauthenticated connection. The receiver completes when the connection is evicted.
     pub fn take(self: &Arc<Self>) -> (Slot, oneshot::Receiver<()>) {
         let mut table = self.table.lock();
         if table.entries.len() >= self.counts_max.iter().sum() {
@@ -120,7 +124,7 @@ impl ConnectionQuota {
         (Slot(Account { quota: self.clone(), id }), closed)
     }
 
-    /// Is a connection closed and not gone yet? It goes when its task runs next.
+    /// Returns whether an evicted connection still holds resources. It frees them when its task next runs.
     pub fn is_evicting(&self) -> bool {
         self.closing.load(Ordering::Relaxed) > 0
     }
@@ -133,14 +137,19 @@ impl ConnectionQuota {
         self.closing.fetch_add(1, Ordering::Relaxed);
         table.remove(id);
         table.closed += 1;
-        // A flood must not fill the log.
+        // Log with exponentially decreasing frequency, so that a connection flood cannot fill the log.
         if table.closed.is_power_of_two() {
-            tracing::warn!(?class, lack, so_far = table.closed, "a connection was closed to make room");
+            tracing::warn!(
+                ?class,
+                lack,
+                so_far = table.closed,
+                "evicted a connection because a quota is exhausted"
+            );
         }
     }
 }
 
-/// The place of a connection, until it is dropped.
+/// A connection's slot in the quota, released on drop.
 pub(super) struct Slot(pub Account);
 
 impl Drop for Slot {
@@ -151,7 +160,7 @@ impl Drop for Slot {
     }
 }
 
-/// Counts the memory of one connection. After the connection's end it counts nothing.
+/// The memory account of one connection. Charges are ignored after the connection has closed.
 #[derive(Clone)]
 pub struct Account {
     pub(super) quota: Arc<ConnectionQuota>,
@@ -159,38 +168,39 @@ pub struct Account {
 }
 
 impl Account {
-    /// The number of the connection. A server never uses one twice.
+    /// Returns the connection id, which a server never reuses.
     #[doc(hidden)]
     pub const fn connection(&self) -> u64 {
         self.id
     }
 
-    /// Counts so many bytes until the result is dropped. That may close this connection, or another one.
+    /// Charges `bytes` to the connection until the result is dropped. This may evict this connection or another one.
     pub fn charge(&self, bytes: usize) -> MemoryCharge {
         let mut charge = MemoryCharge { account: self.clone(), bytes: 0 };
         charge.set(bytes);
         charge
     }
 
-    /// Is half of the clients' memory in use? Then nothing should be done ahead of need.
+    /// Returns whether more than half of the client memory quota is in use. Services should then stop working ahead of
+    /// their clients.
     pub fn is_under_memory_pressure(&self) -> bool {
         let class = Class::Client as usize;
         self.quota.table.lock().bytes[class] > self.quota.bytes_max[class] / 2
     }
 
-    /// Class and bytes; `None` once it is closed.
+    /// Returns the connection's class and charged bytes; `None` once it is closed.
     pub(super) fn state(&self) -> Option<(Class, usize)> {
         self.quota.table.lock().entries.get(&self.id).map(|entry| (entry.class, entry.bytes))
     }
 
-    /// Notes that data has moved.
+    /// Resets the connection's idle time.
     pub(super) fn touch(&self) {
         if let Some(entry) = self.quota.table.lock().entries.get_mut(&self.id) {
             entry.active = Instant::now();
         }
     }
 
-    /// Raises the connection to `class`.
+    /// Moves the connection to the higher `class`, evicting another connection if that class is full.
     pub(super) fn promote(&self, class: Class) {
         let mut table = self.quota.table.lock();
         if table.entries.get(&self.id).is_some_and(|entry| entry.class < class)
@@ -204,19 +214,19 @@ impl Account {
     }
 }
 
-/// Bytes that count against a connection.
+/// Memory charged to a connection, released on drop.
 pub struct MemoryCharge {
     account: Account,
     bytes: usize,
 }
 
 impl MemoryCharge {
-    /// How many.
+    /// Returns the size of the charge, in bytes.
     pub const fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Changes how many. See [`Account::charge`].
+    /// Changes the size of the charge. See [`Account::charge`].
     pub fn set(&mut self, bytes: usize) {
         let (before, quota) = (std::mem::replace(&mut self.bytes, bytes), &self.account.quota);
         let mut table = quota.table.lock();

@@ -1,7 +1,7 @@
-//! A value made from files that may change while the process runs.
+//! A value that is loaded from files, and reloaded when they change.
 //!
-//! 1. Contents are compared, not times: a swapped symbolic link counts, too.
-//! 2. Files that make no sense, such as a new certificate beside the old key, leave the last good value in use.
+//! 1. Changes are detected by content, not by modification time, so swapping a symbolic link is noticed.
+//! 2. If the new files are invalid, such as a new certificate with the old key, the last valid value stays in use.
 
 use std::io;
 use std::path::PathBuf;
@@ -19,7 +19,7 @@ pub(super) struct Reloaded<T> {
 }
 
 struct Seen {
-    /// Of the files that the value was made from.
+    /// SHA-256 digests of the files from which the current value was loaded.
     digests: Vec<Option<[u8; 32]>>,
     /// The error that was logged last.
     logged: String,
@@ -34,21 +34,22 @@ impl<T: Send + Sync + 'static> Reloaded<T> {
         paths: Vec<PathBuf>,
         load: impl Fn() -> io::Result<T> + Send + Sync + 'static,
     ) -> io::Result<Arc<Self>> {
-        // ORDER: digests first, here and below. A change in between is then seen the next time.
+        // ORDER: hash the files before loading them, here and in `reload`, so that a change in between is noticed by
+        // the next check.
         let seen = Mutex::new(Seen { digests: digests(&paths), logged: String::new() });
         let value = Mutex::new(Arc::new(load()?));
         Ok(Arc::new(Self { paths, load: Box::new(load), seen, value }))
     }
 
-    /// The value as of the last look at the files.
+    /// Returns the current value without checking the files.
     pub fn get(&self) -> Arc<T> {
         self.value.lock().clone()
     }
 
-    /// The value after another look at the files.
+    /// Reloads the value if the files have changed, and returns it.
     pub async fn fresh(self: &Arc<Self>) -> Arc<T> {
         let this = self.clone();
-        // It fails only when the runtime ends.
+        // The task fails only when the runtime is shutting down.
         let _ = tokio::task::spawn_blocking(move || this.reload()).await;
         self.get()
     }
@@ -63,10 +64,13 @@ impl<T: Send + Sync + 'static> Reloaded<T> {
             Ok(value) => {
                 *self.value.lock() = Arc::new(value);
                 *seen = Seen { digests, logged: String::new() };
-                tracing::info!(files = ?self.paths, "changed files are in use");
+                tracing::info!(files = ?self.paths, "reloaded changed credential files");
             }
             Err(error) if error != seen.logged => {
-                tracing::error!(error, "a changed file is not used: its last good content stays in force");
+                tracing::error!(
+                    error,
+                    "cannot reload a changed credential file; keeping the last valid version"
+                );
                 seen.logged = error;
             }
             Err(_) => {}

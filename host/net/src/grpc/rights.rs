@@ -1,18 +1,18 @@
-//! What a caller may do with which keys. Keys are those of the cluster's one key space; an empty end means "to the last key".
+//! Authorisation: a caller's permissions on ranges of cluster keys. An empty end key means the end of the key space.
 
 use std::fmt;
 use std::sync::Arc;
 
 use tonic::Status;
 
-/// What may be done with a key. Each level includes those before it.
+/// A permission level on a key. Each level includes the lower ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// Read it.
+    /// Read the key.
     Read,
-    /// Write and lock it.
+    /// Write and lock the key.
     Write,
-    /// Change its region.
+    /// Administer the key's region, for example split or move it.
     Admin,
 }
 
@@ -26,53 +26,54 @@ impl fmt::Display for Level {
     }
 }
 
-/// A level for a range of keys.
+/// A permission on a key range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Right {
-    /// What may be done.
+    /// The permission level.
     pub level: Level,
-    /// The first key.
+    /// Inclusive start key.
     pub start: Vec<u8>,
-    /// The first key after the range.
+    /// Exclusive end key; empty means the end of the key space.
     pub end: Vec<u8>,
 }
 
-/// What a token stands for.
+/// The name and permissions of an access token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Grant {
-    /// What errors call the token.
+    /// The token's name, used in error messages.
     pub name: String,
-    /// Its rights, which add up.
+    /// The token's permissions. It has the union of them.
     pub rights: Vec<Right>,
 }
 
-/// Who sent a request.
+/// The authenticated sender of a request.
 #[derive(Debug, Clone)]
 pub enum Caller {
-    /// A store; without TLS, anybody. It may do everything.
+    /// Another store, or any caller if TLS is off. It has all permissions.
     Store,
-    /// A client with a certificate, at a store that has no tokens. It may do everything but speak as a store.
+    /// A client with a certificate, on a store without tokens. It may send everything except store-to-store requests.
     Client,
     /// A client with a token.
     Token(Arc<Grant>),
 }
 
 impl Caller {
-    /// Refuses all but stores.
+    /// Requires the caller to be a store.
     ///
     /// # Errors
-    /// It is a client.
+    /// `PERMISSION_DENIED` if the caller is a client.
     pub(super) fn require_store(&self) -> Result<(), Status> {
         match self {
             Self::Store => Ok(()),
             Self::Client | Self::Token(_) => Err(Status::permission_denied(format!(
-                "only a store may send this: its certificate has the name {}",
+                "only a store may send this request: it needs a certificate with the DNS name {}",
                 super::STORE_NAME
             ))),
         }
     }
 
-    /// The end of the unbroken range from `start` on for which it has `level`. `None` if it lacks it for `start`.
+    /// Returns the end of the contiguous range from `start` on which the caller has `level`; `None` if it lacks `level`
+    /// on `start`.
     pub fn reach(&self, level: Level, start: &[u8]) -> Option<&[u8]> {
         let Self::Token(grant) = self else { return Some(&[]) };
         let end_after = |key: &[u8]| {
@@ -92,20 +93,21 @@ impl Caller {
         Some(end)
     }
 
-    /// Does it have `level` for this key?
+    /// Returns whether the caller has `level` on `key`.
     pub fn may(&self, level: Level, key: &[u8]) -> bool {
         self.reach(level, key).is_some()
     }
 
-    /// May it end the lock on `key` of a transaction that is decided at `primary`? That takes writes to both keys.
+    /// Returns whether the caller may resolve a lock on `key` whose primary key is `primary`. That requires write
+    /// access to both.
     pub fn may_resolve(&self, key: &[u8], primary: &[u8]) -> bool {
         self.may(Level::Write, key) && self.may(Level::Write, primary)
     }
 
-    /// Asks for `level` on each of `keys`.
+    /// Requires `level` on each of `keys`.
     ///
     /// # Errors
-    /// What it lacks, for people.
+    /// A message that names the missing permission.
     pub fn require_keys(
         &self,
         level: Level,
@@ -118,10 +120,10 @@ impl Caller {
         )
     }
 
-    /// Asks for `level` on all of `start..end`.
+    /// Requires `level` on the whole range `start..end`.
     ///
     /// # Errors
-    /// What it lacks, for people.
+    /// A message that names the missing permission.
     pub fn require_range(&self, level: Level, start: &[u8], end: &[u8]) -> Result<(), String> {
         let is_far_enough = |reach: &[u8]| reach.is_empty() || (!end.is_empty() && end <= reach);
         self.require(
@@ -131,10 +133,10 @@ impl Caller {
         )
     }
 
-    /// Asks for `level` on all keys.
+    /// Requires `level` on the whole key space.
     ///
     /// # Errors
-    /// What it lacks, for people.
+    /// A message that names the missing permission.
     pub fn require_all(&self, level: Level) -> Result<(), String> {
         self.require(self.reach(level, &[]).is_some_and(<[u8]>::is_empty), level, "the whole cluster")
     }

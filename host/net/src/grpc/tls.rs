@@ -1,7 +1,8 @@
-//! Handshakes. `no_tls.rs` stands for this file in a build without the feature `tls`.
+//! TLS handshakes. Builds without the `tls` feature use `no_tls.rs` instead.
 //!
-//! 1. A store is known by [`STORE_NAME`], not by its host: a client's certificate for the same host makes no store.
-//! 2. Sessions are not resumed, so every connection has its certificates checked.
+//! 1. A store is identified by [`STORE_NAME`], not by its host name, so a client certificate for the same host cannot
+//!    impersonate it.
+//! 2. Session resumption is disabled, so certificates are verified on every connection.
 
 use std::io;
 use std::path::Path;
@@ -24,15 +25,15 @@ use crate::pem::{self, PemFile};
 
 const HTTP_2: &[u8] = b"h2";
 
-/// The files of a process, as they were at one moment.
+/// The TLS configuration built from one version of the credential files.
 pub(super) struct Tls {
     connector: TlsConnector,
-    /// Only a store has it.
+    /// Accepts incoming connections; `None` in a client.
     acceptor: Option<TlsAcceptor>,
     clients: Arc<dyn ClientCertVerifier>,
 }
 
-/// A certificate that passed a handshake.
+/// A peer certificate that was verified in a handshake.
 pub(super) struct Certificate {
     own: CertificateDer<'static>,
     intermediates: Vec<CertificateDer<'static>>,
@@ -57,9 +58,10 @@ fn store_name() -> ServerName<'static> {
 }
 
 impl Tls {
-    /// Reads the authorities, and a certificate with its key. A store's own certificate must be one that it would accept.
+    /// Loads the CA certificates, and optionally a certificate and its key. A store's certificate must pass the store's
+    /// own verification.
     pub fn load(ca: &Path, own: Option<(&Path, &Path)>, is_store: bool) -> io::Result<Self> {
-        let roots = pem::ca_certificates(PemFile("authority", ca))?;
+        let roots = pem::ca_certificates(PemFile("CA certificate", ca))?;
         let clients = pem::verifier(roots.clone(), true)?;
         let stores = WebPkiServerVerifier::builder_with_provider(roots, pem::provider())
             .build()
@@ -94,7 +96,8 @@ impl Tls {
 
     pub async fn connect(&self, socket: TcpStream) -> Result<Box<dyn Io>, ConnectError> {
         let mut stream = self.connector.connect(store_name(), socket).await.map_err(explain)?;
-        // In TLS 1.3 the verdict on our certificate comes after the handshake: an alert, or the store's HTTP/2 settings.
+        // In TLS 1.3 the server verifies our certificate after our handshake completes. Wait for its alert or its
+        // HTTP/2 settings.
         stream.fill_buf().await.map_err(explain)?;
         Ok(Box::new(stream))
     }
@@ -105,13 +108,13 @@ impl Tls {
         Ok((Box::new(stream), certificate))
     }
 
-    /// Would this certificate pass a handshake now?
+    /// Returns whether the certificate is still valid under the current CAs and time.
     pub fn trusts(&self, certificate: &Certificate) -> bool {
         self.clients.verify_client_cert(&certificate.own, &certificate.intermediates, UnixTime::now()).is_ok()
     }
 }
 
-/// What is wrong with a certificate, as the end of a sentence about it.
+/// Describes a certificate error as a predicate, such as "has expired".
 fn flaw(error: &Error) -> String {
     match error {
         Error::InvalidCertificate(Flaw::Expired | Flaw::ExpiredContext { .. }) => "has expired".to_owned(),
@@ -119,10 +122,10 @@ fn flaw(error: &Error) -> String {
             "is not valid yet".to_owned()
         }
         Error::AlertReceived(Alert::CertificateExpired) => "has expired, or is not valid yet".to_owned(),
-        // A bad signature is that of an authority with the same name and another key.
+        // A bad signature means that the issuer has the name of a trusted CA but a different key.
         Error::InvalidCertificate(Flaw::UnknownIssuer | Flaw::BadSignature)
         | Error::AlertReceived(Alert::UnknownCA | Alert::DecryptError) => {
-            "is signed by another authority".to_owned()
+            "is signed by an untrusted certificate authority".to_owned()
         }
         Error::InvalidCertificate(Flaw::NotValidForName | Flaw::NotValidForNameContext { .. }) => {
             format!("lacks the DNS name {STORE_NAME}")

@@ -93,7 +93,7 @@ fn leave_unread(path: &str, value_bytes: usize, requests: impl FnOnce(&Site) -> 
     let requests = Bytes::from(requests(&site));
     run(async {
         let mut open: Vec<(Raw, _)> = Vec::new();
-        while !site.node.said().contains("closed to make room") {
+        while !site.node.said().contains("evicted a connection") {
             let raw = Raw::connect(&site.address).await;
             let mut stream = raw.open(path).await;
             stream.end(requests.clone());

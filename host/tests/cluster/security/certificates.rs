@@ -24,9 +24,9 @@ fn each_mistake_of_a_client_has_its_own_error() {
     until("it expires", || get(&with("ca", "expired"), "a").is_err());
     for (ca, cert, words) in [
         ("", "", "accepts only TLS"),
-        ("ca", "", "asks for a client certificate"),
-        ("other", "client", "node's certificate is signed by another authority"),
-        ("ca", "foreign", "our certificate, which is signed by another authority"),
+        ("ca", "", "requires a client certificate"),
+        ("other", "client", "node's certificate is signed by an untrusted certificate authority"),
+        ("ca", "foreign", "our certificate, which is signed by an untrusted certificate authority"),
         ("ca", "expired", "our certificate, which has expired"),
     ] {
         denied(get(&with(ca, cert), "a"), words);
@@ -46,9 +46,9 @@ fn a_node_with_wrong_files_does_not_start() {
     let with_key = |name| CredentialFiles { key: Some(place.path(name)), ..place.files("ca", "node", "") };
     for (credentials, words) in [
         (place.files("ca", "client", ""), "lacks the DNS name nokv-store"),
-        (place.files("other", "node", ""), "another authority"),
+        (place.files("other", "node", ""), "an untrusted certificate authority"),
         (place.files("ca", "", ""), "needs a certificate"),
-        (place.files("", "node", ""), "no authority"),
+        (place.files("", "node", ""), "no CA certificate"),
         (place.files("", "", ""), "tokens need TLS"),
         (place.files("absent", "node", ""), "absent.pem"),
         (with_key("client.key"), "client.key"),
@@ -118,7 +118,7 @@ fn the_authority_of_a_running_cluster_is_replaced() {
     set(&old, &["a", "z"], "2").expect("a write");
     place.write("ca.pem", &place.read("next.pem"));
     until("the open connection of the old client ends", || get(&old, "a").is_err());
-    denied(get(&old, "a"), "another authority");
+    denied(get(&old, "a"), "an untrusted certificate authority");
     set(&root, &["z"], "3").expect("a write with the files as they are now");
 
     let join = vec![nodes[0].address().to_string()];
@@ -167,7 +167,7 @@ fn bad_certificates_of_stores_are_refused_in_both_directions() {
     for (cert, words) in [
         ("past", "has expired"),
         ("future", "not valid yet"),
-        ("foreign", "another authority"),
+        ("foreign", "an untrusted certificate authority"),
         ("client", "name nokv-store"),
     ] {
         let own = Node::start(NodeOptions { credentials: place.files("ca", cert, ""), ..place.options(2) });

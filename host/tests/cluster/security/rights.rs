@@ -120,7 +120,7 @@ fn a_token_works_within_its_rights_until_it_is_revoked() {
     denied(shop.wait(shop.cluster().split_at(key("b5"))), "\"admin\"");
     denied(shop.wait(shop.cluster().move_leader(2, 1)), "whole cluster");
     shop.wait(shop.cluster().split_at(key("s5"))).expect("a split");
-    denied(get(&client(&nodes[0], place.files("ca", "client", "")), "p1"), "asks for a token");
+    denied(get(&client(&nodes[0], place.files("ca", "client", "")), "p1"), "requires a token");
 
     place.write("tokens", &place.read("tokens").replace("read:p*", ""));
     until("the open stream loses a right", || get(&shop, "p1").is_err());
