@@ -1,7 +1,7 @@
-//! The rows of a store, as the groups read them.
+//! Read access to a store's rows, for command evaluation on a leader and for reads on any thread.
 //!
-//! Who may call it: evaluation at the leader, and reads on any thread. A key's lock, versions and outcomes stand in the
-//! families `lock`, `default` and `write`; the forms are in `nokv_formats::cluster` and in `state.proto`.
+//! A key's lock, MVCC versions and transaction status records are in the column families `lock`, `default` and `write`.
+//! Their formats are defined in `nokv_formats::cluster` and in `state.proto`.
 
 use std::sync::Arc;
 
@@ -14,35 +14,36 @@ use nokv_proto::{Message, attached};
 use crate::group::coprocessor::Applied;
 use crate::planted::{self, Bug};
 
-/// What evaluation looks up.
+/// The applied state that a replica reads when it evaluates commands and collects garbage.
 pub trait Data {
-    /// The same rows, for a program to own.
+    /// Returns an owned handle to the same rows, for a coprocessor request.
     fn applied(&self) -> Arc<dyn Applied>;
 
-    /// The lock of a key.
+    /// Returns the lock on `key`, if any.
     ///
     /// # Errors
-    /// What the database met; damage of the row.
+    /// Returns the engine's error if the read fails or a row is corrupt.
     fn lock(&self, key: &[u8]) -> Result<Option<Lock>>;
 
-    /// The newest commit timestamp of a key; 0 if it has none.
+    /// Returns the commit timestamp of the latest version of `key`; 0 if there is none.
     ///
     /// # Errors
-    /// As [`Data::lock`].
+    /// See [`Data::lock`].
     fn newest(&self, key: &[u8]) -> Result<u64>;
 
-    /// What became of the transaction with this first key and start.
+    /// Returns the status record of the transaction with this primary key and start timestamp, if any.
     ///
     /// # Errors
-    /// As [`Data::lock`].
+    /// See [`Data::lock`].
     fn outcome(&self, first_key: &[u8], start: u64) -> Result<Option<FinalStatus>>;
 
-    /// Of the first keys in `start..end`: the newest version that a newer one, or being deleted, hides from everyone who reads
-    /// at `from` or above. All versions below it are hidden, too. Lowers `expires_at` to the first expiry that is still to come.
-    /// Keys without a version from `since` on are passed over.
+    /// Scans one page of `start..end` for garbage. Returns, for each key, the newest version that no reader at or above
+    /// the safe point `from` can see; all older versions are garbage too.
+    ///
+    /// Skips keys without a version at or above `since`. Lowers `expires_at` to the earliest future expiry found.
     ///
     /// # Errors
-    /// As [`Data::lock`].
+    /// See [`Data::lock`].
     fn hidden(
         &self,
         start: &[u8],
@@ -51,55 +52,55 @@ pub trait Data {
         expires_at: &mut u64,
     ) -> Result<Page<(Vec<u8>, u64)>>;
 
-    /// Of the first keys in `start..end` that have outcomes: the highest start below `from`.
+    /// Scans one page of `start..end` for status records. Returns each key's highest start timestamp below `from`.
     ///
     /// # Errors
-    /// As [`Data::lock`].
+    /// See [`Data::lock`].
     fn outcomes_below(&self, start: &[u8], end: Option<&[u8]>, from: u64) -> Result<Page<(Vec<u8>, u64)>>;
 
-    /// The first locks in `start..end`.
+    /// Returns one page of the locks in `start..end`.
     ///
     /// # Errors
-    /// As [`Data::lock`].
+    /// See [`Data::lock`].
     fn locks(&self, start: &[u8], end: Option<&[u8]>) -> Result<Page<OldLock>>;
 
-    /// A plain row of the control region.
+    /// Reads an unversioned metadata row of the control region.
     ///
     /// # Errors
-    /// As [`Data::lock`].
+    /// See [`Data::lock`].
     fn plain(&self, key: &[u8]) -> Result<Option<Vec<u8>>>;
 
-    /// The plain rows whose keys start with `prefix`.
+    /// Returns the unversioned rows whose keys start with `prefix`.
     ///
     /// # Errors
-    /// As [`Data::lock`].
+    /// See [`Data::lock`].
     fn plain_rows(&self, prefix: &[u8]) -> Result<Vec<Row>>;
 
-    /// The plain rows in `start..end`.
+    /// Returns the unversioned rows in `start..end`.
     ///
     /// # Errors
-    /// As [`Data::lock`].
+    /// See [`Data::lock`].
     fn plain_between(&self, start: &[u8], end: &[u8]) -> Result<Vec<Row>>;
 
-    /// The last plain row in `start..end`.
+    /// Returns the last unversioned row in `start..end`.
     ///
     /// # Errors
-    /// As [`Data::lock`].
+    /// See [`Data::lock`].
     fn last_plain(&self, start: &[u8], end: &[u8]) -> Result<Option<Row>>;
 }
 
-/// What a bounded look at a range found.
+/// One page of results from a range scan that does a bounded amount of work.
 #[derive(Debug)]
 pub struct Page<T> {
-    /// In the order of keys.
+    /// The results, in key order.
     pub found: Vec<T>,
-    /// What it cost, in rows. A large one counts as several.
+    /// The cost of the scan, in rows. A large row counts as several.
     pub work: usize,
-    /// Where to go on; `None`: that was all.
+    /// The key at which to resume; `None` at the end of the range.
     pub next: Option<Vec<u8>>,
 }
 
-/// Key and value.
+/// A key and its value.
 pub type Row = (Vec<u8>, Vec<u8>);
 
 impl<V: Vfs, I: MemIndex> Data for Db<V, I> {
@@ -130,13 +131,14 @@ impl<V: Vfs, I: MemIndex> Data for Db<V, I> {
         expires_at: &mut u64,
     ) -> Result<Page<(Vec<u8>, u64)>> {
         page(self, CfId::DEFAULT, (start, end), (since, from), |key, entry| {
-            // Readers at `from` find this one. They find no more if it says "deleted", or is over.
+            // This is the version visible at the safe point. If it is a tombstone or has expired, it is garbage itself.
             let found = cluster::Version::decode(&entry.value)
                 .map_err(|m| Error::malformed("family default", 0, m))?;
             let is_over = match found {
                 cluster::Version::Deleted => true,
                 cluster::Version::Value { expires_at: 0, .. } => {
-                    // Only a Redis server removes an attached expiry: elements go with it, and there is an event.
+                    // GC leaves co-located expiry rows to the Redis server, which must also delete the key's elements
+                    // and emit an event.
                     if let Some(at) = attached::expiry(&key) {
                         let is_overdue =
                             at <= nokv_percolator::unix_ms(from) && self.newest(&key)? == entry.version.0;
@@ -200,12 +202,14 @@ impl<V: Vfs, I: MemIndex> Data for Db<V, I> {
     }
 }
 
-/// The work of one page, in rows; what starting one costs; and the bytes that cost as much as a row.
+/// The work limit of one page, in rows. Below: the cost of the initial seek in rows, and the bytes that count as one
+/// row.
 const PAGE_ROWS: usize = 500;
 const SEEK_ROWS: usize = 5;
 const ROW_BYTES: usize = 4 << 10;
 
-/// Shows `look` the newest version at or below `at` of the first keys of a range, unless the key has none from `since` on.
+/// Visits one page of a range. For each key with a version at or above `since`, calls `look` with its newest version at
+/// or below `at`.
 fn page<V: Vfs, I: MemIndex, T>(
     db: &Db<V, I>,
     cf: CfId,
@@ -213,7 +217,8 @@ fn page<V: Vfs, I: MemIndex, T>(
     (since, at): (u64, u64),
     mut look: impl FnMut(Vec<u8>, Entry) -> Result<Option<T>>,
 ) -> Result<Page<T>> {
-    // An iterator at that version would pass any number of newer keys in one step.
+    // Iterate over the latest versions: an iterator at version `at` could skip an unbounded number of newer keys in one
+    // step.
     let (lower, upper) = (Some(start.to_vec()), end.map(<[u8]>::to_vec));
     let mut iter = db.iter(IterOptions { cf, lower, upper, key_only: true, ..Default::default() })?;
     let (mut found, mut work) = (Vec::new(), SEEK_ROWS);
@@ -233,7 +238,7 @@ fn page<V: Vfs, I: MemIndex, T>(
     Ok(Page { found, work, next: iter.key().map(<[u8]>::to_vec) })
 }
 
-/// The stored form of a lock.
+/// Encodes a lock for the `lock` column family.
 pub fn encode_lock(lock: &Lock) -> Vec<u8> {
     let kind = match lock.kind {
         MutationKind::Put => 0,
@@ -253,10 +258,10 @@ pub fn encode_lock(lock: &Lock) -> Vec<u8> {
     .encode_to_vec()
 }
 
-/// Reads a stored lock.
+/// Decodes a row of the `lock` column family.
 ///
 /// # Errors
-/// [`Error::Corrupt`].
+/// [`Error::Corrupt`] if the bytes are not a valid lock.
 pub fn decode_lock(bytes: &[u8]) -> Result<Lock> {
     let damaged = || Error::corrupt("family lock", 0, "a lock");
     let stored = StoredLock::decode(bytes).map_err(|_| damaged())?;

@@ -1,7 +1,7 @@
-//! The stores of a cluster: regions as Raft groups over one database and one log.
+//! The multi-Raft store: each region is a Raft group, and all groups of a store share one storage engine and one log.
 //!
-//! Who may call it: drivers. [`store::Store`] is a value: events in, what is to be sent and answered out. `server` runs it with
-//! threads, disks and sockets; a simulator runs many of them in one thread.
+//! [`store::Store`] is a state machine without threads, clocks or sockets: it takes events and returns messages and
+//! replies. The `server` module drives one with real I/O; the simulator drives many in one thread.
 #![forbid(unsafe_code)]
 
 pub mod data;

@@ -1,7 +1,7 @@
-//! What of the log the replicas still need.
+//! Tracks which records of the shared Raft log are still needed, so that older segments can be deleted.
 //!
-//! Who may call it: the store. A record of entries is needed until what they did is flushed; a vote, until a row with a copy of it
-//! is. Everything before the first such record may go.
+//! A record of Raft entries is needed until their applied effects are flushed to SSTables. A hard state record (a vote)
+//! is needed until an apply state row that contains a copy of it is flushed.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,22 +9,23 @@ use nokv_db::{Position, Seq};
 
 #[derive(Debug, Default)]
 struct Need {
-    /// The last index of each record of entries, and where it stands.
+    /// For each record of entries: its last Raft index and its position in the log.
     entries: VecDeque<(u64, Position)>,
-    /// Where the newest vote stands, unless a flushed row has it.
+    /// The log position of the latest hard state record, unless a flushed row has a copy.
     vote: Option<Position>,
-    /// Which seq made which index applied; each of these rows has a copy of the vote.
+    /// Unflushed apply state rows: engine sequence number, applied index, and the position of the hard state copied
+    /// into the row.
     rows: VecDeque<(Seq, u64, Option<Position>)>,
 }
 
-/// See the module.
+/// The log records that each replica still needs.
 #[derive(Debug, Default)]
 pub struct LogRetention {
     peers: BTreeMap<u64, Need>,
 }
 
 impl LogRetention {
-    /// A record was written with entries up to `last`, a vote, or both.
+    /// Registers a log record written at `at`, which holds entries up to index `last`, a hard state (`vote`), or both.
     pub fn stored(&mut self, peer: u64, at: Position, last: Option<u64>, vote: bool) {
         let need = self.peers.entry(peer).or_default();
         if let Some(last) = last {
@@ -35,14 +36,15 @@ impl LogRetention {
         }
     }
 
-    /// The write `seq` applied entries up to `index`; was the newest vote copied into its row?
+    /// Registers that the engine write `seq` applied entries up to `index`. `vote` is true if its row includes the
+    /// latest hard state.
     pub fn applied(&mut self, peer: u64, seq: Seq, index: u64, vote: bool) {
         let need = self.peers.entry(peer).or_default();
         let vote = need.vote.filter(|_| vote);
         need.rows.push_back((seq, index, vote));
     }
 
-    /// Everything up to `seq` is in tables.
+    /// Releases the records made redundant by a flush of all writes up to `seq`.
     pub fn flushed(&mut self, seq: Seq) {
         for need in self.peers.values_mut() {
             while need.rows.front().is_some_and(|(at, ..)| *at <= seq) {
@@ -57,17 +59,17 @@ impl LogRetention {
         }
     }
 
-    /// The first record that a replica needs.
+    /// Returns the position of the oldest record that one replica needs.
     fn first_of(need: &Need) -> Option<Position> {
         [need.entries.front().map(|(_, at)| *at), need.vote].into_iter().flatten().min()
     }
 
-    /// The first record that anyone needs; `None`: none is.
+    /// Returns the position of the oldest record that any replica needs, if any.
     pub fn first(&self) -> Option<Position> {
         self.peers.values().filter_map(Self::first_of).min()
     }
 
-    /// The replicas that need something before `place`, and that no flush will free of it.
+    /// Returns the replicas that need a record before `position` and have no pending flush that would release it.
     pub fn behind(&self, position: Position) -> Vec<u64> {
         let is_behind =
             |need: &Need| need.rows.is_empty() && Self::first_of(need).is_some_and(|at| at < position);
@@ -75,7 +77,7 @@ impl LogRetention {
         needs.map(|(peer, _)| *peer).collect()
     }
 
-    /// What a replica needs is written again behind all this.
+    /// Releases all records of a replica. The caller must rewrite those that are still needed at the end of the log.
     pub fn forget(&mut self, peer: u64) {
         self.peers.remove(&peer);
     }

@@ -1,9 +1,9 @@
-//! Reads of a region's data, on any thread, once the group has let them go.
+//! Executes reads of a region's data. They may run on any thread, once the replica has issued a [`Permit`].
 //!
-//! 1. Everything is read in one snapshot of the engine, the region's own row included: a region that has changed meanwhile
-//!    is told to the caller, never half read.
-//! 2. A lock that may hide a value ends the read before its key.
-//! 3. Ranges show [`attached`] rows only on request.
+//! 1. A read uses one engine snapshot, which includes the region's descriptor. If the region has changed since the
+//!    permit, the read is rejected instead of returning partial data.
+//! 2. A read stops before the first key whose lock may hide a committed value.
+//! 3. Range reads return [co-located rows](attached) only on request.
 
 use nokv_db::core::formats::cluster;
 use nokv_db::{CfId, Db, Error, IterOptions, MemIndex, Result, Snapshot, Version, Vfs};
@@ -23,20 +23,20 @@ use crate::rows;
 mod changes;
 mod origin;
 
-/// After so many attached rows in a row, a seek past the others is cheaper than more steps.
+/// After this many consecutive co-located rows, seeking past the rest is cheaper than stepping.
 const ATTACHED_STEPS: usize = 4;
 
-/// Reads, and gives what the caller is answered.
+/// Executes a permitted read and returns the response.
 ///
 /// # Errors
-/// What the database met.
+/// Returns the engine's error if the read fails.
 pub fn run<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Result<Answer> {
     let snapshot = db.snapshot()?;
     let state = rows::state_at(db, &snapshot, permit.peer)?;
     let at = match &permit.read {
         Read::Get(get) => get.at,
         Read::Scan(scan) => scan.at,
-        // 0 would mean "the newest values".
+        // Use at least 1, because timestamp 0 would mean "latest" and skip the safe point check.
         Read::Changes(changes) => changes.from.as_ref().map_or(0, |from| from.after).max(1),
     };
     if at != 0
@@ -45,7 +45,7 @@ pub fn run<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Result<Answer
     {
         return Ok(refused(Why::RolledBack(true)));
     }
-    // While its data is being replaced, it is anything but the region's.
+    // While a snapshot is being installed, the replica's data is incomplete and must not be read.
     let region = match state.filter(|state| state.installing == 0).and_then(|state| state.region) {
         Some(region) if (region.id, region.version) == permit.region => region,
         Some(region) => return Ok(refused(Why::RegionChanged(RegionChanged { regions: vec![region] }))),
@@ -79,12 +79,12 @@ pub(crate) fn value_of(stored: &[u8], version: u64, meta: u8) -> Result<v1::Valu
     })
 }
 
-/// Does a range leave this key out?
+/// Returns whether range reads omit this key.
 fn is_hidden(key: &[u8], with_attached: bool) -> bool {
     key == attached::FENCE || (!with_attached && attached::split(key).is_some())
 }
 
-/// The version to read at.
+/// Converts a read timestamp (0: latest) to the highest engine version to read.
 const fn bound(at: u64) -> Version {
     if at == 0 { Version::MAX } else { Version(at) }
 }
@@ -95,7 +95,7 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
         let mut values = Values::default();
         let mut bytes = 0;
         for key in &get.keys {
-            // The caller asks for the rest once more.
+            // The response is full. The client requests the remaining keys again.
             if bytes >= limits::ANSWER_BYTES {
                 break;
             }
@@ -119,7 +119,8 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
         Ok(Answer::Values(values))
     }
 
-    /// The refusal for a caller that copies the Redis server's rows and does not know that some are attached.
+    /// Rejects a scan across [`attached::FENCE`] from an older client, whose backup would silently miss co-located
+    /// rows.
     fn fence(&self, with_attached: Option<bool>, range: &IterOptions) -> Result<Option<Answer>> {
         let is_fenced = with_attached.is_none()
             && range.lower.as_deref() <= Some(attached::FENCE)
@@ -130,7 +131,7 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
         Ok(is_fenced.then(|| refused(Why::Invalid(why.to_owned()))))
     }
 
-    /// The first lock in the way, in the direction of the scan.
+    /// Returns the first lock that blocks the read, in scan direction.
     fn first_lock(
         &self,
         reader: &Reader<'_>,
@@ -195,7 +196,7 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
                 && let Some(entry) = iter.entry()?
             {
                 let mut value = value_of(&entry.value, entry.version.0, entry.meta)?;
-                // Also those that are left out: they were read.
+                // Count values omitted because of `values_above` too, since reading them had the same cost.
                 bytes += if scan.keys_only { 0 } else { value.value.len() };
                 if scan.keys_only || value.version <= scan.values_above {
                     value.value = Default::default();
@@ -218,13 +219,13 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
     }
 }
 
-/// A page that ends before `key`: the next one starts with it.
+/// Builds a scan page that stops before `key`, where the next page resumes.
 fn go_on(pairs: Vec<Pair>, key: &[u8], reverse: bool) -> Pairs {
     let next = if reverse { [key, &[0]].concat() } else { key.to_vec() };
     Pairs { pairs, more: true, next: next.into() }
 }
 
-/// The last page of a region: there is more if the range goes on in its neighbour.
+/// Builds the last scan page of a region. It sets `more` if the range continues in the neighbouring region.
 fn end_of_region(pairs: Vec<Pair>, scan: &v1::Scan, region: &Region) -> Pairs {
     let (next, more) = if scan.reverse {
         (&region.start, region.start > scan.start)

@@ -1,4 +1,4 @@
-//! Why a command was not carried out, as an answer on the wire.
+//! Builds the error responses for rejected commands.
 
 use nokv_db::Error;
 use nokv_percolator::Refusal;
@@ -6,12 +6,12 @@ use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{self, Conflict};
 
-/// The answer that says why.
+/// Wraps a rejection reason in a response.
 pub fn refused(why: Why) -> Answer {
     Answer::Refusal(v1::Refusal { why: Some(why) })
 }
 
-/// What stands in the way, as a caller is told.
+/// Converts a stored lock to the form that is reported to a blocked client.
 pub fn lock_of(key: &[u8], lock: &nokv_percolator::Lock) -> v1::Lock {
     v1::Lock {
         key: key.to_vec().into(),
@@ -21,10 +21,10 @@ pub fn lock_of(key: &[u8], lock: &nokv_percolator::Lock) -> v1::Lock {
     }
 }
 
-/// The answer to a command that the rules of transactions refuse.
+/// Converts a rejection by the transaction protocol to a response.
 ///
 /// # Errors
-/// The store could not read: it goes on no more.
+/// Returns the engine's error if the rejection was a failed storage read, which is fatal to the store.
 pub fn refusal_of(refusal: Refusal<Error>) -> Result<Answer, Error> {
     Ok(refused(match refusal {
         Refusal::Locked { key, lock } => Why::Locked(lock_of(&key, &lock)),

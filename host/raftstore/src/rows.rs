@@ -1,6 +1,7 @@
-//! The store's own rows: whose disk this is, and what each replica is.
+//! The store's metadata rows: its identity, and the state of each replica.
 //!
-//! They stand in the family `nokv.peers` and are written in the batch that they tell of. Their forms are in `state.proto`.
+//! They are in the column family `nokv.peers`, and are written atomically with the data they describe. `state.proto`
+//! defines their formats.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +12,11 @@ use nokv_proto::v1::{
     AppliedState, FounderVote, KnownDisk, KnownStore, PeerState, RemovedPeer, StoreIdentity,
 };
 
-/// The form of what a new store keeps. It rises with the level of the cluster.
+/// The storage format version of a new store. A store's stored version rises with the cluster version.
 pub const FORM: u32 = nokv_db::core::formats::versions::CLUSTER_CHANGE as u32;
-/// The family of these rows.
+/// The name of the metadata column family.
 pub const FAMILY_NAME: &str = "nokv.peers";
-/// Its number: the first one that a database gives.
+/// The id of the metadata column family: the first id that a new database assigns.
 pub const FAMILY: CfId = CfId(CfId::WRITE.0 + 1);
 const IDENTITY: &[u8] = b"store";
 const FOUNDER: &[u8] = b"founder";
@@ -26,50 +27,50 @@ fn key(tag: u8, id: u64) -> [u8; 9] {
     key
 }
 
-/// The key of a replica's state.
+/// Returns the key of a replica's state row.
 pub fn state_key(peer: u64) -> [u8; 9] {
     key(b'p', peer)
 }
 
-/// Adds the state of a replica.
+/// Adds a replica's state row to `batch`.
 ///
 /// # Errors
-/// None that a row of this size can meet.
+/// Fails if the batch rejects the row as too large, which cannot happen for metadata rows.
 pub fn put_state(batch: &mut WriteBatch, state: &PeerState) -> Result<()> {
     let peer = state.peer.as_ref().map_or(0, |peer| peer.id);
     batch.put(FAMILY, &state_key(peer), &state.encode_to_vec())
 }
 
-/// Adds how far a replica has applied.
+/// Adds a replica's apply state to `batch`.
 ///
 /// # Errors
-/// As [`put_state`].
+/// See [`put_state`].
 pub fn put_applied(batch: &mut WriteBatch, peer: u64, applied: &AppliedState) -> Result<()> {
     batch.put(FAMILY, &key(b'a', peer), &applied.encode_to_vec())
 }
 
-/// Adds whose disk this is.
+/// Adds the store's identity (cluster, store and disk ids) to `batch`.
 ///
 /// # Errors
-/// As [`put_state`].
+/// See [`put_state`].
 pub fn put_identity(batch: &mut WriteBatch, identity: &StoreIdentity) -> Result<()> {
     batch.put(FAMILY, IDENTITY, &identity.encode_to_vec())
 }
 
-/// Adds the disk that another store has.
+/// Adds the disk id of another store to `batch`.
 ///
 /// # Errors
-/// As [`put_state`].
+/// See [`put_state`].
 pub fn put_disk(batch: &mut WriteBatch, known: KnownDisk) -> Result<()> {
     batch.put(FAMILY, &key(b'd', known.store), &known.encode_to_vec())
 }
 
-/// Adds the disk and the address of a store.
+/// Adds a store's disk id and address to `batch`.
 pub(crate) fn put_store(batch: &mut WriteBatch, known: &KnownStore) -> Result<()> {
     batch.put(FAMILY, &key(b'd', known.store), &known.encode_to_vec())
 }
 
-/// Adds the vote for the founder of the cluster; 0 removes it.
+/// Adds this store's bootstrap vote to `batch`; `founder` 0 deletes the vote.
 pub(crate) fn put_founder(batch: &mut WriteBatch, founder: u64) -> Result<()> {
     match founder {
         0 => batch.delete(FAMILY, FOUNDER),
@@ -77,13 +78,13 @@ pub(crate) fn put_founder(batch: &mut WriteBatch, founder: u64) -> Result<()> {
     }
 }
 
-/// The vote for the founder of the cluster; 0 if there is none.
+/// Returns the id of the store that this one voted for as the cluster's founder; 0 if it has not voted.
 pub(crate) fn founder<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<u64> {
     let row = db.get_at(&db.snapshot()?, FAMILY, FOUNDER, nokv_db::Version::MAX)?;
     row.map_or(Ok(0), |row| Ok(decode::<FounderVote>(&row.value)?.founder))
 }
 
-/// The last known address of each store that this one has heard, and its own. Earlier releases stored none.
+/// Returns the last known address of this store and of each store it has heard from. Older releases stored none.
 ///
 /// # Errors
 /// Returns the engine's error if the read fails.
@@ -98,26 +99,26 @@ pub fn addresses<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<BTreeMap<u64, Str
     Ok(addresses)
 }
 
-/// Replaces a replica's rows by the one that says that it was removed.
+/// Replaces a replica's metadata rows with a tombstone row.
 ///
 /// # Errors
-/// As [`put_state`].
+/// See [`put_state`].
 pub fn remove_peer(batch: &mut WriteBatch, removed: RemovedPeer) -> Result<()> {
     batch.delete(FAMILY, &state_key(removed.peer))?;
     batch.delete(FAMILY, &key(b'a', removed.peer))?;
     batch.put(FAMILY, &key(b'r', removed.region), &removed.encode_to_vec())
 }
 
-/// What a store finds on its disk.
+/// The metadata that a store loads at startup.
 #[derive(Debug, Default)]
 pub struct Stored {
-    /// Whose disk it is; `None`: nobody's yet.
+    /// The store's identity; `None` if it has not joined a cluster.
     pub identity: Option<StoreIdentity>,
-    /// The replicas.
+    /// The state and apply state of each replica.
     pub peers: Vec<(PeerState, AppliedState)>,
-    /// The disks of other stores.
+    /// The disk ids of other stores.
     pub disks: Vec<KnownDisk>,
-    /// Replicas that were removed.
+    /// Tombstones of removed replicas.
     pub removed: Vec<RemovedPeer>,
 }
 
@@ -125,22 +126,23 @@ fn decode<M: Message + Default>(row: &[u8]) -> Result<M> {
     M::decode(row).map_err(|_| Error::corrupt(format!("family {FAMILY_NAME}"), 0, "a row of the store"))
 }
 
-/// The identity of the store, with its cluster and level. `None`: it belongs to no cluster yet.
+/// Returns the store's identity, with its cluster id and cluster version; `None` if it has not joined a cluster.
 ///
 /// # Errors
 /// Returns the engine's error if the read fails.
 pub fn identity<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<Option<StoreIdentity>> {
-    // Through the engine, so that it does not count as a hot key.
+    // Read directly from the engine, so that hot-key statistics do not count this row.
     db.engine()
         .get(KeyRef::new(FAMILY, IDENTITY), Version::MAX)?
         .map(|entry| decode(&entry.value))
         .transpose()
 }
 
-/// Reads all rows; makes the family if this is a new database.
+/// Loads all metadata rows. Creates the column family if the database is new.
 ///
 /// # Errors
-/// [`Error::InvalidArgument`] for a database that a cluster did not make; damage.
+/// [`Error::InvalidArgument`] if the database does not belong to a cluster store; [`Error::Corrupt`] if a row is
+/// corrupt.
 pub fn load<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<Stored> {
     let family = match db.cf(FAMILY_NAME) {
         Some(family) => family,
@@ -168,17 +170,17 @@ pub fn load<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<Stored> {
     if applied.len() != stored.peers.len() {
         return Err(Error::corrupt(format!("family {FAMILY_NAME}"), 0, "two rows of each replica"));
     }
-    // Both are in the order of peer ids.
+    // Both lists are sorted by peer id.
     stored.peers.iter_mut().zip(applied).for_each(|((_, row), applied)| *row = applied);
     Ok(stored)
 }
 
 const FAMILY_NOT_OURS: CfId = CfId(0);
 
-/// The state of a replica at a snapshot.
+/// Reads a replica's state in an engine snapshot.
 ///
 /// # Errors
-/// What the database met.
+/// Returns the engine's error if the read fails.
 pub fn state_at<V: Vfs, I: MemIndex>(
     db: &Db<V, I>,
     snapshot: &nokv_db::Snapshot<V, I>,
@@ -188,10 +190,10 @@ pub fn state_at<V: Vfs, I: MemIndex>(
     entry.map(|entry| decode(&entry.value)).transpose()
 }
 
-/// The sequence number at which the last batch that a replica applied ends, at a snapshot.
+/// Returns the engine sequence number of a replica's last applied batch, as of `snapshot`.
 ///
 /// # Errors
-/// What the database met.
+/// Returns the engine's error if the read fails.
 pub fn applied_seq_at<V: Vfs, I: MemIndex>(
     db: &Db<V, I>,
     snapshot: &nokv_db::Snapshot<V, I>,
@@ -201,10 +203,10 @@ pub fn applied_seq_at<V: Vfs, I: MemIndex>(
     Ok(entry.map_or(snapshot.seq(), |entry| entry.seq))
 }
 
-/// How far a replica has applied at a snapshot.
+/// Reads a replica's apply state in an engine snapshot.
 ///
 /// # Errors
-/// What the database met.
+/// Returns the engine's error if the read fails.
 pub fn applied_at<V: Vfs, I: MemIndex>(
     db: &Db<V, I>,
     snapshot: &nokv_db::Snapshot<V, I>,

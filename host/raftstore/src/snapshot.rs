@@ -1,4 +1,5 @@
-//! A region's data on its way to a replica that lags too far: read at one moment, received whole, installed.
+//! Raft snapshots: exports a region's data from an engine snapshot, receives it into a file, and installs it on a
+//! lagging replica.
 //!
 //! ```text
 //! file   := frame*
@@ -6,15 +7,15 @@
 //! list   := (len varint, SnapshotEntry)*
 //! ```
 //!
-//! | step at the receiver | crash after it leaves |
+//! | step at the receiver | state after a crash |
 //! |---|---|
-//! | a. the file under another name, whole and synced, then renamed | a file that no row names, removed at open |
-//! | b. row {region, generation + 1, installing = file}, flushed | a replica that answers nothing; open goes on with c |
-//! | c. the old data deleted, the new data written in batches | the same |
-//! | d. rows {installing = 0} and {applied}, flushed | the new replica; its old log belongs to an earlier generation |
-//! | e. the file removed | the same |
+//! | a. write and sync the file under a temporary name, then rename it | an unreferenced file, removed at open |
+//! | b. flush the row {region, generation + 1, installing = file} | a replica that serves nothing; open resumes at c |
+//! | c. delete the old data, and write the new data in batches | as after b |
+//! | d. flush the rows {installing = 0} and {applied} | the new replica; its old log has an earlier generation and is ignored |
+//! | e. remove the file | as after d |
 //!
-//! The leader hears that the snapshot arrived only after d.
+//! The snapshot is acknowledged to the leader only after step d.
 
 use nokv_db::core::formats::batch::Op;
 use nokv_db::core::formats::crc::crc32c;
@@ -29,16 +30,16 @@ use crate::limits::{PIECE_BYTES, apply_bytes};
 use crate::planted::{self, Bug};
 use crate::rows;
 
-/// Bytes before each frame.
+/// Size of a frame header: length and checksum.
 const FRAME_HEAD: usize = 8;
-/// Frames of data are a little above [`PIECE_BYTES`], by one entry at most.
+/// Sanity limit on a frame's length. A data frame exceeds [`PIECE_BYTES`] by at most one entry.
 const FRAME_BYTES_MAX: usize = 2 << 30;
-/// Where received snapshots stand, below the database's directory.
+/// The subdirectory of the database that holds received snapshots.
 const FOLDER: &str = "snapshots";
 const ENDING: &str = ".snapshot";
 const FAMILIES: [CfId; 3] = [CfId::DEFAULT, CfId::LOCK, CfId::WRITE];
 
-/// A region's data at one moment, to be sent.
+/// A consistent view of a region's data, to be sent as a Raft snapshot.
 pub struct Export<V: Vfs, I: MemIndex> {
     db: Db<V, I>,
     snapshot: Snapshot<V, I>,
@@ -46,10 +47,10 @@ pub struct Export<V: Vfs, I: MemIndex> {
 }
 
 impl<V: Vfs, I: MemIndex> Export<V, I> {
-    /// Pins what a replica holds now. `None` if it holds nothing yet.
+    /// Takes an engine snapshot of a replica's current data. Returns `None` if the replica is not initialised.
     ///
     /// # Errors
-    /// What the database met.
+    /// Returns the engine's error if reading the replica's state fails.
     pub fn new(db: &Db<V, I>, peer: u64) -> Result<Option<Self>> {
         let snapshot = db.snapshot()?;
         let (state, applied) = (rows::state_at(db, &snapshot, peer)?, rows::applied_at(db, &snapshot, peer)?);
@@ -62,15 +63,15 @@ impl<V: Vfs, I: MemIndex> Export<V, I> {
         Ok(Some(Self { db: db.clone(), snapshot, head }))
     }
 
-    /// What it is of.
+    /// Returns the snapshot's header: the replica's state and applied index.
     pub const fn head(&self) -> &SnapshotHead {
         &self.head
     }
 
-    /// Gives the frames of the file, one after the other, until `take` says no.
+    /// Passes the frames of the snapshot file to `take`, in order.
     ///
     /// # Errors
-    /// What the database met, or `take`.
+    /// Returns the engine's error if a read fails, or the first error of `take`.
     pub fn frames(&self, mut take: impl FnMut(Bytes) -> Result<()>) -> Result<()> {
         take(frame(&self.head.encode_to_vec()))?;
         let region = self.head.state.as_ref().and_then(|state| state.region.clone()).unwrap_or_default();
@@ -117,29 +118,29 @@ fn path<V: Vfs, I: MemIndex>(db: &Db<V, I>, peer: u64, file: u64) -> String {
     join(&folder(db), &format!("{peer}-{file}{ENDING}"))
 }
 
-/// Is this snapshot here, whole?
+/// Returns whether this snapshot file has been received completely.
 pub fn is_here<V: Vfs, I: MemIndex>(db: &Db<V, I>, peer: u64, file: u64) -> bool {
     db.engine().fs().size(&path(db, peer, file)).is_ok()
 }
 
-/// Takes the pieces of a snapshot, in order. What is dropped before it is finished leaves nothing.
+/// Writes the chunks of an incoming snapshot to a temporary file, which is deleted if this is dropped unfinished.
 pub struct Receive<V: Vfs> {
     file: V::File,
     fs: V,
     /// The database's directory.
     dir: String,
     folder: String,
-    /// Its name until it is whole, and then.
+    /// The temporary path. The complete file is renamed to `path`.
     part: String,
     path: String,
     bytes: u64,
 }
 
 impl<V: Vfs> Receive<V> {
-    /// Starts a file; one of the same name was given up.
+    /// Creates the temporary file, replacing an abandoned one of the same name.
     ///
     /// # Errors
-    /// [`Error::Io`].
+    /// [`Error::Io`] if the file cannot be created.
     pub fn new<I: MemIndex>(db: &Db<V, I>, peer: u64, file: u64) -> Result<Self> {
         let (fs, dir) = (db.engine().fs().clone(), db.engine().dir().to_owned());
         let (folder, path) = (folder(db), path(db, peer, file));
@@ -150,15 +151,15 @@ impl<V: Vfs> Receive<V> {
         Ok(Self { file, fs, dir, folder, part, path, bytes: 0 })
     }
 
-    /// Bytes that it has taken.
+    /// Returns the number of bytes received so far.
     pub const fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The next piece.
+    /// Appends the next chunk.
     ///
     /// # Errors
-    /// [`Error::Io`]; [`Error::InvalidArgument`] for a piece that is not the next one.
+    /// [`Error::Io`] if the write fails; [`Error::InvalidArgument`] if `offset` is not the current end of the file.
     pub fn piece(&mut self, offset: u64, bytes: &[u8]) -> Result<()> {
         if offset != self.bytes {
             return Err(Error::InvalidArgument(format!(
@@ -171,14 +172,14 @@ impl<V: Vfs> Receive<V> {
         Ok(())
     }
 
-    /// All pieces are there: makes the file durable.
+    /// Syncs the complete file and renames it to its final name.
     ///
     /// # Errors
-    /// [`Error::Io`].
+    /// [`Error::Io`] if a sync or the rename fails.
     pub fn finish(self) -> Result<()> {
         self.file.sync().map_err(|e| Error::io("sync", &self.part, e))?;
         self.fs.rename(&self.part, &self.path).map_err(|e| Error::io("rename", &self.part, e))?;
-        // The folder may be new, too.
+        // Sync the parent directory too, because the snapshot directory may be new.
         [&self.folder, &self.dir]
             .into_iter()
             .try_for_each(|dir| self.fs.sync_dir(dir).map_err(|e| Error::io("sync", dir, e)))
@@ -191,19 +192,19 @@ impl<V: Vfs> Drop for Receive<V> {
     }
 }
 
-/// A received snapshot that is to replace what a replica holds.
+/// A task that replaces a replica's data with a received snapshot.
 pub struct Install<V: Vfs, I: MemIndex> {
     db: Db<V, I>,
-    /// The replica as it was: its id and store stay, and its generation counts on.
+    /// The replica's previous state. The peer id is kept and the generation is incremented.
     old: PeerState,
     file: u64,
-    /// The votes of the replica go on.
+    /// The replica's Raft hard state, which must survive the installation.
     vote: nokv_proto::v1::RaftVote,
-    /// Replicas of regions that were merged into this one.
+    /// Local replicas of regions that were merged into this one.
     replaced: Vec<PeerState>,
 }
 
-/// The frames of a received file.
+/// Reads and verifies the frames of a received snapshot file.
 struct Frames<'a, F: VfsFile> {
     file: &'a F,
     path: &'a str,
@@ -224,7 +225,7 @@ impl<F: VfsFile> Frames<'_, F> {
         read(&mut head, self.at)?;
         let (len, crc) = head.split_at(4);
         let len = u32::from_le_bytes(len.try_into().unwrap_or_default()) as usize;
-        // Both bounds: no length is believed.
+        // The length is untrusted: check it against both the limit and the file size.
         if len > FRAME_BYTES_MAX || self.end - self.at < (FRAME_HEAD + len) as u64 {
             return Err(damaged("the length of a frame"));
         }
@@ -239,28 +240,31 @@ impl<F: VfsFile> Frames<'_, F> {
 }
 
 impl<V: Vfs, I: MemIndex> Install<V, I> {
-    /// Prepares it. Nothing is changed yet.
+    /// Creates the task. Nothing changes until [`Install::run`].
     pub const fn new(db: Db<V, I>, old: PeerState, file: u64, vote: nokv_proto::v1::RaftVote) -> Self {
         Self { db, old, file, vote, replaced: Vec::new() }
     }
 
-    /// These replicas go with the first step: their regions were merged into this one.
+    /// Also removes these replicas, in the first write of the installation, because their regions were merged into this
+    /// one.
     #[must_use]
     pub fn replacing(self, replaced: Vec<PeerState>) -> Self {
         Self { replaced, ..self }
     }
 
-    /// Replaces the data, durably; see the module. Gives the new state of the replica. May be run again after a crash or an error.
+    /// Durably replaces the replica's data, and returns its new state. It is idempotent, so it can be rerun after a
+    /// crash or an error.
     ///
     /// # Errors
-    /// Damage of the file, before anything is changed; what the database met.
+    /// [`Error::Corrupt`] if a checksum does not match, before anything is changed; the engine's error if a write
+    /// fails.
     pub fn run(&self) -> Result<(PeerState, AppliedState)> {
         let peer = self.old.peer.as_ref().map_or(0, |peer| peer.id);
         let (fs, path) = (self.db.engine().fs().clone(), path(&self.db, peer, self.file));
         let file = fs.open(&path, OpenMode::Read).map_err(|e| Error::io("open", &path, e))?;
         let end = file.size().map_err(|e| Error::io("size", &path, e))?;
         let frames = || Frames { file: &file, path: &path, at: 0, end };
-        // ORDER: every checksum before the first change.
+        // ORDER: verify all checksums before the first write.
         let mut all = frames();
         while all.next()?.is_some() {}
         let mut frames = frames();
@@ -275,7 +279,8 @@ impl<V: Vfs, I: MemIndex> Install<V, I> {
         let state = PeerState { peer: self.old.peer, generation, installing: self.file, ..state };
         let applied = AppliedState { vote: Some(self.vote), ..applied };
         self.write(|batch| {
-            // ORDER: with the rows that name these ranges. After a crash nobody would know of them.
+            // ORDER: delete the old ranges in the batch that overwrites their descriptors. Otherwise a crash would
+            // orphan their data.
             for old in self.replaced.iter().chain([&self.old]) {
                 let Some(range) = old.region.as_ref().filter(|range| range.version > 0) else { continue };
                 clear(&self.db, batch, range)?;
@@ -312,7 +317,7 @@ impl<V: Vfs, I: MemIndex> Install<V, I> {
             rows::put_state(batch, &state)?;
             rows::put_applied(batch, peer, &applied)
         })?;
-        // ORDER: the leader may count on it once this returns.
+        // ORDER: flush before returning, because the leader then treats the snapshot as durable.
         if !planted::is(Bug::InstallsAreNotFlushed) {
             self.db.flush()?;
         }
@@ -327,10 +332,10 @@ impl<V: Vfs, I: MemIndex> Install<V, I> {
     }
 }
 
-/// Deletes everything of a region.
+/// Adds range deletes for all of a region's data to `batch`.
 ///
 /// # Errors
-/// What the database met.
+/// Returns the engine's error if a read fails.
 pub fn clear<V: Vfs, I: MemIndex>(db: &Db<V, I>, batch: &mut WriteBatch, region: &Region) -> Result<()> {
     if planted::is(Bug::OldRowsStay) {
         return Ok(());
@@ -340,7 +345,7 @@ pub fn clear<V: Vfs, I: MemIndex>(db: &Db<V, I>, batch: &mut WriteBatch, region:
             batch.delete_range(family, &region.start, &region.end)?;
             continue;
         }
-        // An end above all possible keys takes 64 KiB, in every table and manifest that names it.
+        // Avoid the maximum end key if possible: it takes 64 KiB in every SSTable and manifest record that contains it.
         let from = region.start.clone().max(Bytes::from_static(&[0xff]));
         let has_more = db.versions(&db.snapshot()?, family, &from, None)?.next().transpose()?.is_some();
         let end = if has_more { vec![0xff; KEY_BYTES_MAX].into() } else { from };
@@ -358,7 +363,7 @@ fn push(batch: &mut WriteBatch, entry: &SnapshotEntry) -> Option<Result<()>> {
     Some(batch.push(&Op { kind: Kind::Put, key, version, meta, expires_at: NEVER, value: &entry.value }))
 }
 
-/// The snapshots that are here whole: the replica that each is for, and its path.
+/// Lists the completely received snapshot files, as peer id and path.
 fn received<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> impl Iterator<Item = (u64, String)> {
     let folder = folder(db);
     db.engine().fs().list(&folder).unwrap_or_default().into_iter().filter_map(move |entry| {
@@ -367,23 +372,24 @@ fn received<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> impl Iterator<Item = (u64, St
     })
 }
 
-/// Removes the snapshots of a replica that does not install any. One that stays is left to [`sweep_unused`].
+/// Removes the snapshot files of a replica that is not installing one. If a removal fails, [`sweep_unused`] retries it.
 pub fn sweep_peer<V: Vfs, I: MemIndex>(db: &Db<V, I>, peer: u64) {
     for (_, path) in received(db).filter(|(of, _)| *of == peer) {
         let _ = db.engine().fs().unlink(&path);
     }
 }
 
-/// Of the snapshots for replicas that are not `busy`: removes those that the call `before` gave, and gives the others.
+/// Removes unused snapshot files in two passes. Among the files of replicas that are not `busy`, it removes those that
+/// the previous call returned (`before`), and returns the rest.
 pub fn sweep_unused<V: Vfs, I: MemIndex>(db: &Db<V, I>, busy: &[u64], before: &[String]) -> Vec<String> {
     let unused = received(db).filter(|(peer, _)| !busy.contains(peer)).map(|(_, path)| path);
     unused.filter(|path| !before.contains(path) || db.engine().fs().unlink(path).is_err()).collect()
 }
 
-/// Removes received files, at the start of a store that has installed what it needs.
+/// Removes all received snapshot files. Called at startup, after interrupted installations have been completed.
 ///
 /// # Errors
-/// [`Error::Io`].
+/// [`Error::Io`] if a file cannot be removed.
 pub fn sweep<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<()> {
     let (fs, folder) = (db.engine().fs(), folder(db));
     let Ok(names) = fs.list(&folder) else { return Ok(()) };

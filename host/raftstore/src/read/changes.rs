@@ -1,12 +1,14 @@
-//! One page of a change feed: the first versions of a key range in commit order.
+//! Serves one page of a change feed: the oldest versions in a key range, in commit order.
 //!
-//! Who may call it: [`super::run`], at a leader. Versions are stored by key, so a page walks its keys and keeps the oldest
-//! versions that fit. The store remembers nothing between pages.
+//! Versions are stored in key order, so the leader scans the whole range and keeps the oldest versions that fit in the
+//! page. The store keeps no state between pages.
 //!
-//! 1. A table is left out if its versions are too old, or if the caller's hint says that its entries are.
-//! 2. A hint counts only for the leader and term that gave it. A store uses sequence numbers again after a crash, but it never
-//!    leads in the same term again.
-//! 3. A range without the elements of Redis collections shows a write to a collection as a delete: the key has no plain value.
+//! 1. An SSTable is skipped if all its versions are too old, or if the client's hint shows that its entries were
+//!    already seen.
+//! 2. A hint is valid only for the leader and term that issued it. A store may reuse sequence numbers after a crash,
+//!    but never leads the same term again.
+//! 3. In a feed without co-located rows, a write to a Redis collection appears as a delete, because the key has no
+//!    plain value.
 
 use std::collections::BTreeMap;
 
@@ -31,25 +33,25 @@ use crate::{limits, rows};
 /// After so many old versions of one key, a seek to the next key is cheaper than more steps.
 const OLD_VERSIONS: usize = 8;
 
-/// A commit timestamp and a key: the order of a feed.
+/// A commit timestamp and a key: the sort order of a change feed.
 type CommitKey = (u64, Vec<u8>);
 
-/// A version as it is stored: its value may be a pointer into the value log.
+/// A version in its stored form. The value may be a pointer into the value log.
 struct Stored {
     seq: Seq,
     kind: Kind,
     meta: u8,
     value: Vec<u8>,
-    /// What it takes in an answer.
+    /// The size that this version will have in the response.
     bytes: usize,
 }
 
-/// The oldest versions from `from` on that fit `room`.
+/// Collects the oldest versions at or after `from` that fit in `room` bytes.
 struct Page {
     from: CommitKey,
-    /// All versions from here on are left for later pages.
+    /// Versions at or after this position are left for later pages.
     next: CommitKey,
-    /// Their sequence numbers are above this one.
+    /// All versions left for later pages have a sequence number above this one.
     seq: u64,
     versions: BTreeMap<CommitKey, Stored>,
     bytes: usize,
@@ -84,7 +86,8 @@ impl Page {
     }
 }
 
-/// The memtables, and the tables that may hold a version of `start..end` from `commit` on that was written after `seq`.
+/// Returns cursors over the memtables, and over the SSTables that may hold a version in `start..end` committed at or
+/// after `commit` and written after `seq`.
 fn sources<V: Vfs, I: MemIndex>(
     view: &View<V, I>,
     (start, end): (&[u8], &[u8]),
@@ -103,7 +106,7 @@ fn sources<V: Vfs, I: MemIndex>(
     memtables.chain(tables.map(|table| SourceCursor::Table(table.cursor(options)))).collect()
 }
 
-/// Turns the head of a Redis collection into a delete. Any other change stays as it is.
+/// Converts a write of a Redis collection's header into a delete. Other changes are returned unchanged.
 fn without_head(change: Change) -> Change {
     let is_head =
         attached::without_home(&change.key, change.meta as u8, &change.value).is_some_and(|(kind, head)| {
@@ -144,7 +147,7 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
             room: limits::CHANGES_BYTES_MAX.min(asked.bytes as usize),
             with_attached: asked.with_attached(),
         };
-        // It keeps the value log's segments, until the values are read.
+        // The view keeps value log segments alive until the values have been read.
         let view = self.db.engine().view();
         let mut end = end.cloned().unwrap_or_default();
         if rows::applied_seq_at(self.db, self.snapshot, peer)? > seen {
@@ -163,7 +166,7 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
         }))
     }
 
-    /// Fills the page. If the range is too long for one answer, gives the key at which it stopped.
+    /// Scans the range and fills the page. If the scan reaches its step limit, returns the key at which it stopped.
     fn walk(
         &self,
         view: &View<V, I>,
@@ -172,7 +175,7 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
         page: &mut Page,
     ) -> Result<Option<Bytes>> {
         let mut entries = Entries::new(MergeCursor::new(sources(view, (start, end), page.from.0, seen)));
-        // What an earlier replica left on this store lies under a range delete.
+        // Data left by an earlier replica on this store is covered by a range tombstone, and must be skipped.
         let cleared = view.ranges()?;
         let now = self.snapshot.seq();
         let (mut steps, mut old, mut is_new_key) = (0, 0, true);

@@ -17,15 +17,15 @@ use crate::group::Read;
 use crate::rows;
 
 impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
-    /// Does the read start in another cluster's history, or before a restore?
+    /// Returns whether the read's timestamp or position belongs to another cluster, or precedes a restore.
     pub(super) fn is_foreign(&self, read: &Read) -> Result<bool> {
         Ok(match read {
             Read::Get(Get { at, .. }) | Read::Scan(Scan { at, .. }) => {
-                // A running restore reads its own mark.
+                // Allow the read while the marker still exists, because a running restore reads its own marker.
                 *at != 0 && self.restore_mark()?.is_some_and(|mark| mark.deleted && *at < mark.version)
             }
             Read::Changes(Changes { from: None, .. }) => false,
-            // Position 0 stands for an empty copy, which fits every cluster.
+            // A consumer at position 0 has no state yet, so any cluster will do.
             Read::Changes(Changes { from: Some(FeedPosition { cluster: 0, after, .. }), .. }) => {
                 *after != 0 && self.restore_mark()?.is_some_and(|mark| *after < mark.version)
             }
@@ -39,7 +39,7 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
     }
 
     fn restore_mark(&self) -> Result<Option<Value>> {
-        // Through the engine, so that it does not count as a hot key.
+        // Read directly from the engine, so that hot-key statistics do not count this row.
         let entry =
             self.db.engine().get(KeyRef::new(CfId::DEFAULT, RESTORE_MARK), Version::MAX)?.map(Entry::from);
         entry.map(|entry| value_of(&entry.value, entry.version.0, entry.meta)).transpose()

@@ -1,8 +1,8 @@
-//! Which rights each command needs, and what of an answer its caller may see.
+//! Authorisation: the permissions that each command requires, and the filtering of responses.
 //!
-//! Whoever meets a lock asks at the first key of its transaction, and then commits or rolls back the locked key. Both steps can
-//! change what others read, so they need the right to write both keys. For a caller without it, the node takes these steps. The
-//! caller is told to come again, and never learns the first key.
+//! A client that finds a lock checks the transaction's status at the primary key, and then commits or rolls back the
+//! locked key. Both steps can change what others read, so they require write access to both keys. If the client lacks
+//! it, the node resolves the lock itself and tells the client to retry, without revealing the primary key.
 
 use nokv_net::Level::{Admin, Read, Write};
 use nokv_net::{Caller, Level};
@@ -15,27 +15,27 @@ use tokio::sync::mpsc;
 
 use crate::refusal::refused;
 
-/// About what it takes to resolve a lock.
+/// Retry delay for a client while the node resolves a lock on its behalf.
 const RESOLVE_MS: u32 = 2;
 
-/// May `caller` send `command`? If not: what it lacks.
+/// Checks that `caller` may send `command`. The error names the missing permission.
 #[deny(clippy::wildcard_enum_match_arm, reason = "every new command has to say what it needs")]
 pub(super) fn check(caller: &Caller, command: &Command) -> Result<(), String> {
     match command {
-        // Every client needs time and the map.
+        // Every client needs timestamps and routing information.
         Command::Status(_)
         | Command::Locate(_)
         | Command::Overview(_)
         | Command::Time(_)
         | Command::Ids(_) => Ok(()),
-        // Whoever may read anything may keep a snapshot open.
+        // Any authenticated client may pin a snapshot.
         Command::Hold(_) => Ok(()),
         Command::Get(get) => require_keys(caller, Read, &get.keys),
         Command::Scan(scan) if scan.with_attached() => caller.require_all(Read),
         Command::Changes(changes) if changes.with_attached() => caller.require_all(Read),
         Command::Scan(scan) => caller.require_range(Read, &scan.start, &scan.end),
         Command::Changes(changes) => caller.require_range(Read, &changes.start, &changes.end),
-        // A mutation that only checks its key counts, too: it can lock the key, and leave an outcome there.
+        // A check-only mutation needs write access too: it can lock the key and leave a status record there.
         Command::Write(write) => require_keys(caller, Write, write.mutations.iter().map(|m| &m.key)),
         Command::Prewrite(prewrite) => {
             require_keys(caller, Write, prewrite.mutations.iter().map(|m| &m.key).chain([&prewrite.primary]))
@@ -43,7 +43,7 @@ pub(super) fn check(caller: &Caller, command: &Command) -> Result<(), String> {
         Command::Commit(commit) => require_keys(caller, Write, commit.keys.iter().chain([&commit.primary])),
         Command::Rollback(back) => require_keys(caller, Write, back.keys.iter().chain([&back.primary])),
         Command::CheckTxn(check) => require_keys(caller, Write, [&check.primary]),
-        // A program can reach any key of its region, and notices name any key.
+        // A coprocessor request can access any key in its region, and bus messages can mention any key.
         Command::Run(run) => caller.require_all(if run.writes { Write } else { Read }),
         Command::Post(_) | Command::Listen(_) => caller.require_all(Write),
         Command::SplitAt(split) => require_keys(caller, Admin, [&split.key]),
@@ -56,7 +56,8 @@ pub(super) fn check(caller: &Caller, command: &Command) -> Result<(), String> {
     }
 }
 
-/// An attached row needs the right for all keys: its collection may have been renamed to any of them.
+/// Requires `level` on `keys`. A co-located row requires it on the whole key space, because its collection may have
+/// been renamed to any key.
 fn require_keys<'a>(
     caller: &Caller,
     level: Level,
@@ -71,21 +72,22 @@ fn require_keys<'a>(
     })
 }
 
-/// Stands between the answers of a store and one caller.
+/// Removes from responses the lock information that a caller is not allowed to act on.
 pub(super) struct ResponseFilter {
     pub caller: Caller,
     pub resolver: Option<mpsc::Sender<Lock>>,
 }
 
 impl ResponseFilter {
-    /// The answer as the caller gets it.
+    /// Returns the response to send. A lock that the caller may not resolve goes to the node's resolver, and becomes a
+    /// `Busy` error.
     pub fn pass(&self, answer: Answer) -> Answer {
         match answer {
             Answer::Refusal(Refusal { why: Some(Why::Locked(lock)) })
                 if require_keys(&self.caller, Write, [&lock.key, &lock.primary]).is_err() =>
             {
                 if let Some(resolver) = &self.resolver {
-                    // If there is no room, the caller's next try brings the lock again.
+                    // If the queue is full, drop the lock: the client's retry will find it again.
                     let _ = resolver.try_send(lock);
                 }
                 refused(Why::Busy(RESOLVE_MS))

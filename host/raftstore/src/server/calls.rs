@@ -1,9 +1,10 @@
-//! One stream of commands: requests to the store, reads, and answers to the caller.
+//! Serves one client stream: forwards requests to the store, executes reads and sends responses.
 //!
-//! 1. A request waits for room of its stream and of the store. Meanwhile the caller is not read from.
-//! 2. Room of the store never waits for a caller: one that does not read holds up only itself.
-//! 3. Reads are done when the caller has taken the answers before them. Other answers are made whether it reads or not, so
-//!    commands with large ones need a place, and wait while the stream has a backlog.
+//! 1. A request needs quota from both its stream and the store. While it waits, no more requests are read from the
+//!    stream.
+//! 2. Store quota is released without waiting for the client, so a client that stops reading blocks only itself.
+//! 3. Reads execute only after the client has consumed earlier responses. Other responses are produced regardless, so
+//!    commands with large responses need a slot, and wait while the stream has a backlog.
 
 use std::time::{Duration, Instant};
 
@@ -24,37 +25,38 @@ use crate::group::{Permit, Read, Reply};
 use crate::refusal::refused;
 use crate::{limits, read};
 
-/// Small answers leave together, up to this size.
+/// Small responses are coalesced into one write, up to this size.
 const PARCEL_BYTES: usize = 32 << 10;
 
-/// What the streams of a store share.
+/// State shared by all client streams of a store.
 pub(super) struct Calls<V: Vfs, I: MemIndex> {
     db: Db<V, I>,
     inputs: Inputs,
     resolver: Option<mpsc::Sender<Lock>>,
-    /// Bytes of commands in the store, places for those with large answers, and threads for large reads.
+    /// Store-wide quotas: bytes of executing commands, slots for commands with large responses, and threads for large
+    /// reads.
     commands: Pool,
     slots: Pool,
     readers: Pool,
 }
 
-/// What a command holds of its stream until its answer leaves.
+/// The stream resources that a command holds until its response is sent.
 struct Share {
     id: u64,
     held: MemoryCharge,
-    /// Bytes of the stream's large answers that have not left; `None` if this answer is not among them.
+    /// Counts the bytes of the stream's unsent large responses; `None` if this response is not counted.
     backlog: Option<watch::Sender<usize>>,
     _quota: Quota,
 }
 
-/// Where a reply goes.
+/// The channel that returns a command's reply to its client stream.
 pub(super) struct ReplyTo {
     stream: mpsc::UnboundedSender<(Reply, Share)>,
     share: Share,
 }
 
 impl ReplyTo {
-    /// A caller that has left does not mind.
+    /// Queues the reply. It is dropped if the client has disconnected.
     pub fn send(mut self, reply: Reply) {
         if let Reply::Answer(answer) = &reply {
             self.share.held.set(OVERHEAD_BYTES + weight(answer));
@@ -67,7 +69,7 @@ impl ReplyTo {
 }
 
 impl<V: Vfs, I: MemIndex> Calls<V, I> {
-    /// For a store whose clients may take so many bytes.
+    /// Creates the shared state for a store with a client memory limit of `bytes`.
     pub fn new(db: Db<V, I>, inputs: Inputs, resolver: Option<mpsc::Sender<Lock>>, bytes: usize) -> Self {
         let (commands, slots) =
             (Pool::new(bytes / 4), Pool::new(bytes / limits::CLIENT_BYTES_PER_COPROCESSOR));
@@ -77,7 +79,7 @@ impl<V: Vfs, I: MemIndex> Calls<V, I> {
 
     pub async fn serve(&self, call: &Call) -> Result<(), Status> {
         call.accept()?;
-        // The room of the stream bounds it.
+        // The stream's quota bounds this channel.
         let (stream, replies) = mpsc::unbounded_channel();
         tokio::try_join!(self.take(call, stream), self.answer(call, replies)).map(drop)
     }
@@ -142,7 +144,7 @@ impl<V: Vfs, I: MemIndex> Calls<V, I> {
                     |id, answer| pack(&mut parcel, &Response { id, answer: Some(filter.pass(answer)) });
                 match reply {
                     Reply::Answer(answer) => give(share.id, answer),
-                    // A key or two are in memory most of the time.
+                    // Small point reads usually hit memory, so run them on this thread.
                     Reply::Read(permit) if matches!(&permit.read, Read::Get(get) if get.keys.len() <= 8) => {
                         give(share.id, find(&self.db, &permit));
                     }
@@ -160,14 +162,14 @@ impl<V: Vfs, I: MemIndex> Calls<V, I> {
         }
     }
 
-    /// A large read, on another thread.
+    /// Runs a large read on a blocking thread.
     fn read(
         &self,
         permit: Permit,
         mut share: Share,
     ) -> impl Future<Output = Option<(Reply, Share)>> + use<V, I> {
         let (db, readers) = (self.db.clone(), self.readers.clone());
-        // Counted ahead, so that the streams of a crowded store stop reading ahead in time.
+        // Charge the response before it exists, so that under memory pressure the streams stop starting reads in time.
         share.held.set(share.held.bytes() + limits::ANSWER_BYTES);
         async move {
             let reader = readers.take(1).await;
@@ -178,7 +180,7 @@ impl<V: Vfs, I: MemIndex> Calls<V, I> {
     }
 }
 
-/// About the memory that an answer takes.
+/// Estimates the memory that a response occupies.
 fn weight(answer: &Answer) -> usize {
     let lists = match answer {
         Answer::Values(values) => size_of_val(&values.values[..]),

@@ -1,4 +1,4 @@
-//! One turn of the store after the other.
+//! The store's event loop: each iteration takes inputs, writes and syncs the log once, and dispatches the outputs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,31 +20,32 @@ use crate::group::{Now, Reply, Ticket};
 use crate::refusal::refused;
 use crate::store::{Event, Outbox, Store};
 
-/// Inputs of one turn.
+/// Maximum number of inputs handled in one iteration.
 const INPUTS_MAX: usize = 4096;
 
 struct EventLoop<V: Vfs, I: MemIndex> {
     store: Store<V, I>,
     inputs: Inputs,
     links: Links,
-    /// Held while the space of a removed replica is freed.
+    /// Serialises the compactions that reclaim the space of removed replicas.
     reclaiming: Arc<Mutex<()>>,
     since: Duration,
-    /// Callers, and until when they wait.
+    /// Commands that await a reply, with their deadlines.
     waiting: BTreeMap<Ticket, (Instant, ReplyTo, Quotas)>,
-    /// Commands whose callers have given up, and until when they keep their room.
+    /// Commands that have timed out, with the time until which they keep their quota.
     late: BTreeMap<Ticket, (Instant, Quotas)>,
     last: Ticket,
 }
 
-/// Between two looks at a full disk.
+/// Interval between attempts to write the log on a full disk.
 const FULL_DISK_PAUSE: Duration = Duration::from_millis(200);
-/// A late command is still in its group, so a short timeout frees no room. A leader without a majority drops it about so soon.
+/// How long a timed-out command keeps its quota. The replica still holds the command, so short timeouts must not bypass
+/// the limit. A leader without a quorum drops it within about this time.
 const LATE_QUOTA_TIME: Duration = Duration::from_secs(2);
-/// How long the last answers have to leave.
+/// Time allowed for sending the last replies after a fatal error.
 const SHUTDOWN_GRACE: Duration = Duration::from_millis(100);
 
-/// A monotonic clock that goes on while the machine is suspended: keys expire meanwhile.
+/// A monotonic clock that keeps running while the machine is suspended, so that TTLs keep counting.
 #[cfg(target_os = "linux")]
 fn uptime() -> Duration {
     Duration::try_from(rustix::time::clock_gettime(rustix::time::ClockId::Boottime)).unwrap_or_default()
@@ -57,7 +58,7 @@ fn uptime() -> Duration {
     START.get_or_init(Instant::now).elapsed()
 }
 
-/// Runs the store until it is told to stop, or meets an error.
+/// Runs the store until it is stopped or hits a fatal error.
 pub(super) async fn run<V: Vfs, I: MemIndex>(
     store: Store<V, I>,
     mut receiver: UnboundedReceiver<Input>,
@@ -98,7 +99,7 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
         let mut next_tick = Instant::now() + tick;
         loop {
             let mut next = if self.store.is_busy() {
-                // Whoever has something for this turn gives it now.
+                // Let the network tasks queue their inputs for this iteration.
                 yield_now().await;
                 receiver.try_recv().ok()
             } else {
@@ -111,7 +112,8 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
             let mut out = Outbox::default();
             let now = self.now();
             if Instant::now() >= next_tick {
-                // Time that a turn took too long is not made up for: nobody had the chance to hear the others meanwhile.
+                // Do not catch up on ticks missed during a slow iteration: no messages could be received then, so they
+                // would cause false timeouts.
                 next_tick = Instant::now() + tick;
                 self.store.step(now, Event::Tick, &mut out)?;
                 self.links.probe(self.store.probes(now));
@@ -130,7 +132,8 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
             self.store.work(now, &mut out)?;
             self.dispatch(now, out);
             if self.store.has_to_persist() {
-                // The others write the same at the same time: what they need leaves before the disk keeps this thread busy.
+                // Let the outgoing messages leave before the sync blocks this thread, so that followers write in
+                // parallel with the leader.
                 yield_now().await;
                 if !self.persist().await? {
                     return Ok(());
@@ -143,8 +146,8 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
         }
     }
 
-    /// Stores what the turn has to store. On a full disk it waits for room: the others take over meanwhile. False if the store is
-    /// to end.
+    /// Persists the iteration's log records. On a full disk it waits for free space, while other stores take over
+    /// leadership. Returns false if the store is stopped while waiting.
     async fn persist(&mut self) -> Result<bool> {
         let mut is_logged = false;
         while !self.store.persist()? {
@@ -160,12 +163,12 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
         Ok(true)
     }
 
-    /// Gives an input to the store; false if this is the end.
+    /// Passes an input to the store. Returns false for the stop signal.
     fn take(&mut self, now: Now, input: Input, out: &mut Outbox<V, I>) -> Result<bool> {
         match input {
             Input::Stop => return Ok(false),
             Input::Hints(hints) => self.store.add_hints(hints),
-            // It may have arrived after the turn began.
+            // Read the clock again: the event may have arrived after the iteration began.
             Input::Event(event, _quota) => self.store.step(self.now(), event, out)?,
             Input::Call { to, deadline, .. } if deadline <= Instant::now() => {
                 to.send(Reply::Answer(refused(Why::Deadline(true))));
@@ -179,7 +182,7 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
         Ok(true)
     }
 
-    /// Whoever waits longer than it wanted is told. What it asked for may still happen.
+    /// Replies "outcome unknown" to commands that have passed their deadline. They may still be applied.
     fn refuse_late(&mut self) {
         let now = Instant::now();
         self.late.retain(|_, (until, _)| *until > now);

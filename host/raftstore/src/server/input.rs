@@ -1,4 +1,4 @@
-//! What comes to the store, with its bounds.
+//! The event loop's input queue, and the quotas that bound it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -12,13 +12,13 @@ use super::calls::ReplyTo;
 use crate::limits;
 use crate::store::Event;
 
-/// The bytes that something holds until it is done.
+/// Units taken from a [`Pool`], returned on drop.
 pub(super) type Quota = OwnedSemaphorePermit;
 
-/// What a command holds of the store: its bytes, and a place if its answer can be large.
+/// The store-wide quota of a command: its bytes, and a slot if its response can be large.
 pub(super) type Quotas = (Quota, Option<Quota>);
 
-/// Bytes or places that are handed out in the order of the requests.
+/// A first-in, first-out semaphore of bytes or slots.
 #[derive(Clone)]
 pub(super) struct Pool {
     free: Arc<Semaphore>,
@@ -31,14 +31,14 @@ impl Pool {
         Self { free: Arc::new(Semaphore::new(size)), size }
     }
 
-    /// Waits for so much, or for the whole pool if that is less.
+    /// Waits for `count` units, or for the whole pool if it is smaller than that.
     pub async fn take(&self, count: usize) -> Quota {
         let count = u32::try_from(count.min(self.size)).unwrap_or(u32::MAX);
         self.free.clone().acquire_many_owned(count).await.expect("nobody closes it")
     }
 }
 
-/// See the module.
+/// An input to the event loop.
 pub(super) enum Input {
     Call { request: Request, to: ReplyTo, quotas: Quotas, deadline: Instant },
     Event(Event, Option<(Quota, MemoryCharge)>),
@@ -46,17 +46,17 @@ pub(super) enum Input {
     Stop,
 }
 
-/// Where inputs go.
+/// The sending side of the event loop's input queue.
 #[derive(Clone)]
 pub(super) struct Inputs {
     sender: mpsc::UnboundedSender<Input>,
-    /// Bytes of messages of other stores that wait for a turn.
+    /// Quota for the bytes of queued Raft batches.
     pub messages: Pool,
-    /// The store is to end.
+    /// Set when the store has been asked to stop.
     stopping: Arc<AtomicBool>,
-    /// The cluster of the store, for those who meet it before its turns do.
+    /// The store's cluster id, for network tasks that check messages before queueing them.
     cluster: Arc<AtomicU64>,
-    /// What the links count.
+    /// Counters of outgoing Raft traffic.
     pub traffic: super::Traffic,
 }
 
@@ -73,7 +73,7 @@ pub(super) fn channel(cluster: u64) -> (Inputs, mpsc::UnboundedReceiver<Input>) 
 }
 
 impl Inputs {
-    /// Gives it to the store; false if that has ended.
+    /// Queues an input. Returns false if the event loop has stopped.
     pub fn send(&self, input: Input) -> bool {
         self.sender.send(input).is_ok()
     }

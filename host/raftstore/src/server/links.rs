@@ -1,4 +1,5 @@
-//! Streams to the other stores. What cannot be sent is lost, and the groups hear of it: Raft sends it again.
+//! The outgoing Raft transport: one stream to each other store. Undeliverable messages are dropped and the store is
+//! reported as unreachable; Raft retransmits them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,15 +21,15 @@ use crate::limits;
 use crate::snapshot::Export;
 use crate::store::{Event, Store};
 
-/// Batches on their way to one store; each of them is bounded by what a turn can send.
+/// Capacity of the send queue to one store, in Raft batches.
 const BATCHES_MAX: usize = 256;
-/// Between two tries to reach a store.
+/// Delay before reconnecting to a store.
 const PAUSE: Duration = Duration::from_millis(20);
-/// The same after one of the two did not accept the other.
+/// Delay before reconnecting after an authentication failure.
 const DENIED_PAUSE: Duration = Duration::from_secs(1);
-/// A store that is silent for so long is pinged.
+/// Idle time after which a store is sent a keepalive ping.
 const KEEP_ALIVE: Duration = Duration::from_secs(2);
-/// A probe that is not delivered by then is given up.
+/// Timeout for delivering an address probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct Link {
@@ -36,7 +37,7 @@ struct Link {
     batches: mpsc::Sender<RaftBatch>,
 }
 
-/// See the module.
+/// The outgoing Raft streams of a store, by target store id.
 pub(super) struct Links {
     inputs: Inputs,
     credentials: Credentials,
@@ -44,7 +45,7 @@ pub(super) struct Links {
     links: BTreeMap<u64, Link>,
 }
 
-/// A new connection to a store.
+/// Opens a new connection to a store.
 pub(super) async fn connect(
     credentials: &Credentials,
     address: &str,
@@ -60,7 +61,7 @@ impl Links {
         Self { inputs, credentials, budget, links: BTreeMap::new() }
     }
 
-    /// The link to a store, made anew when that has moved.
+    /// Returns the stream to a store, replacing it if the address has changed or its task has ended.
     fn link(&mut self, store: u64, address: &str) -> &Link {
         let link = self.links.entry(store);
         let is_old = |link: &Link| link.address != address || link.batches.is_closed();
@@ -88,7 +89,7 @@ impl Links {
         }
     }
 
-    /// Sends what a step gave out.
+    /// Queues Raft batches for sending. If a store's queue is full, drops its batches and reports it as unreachable.
     pub fn send<V: Vfs, I: MemIndex>(&mut self, store: &Store<V, I>, raft_batches: Vec<RaftBatch>) {
         let addresses: BTreeMap<u64, &str> = store.others().collect();
         let mut broken = None;
@@ -113,14 +114,14 @@ impl Links {
                     let mut client = connect(&credentials, &address).await?;
                     client.raft(tokio_stream::once(batch)).await.map(drop).map_err(ConnectError::from)
                 };
-                // Most probes are refused: the store is at one address at most.
+                // Most probes fail, because at most one candidate address is right.
                 let result = tokio::time::timeout(PROBE_TIMEOUT, send).await;
                 tracing::debug!(store, address, ?result, "a silent store was probed");
             });
         }
     }
 
-    /// Sends the data of a snapshot, and its message behind it.
+    /// Transfers a snapshot's data, and then sends its Raft message.
     pub fn send_snapshot<V: Vfs, I: MemIndex>(
         &mut self,
         store: &Store<V, I>,
@@ -153,7 +154,7 @@ impl Links {
     }
 }
 
-/// Keeps a stream to a store open for as long as there may be something to send.
+/// Sends queued batches to one store, reconnecting as needed, until the queue is closed.
 async fn run(
     store: u64,
     address: String,
@@ -163,7 +164,7 @@ async fn run(
 ) {
     let mut was_denied = false;
     while let Some(first) = batches.recv().await {
-        // The stream ends when the other side goes: what was in it is lost.
+        // Each connection gets its own channel. Batches in it are lost when the connection breaks.
         let (sender, receiver) = mpsc::channel(1);
         let _ = sender.try_send(first);
         let feed = async {
@@ -185,7 +186,7 @@ async fn run(
         };
         let mut is_denied = false;
         let is_open = tokio::select! {
-            // When the stream ends, so does `feed`; only the stream says why.
+            // Poll `stream` first: both futures end together, but only `stream` has the error.
             biased;
             ended = stream => {
                 is_denied = matches!(ended, Err(ConnectError::Denied(_)));
@@ -203,7 +204,7 @@ async fn run(
             return;
         }
         tokio::time::sleep(if is_denied { DENIED_PAUSE } else { PAUSE }).await;
-        // What waited is too old to be of use.
+        // Drop the batches queued while disconnected, which are stale by now.
         while batches.try_recv().is_ok() {}
         inputs.traffic.count(store, Step::Broken);
     }

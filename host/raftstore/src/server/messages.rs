@@ -1,4 +1,5 @@
-//! The messages of a call: weighed before they are decoded, and counted for as long as they live.
+//! Memory accounting for gRPC messages: their decoded size is checked before decoding, and charged to the connection
+//! while they live.
 
 use nokv_net::{Call, MemoryCharge, ResponseBuffer};
 use nokv_proto::tonic::Status;
@@ -6,10 +7,10 @@ use nokv_proto::{Bytes, Message, weight};
 
 pub use crate::deprecated::messages::*;
 
-/// What a message takes on its way through the store, beside its bytes and lists.
+/// Memory overhead of a message in the store, beyond its encoded bytes and repeated fields.
 pub(super) const OVERHEAD_BYTES: usize = 1024;
 
-/// A message that is not decoded yet.
+/// A received message that has not been decoded yet.
 pub struct RawMessage {
     bytes: Bytes,
     lists: usize,
@@ -21,10 +22,10 @@ fn malformed() -> Status {
 }
 
 impl RawMessage {
-    /// The next message of a call; `None` after the last one.
+    /// Receives the next message of a call; `None` after the last one.
     ///
     /// # Errors
-    /// It is malformed, or its lists would take more than `lists_max` bytes.
+    /// Fails if the message is malformed, or its repeated fields would need more than `lists_max` bytes when decoded.
     pub async fn next(call: &Call, lists_max: usize) -> Result<Option<Self>, Status> {
         let Some(bytes) = call.receive().await else { return Ok(None) };
         let lists = weight::of_lists(call.path(), &bytes, lists_max).ok_or_else(malformed)?;
@@ -34,20 +35,21 @@ impl RawMessage {
         Ok(Some(Self { held: call.account().charge(bytes.len()), bytes, lists }))
     }
 
-    /// The memory that its lists will take.
+    /// Returns the decoded size of the message's repeated fields, in bytes.
     pub const fn lists(&self) -> usize {
         self.lists
     }
 
-    /// The memory that it will take. Unknown fields count: one key can keep the whole buffer alive.
+    /// Returns the total memory of the decoded message. The whole buffer counts, unknown fields included, because one
+    /// key can keep it alive.
     pub const fn weight(&self) -> usize {
         self.bytes.len() + self.lists + OVERHEAD_BYTES
     }
 
-    /// The message, and its weight on the account of its connection.
+    /// Decodes the message, and returns it with its memory charge on the connection.
     ///
     /// # Errors
-    /// It is malformed.
+    /// `INVALID_ARGUMENT` if the message is malformed.
     pub fn decode<M: Message + Default>(mut self) -> Result<(M, MemoryCharge), Status> {
         self.held.set(self.weight());
         Ok((M::decode(self.bytes).map_err(|_| malformed())?, self.held))
@@ -61,7 +63,7 @@ pub(super) fn pack(parcel: &mut ResponseBuffer, message: &impl Message) {
 /// Sends one message.
 ///
 /// # Errors
-/// The caller has left.
+/// `CANCELLED` if the client has disconnected.
 pub fn send(call: &Call, message: &impl Message) -> Result<(), Status> {
     let mut parcel = ResponseBuffer::new(call.account());
     pack(&mut parcel, message);

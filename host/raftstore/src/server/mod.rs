@@ -1,23 +1,26 @@
-//! A store as a process has it: one thread for its turns, and sockets around it.
-//!
-//! Who may call it: programs that are a node of a cluster.
+//! Runs a store in a real process: an event loop on one thread, and a gRPC server around it.
 //!
 //! ```text
-//! service     streams of clients and of other stores     -> inputs
-//! calls       one stream of a client, with its bounds
-//! messages    weighed before they are decoded
-//! validate    what no store sends
-//! event_loop  inputs, one log record and one sync for all of them, outputs
-//! links       one stream to each other store             <- outputs
-//! authorize   the rights that each command needs
-//! transfer    data of replicas that lag, sent and received beside that
-//! snapshots   the same, installed
+//! service        incoming streams from clients and other stores
+//! calls          one client stream and its quotas
+//! authorize      the permissions that each command requires
+//! messages       memory accounting before decoding
+//! validate       rejects malformed Raft batches
+//! input          the event loop's queue
+//! event_loop     takes inputs, writes one log record with one sync, dispatches outputs
+//! links          outgoing Raft streams, one to each other store
+//! transfer       sends and receives snapshot data
+//! snapshots      installs received snapshots
+//! region_stats   replica counts, and log lines for region changes
+//! traffic        counters of outgoing Raft traffic
 //! ```
-//! All of it is one thread, so a command costs no switch between threads. Large reads and snapshots have threads of their own.
+//! Networking and the event loop share one thread, so a command needs no thread switch. Large reads and snapshots run
+//! on other threads.
 //!
-//! 1. While a sync runs, nothing else does: a store whose disk hangs falls silent, and the others go on without it.
-//! 2. Everything that waits has a bound in bytes: who sends more is not read from until there is room.
-//! 3. A store that meets an error ends. What it had acknowledged is on its disk.
+//! 1. A sync blocks the whole thread. A store whose disk hangs therefore stops sending heartbeats, and the others
+//!    continue without it.
+//! 2. Every queue is bounded in bytes. A sender that exceeds its quota is not read from until quota is free.
+//! 3. A store stops at its first fatal error. Everything it has acknowledged is durable.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
@@ -60,38 +63,38 @@ pub use traffic::Traffic;
 pub use transfer::SnapshotCounters;
 use transfer::{Budget, Parts};
 
-/// How a server is made.
+/// Configuration of a [`Server`].
 #[derive(Debug, Clone)]
 pub struct ServerOptions {
-    /// The store's number in its cluster.
+    /// The store id, unique in the cluster.
     pub id: u64,
-    /// Where it listens. Port 0 picks a free one.
+    /// The listen address. Port 0 picks a free port.
     pub listen: SocketAddr,
-    /// Where others reach it, `HOST:PORT`; empty: where it listens.
+    /// The advertised address, `HOST:PORT`; empty means the listen address.
     pub address: String,
     /// See [`StoreOptions::others`].
     pub others: Vec<StoreInfo>,
-    /// Any number that no other start of a store has.
+    /// A random seed, which must differ for every start of every store.
     pub seed: u64,
     /// See [`StoreOptions::evaluator`].
     pub evaluator: Option<std::sync::Arc<dyn crate::group::coprocessor::Evaluator>>,
-    /// The unit of [`RaftOptions`].
+    /// The duration of one Raft tick, the time unit of [`RaftOptions`].
     pub tick: Duration,
-    /// How groups behave.
+    /// Raft timeouts and limits.
     pub raft: RaftOptions,
-    /// Bytes of snapshots in a second, sent and received together; at least [`limits::SNAPSHOT_RATE_MIN`].
+    /// Snapshot rate limit in bytes per second, sent and received combined; at least [`limits::SNAPSHOT_RATE_MIN`].
     pub snapshot_rate: u64,
-    /// A snapshot is given up when none of its pieces gets through for so long.
+    /// A snapshot transfer is aborted after making no progress for this long.
     pub snapshot_patience: Duration,
-    /// Whom it lets in, and what it shows to other stores.
+    /// Authenticates incoming requests, and holds the credentials for connections to other stores.
     pub gate: Authenticator,
-    /// Takes the locks that are in the way of callers who may not resolve them.
+    /// Receives the locks that block clients who lack the permission to resolve them.
     pub resolver: Option<mpsc::Sender<Lock>>,
-    /// A region that takes more on the disk is split.
+    /// Size on disk, in bytes, above which a region is split.
     pub split_bytes: u64,
-    /// Snapshots can be read for so long: then what only they could see goes.
+    /// The GC lifetime: how long an unpinned snapshot stays readable.
     pub history: Duration,
-    /// Where the store stands: replicas of a region are spread over zones. May be empty.
+    /// The store's failure domain; may be empty. The replicas of a region are spread across zones.
     pub zone: String,
     /// See [`StoreOptions::no_data`].
     pub no_data: bool,
@@ -101,14 +104,14 @@ pub struct ServerOptions {
     pub reserve_bytes: u64,
     /// See [`StoreOptions::split_load`].
     pub split_load: u64,
-    /// Connections of clients.
+    /// Maximum number of client connections.
     pub clients: usize,
-    /// Memory for their requests and answers; at least [`limits::CLIENT_BYTES_MIN`].
+    /// Memory limit for client requests and responses, in bytes; at least [`limits::CLIENT_BYTES_MIN`].
     pub client_bytes: usize,
 }
 
 impl ServerOptions {
-    /// The options of store `id`, which listens there.
+    /// Returns the default options for store `id` listening on `listen`.
     pub fn new(id: u64, listen: SocketAddr, seed: u64) -> Self {
         Self {
             id,
@@ -135,7 +138,7 @@ impl ServerOptions {
         }
     }
 
-    /// The options of its store, which others reach at `address`.
+    /// Returns the corresponding [`StoreOptions`], with `address` as the advertised address.
     pub fn store(&self, address: String) -> StoreOptions {
         StoreOptions {
             id: self.id,
@@ -155,26 +158,26 @@ impl ServerOptions {
     }
 }
 
-/// Why a server does not start.
+/// The reason a server failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The store cannot be opened.
     #[error(transparent)]
     Store(#[from] Error),
-    /// The address cannot be listened at.
+    /// The listen address cannot be bound.
     #[error("cannot listen at {address}: {source}")]
     Listen {
-        /// The address.
+        /// The listen address.
         address: SocketAddr,
-        /// What the system said.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// The system gives no threads.
+    /// A thread or the async runtime cannot be started.
     #[error("cannot start threads: {0}")]
     Threads(std::io::Error),
 }
 
-/// A store that runs.
+/// A running store. Dropping it stops the store.
 pub struct Server {
     thread: Option<std::thread::JoinHandle<Result<()>>>,
     inputs: Inputs,
@@ -186,7 +189,7 @@ impl Server {
     /// Opens the store that `db` holds, and serves it.
     ///
     /// # Errors
-    /// [`StartError`]; of the store as [`Store::open`].
+    /// [`StartError`] if the address cannot be bound, a thread cannot be started, or [`Store::open`] fails.
     pub fn start<V: Vfs, I: MemIndex>(
         db: Db<V, I>,
         options: ServerOptions,
@@ -194,11 +197,11 @@ impl Server {
         Self::start_with(db, options, |_, _| Vec::new())
     }
 
-    /// [`Server::start`], with more services on its port: `more` makes them. They run in the store's thread, whose runtime it is
-    /// given. The address is where the store listens.
+    /// Like [`Server::start`], with additional gRPC services on the same port. `more` builds them from the store's
+    /// runtime handle and the bound address. They run on the store's thread.
     ///
     /// # Errors
-    /// As [`Server::start`].
+    /// See [`Server::start`].
     pub fn start_with<V: Vfs, I: MemIndex>(
         db: Db<V, I>,
         options: ServerOptions,
@@ -235,37 +238,37 @@ impl Server {
         Ok(Self { thread: Some(thread.map_err(StartError::Threads)?), inputs, address, snapshots })
     }
 
-    /// Where it listens.
+    /// Returns the address that the server is bound to.
     pub const fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Tells the store where others may be, in addition to [`ServerOptions::others`]. Their ids must be known.
+    /// Adds address hints for other stores, like [`ServerOptions::others`]. Hints without a store id are ignored.
     pub fn add_hints(&self, mut hints: Vec<StoreInfo>) {
         hints.retain(|hint| hint.id != 0 && !hint.address.is_empty());
-        // A store that has ended needs none.
+        // Sending fails only if the store has stopped, and then the hints do not matter.
         self.inputs.send(input::Input::Hints(hints));
     }
 
-    /// What its snapshots have moved.
+    /// Returns the counters of snapshot transfers.
     pub const fn snapshots(&self) -> &Arc<SnapshotCounters> {
         &self.snapshots
     }
 
-    /// What it has sent to the other stores.
+    /// Returns the counters of outgoing Raft traffic.
     pub fn traffic(&self) -> Traffic {
         self.inputs.traffic.clone()
     }
 
-    /// Has the store ended by itself, as it does after an error?
+    /// Returns whether the store has stopped by itself, as it does after a fatal error.
     pub fn has_ended(&self) -> bool {
         self.thread.as_ref().is_none_or(std::thread::JoinHandle::is_finished)
     }
 
-    /// Ends it, and gives what the store met, if it ended by itself before.
+    /// Stops the store and waits for its thread.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns the fatal error, if the store had already stopped because of one.
     pub fn stop(mut self) -> Result<()> {
         self.end()
     }

@@ -1,4 +1,5 @@
-//! Looks at the replicas of a store about once a second: counts them for the statistics, and logs what has changed.
+//! Inspects the store's replicas about once a second, to update the region statistics and to log epoch and leader
+//! changes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,7 +16,7 @@ const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 struct Counts(Mutex<RegionStatsSnapshot>);
 
 impl RegionMetrics for Counts {
-    /// That of the marks.
+    /// The store uses one log group of its own, for the sync counters.
     fn own_log_groups(&self) -> u64 {
         1
     }
@@ -25,11 +26,11 @@ impl RegionMetrics for Counts {
     }
 }
 
-/// See the module.
+/// Updates the region statistics and logs region changes.
 pub(super) struct RegionStats {
     counts: Arc<Counts>,
     next: Instant,
-    /// The two versions of each region, and the store that leads it, as they were logged.
+    /// The last logged epoch and leader store of each region.
     logged: BTreeMap<u64, ((u64, u64), Option<u64>)>,
 }
 
@@ -40,7 +41,7 @@ impl RegionStats {
         Self { counts, next: Instant::now(), logged: BTreeMap::new() }
     }
 
-    /// Looks, if it is time.
+    /// Updates the statistics, unless the last update was less than [`UPDATE_INTERVAL`] ago.
     pub fn update<V: Vfs, I: MemIndex>(&mut self, store: &Store<V, I>) {
         if Instant::now() < self.next {
             return;

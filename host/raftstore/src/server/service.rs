@@ -15,7 +15,7 @@ use super::validate;
 use crate::limits;
 use crate::store::Event;
 
-/// See the module.
+/// Implements the gRPC service `nokv.v1.Store`.
 pub(super) struct Service<V: Vfs, I: MemIndex> {
     pub id: u64,
     pub inputs: Inputs,
@@ -50,7 +50,7 @@ impl<V: Vfs, I: MemIndex> Service<V, I> {
             let quota = self.inputs.messages.take(raw.weight()).await;
             let (batch, held) = raw.decode::<RaftBatch>()?;
             let own = self.inputs.cluster();
-            // A store that belongs to none yet may say hello.
+            // Cluster id 0 is allowed: a store that has not joined a cluster may announce its address.
             if batch.to_store != self.id || (own != 0 && ![0, own].contains(&batch.cluster)) {
                 return Err(Status::failed_precondition("this is another store, or one of another cluster"));
             }
@@ -62,7 +62,8 @@ impl<V: Vfs, I: MemIndex> Service<V, I> {
         send(call, &Received {})
     }
 
-    /// Acknowledges the last piece once the file is durable; with `acks_all` also each other one once it is written.
+    /// Receives a snapshot. Acknowledges the last chunk once the file is durable and, with `acks_all`, every other
+    /// chunk once it is written.
     async fn snapshot(&self, call: &Call, acks_all: bool) -> Result<(), Status> {
         call.require_store()?;
         call.accept()?;

@@ -1,4 +1,4 @@
-//! Received snapshots are installed beside everything else.
+//! Installs received snapshots on a background thread.
 
 use std::time::Duration;
 
@@ -8,10 +8,11 @@ use super::input::{Input, Inputs};
 use crate::snapshot::Install;
 use crate::store::Event;
 
-/// Between two tries on a full disk.
+/// Interval between installation attempts on a full disk.
 const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
 
-/// Installs a received snapshot, and tells the store. On a full disk it waits for room: the other regions go on.
+/// Installs a received snapshot and reports the result to the store. On a full disk it retries, while other regions
+/// keep running.
 #[allow(clippy::disallowed_methods, reason = "it has a thread for itself")]
 pub(super) fn install<V: Vfs, I: MemIndex>(inputs: Inputs, region: u64, install: Install<V, I>) {
     tokio::task::spawn_blocking(move || {

@@ -1,6 +1,6 @@
-//! Counts what goes to the other stores, under the names of the statistics `transport`.
+//! Counters of outgoing Raft traffic, reported as the `transport` statistics.
 //!
-//! Who may call it: the links count, and any thread reads. A message is one batch for one store.
+//! The outgoing streams update them, and any thread may read them. One message here is one Raft batch for one store.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,15 +8,15 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use nokv_db::stats::TransportSnapshot;
 
-/// A store is out of reach after so many failures in a row.
+/// A store is reported as unreachable after this many consecutive failures.
 const FAILURES: u64 = 3;
 
-/// The way to one store.
+/// The state of the outgoing stream to one store.
 #[derive(Debug, Default)]
 struct PeerTraffic {
-    /// Messages in its queue.
+    /// Number of queued messages.
     waiting: u64,
-    /// Failures since the last message that left.
+    /// Number of failures since the last successful send.
     failures: u64,
 }
 
@@ -26,22 +26,22 @@ struct Counts {
     peers: BTreeMap<u64, PeerTraffic>,
 }
 
-/// What happens on the way to a store.
+/// An event on the outgoing stream to a store.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Step {
     /// A message entered the queue.
     Queued,
-    /// The queue had no room for it.
+    /// A message was dropped because the queue was full.
     Overflow,
-    /// A connection was made, or could not be made.
+    /// A connection attempt; true if it succeeded.
     Dialed(bool),
-    /// A connection took a message.
+    /// A message was handed to the connection.
     Sent,
-    /// There is no connection, and the queue was emptied.
+    /// The connection failed, and the queued messages were dropped.
     Broken,
 }
 
-/// The counters of one store.
+/// A store's counters of outgoing Raft traffic. Clones share the counters.
 #[derive(Debug, Clone, Default)]
 pub struct Traffic(Arc<Mutex<Counts>>);
 
@@ -83,7 +83,7 @@ impl Traffic {
         }
     }
 
-    /// The numbers of this moment.
+    /// Returns the current values.
     pub fn snapshot(&self) -> TransportSnapshot {
         let counts = self.counts();
         let blocked = counts.peers.iter().filter(|(_, peer)| peer.failures >= FAILURES);

@@ -1,20 +1,22 @@
-//! What no store sends, whatever the state of the cluster. Such a batch could end its receiver, or spoil the map for good.
+//! Rejects Raft batches that no correct store would send, and that could crash the receiver or permanently corrupt the
+//! region map.
 //!
-//! This guards against faults, not against lies: stores trust each other. `group::raft` checks the Raft messages themselves.
+//! This guards against bugs, not attacks: stores trust each other. `group::raft` validates the Raft messages
+//! themselves.
 
 use nokv_proto::v1::order::What;
 use nokv_proto::v1::{Beat, GroupMessage, Order, Peer, RaftBatch, Region, StoreInfo};
 
 use crate::limits::BOUNDARY_BYTES_MAX;
 
-/// Ids, versions and timestamps stay below this, so that counting on cannot overflow.
+/// Upper limit for ids, versions and timestamps, so that incrementing them cannot overflow.
 const NUMBER_MAX: u64 = u64::MAX >> 1;
-/// The same for sizes and milliseconds, which are summed up or shifted.
+/// Upper limit for sizes and milliseconds, so that summing or shifting them cannot overflow.
 const AMOUNT_MAX: u64 = NUMBER_MAX >> 18;
-/// An address, or the name of a zone.
+/// Maximum length of an address or a zone name.
 const NAME_BYTES_MAX: usize = 4096;
 
-/// Says what is wrong with a batch.
+/// Validates a Raft batch. The error names the invalid part.
 pub(super) fn check(batch: &RaftBatch) -> Result<(), &'static str> {
     let parts = [
         (batch.from.as_ref().is_some_and(is_store), "the sender makes no sense"),
@@ -55,7 +57,7 @@ fn is_message(message: &GroupMessage) -> bool {
 
 fn is_operator(operator: &Order) -> bool {
     match &operator.what {
-        // An honest order may be out of date, so the group judges its range.
+        // A valid operator may be stale, so its split key is checked later, by the replica.
         Some(What::Split(right)) => is_id(right.id) && right.peers.iter().all(is_peer),
         Some(What::Members(members)) => members.learners.iter().all(is_peer),
         Some(What::ReadableFrom(from)) => operator.outcomes_from.max(*from) <= NUMBER_MAX,

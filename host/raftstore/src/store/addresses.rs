@@ -1,13 +1,14 @@
-//! Where the other stores are, across restarts and moves.
+//! Tracks the addresses of other stores, across restarts and address changes.
 //!
-//! Raft messages go to one address for each store. In order of precedence, it comes from: the store's own messages, this store's
-//! rows, its replica of the control region, the hints that it was started with, and what other stores report.
+//! Raft messages go to one address per store. Its sources, in order of precedence, are: that store's own messages, this
+//! store's metadata rows, the local replica of the control region, the startup hints, and reports from other stores.
 //!
-//! 1. A hint never replaces a known address, so a wrong hint cannot keep a member from its cluster.
-//! 2. Any other address at which a silent store may be gets a *probe*: a batch without messages. A store that accepts a probe
-//!    learns the sender's address and answers with its next heartbeat. Any other store, or one of another cluster, refuses it.
-//! 3. A store's first address is durable with its disk id. A later one is flushed in the background; if a crash loses it, the
-//!    store is found again as one that has moved.
+//! 1. A hint never replaces a known address, so a wrong hint cannot cut a member off from its cluster.
+//! 2. Every other candidate address of an unresponsive store is sent a *probe*: a Raft batch without messages. The
+//!    intended store learns the sender's address and replies with its next heartbeat. Any other store rejects the
+//!    probe.
+//! 3. A store's first address is persisted together with its disk id. Later ones are flushed in the background; if a
+//!    crash loses one, the store is rediscovered as if it had moved.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,32 +20,33 @@ use super::{Store, StoreOptions};
 use crate::group::{Now, control};
 use crate::rows;
 
-/// Each probe opens a connection, so a round has at most this many. The next round continues where it stopped.
+/// Maximum number of probes per round, since each opens a connection. The next round continues with the remaining
+/// addresses.
 const PROBES_MAX: usize = 32;
-/// For so many ticks after a start or a new address, every heartbeat has a round of probes.
+/// For this many ticks after startup or after learning a new address, probes are sent with every store heartbeat.
 const EAGER_TICKS: u64 = 40 * HEARTBEAT_TICKS;
-/// Ticks between later rounds: a store that is gone for good stays silent.
+/// Ticks between later probe rounds. They are rarer because a store that is permanently gone never responds.
 const LAZY_TICKS: u64 = 8 * HEARTBEAT_TICKS;
-/// Reported addresses that are kept for one store.
+/// Maximum number of reported candidate addresses kept per store.
 const REPORTED_MAX: usize = 4;
 
-/// The addresses that are not in use, and what is known to be on the disk.
+/// Candidate addresses of other stores, and the addresses that are persisted.
 #[derive(Debug, Default)]
 pub(super) struct AddressBook {
-    /// What the rows hold, this store's own address included.
+    /// The persisted address of each store, including this one.
     stored: BTreeMap<u64, String>,
-    /// Store id and address, from the options. Id 0 means that the id is unknown.
+    /// Configured hints, as store id (0 = unknown) and address.
     hints: BTreeSet<(u64, String)>,
-    /// What others said of silent stores, oldest first.
+    /// Addresses that other stores reported for unresponsive stores, oldest first.
     reported: BTreeMap<u64, Vec<String>>,
-    /// The tick at which the last new address came.
+    /// The tick at which the last new candidate address was learned.
     changed: u64,
-    /// Probes that were sent so far.
+    /// The total number of probes sent, which rotates the start of each round.
     sent: usize,
 }
 
 impl AddressBook {
-    /// The book of a store that opens, and the address to use for each other store.
+    /// Loads the address book at startup. Also returns the address to use for each other store.
     pub fn open<V: Vfs, I: MemIndex>(
         db: &Db<V, I>,
         options: &StoreOptions,
@@ -61,7 +63,7 @@ impl AddressBook {
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// Takes more hints, like those of [`StoreOptions::others`].
+    /// Adds address hints, like those of [`StoreOptions::others`].
     #[cfg(feature = "server")]
     pub(crate) fn add_hints(&mut self, hints: Vec<StoreInfo>) {
         for StoreInfo { id, address, .. } in hints {
@@ -72,7 +74,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         (self.heartbeat_is_due, self.book.changed) = (true, self.ticks);
     }
 
-    /// Takes an address that no member has confirmed as its own.
+    /// Records an unconfirmed address for `store`. It is used only if none is known; otherwise it becomes a probe
+    /// target.
     pub(super) fn add_reported_address(&mut self, store: u64, address: &str) {
         if store == 0 || store == self.options.id || address.is_empty() {
             return;
@@ -89,14 +92,14 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
     }
 
-    /// Every id and address that this store has for other stores.
+    /// Returns all known and candidate addresses of other stores, with their ids.
     pub(super) fn all_addresses(&self) -> BTreeSet<(u64, &str)> {
         let hints = self.book.hints.iter().map(|(id, address)| (*id, &address[..]));
         let reported = self.book.reported.iter().flat_map(|(id, all)| all.iter().map(|at| (*id, &at[..])));
         self.others().chain(hints).chain(reported).filter(|(id, _)| *id != self.options.id).collect()
     }
 
-    /// The probes that are due, each with its address. To be called after each [`super::Event::Tick`].
+    /// Returns the address probes that are due, each with its destination. Call it after each [`super::Event::Tick`].
     pub fn probes(&mut self, now: Now) -> Vec<(String, RaftBatch)> {
         let period = if self.ticks < self.book.changed + EAGER_TICKS { HEARTBEAT_TICKS } else { LAZY_TICKS };
         if self.identity.is_none() || !self.ticks.is_multiple_of(period) {
@@ -111,12 +114,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         probes
     }
 
-    /// Silent stores, with the addresses at which they may be.
+    /// Returns the unresponsive stores, each with its candidate addresses.
     fn probe_targets(&self) -> BTreeSet<(u64, &str)> {
         let heard: BTreeSet<&str> =
             self.others().filter(|(id, _)| !self.is_silent(*id)).map(|(_, address)| address).collect();
         let mut targets = self.all_addresses();
-        // A hint may have no id, or the wrong one. If nobody answers, the members may also have swapped their addresses.
+        // A hint may have no id or a wrong one, so try it for every member. If no store responds, members may also have
+        // swapped addresses.
         let hints = self.book.hints.iter().map(|(_, address)| &address[..]);
         let swapped = self.book.stored.values().map(String::as_str).filter(|_| heard.is_empty());
         for address in hints.chain(swapped) {
@@ -130,7 +134,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         targets
     }
 
-    /// Writes the addresses that have changed: this store's own, and those of the stores that it hears.
+    /// Persists changed addresses: this store's own, and those of responsive stores.
     pub(super) fn save_addresses(&mut self) -> Result<()> {
         let heard = self.others().filter(|(id, _)| !self.is_silent(*id));
         let heard = heard.filter_map(|(id, address)| Some((id, *self.disks.get(&id)?, address)));
@@ -142,7 +146,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             .collect();
         let mut batch = WriteBatch::new();
         changed.iter().try_for_each(|known| rows::put_store(&mut batch, known))?;
-        // A write that the database refuses now is repeated with the next heartbeat.
+        // If the engine cannot take the write now, it is retried with the next heartbeat.
         if !changed.is_empty() && self.try_write(&batch)?.is_some() {
             changed.into_iter().for_each(|known| self.address_is_stored(known));
             self.flush_at = Some(self.ticks);
@@ -150,7 +154,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(())
     }
 
-    /// This row was written.
+    /// Records that a store's address has been written to its metadata row.
     pub(super) fn address_is_stored(&mut self, known: KnownStore) {
         self.book.reported.remove(&known.store);
         self.book.stored.insert(known.store, known.address);

@@ -1,19 +1,21 @@
-//! What a store knows of cluster time and of the wall clocks of the others. A new leader of the control region starts from that.
+//! A store's estimate of cluster time, and its view of other stores' wall clocks. A new leader of the control region
+//! starts the TSO from these.
 //!
-//! Every Raft batch carries the sender's wall clock and its *estimate* of cluster time: the last reading that it received, plus
-//! its monotonic time since. Each leader starts a clock of its own, named by its term.
+//! Every Raft batch carries the sender's wall clock and its *estimate* of cluster time: the last reading it received,
+//! plus the monotonic time since. Each leader of the control region starts its own clock, identified by its term.
 //!
-//! 1. An estimate is a lower bound of that clock: messages take time, and drift is subtracted. So a change of leader can lose some
-//!    milliseconds, and never gains any. A key with a time to live does not expire early.
-//! 2. A reading of a later term replaces any estimate, also a higher one.
-//! 3. Wall clocks count only where a majority agrees, and move cluster time only by the length of a full stop.
+//! 1. An estimate is a lower bound on that clock, because messages take time and the maximum drift is subtracted. A
+//!    leader change can therefore lose a few milliseconds but never gains any, so no TTL expires early.
+//! 2. A reading from a later term replaces any estimate, even a higher one.
+//! 3. Wall clocks count only where a majority agrees. They advance cluster time only by the duration of a full cluster
+//!    outage.
 //!
-//! | a new leader has | cluster time goes on from |
+//! | the new leader has | cluster time continues from |
 //! |---|---|
-//! | an estimate of the clock that wrote the last window, or of a later one | that estimate |
-//! | an estimate of an earlier clock, which may be ahead | the last window |
-//! | none, nor have its voters: a full stop | the last window, plus the wall time since |
-//! | a last window of an earlier release, which has no offset | the same |
+//! | an estimate of the clock that wrote the last TSO window, or of a later clock | that estimate |
+//! | an estimate of an earlier clock, which may be ahead | the last TSO window |
+//! | no estimate, and neither have its voters: a full outage | the last TSO window, plus the wall time since |
+//! | a last TSO window from an older release, without a clock offset | as for a full outage |
 
 use std::collections::BTreeMap;
 
@@ -26,31 +28,35 @@ use crate::data::Data;
 use crate::group::{Now, Reply, control};
 use crate::planted::{self, Bug};
 
-/// Monotonic clocks differ by less than one part in so many.
+/// Monotonic clocks are assumed to drift apart by less than one part in this many.
 const DRIFT: u64 = 1000;
-/// A lower reading from the leader is taken for a late message, unless the estimate is older than this.
+/// A reading from the leader that is below the estimate is ignored as a delayed message, unless the estimate is older
+/// than this.
 const ESTIMATE_MS: u64 = 1000;
-/// Estimates of other followers count once the leader has been silent for so long, which is less than an election takes.
+/// Other followers' estimates are used only after the leader has been silent for this long, which is shorter than an
+/// election timeout.
 const SILENCE_MS: u64 = 250;
-/// The wall clock of a store counts for so long after its last message. Beats come more often.
+/// A store's wall clock reading stays valid for this long. Store heartbeats are more frequent.
 const WALL_MS: u64 = 3000;
-/// Wall clocks agree if they differ by less.
+/// Two wall clocks agree if they differ by less than this.
 const SKEW_MS: u64 = 1000;
-/// After a full stop, a leader waits so long for missing stores if the others are no majority, or disagree.
+/// After a full outage, how long a new leader waits for missing stores if no majority of wall clocks agrees.
 const WITNESS_MS: u64 = 3000;
-/// A command may name a timestamp so far above the estimate. Writes would have to wait for the time of an invented one.
+/// How far a command's timestamp may exceed the estimate. A bogus future timestamp would make writes wait until that
+/// time.
 const LEAD_MS: u64 = 500;
-/// The cluster level from which all leaders send readings.
+/// The first cluster version in which all leaders send clock readings.
 const MIN_CLUSTER_VERSION: u32 = 4;
 
-/// The estimate of cluster time.
+/// A store's estimate of cluster time.
 #[derive(Debug, Default)]
 pub(super) struct Clock {
-    /// The reading that it rests on, and the monotonic time of that. `is_source`: this store started that clock.
+    /// The reading that the estimate is based on, and the monotonic time when it arrived. `is_source` is set if this
+    /// store started the clock.
     base: Option<(ClockReading, u64)>,
-    /// When the store that started it was last heard.
+    /// The monotonic time of the last reading from the leader that started the clock.
     source_heard_ms: u64,
-    /// Since when this store leads without a clock, and in which term.
+    /// The monotonic time and the term since which this store has been leader without having started its clock.
     waits_since: Option<(u64, u64)>,
 }
 
@@ -62,14 +68,15 @@ impl Clock {
         Some(ClockReading { time_ms: base.time_ms + passed_ms - drift_ms, ..base })
     }
 
-    /// The highest timestamp that a command may name now, in a cluster of this level.
+    /// Returns the highest timestamp that a command may carry now. There is no bound in older cluster versions.
     pub fn timestamp_bound(&self, mono_ms: u64, cluster_version: u32) -> u64 {
         let estimate = self.reading(mono_ms).filter(|_| cluster_version >= MIN_CLUSTER_VERSION);
         estimate.map_or(u64::MAX, |estimate| (estimate.time_ms + LEAD_MS) << control::COUNTER_BITS)
     }
 
     pub fn on_reading(&mut self, mono_ms: u64, heard: ClockReading) {
-        // Both sides round to milliseconds. Without the subtraction two stores could drive each other ahead.
+        // Subtract 1 ms because both stores round to milliseconds, and could otherwise push each other's estimates
+        // ahead.
         let time_ms = heard.time_ms.saturating_sub(1);
         let counts = match self.reading(mono_ms).zip(self.base) {
             None => true,
@@ -86,7 +93,8 @@ impl Clock {
         }
     }
 
-    /// Starts the clock of `term`, and gives its time. `None`: not yet.
+    /// Starts the clock for `term` and returns its initial time; `None` while still waiting for other stores' wall
+    /// clocks.
     fn start(&mut self, mono_ms: u64, term: u64, last: &TimeWindow, wall_clocks: &WallClocks) -> Option<u64> {
         let time_ms = match self.reading(mono_ms).filter(|_| last.term != 0) {
             _ if planted::is(Bug::NewLeadersFollowWallClocks) => wall_clocks.nearest_to(0),
@@ -98,7 +106,7 @@ impl Clock {
                 if wall_clocks.is_disputed() && mono_ms < since_ms + WITNESS_MS {
                     return None;
                 }
-                // In doubt the stop was short: keys live longer then.
+                // If the wall clocks disagree, assume the shortest outage, so that keys expire late rather than early.
                 last.time_ms + wall_clocks.nearest_to(last.wall_ms).saturating_sub(last.wall_ms)
             }
         };
@@ -107,17 +115,17 @@ impl Clock {
     }
 }
 
-/// The wall clocks of all stores that were heard lately, this one included.
+/// The wall clocks of this store and of all stores heard from recently.
 #[derive(Clone)]
 struct WallClocks {
     by_store: BTreeMap<u64, u64>,
-    /// Stores that count for a majority and are not among them.
+    /// The number of stores that count towards a majority but have no recent reading.
     missing: usize,
 }
 
 impl WallClocks {
-    /// The lowest and the highest time that is possible if only a minority of all clocks is wrong. With all of an odd number heard,
-    /// both are the median.
+    /// Returns the lowest and highest possible true time, assuming that only a minority of all clocks is wrong. If the
+    /// number of stores is odd and none is missing, both are the median.
     fn range(&self) -> (u64, u64) {
         let mut sorted: Vec<u64> = self.by_store.values().copied().collect();
         sorted.sort_unstable();
@@ -128,13 +136,13 @@ impl WallClocks {
         }
     }
 
-    /// The majority's time: `expected_ms`, unless a majority says that it is later, or that it is earlier.
+    /// Returns the majority's wall time: `expected_ms`, unless a majority of clocks is later or a majority is earlier.
     fn nearest_to(&self, expected_ms: u64) -> u64 {
         let (lowest, highest) = self.range();
         expected_ms.clamp(lowest, highest)
     }
 
-    /// The stores of the map that are not among them, but for those that an operator has sent away.
+    /// Counts the cluster's in-service stores that have no recent reading.
     fn absent(&self, data: &dyn Data) -> Result<usize> {
         let states = control::map::states(data)?;
         let counts = |id: &u64| states.get(id).is_none_or(|state| *state == StoreState::Good);
@@ -142,7 +150,7 @@ impl WallClocks {
         Ok(ids.filter(|id| counts(id) && !self.by_store.contains_key(id)).count())
     }
 
-    /// Could a missing store settle a disagreement?
+    /// Returns whether the clocks disagree, and a missing store could settle the disagreement.
     fn is_disputed(&self) -> bool {
         let (lowest, highest) = self.range();
         self.missing > 0 && highest - lowest >= SKEW_MS
@@ -150,7 +158,8 @@ impl WallClocks {
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// Its estimate of cluster time, in milliseconds; `None` if it has heard none since its start.
+    /// Returns this store's estimate of cluster time in milliseconds; `None` if it has received no reading since it
+    /// started.
     pub fn cluster_time_ms(&self, now: Now) -> Option<u64> {
         self.clock.reading(now.mono_ms).map(|reading| reading.time_ms)
     }
@@ -165,11 +174,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 group.region().peers.iter().filter(|peer| group.raft().members().voters.contains(&peer.id));
             voters.filter(|peer| !by_store.contains_key(&peer.store)).count()
         });
-        // Stores without a vote may be away for long, and must not keep the offset from changing.
+        // Count only missing voters: other stores may be down for a long time, and must not block a change of the clock
+        // offset.
         WallClocks { by_store, missing }
     }
 
-    /// Before each turn of the control region: a new leader here gets its clock. Gives `now` with the wall time of the majority.
+    /// Starts the clock if this store has newly become the control region's leader. Called before each step of that
+    /// region. Returns `now` with the majority's wall time.
     pub(super) fn keep_time(&mut self, now: Now) -> Result<Now> {
         let Some(term) = self.groups.get_mut(&control::REGION).and_then(|group| group.serving_term()) else {
             return Ok(now);
@@ -178,7 +189,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let Some(group) = self.groups.get_mut(&control::REGION) else { return Ok(now) };
         if group.expected_wall_ms(now).is_none() {
             let last = control::tso::last_window(&self.db)?;
-            // A jump of cluster time cannot be undone, so it takes a majority of all stores. The first clock has nothing else to go by.
+            // A jump in cluster time is irreversible, so it needs a majority of all stores. A new cluster's first clock
+            // can only use the voters.
             let missing = if last.term == 0 { wall_clocks.missing } else { wall_clocks.absent(&self.db)? };
             let all = WallClocks { missing, ..wall_clocks.clone() };
             if let Some(time_ms) = self.clock.start(now.mono_ms, term, &last, &all) {
@@ -188,7 +200,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(Now { unix_ms: wall_clocks.nearest_to(group.expected_wall_ms(now).unwrap_or(now.unix_ms)), ..now })
     }
 
-    /// Adds to an overview of the cluster which wall clocks are wrong.
+    /// Fills in each store's clock skew in a cluster overview reply.
     pub(super) fn report_skews(&self, now: Now, reply: &mut Reply) {
         let Reply::Answer(Answer::OverviewAnswer(overview)) = reply else { return };
         let expected = self.groups.get(&control::REGION).and_then(|group| group.expected_wall_ms(now));

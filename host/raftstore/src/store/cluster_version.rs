@@ -1,10 +1,11 @@
-//! Levels: how stores of two builds work together.
+//! The cluster version, which lets stores of different releases work together during a rolling upgrade.
 //!
-//! Each store says which level it knows. When all know a higher one, the control region writes that down, and every message
-//! passes it on. It never falls.
+//! Each store reports the highest version it supports. Once all support a higher one, the control region records it and
+//! every Raft batch propagates it. The cluster version never decreases.
 //!
-//! 1. A store notes the level on its disk before anything of that level is applied. An older build refuses that disk.
-//! 2. A store that knows less than the cluster's level is not heard.
+//! 1. A store writes the new version to its disk before it applies anything that needs it. An older release then
+//!    refuses to open that disk.
+//! 2. Messages from a store that does not support the cluster version are ignored.
 
 use nokv_db::{MemIndex, Result, Vfs, WriteBatch};
 use nokv_proto::v1::StoreIdentity;
@@ -12,16 +13,17 @@ use nokv_proto::v1::StoreIdentity;
 use super::Store;
 use crate::rows;
 
-/// The highest level that this build knows. `region.proto` says what each one brings.
+/// The highest cluster version that this build supports. `region.proto` lists the features of each version.
 pub const CLUSTER_VERSION: u32 = 4;
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// The level that all stores know, as far as this one has heard.
+    /// Returns the cluster version as far as this store knows: the highest version that all stores support.
     pub const fn cluster_version(&self) -> u32 {
         self.cluster_version
     }
 
-    /// All stores know `level`. False if the database cannot note that now.
+    /// Raises the cluster version to `level`. Returns false if this build does not support it, or the engine cannot
+    /// take the write now.
     pub(super) fn raise_cluster_version(&mut self, level: u32) -> Result<bool> {
         let Some(identity) = self.identity.filter(|_| level > self.cluster_version) else { return Ok(true) };
         let mut batch = WriteBatch::new();

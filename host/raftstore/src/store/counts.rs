@@ -1,4 +1,4 @@
-//! The replicas of a store by their state, for the statistics.
+//! Counts a store's replicas by state, for the statistics.
 
 use nokv_db::stats::RegionStatsSnapshot;
 use nokv_db::{MemIndex, Vfs};
@@ -6,7 +6,8 @@ use nokv_db::{MemIndex, Vfs};
 use super::Store;
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// Its replicas: new ones wait for their data, and a removed one is a tombstone once its removal is flushed.
+    /// Counts the replicas by state. A `new` replica is waiting for its data; a removed one becomes a `tombstone` once
+    /// its removal is flushed.
     pub fn region_counts(&self) -> RegionStatsSnapshot {
         let regions = self.running.keys().filter_map(|id| self.groups.get(id)).map(|group| group.region());
         let new =

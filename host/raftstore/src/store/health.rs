@@ -1,12 +1,13 @@
-//! How this store and the others are doing. A sick one gives its leaders away by itself.
+//! Tracks the disk health of this store and the others. A degraded store transfers its leaders away without waiting for
+//! the scheduler.
 //!
-//! | the disk | how it is seen | what follows |
+//! | disk fault | detection | response |
 //! |---|---|---|
-//! | hangs in a sync | the store falls silent | the others elect new leaders |
-//! | is slow | for seconds, syncs take several times those of the others | its leaders leave |
-//! | takes no flushes | for seconds, nothing can be applied | its leaders leave |
-//! | is full | only the reserve is free | leaders and replicas leave; without a majority that has room, only deletes are taken |
-//! | is exhausted | half of the reserve is used | it gets no entries that others can commit without it; replicas that fall behind are removed |
+//! | hangs in a sync | the store's heartbeats stop | the other stores elect new leaders |
+//! | slow | for seconds, syncs take several times as long as on other stores | leaders move away |
+//! | flushes stall | for seconds, no entries can be applied | leaders move away |
+//! | full | only the reserve is free | leaders and replicas move away; a region without a majority that has space accepts only deletes |
+//! | exhausted | half of the reserve is used | the store is sent no entries that can commit without it; replicas that fall behind are removed |
 
 use std::collections::BTreeMap;
 
@@ -17,15 +18,16 @@ use super::heartbeat::SILENT_TICKS;
 use super::{Store, StoreOptions};
 use crate::group::{Group, Now, control};
 
-/// Syncs are averaged over so long.
+/// Sync latency is averaged over windows of this length.
 const WINDOW_MS: u64 = 1000;
-/// A disk is slow if they take this long, and so many times those of the middle one of the others, for so many windows.
+/// A disk is slow if, for `SLOW_WINDOWS` consecutive windows, its mean sync latency is at least `SLOW_MS` and
+/// `SLOW_FACTOR` times the median of the other stores.
 const SLOW_MS: u64 = 40;
 const SLOW_FACTOR: u64 = 5;
 const SLOW_WINDOWS: u32 = 3;
-/// A database is stalled if it takes no write for so long.
+/// The engine counts as stalled after rejecting writes for this long.
 const STALL_MS: u64 = 3000;
-/// A store that was slow or stalled counts as that for so long: without leaders it may look better than it is.
+/// A slow or stalled store stays degraded for this long, because without leaders it may look healthier than it is.
 const RECOVERY_MS: u64 = 30_000;
 
 struct PeerHealth {
@@ -38,25 +40,25 @@ struct PeerHealth {
 pub(super) struct Health {
     state: Sickness,
     free_bytes: Option<u64>,
-    /// Slow or stalled, and until when.
+    /// The last detected slowness or stall, and the time until which the store stays degraded.
     recovering: Option<(Sickness, u64)>,
-    /// When the sync of this turn began.
+    /// The start time of the sync in progress.
     pub syncing_ms: Option<u64>,
-    /// Since when the database refuses writes, and when it did last.
+    /// The times of the first and the latest rejected write in the current stall.
     refusing: Option<(u64, u64)>,
-    /// The start of this window, its syncs and their time.
+    /// The current window: its start time, number of syncs and total sync time.
     window: (u64, u64, u64),
     sync_ms: u64,
     slow_windows: u32,
     others: BTreeMap<u64, PeerHealth>,
-    /// One of them has fallen silent, or is back.
+    /// Set when another store has stopped or resumed sending heartbeats.
     pub has_changed: bool,
-    /// Stores whose disks are full, this one too.
+    /// The ids of all stores with full disks, including this one.
     pub full: Vec<u64>,
 }
 
 impl Health {
-    /// The sync of this turn is done, if there was one.
+    /// Records the latency of the sync that has just finished, if any, and updates slow-disk detection.
     pub fn synced(&mut self, now_ms: u64) {
         let Some(began_ms) = self.syncing_ms.take() else { return };
         let (since_ms, count, sum_ms) = self.window;
@@ -77,7 +79,7 @@ impl Health {
         }
     }
 
-    /// The database took committed entries, or refused them.
+    /// Records whether the engine accepted a batch of committed entries, for stall detection.
     pub fn applied(&mut self, is_taken: bool, now_ms: u64) {
         let goes_on = self.refusing.filter(|(_, last_ms)| now_ms < last_ms + STALL_MS);
         let since_ms = goes_on.map_or(now_ms, |(since_ms, _)| since_ms);
@@ -94,11 +96,11 @@ impl Health {
             .is_none();
     }
 
-    /// Its part of a beat.
+    /// Returns a store heartbeat with the health fields filled in.
     pub fn heartbeat(&self, options: &StoreOptions) -> Beat {
         Beat {
             sick: self.state.into(),
-            // A store without data has so little to write that any other would look slow.
+            // A store without data regions writes so little that every other store would look slow in comparison.
             sync_ms: if options.no_data { 0 } else { self.sync_ms.max(1) },
             free_bytes: self.free_bytes.map_or(0, |free| free.max(1)),
             reserve_bytes: options.reserve_bytes,
@@ -110,7 +112,8 @@ impl Health {
         self.others.get(&store).map(|other| other.state)
     }
 
-    /// Is `store` to get no data of this region?
+    /// Returns whether to withhold the region's entries and snapshots from `store`: its disk is exhausted and the
+    /// region can commit without it.
     pub fn withholds_data(&self, store: u64, group: &Group) -> bool {
         let (region, members) = (group.region(), group.raft().members());
         let has_space = |store: u64| self.of(store).is_some_and(|state| state != Sickness::Exhausted);
@@ -126,17 +129,18 @@ impl Health {
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// Why it should not lead, if there is a reason.
+    /// Returns the health of this store's disk. A degraded store should not lead regions.
     pub const fn disk_health(&self) -> Sickness {
         self.health.state
     }
 
-    /// Have several beats of another store failed to come?
+    /// Returns whether another store has missed several heartbeats.
     pub(super) fn is_silent(&self, store: u64) -> bool {
         store != self.options.id && self.health.of(store).is_none()
     }
 
-    /// Looks at the disk, and at what is known of the others.
+    /// Checks free disk space, updates this store's health, and expires the state of stores whose heartbeats have
+    /// stopped.
     pub(super) fn check_health(&mut self, now: Now) {
         let (engine, health) = (self.db.engine(), &mut self.health);
         let heard = health.others.len();
@@ -160,7 +164,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         health.full = all.filter(|(_, state)| *state >= Sickness::Full).map(|(id, _)| id).collect();
     }
 
-    /// If it is sick: hands each region that it leads to a store that is well.
+    /// If this store is degraded, transfers leadership of each region to a caught-up voter on a healthy store.
     pub(super) fn evict_leaders(&mut self) {
         if self.health.state == Sickness::Well {
             return;

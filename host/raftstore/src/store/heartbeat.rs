@@ -1,4 +1,4 @@
-//! What a store says of itself about once a second, and what the control region asks of it in return.
+//! Store heartbeats, sent about once a second, and the scheduling operators that the control region sends in return.
 
 use nokv_db::{CfId, MemIndex, Result, Vfs};
 use nokv_proto::Bytes;
@@ -11,19 +11,19 @@ use crate::limits::BOUNDARY_BYTES_MAX;
 use crate::planted::{self, Bug};
 use crate::region::{epoch, upper};
 
-/// Ticks from one beat to the next.
+/// Ticks between store heartbeats.
 pub(super) const HEARTBEAT_TICKS: u64 = 16;
-/// Idle regions are left out of beats, but for one in so many ticks.
+/// Ticks between full heartbeats. Other heartbeats may omit hibernating regions.
 pub(super) const FULL_HEARTBEAT_TICKS: u64 = 4 * HEARTBEAT_TICKS;
-/// A store is silent after so many ticks without a beat.
+/// A store counts as unresponsive after this many ticks without a heartbeat.
 pub(super) const SILENT_TICKS: u64 = 3 * HEARTBEAT_TICKS;
-/// A replica that heard of no leader for so long may have been removed.
+/// A replica without a leader for this many ticks is reported, because it may have been removed from its region.
 pub(super) const LOST_TICKS: u64 = 100;
-/// Regions whose size is looked at for a beat, beside those that have none yet.
+/// Number of cached region sizes that are refreshed per heartbeat.
 const SIZES: usize = 16;
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// Forgets the sizes of the next regions, so that the beat measures them again.
+    /// Drops the next few cached region sizes in round-robin order, so that the heartbeat measures them again.
     pub(super) fn age_sizes(&mut self) {
         let behind = self.sizes.range(self.sized + 1..).chain(self.sizes.range(..=self.sized));
         for region in behind.map(|(region, _)| *region).take(SIZES).collect::<Vec<_>>() {
@@ -32,7 +32,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
     }
 
-    /// Bytes of a region, and the key that halves it if it is too large.
+    /// Returns a region's approximate size in bytes, and its split key if it is too large.
     fn size(&mut self, region: u64) -> Result<(u64, Bytes)> {
         if let Some(size) = self.sizes.get(&region) {
             return Ok(size.clone());
@@ -49,11 +49,11 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(self.sizes.entry(region).or_insert((bytes, split_key.unwrap_or_default().into())).clone())
     }
 
-    /// Adds a region that is led here.
+    /// Adds the report of a region that this store leads to the heartbeat.
     fn report(&mut self, region: u64, heartbeat: &mut Beat) -> Result<()> {
         let (bytes, by_size) = self.size(region)?;
         let Some(group) = self.groups.get_mut(&region) else { return Ok(()) };
-        // Half of what is split, so that neither undoes the other.
+        // Merge only up to half the split size, so that merges and splits do not undo each other.
         let merge_bytes = if group.load().is_busy() { 0 } else { self.options.split_bytes / 2 };
         let mut report = RegionReport { bytes, merge_bytes, ..group.report() };
         if !by_size.is_empty() {
@@ -62,14 +62,14 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         report.cut.truncate(BOUNDARY_BYTES_MAX);
         heartbeat.verdicts.extend(group.verdicts());
         let range = group.region().clone();
-        // Who gets no entries does not catch up, however few it lacks.
+        // A peer from which entries are withheld cannot catch up, however small its lag.
         let starves = |peer: &&Peer| {
             self.health.withholds_data(peer.store, group) && !group.raft().is_caught_up(peer.id)
         };
         for peer in range.peers.iter().filter(starves) {
             report.ready.retain(|id| *id != peer.id);
         }
-        // An idle leader does not notice who stops answering.
+        // A hibernating leader does not notice unresponsive peers, so rely on store heartbeats.
         report
             .ready
             .retain(|id| range.peers.iter().any(|peer| peer.id == *id && !self.is_silent(peer.store)));
@@ -98,7 +98,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let idle = self.idle.keys().take_while(|_| !heartbeat.brief);
         for (region, group) in self.running.keys().chain(idle).filter_map(|id| self.groups.get_key_value(id))
         {
-            // Also during a step: the safe point can move in time with the beats.
+            // Report the region even while an admin command is pending: safe point updates can coincide with every
+            // heartbeat.
             if group.raft().serves() && (group.serves() || !planted::is(Bug::StepsHideRegions)) {
                 led.push(*region);
             }
@@ -116,7 +117,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(())
     }
 
-    /// The beat as another store gets it. Only the leader of the control region needs to hear of other regions than its own.
+    /// Tailors the heartbeat for `store`. Only the control region's leader needs all region reports; other stores get
+    /// at most the control region's.
     pub(super) fn heartbeat_for(&self, store: u64, heartbeat: &Beat) -> Beat {
         let control = usize::from(heartbeat.led.first().is_some_and(|first| first.id == control::REGION));
         let sends_all =
@@ -134,7 +136,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
     }
 
-    /// Takes what a store says of itself.
+    /// Handles a store heartbeat, from another store or from this one.
     pub(super) fn on_store_heartbeat(&mut self, now: Now, from: &StoreInfo, heartbeat: &Beat) -> Result<()> {
         let is_own = from.id == self.options.id;
         if !is_own {
@@ -142,7 +144,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.on_idle_report(from.id, &heartbeat.idle);
         }
         if heartbeat.led.iter().any(|region| region.id == control::REGION) {
-            // A new leader knows nothing yet.
+            // A new control region leader has no region reports yet, so send it a full heartbeat.
             self.heartbeat_is_due |= self.control_store.replace(from.id) != Some(from.id);
             self.heartbeat_is_due |=
                 std::mem::replace(&mut self.control_knows_all_regions, heartbeat.knows_all)
@@ -156,7 +158,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(())
     }
 
-    /// Sends what the control region asks of stores.
+    /// Sends the scheduler's pending operators to their stores, and handles those for this store.
     pub(super) fn dispatch_operators(&mut self, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
         let orders = self.groups.get_mut(&control::REGION).map(Group::take_operators).unwrap_or_default();
         for (store, operator) in orders {
@@ -169,7 +171,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(())
     }
 
-    /// Does what the control region asks for.
+    /// Executes a scheduling operator on a local replica.
     pub(super) fn handle_operator(
         &mut self,
         now: Now,

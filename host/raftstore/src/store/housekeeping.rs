@@ -1,4 +1,4 @@
-//! What a store does at intervals: the Raft clocks, sweeps, and the log.
+//! Periodic work: Raft ticks, MVCC garbage collection, log truncation and file cleanup.
 
 use nokv_db::{Error, MemIndex, Position, RecordKind, Result, Vfs};
 use nokv_proto::Message;
@@ -12,19 +12,19 @@ use crate::group::raft::Role;
 use crate::planted::{self, Bug};
 use crate::snapshot;
 
-/// Ticks from one look at the disk to the next.
+/// Ticks between disk health checks.
 const HEALTH_TICKS: u64 = 4;
-/// Ticks from one look at the log to the next.
+/// Ticks between log truncations.
 const LOG_TICKS: u64 = 64;
-/// What was deleted is flushed after so many ticks, if no other write does it: only then does its space come back.
+/// After a delete, the memtable is flushed within this many ticks, because disk space is reclaimed only after a flush.
 const FLUSH_TICKS: u64 = 300;
-/// A received snapshot waits for its message for at least so many ticks.
+/// A received snapshot file is kept for at least this many ticks while its Raft message has not arrived.
 const FILE_TICKS: u64 = 400;
-/// Rows that the sweeps of all regions look at in a tick.
+/// Number of rows that garbage collection examines per tick, across all regions.
 const GC_ROWS_PER_TICK: usize = 1000;
-/// All groups together keep as much of their logs in memory as so many may by themselves.
+/// Soft memory limit for all in-memory Raft logs together, as a multiple of the limit for one region.
 const LOGS_KEPT: usize = 4;
-/// ... and no more than so many, however far members lag.
+/// Hard memory limit for all in-memory Raft logs, as the same kind of multiple. It applies however far followers lag.
 const LOGS_KEPT_MAX: usize = 16;
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
@@ -35,7 +35,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
         self.watch_idle();
         self.tick_groups(now)?;
-        // A leader that was deposed sends no snapshots: what they pin goes.
+        // A deposed leader sends no snapshots, so release the engine snapshots that its exports hold.
         let groups = &self.groups;
         self.exports
             .retain(|(region, _), _| groups.get(region).is_some_and(|g| g.raft().role() == Role::Leader));
@@ -68,14 +68,14 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(())
     }
 
-    /// Removes received snapshots whose message was lost or refused.
+    /// Removes received snapshot files whose Raft message was lost or rejected.
     fn remove_unused_files(&mut self) {
         let regions = self.installing.keys().chain(self.coming.keys());
         let busy: Vec<u64> = regions.filter_map(|region| Some(self.groups.get(region)?.peer())).collect();
         self.unused_files = snapshot::sweep_unused(&self.db, &busy, &self.unused_files);
     }
 
-    /// Data is being deleted.
+    /// Schedules a memtable flush, so that the space of deleted data is reclaimed.
     pub(super) fn flush_soon(&mut self) {
         self.flush_at.get_or_insert(self.ticks + FLUSH_TICKS);
     }
@@ -111,7 +111,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(())
     }
 
-    /// Bounds the memory of all logs together: short ones leave their share to the others.
+    /// Truncates the in-memory Raft logs to a shared budget of `logs` times the per-region limit. Short logs leave
+    /// their unused share to the others.
     fn trim_logs(&mut self, logs: usize, waits: bool) {
         let groups = self
             .groups
@@ -127,18 +128,18 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
     }
 
-    /// Lets go of the log what all replicas have flushed.
+    /// Releases the WAL segments whose records all replicas have flushed.
     fn clean_log(&mut self) -> Result<()> {
         self.drop_logs_of_removed();
         let is_hasty = planted::is(Bug::LogGoesBeforeFlush);
         self.log.flushed(if is_hasty { self.db.published_seq() } else { self.db.engine().flushed_seq() });
         let Some(end) = self.db.wal().end() else { return Ok(()) };
         match self.db.wal().release_typed_before(self.log.first().unwrap_or(end)) {
-            // It goes later: what is released makes room, but saying so takes some.
+            // Recording the release needs disk space itself, so retry later.
             Err(error) if error.is_no_space() => return Ok(()),
             released => released?,
         };
-        // What a quiet replica still needs must not keep old segments: it is written again at the end, all of them together.
+        // An inactive replica must not pin old segments: rewrite the records it still needs at the end of the log.
         for peer in self.log.behind(Position { segment: end.segment, offset: 0 }) {
             let group = self.groups.values().find(|group| group.peer() == peer);
             if peer == sync_counters::PEER
@@ -162,7 +163,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.log.forget(peer);
             let Some((vote, generation, entries)) = needed else { continue };
             self.log_entries(peer, generation, entries);
-            // ORDER: behind the entries that it calls committed.
+            // ORDER: write the commit index after the entries that it covers.
             let bytes = vote.encode_to_vec();
             self.records.push(Record { kind: RecordKind::RaftState, peer, bytes, last: None });
         }

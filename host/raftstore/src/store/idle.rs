@@ -1,13 +1,15 @@
-//! Idle groups have no clock and send nothing. The beat of their leader's store stands for all their heartbeats.
+//! Region hibernation. An idle region does not tick and sends no messages; its leader's store heartbeat replaces its
+//! Raft heartbeats.
 //!
-//! | an idle | wakes when |
+//! | a hibernating | wakes when |
 //! |---|---|
-//! | replica | a command, an order or a message comes, or a learner calls that hears of no leader |
-//! | leader | a store that lags is back, or a majority is silent |
-//! | follower | the beats of its leader's store stop, or stop naming the region |
+//! | replica | a command, operator or Raft message arrives, or a learner without a leader sends a wake-up |
+//! | leader | a lagging store comes back, or a majority stops responding |
+//! | follower | the heartbeats of the leader's store stop, or no longer list the region |
 //!
-//! A follower that wakes by itself wakes the other members: so a dead leader is replaced as fast as in a busy group. Sleep can
-//! only delay an election. No answer rests on it, for each is confirmed by a majority.
+//! A follower that wakes by itself also wakes the other members, so a dead leader is replaced as quickly as in an
+//! active region. Hibernation can only delay an election. It does not affect safety, because a majority confirms every
+//! reply.
 
 use nokv_db::{MemIndex, Vfs};
 use nokv_proto::v1::Idle;
@@ -16,32 +18,32 @@ use nokv_proto::v1::group_message::Note;
 use super::Store;
 use super::heartbeat::{FULL_HEARTBEAT_TICKS, HEARTBEAT_TICKS, SILENT_TICKS};
 
-/// A group goes idle after so many ticks without work.
+/// A region hibernates after this many ticks without work.
 const IDLE_TICKS: u64 = 40;
-/// Followers that wake in one tick because their leader is gone.
+/// Maximum number of hibernating replicas woken per tick after a store fails or returns.
 const WAKES_MAX: usize = 64;
 
-/// A group without a clock.
+/// The state of a hibernating replica.
 pub(super) struct IdleGroup {
-    /// The store of its leader, and the tick at which that last named the region.
+    /// The id of the leader's store. The next field is the tick at which its heartbeat last listed the region.
     leader: u64,
     reported_tick: u64,
-    /// The [`bit`] of each store with a replica.
+    /// A bitmask with the [`bit`] of each store that has a replica.
     stores: u64,
 }
 
-/// Stores that share one are only told of some regions too many.
+/// Maps a store id to one of 64 bits. A collision only makes a heartbeat list a few unnecessary regions.
 const fn bit(store: u64) -> u64 {
     1 << (store % 64)
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// How many of its replicas are idle.
+    /// Returns the number of hibernating replicas.
     pub fn idle_groups(&self) -> usize {
         self.idle.len()
     }
 
-    /// There is work for a group. False if there is no such group, or it must be left alone.
+    /// Wakes a replica and marks it as having work. Returns false if it does not exist or is installing a snapshot.
     pub(super) fn wake(&mut self, region: u64) -> bool {
         let is_here = self.groups.contains_key(&region) && !self.installing.contains_key(&region);
         if is_here {
@@ -52,7 +54,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         is_here
     }
 
-    /// The same for work that the other members know nothing of.
+    /// Like [`Store::wake`], but a hibernating follower also wakes the other members, which do not know about the new
+    /// work.
     pub(super) fn wake_all(&mut self, region: u64) -> bool {
         if self.idle.get(&region).is_some_and(|idle_group| idle_group.leader != self.options.id)
             && let Some(group) = self.groups.get_mut(&region)
@@ -67,7 +70,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             && self.groups.get(&region).is_some_and(|group| group.may_idle(|store| self.is_silent(store)))
     }
 
-    /// Stops the clocks of groups that are led here and have nothing to do, and starts those that are needed again.
+    /// Hibernates the regions that this store leads and that have no work, and wakes those that need attention.
     pub(super) fn watch_idle(&mut self) {
         let own = self.options.id;
         let unused = self.running.iter().filter(|(_, used)| **used + IDLE_TICKS <= self.ticks);
@@ -104,7 +107,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
     }
 
-    /// The leader of a group, on the store `leader`, goes idle. A follower that is not where it says stays awake, and soon calls.
+    /// Handles the hibernation notice of a leader on store `leader`. A follower whose log does not match stays awake,
+    /// and soon wakes the leader.
     pub(super) fn follow_idle(&mut self, region: u64, leader: u64, idle: Idle) {
         if self
             .groups
@@ -131,13 +135,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
     }
 
-    /// The idle regions that are led here and have a replica on `store`.
+    /// Returns the hibernating regions that this store leads and that have a replica on `store`.
     pub(super) fn idle_with(&self, store: u64) -> Vec<u64> {
         let led = self.idle.iter().filter(|(_, idle_group)| idle_group.leader == self.options.id);
         led.filter(|(_, idle_group)| idle_group.stores & bit(store) != 0).map(|(region, _)| *region).collect()
     }
 
-    /// Another store names the idle regions that it leads.
+    /// Handles the list of hibernating regions in another store's heartbeat, as a sign of life from their leaders.
     pub(super) fn on_idle_report(&mut self, store: u64, regions: &[u64]) {
         for region in regions {
             if let Some(idle_group) =

@@ -1,13 +1,13 @@
-//! The one act that makes a cluster. It is sent to one store; the others get their replicas as anyone who lags does.
+//! Cluster bootstrap. `Init` is sent to one store, the *founder*; the others receive their replicas as Raft snapshots.
 //!
-//! That store is the *founder*. The client has it elected first (`nokv_client`'s `form.rs` has the protocol), so that stores
-//! which name each other never form two clusters.
+//! The client first has the founder elected, so that stores which list each other never form two clusters.
+//! `bootstrap.rs` in `nokv_client` describes that protocol.
 //!
-//! | step | crash after it leaves |
+//! | step | state after a crash |
 //! |---|---|
-//! | a. each store's vote for the founder, flushed | empty stores; the next `init` elects the same founder |
-//! | b. all rows of the first replicas, the map and the store's identity, in one batch, flushed | a cluster |
-//! | c. the replicas start | the same, at the next open |
+//! | a. each store flushes its vote for the founder | empty stores; the next `init` elects the same founder |
+//! | b. the founder flushes its first replicas, the region map and its identity in one batch | the cluster exists |
+//! | c. the replicas start | the cluster exists; the replicas start at the next open |
 
 use nokv_db::core::formats::key::KEY_BYTES_MAX;
 use nokv_db::{MemIndex, Result, Vfs, WriteBatch};
@@ -22,19 +22,19 @@ use crate::group::raft::{LogPosition, Start};
 use crate::refusal::refused;
 use crate::rows;
 
-/// Most replicas of a region: two may fail.
+/// Maximum replication factor, which tolerates two failures.
 const REPLICAS_MAX: usize = 5;
-/// A cluster that begins with fewer stores has so many replicas once others join.
+/// The default replication factor that a cluster started with fewer stores reaches as more join.
 const REPLICAS: usize = 3;
-/// Where every log begins.
+/// The term and index at which every new region's Raft log begins.
 pub(super) const LOG_START: LogPosition = LogPosition { term: 1, index: 1 };
 
-/// What is wrong with the request?
+/// Validates an `Init` request. Returns the error message if it is invalid.
 fn check(init: &v1::Init, own: u64) -> Option<&'static str> {
     let stores: std::collections::BTreeSet<u64> = init.stores.iter().map(|store| store.id).collect();
     let cuts_rise = init.cuts.is_sorted_by(|a, b| a < b);
     let highest = FIRST_ID as usize / REPLICAS_MAX;
-    // Its row in the control region has a key of its own, which is a little longer.
+    // Leave room for the prefix of the region's row key in the control region.
     let is_long = |cut: &Bytes| cut.len() > KEY_BYTES_MAX - 16;
     if init.cluster == 0 {
         Some("0 is no number of a cluster")
@@ -53,26 +53,28 @@ fn check(init: &v1::Init, own: u64) -> Option<&'static str> {
     }
 }
 
-/// How many replicas a region is to have: an odd number.
+/// Returns the initial replication factor, which is always odd.
 fn replicas(init: &v1::Init) -> usize {
     let stores = init.stores.iter().filter(|store| !store.no_data).count();
     let wanted = if init.replicas == 0 { stores } else { init.replicas as usize };
     odd(REPLICAS_MAX.min(wanted).max(1))
 }
 
-/// The largest odd number up to `count`, which is at least 1.
+/// Returns the largest odd number not above `count`, which must be at least 1.
 const fn odd(count: usize) -> usize {
     (count - 1) | 1
 }
 
-/// The roles of the first replicas. The last of an even number is a learner: its vote would only add a store that must not fail.
+/// Assigns roles to a region's initial peers. With an even number, the last is a learner: its vote would enlarge the
+/// quorum without tolerating more failures.
 fn roles(peers: &[Peer]) -> RaftMembers {
     let mut voters: Vec<u64> = peers.iter().map(|peer| peer.id).collect();
     let learners = voters.split_off(odd(voters.len()));
     RaftMembers { voters, learners, ..RaftMembers::default() }
 }
 
-/// As many stores as there are replicas, `own` first. Stores without data come next for the control region, and take no other.
+/// Chooses a region's initial peers, starting with the founder `own`. Stores without data are preferred for the control
+/// region, and get no other region.
 fn members(init: &v1::Init, region: u64, own: u64, next: &mut u64) -> Vec<Peer> {
     let control = init.stores.iter().filter(|store| store.no_data && region == control::REGION);
     let others = control
@@ -89,19 +91,20 @@ fn members(init: &v1::Init, region: u64, own: u64, next: &mut u64) -> Vec<Peer> 
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// Answers with this store's vote for the founder, after changing it as asked.
+    /// Handles a bootstrap vote request: changes this store's vote if allowed, and returns the current vote.
     pub(super) fn form(&mut self, form: v1::Form) -> Result<Answer> {
         if self.identity.is_some() {
             return Ok(refused(Why::OtherCluster(self.cluster())));
         }
         let mut founder = rows::founder(&self.db)?;
-        // Others may have moved their votes because this store gave way.
+        // A store that has voted may not become a candidate again: others may have moved their votes because it
+        // withdrew.
         let stands_again = form.founder == self.options.id && founder != 0;
         if form.founder != 0 && form.previous == founder && !stands_again {
             let mut batch = WriteBatch::new();
             rows::put_founder(&mut batch, form.founder)?;
             self.db.apply(batch)?;
-            // ORDER: durable before anyone counts it.
+            // ORDER: the vote must be durable before the client counts it.
             self.db.flush()?;
             founder = form.founder;
         }
@@ -116,12 +119,12 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }))
     }
 
-    /// Why this store must not found the cluster, if there is a reason.
+    /// Returns the reason why this store may not found the cluster, if there is one.
     fn check_vote(&self, init: &v1::Init) -> Result<Option<Why>> {
         let left_out =
             self.others().filter(|(id, _)| init.stores.iter().all(|store| store.id != *id)).count();
         Ok(match rows::founder(&self.db)? {
-            // Clients of earlier releases hold no election.
+            // Older clients hold no election. Accept their request only if it lists a majority of the known stores.
             0 if left_out >= init.stores.len() => {
                 Some(Why::Invalid("this store names others that are not listed: list all of them".to_owned()))
             }
@@ -130,7 +133,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         })
     }
 
-    /// Makes a cluster of this store and the others that are named.
+    /// Creates a cluster from this store and the others listed in `init`.
     pub(super) fn init(&mut self, init: &v1::Init) -> Result<Answer> {
         let own = self.options.id;
         if self.identity.is_some() {

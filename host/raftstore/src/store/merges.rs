@@ -1,14 +1,14 @@
-//! A store's part in merges, which touch two of its replicas. `group/merge.rs` has the steps.
+//! The store's part in region merges, which involve two of its replicas. `group/merge.rs` describes the protocol.
 //!
-//! The right replica goes in one of three ways:
+//! The right-hand (source) replica is removed in one of three ways:
 //!
-//! | the left replica here | the right one goes | its data |
+//! | the local left replica | the right replica is removed | its data |
 //! |---|---|---|
-//! | applies the merge | in that batch | stays |
-//! | skips it with a snapshot | in the batch that begins the installation | is deleted |
-//! | was removed, or has passed it | on the word of the control region | is deleted |
+//! | applies the merge | in the same batch | is kept |
+//! | skips the merge by installing a snapshot | in the first batch of the installation | is deleted |
+//! | was removed, or is already past the merge | by an operator from the control region | is deleted |
 //!
-//! So it never goes while the left one may still need it.
+//! The right replica is therefore never removed while the left one may still need it.
 
 use nokv_db::{MemIndex, Seq, Vfs};
 use nokv_proto::v1::{Epoch, Order, PeerState, Region, RemovedPeer};
@@ -24,12 +24,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.groups.get(&wanted.region).filter(|group| is_here && epoch(group.region()) == wanted)
     }
 
-    /// Is this replica frozen, and its left neighbour ready for it, whatever crash comes?
+    /// Returns whether this replica is frozen for a merge and its local left neighbour is ready, in a way that survives
+    /// a crash.
     pub(super) fn is_ready_to_merge(&self, right: &Group) -> bool {
         let Some(left) = right.borders().frozen_for.and_then(|left| self.at_epoch(left)) else {
             return false;
         };
-        // ORDER: the log has to say that their last steps are committed.
+        // ORDER: wait until the log durably records that both replicas' last admin commands are committed.
         self.records.iter().all(|record| ![left.peer(), right.peer()].contains(&record.peer))
     }
 
@@ -40,7 +41,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
     }
 
-    /// The replica that goes with a merge. `None`: after a crash it has not come so far again yet.
+    /// Returns the source replica that a merge removes; `None` if, after a crash, it has not yet reapplied its log up
+    /// to the freeze.
     pub(super) fn merged(&self, right: Epoch) -> Option<RemovedPeer> {
         let group = if planted::is(Bug::MergesDoNotWait) {
             self.groups.get(&right.region)
@@ -50,7 +52,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         group.map(|group| RemovedPeer { region: right.region, peer: group.peer() })
     }
 
-    /// May a replica here still apply a merge with this one?
+    /// Returns whether a local replica may still apply a merge that absorbs `right`.
     pub(super) fn is_awaited(&self, right: &Group) -> bool {
         let Some(wanted) = right.borders().frozen_for else { return false };
         let mut all = self.groups.values().map(Group::region);
@@ -60,7 +62,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         })
     }
 
-    /// Can a snapshot of `range` take the place of this replica?
+    /// Returns whether a snapshot of `range` may replace this replica, because its region was merged into `range`.
     pub(super) fn gives_way(&self, group: &Group, range: &Region) -> bool {
         let old = group.region();
         replaces(range, old)
@@ -69,7 +71,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             && !self.installing.contains_key(&old.id)
     }
 
-    /// Stops the replicas that the coming snapshot of `region` replaces. They keep their ranges taken until it is installed.
+    /// Stops the replicas that the incoming snapshot of `region` replaces. Their ranges stay reserved until it is
+    /// installed.
     pub(super) fn stop_replaced(&mut self, region: u64) -> Vec<PeerState> {
         let Some(range) = self.coming.get(&region) else { return Vec::new() };
         let mut states = Vec::new();
@@ -82,7 +85,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         states
     }
 
-    /// A snapshot of `range` is installed: the rows of what it replaced are gone, durably.
+    /// Drops the replicas that an installed snapshot of `range` has replaced. Their rows are already durably deleted.
     pub(super) fn tombstone_replaced(&mut self, range: &Region) {
         let is_replaced = |id: &u64| self.groups.get(id).is_some_and(|group| replaces(range, group.region()));
         for region in self.installing.keys().copied().filter(is_replaced).collect::<Vec<_>>() {

@@ -1,18 +1,20 @@
-//! A store: all replicas of a process, one database, one log. A value without threads, clocks or sockets.
+//! A store: all replicas of one process, sharing one engine and one log. It is a state machine without threads, clocks
+//! or sockets.
 //!
-//! Who may call it: a driver, from one thread. A turn is
+//! A driver calls it from one thread. One iteration of the driver's loop is:
 //!
 //! ```text
-//! step*     events: messages, commands, ticks, reports
-//! work      every group that has something says what it stores and sends    messages that may leave before that
-//! persist   one log record and one sync for all of them
-//! finish    committed entries go to the memtable; answers                   messages that had to wait for the log
+//! step*     feed events: Raft batches, commands, ticks, task results
+//! work      collect each group's Ready; emit messages that may precede the sync
+//! persist   write one log record for all groups, and sync once
+//! finish    apply committed entries; emit replies and messages that had to wait for the sync
 //! ```
-//! 1. The log holds Raft records and nothing else. All other writes pass it by: they can be made again from the log, or are
-//!    flushed before anyone relies on them.
-//! 2. A vote or an entry is durable before anyone hears of it.
-//! 3. An error of a step is the end: the driver drops the store, and a later open recovers it. A full disk is none.
-//! 4. A Raft batch is stepped with a `now` that was read after it arrived: estimates of cluster time rest on that.
+//! 1. The WAL holds only Raft records. All other writes bypass it: they can be replayed from the Raft log, or are
+//!    flushed before anything relies on them.
+//! 2. A vote or entry is durable before it is acknowledged.
+//! 3. Any error is fatal: the driver drops the store, and the next open recovers it. A full disk is not an error.
+//! 4. The `now` passed with a Raft batch must be read after the batch arrived. The estimate of cluster time depends on
+//!    that.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +41,7 @@ use crate::refusal::refused;
 use crate::region::covers;
 use crate::snapshot::{Export, Install};
 
-/// What a group is told of its store. A method would borrow the groups, too.
+/// Builds the `StoreContext` for a call into a group. It is a macro because a method would also borrow the groups.
 macro_rules! context {
     ($store:ident, $now:expr) => {
         $crate::group::StoreContext {
@@ -81,81 +83,83 @@ pub use self::removal::Reclaim;
 pub use self::sync_counters::trust_disks;
 pub use crate::deprecated::store::*;
 
-/// How a store is made.
+/// Configuration of a [`Store`].
 #[derive(Debug, Clone)]
 pub struct StoreOptions {
-    /// Its number in the cluster.
+    /// The store id, unique in the cluster.
     pub id: u64,
-    /// Where others reach it: `HOST:PORT`.
+    /// The advertised address, `HOST:PORT`.
     pub address: String,
-    /// Hints to where other stores are; id 0 if only the address is known. The addresses on the disk take precedence.
+    /// Address hints for other stores, with id 0 if only the address is known. Persisted addresses take precedence.
     pub others: Vec<StoreInfo>,
-    /// Any number that no other start of a store has. Election timeouts follow from it, and the names of files.
+    /// A random seed, which must differ for every start of every store. Election timeouts and snapshot file ids derive
+    /// from it.
     pub seed: u64,
-    /// What runs programs. Without one the store declines them.
+    /// The coprocessor. Without one, the store declines coprocessor requests.
     pub evaluator: Option<std::sync::Arc<dyn crate::group::coprocessor::Evaluator>>,
-    /// The clock of the groups.
+    /// Raft timeouts and limits.
     pub raft: crate::group::raft::RaftOptions,
-    /// A region that takes more on the disk is split.
+    /// Size on disk, in bytes, above which a region is split.
     pub split_bytes: u64,
-    /// Snapshots can be read for so many milliseconds: then what only they could see goes.
+    /// The GC lifetime in milliseconds: how long an unpinned snapshot stays readable.
     pub history_ms: u64,
-    /// Where the store stands: replicas of a region are spread over zones. May be empty.
+    /// The store's failure domain; may be empty. The replicas of a region are spread across zones.
     pub zone: String,
-    /// It takes no replicas but one of the control region.
+    /// True if the store holds no data regions, only a replica of the control region.
     pub no_data: bool,
-    /// The level that it admits to knowing, [`CLUSTER_VERSION`] at most. The cluster stays there, so the way back to an older build is open.
+    /// The cluster version that the store advertises, at most [`CLUSTER_VERSION`]. A lower value holds the cluster
+    /// back, so that a downgrade stays possible.
     pub level: u32,
-    /// The disk counts as full when less is free.
+    /// Free space, in bytes, below which the disk counts as full.
     pub reserve_bytes: u64,
-    /// A region is split when it gets more commands in a second, for some time; 0 = never.
+    /// Sustained load, in commands per second, above which a region is split; 0 = never.
     pub split_load: u64,
 }
 
-/// What happened.
+/// An input to [`Store::step`].
 #[derive(Debug)]
 pub enum Event {
-    /// Some milliseconds passed: [`StoreOptions::raft`] counts in these.
+    /// One tick has passed. Ticks are the time unit of [`StoreOptions::raft`].
     Tick,
-    /// A command.
+    /// A client command. Its reply carries the same ticket.
     Call(Ticket, Request),
-    /// Messages of another store.
+    /// A batch of Raft messages from another store.
     Raft(RaftBatch),
-    /// Another store cannot be reached.
+    /// The transport failed to reach the store with this id.
     Unreachable(u64),
-    /// The data of a snapshot is on the disk of a peer's store, and its message on its way.
+    /// A snapshot's data is durable on the receiving store, and its Raft message has been sent.
     SnapshotLeft {
-        /// Its region.
+        /// The region id.
         region: u64,
-        /// The peer.
+        /// The id of the receiving peer.
         to: u64,
     },
-    /// A snapshot did not arrive at a peer.
+    /// A snapshot transfer failed.
     SnapshotLost {
-        /// Its region.
+        /// The region id.
         region: u64,
-        /// The peer.
+        /// The id of the receiving peer.
         to: u64,
     },
-    /// An [`Install`] of this region ran.
+    /// The [`Install`] task of this region has finished.
     Installed(u64, Result<(PeerState, AppliedState)>),
 }
 
-/// What the driver is to do.
+/// The outputs of a store, which the driver must send or run.
 pub struct Outbox<V: Vfs, I: MemIndex = BuiltinIndex> {
-    /// To send, in this order for each store.
+    /// Raft messages. Those for the same store must be sent in this order.
     pub messages: Vec<GroupMessage>,
-    /// To send behind the data that they speak of.
+    /// Raft snapshot messages, each to be sent after its data has been transferred.
     pub snapshots: Vec<(GroupMessage, Export<V, I>)>,
-    /// To run, on any thread; then tell by [`Event::Installed`].
+    /// Snapshot installations to run on any thread. Report each result with [`Event::Installed`].
     pub installs: Vec<(u64, Install<V, I>)>,
-    /// To run, on any thread, one at a time.
+    /// Compactions of removed replicas' ranges, to run on any thread, one at a time.
     pub reclaims: Vec<Reclaim<V, I>>,
-    /// To answer.
+    /// Replies to client commands.
     pub replies: Vec<(Ticket, Reply)>,
-    /// To tell all other stores.
+    /// A store heartbeat, to be sent to all other stores.
     pub beat: Option<Beat>,
-    /// To ask of other stores.
+    /// Scheduling operators, each with the id of its target store.
     pub orders: Vec<(u64, Order)>,
 }
 
@@ -173,92 +177,93 @@ impl<V: Vfs, I: MemIndex> Default for Outbox<V, I> {
     }
 }
 
-/// A record of the log that this turn writes.
+/// A log record to be written in the current iteration.
 struct Record {
     kind: RecordKind,
     peer: u64,
     bytes: Vec<u8>,
-    /// The last entry in it.
+    /// The index of the last Raft entry in the record, if it has entries.
     last: Option<u64>,
 }
 
-/// See the module.
+/// All replicas of one process, as a state machine. The [module documentation](self) describes how to drive it.
 pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     db: Db<V, I>,
     options: StoreOptions,
     identity: Option<StoreIdentity>,
     groups: BTreeMap<u64, Group>,
-    /// What the log holds of peers that have no row: they voted before they got any data, or the split that made them is not
-    /// applied again yet.
+    /// The replayed logs of peers without a state row: they voted before receiving any data, or the split that created
+    /// them has not been reapplied yet.
     uninitialized: BTreeMap<u64, ReplayedLog>,
-    /// The highest replica of each region that was removed from here.
+    /// For each region, the highest peer id that was removed from this store.
     removed: BTreeMap<u64, u64>,
-    /// Removed ones whose log is still needed until this write is flushed.
+    /// Removed peers whose log records are needed until the write with this sequence number is flushed.
     tombstoned: Vec<(Seq, u64)>,
-    /// The store that was seen leading the control region last.
+    /// The last known leader store of the control region.
     control_store: Option<u64>,
-    /// It said that it has heard of all regions.
+    /// True if the control region's leader has a report for every region, so that brief heartbeats suffice.
     control_knows_all_regions: bool,
-    /// On which store a peer is, and where stores are.
+    /// The store id of each known peer. The next field has the address of each store.
     peer_stores: BTreeMap<u64, u64>,
     addresses: BTreeMap<u64, String>,
     book: AddressBook,
-    /// The disks of other stores, and their clocks: when they were heard of, and what they said.
+    /// The disk id of each other store. The next field has its last wall clock reading, with the local time of arrival.
     disks: BTreeMap<u64, u64>,
     clocks: BTreeMap<u64, Now>,
     clock: Clock,
     sync_counters: SyncCounters,
-    /// Groups whose clock runs, with the tick of their last work; the others; and those of them that are about to wake.
+    /// Ticking regions, with the tick of their last work. The next fields hold the hibernating regions, and those due
+    /// to wake.
     running: BTreeMap<u64, u64>,
     idle: BTreeMap<u64, IdleGroup>,
     needed: Vec<u64>,
     health: Health,
-    /// The next beat does not wait for its time.
+    /// True if a store heartbeat should be sent at the next tick, ahead of schedule.
     heartbeat_is_due: bool,
-    /// The tick at which the memtable is sealed.
+    /// The tick at which to seal and flush the memtable.
     flush_at: Option<u64>,
-    /// The number of the last question of a follower here.
+    /// The id of the last ReadIndex request sent by a follower on this store.
     read_index_id: u64,
-    /// Groups that may have something to do.
+    /// Regions that may have a Raft Ready to process.
     awake: BTreeSet<u64>,
-    /// Groups whose work is being stored.
+    /// Regions whose Ready is being persisted.
     storing: BTreeSet<u64>,
-    /// Groups of this turn: they may have something to apply or to answer.
+    /// Regions handled in this iteration, which may have entries to apply or replies to send.
     active: BTreeSet<u64>,
-    /// Groups whose data is being replaced, with the work that waits for it.
+    /// Regions that are installing a snapshot, with the Ready that waits for the installation.
     installing: BTreeMap<u64, Work>,
-    /// What these will cover then.
+    /// The ranges of incoming snapshots, reserved until they are installed.
     coming: BTreeMap<u64, Region>,
-    /// Regions that are to stand for election at the next tick: their other replicas are being made, too.
+    /// Newly split regions that campaign at the next tick. The delay lets the other stores create their replicas.
     campaigns: Vec<u64>,
-    /// Bytes of regions that are led here, and keys that halve them; and the region that was looked at last.
+    /// Cached size and split key of the regions led here. The next field is the last region whose size was refreshed.
     sizes: BTreeMap<u64, (u64, Bytes)>,
     sized: u64,
     records: Vec<Record>,
-    /// Snapshots that wait for their message, by region and receiver.
+    /// Exported snapshots that wait for their Raft message, by region and receiving peer.
     exports: BTreeMap<(u64, u64), Export<V, I>>,
     next_file: u64,
-    /// Received snapshots that nobody was installing at the last look.
+    /// Snapshot files that were unused at the last cleanup, and are removed if still unused at the next.
     unused_files: Vec<String>,
     time_limit: u64,
-    /// The level that all stores know.
+    /// The cluster version: the highest version that all stores support.
     cluster_version: u32,
     log: LogRetention,
     ticks: u64,
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// Its database.
+    /// Returns the store's database.
     pub const fn db(&self) -> &Db<V, I> {
         &self.db
     }
 
-    /// Its cluster; 0 while it belongs to none.
+    /// Returns the cluster id; 0 if the store has not joined a cluster.
     pub fn cluster(&self) -> u64 {
         self.identity.as_ref().map_or(0, |identity| identity.cluster)
     }
 
-    /// Its number and address.
+    /// Returns the store's id, address, zone and supported cluster version.
     pub fn info(&self) -> StoreInfo {
         let StoreOptions { id, ref address, ref zone, no_data, level, .. } = self.options;
         StoreInfo {
@@ -270,7 +275,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
     }
 
-    /// The other stores, and where they are, as far as it is known.
+    /// Returns the ids and addresses of the other known stores.
     pub fn others(&self) -> impl Iterator<Item = (u64, &str)> {
         self.addresses
             .iter()
@@ -278,22 +283,22 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             .filter(|(id, _)| *id != self.options.id)
     }
 
-    /// No timestamp above this one was handed out, as far as it is known here.
+    /// Returns this store's upper bound on the timestamps that the TSO has issued.
     pub const fn time_limit(&self) -> u64 {
         self.time_limit
     }
 
-    /// Its replicas.
+    /// Returns the store's replicas.
     pub fn groups(&self) -> impl Iterator<Item = &Group> {
         self.groups.values()
     }
 
-    /// Is there more to do without another event?
+    /// Returns whether the store has work to do without a new event.
     pub fn is_busy(&self) -> bool {
         !self.awake.is_empty() || !self.records.is_empty()
     }
 
-    /// A message to another store.
+    /// Wraps `messages` in a Raft batch for `store`, with this store's identity, clocks and sync counters.
     pub fn batch_to(&self, store: u64, messages: Vec<GroupMessage>, now: Now) -> RaftBatch {
         RaftBatch {
             cluster: self.cluster(),
@@ -313,10 +318,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
     }
 
-    /// Takes an event.
+    /// Handles one event.
     ///
     /// # Errors
-    /// The store cannot go on.
+    /// Any error is fatal: the driver must drop the store.
     pub fn step(&mut self, now: Now, event: Event, out: &mut Outbox<V, I>) -> Result<()> {
         match event {
             Event::Tick => self.tick(now, out),
@@ -409,7 +414,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             return Ok(refused(Why::NotLeader(NotLeader { region: control::REGION, leader: None, store })));
         }
         let Some(region) = control::map::locate(&self.db, key)? else { return Ok(refused(Why::Busy(10))) };
-        // What this store knows itself may be newer.
+        // A local replica's descriptor may be newer than the one in the region map.
         let own = self
             .groups
             .values()

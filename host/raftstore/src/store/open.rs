@@ -1,12 +1,12 @@
-//! Opening: what the rows and the log say together.
+//! Store recovery: combines the flushed metadata rows with the replayed Raft log.
 //!
-//! | the log has, the row has | what counts |
+//! | found | result |
 //! |---|---|
-//! | a vote in each | that of the higher term; in one term, that of the log |
-//! | entries above those applied | they are the end of the log |
-//! | entries of another generation | nothing: a snapshot replaced them |
-//! | a commit index above what is applied | it: what was split off before a crash is split off again before anything else |
-//! | a row that says "installing" | the received file is installed before anything else |
+//! | a hard state in both the row and the log | the higher term wins; for equal terms, the log wins |
+//! | log entries above the applied index | they form the tail of the Raft log |
+//! | log entries of another generation | ignored, because a snapshot replaced them |
+//! | a commit index above the applied index | those entries are applied first, so that splits from before the crash are redone |
+//! | a state row with `installing` set | the received snapshot is installed first |
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +25,7 @@ use crate::planted::{self, Bug};
 use crate::rows::{self, Stored};
 use crate::snapshot::{self, Install};
 
-/// What the log holds of one replica.
+/// One replica's Raft state, as replayed from the log.
 #[derive(Debug, Default)]
 pub(super) struct ReplayedLog {
     generation: u64,
@@ -35,13 +35,14 @@ pub(super) struct ReplayedLog {
 }
 
 impl ReplayedLog {
-    /// Of a replica that has voted and has nothing else.
+    /// Returns the state of a replica that has voted but has no entries.
     pub fn of_vote(vote: RaftVote) -> Self {
         Self { vote: Some(vote), ..Self::default() }
     }
 
-    /// A later record replaces what stands at its first index, and all behind that; but entries that are written again, so that
-    /// the log can let go of old segments, come in several records: what stands behind the same entry stays.
+    /// Replays one record of entries, which replaces the existing entries from its first index on. As an exception,
+    /// later entries are kept if the record's last entry matches the existing one: log cleanup rewrites entries in
+    /// several records, and a crash may interrupt it.
     fn take(&mut self, record: RaftRecord) {
         if record.generation != self.generation && !planted::is(Bug::OldLogJoinsSnapshot) {
             return;
@@ -55,7 +56,7 @@ impl ReplayedLog {
             }
             let keep = self.entries.partition_point(|entry| entry.index < first.index);
             self.entries.truncate(keep);
-            // A hole is the edge of what the log still has: nothing before it is needed.
+            // A gap means that the log was truncated here, so the entries before it are no longer needed.
             if self.entries.last().is_some_and(|last| last.index + 1 != first.index) {
                 self.entries.clear();
             }
@@ -64,10 +65,11 @@ impl ReplayedLog {
         self.entries.append(&mut behind);
     }
 
-    /// The log behind the last entry that may be missing, and the place of that one.
+    /// Returns the position just before the usable part of the log, and the entries after it.
     pub fn log_of(self, applied: LogPosition) -> (LogPosition, Vec<RaftEntry>) {
         let mut entries = self.entries;
-        // Those at or below it may be older than what was applied: only what follows on the applied entry is sure.
+        // Unless the log contains the applied entry, entries at or below the applied index may be stale, so keep only
+        // later ones.
         let is_joined =
             entries.iter().any(|entry| (entry.term, entry.index) == (applied.term, applied.index));
         if !is_joined {
@@ -124,11 +126,12 @@ fn replay<V: Vfs, I: MemIndex>(
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// Opens the store that `db` holds, or an empty one that belongs to no cluster yet.
+    /// Opens and recovers the store in `db`. An empty database becomes a store that belongs to no cluster yet.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] for the disk of another store, or a database that no cluster made; [`Error::Corrupt`] for
-    /// damage: this store is lost then, and its replicas have to be made anew elsewhere. What the database met.
+    /// [`Error::InvalidArgument`] if the database belongs to another store or to no cluster store. [`Error::Corrupt`]
+    /// if it is damaged: the store is then lost, and its replicas must be rebuilt elsewhere. The engine's error if I/O
+    /// fails.
     pub fn open(db: Db<V, I>, options: StoreOptions) -> Result<Self> {
         let Stored { identity, mut peers, disks, removed } = rows::load(&db)?;
         if let Some(identity) = &identity {
@@ -191,7 +194,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             sized: 0,
             records: Vec::new(),
             exports: BTreeMap::new(),
-            // Files of two senders, or of two lives of one, must not meet at a receiver.
+            // Start at a random id, so that snapshot files of different senders or restarts do not collide at a
+            // receiver.
             next_file: options.seed,
             time_limit: 0,
             cluster_version: identity.map_or(rows::FORM, |identity| identity.form),
@@ -204,7 +208,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             let of_peer = logged.remove(&peer_of(&state)).unwrap_or_default();
             store.restart_group(state, &applied, of_peer)?;
         }
-        // A crash came before the last record of these.
+        // These replicas were removed, but a crash came before their final log record was written.
         for peer in store.removed.values() {
             if logged.remove(peer).is_some() {
                 store.log.forget(*peer);
@@ -219,7 +223,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let (peer, applied) = (peer_of(&state), LogPosition { term: row.term, index: row.index });
         let stored = row.vote.unwrap_or_default();
         let vote = newer(stored, logged.vote);
-        // What the row says is in a table, as nothing else survives.
+        // The row was read from an SSTable, since memtables do not survive a restart, so it counts as flushed.
         self.log.applied(peer, Seq(0), applied.index, vote == stored);
         let commit = logged.commit.max(applied.index);
         let (before, entries) = logged.log_of(applied);
@@ -242,7 +246,7 @@ fn peer_of(state: &PeerState) -> u64 {
     state.peer.as_ref().map_or(0, |peer| peer.id)
 }
 
-/// Of two votes of one member the one that it gave last.
+/// Returns the more recent of a replica's two stored hard states.
 fn newer(row: RaftVote, log: Option<RaftVote>) -> RaftVote {
     log.filter(|log| log.term >= row.term).unwrap_or(row)
 }
@@ -273,7 +277,7 @@ mod tests {
         let old: &[(u64, u64)] = &[(1, 4), (1, 5), (2, 6), (2, 7)];
         assert_eq!(replayed(&[old, &old[..2]]), old);
         assert_eq!(replayed(&[old, &old[..2], &old[2..]]), old);
-        // The first ones were in a segment that is gone.
+        // The first entries were in a segment that has been deleted.
         assert_eq!(replayed(&[&old[2..], &old[..3]]), old);
     }
 }

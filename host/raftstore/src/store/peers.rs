@@ -1,13 +1,13 @@
-//! Messages of other stores, and replicas that are made from them.
+//! Handles Raft batches from other stores, and creates replicas on demand.
 //!
-//! 1. A store that belongs to no cluster says hello to those that it was told of, and joins the one that first writes to it. It never
-//!    belongs to another one.
-//! 2. A replica is made from a message only where no other one covers its range, and starts with the votes that its id gave
-//!    before.
-//! 3. A store whose disk was emptied has forgotten its votes and entries. Whoever heard of the old disk takes nothing from the new
-//!    one, and tells it. Only where nobody has heard of the old one before, this goes unseen.
-//! 4. After a start, a store votes only once a majority of the group has had the chance to say that its disk is too old: see
-//!    [`super::sync_counters`].
+//! 1. A store without a cluster announces itself to its configured peers, and joins the first cluster that contacts it.
+//!    It never joins another.
+//! 2. A message creates a replica only if no other local replica overlaps its range. The replica starts with any vote
+//!    that its peer id cast earlier.
+//! 3. A store whose disk was wiped has lost its votes and entries. Stores that knew the old disk id ignore its messages
+//!    and inform it. The loss goes undetected only if no store it contacts knew the old disk.
+//! 4. After a restart, a replica votes only once a majority of its group has had the chance to report that the disk is
+//!    stale: see [`super::sync_counters`].
 
 use nokv_db::{Error, MemIndex, Result, Vfs, WriteBatch};
 use nokv_proto::v1::group_message::Note;
@@ -26,7 +26,8 @@ use crate::{rows, snapshot};
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     pub(super) fn receive(&mut self, now: Now, batch: RaftBatch, out: &mut Outbox<V, I>) -> Result<()> {
         if batch.cluster == 0 {
-            // It is told of this cluster with the next beat, or the first one after `init`.
+            // The sender has no cluster yet. It will learn of this one from the next heartbeat, or the first after
+            // `init`.
             if let Some(new) = batch.from.filter(|_| batch.to_store == self.options.id) {
                 self.add_reported_address(new.id, &new.address);
             }
@@ -42,7 +43,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             )));
         }
         if is_ours && let lost @ 1.. = self.sync_counters.lost(&batch) {
-            // ORDER: at its next start it may meet only stores that know nothing of it.
+            // ORDER: persist the loss before stopping. After a restart, this store might meet only stores that do not
+            // know of it.
             sync_counters::write(
                 &self.db,
                 &StoredMarks { lost, ..self.sync_counters.next(self.db.engine().flushed_seq()) },
@@ -128,8 +130,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.peer_stores.insert(from.id, from.store);
         if let Some(offer) = &raft.snapshot {
             let range = message.range.unwrap_or_default();
-            // The leader notices that it was lost. One from before a split would replace what the new region has.
-            // ... and one that comes before all is applied again after a crash, the split that another replica here rests on.
+            // Drop a snapshot that is unsafe to install; the leader will retry. One from before a split would overwrite
+            // the new region's data. One that arrives before the log is reapplied after a crash could skip a split that
+            // another local replica depends on.
             if !snapshot::is_here(&self.db, to.id, offer.file)
                 || !self.is_free(region, &range, |group| self.gives_way(group, &range))
                 || self.coming.contains_key(&region)
@@ -156,8 +159,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(())
     }
 
-    /// Was a majority of the voters heard since the start? This store and the candidate count in any case: they may have got their
-    /// votes by entries that are not applied here yet.
+    /// Returns whether a majority of the region's voters has been heard from since startup. This store and the
+    /// candidate always count, because entries not yet applied here may have made them voters.
     fn has_witnesses(&self, region: u64, candidate: u64) -> bool {
         let Some(group) = self.groups.get(&region) else { return false };
         let members = group.raft().members();
@@ -171,7 +174,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         })
     }
 
-    /// Does this store belong to the cluster of the sender? One that belongs to none does from now on.
+    /// Returns whether this store belongs to the sender's cluster. A store without a cluster joins it.
     fn joins(&mut self, from: &RaftBatch) -> Result<bool> {
         if self.identity.is_none() {
             let sender = from.from.clone().map(|StoreInfo { id, address, .. }| KnownStore {
@@ -180,7 +183,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 address,
             });
             let mut batch = WriteBatch::new();
-            // ORDER: in one batch with the identity, so that every member knows where another one is.
+            // ORDER: write the sender's address in the same batch as the identity, so that every member always knows
+            // another member's address.
             sender.iter().try_for_each(|sender| rows::put_store(&mut batch, sender))?;
             self.belong_to(from.cluster, batch)?;
             if let Some(sender) = sender {
@@ -191,12 +195,12 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(self.cluster() == from.cluster)
     }
 
-    /// The number of this store's disk.
+    /// Returns this store's disk id.
     pub(super) fn disk(&self) -> u64 {
         self.identity.as_ref().map_or(self.options.seed.max(1), |identity| identity.disk)
     }
 
-    /// Is this the disk that another store always had?
+    /// Returns whether `disk` is the disk id that the sending store has always had. Persists the id on first contact.
     fn knows(&mut self, from: &StoreInfo, disk: u64) -> Result<bool> {
         let store = from.id;
         if let Some(known) = self.disks.get(&store) {
@@ -205,7 +209,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let mut batch = WriteBatch::new();
         let row = KnownStore { store, disk, address: from.address.clone() };
         rows::put_store(&mut batch, &row)?;
-        // ORDER: what it says counts only once this store will know it again after a crash.
+        // ORDER: accept the store's messages only after its disk id is durable.
         match self.db.apply(batch).and_then(|_| self.db.flush()) {
             Err(error) if error.is_no_space() => return Ok(false),
             known => known?,
@@ -215,26 +219,27 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(true)
     }
 
-    /// Writes down whose disk this is, together with `batch`.
+    /// Joins `cluster`: durably writes the store's identity, atomically with `batch`.
     pub(super) fn belong_to(&mut self, cluster: u64, mut batch: WriteBatch) -> Result<()> {
         let identity = StoreIdentity { form: rows::FORM, cluster, store: self.options.id, disk: self.disk() };
         rows::put_identity(&mut batch, &identity)?;
         let own =
             KnownStore { store: identity.store, disk: identity.disk, address: self.options.address.clone() };
         rows::put_store(&mut batch, &own)?;
-        // Earlier releases refuse a directory with this row.
+        // Delete the bootstrap vote, because older releases refuse to open a database with that row.
         if rows::founder(&self.db)? != 0 {
             rows::put_founder(&mut batch, 0)?;
         }
         self.db.apply(batch)?;
-        // ORDER: nobody may hear of this store before its disk says whose it is.
+        // ORDER: the identity must be durable before this store sends any message as a member.
         self.db.flush()?;
         self.identity = Some(identity);
         self.address_is_stored(own);
         Ok(())
     }
 
-    /// Has no other region a key of this range, but for those that give way?
+    /// Returns whether `range` overlaps no other local replica or incoming snapshot, ignoring replicas for which
+    /// `gives_way` is true.
     fn is_free(&self, region: u64, range: &Region, gives_way: impl Fn(&Group) -> bool) -> bool {
         let here =
             self.groups.iter().filter(|(_, group)| !gives_way(group)).map(|(id, group)| (id, group.region()));
@@ -242,7 +247,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             || planted::is(Bug::SnapshotsOverlap)
     }
 
-    /// Makes a replica that knows nothing yet; false if it would stand in the way of another one, or was removed.
+    /// Creates an uninitialised replica. Returns false if it would overlap another replica, or has been removed.
     fn make_peer(&mut self, peer: Peer, range: Region) -> Result<bool> {
         if range.id == 0 || self.was_removed(range.id, peer.id) || !self.is_free(range.id, &range, |_| false)
         {
@@ -260,7 +265,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(true)
     }
 
-    /// Starts a replica with the votes that its id gave before.
+    /// Starts a replica, restoring any vote that its peer id cast while uninitialised.
     pub(super) fn start_group(
         &mut self,
         state: PeerState,

@@ -1,4 +1,4 @@
-//! What goes to the other stores after a step: messages of groups, orders, and what this store says of itself, in one batch each.
+//! Packs outgoing Raft messages, scheduling operators and the store heartbeat into batches for each destination store.
 
 use nokv_db::{MemIndex, Vfs};
 use nokv_proto::Message;
@@ -9,7 +9,8 @@ use crate::group::Now;
 use crate::limits::BATCH_BYTES;
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// Takes the messages, orders and the beat out of `out`: batches, in the order in which each store is to get its own.
+    /// Takes the Raft messages, operators and heartbeat from `out` and returns them as batches. Batches for the same
+    /// store must be sent in order.
     pub fn take_raft_batches(&self, now: Now, out: &mut Outbox<V, I>) -> Vec<RaftBatch> {
         let heartbeat = out.beat.take();
         if out.messages.is_empty() && out.orders.is_empty() && heartbeat.is_none() {
@@ -39,7 +40,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
             raft_batches.push(batch);
         }
-        // Nobody knows where the other receivers are.
+        // Drop whatever is addressed to stores with unknown addresses.
         out.messages.clear();
         out.orders.clear();
         raft_batches

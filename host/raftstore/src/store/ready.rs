@@ -1,4 +1,5 @@
-//! The second half of a turn: what the groups store, send, apply and answer.
+//! Raft Ready handling for all groups of a store: persists their log records, sends messages, applies entries and
+//! replies.
 
 use nokv_db::core::formats::versions::CLUSTER_STEP;
 use nokv_db::{Error, MemIndex, RecordKind, Result, Seq, TypedSection, Vfs, WriteBatch};
@@ -18,10 +19,11 @@ use crate::rows;
 use crate::snapshot::{self, Export, Install};
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// Asks all groups what they store and send.
+    /// Collects the Ready of every group with pending work: queues its log records, and emits the messages that need
+    /// not wait for the sync.
     ///
     /// # Errors
-    /// The store cannot go on.
+    /// Any error is fatal: the driver must drop the store.
     pub fn work(&mut self, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
         for region in std::mem::take(&mut self.awake) {
             if self.installing.contains_key(&region) || self.storing.contains(&region) {
@@ -41,7 +43,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             if work.as_ref().is_none_or(|work| work.snapshot.is_none())
                 && self.coming.remove(&region).is_some()
             {
-                // Raft did not want it.
+                // Raft rejected the received snapshot, so delete its file.
                 snapshot::sweep_peer(&self.db, peer);
             }
             let Some(mut work) = work else { continue };
@@ -66,7 +68,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(())
     }
 
-    /// Notes the records of a group for this turn.
+    /// Queues the log records of a group's Ready for the next [`Store::persist`].
     fn store(&mut self, region: u64, before: RaftVote, work: Work) {
         let Some(group) = self.groups.get(&region) else { return };
         let (peer, vote, generation) = (group.peer(), group.vote(), group.state().generation);
@@ -80,14 +82,15 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let commit = work.hard.filter(|_| work.entries.iter().any(changes_region)).map(|hard| hard.commit);
         self.log_entries(peer, generation, work.entries);
         if let Some(commit) = commit {
-            // ORDER: whoever has the next change of members knows for sure that the one before it is committed.
+            // ORDER: persist the commit index with a membership change, so that a replica which has one change always
+            // knows that the previous one is committed.
             let bytes = RaftVote { commit, ..vote }.encode_to_vec();
             self.records.push(Record { kind: RecordKind::RaftState, peer, bytes, last: None });
         }
         self.storing.insert(region);
     }
 
-    /// Notes entries for the log, in records that are not too large for it.
+    /// Queues Raft entries for the log, split into records within the size limit.
     pub(super) fn log_entries(&mut self, peer: u64, generation: u64, entries: Vec<RaftEntry>) {
         let bytes_max = record_bytes(self.db.options().mem_table_bytes);
         let mut rest = entries.into_iter().peekable();
@@ -104,7 +107,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
     }
 
-    /// A snapshot came. The group is left alone until its data is there: then the rest of its work is stored.
+    /// Starts installing a received snapshot. The group is paused until that finishes, and then the rest of its Ready
+    /// is persisted.
     fn install(&mut self, region: u64, work: Work, out: &mut Outbox<V, I>) {
         let (Some(group), Some(snapshot)) = (self.groups.get(&region), &work.snapshot) else { return };
         let install = Install::new(self.db.clone(), group.state().clone(), snapshot.file, group.vote());
@@ -118,7 +122,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         region: u64,
         (state, applied): (PeerState, AppliedState),
     ) -> Result<()> {
-        // The group stays as it is until its work is stored: see `finish`.
+        // The group stays paused until its Ready is persisted: see `finish`.
         if let Some(range) = self.coming.remove(&region) {
             self.tombstone_replaced(&range);
         }
@@ -129,7 +133,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if region == control::REGION {
             self.time_limit = self.time_limit.max(control::time_limit(&self.db)?);
         }
-        // What was stored before belongs to an earlier generation, and the vote is in a row that is flushed.
+        // The replica's old log records belong to an earlier generation, and its hard state is in a flushed row.
         self.log.forget(group.peer());
         let vote = group.vote();
         self.store(region, vote, work);
@@ -138,20 +142,21 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(())
     }
 
-    /// Does this turn write anything to the log?
+    /// Returns whether this iteration has log records to write.
     pub const fn has_to_persist(&self) -> bool {
         !self.records.is_empty()
     }
 
-    /// Makes the records of this turn durable, all of them with one sync. False if the disk is full: then nothing else may be
-    /// done until a later call gives true.
+    /// Writes this iteration's log records and makes them durable with one sync. Returns false if the disk is full; the
+    /// driver must then do nothing but retry until it returns true.
     ///
     /// # Errors
-    /// The store cannot go on: what reached the disk is unknown.
+    /// Any error is fatal, because it is unknown which records reached the disk.
     pub fn persist(&mut self) -> Result<bool> {
         let bytes_max = record_bytes(self.db.options().mem_table_bytes);
         while !self.records.is_empty() {
-            // A log record has a largest size. A crash between two of them leaves votes and entries that nobody has heard of.
+            // A WAL record has a size limit, so several may be needed. A crash between them is safe: nothing in them
+            // has been acknowledged.
             let mut bytes = 0;
             let fits = |record: &&Record| {
                 bytes += record.bytes.len();
@@ -176,10 +181,11 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(true)
     }
 
-    /// Goes on with what is durable now: sends, applies, answers.
+    /// Completes an iteration after the sync: sends the remaining messages, applies committed entries and emits
+    /// replies.
     ///
     /// # Errors
-    /// The store cannot go on.
+    /// Any error is fatal: the driver must drop the store.
     pub fn finish(&mut self, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
         self.health.synced(now.mono_ms);
         for region in std::mem::take(&mut self.storing) {
@@ -222,7 +228,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
             let written = self.try_write(&batch)?;
             self.health.applied(written.is_some(), now.mono_ms);
-            // The entries stay in the log until there is room: the next tick tries again.
+            // The engine is stalled or the disk is full. The entries stay in the log, and the next tick retries.
             let Some(seq) = written else { return Ok(()) };
             batch.clear();
             self.log.applied(peer, seq, last.index, true);
@@ -239,8 +245,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 self.heartbeat_is_due = true;
             }
             if changes_region {
-                // ORDER: before the next change, and before anything of a new region. After a crash this one must not be forgotten:
-                // a replica that counts on members of long ago could make a leader with them.
+                // ORDER: persist the commit index before the next membership change and before any record of a newly
+                // split region. A replica that forgot this change in a crash could elect a leader with an outdated
+                // membership.
                 let bytes = RaftVote { commit: last.index, ..group.vote() }.encode_to_vec();
                 self.records.push(Record { kind: RecordKind::RaftState, peer, bytes, last: None });
             }
@@ -259,7 +266,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(())
     }
 
-    /// Writes to the memtable without waiting. `None`: there is no room now.
+    /// Writes a batch to the memtable without blocking. Returns `None` if writes are stalled or the disk is full.
     pub(super) fn try_write(&self, batch: &WriteBatch) -> Result<Option<Seq>> {
         match self.db.try_apply(batch) {
             Err(Error::Busy(_)) => Ok(None),
@@ -268,7 +275,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
     }
 
-    /// A follower lags too far for the log: pins what it will get.
+    /// Exports a snapshot for a follower that needs entries which are no longer in the log.
     fn offer_snapshot(&mut self, region: u64) -> Result<()> {
         let Some(group) = self.groups.get_mut(&region) else { return Ok(()) };
         let range = group.region();
@@ -288,7 +295,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(())
     }
 
-    /// Addresses the messages of a group.
+    /// Wraps a group's Raft messages with their destination and region range, and adds them to the outbox.
     fn send(&mut self, region: u64, messages: Vec<RaftMessage>, out: &mut Outbox<V, I>) {
         let Some(group) = self.groups.get(&region) else { return };
         let (from, own) = (group.state().peer, group.region());
@@ -303,7 +310,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             let is_snapshot = message.snapshot.is_some();
             let export: Option<Export<V, I>> =
                 if is_snapshot { self.exports.remove(&(region, message.to)) } else { None };
-            // Data replaces what is in its own range, which may have changed since.
+            // Describe a snapshot by the range it was exported with, since the region may have changed since.
             let exported = export.as_ref().and_then(|export| export.head().state.as_ref()?.region.as_ref());
             let range = exported.unwrap_or(own);
             let range = Some(Region {
@@ -315,7 +322,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             let message = GroupMessage { region, from, to, message: Some(message), range, note: None };
             match export {
                 Some(export) => out.snapshots.push((message, export)),
-                // Its data is gone: the group is to give it up, as one that was lost on its way.
+                // The export no longer exists. Let the group treat the snapshot as sent and lost in transit.
                 None if is_snapshot => lost.push(message.to.unwrap_or_default().id),
                 None => out.messages.push(message),
             }
@@ -326,7 +333,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 }
 
-/// Addresses the notes of a group.
+/// Adds a group's control messages (hibernation, wake-up and ReadIndex) to the outbox.
 fn send_notes<V: Vfs, I: MemIndex>(group: &mut Group, out: &mut Outbox<V, I>) {
     for (to, note) in group.notes() {
         let (region, from) = (group.region(), group.state().peer);

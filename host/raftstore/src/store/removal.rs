@@ -1,14 +1,14 @@
-//! Replicas that come to be by a split, and those that go.
+//! Creates the replicas that result from splits, and destroys removed replicas.
 //!
-//! | step of a removal | crash after it leaves |
+//! | removal step | state after a crash |
 //! |---|---|
-//! | a. one batch: the data and rows deleted, a row that says "removed" | the replica as it was, with all of its log |
-//! | b. that is flushed, as everything is some day | no replica; its log is passed over at the next open |
-//! | c. a last record in the log, and the others go | no replica |
+//! | a. one batch deletes the data and metadata rows, and writes a tombstone row | the unchanged replica, with its whole log |
+//! | b. the batch is eventually flushed | no replica; its log records are skipped at the next open |
+//! | c. a final log record is written, and the earlier ones are released | no replica |
 //!
-//! 1. A peer id that was removed never votes again, and is never made again here.
-//! 2. A replica made by a split goes on with the log that it had before a crash: the split is applied again then. So before anyone
-//!    relies on that log, the old region's says that the split is committed.
+//! 1. A removed peer id never votes again, and is never created on this store again.
+//! 2. After a crash the split is reapplied, and the new replica continues with the log it had. So the parent's log must
+//!    record the split as committed before anything relies on the new replica's log.
 
 use nokv_db::{CfId, Db, MemIndex, RecordKind, Result, Seq, Vfs, WriteBatch};
 use nokv_proto::Message;
@@ -23,17 +23,17 @@ use crate::group::raft::Start;
 use crate::region::upper;
 use crate::{rows, snapshot};
 
-/// Less than this is left to the engine's own compactions.
+/// A removed replica smaller than this is left to the engine's regular compactions.
 const RECLAIM_BYTES_MIN: u64 = 1 << 20;
 
-/// Frees the space of a removed replica. By itself the engine would get to it only when much else is written.
+/// A task that reclaims a removed replica's disk space. Regular compactions would do so only after many more writes.
 pub struct Reclaim<V: Vfs, I: MemIndex> {
     db: Db<V, I>,
     range: Region,
 }
 
 impl<V: Vfs, I: MemIndex> Reclaim<V, I> {
-    /// Compacts the range. If that fails, the space only comes back later.
+    /// Compacts the replica's range. A failure is only logged: the space is then reclaimed later.
     pub fn run(self) {
         let (start, end) = (&self.range.start[..], upper(&self.range));
         if self.db.engine().approximate_size(CfId::DEFAULT, start, end) >= RECLAIM_BYTES_MIN
@@ -45,7 +45,8 @@ impl<V: Vfs, I: MemIndex> Reclaim<V, I> {
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// The replica that a split makes here, unless it is here, or was removed before. Its rows come into the batch of the split.
+    /// Adds the rows of the local replica that a split creates to the split's batch. Returns `None` if there is none,
+    /// or it already exists or was removed.
     pub(super) fn child(&self, state: PeerState, batch: &mut WriteBatch) -> Result<Option<PeerState>> {
         let Some(region) = &state.region else { return Ok(None) };
         let Some(peer) = region.peers.iter().find(|peer| peer.store == self.options.id).copied() else {
@@ -62,7 +63,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(Some(state))
     }
 
-    /// Starts a replica whose rows are written. `leads`: the old region is led here.
+    /// Starts a replica created by a split. If `leads`, this store leads the parent region, and the new replica
+    /// campaigns.
     pub(super) fn start_child(&mut self, state: PeerState, seq: Seq, leads: bool) -> Result<()> {
         let (region, peer) = (state.region.clone().unwrap_or_default().id, state.peer.unwrap_or_default().id);
         let members = state.members.clone().unwrap_or_default();
@@ -82,17 +84,18 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(())
     }
 
-    /// Was this replica, or a later one of its region, removed from here?
+    /// Returns whether this peer, or a later peer of its region, was removed from this store.
     pub(super) fn was_removed(&self, region: u64, peer: u64) -> bool {
         self.removed.get(&region).is_some_and(|removed| *removed >= peer)
     }
 
-    /// Removes a replica with its data. On a full disk it stays until the control region says so again.
+    /// Destroys a replica and its data. If the disk is full, the replica stays until the scheduler repeats the
+    /// operator.
     pub(super) fn remove_group(&mut self, region: u64, peer: u64, out: &mut Outbox<V, I>) -> Result<()> {
         let Some(group) = self.groups.get(&region).filter(|group| group.peer() == peer) else {
             return Ok(());
         };
-        // Other replicas here may rest on what it has not applied again after a crash.
+        // After a crash, other local replicas may depend on a split or merge that this one has not reapplied yet.
         if group.leader_term().is_some() || group.has_unapplied() || self.is_awaited(group) {
             return Ok(());
         }
@@ -107,14 +110,14 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(())
     }
 
-    /// The write `seq` removed the rows of a replica.
+    /// Drops a replica from memory after the write `seq` has deleted its rows.
     pub(super) fn tombstone(&mut self, region: u64, seq: Seq) {
         let Some(peer) = self.forget_group(region).map(|group| group.peer()) else { return };
         self.removed.insert(region, peer);
         self.tombstoned.push((seq, peer));
     }
 
-    /// Takes a replica out of all lists.
+    /// Removes a replica from all in-memory indexes.
     fn forget_group(&mut self, region: u64) -> Option<Group> {
         self.awake.remove(&region);
         self.running.remove(&region);
@@ -127,7 +130,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.groups.remove(&region)
     }
 
-    /// The rows of these are in tables: their log can go.
+    /// Releases the log records of removed replicas whose tombstone rows have been flushed.
     pub(super) fn drop_logs_of_removed(&mut self) {
         let flushed = self.db.engine().flushed_seq();
         for (_, peer) in self.tombstoned.extract_if(.., |(seq, _)| *seq <= flushed) {
@@ -137,7 +140,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
     }
 
-    /// A replica that waits for data which does not come is in the way of others. Its vote is remembered.
+    /// Drops uninitialised replicas whose snapshot never arrived, because they block overlapping replicas. Their votes
+    /// are kept.
     pub(super) fn give_up_empty(&mut self) {
         let waits = |group: &&Group| group.region().version == 0 && group.ticks_without_leader() > LOST_TICKS;
         let is_free =
@@ -152,7 +156,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 }
 
-/// A commit index that the log can have: a crash may have left less of it than was written.
+/// Clamps a commit index to the recovered log, which a crash may have left shorter than it was.
 pub(super) fn last_known(commit: u64, entries: &[RaftEntry], before: u64) -> u64 {
     commit.min(entries.last().map_or(before, |last| last.index)).max(before)
 }

@@ -1,4 +1,4 @@
-//! Where a region that is too large is cut.
+//! Chooses the split key of an oversized region.
 
 use nokv_db::{CfId, Db, IterOptions, MemIndex, Result, Vfs};
 use nokv_proto::attached;
@@ -6,7 +6,8 @@ use nokv_proto::v1::Region;
 
 use crate::region::{covers, upper};
 
-/// A key near the middle of a region. It parts a key from its attached rows only if they take more than `split_bytes`.
+/// Returns a key near the middle of the region. It separates a key from its co-located rows only if they exceed
+/// `split_bytes`.
 pub(super) fn by_size<V: Vfs, I: MemIndex>(
     db: &Db<V, I>,
     region: &Region,
@@ -15,7 +16,7 @@ pub(super) fn by_size<V: Vfs, I: MemIndex>(
     let Some(middle) = db.engine().middle_key(CfId::DEFAULT, &region.start, upper(region))? else {
         return Ok(None);
     };
-    // The middle need not be a stored key, so the next row tells what it would part.
+    // The midpoint need not be an existing key, so check the next row to see whether it falls among co-located rows.
     let (lower, upper) = (Some(middle.clone()), upper(region).map(<[u8]>::to_vec));
     let mut rows = db.iter(IterOptions { lower, upper, ..Default::default() })?;
     rows.rewind()?;

@@ -1,17 +1,20 @@
-//! How a store finds out that its disk has gone back in time: an older copy, or a log that lost its end.
+//! Detects a store whose disk has lost synced writes, such as a restored older copy or a truncated log.
 //!
-//! A store counts the syncs of its log, and each message tells that count: its *mark*. The others write down the highest mark that
-//! they heard, with each sync of their own, and send it back.
+//! A store counts the syncs of its log, and sends the counter in every Raft batch (as a `Mark`). Other stores persist
+//! the highest counter they have seen from it with each of their own syncs, and echo it back.
 //!
-//! | crash | leaves |
+//! | crash | result |
 //! |---|---|
-//! | before a mark is synced | the one before it, or this one; nobody has heard of this one |
-//! | before a mark of another store is synced | an earlier one: a loss can go unseen, but no sound disk is refused |
+//! | before the store's own counter is synced | the previous or the new value; no other store has seen the new one |
+//! | before another store's counter is synced | an earlier value: a loss may go undetected, but a healthy disk is never rejected |
 //!
-//! 1. A store that opened below its known mark is not heard, and ends for good when it is told so.
-//! 2. A mark does not grow before another store has confirmed it, so a store that is alone does not catch up.
-//! 3. A loss goes unseen while the store meets nobody who has heard of anything that was lost.
-//! 4. The record also says how far the tables go, so a whole log does not vouch for a manifest that lost its end.
+//! 1. If a store restarts with a lower counter than others have seen, they ignore it, and it stops permanently once it
+//!    is told.
+//! 2. After a restart the counter grows only once another store has confirmed it, so an isolated stale store cannot
+//!    catch up unnoticed.
+//! 3. A loss stays undetected until the store meets one that had seen a lost sync.
+//! 4. The record also holds the flushed sequence number, so that a truncated manifest is detected even if the log is
+//!    intact.
 
 use std::collections::BTreeMap;
 
@@ -21,17 +24,18 @@ use nokv_proto::v1::{Mark, RaftBatch, StoredMarks};
 
 use crate::planted::{self, Bug};
 
-/// In the log, marks stand under this peer id, which no replica has.
+/// The peer id under which sync counters are logged. No replica has this id.
 pub(super) const PEER: u64 = 0;
 
 pub(super) struct SyncCounters {
-    /// `syncs` is 0 until this life has synced: what an open reads need not be durable.
+    /// This store's counter. `syncs` is 0 until the first sync after startup, because what recovery read may not be
+    /// durable.
     own: Mark,
-    /// That of the last record, durable or not.
+    /// The counter in the last record written, which may not be durable yet.
     written: u64,
     others: BTreeMap<u64, Mark>,
     is_confirmed: bool,
-    /// The next turn writes them, even if it has nothing else to write.
+    /// True if the next iteration must write the counters even if it has no other records.
     pub is_due: bool,
 }
 
@@ -55,14 +59,15 @@ impl SyncCounters {
         self.others.get(&store).copied()
     }
 
-    /// How many syncs this disk has lost, by the word of another store.
+    /// Returns how many syncs this disk has lost, according to the counter that the batch's sender echoes.
     pub fn lost(&self, batch: &RaftBatch) -> u64 {
         batch.to_mark.map_or(0, |known| lost(&self.own, &known))
     }
 
-    /// Takes the mark of a store that found no fault with this one. False if that store has gone back.
+    /// Records the counter of a store that has accepted this store's own. Returns false if that store's disk has lost
+    /// syncs.
     pub fn on_peer_mark(&mut self, store: u64, mark: Option<Mark>) -> bool {
-        // Older builds send none.
+        // Older releases send no counter.
         let Some(mark) = mark else { return true };
         let known = self.others.entry(store).or_default();
         if lost(&mark, known) > 0 {
@@ -73,7 +78,7 @@ impl SyncCounters {
         true
     }
 
-    /// The record for the next sync.
+    /// Returns the counter record to write with the next sync.
     pub fn next(&mut self, flushed: Seq) -> StoredMarks {
         self.is_due = false;
         self.written += u64::from(self.is_confirmed);
@@ -85,7 +90,7 @@ impl SyncCounters {
         }
     }
 
-    /// That record is durable.
+    /// Marks the last counter record as durable, so that it may be sent to other stores.
     pub const fn synced(&mut self) {
         self.own.syncs = self.written;
     }
@@ -101,7 +106,7 @@ fn lost(reported: &Mark, known: &Mark) -> u64 {
     known.syncs.saturating_sub(reported.opened)
 }
 
-/// Why a store that has lost so many syncs does not go on.
+/// Builds the fatal error of a store that has lost `lost` syncs.
 pub(super) fn refusal(store: u64, lost: u64) -> Error {
     Error::InvalidArgument(format!(
         "the disk of store {store} lacks its last {lost} syncs: it is an older copy, or its log is damaged. Give the store its \
@@ -109,18 +114,19 @@ pub(super) fn refusal(store: u64, lost: u64) -> Error {
     ))
 }
 
-/// Writes a record outside of a turn.
+/// Writes and syncs a counter record immediately, outside the event loop's batching.
 pub(super) fn write<V: Vfs, I: MemIndex>(db: &Db<V, I>, sync_counters: &StoredMarks) -> Result<()> {
     let section =
         TypedSection { kind: RecordKind::RaftState, group: PEER, bytes: &sync_counters.encode_to_vec() };
     db.wal().append_sections(&[section], true).map(drop)
 }
 
-/// Before a store is opened: makes it forget how far the other disks had come, and that its own was refused. If all stores do
-/// this, a cluster starts from copies of different ages. Acknowledged writes may be missing then.
+/// Disables stale-disk detection for the next start, by erasing the counters of other stores and any recorded loss.
+/// Call it before opening the store. If all stores do this, a cluster can start from disk copies of different ages, but
+/// acknowledged writes may be missing.
 ///
 /// # Errors
-/// What the database met.
+/// Returns the engine's error if the log cannot be read or written.
 pub fn trust_disks<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<()> {
     let mut newest = None;
     db.wal().replay_all(|peer, _, _, bytes| {

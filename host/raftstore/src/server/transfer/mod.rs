@@ -1,15 +1,15 @@
-//! The data of snapshots between stores: within a rate, and across broken connections.
+//! Rate-limited, resumable transfer of snapshot data between stores.
 //!
-//! The receiver acknowledges each piece that it has written. The sender keeps the others, and sends them again on a new
-//! connection. The data is read once, so the pieces of all connections belong to one file.
+//! The receiver acknowledges each chunk that it has written. The sender keeps unacknowledged chunks and resends them on
+//! a new connection. It reads the data only once, so the chunks of all connections belong to the same file.
 //!
-//! | what happens | what follows |
+//! | event | result |
 //! |---|---|
-//! | the connection breaks | the transfer goes on at the first piece without an acknowledgement |
-//! | no piece gets through for [`super::ServerOptions::snapshot_patience`] | the sender gives up; the part goes after twice that time |
-//! | the sender crashes | the part goes after the same time, or when the next snapshot for that replica begins |
-//! | the receiver crashes | the part goes at its start, the next piece is refused, and Raft asks for a new snapshot |
-//! | one of them knows only the call `Snapshot` | one stream without acknowledgements, which cannot be resumed |
+//! | the connection breaks | the transfer resumes at the first unacknowledged chunk |
+//! | no progress for [`super::ServerOptions::snapshot_patience`] | the sender aborts; the partial file is removed after twice that time |
+//! | the sender crashes | the partial file is removed after the same time, or when the replica's next snapshot begins |
+//! | the receiver crashes | the partial file is removed at startup, the next chunk is rejected, and Raft requests a new snapshot |
+//! | one side supports only the `Snapshot` RPC | a single stream without acknowledgements, which cannot be resumed |
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,12 +26,12 @@ mod send;
 pub(super) use receive::Parts;
 pub(super) use send::send;
 
-/// Pieces of one transfer that may be without an acknowledgement.
+/// Maximum number of unacknowledged chunks per transfer.
 const WINDOW: usize = 16;
-/// Unused time that the rate makes up for: timers fire late while the store syncs.
+/// Burst allowance of the rate limiter. It compensates for timers that fire late while the store syncs.
 const BURST: Duration = Duration::from_millis(50);
 
-/// What the snapshots of a store have moved since its start.
+/// Counters of a store's snapshot transfers since it started.
 #[derive(Debug, Default)]
 pub struct SnapshotCounters {
     sent: AtomicU64,
@@ -40,27 +40,27 @@ pub struct SnapshotCounters {
 }
 
 impl SnapshotCounters {
-    /// Bytes sent, repeated ones included.
+    /// Returns the bytes sent, including retransmissions.
     pub fn sent_bytes(&self) -> u64 {
         self.sent.load(Ordering::Relaxed)
     }
 
-    /// Bytes received, repeated ones included.
+    /// Returns the bytes received, including retransmissions.
     pub fn received_bytes(&self) -> u64 {
         self.received.load(Ordering::Relaxed)
     }
 
-    /// How often a transfer from this store went on over a new connection.
+    /// Returns how often an outgoing transfer resumed on a new connection.
     pub fn resumed(&self) -> u64 {
         self.resumed.load(Ordering::Relaxed)
     }
 }
 
-/// What all transfers of a store share, in both directions.
+/// The rate limit and concurrency limit shared by all of a store's snapshot transfers, in both directions.
 pub(super) struct Budget {
     bytes_per_second: u64,
     stall_timeout: Duration,
-    /// The bytes so far have used up the rate until this moment.
+    /// The time until which earlier transfers have used up the rate limit.
     spent_until: Mutex<Instant>,
     senders: Semaphore,
     pub counters: Arc<SnapshotCounters>,
@@ -77,7 +77,7 @@ impl Budget {
         }
     }
 
-    /// Waits until the rate allows so many bytes, and adds them to `counter`. Transfers take turns.
+    /// Waits until the rate limit allows `bytes`, and adds them to `counter`. Waiting transfers are served in order.
     async fn spend(&self, bytes: usize, counter: &AtomicU64) {
         let mut spent_until = self.spent_until.lock().await;
         let unused = spent_until.elapsed().saturating_sub(BURST);

@@ -1,8 +1,8 @@
-//! The receiving end of transfers: parts of files, which outlive their connections.
+//! The receiving side of snapshot transfers. Partial files outlive their connections, so that a transfer can resume.
 //!
-//! 1. A replica has one part at most. The first piece of another file replaces it.
-//! 2. A piece may come twice, also on two connections at once. It is written once.
-//! 3. Files are touched on other threads than the store's.
+//! 1. A replica has at most one partial file. The first chunk of another snapshot replaces it.
+//! 2. A chunk may arrive twice, even on two connections at once. It is written only once.
+//! 3. File I/O runs on blocking threads, not on the store's thread.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,7 +40,7 @@ impl<V: Vfs, I: MemIndex> Parts<V, I> {
         Arc::new(Self { db, budget, by_peer: Arc::default() })
     }
 
-    /// Takes the next piece of a call; true if it is the last one.
+    /// Receives and writes the next chunk of a call. Returns true if it was the last one.
     pub(in crate::server) async fn take(
         self: Arc<Self>,
         inputs: &Inputs,
@@ -54,7 +54,7 @@ impl<V: Vfs, I: MemIndex> Parts<V, I> {
             return Err(Status::failed_precondition("this store belongs to another cluster"));
         }
         self.budget.spend(piece.bytes.len(), &self.budget.counters.received).await;
-        // Waiting here takes no thread, and ends when the sender leaves.
+        // Take the lock asynchronously: waiting then occupies no thread, and is cancelled if the sender disconnects.
         let mut parts = self.by_peer.clone().lock_owned().await;
         let written = spawn_blocking(move || self.write(&mut parts, &piece).map(|()| piece.last)).await;
         written.unwrap_or(Err(Error::Closed)).map_err(|error| Status::failed_precondition(error.to_string()))
@@ -63,7 +63,7 @@ impl<V: Vfs, I: MemIndex> Parts<V, I> {
     fn write(&self, parts: &mut BTreeMap<u64, Part<V>>, piece: &SnapshotPiece) -> nokv_db::Result<()> {
         let (peer, file) = (piece.to_peer, piece.file);
         if parts.get(&peer).is_none_or(|part| part.file != file) {
-            // Only the last acknowledgements were lost.
+            // The file is already complete, and the sender is retrying because the last acknowledgements were lost.
             if snapshot::is_here(&self.db, peer, file) {
                 return Ok(());
             }
@@ -74,7 +74,7 @@ impl<V: Vfs, I: MemIndex> Parts<V, I> {
                 return Err(Error::Busy("too many snapshots are coming"));
             }
         }
-        // After an error it is not put back, and its file goes.
+        // After an error the entry is not reinserted, so dropping it deletes the partial file.
         let mut receive = match parts.remove(&peer) {
             Some(part) => part.receive,
             None => Receive::new(&self.db, peer, file)?,
@@ -83,14 +83,14 @@ impl<V: Vfs, I: MemIndex> Parts<V, I> {
             receive.piece(piece.offset, &piece.bytes)?;
         }
         if piece.last {
-            // ORDER: under the lock, so that a repeated piece does not find the file before it is durable.
+            // ORDER: finish under the lock, so that a duplicate chunk cannot see the file before it is durable.
             return receive.finish();
         }
         parts.insert(peer, Part { file, receive, touched: Instant::now() });
         Ok(())
     }
 
-    /// Removes the parts that their senders have given up, until the runtime ends.
+    /// Periodically removes partial files that their senders have abandoned, until the runtime shuts down.
     pub async fn sweep(self: Arc<Self>) {
         let stall_timeout = self.budget.stall_timeout;
         loop {

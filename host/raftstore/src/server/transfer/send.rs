@@ -1,4 +1,4 @@
-//! The sending end of a transfer.
+//! The sending side of a snapshot transfer.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -18,14 +18,14 @@ use crate::limits::PIECE_BYTES;
 use crate::server::links::connect;
 use crate::snapshot::Export;
 
-/// Pieces that are read ahead.
+/// Number of chunks that are read ahead of the network.
 const AHEAD: usize = 4;
-/// Before a new connection.
+/// Delay before reconnecting.
 const PAUSE: Duration = Duration::from_millis(100);
 
 type Pieces = mpsc::Receiver<nokv_db::Result<SnapshotPiece>>;
 
-/// Sends the data that the message in `batch` speaks of, and waits until it is on the other disk.
+/// Sends the data of the snapshot message in `batch`, and waits until it is durable on the receiver.
 pub async fn send<V: Vfs, I: MemIndex>(
     (address, credentials): (&str, &Credentials),
     budget: &Budget,
@@ -57,13 +57,13 @@ pub async fn send<V: Vfs, I: MemIndex>(
     }
 }
 
-/// Reads the pieces on another thread, until nobody takes them any more.
+/// Reads the snapshot's chunks on a blocking thread, until the returned receiver is dropped.
 fn read<V: Vfs, I: MemIndex>(export: Export<V, I>, label: SnapshotPiece) -> Pieces {
     let (sender, receiver) = mpsc::channel(AHEAD);
     tokio::task::spawn_blocking(move || {
         let mut offset = 0;
         let read = export.frames(|mut frame| {
-            // A frame with a large value is cut, so that the window is bounded in bytes.
+            // Split a frame with a large value into several chunks, so that the window is bounded in bytes.
             while !frame.is_empty() {
                 let len = if frame.len() < 2 * PIECE_BYTES { frame.len() } else { PIECE_BYTES };
                 let piece = SnapshotPiece { offset, bytes: frame.split_to(len), ..label.clone() };
@@ -80,14 +80,15 @@ fn read<V: Vfs, I: MemIndex>(export: Export<V, I>, label: SnapshotPiece) -> Piec
 struct Transfer<'a> {
     budget: &'a Budget,
     pieces: Pieces,
-    /// Pieces without an acknowledgement, at most [`WINDOW`].
+    /// Unacknowledged chunks, at most [`WINDOW`].
     open: VecDeque<SnapshotPiece>,
-    /// When the last acknowledgement came.
+    /// The time of the last acknowledgement.
     progress: Option<Instant>,
 }
 
 impl Transfer<'_> {
-    /// Sends what is left over one connection. [`Code::FailedPrecondition`] says that another one would not help.
+    /// Sends the remaining chunks over one connection. [`Code::FailedPrecondition`] means that reconnecting would not
+    /// help.
     async fn over(&mut self, mut client: StoreClient<Connection>) -> Result<(), Status> {
         let (wire, receiver) = mpsc::channel(WINDOW);
         let mut acks = match client.transfer(ReceiverStream::new(receiver)).await {
@@ -95,7 +96,7 @@ impl Transfer<'_> {
             answer => answer?.into_inner(),
         };
         let (budget, mut is_resuming) = (self.budget, self.progress.is_some());
-        // So many of the open pieces went over this connection.
+        // The number of unacknowledged chunks that have been sent on this connection.
         let mut sent = 0;
         loop {
             let is_all_sent = sent == self.open.len() && self.open.back().is_some_and(|piece| piece.last);
@@ -114,7 +115,7 @@ impl Transfer<'_> {
                 piece = self.piece(sent), if sent < WINDOW && !is_all_sent => {
                     let piece = piece?;
                     budget.spend(piece.bytes.len(), &budget.counters.sent).await;
-                    // If the stream has ended, `acks` says why.
+                    // If the stream has ended, `acks` reports the error.
                     let _ = wire.send(piece).await;
                     sent += 1;
                 }
@@ -122,7 +123,7 @@ impl Transfer<'_> {
         }
     }
 
-    /// The open piece at `index`, which is read if it is the next one. Nothing is lost if this is cancelled.
+    /// Returns the unacknowledged chunk at `index`, reading it first if it is the next one. Cancel-safe.
     async fn piece(&mut self, index: usize) -> Result<SnapshotPiece, Status> {
         if index == self.open.len() {
             let piece = self.pieces.recv().await.unwrap_or(Err(Error::Closed));
@@ -131,7 +132,7 @@ impl Transfer<'_> {
         Ok(self.open[index].clone())
     }
 
-    /// For a store that does not know the call `Transfer`.
+    /// Fallback for older stores without the `Transfer` RPC: sends all chunks in one unacknowledged stream.
     async fn in_one_stream(&mut self, mut client: StoreClient<Connection>) -> Result<(), Status> {
         self.progress = None;
         let (wire, receiver) = mpsc::channel(1);
