@@ -127,7 +127,7 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
             && range.upper.as_deref().is_none_or(|upper| attached::FENCE < upper)
             && self.db.get_at(self.snapshot, CfId::DEFAULT, attached::FENCE, Version::MAX)?.is_some();
         let why =
-            "this program would miss elements of Redis collections: use the release that the cluster runs";
+            "this client would miss elements of Redis collections: use the release that the cluster runs";
         Ok(is_fenced.then(|| refused(Why::Invalid(why.to_owned()))))
     }
 

@@ -163,7 +163,7 @@ impl<V: Vfs> Receive<V> {
     pub fn piece(&mut self, offset: u64, bytes: &[u8]) -> Result<()> {
         if offset != self.bytes {
             return Err(Error::InvalidArgument(format!(
-                "a piece of a snapshot at {offset}, not {}",
+                "received a snapshot chunk at offset {offset}, expected {}",
                 self.bytes
             )));
         }

@@ -123,7 +123,9 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
     pub(super) fn changes(&self, asked: &Changes, region: &Region, peer: u64) -> Result<Answer> {
         let from = asked.from.clone().unwrap_or_default();
         if from.after >= asked.at {
-            return Ok(refused(Why::Invalid("changes that end before they begin".to_owned())));
+            return Ok(refused(Why::Invalid(
+                "the feed position must be before the read timestamp".to_owned(),
+            )));
         }
         let end = [&asked.end, &region.end].into_iter().filter(|end| !end.is_empty()).min();
         let (lower, upper) = (Some(asked.start.to_vec()), end.map(|end| end.to_vec()));

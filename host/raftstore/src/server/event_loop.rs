@@ -78,7 +78,7 @@ pub(super) async fn run<V: Vfs, I: MemIndex>(
     };
     let result = event_loop.run(&mut receiver, tick).await;
     if let Err(error) = &result {
-        tracing::error!(%error, "the store ends");
+        tracing::error!(%error, "the store stops after a fatal error");
         event_loop.refuse_all(error);
         tokio::time::sleep(SHUTDOWN_GRACE).await;
     }
@@ -155,7 +155,7 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
                 return Ok(false);
             }
             if !is_logged {
-                tracing::error!("the disk is full: the store stands still until there is room");
+                tracing::error!("the disk is full: the store is paused until space is freed");
                 is_logged = true;
             }
             tokio::time::sleep(FULL_DISK_PAUSE).await;

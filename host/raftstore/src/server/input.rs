@@ -34,7 +34,7 @@ impl Pool {
     /// Waits for `count` units, or for the whole pool if it is smaller than that.
     pub async fn take(&self, count: usize) -> Quota {
         let count = u32::try_from(count.min(self.size)).unwrap_or(u32::MAX);
-        self.free.clone().acquire_many_owned(count).await.expect("nobody closes it")
+        self.free.clone().acquire_many_owned(count).await.expect("the semaphore is never closed")
     }
 }
 

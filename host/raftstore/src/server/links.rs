@@ -116,7 +116,7 @@ impl Links {
                 };
                 // Most probes fail, because at most one candidate address is right.
                 let result = tokio::time::timeout(PROBE_TIMEOUT, send).await;
-                tracing::debug!(store, address, ?result, "a silent store was probed");
+                tracing::debug!(store, address, ?result, "probed an unresponsive store");
             });
         }
     }
@@ -142,7 +142,7 @@ impl Links {
         let (credentials, budget) = (self.credentials.clone(), self.budget.clone());
         tokio::spawn(async move {
             if let Err(error) = transfer::send((&address, &credentials), &budget, &batch, export).await {
-                tracing::warn!(store = to.store, %error, "a snapshot was not sent");
+                tracing::warn!(store = to.store, %error, "failed to send a snapshot");
                 inputs.send(Input::Event(lost, None));
             } else if batches.send(batch).await.is_err() {
                 inputs.send(Input::Event(lost, None));

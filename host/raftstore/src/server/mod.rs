@@ -24,7 +24,7 @@
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
-    reason = "here the store meets threads and clocks"
+    reason = "this module drives the store with real threads and clocks"
 )]
 
 use std::net::SocketAddr;

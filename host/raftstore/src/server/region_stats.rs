@@ -65,7 +65,7 @@ impl RegionStats {
                     version,
                     members_version,
                     ?stores,
-                    "a region has a new range or new members"
+                    "a region's range or membership changed"
                 );
             }
             match leader {

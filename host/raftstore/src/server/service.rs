@@ -52,11 +52,13 @@ impl<V: Vfs, I: MemIndex> Service<V, I> {
             let own = self.inputs.cluster();
             // Cluster id 0 is allowed: a store that has not joined a cluster may announce its address.
             if batch.to_store != self.id || (own != 0 && ![0, own].contains(&batch.cluster)) {
-                return Err(Status::failed_precondition("this is another store, or one of another cluster"));
+                return Err(Status::failed_precondition(
+                    "the Raft batch is addressed to another store or cluster",
+                ));
             }
             validate::check(&batch).map_err(Status::invalid_argument)?;
             if !self.inputs.send(Input::Event(Event::Raft(batch), Some((quota, held)))) {
-                return Err(Status::unavailable("the store has ended"));
+                return Err(Status::unavailable("the store has stopped"));
             }
         }
         send(call, &Received {})

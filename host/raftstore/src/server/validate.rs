@@ -19,12 +19,12 @@ const NAME_BYTES_MAX: usize = 4096;
 /// Validates a Raft batch. The error names the invalid part.
 pub(super) fn check(batch: &RaftBatch) -> Result<(), &'static str> {
     let parts = [
-        (batch.from.as_ref().is_some_and(is_store), "the sender makes no sense"),
-        (batch.time_limit <= NUMBER_MAX && batch.unix_ms <= AMOUNT_MAX, "the time makes no sense"),
-        (batch.clock.is_none_or(|clock| clock.time_ms <= AMOUNT_MAX), "the cluster time makes no sense"),
-        (batch.messages.iter().all(is_message), "a message makes no sense"),
-        (batch.orders.iter().all(is_operator), "an order makes no sense"),
-        (batch.beat.iter().all(is_heartbeat), "the beat makes no sense"),
+        (batch.from.as_ref().is_some_and(is_store), "invalid sender in Raft batch"),
+        (batch.time_limit <= NUMBER_MAX && batch.unix_ms <= AMOUNT_MAX, "invalid timestamp in Raft batch"),
+        (batch.clock.is_none_or(|clock| clock.time_ms <= AMOUNT_MAX), "invalid cluster time in Raft batch"),
+        (batch.messages.iter().all(is_message), "invalid message in Raft batch"),
+        (batch.orders.iter().all(is_operator), "invalid operator in Raft batch"),
+        (batch.beat.iter().all(is_heartbeat), "invalid store heartbeat in Raft batch"),
     ];
     parts.into_iter().try_for_each(|(is_sound, defect)| is_sound.then_some(()).ok_or(defect))
 }

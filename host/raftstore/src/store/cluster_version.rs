@@ -31,7 +31,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if level > CLUSTER_VERSION || self.try_write(&batch)?.is_none() {
             return Ok(false);
         }
-        tracing::info!(level, "all stores know a higher level");
+        tracing::info!(level, "raised the cluster version");
         self.cluster_version = level;
         self.flush_at = Some(self.ticks);
         Ok(true)

@@ -37,17 +37,17 @@ fn check(init: &v1::Init, own: u64) -> Option<&'static str> {
     // Leave room for the prefix of the region's row key in the control region.
     let is_long = |cut: &Bytes| cut.len() > KEY_BYTES_MAX - 16;
     if init.cluster == 0 {
-        Some("0 is no number of a cluster")
+        Some("the cluster id must not be 0")
     } else if !stores.contains(&own) || stores.contains(&0) || stores.len() != init.stores.len() {
-        Some("the stores must have different numbers, and this one must be among them")
+        Some("store ids must be distinct and non-zero, and must include this store")
     } else if init.stores.iter().any(|store| store.id == own && store.no_data) {
-        Some("the first store must be one that takes data")
+        Some("the first store must be one that holds data")
     } else if !cuts_rise || init.cuts.first().is_some_and(|cut| cut[..] <= [CONTROL_BYTE + 1][..]) {
-        Some("the cuts must rise, and leave the control region alone")
+        Some("split keys must be ascending and outside the control region")
     } else if init.cuts.iter().any(is_long) {
-        Some("a cut is too long")
+        Some("a split key is too long")
     } else if init.cuts.len() + 2 > highest {
-        Some("too many cuts")
+        Some("too many split keys")
     } else {
         None
     }
@@ -126,7 +126,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(match rows::founder(&self.db)? {
             // Older clients hold no election. Accept their request only if it lists a majority of the known stores.
             0 if left_out >= init.stores.len() => {
-                Some(Why::Invalid("this store names others that are not listed: list all of them".to_owned()))
+                Some(Why::Invalid("this store has peers that are not listed: list all of them".to_owned()))
             }
             founder if founder == 0 || founder == self.options.id => None,
             _ => Some(Why::Busy(100)),

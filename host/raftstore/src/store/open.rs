@@ -136,7 +136,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let Stored { identity, mut peers, disks, removed } = rows::load(&db)?;
         if let Some(identity) = &identity {
             if !(rows::FORM..=CLUSTER_VERSION).contains(&identity.form) {
-                let what = format!("form {} of a cluster's data", identity.form);
+                let what = format!("cluster data format {}", identity.form);
                 return Err(Error::Unsupported { what, file: db.engine().dir().to_owned() });
             }
             if identity.store != options.id {
@@ -152,7 +152,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             return Err(sync_counters::refusal(options.id, sync_counters.lost));
         }
         if db.engine().flushed_seq().0 < sync_counters.flushed && !planted::is(Bug::LostTablesGoUnseen) {
-            return Err(Error::corrupt("the manifest", 0, "it lacks tables that the log has seen"));
+            return Err(Error::corrupt("the manifest", 0, "it lacks tables that the log records as flushed"));
         }
         for (state, applied) in peers.iter_mut().filter(|(state, _)| state.installing != 0) {
             let of_peer = logged.entry(peer_of(state)).or_default();

@@ -37,8 +37,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let is_known = [0, self.disk()].contains(&batch.to_disk) || planted::is(Bug::EmptyDisksMayVote);
         if is_ours && !is_known {
             return Err(Error::InvalidArgument(format!(
-                "store {} of cluster {} had another disk: what it held is gone, and so is what it promised. Give it its old \
-                 directory back, or start a new store under a new number",
+                "store {} of cluster {} had another disk: its data and Raft votes are lost. Restore its old \
+                 directory, or start a new store with a new id",
                 self.options.id, batch.cluster
             )));
         }
@@ -55,7 +55,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             tracing::warn!(
                 cluster = batch.cluster,
                 store = batch.to_store,
-                "messages for another store were refused"
+                "rejected Raft messages addressed to another store or cluster"
             );
             return Ok(());
         }
@@ -66,17 +66,20 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if let Some(from) = batch.from {
             if from.level.max(rows::FORM) < self.cluster_version {
                 if batch.beat.is_some() {
-                    tracing::warn!(store = from.id, "a store of an older build is not heard: upgrade it");
+                    tracing::warn!(
+                        store = from.id,
+                        "ignoring a store that does not support the cluster version: upgrade it"
+                    );
                 }
                 return Ok(());
             }
             if !self.knows(&from, batch.from_disk)? {
-                tracing::warn!(store = from.id, "a store with another disk than before is not heard");
+                tracing::warn!(store = from.id, "ignoring a store whose disk id has changed");
                 return Ok(());
             }
             if !self.sync_counters.on_peer_mark(from.id, batch.from_mark) {
                 if batch.beat.is_some() {
-                    tracing::warn!(store = from.id, "a store with an older disk than before is not heard");
+                    tracing::warn!(store = from.id, "ignoring a store whose disk has lost synced writes");
                 }
                 return Ok(());
             }
@@ -251,7 +254,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     fn make_peer(&mut self, peer: Peer, range: Region) -> Result<bool> {
         if range.id == 0 || self.was_removed(range.id, peer.id) || !self.is_free(range.id, &range, |_| false)
         {
-            tracing::debug!(region = range.id, "a message for a replica that cannot be here");
+            tracing::debug!(region = range.id, "dropped a message for a removed or overlapping replica");
             return Ok(false);
         }
         let region = Region { version: 0, members_version: 0, peers: Vec::new(), ..range };

@@ -39,7 +39,7 @@ impl<V: Vfs, I: MemIndex> Reclaim<V, I> {
         if self.db.engine().approximate_size(CfId::DEFAULT, start, end) >= RECLAIM_BYTES_MIN
             && let Err(error) = self.db.compact_range(CfId::DEFAULT, Some(start), end)
         {
-            tracing::warn!(region = self.range.id, %error, "the space of a removed replica was not freed");
+            tracing::warn!(region = self.range.id, %error, "failed to reclaim the space of a removed replica");
         }
     }
 }

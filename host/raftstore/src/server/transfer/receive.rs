@@ -68,10 +68,12 @@ impl<V: Vfs, I: MemIndex> Parts<V, I> {
                 return Ok(());
             }
             if piece.offset != 0 {
-                return Err(Error::InvalidArgument("the start of this snapshot is not here".to_owned()));
+                return Err(Error::InvalidArgument(
+                    "cannot resume the snapshot: its earlier chunks are missing".to_owned(),
+                ));
             }
             if parts.remove(&peer).is_none() && parts.len() >= limits::SNAPSHOTS_RECEIVED_AT_ONCE {
-                return Err(Error::Busy("too many snapshots are coming"));
+                return Err(Error::Busy("too many snapshots are being received"));
             }
         }
         // After an error the entry is not reinserted, so dropping it deletes the partial file.

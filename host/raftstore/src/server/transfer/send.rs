@@ -103,7 +103,7 @@ impl Transfer<'_> {
             tokio::select! {
                 biased;
                 ack = timeout(budget.stall_timeout, acks.message()), if sent > 0 => {
-                    let ack = ack.map_err(|_| Status::deadline_exceeded("the receiver takes no more pieces"))?;
+                    let ack = ack.map_err(|_| Status::deadline_exceeded("the receiver stopped acknowledging snapshot chunks"))?;
                     ack?.ok_or_else(|| Status::unavailable("the receiver ended the stream"))?;
                     budget.counters.resumed.fetch_add(std::mem::take(&mut is_resuming).into(), Ordering::Relaxed);
                     self.progress = Some(Instant::now());
