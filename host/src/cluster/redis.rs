@@ -21,7 +21,7 @@ use nokv_db::core::formats::redis::{SYSTEM_BUILDING, collection_prefix, split_bu
 use nokv_db::stats::RedisMetrics;
 use nokv_db::{Error, Result};
 use nokv_proto::attached;
-use nokv_redis::cluster::{Batch, Card, Cluster, Heard, Later, News, Place, Report};
+use nokv_redis::cluster::{Batch, Card, Cluster, Heard, KeyRoute, Later, News, Report};
 use nokv_redis::store::backend::{
     Backend, BatchLimit, CommitError, Conditions, Cursor, Stored, Table, Unchanged,
 };
@@ -498,14 +498,14 @@ impl<N: BlockingNet> Cluster for Gateway<N> {
         self.client.cluster().net().now_ms()
     }
 
-    fn place(&self, space: u8, key: &[u8]) -> Option<Place> {
+    fn place(&self, space: u8, key: &[u8]) -> Option<KeyRoute> {
         let key = key_of(Table::Keys(space), key).ok().filter(|_| self.batcher.is_enabled())?;
         let region = self.client.cluster().known_region(&key)?;
         // Elements that are not attached lie behind all keys, and those of new collections last.
         let has_elements = self.layout.colocates()
             || region.end.is_empty()
             || region.end >= key_of(Table::Elements, &[space + 1]).ok()?;
-        Some(Place { region: region.id, has_elements })
+        Some(KeyRoute { region: region.id, has_elements })
     }
 
     fn forward(&self, region: u64, key: &[u8], writes: bool, batch: Batch) -> Later<Result<Report>> {

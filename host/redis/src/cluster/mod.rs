@@ -34,7 +34,7 @@ pub trait Cluster: Send + Sync {
     fn steady_ms(&self) -> u64;
 
     /// Where a key of a space is, as far as that is known without asking; `None`: commands on it are not forwarded now.
-    fn place(&self, space: u8, key: &[u8]) -> Option<Place>;
+    fn place(&self, space: u8, key: &[u8]) -> Option<KeyRoute>;
 
     /// Has the leader of a region run a batch, once. `key` is one of its keys.
     fn forward(&self, region: u64, key: &[u8], writes: bool, batch: Batch) -> Later<Result<Report>>;
@@ -82,12 +82,16 @@ pub trait Cluster: Send + Sync {
 
 /// Where a key is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Place {
+pub struct KeyRoute {
     /// Its region.
     pub region: u64,
     /// The region holds the elements of a new collection of that key, too.
     pub has_elements: bool,
 }
+
+/// Former name of [`KeyRoute`].
+#[deprecated(note = "renamed to `KeyRoute`")]
+pub type Place = KeyRoute;
 
 /// Commands of one client, and the settings that they depend on.
 #[derive(Debug, Clone)]

@@ -5,7 +5,7 @@ use super::collections::read;
 use super::zsets::{self, number, put_scored};
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
 use crate::store::keyspace::Collection;
-use crate::types::geo::{Place, hash_text};
+use crate::types::geo::{GeoPoint, hash_text};
 use crate::types::zset;
 use nokv_core::formats::redis::Kind;
 
@@ -66,9 +66,9 @@ pub(super) fn unit(arg: &[u8]) -> Answer<f64> {
 ///
 /// # Errors
 /// What Redis says.
-pub(super) fn place(longitude: &[u8], latitude: &[u8]) -> Answer<Place> {
+pub(super) fn place(longitude: &[u8], latitude: &[u8]) -> Answer<GeoPoint> {
     let coordinate = |arg| number(arg).ok_or(Fail::NOT_A_FLOAT);
-    let place = Place { longitude: coordinate(longitude)?, latitude: coordinate(latitude)? };
+    let place = GeoPoint { longitude: coordinate(longitude)?, latitude: coordinate(latitude)? };
     if place.is_on_grid() {
         return Ok(place);
     }
@@ -85,7 +85,7 @@ pub(super) fn distance(of: f64) -> Reply {
 }
 
 /// Longitude and latitude, with all digits that count.
-pub(super) fn coordinates(of: Place) -> Reply {
+pub(super) fn coordinates(of: GeoPoint) -> Reply {
     let digits = |degrees: f64| {
         let text = format!("{degrees:.17}");
         let text = text.trim_end_matches('0').trim_end_matches('.');
@@ -99,10 +99,10 @@ pub(super) fn place_of(
     call: &mut Call<'_>,
     of: Option<&Collection<'_>>,
     member: &[u8],
-) -> Answer<Option<Place>> {
+) -> Answer<Option<GeoPoint>> {
     check_name(member)?;
     let Some(of) = of else { return Ok(None) };
-    Ok(zset::score(call.keys, of, member)?.map(Place::from_score))
+    Ok(zset::score(call.keys, of, member)?.map(GeoPoint::from_score))
 }
 
 fn geoadd(call: &mut Call<'_>) -> Answer<Reply> {
@@ -140,7 +140,7 @@ fn geodist(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 /// Tells something of each member that is asked for.
-fn each(call: &mut Call<'_>, tell: impl Fn(Option<Place>) -> Reply) -> Answer<Reply> {
+fn each(call: &mut Call<'_>, tell: impl Fn(Option<GeoPoint>) -> Reply) -> Answer<Reply> {
     let of = read(call, call.args[1], Kind::SortedSet)?;
     let members = call.args[2..].iter();
     let replies = members.map(|member| place_of(call, of.as_ref(), member).map(&tell));

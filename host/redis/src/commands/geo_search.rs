@@ -7,7 +7,7 @@ use super::zsets::number;
 use super::zsets_ranges::store;
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
 use crate::store::keyspace::Collection;
-use crate::types::geo::{Area, Place, Shape};
+use crate::types::geo::{Area, GeoPoint, Shape};
 use crate::types::zset::{Members, ScoreBound, Which};
 use nokv_core::formats::redis::Kind;
 
@@ -99,7 +99,7 @@ enum Form {
 
 /// A query, as far as it was read.
 struct Query<'c> {
-    middle: Option<Place>,
+    middle: Option<GeoPoint>,
     shape: Option<Shape>,
     /// Meters of the unit of its distances.
     unit: f64,
@@ -117,7 +117,7 @@ struct Query<'c> {
 }
 
 /// The middle of an area around a member of a key that holds nothing: nobody looks at it.
-const NOWHERE: Place = Place { longitude: 0.0, latitude: 0.0 };
+const NOWHERE: GeoPoint = GeoPoint { longitude: 0.0, latitude: 0.0 };
 
 fn length(arg: &[u8], what: &'static str) -> Answer<f64> {
     number(arg).ok_or(Fail::of(what))
@@ -273,7 +273,7 @@ impl<'c> Query<'c> {
 struct Hit {
     member: Vec<u8>,
     score: f64,
-    place: Place,
+    place: GeoPoint,
     /// In meters.
     distance: f64,
 }
@@ -386,7 +386,7 @@ fn find(call: &mut Call<'_>, of: &Collection<'_>, area: &Area, limit: usize) -> 
         let mut walk = Members::of(call.keys, of, Which::Scores(min, max), false, (0, u64::MAX))?;
         while hits.len() < limit && walk.advance()? {
             let (member, score) = walk.member()?;
-            let place = Place::from_score(score);
+            let place = GeoPoint::from_score(score);
             if let Some(distance) = area.distance(place) {
                 call.keys.budget().work_item(member.len())?;
                 hits.push(Hit { member: member.to_vec(), score, place, distance });

@@ -60,11 +60,11 @@ struct Iteration {
     /// Numbers and positions, from the oldest on.
     ring: VecDeque<(u64, Vec<u8>)>,
     /// Its place in `Cursors::order`.
-    place: Place,
+    place: EvictionRank,
 }
 
 /// Whether it goes on, and its last use: the lowest goes first.
-type Place = (bool, u64);
+type EvictionRank = (bool, u64);
 
 /// The positions that are kept.
 #[derive(Debug)]
@@ -73,7 +73,7 @@ pub struct Cursors {
     /// The iteration of each number.
     of_number: BTreeMap<u64, u64>,
     /// From the one that goes first.
-    order: BTreeMap<Place, u64>,
+    order: BTreeMap<EvictionRank, u64>,
     bytes: usize,
     next: u64,
     /// Counts uses, and names iterations.

@@ -25,14 +25,14 @@ const KEPT_BYTES_MAX: usize = 64 << 10;
 /// A database with the front's families.
 pub struct Embedded<V: Vfs, I: MemIndex> {
     db: Db<V, I>,
-    places: Places,
+    places: ColumnFamilies,
     /// Memory for the next commit.
     batch: Mutex<WriteBatch>,
 }
 
 /// The families of the front.
 #[derive(Clone, Copy)]
-struct Places {
+struct ColumnFamilies {
     keys: CfId,
     elements: CfId,
     scores: CfId,
@@ -42,13 +42,13 @@ struct Places {
 
 /// A family, and the byte before its keys if it is shared.
 #[derive(Clone, Copy)]
-struct Place {
+struct TableLocation {
     cf: CfId,
     prefix: Option<u8>,
 }
 
-impl Places {
-    const fn of(&self, table: Table) -> Place {
+impl ColumnFamilies {
+    const fn of(&self, table: Table) -> TableLocation {
         let (cf, prefix) = match table {
             Table::Keys(0) => (CfId::DEFAULT, None),
             Table::Keys(space) => (self.keys, Some(space)),
@@ -57,11 +57,11 @@ impl Places {
             Table::Expiries => (self.expiries, None),
             Table::System => (self.system, None),
         };
-        Place { cf, prefix }
+        TableLocation { cf, prefix }
     }
 }
 
-impl Place {
+impl TableLocation {
     /// `key` as it is stored; `scratch` holds it where it is not stored as it is.
     fn key<'a>(&self, key: &'a [u8], scratch: &'a mut Vec<u8>) -> &'a [u8] {
         match self.prefix {
@@ -105,11 +105,11 @@ impl<V: Vfs, I: MemIndex> Embedded<V, I> {
             family(redis::FAMILY_EXPIRIES)?,
             family(redis::FAMILY_SYSTEM)?,
         ];
-        let places = Places { keys, elements, scores, expiries, system };
+        let places = ColumnFamilies { keys, elements, scores, expiries, system };
         Ok(Self { db, places, batch: Mutex::default() })
     }
 
-    const fn place(&self, table: Table) -> Place {
+    const fn place(&self, table: Table) -> TableLocation {
         self.places.of(table)
     }
 
@@ -171,7 +171,7 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
     }
 
     fn prefetch(&self, table: Table, keys: &[&[u8]]) {
-        let Place { cf, prefix } = self.place(table);
+        let TableLocation { cf, prefix } = self.place(table);
         match prefix {
             None => self.db.engine().prefetch(keys.iter().map(|key| KeyRef::new(cf, key))),
             Some(byte) => {
@@ -287,7 +287,7 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
 /// The database at a snapshot.
 struct Frozen<V: Vfs, I: MemIndex> {
     db: Db<V, I>,
-    places: Places,
+    places: ColumnFamilies,
     at: Snapshot<V, I>,
 }
 

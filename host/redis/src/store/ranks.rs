@@ -28,7 +28,7 @@ use std::collections::{HashMap, HashSet};
 use nokv_core::Result;
 use nokv_core::formats::redis::{self, COLLECTION_PREFIX_BYTES, Head};
 
-use self::fences::{Fences, Place, SIZES, Sizes, runs_of};
+use self::fences::{Fences, RunPosition, SIZES, Sizes, runs_of};
 use self::own::Own;
 use super::backend::{Backend, Table, Unchanged};
 use super::changes::Changes;
@@ -260,8 +260,8 @@ impl Ranks {
         &mut self,
         backend: &dyn Backend,
         name: &Name,
-        find: impl Fn(&Fences) -> Place,
-    ) -> Result<Option<(Place, &Index)>> {
+        find: impl Fn(&Fences) -> RunPosition,
+    ) -> Result<Option<(RunPosition, &Index)>> {
         self.uses += 1;
         let uses = self.uses;
         let Some(index) = self.by_key.get_mut(name) else { return Ok(None) };
@@ -314,7 +314,7 @@ fn overlaps(changes: &Changes, table: Table, lower: &[u8], end: &[u8]) -> bool {
 
 impl Index {
     /// Keys of the table from a run's fence to the next.
-    fn bounds(&self, at: Place) -> (Vec<u8>, Vec<u8>) {
+    fn bounds(&self, at: RunPosition) -> (Vec<u8>, Vec<u8>) {
         let lower = [&self.prefix[..], &self.fences.run(at).fence].concat();
         let upper =
             self.fences.end(at).map_or_else(|| self.end.clone(), |end| [&self.prefix[..], end].concat());

@@ -61,7 +61,7 @@ struct Block {
 
 /// Where a key or a rank is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct RunPosition {
     block: usize,
     run: usize,
     /// Entries before the run.
@@ -100,31 +100,31 @@ impl Fences {
         fences
     }
 
-    pub(super) fn run(&self, at: Place) -> &Run {
+    pub(super) fn run(&self, at: RunPosition) -> &Run {
         &self.blocks[at.block].runs[at.run]
     }
 
     /// The fence behind a run.
-    pub(super) fn end(&self, at: Place) -> Option<&[u8]> {
+    pub(super) fn end(&self, at: RunPosition) -> Option<&[u8]> {
         let next = self.blocks[at.block].runs.get(at.run + 1);
         let next = next.or_else(|| self.blocks.get(at.block + 1).and_then(|block| block.runs.first()));
         next.map(|run| &*run.fence)
     }
 
     /// The run that `part` belongs to.
-    pub(super) fn of_key(&self, part: &[u8]) -> Place {
+    pub(super) fn of_key(&self, part: &[u8]) -> RunPosition {
         let starts = |block: &Block| block.runs.first().is_some_and(|run| *run.fence <= *part);
         let block = self.blocks.partition_point(starts).saturating_sub(1);
         let runs = &self.blocks[block].runs;
         let run = runs.partition_point(|run| *run.fence <= *part).saturating_sub(1);
         let before = self.blocks[..block].iter().map(|block| block.entries).sum::<u64>()
             + runs[..run].iter().map(|run| run.entries).sum::<u64>();
-        Place { block, run, before }
+        RunPosition { block, run, before }
     }
 
     /// The run of the entry at `rank`, which is below the total.
-    pub(super) fn of_rank(&self, rank: u64) -> Place {
-        let mut at = Place { block: 0, run: 0, before: 0 };
+    pub(super) fn of_rank(&self, rank: u64) -> RunPosition {
+        let mut at = RunPosition { block: 0, run: 0, before: 0 };
         while at.block + 1 < self.blocks.len() && at.before + self.blocks[at.block].entries <= rank {
             at.before += self.blocks[at.block].entries;
             at.block += 1;
@@ -159,7 +159,7 @@ impl Fences {
     }
 
     /// A small run becomes one with its neighbour in the block; an empty block goes.
-    fn merge(&mut self, at: Place) {
+    fn merge(&mut self, at: RunPosition) {
         let block = &mut self.blocks[at.block];
         // The later of the two; its fence goes.
         let second = at.run.max(1);
@@ -182,7 +182,7 @@ impl Fences {
     }
 
     /// Puts runs in the place of one; they begin at its fence and have its entries.
-    pub(super) fn replace(&mut self, at: Place, runs: Vec<Run>) {
+    pub(super) fn replace(&mut self, at: RunPosition, runs: Vec<Run>) {
         let added: u64 = runs.iter().map(|run| run.entries).sum();
         self.bytes += runs.iter().map(|run| RUN_BYTES + run.fence.len()).sum::<usize>();
         let block = &mut self.blocks[at.block];

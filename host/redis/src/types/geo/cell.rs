@@ -1,7 +1,7 @@
 //! Cells of the grid: 2^step columns and rows, for steps up to 26. The bits of column and row take turns in a score, the
 //! column's first, so that a coarse cell is a range of scores.
 
-use super::{LATITUDE_MAX, LONGITUDE_MAX, Place};
+use super::{GeoPoint, LATITUDE_MAX, LONGITUDE_MAX};
 
 /// Bits of a score.
 const SCORE_BITS: u32 = 52;
@@ -62,13 +62,13 @@ impl Cell {
     pub const FINEST: u32 = SCORE_BITS / 2;
 
     /// The cell of a place.
-    pub fn of(place: Place, step: u32) -> Self {
+    pub fn of(place: GeoPoint, step: u32) -> Self {
         let column = part(place.longitude, LONGITUDE_MAX, step);
         Self { column, row: part(place.latitude, LATITUDE_MAX, step), step }
     }
 
     /// The same, where a place on the northern or eastern edge of the grid counts to the last row or column.
-    pub fn around(place: Place, step: u32) -> Self {
+    pub fn around(place: GeoPoint, step: u32) -> Self {
         let (cell, last) = (Self::of(place, step), (1 << step) - 1);
         Self { column: cell.column.min(last), row: cell.row.min(last), step }
     }
@@ -120,7 +120,7 @@ impl Cell {
 }
 
 /// The geohash of a place: 11 digits as everybody has them, on a grid of all latitudes. The last one is always 0.
-pub fn hash_text(place: Place) -> String {
+pub fn hash_text(place: GeoPoint) -> String {
     let row = part(place.latitude, 90.0, Cell::FINEST);
     let bits = interleave(row, part(place.longitude, LONGITUDE_MAX, Cell::FINEST));
     let digits = (1..=10).map(|n| DIGITS[(bits >> (SCORE_BITS - 5 * n)) as usize % 32]);

@@ -16,14 +16,18 @@ const LATITUDE_MAX: f64 = 85.051_128_78;
 
 /// A place, in degrees.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Place {
+pub struct GeoPoint {
     /// East of Greenwich.
     pub longitude: f64,
     /// North of the equator.
     pub latitude: f64,
 }
 
-impl Place {
+/// Former name of [`GeoPoint`].
+#[deprecated(note = "renamed to `GeoPoint`")]
+pub type Place = GeoPoint;
+
+impl GeoPoint {
     /// Is it on the grid?
     pub fn is_on_grid(self) -> bool {
         self.longitude.abs() <= LONGITUDE_MAX && self.latitude.abs() <= LATITUDE_MAX

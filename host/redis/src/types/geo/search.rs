@@ -2,7 +2,7 @@
 
 use std::f64::consts::{FRAC_PI_2, PI};
 
-use super::{Cell, EARTH_RADIUS, LATITUDE_MAX, Place};
+use super::{Cell, EARTH_RADIUS, GeoPoint, LATITUDE_MAX};
 
 /// Half of the earth's circumference in Mercator's projection, in meters.
 const HALF_ROUND: f64 = 20_037_726.37;
@@ -25,7 +25,7 @@ pub enum Shape {
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Area {
     /// Its middle.
-    pub middle: Place,
+    pub middle: GeoPoint,
     /// Its form.
     pub shape: Shape,
 }
@@ -40,11 +40,11 @@ struct Frame {
 
 impl Area {
     /// How far a place is from the middle, if it is in the area.
-    pub fn distance(&self, to: Place) -> Option<f64> {
+    pub fn distance(&self, to: GeoPoint) -> Option<f64> {
         match self.shape {
             Shape::Circle(radius) => Some(self.middle.distance(to)).filter(|distance| *distance <= radius),
             Shape::Box { width, height } => {
-                let beside = Place { longitude: self.middle.longitude, latitude: to.latitude };
+                let beside = GeoPoint { longitude: self.middle.longitude, latitude: to.latitude };
                 let is_in =
                     to.distance_north(self.middle) <= height / 2.0 && to.distance(beside) <= width / 2.0;
                 is_in.then(|| self.middle.distance(to))
@@ -82,7 +82,7 @@ impl Area {
     /// The frame that Redis estimates, widened where that is too narrow.
     fn frame(&self) -> Frame {
         let (side, up, _) = self.reach();
-        let Place { longitude, latitude } = self.middle;
+        let GeoPoint { longitude, latitude } = self.middle;
         let up = (up / EARTH_RADIUS).to_degrees();
         // Meridians are closest to each other at the end that is nearer to a pole.
         let narrow = if latitude < 0.0 { latitude - up } else { latitude + up };

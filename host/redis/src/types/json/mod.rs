@@ -35,7 +35,11 @@ pub enum Step {
 }
 
 /// Where a value stands in its document.
-pub type Place = Vec<Step>;
+pub type NormalizedPath = Vec<Step>;
+
+/// Former name of [`NormalizedPath`].
+#[deprecated(note = "renamed to `NormalizedPath`")]
+pub type Place = NormalizedPath;
 
 /// A part of a path.
 #[derive(Debug, Clone, PartialEq)]
@@ -82,12 +86,12 @@ impl Path {
     }
 
     /// Where the values stand that it selects. Without limits: not for the paths of clients.
-    pub fn places(&self, root: &Value) -> Vec<Place> {
+    pub fn places(&self, root: &Value) -> Vec<NormalizedPath> {
         unlimited(|work| self.places_within(root, work))
     }
 
     /// What it selects. Without limits: not for the paths of clients.
-    pub fn select<'v>(&self, root: &'v Value) -> Vec<(Place, &'v Value)> {
+    pub fn select<'v>(&self, root: &'v Value) -> Vec<(NormalizedPath, &'v Value)> {
         unlimited(|work| {
             let found = self.select_within(root, work)?;
             Ok(found.places(work)?.into_iter().zip(found.values()).collect())
@@ -100,7 +104,7 @@ impl Path {
     }
 
     /// Where the values stand that it selects, within the limits of a command.
-    pub(crate) fn places_within(&self, root: &Value, work: &mut Work<'_>) -> Answer<Vec<Place>> {
+    pub(crate) fn places_within(&self, root: &Value, work: &mut Work<'_>) -> Answer<Vec<NormalizedPath>> {
         self.select_within(root, work)?.places(work)
     }
 
@@ -108,7 +112,7 @@ impl Path {
     ///
     /// # Errors
     /// It does not name a single place.
-    pub fn places_to_add(&self, root: &Value) -> Answer<Vec<(Place, String)>> {
+    pub fn places_to_add(&self, root: &Value) -> Answer<Vec<(NormalizedPath, String)>> {
         let is_single = |segment: &Segment| match segment {
             Segment::Names(names) => names.len() == 1,
             Segment::Indexes(indexes) => indexes.len() == 1,
@@ -136,17 +140,17 @@ pub fn at_mut<'v>(root: &'v mut Value, place: &[Step]) -> Option<&'v mut Value> 
 
 /// Removes what stands at these places, none of which is the document itself; gives how many, where what is within another one does
 /// not count.
-pub fn remove(root: &mut Value, mut places: Vec<Place>) -> usize {
+pub fn remove(root: &mut Value, mut places: Vec<NormalizedPath>) -> usize {
     places.sort();
     places.dedup();
-    let mut outer: Vec<Place> = Vec::new();
+    let mut outer: Vec<NormalizedPath> = Vec::new();
     for place in places {
         if !outer.last().is_some_and(|last| place.starts_with(last)) {
             outer.push(place);
         }
     }
     // From the end, so the others stay where they are; neighbours in one pass over their parent.
-    let parent = |place: &Place| place.len().saturating_sub(1);
+    let parent = |place: &NormalizedPath| place.len().saturating_sub(1);
     let mut by_parent: BTreeMap<&[Step], Vec<&Step>> = BTreeMap::new();
     for place in &outer {
         by_parent.entry(&place[..parent(place)]).or_default().extend(place.last());

@@ -3,7 +3,7 @@
 
 use std::collections::HashSet;
 
-use super::{Place, Segment, Step, Value, Work, index_in};
+use super::{NormalizedPath, Segment, Step, Value, Work, index_in};
 use crate::fail::Answer;
 
 /// What a node takes, with its entries in the lists and the set of a segment.
@@ -131,11 +131,11 @@ impl<'v> Selection<'v> {
     }
 
     /// Where the values stand, for changing them.
-    pub(crate) fn places(&self, work: &mut Work<'_>) -> Answer<Vec<Place>> {
+    pub(crate) fn places(&self, work: &mut Work<'_>) -> Answer<Vec<NormalizedPath>> {
         self.matches.iter().map(|node| self.place(*node, work)).collect()
     }
 
-    fn place(&self, node: usize, work: &mut Work<'_>) -> Answer<Place> {
+    fn place(&self, node: usize, work: &mut Work<'_>) -> Answer<NormalizedPath> {
         let edges = std::iter::successors(self.nodes[node].from, |(parent, _)| self.nodes[*parent].from);
         let mut place = Vec::with_capacity(edges.clone().count());
         for (_, edge) in edges {
