@@ -49,7 +49,7 @@ const SET_DEPENDENCIES: &[(&str, &str, &str)] = &[
     ("hashbrown", "core", "tables that nothing iterates"),
     ("hashbrown", "host/lua", "tables of scripts, found by the hash of a value"),
     ("crc", "formats", "CRC-32C where no hardware does it, and the oracle of its tests"),
-    ("crc", "host/redis", "the slots of Redis Cluster"),
+    ("crc", "host/redis", "the slots of Redis Cluster, and the checksum of RDB files"),
     ("bytemuck", "formats", "words of a filter's lines"),
     ("zerocopy", "formats", "views of fixed records"),
     ("memmap2", "vfs-std", "writable maps of log segments (feature mmap)"),

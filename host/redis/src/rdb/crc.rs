@@ -1,31 +1,21 @@
-//! CRC-64 with the polynomial of Jones, bits reflected, from 0.
+//! The checksum of RDB files and `DUMP` payloads: CRC-64/REDIS (Jones polynomial, reflected, initial value 0).
 
-const POLYNOMIAL: u64 = 0xad93_d235_94c9_35a9;
+use crc::{CRC_64_REDIS, Crc, Table};
 
-const TABLE: [u64; 256] = {
-    let mut table = [0; 256];
-    let mut byte = 0;
-    while byte < 256 {
-        let mut crc = byte as u64;
-        let mut bit = 0;
-        while bit < 8 {
-            crc = if crc & 1 == 1 { crc >> 1 ^ POLYNOMIAL.reverse_bits() } else { crc >> 1 };
-            bit += 1;
-        }
-        table[byte] = crc;
-        byte += 1;
-    }
-    table
-};
+/// Slicing-by-16: 32 KiB of tables.
+static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
-/// The CRC of `bytes`.
+/// Returns the CRC of `bytes`.
 pub(crate) fn crc64(bytes: &[u8]) -> u64 {
-    crc64_on(0, bytes)
+    CRC.checksum(bytes)
 }
 
-/// The CRC of `bytes` behind others, whose CRC is `before`.
+/// Extends `before`, the CRC of the preceding data, with `bytes`.
 pub(crate) fn crc64_on(before: u64, bytes: &[u8]) -> u64 {
-    bytes.iter().fold(before, |crc, byte| TABLE[usize::from(crc as u8 ^ byte)] ^ crc >> 8)
+    // The `crc` crate reflects the initial value, but `before` is already reflected.
+    let mut digest = CRC.digest_with_initial(before.reverse_bits());
+    digest.update(bytes);
+    digest.finalize()
 }
 
 #[cfg(test)]
@@ -33,5 +23,14 @@ mod tests {
     #[test]
     fn the_check_value_of_the_polynomial() {
         assert_eq!(super::crc64(b"123456789"), 0xe9c6_d914_c4b8_d9ca);
+    }
+
+    #[test]
+    fn a_checksum_continues_at_any_offset() {
+        let bytes: Vec<u8> = (1..=100).collect();
+        for at in 0..=bytes.len() {
+            let (first, rest) = bytes.split_at(at);
+            assert_eq!(super::crc64_on(super::crc64(first), rest), super::crc64(&bytes), "{at}");
+        }
     }
 }
