@@ -27,6 +27,7 @@ pub mod commands;
 #[doc(hidden)]
 pub mod conf_file;
 pub mod config;
+mod deprecated;
 pub mod eviction;
 #[doc(hidden)]
 pub mod fail;

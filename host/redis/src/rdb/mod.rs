@@ -1,5 +1,5 @@
 //! What DUMP gives and RESTORE takes: a value in the serialisation of Redis' snapshot files. Whole files are read by
-//! [`file`], stored by [`load`] and written by [`dump`].
+//! [`mod@file`], stored by [`load`] and written by [`dump`].
 //!
 //! ```text
 //! payload   := type u8, value, version u16, crc u64      the CRC is of all bytes before it
