@@ -1,0 +1,143 @@
+"""Tests of the API check: each edits the crates in fixture/ and expects a set of breaks."""
+
+import json
+import re
+import subprocess
+import tempfile
+import unittest
+from pathlib import Path
+
+import listing
+from check import read_api, unaccepted
+from compare import Break
+from crates import UnreadableError
+
+HERE = Path(__file__).parent
+BASE = (HERE / "fixture/base.rs").read_text()
+FACADE = (HERE / "fixture/facade.rs").read_text()
+
+
+def document(out, base=BASE, facade=FACADE, features=("tls",)):
+    packages = []
+    for name, text in (("base", base), ("facade", facade)):
+        source = out / f"{name}.rs"
+        source.write_text(text)
+        flags = ["--edition=2024", "--crate-type=lib", "--cap-lints=allow", "--out-dir", out, source]
+        if name == "base":
+            subprocess.run(["rustc", "--emit=metadata", *flags], check=True)
+        else:
+            flags += ["--extern", f"base={out}/libbase.rmeta"]
+        subprocess.run([HERE / "rustdoc", *flags], check=True)
+        packages.append({"name": name, "features": features, "targets": [{"name": name, "kind": ["lib"]}]})
+    (out / "metadata.json").write_text(json.dumps({"packages": packages}))
+
+
+def edited(*edits):
+    text = BASE
+    for old, new in edits:
+        assert old in text, old
+        text = text.replace(old, new)
+    return text
+
+
+class ApiCheck(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.out = Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
+        document(cls.out)
+        (cls.out / "stored.txt").write_text(listing.dump(read_api(cls.out).facts))
+        cls.stored = list(listing.load(cls.out / "stored.txt"))
+
+    def breaks(self, base, **rest):
+        document(self.out, base, **rest)
+        found = {found.title for found in read_api(self.out).breaks(self.stored)}
+        # These paths repeat those of `base`.
+        return {title for title in found if "facade::inner::" not in title}
+
+    def test_compatible_changes_pass(self):
+        base = edited(
+            ("path: &str", "directory: &str"),
+            ("Outcome<Store>", "Result<Store, Mode>"),
+            ("impl<T: Copy> Store<T>", "impl<V> Store<V> where V: Copy"),
+            ("Option<T>", "Option<V>"),
+            ("pub fn hidden", "pub fn added() {} pub const fn hidden"),
+            ("secret: u8", "secret: u8, pub more: u8"),
+            ("First", "First, Second"),
+            ("-> u8;", "-> u8; fn provided(&self) {}"),
+            ("Unnamed", "StillUnnamed"),
+        )
+        self.assertEqual(self.breaks(base), set())
+
+    def test_removed_names_fail(self):
+        base = edited(
+            ("pub fn hidden", "fn hidden"),
+            ("pub const LIMIT", "const LIMIT"),
+            ("#[derive(Clone)]", ""),
+            ("Read, ", ""),
+        )
+        found = self.breaks(base, features=[])
+        expected = {
+            "gone fn base::hidden",
+            "gone assoc-const base::Store<A>.LIMIT",
+            "gone impl Clone for base::Store<A>",
+            "gone variant base::Mode.Read",
+            "gone feature base/tls",
+            "gone feature facade/tls",
+        }
+        self.assertEqual(found, expected)
+
+    def test_a_removed_reexport_fails(self):
+        facade = FACADE.replace("pub use base::globbed::*;", "")
+        self.assertEqual(self.breaks(BASE, facade=facade), {"gone type facade::Store"})
+
+    def test_changed_signatures_fail(self):
+        base = edited(("key: &[u8]", "key: &str"), ("Result<T, Mode>", "Result<T, Id>"), ("(u8)", "(u16)"))
+        expected = {
+            "changed method base::Store<A>.get",
+            "changed type base::Outcome",
+            "changed fn base::open",
+            "changed fn facade::mode",
+            "changed field base::Mode.Write.0",
+        }
+        self.assertEqual(self.breaks(base), expected)
+
+    def test_a_lost_auto_trait_fails(self):
+        found = self.breaks(edited(("secret: u8", "secret: *const u8")))
+        self.assertEqual(found, {"gone impl Send for base::Store<A>", "gone impl Sync for base::Store<A>"})
+
+    def test_additions_to_closed_sets_fail(self):
+        base = edited(
+            ("sync: bool", "sync: bool, pub more: u8"),
+            ("Read,", "Read, Append,"),
+            ("-> u8;", "-> u8; fn write(&self);"),
+            ("Id(pub u64)", "Id(pub u64, u8)"),
+        )
+        expected = {
+            "new-field base::Options.more",
+            "new-variant base::Mode.Append",
+            "new-required base::Backend.write",
+            "gone all-fields base::Id",
+            "gone constructor base::Id",
+        }
+        self.assertEqual(self.breaks(base), expected)
+
+    def test_a_rename_passes_only_with_an_alias(self):
+        base = re.sub(r"\b(Store|Mode|Id|Backend)\b", r"New\1", BASE)
+        base = base.replace("pub mod globbed {", "pub mod globbed { pub type Store<T = u8> = NewStore<T>;")
+        self.assertIn("gone type base::Mode", self.breaks(base))
+        base += "#[deprecated] pub type Mode = NewMode; pub use NewBackend as Backend;"
+        self.assertEqual(self.breaks(base + "pub type Id = NewId;"), {"gone constructor base::Id"})
+        base += "pub use NewId as Id;"
+        self.assertEqual(self.breaks(base), set())
+        found = self.breaks(base.replace("pub fn get", "pub fn fetch"))
+        self.assertEqual(found, {"gone method base::Store<A>.get"})
+
+    def test_an_unknown_format_stops_the_check(self):
+        (self.out / "base.json").write_text('{"format_version": 1}')
+        with self.assertRaisesRegex(UnreadableError, "rustdoc format 1"):
+            read_api(self.out)
+
+    def test_accepted_breaks(self):
+        breaks = {Break("new-field wire::A.b"), Break("gone fn a::b")}
+        found = unaccepted(breaks, ["new-field wire::*", "gone fn a::c"])
+        self.assertEqual(found, ([Break("gone fn a::b")], ["gone fn a::c"]))
