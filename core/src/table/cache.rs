@@ -119,6 +119,9 @@ pub struct BlockCache {
     capacity: usize,
 }
 
+// Part of the public API. The `Arc`, which open tables share, would remove this auto trait.
+impl core::panic::UnwindSafe for BlockCache {}
+
 impl BlockCache {
     /// Holds up to `capacity` bytes.
     pub fn new(capacity: usize) -> Self {

@@ -120,6 +120,9 @@ pub struct Heap {
     pub(crate) json_table: Option<TableId>,
 }
 
+// Part of the public API. The only `Cell` is the step counter, which a panic cannot leave inconsistent.
+impl std::panic::RefUnwindSafe for Heap {}
+
 /// A value that stays although no program reaches it.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Kept(usize);
