@@ -39,6 +39,11 @@ def unaccepted(breaks: set[Break], accepted: list[str]) -> tuple[list[Break], li
     return sorted(left), unused
 
 
+def missing_from(newer: Api, facts: set[listing.Fact]) -> set[listing.Fact]:
+    """Returns the facts that do not hold in `newer`, whose own lists of fields and variants supersede older ones."""
+    return {fact for fact in facts if fact.kind not in ("all-fields", "all-variants") and newer.breaks([fact])}
+
+
 def check(api: Api) -> bool:
     stored = [fact for file in sorted((HERE / "stored").glob("*.txt")) for fact in listing.load(file)]
     if not stored:
@@ -66,8 +71,8 @@ def main() -> int:
         api = read_api(args.docs)
         if args.command == "check":
             return 0 if check(api) else 1
-        newer = args.not_in and read_api(args.not_in)
-        print(listing.dump(fact for fact in api.facts if not newer or newer.breaks([fact])), end="")
+        facts = missing_from(read_api(args.not_in), api.facts) if args.not_in else api.facts
+        print(listing.dump(facts), end="")
     except UnreadableError as error:
         print(f"API check: {error}", file=sys.stderr)
         return 2

@@ -147,15 +147,17 @@ def of_associated(scope: Scope, owner: str, member: Item, *impl_generics: Json) 
 
 def of_impl(names: Names, item: Item) -> Iterator[Fact]:
     impl, scope = item.inner, scope_of(names, item)
-    owner = scope.type(impl["for"])
-    scope = replace(scope, bound=scope.bound | {"Self": owner})
+    scope = replace(scope, bound=scope.bound | {"Self": scope.type(impl["for"])})
+    # The subject omits lifetimes, so that `impl<'a> Key<'a>` and `impl Key<'_>` are the same.
+    elided = replace(scope, bound=scope.bound | {name: "'_" for name in scope.bound if name.startswith("'")})
+    owner = elided.type(impl["for"])
     members = item.children(impl["items"])
     if impl["trait"] is None:
         for member in members:
             if member.json["visibility"] == "public":
                 yield of_associated(scope, owner, member, impl["generics"])
         return
-    trait = scope.path(impl["trait"])
+    trait = elided.path(impl["trait"])
     if impl["is_negative"] or trait.split("::")[-1] in UNSTABLE_TRAITS:
         return
     types = sorted(

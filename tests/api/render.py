@@ -60,7 +60,8 @@ class Scope:
             case "array":
                 return f"[{self.type(of['type'])}; {self.name(of['len'])}]"
             case "borrowed_ref":
-                lifetime = "" if of["lifetime"] in (None, "'_") else self.name(of["lifetime"]) + " "
+                name = self.name(of["lifetime"] or "'_")
+                lifetime = "" if name == "'_" else f"{name} "
                 return f"&{lifetime}{'mut ' if of['is_mutable'] else ''}{self.type(of['type'])}"
             case "raw_pointer":
                 return f"*{'mut' if of['is_mutable'] else 'const'} {self.type(of['type'])}"

@@ -65,6 +65,7 @@ class ApiCheck(unittest.TestCase):
             ("First", "First, Second"),
             ("-> u8;", "-> u8; fn provided(&self) {}"),
             ("Unnamed", "StillUnnamed"),
+            ("#[derive(Clone)] pub", "impl Clone for Key<'_> { fn clone(&self) -> Self { loop {} } } pub"),
         )
         self.assertEqual(self.breaks(base), set())
 
@@ -72,7 +73,7 @@ class ApiCheck(unittest.TestCase):
         base = edited(
             ("pub fn hidden", "fn hidden"),
             ("pub const LIMIT", "const LIMIT"),
-            ("#[derive(Clone)]", ""),
+            ("#[derive(Clone)]\n", ""),
             ("Read, ", ""),
         )
         found = self.breaks(base, features=[])
