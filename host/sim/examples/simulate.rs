@@ -1,6 +1,8 @@
-//! `simulation FIRST [LAST]`: the storms of these seeds, on all cores. Prints each that fails, and a table of what happened in the others.
+//! `simulate FIRST [LAST]`: one simulation run for each seed in this range, on all cores. Prints every failure, then
+//! the statistics of the runs that passed.
 //!
-//! Unlike `campaigns cluster` it goes on after a failure and changes no file: it is for work on the cluster, and builds much faster.
+//! Unlike the test campaign (`net cluster`), this program continues after a failure, changes no file and builds much
+//! faster.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "a tool, not a simulation")]
 
 use std::process::ExitCode;
@@ -10,7 +12,7 @@ use std::time::Instant;
 
 use nokv_sim::simulation::{Plan, Stats};
 
-/// Operations of each storm.
+/// Successful client operations per run.
 const OPERATIONS: u64 = 2_000;
 
 pub(crate) fn main() -> ExitCode {

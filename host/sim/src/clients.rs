@@ -1,10 +1,11 @@
-//! Clients of a simulated cluster: the real ones, many of them in this thread.
+//! Runs the production cluster client against a simulated cluster. All clients share the calling thread.
 //!
 //! ```text
 //! client -> SimNet: call, sleep, spawn -> Clients -> World -> Clients -> client
 //! ```
-//! 1. A store that is down refuses at once, and one that dies resets its connections: as over TCP.
-//! 2. A request that commits arrives twice only if its connection breaks: see [`Net::call`].
+//! 1. As with TCP, a store that is down refuses connections at once, and a store that dies resets its connections.
+//! 2. When the network duplicates a request that commits, the client sees a connection reset. [`Net::call`] allows a
+//!    duplicate only in that case.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -32,7 +33,7 @@ fn reset() -> Unreachable {
 #[derive(Default)]
 struct Shared {
     now: u64,
-    /// Of the stores, in the order of their numbers.
+    /// Store addresses, ordered by store id.
     addresses: Vec<String>,
     rng: Option<Rng>,
     calls: Vec<(u64, Request, oneshot::Sender<Answer>)>,
@@ -41,11 +42,11 @@ struct Shared {
     count: u64,
 }
 
-/// The world of one client.
+/// The simulated network, clock, RNG and task executor of a client.
 #[derive(Clone)]
 pub struct SimNet {
     shared: Arc<Mutex<Shared>>,
-    /// Prewrites and commits that still get out. After them nothing does.
+    /// Prewrite and commit requests that this client may still send before it crashes. `None`: no crash is planned.
     steps_left: Option<Arc<AtomicU64>>,
 }
 
@@ -59,7 +60,7 @@ impl SimNet {
         Cluster::new(self.clone(), &addresses, options)
     }
 
-    /// The same world for a client that falls silent after so many prewrites and commits.
+    /// Returns a handle for a client that crashes after sending `steps` prewrite and commit requests.
     pub(crate) fn dying_after(&self, steps: u64) -> Self {
         Self { shared: self.shared.clone(), steps_left: Some(Arc::new(AtomicU64::new(steps))) }
     }
@@ -99,7 +100,7 @@ impl Net for SimNet {
             shared.timers.insert((at, count), sender);
             Timer(self, (at, count))
         };
-        // It is over when time is.
+        // An error means that the simulation has ended, which also ends the sleep.
         let _ = receiver.await;
     }
 
@@ -112,7 +113,7 @@ impl Net for SimNet {
     }
 }
 
-/// Most sleeps are timeouts that nobody waits for in the end.
+/// Cancels a timer on drop. Most timers are request timeouts that never fire.
 struct Timer<'a>(&'a SimNet, (u64, u64));
 
 impl Drop for Timer<'_> {
@@ -129,27 +130,27 @@ impl Wake for Woken {
     }
 }
 
-/// Who waits for an answer: the store that was asked, and its life then.
+/// A request that awaits its response, with the id and incarnation of the store that it was sent to.
 struct PendingCall {
     store: u64,
     incarnation: u64,
     sender: oneshot::Sender<Answer>,
 }
 
-/// A world with clients.
+/// A simulated cluster together with the executor that runs its client tasks.
 pub struct Clients {
-    /// The stores.
+    /// The simulated stores, disks and network.
     pub world: World,
     net: SimNet,
     jobs: FuturesUnordered<Job>,
     pending: BTreeMap<Call, PendingCall>,
-    /// Stores that had died when `pending` was last looked through.
+    /// The number of store deaths when `pending` was last checked for broken connections.
     deaths: u64,
     woken: Arc<Woken>,
 }
 
 impl Clients {
-    /// Clients of this world.
+    /// Adds a client executor to `world`.
     pub fn new(mut world: World) -> Self {
         let rng = Some(Rng::new(world.rng().next()));
         let addresses = world.stores().into_iter().map(|store| store.address).collect();
@@ -159,18 +160,19 @@ impl Clients {
         Self { world, net, jobs: FuturesUnordered::new(), pending: BTreeMap::new(), deaths: 0, woken }
     }
 
-    /// A client that knows nothing but the stores' addresses.
+    /// Creates a client that starts with the stores' addresses and an empty region cache.
     pub fn client(&self, options: ClusterOptions) -> Cluster<SimNet> {
         self.net.client(options)
     }
 
-    /// Runs `work` beside everything else.
+    /// Spawns `work` as a background task. It makes progress whenever the simulation advances.
     pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
         self.jobs.push(Box::pin(work));
         self.woken.0.store(true, Ordering::Relaxed);
     }
 
-    /// Runs `work` to its end, at most so many simulated milliseconds.
+    /// Advances the simulation until `work` completes. Returns `None` if that takes more than `ms` simulated
+    /// milliseconds.
     pub fn wait<T: Send + 'static>(
         &mut self,
         ms: u64,
@@ -178,7 +180,7 @@ impl Clients {
     ) -> Option<T> {
         let (sender, mut receiver) = oneshot::channel();
         self.spawn(async move {
-            // Nobody may wait any more.
+            // The receiver is gone if the wait has timed out.
             let _ = sender.send(work.await);
         });
         let end = self.world.time() + ms;
@@ -191,12 +193,12 @@ impl Clients {
         None
     }
 
-    /// Does any client still work?
+    /// Returns whether any client task is unfinished.
     pub fn is_busy(&self) -> bool {
         !self.jobs.is_empty()
     }
 
-    /// Lets time pass.
+    /// Advances the simulation by `ms` milliseconds.
     pub fn run(&mut self, ms: u64) {
         let end = self.world.time() + ms;
         while self.world.time() < end {
@@ -204,7 +206,7 @@ impl Clients {
         }
     }
 
-    /// Polls all that can go on.
+    /// Polls client tasks until none can make progress.
     fn poll(&mut self) {
         let woken = &self.woken;
         if !woken.0.load(Ordering::Relaxed) && self.net.shared().jobs.is_empty() {
@@ -223,7 +225,7 @@ impl Clients {
         }
     }
 
-    /// The next thing that happens, unless it is later than `end`.
+    /// Polls the client tasks, then advances to the next event or timer, but not beyond the time `end`.
     pub fn step(&mut self, end: u64) {
         self.poll();
         let calls = std::mem::take(&mut self.net.shared().calls);
@@ -243,7 +245,7 @@ impl Clients {
                     }
                 }
                 None => {
-                    // It may have stopped waiting.
+                    // The client may have cancelled the request.
                     let _ =
                         sender.send(Err(Unreachable { sent: false, why: "connection refused".to_owned() }));
                 }
@@ -257,7 +259,7 @@ impl Clients {
         let now = self.world.time();
         for (call, answer) in self.world.answers() {
             if let Some(pending) = self.pending.remove(&call) {
-                // As above.
+                // The client may have cancelled the request.
                 let _ = pending.sender.send(Ok(Response { id: call, answer: Some(answer) }));
             }
         }
@@ -267,7 +269,7 @@ impl Clients {
         let mut shared = self.net.shared();
         shared.now = now;
         while let Some(timer) = shared.timers.first_entry().filter(|timer| timer.key().0 <= now) {
-            // As above.
+            // The client may have cancelled the sleep.
             let _ = timer.remove().send(());
         }
     }
@@ -278,7 +280,7 @@ impl Clients {
             .partition(|(_, pending)| self.world.incarnation(pending.store) != Some(pending.incarnation));
         self.pending = open;
         for pending in broken.into_values() {
-            // It may have stopped waiting.
+            // The client may have cancelled the request.
             let _ = pending.sender.send(Err(reset()));
         }
     }

@@ -1,30 +1,30 @@
-//! What goes wrong by itself.
+//! Rates of random network and disk faults, and the states of a simulated disk.
 
-/// Chances are thousandths, times milliseconds.
+/// Rates of random faults. Probabilities are in thousandths, durations in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Faults {
-    /// A message between stores is lost.
+    /// Probability that a message between stores is dropped.
     pub lost: u64,
-    /// It arrives twice.
+    /// Probability that a message or a client request is delivered twice.
     pub doubled: u64,
-    /// It takes up to `late_ms` longer, and others pass it.
+    /// Probability that a message or a client request is delayed by up to `late_ms`, which can reorder messages.
     pub late: u64,
-    /// See `late`.
+    /// Maximum delay of a delayed message.
     pub late_ms: u64,
-    /// A request or an answer of a client is lost.
+    /// Probability that a client request or its response is dropped.
     pub calls_lost: u64,
-    /// A sync takes up to `slow_sync_ms`.
+    /// Probability that a disk sync is slow.
     pub slow_sync: u64,
-    /// See `slow_sync`.
+    /// Maximum duration of a slow sync.
     pub slow_sync_ms: u64,
 }
 
 impl Faults {
-    /// All is well.
+    /// No random faults.
     pub const NONE: Self =
         Self { lost: 0, doubled: 0, late: 0, late_ms: 0, calls_lost: 0, slow_sync: 0, slow_sync_ms: 0 };
 
-    /// A bad day.
+    /// Moderate rates: each kind of fault has a probability of 1 to 5 percent.
     pub const SOME: Self = Self {
         lost: 20,
         doubled: 20,
@@ -39,12 +39,12 @@ impl Faults {
 /// The state of one store's disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Disk {
-    /// Fast and endless.
+    /// Healthy: fast, with unlimited space.
     Well,
-    /// Each sync takes so many milliseconds.
+    /// Each sync takes this many milliseconds.
     Slow(u64),
-    /// The log works, but flushes and compactions hang.
+    /// Log writes succeed, but flushes and compactions hang.
     Stalled,
-    /// Others have filled it: so many percent of the store's reserve are left.
+    /// The disk is nearly full: its free space is this percentage of the store's reserved space.
     Free(u64),
 }

@@ -1,9 +1,11 @@
-//! A whole cluster in one thread. Stores are the real ones; disks, network and time are simulated, and follow from a seed.
+//! Deterministic simulation of a NoKV cluster in one thread. The stores and clients are production code; disks, network
+//! and time are simulated and driven by a seed.
 //!
-//! Who may call it: tests, those of users among them.
+//! Use it in tests, including those of your own application. [`World`] is the cluster, [`Clients`] runs clients against
+//! it, [`simulation`] runs random workloads with fault injection, and [`history`] has the consistency checkers.
 //!
-//! 1. The same calls with the same seed give the same history, on every machine.
-//! 2. Nothing waits: time jumps to the next event.
+//! 1. The same calls with the same seed produce the same execution on every machine.
+//! 2. Nothing sleeps: simulated time jumps to the next event.
 #![forbid(unsafe_code)]
 
 mod clients;

@@ -1,4 +1,4 @@
-//! One store with its disk and clock.
+//! A simulated machine: one store with its disk and clock.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,42 +14,43 @@ use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 use crate::faults::Disk;
 use crate::world::WorldOptions;
 
-/// What a store keeps free on its disk.
+/// The disk space that a store keeps free. With less, the store treats its disk as full.
 const RESERVE_BYTES: u64 = 16 << 20;
 
-/// See the module.
+/// A simulated machine. Its disk and clock outlive restarts of the store process.
 pub(crate) struct Node {
     pub(crate) id: u64,
-    /// Changes when it moves.
+    /// Incremented when the store moves to a new address.
     pub(crate) port: u64,
     pub(crate) fs: MemFs,
     clock: Arc<ManualClock>,
-    /// The wall clock is so much off.
+    /// The error of this machine's wall clock.
     pub(crate) skew_ms: i64,
-    /// All wall clocks were set by so much.
+    /// The sum of the adjustments applied to the wall clocks of all machines.
     pub(crate) step_ms: i64,
     pub(crate) store: Option<Store<MemFs>>,
-    /// Counts its starts: what was sent to an earlier life is lost.
+    /// The number of times the store has started. Events addressed to an earlier incarnation are dropped.
     pub(crate) incarnation: u64,
     pub(crate) inbox: VecDeque<Box<Event>>,
-    /// A turn is under way: its records are on their way to the disk.
+    /// An event loop iteration is waiting for its Raft log records to be synced.
     pub(crate) syncing: bool,
-    /// The process stands still.
+    /// The process is suspended.
     pub(crate) paused: bool,
-    /// Since when its monotonic clock stands still, and how much it has lost before.
+    /// The time at which the monotonic clock was frozen, if it is frozen. `lost_ms` is the total length of earlier
+    /// freezes.
     pub(crate) frozen_since: Option<u64>,
     pub(crate) lost_ms: u64,
-    /// The level of its build.
+    /// The highest cluster version that the store's build supports.
     pub(crate) level: u32,
-    /// What is wrong with its disk.
+    /// The fault injected into the disk, if any.
     pub(crate) disk: Disk,
-    /// Its own disk, while it runs on an older copy.
+    /// The store's current disk, kept here while the store runs on an older copy.
     pub(crate) set_aside: Option<MemFs>,
-    /// The disk as it was when the power failed, in the middle of a step that still runs.
+    /// The disk image captured by a power failure in the middle of a step. The store is stopped when that step returns.
     crash: Arc<OnceLock<MemFs>>,
 }
 
-/// Small, so that everything happens with little data.
+/// Engine options with small sizes, so that little data triggers flushes, compactions and log rotation.
 fn options(clock: Arc<ManualClock>, seed: u64, mem_table_bytes: usize) -> Options {
     Options {
         mem_table_bytes,
@@ -89,7 +90,7 @@ impl Node {
         }
     }
 
-    /// What this store takes for the time.
+    /// Returns this machine's monotonic and wall clock readings at the true time `time`.
     pub(crate) fn now(&self, time: u64) -> Now {
         let unix_ms = (super::world::EPOCH_MS + time).saturating_add_signed(self.skew_ms + self.step_ms);
         if let passed @ 1.. = time - self.clock.monotonic_ns() / 1_000_000 {
@@ -101,15 +102,15 @@ impl Node {
         Now { mono_ms: self.frozen_since.unwrap_or(time) - self.lost_ms, unix_ms }
     }
 
-    /// Starts it, on what its disk holds.
+    /// Starts the store from the contents of its disk.
     pub(crate) fn start(&mut self, others: Vec<StoreInfo>, seed: u64, world: &WorldOptions) -> Result<()> {
         let &WorldOptions { split_bytes, split_load, history_ms, .. } = world;
-        // A start needs room: the operator has made some.
+        // Starting needs free space, so assume that the operator has repaired the disk.
         self.set_disk(Disk::Well);
         self.incarnation += 1;
         let db: Db<MemFs, BuiltinIndex> =
             Db::open_on(self.fs.clone(), options(self.clock.clone(), seed, world.mem_table_bytes))?;
-        // So little that those who were away need snapshots.
+        // Keep so little Raft log that a replica needs a snapshot after a short outage.
         let raft = RaftOptions { log_bytes_kept: 16 << 10, ..RaftOptions::of_node() };
         let (address, zone) =
             (self.address(), world.zones.get(self.id as usize - 1).cloned().unwrap_or_default());
@@ -132,7 +133,7 @@ impl Node {
         Ok(())
     }
 
-    /// Where it is reached.
+    /// The store's current network address.
     pub(crate) fn address(&self) -> String {
         format!("store-{}:{}", self.id, self.port)
     }
@@ -146,7 +147,7 @@ impl Node {
         self.fs.set_capacity(self.fs.used().saturating_add(free));
     }
 
-    /// The process ends, and this is what its disk holds.
+    /// Stops the store process and replaces its disk with `fs`.
     pub(crate) fn stop(&mut self, fs: MemFs) {
         self.fs.clear_call_hook();
         self.crash = Arc::default();
@@ -157,12 +158,13 @@ impl Node {
         (self.paused, self.frozen_since) = (false, None);
     }
 
-    /// The process ends at once. What it wrote is there.
+    /// Kills the store process. Written data survives, synced or not.
     pub(crate) fn kill(&mut self) {
         self.stop(self.fs.kill_clone());
     }
 
-    /// The power will fail at one of the next changes of the disk: between any two steps of the store, or in the middle of one.
+    /// Schedules a power failure after `changes` more disk operations, which may be in the middle of a step of the
+    /// store.
     pub(crate) fn power_cut_within(&mut self, changes: u64, seed: u64) {
         let (fs, crash, left) = (self.fs.clone(), self.crash.clone(), AtomicU64::new(changes));
         self.fs.set_call_hook(Box::new(move |_, _, _| {
@@ -172,29 +174,29 @@ impl Node {
         }));
     }
 
-    /// The power will not fail after all.
+    /// Cancels a scheduled power failure.
     pub(crate) fn keep_power(&self) {
         self.fs.clear_call_hook();
     }
 
-    /// Has the power failed meanwhile? Then nothing that the store says counts any more.
+    /// Returns whether a scheduled power failure has occurred. The store's output must then be discarded.
     pub(crate) fn has_crashed(&self) -> bool {
         self.crash.get().is_some()
     }
 
-    /// Ends the store if the power has failed meanwhile.
+    /// Stops the store if a scheduled power failure has occurred, and returns whether it has.
     pub(crate) fn end_if_crashed(&mut self) -> bool {
         let image = self.crash.get().cloned();
         image.map(|image| self.stop(image)).is_some()
     }
 
-    /// The power fails: what was not synced may be there or not.
+    /// Cuts the power now. Unsynced data may or may not survive.
     pub(crate) fn power_cut(&mut self, seed: u64) {
         self.stop(self.fs.crash_clone(seed, CrashMode::Posix, CrashImage::Random));
     }
 }
 
-/// The store that has or had an address; 0 if none does.
+/// The id of the store that has or once had this address, or 0 if there is none.
 pub(crate) fn store_at(address: &str) -> u64 {
     let id = address.strip_prefix("store-").and_then(|rest| rest.split_once(':')?.0.parse().ok());
     id.unwrap_or(0)

@@ -1,4 +1,5 @@
-//! A store of an older build: the same code at a lower level, which neither sends nor hears what that build does not know.
+//! Emulates a store of an older release: the current code at a lower cluster version, with newer message fields
+//! removed.
 
 use nokv_db::core::formats::cluster::{Change, decode_change};
 use nokv_proto::Message;
@@ -6,7 +7,7 @@ use nokv_proto::v1::order::What;
 use nokv_proto::v1::region_step::Step;
 use nokv_proto::v1::{Beat, RaftBatch, RaftEntry, RegionReport, RegionStep};
 
-/// Drops the fields of a batch that the old build would drop.
+/// Clears the fields of a Raft batch that a build of cluster version `level` does not know.
 pub(crate) fn strip(batch: &mut RaftBatch, level: u32) {
     batch.clock = None;
     if level >= 3 {
@@ -39,7 +40,7 @@ pub(crate) fn strip(batch: &mut RaftBatch, level: u32) {
     });
 }
 
-/// Does a batch hold what the old build would stop at, or get wrong?
+/// Returns whether a Raft batch holds data that a build of cluster version `level` would fail on or misinterpret.
 pub(crate) fn is_too_new(batch: &RaftBatch, level: u32) -> bool {
     if level >= 2 {
         return batch.level > level;

@@ -1,4 +1,4 @@
-//! All replicas of all stores: are they equal, and is anything missing or too much?
+//! Inspects the stores' databases: compares replicas, and looks for missing replicas and leftover data.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::world::World;
 
 const FAMILIES: [CfId; 3] = [CfId::DEFAULT, CfId::LOCK, CfId::WRITE];
 
-/// Family, key, version, the caller's byte, value.
+/// A stored row: column family, key, version, user metadata byte, value.
 type Row = (u32, Vec<u8>, u64, u8, Vec<u8>);
 
 fn shown(row: Option<&Row>) -> String {
@@ -42,7 +42,7 @@ fn rows(
     read().map_err(|error: nokv_db::Error| error.to_string())
 }
 
-/// The regions as their newest replicas know them.
+/// The descriptor of each region, taken from the replica with the newest epoch.
 fn newest(world: &World) -> BTreeMap<u64, Region> {
     let mut newest: BTreeMap<u64, Region> = BTreeMap::new();
     let age = |region: &Region| (region.version, region.members_version);
@@ -57,7 +57,7 @@ fn newest(world: &World) -> BTreeMap<u64, Region> {
     newest
 }
 
-/// A line for each replica, for who looks for the cause of a failure.
+/// Describes the Raft state of every replica, one per line, for failure reports.
 pub(crate) fn describe(world: &World) -> String {
     let mut lines = String::new();
     for store in world.running() {
@@ -83,12 +83,12 @@ pub(crate) fn describe(world: &World) -> String {
     lines
 }
 
-/// Replicas that stand at the same index must have the same rows, at any time.
+/// Checks that replicas of a region with the same applied index hold the same rows. This must hold at all times.
 pub(crate) fn compare(world: &World) -> Result<(), String> {
     let mut first = BTreeMap::new();
     for store in world.running() {
         for group in store.groups() {
-            // As the database has it: the group hears of a snapshot later.
+            // Read the applied index from the database: the Raft group learns of an installed snapshot only later.
             let Some(export) = Export::new(store.db(), group.peer()).map_err(|error| error.to_string())?
             else {
                 continue;
@@ -112,7 +112,7 @@ pub(crate) fn compare(world: &World) -> Result<(), String> {
     Ok(())
 }
 
-/// What is amiss with regions and replicas.
+/// Describes a gap or overlap between regions, or a stale, missing or lagging replica. `None` if there is none.
 fn layout_error(world: &World) -> Option<String> {
     let regions = newest(world);
     let mut by_start: Vec<&Region> = regions.values().collect();
@@ -138,7 +138,7 @@ fn layout_error(world: &World) -> Option<String> {
     lagging.map(|(region, all)| format!("the replicas stand at {all:?}: {region:?}"))
 }
 
-/// A row that belongs to no replica of its store.
+/// Finds a row outside the key ranges of all the store's replicas.
 fn stray_row(store: &Store<MemFs>) -> Result<Option<Row>, String> {
     let mut ranges: Vec<_> =
         store.groups().map(|group| (&group.region().start[..], &group.region().end[..])).collect();
@@ -155,14 +155,15 @@ fn stray_row(store: &Store<MemFs>) -> Result<Option<Row>, String> {
     Ok(None)
 }
 
-/// A version that says "deleted", or is not the only one of its key.
+/// Finds an MVCC version that garbage collection should remove: a tombstone, or a version that has been superseded.
 fn old_version(db: &Db<MemFs>) -> Result<Option<Row>, String> {
     let all = rows(db, &[CfId::DEFAULT], (&[1], &[]), usize::MAX)?;
     let deleted = all.iter().find(|(.., value)| matches!(Version::decode(value), Ok(Version::Deleted)));
     Ok(deleted.or_else(|| all.windows(2).find(|two| two[0].1 == two[1].1)?.last()).cloned())
 }
 
-/// See [`World::unfinished`]. `is_swept`: outcomes and old versions have to go, too.
+/// Implements [`World::unfinished`]. With `is_swept`, transaction status records and old MVCC versions also count as
+/// leftovers.
 pub(crate) fn leftovers(world: &World, is_swept: bool) -> Result<Option<String>, String> {
     if let Some(what) = layout_error(world) {
         return Ok(Some(what));

@@ -1,31 +1,31 @@
-//! Chance from a seed.
+//! The simulator's seeded random number generator.
 
-/// Numbers that look random and are the same each time.
+/// A deterministic pseudo-random number generator (SplitMix64).
 #[derive(Debug, Clone)]
 pub struct Rng(u64);
 
 impl Rng {
-    /// The same seed gives the same numbers.
+    /// Creates a generator. Equal seeds produce equal sequences.
     pub const fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// Any number.
+    /// Returns the next 64 random bits.
     pub const fn next(&mut self) -> u64 {
         nokv_db::core::splitmix::next(&mut self.0)
     }
 
-    /// A number below `n`; 0 for 0.
+    /// Returns a random number in `0..n`, or 0 if `n` is 0.
     pub const fn below(&mut self, n: u64) -> u64 {
         if n == 0 { 0 } else { self.next() % n }
     }
 
-    /// Any one of these.
+    /// Returns a random element of `all`, or `None` if the slice is empty.
     pub fn pick<'a, T>(&mut self, all: &'a [T]) -> Option<&'a T> {
         all.get(self.below(all.len() as u64) as usize)
     }
 
-    /// True in `thousandths` of all cases.
+    /// Returns true with probability `thousandths` / 1000.
     pub const fn chance(&mut self, thousandths: u64) -> bool {
         self.below(1000) < thousandths
     }

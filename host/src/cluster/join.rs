@@ -1,9 +1,10 @@
-//! How a node with a new directory comes into a cluster.
+//! Joins a node with a new data directory to an existing cluster.
 //!
-//! Who may call it: [`super::Node`], once its store listens. A member needs none of this: its directory names the others.
+//! [`super::Node`] calls this once its store is listening. An existing member skips it, because its directory lists the
+//! other nodes.
 //!
-//! 1. The store says hello to the nodes that were found, and belongs to the cluster that first writes to it.
-//! 2. If all of those nodes are new as well, it waits with them for `init`.
+//! 1. The store contacts the nodes that were found, and becomes part of the first cluster that sends it Raft messages.
+//! 2. If all of those nodes are new as well, the store waits with them for `nokv cluster init`.
 
 use std::time::{Duration, Instant};
 
@@ -13,20 +14,20 @@ use nokv_raftstore::server::Server;
 
 use super::{Client, ClusterError, ClusterOptions, Credentials, NodeError, StoreInfo};
 
-/// How long the cluster may take until one of the addresses answers: it may be starting, too.
+/// How long to wait for a seed address to answer, and then for admission. The cluster may still be starting.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long the leader of the control region may take to say who the others are.
+/// The deadline for fetching the list of stores from the leader of the control region.
 const OVERVIEW_MS: u64 = 10_000;
-/// How often the addresses are asked.
+/// The interval between two status requests while joining.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A store that was heard of so lately runs.
+/// A store counts as running if the cluster has heard from it within this time.
 const ALIVE_MS: u64 = 5_000;
 
 /// A node that is about to join.
 struct Joiner<'a> {
     id: u64,
     server: &'a Server,
-    /// Where it reaches itself.
+    /// The address at which the node can connect to itself.
     own: String,
     addresses: &'a [String],
     credentials: &'a Credentials,
@@ -58,7 +59,7 @@ impl Joiner<'_> {
             .map_err(|error| self.refused(error))
     }
 
-    /// The cluster of this store; 0 while it has none.
+    /// The id of the cluster that this store belongs to, or 0 if it has none yet.
     fn own_cluster(&self, client: &Client) -> Result<u64, NodeError> {
         let status = client.wait(client.cluster().status(&self.own));
         Ok(status.map_err(|error| self.refused(error))?.cluster)
@@ -76,8 +77,8 @@ impl Joiner<'_> {
         entered
     }
 
-    /// Asks until a node answers that belongs to a cluster. Returns none if there is nothing to join: all nodes are new, or this
-    /// one has become a member meanwhile.
+    /// Polls the seed addresses until a cluster member answers, and returns the members among them. The result is empty
+    /// if there is nothing to join: all nodes are new, or this node has become a member in the meantime.
     fn find_members(&self, client: &Client) -> Result<Vec<StoreInfo>, NodeError> {
         let end = Instant::now() + JOIN_TIMEOUT;
         loop {
@@ -112,16 +113,17 @@ impl Joiner<'_> {
         }
     }
 
-    /// Says hello to the cluster, and waits until this store is one of its members.
+    /// Contacts the cluster's stores, and waits until this store is a member.
     fn enter(&self, client: &Client, mut members: Vec<StoreInfo>) -> Result<(), NodeError> {
-        // Without a majority nobody can tell: this node may be what is missing.
+        // The store list is unavailable without a quorum. Continue anyway: this node may be needed to restore the
+        // quorum.
         let overview = client.wait(client.cluster().overview()).unwrap_or_else(|error| {
             tracing::warn!(%error, "the cluster does not say which nodes it has");
             Default::default()
         });
         for store in overview.stores {
             let Some(info) = store.store else { continue };
-            // A cluster that names this store may have written to it already.
+            // A live store with this id is a duplicate, unless it is this node, which the cluster has just admitted.
             if info.id == self.id && store.silent_ms < ALIVE_MS && self.own_cluster(client)? == 0 {
                 return Err(NodeError::Taken { id: self.id, address: info.address });
             }
@@ -140,7 +142,8 @@ impl Joiner<'_> {
         if ![0, cluster].contains(&client.cluster().id()) {
             return Err(self.refused("this directory belongs to another cluster"));
         }
-        // Without a majority the map does not change, and nobody should wait for that here.
+        // Wait until the store list includes this store. Stop if the list is unavailable: it cannot change without a
+        // quorum.
         while let Ok(overview) = client.wait(client.cluster().overview()) {
             let mut stores = overview.stores.iter().flat_map(|store| &store.store);
             if stores.any(|store| store.id == self.id) || Instant::now() >= end {

@@ -1,14 +1,16 @@
-//! A whole cluster on this machine: one process for each node, started again when it dies.
+//! Runs and supervises a cluster on this machine: one process per node, restarted when it exits.
 //!
-//! Who may call it: `nokv cluster`. The directory holds one directory and one log for each node, and `cluster.json`:
+//! `nokv cluster` uses this module. The cluster directory holds a data directory and a log file for each node, and
+//! `cluster.json`:
 //!
 //! ```text
 //! {"pd": ["HOST:PORT"], "redis": "HOST:PORT", "nodes": [{"id": 1, "pid": 123, "addr": "HOST:PORT", "workdir": "..."}]}
 //! ```
-//! A node that serves metrics has `"metrics": "HOST:PORT"` too.
-//! 1. A node ends when the process that started it does, however that ends: its standard input closes.
-//! 2. A node keeps its port for as long as that is free. The file says where it is now.
-//! 3. One cluster runs in a directory: it holds the file `LOCK` there.
+//! A node that serves metrics also has `"metrics": "HOST:PORT"`.
+//!
+//! 1. A node exits when its standard input closes, so no node outlives the supervisor, even if that is killed.
+//! 2. A restarted node reuses its port if the port is free. `cluster.json` always has the current address.
+//! 3. A lock on the file `LOCK` prevents two clusters from running in one directory.
 
 use std::ffi::OsString;
 use std::fs;
@@ -22,38 +24,38 @@ use nokv_core::vfs::{IoErrorKind, Vfs};
 use nokv_vfs_std::StdFs;
 use serde_json::{Value as Json, json};
 
-/// A node that dies sooner than this after its start is started again only after a pause.
+/// A node that exits within this time after its start is restarted only after a backoff.
 const UPTIME_MIN: Duration = Duration::from_secs(2);
-/// That pause. It doubles while the node goes on dying.
+/// The initial restart backoff. It doubles while the node keeps failing.
 const BACKOFF: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(16);
-/// Bytes at the end of a log in which its last line is looked for.
+/// The number of bytes at the end of a node's log that are searched for its last line.
 const LOG_TAIL_BYTES: usize = 4096;
-/// Nodes of a new cluster if nobody says how many.
+/// The default number of nodes in a new cluster.
 const NODES: u64 = 3;
-/// The file that tells scripts where everything is.
+/// The name of the file that lists the addresses, process ids and directories of the nodes, for scripts.
 pub const FILE: &str = "cluster.json";
 
-/// What a node is started with.
+/// The identity, addresses and directory of one local node.
 #[derive(Debug, Clone)]
 pub struct NodeSpec {
-    /// Its number.
+    /// The node's store id.
     pub id: u64,
-    /// Where it listens.
+    /// The address that the node listens on, as `HOST:PORT`.
     pub addr: String,
-    /// Its directory.
+    /// The node's data directory.
     pub dir: PathBuf,
-    /// Where it serves its metrics, if it does.
+    /// The address of the node's metrics endpoint, if it has one.
     pub metrics: Option<String>,
 }
 
 impl NodeSpec {
-    /// What the node prints goes here.
+    /// The file that receives the node's standard output and standard error.
     fn log(&self) -> PathBuf {
         self.dir.with_extension("log")
     }
 
-    /// What it said last, unless that is where it listens.
+    /// The last line of the node's log, unless it is the startup line with the listening address.
     fn last_log_line(&self) -> Option<String> {
         let log = fs::read(self.log()).unwrap_or_default();
         let end = log.get(log.len().saturating_sub(LOG_TAIL_BYTES)..).unwrap_or_default();
@@ -66,23 +68,23 @@ struct Process {
     spec: NodeSpec,
     child: Option<Child>,
     since: Instant,
-    /// Zero until it has ended once.
+    /// The current restart backoff. Zero until the process has exited once.
     backoff: Duration,
 }
 
-/// The processes of a cluster.
+/// The supervisor of a local cluster's node processes. Dropping it stops them.
 pub struct Local {
     dir: PathBuf,
-    /// The program that is a node, and its arguments before those of the node.
+    /// The executable that is started for each node.
     program: PathBuf,
-    /// Arguments that all nodes get.
+    /// Command-line arguments passed to every node.
     config: Vec<OsString>,
     nodes: Vec<Process>,
     redis: Option<String>,
     _lock: <StdFs as Vfs>::Lock,
 }
 
-/// A port of this machine that nobody has: the one that was had before, if it is free.
+/// Returns a free loopback address, preferring the previous address `before` if it is still free.
 fn free_port(before: Option<&str>) -> io::Result<String> {
     if let Some(addr) = before
         && TcpListener::bind(addr).is_ok()
@@ -92,7 +94,7 @@ fn free_port(before: Option<&str>) -> io::Result<String> {
     Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string())
 }
 
-/// The nodes as [`FILE`] has them; none if it cannot be read.
+/// Returns the node entries of [`FILE`] in `dir`. The result is empty if the file cannot be read.
 pub fn read_nodes(dir: &Path) -> Vec<Json> {
     let text = fs::read(dir.join(FILE)).unwrap_or_default();
     let mut file: Json = serde_json::from_slice(&text).unwrap_or_default();
@@ -102,27 +104,27 @@ pub fn read_nodes(dir: &Path) -> Vec<Json> {
     }
 }
 
-/// The addresses of the nodes when the file was written last.
+/// The id and address of each node, as last written to [`FILE`].
 fn addresses(dir: &Path) -> Vec<(u64, String)> {
     let address = |node: &Json| Some((node["id"].as_u64()?, node["addr"].as_str()?.to_owned()));
     read_nodes(dir).iter().filter_map(address).collect()
 }
 
 impl Local {
-    /// Starts `nodes` processes of `program` with their data below `dir`; `None`: as many as were there, or three. With
-    /// `config`, each of them takes its options from this file.
+    /// Starts `nodes` processes of `program`, with their data under `dir`. If `nodes` is `None`, an existing cluster
+    /// keeps its size and a new one gets three nodes. `config` is an options file that is passed to every node.
     ///
     /// # Errors
-    /// Another number of nodes than before, an even one, or a directory in which a cluster runs: [`io::ErrorKind::InvalidInput`].
-    /// What the system said.
+    /// Returns [`io::ErrorKind::InvalidInput`] if `nodes` is even for a new cluster or differs from the size of the
+    /// existing one, or if a cluster already runs in `dir`. Other errors come from creating files and processes.
     pub fn start(dir: &Path, nodes: Option<u64>, program: &Path, config: Option<&Path>) -> io::Result<Self> {
         Self::start_with(dir, nodes, program, config, false)
     }
 
-    /// [`Local::start`]; with `metrics`, each node serves its own on a free port of this machine.
+    /// Like [`Local::start`]. If `metrics` is true, each node also serves its metrics on a free loopback port.
     ///
     /// # Errors
-    /// As [`Local::start`].
+    /// The same as for [`Local::start`].
     pub fn start_with(
         dir: &Path,
         nodes: Option<u64>,
@@ -139,7 +141,7 @@ impl Local {
                 _ => io::Error::other(error.to_string()),
             })?;
         let before = addresses(&dir);
-        // A power failure can leave the file empty. The directories of the nodes say how many there are.
+        // A power failure can leave `cluster.json` empty. In that case, count the node directories.
         let on_disk = (1..).take_while(|id| dir.join(format!("node-{id}")).is_dir()).count();
         let there = if before.is_empty() && !on_disk.is_multiple_of(2) { on_disk } else { before.len() };
         let nodes = match (nodes, there as u64) {
@@ -177,7 +179,8 @@ impl Local {
             redis: None,
             _lock: lock,
         };
-        // ORDER: before the first directory of a node, so that an interrupted start leaves the number of nodes.
+        // ORDER: write `cluster.json` before creating any node directory, so that an interrupted start records the
+        // cluster size.
         local.write()?;
         for at in 0..local.nodes.len() {
             local.spawn(at)?;
@@ -186,12 +189,12 @@ impl Local {
         Ok(local)
     }
 
-    /// The nodes.
+    /// Iterates over the nodes in id order.
     pub fn nodes(&self) -> impl Iterator<Item = &NodeSpec> {
         self.nodes.iter().map(|node| &node.spec)
     }
 
-    /// How many of them have ended since the start.
+    /// The number of nodes that have exited at least once since the cluster was started.
     pub fn ended(&self) -> usize {
         self.nodes.iter().filter(|node| !node.backoff.is_zero()).count()
     }
@@ -220,7 +223,7 @@ impl Local {
         let files = [("NOKV_CLUSTER_CA", ca), ("NOKV_CLUSTER_CERT", cert), ("NOKV_CLUSTER_KEY", key)];
         command.envs(files.into_iter().filter_map(|(name, path)| Some((name, path?))));
         command.stdin(Stdio::piped()).stdout(log.try_clone()?).stderr(log);
-        // Ctrl-C is for this process: it ends the others in order.
+        // Use a separate process group, so that Ctrl-C reaches only the supervisor, which then stops the nodes cleanly.
         #[cfg(unix)]
         std::os::unix::process::CommandExt::process_group(&mut command, 0);
         node.child = Some(command.spawn()?);
@@ -228,19 +231,19 @@ impl Local {
         Ok(())
     }
 
-    /// Says where the Redis server listens.
+    /// Records the address of the Redis server in [`FILE`].
     ///
     /// # Errors
-    /// The file cannot be written.
+    /// Returns the I/O error if the file cannot be written.
     pub fn set_redis(&mut self, addr: String) -> io::Result<()> {
         self.redis = Some(addr);
         self.write()
     }
 
-    /// Starts nodes again that have ended; gives what there is to tell. To be called often.
+    /// Restarts nodes that have exited, and returns a message for each exit and restart. Call this periodically.
     ///
     /// # Errors
-    /// A process cannot be started, or the file not written.
+    /// Returns the I/O error if a process cannot be started or [`FILE`] cannot be written.
     pub fn watch(&mut self) -> io::Result<Vec<String>> {
         let mut events = Vec::new();
         for at in 0..self.nodes.len() {
@@ -249,7 +252,7 @@ impl Local {
                 let Some(status) = child.try_wait()? else { continue };
                 node.child = None;
                 events.push(format!("node {} has ended ({status})", node.spec.id));
-                // Being killed says nothing about the next start.
+                // A node that was killed by a signal does not increase the backoff: its next start may well succeed.
                 let fails = node.since.elapsed() < UPTIME_MIN && status.code().is_some();
                 node.backoff = if fails { (2 * node.backoff).clamp(BACKOFF, BACKOFF_MAX) } else { BACKOFF };
                 if node.since.elapsed() < UPTIME_MIN {
@@ -261,7 +264,7 @@ impl Local {
             } else if node.since.elapsed() < node.backoff {
                 continue;
             }
-            // If it cannot be started now, it is tried again after the pause.
+            // Reset the timer first, so that a failed start is retried only after the backoff.
             node.since = Instant::now();
             node.spec.addr = free_port(Some(&node.spec.addr))?;
             if let Some(addr) = &mut node.spec.metrics {
@@ -275,7 +278,7 @@ impl Local {
         Ok(events)
     }
 
-    /// Writes the file: whole or not at all.
+    /// Replaces `cluster.json` atomically.
     fn write(&self) -> io::Result<()> {
         let nodes: Vec<Json> = self.nodes.iter().map(describe).collect();
         let pd: Vec<&str> = self.nodes().map(|spec| spec.addr.as_str()).collect();
@@ -285,10 +288,10 @@ impl Local {
         fs::rename(new, self.dir.join(FILE))
     }
 
-    /// Ends all nodes, and waits for them.
+    /// Stops all nodes and waits for them to exit. A node that takes more than 20 seconds is killed.
     pub fn stop(&mut self) {
         let children: Vec<Child> = self.nodes.iter_mut().filter_map(|node| node.child.take()).collect();
-        // All at once: each ends when its input does.
+        // Close every node's standard input first, so that the nodes shut down in parallel.
         let waiting = children.into_iter().map(|mut child| {
             drop(child.stdin.take());
             child
@@ -303,7 +306,8 @@ impl Local {
             }
         }
         self.redis = None;
-        // Nobody takes the numbers of processes that are gone for theirs. If it cannot be written, the next start does.
+        // Clear the process ids in `cluster.json`, since the system may reuse them. If this fails, the next start
+        // rewrites the file.
         let _ = self.write();
     }
 }

@@ -1,6 +1,7 @@
-//! The distributed database: a [`Node`] is one process of it, and [`local`] runs a whole one on this machine.
+//! The distributed database. A [`Node`] is one server process, and [`local`] runs a whole cluster on this machine.
 //!
-//! Who may call it: programs that are a node, and the command line. Programs that use a cluster need only its [`Client`].
+//! This module is for programs that embed a node, and for the command line. Applications that only use a cluster need
+//! just [`Client`].
 
 pub mod backup;
 mod join;

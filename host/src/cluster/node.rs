@@ -1,4 +1,4 @@
-//! One process of a cluster: a store with its database in a directory.
+//! A cluster node: a Raft store, its database and its network services.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
@@ -16,60 +16,67 @@ use super::{
 };
 use crate::{Db, Error, Options};
 
-/// How a node is started.
+/// The configuration of a [`Node`].
 #[derive(Debug, Clone)]
 pub struct NodeOptions {
-    /// Its number in the cluster. A directory belongs to one number for ever.
+    /// The node's store id. A data directory is permanently bound to one id.
     pub id: u64,
-    /// Where it listens, for clients and for the other nodes.
+    /// The address to listen on, for both clients and other nodes.
     pub listen: SocketAddr,
-    /// Where they reach it, `HOST:PORT`; empty: where it listens.
+    /// The address advertised to clients and other nodes, as `HOST:PORT`. If empty, the listening address is used.
     pub address: String,
-    /// The others, as far as they are known. They need not run yet. A member needs them only to find nodes that have moved.
+    /// The other nodes, if known. They need not be running yet. An existing member uses them only to find nodes that
+    /// have moved.
     pub others: Vec<StoreInfo>,
-    /// Addresses of nodes of a cluster that runs: a new directory joins it. One that answers is enough, and tells the others.
-    /// A member needs them only to find nodes that have moved.
+    /// Seed addresses of a running cluster for a new node to join. One reachable address is enough. An existing member
+    /// uses them only to find nodes that have moved.
     pub join: Vec<String>,
-    /// Where it stands, such as a rack: the replicas of a region are spread over zones. May be empty.
+    /// The node's failure domain, such as a rack. The replicas of a region are spread over zones. May be empty.
     pub zone: String,
-    /// A region that takes more bytes is split; `None`: 256 MiB.
+    /// A region splits when it grows beyond this many bytes. Default: 256 MiB.
     pub split_bytes: Option<u64>,
-    /// A region that gets more commands in a second is split; `None`: 3,000; 0: never.
+    /// A region splits when it receives more than this many commands per second. Default: 3,000. 0 disables load-based
+    /// splits.
     pub split_load: Option<u64>,
-    /// Old versions stay for so long, and longer for open snapshots; `None`: 15 minutes.
+    /// The GC lifetime: how long old MVCC versions are kept. Open snapshots extend it. Default: 15 minutes.
     pub history: Option<Duration>,
-    /// The disk counts as full when less is free; `None`: 512 MiB.
+    /// The disk counts as full when fewer bytes than this are free. Default: 512 MiB.
     pub reserve_bytes: Option<u64>,
-    /// Keeps the cluster at this level of features, so that an upgrade can be undone; `None`: the highest.
+    /// Caps the cluster version, so that an upgrade can be rolled back. Default: the highest version that this build
+    /// supports.
     pub level: Option<u32>,
-    /// It takes no replicas but one of the control region.
+    /// If true, the node hosts no data regions, only a replica of the control region.
     pub no_data: bool,
-    /// How its Raft groups behave, in ticks of 50 ms; `None`: the defaults.
+    /// Raft settings, with times in ticks of 50 ms. `None` selects the defaults.
     pub raft: Option<nokv_raftstore::group::raft::RaftOptions>,
-    /// Its service `pb.PD` hands out no id below this one.
+    /// The lowest id that the NoKV 0.7 service `pb.PD` allocates.
     pub first_id: u64,
-    /// Options of its database. Those that would make its replicas differ have no effect.
+    /// Options of the node's storage engine. Options that could make replicas diverge are overridden.
     pub database: Options,
-    /// Listen where other machines can reach it, without encryption or password.
+    /// Allows listening on a non-loopback address without TLS or authentication.
     pub insecure: bool,
-    /// Its authorities, certificate and key, for TLS; by default those of [`Credentials::of_process`]. A node uses no token.
+    /// The node's TLS files: CA certificates, certificate and key. Default: those of [`Credentials::of_process`]. Nodes
+    /// do not use a token.
     pub credentials: CredentialFiles,
-    /// The list of [`tokens`] that clients are asked for. Without one, a node with TLS asks them for a certificate.
+    /// The path of the [`tokens`] file that clients authenticate against. Without one, a node with TLS requires client
+    /// certificates.
     pub tokens: Option<PathBuf>,
-    /// Ask clients for a certificate even if they have a token.
+    /// Requires a client certificate even from clients that present a token.
     pub require_client_cert: bool,
-    /// Bytes of snapshots in a second, sent and received together, at least 1 MiB; `None`: 100 MiB.
+    /// The rate limit for Raft snapshots in bytes per second, sent and received combined. Minimum: 1 MiB. Default: 100
+    /// MiB.
     pub snapshot_rate: Option<u64>,
-    /// Connections of clients; `None`: 4,096.
+    /// The maximum number of client connections. Default: 4,096.
     pub max_clients: Option<usize>,
-    /// Memory for their requests and answers, at least 128 MiB; `None`: 1 GiB.
+    /// The memory limit for client requests and responses, in bytes. Minimum: 128 MiB. Default: 1 GiB.
     pub client_bytes: Option<usize>,
-    /// Forget how far the disks of the cluster had come. Only for one start of all nodes from copies of different ages.
+    /// Discards the records that are used to detect a rolled-back disk. Use this only for a single start of all nodes
+    /// from disk copies of different ages.
     pub trust_disks: bool,
 }
 
 impl NodeOptions {
-    /// Node `id` with its data in `dir`, on a free port of this machine.
+    /// Default options for node `id`, with its data in `dir`, listening on a free loopback port.
     pub fn new(id: u64, dir: impl Into<PathBuf>) -> Self {
         Self {
             id,
@@ -98,7 +105,7 @@ impl NodeOptions {
         }
     }
 
-    /// Whom the node lets in.
+    /// Builds the node's authenticator. Fails if the node would be exposed to the network without protection.
     fn gate(&self) -> Result<Authenticator, NodeError> {
         let needs_certificate = self.require_client_cert;
         let tokens =
@@ -115,36 +122,36 @@ impl NodeOptions {
     }
 }
 
-/// Why a node does not start, or ends.
+/// The reason why a node failed to start or stopped.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum NodeError {
-    /// Other machines could reach it, and nothing would keep them out.
+    /// The node would listen on this non-loopback address without TLS or authentication.
     #[error("{0} can be reached by other machines, and there is neither encryption nor a password")]
     Unprotected(SocketAddr),
-    /// Its certificate, key, authorities or list of tokens cannot be used.
+    /// The certificate, key, CA certificates or token file cannot be loaded.
     #[error(transparent)]
     Credentials(std::io::Error),
-    /// The directory cannot be opened, or belongs to another node.
+    /// The database failed, or its directory cannot be opened or belongs to another node.
     #[error(transparent)]
     Database(#[from] Error),
-    /// No cluster could be joined.
+    /// The node could not join a cluster.
     #[error("cannot join the cluster at {addresses}: {why}")]
     Join {
-        /// Where it was looked for.
+        /// The seed addresses that were tried, separated by commas.
         addresses: String,
-        /// What stood in the way.
+        /// The reason for the failure.
         why: String,
     },
-    /// The directory is new, and the cluster has another node of this number.
+    /// The data directory is new, but a running node of the cluster already has this store id.
     #[error("this directory is new, and store {id} of the cluster is the node at {address}")]
     Taken {
-        /// The number.
+        /// The duplicate store id.
         id: u64,
-        /// The other node.
+        /// The address of the node that has this id.
         address: String,
     },
-    /// The network or the system refused.
+    /// The server could not start, for example because its address is in use.
     #[error(transparent)]
     Start(StartError),
 }
@@ -158,25 +165,26 @@ impl From<StartError> for NodeError {
     }
 }
 
-/// A running node. It ends when it is dropped: as after a crash, nothing that was acknowledged is lost.
+/// A running node. Dropping it stops the node; as after a crash, no acknowledged write is lost.
 pub struct Node {
     server: Server,
     db: Db,
 }
 
 impl Node {
-    /// Starts it. A new directory belongs to no cluster until one is made of it, the others write to it, or it joins one.
-    /// A member waits for no other node.
+    /// Starts a node. A new data directory belongs to no cluster until a cluster is initialised with it, contacts it,
+    /// or is joined through [`NodeOptions::join`]. An existing member starts without waiting for other nodes.
     ///
     /// # Errors
-    /// [`NodeError`].
+    /// Returns a [`NodeError`] if the security settings are invalid, the database or the listening socket cannot be
+    /// opened, or joining fails.
     pub fn start(options: NodeOptions) -> Result<Self, NodeError> {
         let gate = options.gate()?;
         let credentials = gate.credentials().clone();
         let (resolver, locks) = tokio::sync::mpsc::channel(resolver::LOCKS_MAX);
         let db = Db::open(database(options.database))?;
         let is_member = rows::load(&db)?.identity.is_some();
-        // The clients inside of a member must not follow a hint into another cluster.
+        // A member's internal clients ignore the seed addresses, which might lead to another cluster.
         let seeds: Vec<String> = match is_member {
             true => Vec::new(),
             false => options.others.iter().map(|store| store.address.clone()).collect(),
@@ -230,46 +238,47 @@ impl Node {
         Ok(node)
     }
 
-    /// Where it listens.
+    /// The address that the node listens on.
     pub const fn address(&self) -> SocketAddr {
         self.server.address()
     }
 
-    /// Its database, to look at: statistics, files.
+    /// The node's storage engine, for inspecting statistics and files. Do not write to it.
     pub const fn db(&self) -> &Db {
         &self.db
     }
 
-    /// What its snapshots have moved.
+    /// Counters of the Raft snapshots that this node has sent and received.
     pub const fn snapshots(&self) -> &Arc<SnapshotCounters> {
         self.server.snapshots()
     }
 
-    /// What it has sent to the other nodes: the statistics `transport`.
+    /// Counters of the traffic sent to other nodes, reported in the statistics as `transport`.
     pub fn traffic(&self) -> nokv_raftstore::server::Traffic {
         self.server.traffic()
     }
 
-    /// Has it ended by itself?
+    /// Returns whether the node has stopped on its own. [`Node::stop`] then returns the cause.
     pub fn has_ended(&self) -> bool {
         self.server.has_ended()
     }
 
-    /// Ends it.
+    /// Stops the node and closes its database.
     ///
     /// # Errors
-    /// Why it had ended before, if it had; what closing the database met.
+    /// Returns the error that had already stopped the node, if any, or the error from closing the database.
     pub fn stop(self) -> Result<(), NodeError> {
         self.server.stop()?;
         match self.db.close() {
-            // What could not be flushed is in the Raft log, and the next start applies it again.
+            // A full disk is harmless here: unflushed writes are in the Raft log, and the next start applies them
+            // again.
             Err(error) if error.is_no_space() => Ok(()),
             closed => Ok(closed?),
         }
     }
 }
 
-/// Where a node that listens at `address` reaches itself.
+/// The address at which a node that listens on `address` can connect to itself.
 pub(super) fn self_address(address: SocketAddr) -> String {
     let own = match address.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => SocketAddr::new(Ipv4Addr::LOCALHOST.into(), address.port()),
@@ -279,18 +288,18 @@ pub(super) fn self_address(address: SocketAddr) -> String {
     own.to_string()
 }
 
-/// The largest command has to fit, with what is applied along with it.
+/// A memtable must hold the largest command together with the rest of its apply batch.
 const MEM_TABLE_BYTES_MIN: usize = 32 << 20;
 
-/// The options that a store has to have.
+/// Overrides the engine options that a Raft store depends on.
 pub(super) fn database(options: Options) -> Options {
     Options {
-        // What is applied was decided by the leader: no store may refuse it for reasons of its own.
+        // A replica must apply every committed entry, so no local limit may reject a write.
         mem_table_bytes: options.mem_table_bytes.max(MEM_TABLE_BYTES_MIN),
         max_batch_count: 0,
         max_batch_bytes: 0,
         write_hot_key_limit: 0,
-        // Others count on what is flushed.
+        // Flushes must be durable, because the Raft log is truncated on the strength of them.
         manifest_sync: true,
         write_batch_wait: Duration::ZERO,
         ..options

@@ -1,14 +1,14 @@
-//! Plain writes to keys that the Redis server may own: they also remove the key's elements and its expiry rows.
+//! Plain writes from the command line to keys that may hold Redis data. Such a write also removes the old value's
+//! collection elements and expiry rows.
 //!
-//! Who may call it: the command line.
-//!
-//! | step | an interruption after it leaves |
+//! | step | state after an interruption following this step |
 //! |---|---|
-//! | a. one transaction: the writes, deletes of the expiry rows, and a `building` record for each collection | elements that no key names; the next Redis server that starts finds the record and removes them |
-//! | b. the elements, a page at a time | the same |
-//! | c. the record | nothing |
+//! | a. in one transaction: apply the writes, delete the expiry rows, and write a `building` record for each collection | orphaned elements; the next Redis server to start finds the record and removes them |
+//! | b. delete the elements, one page at a time | as after a |
+//! | c. delete the record | nothing is left over |
 //!
-//! Step a conflicts with any change of its keys. So a collection that is renamed meanwhile keeps its elements.
+//! Step a conflicts with any concurrent change of its keys, so a collection that is renamed in the meantime keeps its
+//! elements.
 
 use nokv_client::space::front::SYSTEM;
 use nokv_client::{
@@ -19,19 +19,19 @@ use nokv_proto::attached;
 
 use super::redis_rows::{Expiry, elements_of, name_of};
 
-/// How often a transaction begins again after a conflict.
+/// The maximum number of retries after a transaction conflict.
 const RETRIES_MAX: usize = 100;
-/// Keys of the first read. Reads grow while their values take less than [`READ_BYTES`].
+/// The number of keys in the first batch read. Batches grow while their values total less than [`READ_BYTES`].
 const FIRST_READ_KEYS: usize = 16;
 const READ_BYTES: usize = 1 << 20;
 
-/// The `building` record of a collection, and the ranges of its rows.
+/// A collection to delete: the `building` record that marks it for cleanup, and the key ranges of its rows.
 type Collection = (Mutation, [Span; 2]);
 
-/// What belongs to the old values of some keys.
+/// The auxiliary Redis rows that belong to the values being overwritten.
 #[derive(Default)]
 struct Leftovers {
-    /// Rows that may hold their expiries.
+    /// The keys of all rows that may hold the expiry of an overwritten value.
     expiry_rows: Vec<Bytes>,
     collections: Vec<Collection>,
 }
@@ -51,7 +51,7 @@ impl Leftovers {
         Ok(())
     }
 
-    /// Those of `keys` at a timestamp.
+    /// Collects the auxiliary rows of `keys` as of timestamp `at`.
     async fn find<N: Net>(cluster: &Cluster<N>, at: u64, mut keys: &[Bytes]) -> Result<Self> {
         let (mut found, mut count) = (Self::default(), FIRST_READ_KEYS);
         while !keys.is_empty() {
@@ -67,7 +67,7 @@ impl Leftovers {
     }
 }
 
-/// Step a. Gives the collections that are left to remove.
+/// Commits the writes (step a), and returns the collections whose elements must still be deleted.
 async fn replace<N: Net>(
     mut txn: Txn<N>,
     cluster: &Cluster<N>,
@@ -76,7 +76,7 @@ async fn replace<N: Net>(
     let keys: Vec<Bytes> = mutations.iter().map(|mutation| mutation.key.clone()).collect();
     let Leftovers { expiry_rows, collections } = Leftovers::find(cluster, txn.start(), &keys).await?;
     if expiry_rows.is_empty() && collections.is_empty() {
-        // A plain write never conflicts.
+        // There are no auxiliary rows, so use a blind write, which never conflicts.
         return cluster.write(mutations.to_vec()).await.map(|_| Vec::new());
     }
     for (row, value) in expiry_rows.iter().zip(txn.get_many(&expiry_rows).await?) {
@@ -89,7 +89,7 @@ async fn replace<N: Net>(
     txn.commit().await.map(|_| collections)
 }
 
-/// Steps b and c.
+/// Deletes a collection's elements and then its `building` record (steps b and c).
 async fn remove<N: Net>(cluster: &Cluster<N>, record: Bytes, spans: [Span; 2]) -> Result<()> {
     for span in spans {
         let mut rest = Some(Span { keys_only: true, with_expired: true, ..span });
@@ -99,11 +99,11 @@ async fn remove<N: Net>(cluster: &Cluster<N>, record: Bytes, spans: [Span; 2]) -
             rest = page.rest;
         }
     }
-    // ORDER: after the last element.
+    // ORDER: delete the `building` record only after the last element.
     cluster.write(vec![delete(record)]).await.map(drop)
 }
 
-/// Writes all of `mutations` or none, as [`Cluster::write`] does.
+/// Applies `mutations` atomically, like [`Cluster::write`], and removes the Redis rows of the overwritten values.
 pub async fn write<N: Net>(cluster: &Cluster<N>, mutations: Vec<Mutation>) -> Result<()> {
     let mut retries = 0;
     let (start, collections) = loop {
@@ -111,13 +111,13 @@ pub async fn write<N: Net>(cluster: &Cluster<N>, mutations: Vec<Mutation>) -> Re
         let start = txn.start();
         match replace(txn, cluster, &mutations).await {
             Err(error) if error.next_step() == NextStep::BeginAgain && retries < RETRIES_MAX => retries += 1,
-            // A token for a key range has no right to the Redis server's rows. It may still write its own keys.
+            // A token limited to a key range cannot access the auxiliary Redis rows, but may still write its own keys.
             Err(ClusterError::Denied { .. }) => return cluster.write(mutations).await.map(drop),
             result => break (start, result?),
         }
     };
     for (record, spans) in collections {
-        // The keys are written, so the error must not say that nothing was.
+        // The keys are already committed, so the error must not claim that the write had no effect.
         let unfinished = |why| ClusterError::OutcomeUnknown { start, why: Box::new(why) };
         remove(cluster, record.key, spans).await.map_err(unfinished)?;
     }

@@ -1,14 +1,18 @@
-//! A cluster as the store of a Redis server. A command runs at the leader of its keys (`batcher`, `evaluator`), or as a
-//! transaction of the client (this file). `layout` says where rows lie, and `news` connects the servers.
+//! The Redis gateway: a storage backend that runs the Redis server on a cluster.
 //!
-//! Keys of space 0 are the plain keys of the family `default`: strings of the server are plain values to other programs, and the
-//! other way round.
+//! A command runs either as a coprocessor request at the leader of its keys (`batcher`, `evaluator`) or as a
+//! client-side transaction (this file). `layout` maps Redis rows to cluster keys, and `events` carries messages between
+//! gateways.
 //!
-//! 1. What is read between two calls of `begin` is of one snapshot, until something is written: then it is as of that write.
-//! 2. What is acknowledged is on the disks of a majority. So there is nothing to sync.
-//! 3. A flush commits the first `PIECE_BYTES` of keys with everything else of its command. Other keys follow, and then what nobody
-//!    finds without them: a server that dies meanwhile leaves that to the next flush.
-//! 4. A transaction commits before the first key that it saw alive expires, or runs again.
+//! The keys of Redis space 0 are the plain keys of the column family `default`, so Redis strings and the values of
+//! other clients are interchangeable.
+//!
+//! 1. All reads between two calls of `begin` use one snapshot. A commit advances that snapshot to its commit timestamp.
+//! 2. An acknowledged write is durable on a majority of replicas, so `sync` has nothing to do.
+//! 3. `FLUSHDB` and `FLUSHALL` delete the first `PIECE_BYTES` of keys atomically with the rest of the command. The
+//!    remaining keys are deleted afterwards, then their elements and expiries. If the gateway dies in between, the next
+//!    flush deletes what is left.
+//! 4. A transaction must commit before the earliest expiry among the live keys that it read. Otherwise it is retried.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -45,49 +49,50 @@ mod layout;
 mod messages;
 mod outage;
 
-/// Bytes of keys and values in one commit.
+/// The maximum total size of the keys and values in one commit.
 const COMMIT_BYTES_MAX: u64 = 32 << 20;
-/// A flush deletes about so many bytes of keys at once.
+/// `FLUSHDB` and `FLUSHALL` delete about this many bytes of keys in their first, atomic commit.
 const PIECE_BYTES: usize = 4 << 20;
-/// Pairs of the first page of a scan: most walks end early.
+/// The number of pairs in the first page of a scan. It is small because most scans end early.
 const FIRST_PAGE: u32 = 32;
-/// Each next page is so many times larger.
+/// The factor by which each page of a scan is larger than the previous one.
 const PAGE_GROWTH: u32 = 8;
-/// After full disks refused a commit, no collection is moved to its key for so long.
+/// After a commit fails because disks are full, collections are not relocated next to their keys for this long.
 const FULL_MS: u64 = 60_000;
 
-/// The bits of a timestamp below its milliseconds.
+/// The logical counter of a timestamp: the bits below its milliseconds.
 const COUNTER_MASK: u64 = (1 << 18) - 1;
 
-/// The store of a Redis server on a cluster.
+/// The storage backend of a Redis server that keeps its data in a cluster.
 pub struct Gateway<N: Net = Wire> {
     client: Client<N>,
-    /// The transaction that the next commit ends. It holds back the removal of old versions until [`Cluster::rest`].
+    /// The open transaction, which the next commit uses. It holds back garbage collection until it is committed or the
+    /// server goes idle.
     txn: Mutex<Option<Txn<N>>>,
-    /// Why there is no snapshot: then nothing can be read.
+    /// The error that prevented taking a snapshot. While it is set, all reads fail with it.
     snapshot_error: Mutex<Option<ClusterError>>,
-    /// What is read now: its snapshot, or the last write after that.
+    /// The current read timestamp: that of the snapshot, or of the last commit since.
     at: AtomicU64,
-    /// Expiries that were read ahead, by timestamp and key.
+    /// Prefetched expiries, by read timestamp and key.
     expiries: Mutex<HashMap<(u64, Bytes), Option<u64>>>,
-    /// The cluster's time less [`Net::now_ms`]. This machine's wall clock plays no part: it may jump.
+    /// Cluster time minus the monotonic [`Net::now_ms`]. The local wall clock is not used, because it may jump.
     ahead_ms: AtomicI64,
     /// Cluster time at the last `begin`.
     snapshot_ms: AtomicU64,
-    /// The earliest expiry of the values that were read alive since then; `u64::MAX` if none expires.
+    /// The earliest expiry among the live values read since the last `begin`, or `u64::MAX` if none expires.
     deadline_ms: AtomicU64,
     outage: Outage,
     layout: Arc<Layout>,
-    /// No collection is moved before this time.
+    /// Collections are not relocated before this monotonic time, because disks were full.
     full_until_ms: AtomicU64,
     expiry_index: ExpiryIndex<N>,
     batcher: Arc<Batcher<N>>,
     event_bus: EventBus<N>,
-    /// The counters of the server.
+    /// The metrics of the Redis server that uses this gateway.
     metrics: Mutex<Option<Arc<dyn RedisMetrics>>>,
 }
 
-/// The values of keys at a timestamp, expired ones included.
+/// Reads `keys` at timestamp `at`, including expired values.
 fn read(
     client: &Client<impl BlockingNet>,
     outage: &Outage,
@@ -101,25 +106,26 @@ fn read(
     Ok(values.into_iter().map(|value| (value.version != 0 && !value.deleted).then_some(value)).collect())
 }
 
-/// A range that a flush deletes after its commit.
+/// A key range that `FLUSHDB` or `FLUSHALL` deletes after its first commit.
 struct DeferredRange {
     span: Span,
-    /// Its keys are gone by then, and others may have made them anew.
+    /// Delete only co-located rows. The Redis keys in the range are already deleted, and other clients may have
+    /// recreated them.
     colocated_only: bool,
 }
 
-/// Does nobody find what is in a table without its key in another one?
+/// Returns whether the rows of a table are reachable only through a Redis key in another table.
 const fn is_hidden(table: Table) -> bool {
     matches!(table, Table::Elements | Table::Scores | Table::Expiries)
 }
 
-/// Is this all of a table, or all that a database has there? Then nobody needs its parts to go at once.
+/// Returns whether a range covers a whole table or a whole Redis database. Such a range need not be deleted atomically.
 fn is_flush(range: &DeletedRange) -> bool {
     range.lower.len() <= 1 && range.upper.as_ref().is_none_or(|upper| upper.len() <= 1)
 }
 
 impl<N: BlockingNet> Gateway<N> {
-    /// On the cluster of `client`.
+    /// Creates a gateway to the cluster that `client` is connected to.
     pub fn new(client: Client<N>) -> Self {
         let outage = Outage::default();
         let (layout, expiry_index) = (Arc::<Layout>::default(), ExpiryIndex::new(client.cluster().clone()));
@@ -142,12 +148,12 @@ impl<N: BlockingNet> Gateway<N> {
         }
     }
 
-    /// The counters of the server that uses it; `None` before it serves.
+    /// The metrics of the Redis server that uses this gateway, or `None` before the server has started.
     pub fn metrics(&self) -> Option<Arc<dyn RedisMetrics>> {
         self.metrics.lock().clone()
     }
 
-    /// Waits for an operation, unless the cluster is known to answer none.
+    /// Blocks on a cluster operation. Fails at once during a known outage.
     fn wait<T>(
         &self,
         operation: impl Future<Output = std::result::Result<T, ClusterError>>,
@@ -155,7 +161,7 @@ impl<N: BlockingNet> Gateway<N> {
         self.outage.wait(&self.client, operation)
     }
 
-    /// What is read now.
+    /// The current read timestamp. Fails if no snapshot could be taken.
     fn at(&self) -> Result<u64> {
         match &*self.snapshot_error.lock() {
             Some(cause) => Err(cause.clone().into()),
@@ -170,7 +176,8 @@ impl<N: BlockingNet> Gateway<N> {
         Ok(txn)
     }
 
-    /// Cluster time, from the last timestamp and this machine's monotonic clock. It schedules work, and judges no expiry.
+    /// Estimates cluster time from the last timestamp and the local monotonic clock. It is for scheduling work, not for
+    /// deciding expiry.
     fn estimate_ms(&self) -> u64 {
         self.steady_ms().saturating_add_signed(self.ahead_ms.load(Ordering::Relaxed))
     }
@@ -184,7 +191,7 @@ impl<N: BlockingNet> Gateway<N> {
         Ok(values)
     }
 
-    /// Is each key, as of `at`, certain to be unwritten since its timestamp?
+    /// Returns whether, as of `at`, each key is known not to have been written since the timestamp paired with it.
     fn are_unchanged(&self, at: u64, conditions: &[(Bytes, u64)]) -> std::result::Result<bool, ClusterError> {
         let keys: Vec<Bytes> = conditions.iter().map(|(key, _)| key.clone()).collect();
         let cluster = self.client.cluster();
@@ -192,7 +199,8 @@ impl<N: BlockingNet> Gateway<N> {
         if now.iter().zip(conditions).any(|(value, (_, since))| value.version > *since) {
             return Ok(false);
         }
-        // A key without a version may have lost a delete to garbage collection, unless the history still reaches back.
+        // A key without any version may have had its tombstone garbage-collected, unless `since` is still above the GC
+        // safe point.
         let absent = now.iter().zip(conditions).filter(|(value, _)| value.version == 0);
         let (keys, times): (Vec<Bytes>, Vec<u64>) = absent.map(|(_, condition)| condition.clone()).unzip();
         let Some(since) = times.into_iter().min() else { return Ok(true) };
@@ -202,7 +210,8 @@ impl<N: BlockingNet> Gateway<N> {
         }
     }
 
-    /// Why a commit failed. Full disks may have refused only the move of a collection, so the command gets a try without that.
+    /// Converts a commit error. Full disks may have rejected only the relocation of a collection, so the first such
+    /// error is reported as a conflict, and the command is retried without relocation.
     fn refused(&self, error: ClusterError) -> CommitError {
         let now_ms = self.steady_ms();
         let is_first = matches!(error, ClusterError::DisksFull(_))
@@ -210,7 +219,8 @@ impl<N: BlockingNet> Gateway<N> {
         if is_first { CommitError::Conflict } else { failed(error) }
     }
 
-    /// Adds what deletes a range, as it is read now. Gives what a flush leaves for after the commit.
+    /// Adds a delete to `mutations` for each key in `range` at timestamp `at`. For a flush, returns the part of the
+    /// range that is deferred until after the commit.
     fn delete_range(
         &self,
         range: &DeletedRange,
@@ -233,7 +243,8 @@ impl<N: BlockingNet> Gateway<N> {
         Ok(None)
     }
 
-    /// Deletes what a flush found at `at` and left, but for what its own command wrote, and what others are writing ahead.
+    /// Deletes the rows that a flush deferred, as of `at`. Skips rows that the same command wrote (`own`), and rows of
+    /// collections that other clients are still building.
     fn finish_flush(&self, at: u64, left: Vec<DeferredRange>, own: &HashSet<Bytes>) -> Result<()> {
         let mut ahead = Vec::new();
         let mut records = self.scan(Table::System, SYSTEM_BUILDING, None, false)?;
@@ -262,7 +273,8 @@ impl<N: BlockingNet> Gateway<N> {
         Ok(())
     }
 
-    /// What a commit writes, and what a flush leaves for after it: keys first.
+    /// Returns the mutations of a commit, and the ranges that a flush defers until after it. Ranges of Redis keys come
+    /// first.
     fn mutations(&self, changes: &Changes, at: u64) -> Result<(Vec<Mutation>, Vec<DeferredRange>)> {
         let (mut mutations, mut keys, mut hidden) = (Vec::new(), Vec::new(), Vec::new());
         for range in changes.ranges() {
@@ -310,7 +322,7 @@ impl<N: BlockingNet> Gateway<N> {
 
 fn failed(error: ClusterError) -> CommitError {
     match error {
-        // Of two that held what the other one wanted, this one gave way.
+        // A lock error means that this transaction was the deadlock victim. Like a write conflict, it can be retried.
         ClusterError::Conflict { .. } | ClusterError::RolledBack | ClusterError::Locked { .. } => {
             CommitError::Conflict
         }
@@ -384,7 +396,8 @@ impl<N: BlockingNet> Backend for Gateway<N> {
     }
 
     fn wall_us(&self) -> Option<u64> {
-        // Cluster time has milliseconds only. The timestamp's counter orders the calls within one.
+        // Cluster time has millisecond resolution. The timestamp's logical counter orders the calls within a
+        // millisecond.
         let at = self.at().ok()?;
         let counter = (at & COUNTER_MASK).min(999);
         Some(self.client.cluster().clock_offset().to_wall(self.estimate_ms()) * 1000 + counter)
@@ -439,7 +452,7 @@ impl<N: BlockingNet> Backend for Gateway<N> {
         };
         entries.iter().for_each(|(key, exists)| self.expiry_index.want(key, *exists));
         if !left.is_empty() {
-            // The command is committed: nobody may believe that nothing was done, and run it again.
+            // The command has committed, so the error must not invite a retry by claiming that it had no effect.
             let unfinished =
                 |error: Error| Error::OutcomeUnknown(format!("the flush is not finished: {error}"));
             self.finish_flush(at, left, &own).map_err(|error| CommitError::Store(unfinished(error)))?;
@@ -457,7 +470,7 @@ impl<N: BlockingNet> Backend for Gateway<N> {
         Ok(u64::MAX)
     }
 
-    /// A cluster drops none by itself.
+    /// Does nothing: a cluster never removes expired Redis keys on its own.
     fn keep_expired_from(&self, _: u64) {}
 
     fn failure(&self) -> Option<String> {
@@ -480,7 +493,7 @@ impl<N: BlockingNet> Gateway<N> {
         let hold = client.cluster().pin_snapshot(at);
         let expiry_index = self.expiry_index.clone();
         Ok(PageCursor::over(self.layout.clone(), table, skip, move || {
-            // A cursor may outlive its transaction.
+            // Keep the snapshot pinned, because a cursor may outlive its transaction.
             let _held = &hold;
             let Some(span) = &rest else { return Ok(None) };
             let mut page = outage.wait(&client, client.cluster().scan(at, span, limit))?;
@@ -501,7 +514,7 @@ impl<N: BlockingNet> Cluster for Gateway<N> {
     fn place(&self, space: u8, key: &[u8]) -> Option<KeyRoute> {
         let key = key_of(Table::Keys(space), key).ok().filter(|_| self.batcher.is_enabled())?;
         let region = self.client.cluster().known_region(&key)?;
-        // Elements that are not attached lie behind all keys, and those of new collections last.
+        // Elements that are not co-located sort after all Redis keys, with those of new collections last.
         let has_elements = self.layout.colocates()
             || region.end.is_empty()
             || region.end >= key_of(Table::Elements, &[space + 1]).ok()?;
@@ -538,7 +551,7 @@ impl<N: BlockingNet> Cluster for Gateway<N> {
         if self.scan_keys(Table::Keys(0), &[], None)?.advance()? {
             used.push(0);
         }
-        // The others lie in a row, so one scan passes all that are empty.
+        // Redis spaces 1 and up are contiguous, so one scan skips all the empty ones.
         let from =
             |space: u8| Span { keys_only: true, with_expired: true, ..front::KEYS.span(b"", &[space], None) };
         let mut rest = Some(from(1));

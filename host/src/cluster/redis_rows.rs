@@ -1,8 +1,10 @@
-//! The rows of Redis keys in a cluster, as far as other programs than the Redis server need them. [`attached`] has the bytes.
+//! The layout of Redis data in a cluster, shared by the gateway, backups and the command line. [`attached`] defines the
+//! byte format.
 //!
-//! Elements, scores and expiries are *attached* to a key, or lie *apart* in the spaces of their tables. The rows of a collection
-//! whose number has [`COLOCATED`] lie behind its *home*: the key for which it was made. Each value that names such a collection names
-//! the home, too. Such a head also has [`HOMED_KIND`] in its kind byte.
+//! Elements, scores and expiries are either *co-located* (stored directly after a Redis key) or *separate* (stored in
+//! the key space of their table). If a collection's number has the [`COLOCATED`] bit, its rows are stored after its
+//! *home*: the key for which it was created. Every value that refers to such a collection also records the home, and
+//! the collection's header has [`HOMED_KIND`] in its kind byte.
 
 use nokv_client::space::{cluster_key, default_key, front};
 use nokv_client::{Bytes, Span, Value};
@@ -12,15 +14,16 @@ use nokv_proto::attached::{self, HOME_BYTES_MAX};
 
 use crate::{CfId, Error, Result};
 
-/// The bit in the number of a collection whose rows are attached. Timestamps, which serve as numbers, reach it in 500 years.
+/// The bit in a collection's number that marks its rows as co-located. The numbers are timestamps, which reach this bit
+/// in 500 years.
 pub(super) const COLOCATED: u64 = 1 << 62;
 
-/// The plain kind byte, if this is that of a homed head.
+/// If `value` is the header of a co-located collection, returns its kind byte without the [`HOMED_KIND`] bits.
 pub(super) fn homed_kind(value: &Value) -> Option<u8> {
     Kind::from_byte(value.meta as u8 ^ HOMED_KIND).filter(|kind| !kind.is_single()).map(|kind| kind as u8)
 }
 
-/// The cluster's key for a Redis key of a space.
+/// Returns the cluster key of a Redis key in the Redis space `space`.
 pub(super) fn owner_of(space: u8, key: &[u8]) -> Result<Bytes> {
     Ok(if space == 0 {
         cluster_key(CfId::DEFAULT, key)?
@@ -29,18 +32,18 @@ pub(super) fn owner_of(space: u8, key: &[u8]) -> Result<Bytes> {
     })
 }
 
-/// The space and the Redis key in a key of the cluster.
+/// Splits a cluster key into its Redis space and Redis key. Returns `None` for keys of other key spaces.
 pub(super) fn name_of(key: &[u8]) -> Option<(u8, &[u8])> {
     let named = default_key(key).map(|key| (&0, key)).or_else(|| front::KEYS.strip(key)?.split_first());
     named.map(|(space, key)| (*space, key))
 }
 
-/// The number in the key of an element or a score, if that row is attached.
+/// Returns the collection number in an element or score key, if that row is co-located.
 pub(super) fn number_of_row(row: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(*row.get(1..)?.first_chunk()?)).filter(|number| number & COLOCATED != 0)
 }
 
-/// An entry that may name a collection, with its key in its table.
+/// A row that may refer to a collection (a header, an expiry row or a `building` record), with its key in its table.
 #[derive(Clone, Copy)]
 pub(super) enum CollectionRef<'a> {
     Head(&'a [u8]),
@@ -49,7 +52,7 @@ pub(super) enum CollectionRef<'a> {
 }
 
 impl<'a> CollectionRef<'a> {
-    /// The collection in a plain value, if its rows are attached.
+    /// Returns the number of the collection that a decoded value refers to, if that collection is co-located.
     pub(super) fn number(self, kind: u8, value: &[u8]) -> Option<u64> {
         let number = match self {
             Self::Head(_) if Kind::from_byte(kind)?.is_single() => return None,
@@ -60,7 +63,7 @@ impl<'a> CollectionRef<'a> {
         (number & COLOCATED != 0).then_some(number)
     }
 
-    /// The Redis key that the entry is about.
+    /// The Redis key that this row belongs to. A `building` record has none.
     pub(super) fn own_key(self) -> Option<&'a [u8]> {
         match self {
             Self::Head(key) => Some(key),
@@ -69,7 +72,8 @@ impl<'a> CollectionRef<'a> {
         }
     }
 
-    /// The number, the home and the plain value in a stored value that names a collection with attached rows.
+    /// If a stored value refers to a co-located collection, returns the collection number, the home key and the value
+    /// without the home.
     pub(super) fn homed(self, value: &'a Value) -> Option<(u64, &'a [u8], Bytes)> {
         let (home, plain) = attached::split_home(&value.value)?;
         let kind = if matches!(self, Self::Head(_)) { homed_kind(value)? } else { value.meta as u8 };
@@ -79,17 +83,17 @@ impl<'a> CollectionRef<'a> {
     }
 }
 
-/// Where the elements of a collection lie.
+/// The location of a collection's elements.
 #[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only the command line overwrites collections"))]
 pub(super) struct Elements<'a> {
     pub number: u64,
-    /// `None` if they lie apart.
+    /// The key that the elements are co-located with, or `None` if they are stored separately.
     pub home: Option<&'a [u8]>,
-    /// The elements, and their scores.
+    /// The key ranges of the elements and of their scores.
     pub spans: [Span; 2],
 }
 
-/// The elements of the Redis key `name`, if its stored `value` is the head of a collection.
+/// Locates the elements of the Redis key `name`. Returns `None` unless its stored `value` is a collection header.
 pub(super) fn elements_of<'a>(space: u8, name: &'a [u8], value: &'a Value) -> Result<Option<Elements<'a>>> {
     if let Some((number, home, _)) = CollectionRef::Head(name).homed(value) {
         let owner = owner_of(space, home)?;
@@ -110,7 +114,7 @@ pub(super) fn elements_of<'a>(space: u8, name: &'a [u8], value: &'a Value) -> Re
     }))
 }
 
-/// The two places in the cluster for a row in the order of expiry.
+/// The two possible cluster keys of an expiry row: next to its Redis key, or in the time-ordered expiry table.
 pub(super) struct Expiry {
     pub colocated: Bytes,
     pub separate: Bytes,
@@ -123,7 +127,7 @@ impl Expiry {
         Ok(Self { colocated, separate: front::EXPIRIES.key(row)? })
     }
 
-    /// From the key of an attached expiry.
+    /// Derives both keys from the cluster key of a co-located expiry row.
     pub(super) fn of_colocated(key: &[u8]) -> Option<Self> {
         let (time, (space, name)) = (attached::expiry(key)?, name_of(attached::owner(key))?);
         Self::of(&redis::expiry_key(space, time, name)).ok().filter(|_| name.len() <= redis::NAME_BYTES_MAX)

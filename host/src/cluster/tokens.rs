@@ -1,4 +1,4 @@
-//! The list of tokens that nodes accept, and how a token is made.
+//! Generates access tokens, and parses the token file that nodes authenticate clients against.
 //!
 //! ```text
 //! file   := (line | "#" comment | nothing) "\n" ...
@@ -8,7 +8,7 @@
 //! level  := "read" | "write" | "admin"
 //! keys   := prefix "*" | [start] ".." [end] | key          \xNN stands for any byte
 //! ```
-//! Errors name the line and never quote it: somebody may have put a token there.
+//! Errors give the line number but never quote the line, which might contain a secret by mistake.
 
 use std::sync::Arc;
 
@@ -17,18 +17,18 @@ use nokv_net::{Grant, Level, Right, Tokens, hash_token};
 
 use crate::CfId;
 
-/// A token that was just made.
+/// A newly generated access token.
 pub struct NewToken {
-    /// For the client.
+    /// The secret that the client presents.
     pub secret: String,
-    /// For the list of the nodes, without a line break.
+    /// The line to add to the nodes' token file, without a line break. It holds only a hash of the secret.
     pub line: String,
 }
 
-/// Makes a token of 256 random bits.
+/// Generates a token of 256 random bits.
 ///
 /// # Errors
-/// What is wrong with the name or a right.
+/// Returns a message if the name or a right is invalid, or if the system's random number generator fails.
 pub fn make(name: &str, rights: &[impl AsRef<str>]) -> Result<NewToken, String> {
     let rights: Vec<&str> = rights.iter().map(AsRef::as_ref).collect();
     grant(name, &rights)?;
@@ -39,10 +39,10 @@ pub fn make(name: &str, rights: &[impl AsRef<str>]) -> Result<NewToken, String> 
     Ok(NewToken { secret, line })
 }
 
-/// Reads a list.
+/// Parses the contents of a token file.
 ///
 /// # Errors
-/// The first line that is wrong, and why.
+/// Returns the number of the first invalid line, and the reason.
 pub fn parse(text: &str) -> Result<Tokens, String> {
     let mut tokens = Tokens::new();
     for (number, line) in (1..).zip(text.lines().map(str::trim)) {

@@ -3,8 +3,8 @@
 //! ```text
 //! TTL key := "!redis:ttl!" key      its value: Unix seconds u64, big-endian; 0 = never
 //! ```
-//! Who may call it: the command line. One transaction sets the expiry of a key and deletes its TTL key. So an interruption leaves
-//! each key converted or untouched, and a second run finds only the untouched ones.
+//! Used by the command line. One transaction sets the expiry of a key and deletes its TTL key. An interruption
+//! therefore leaves each key either converted or untouched, and a second run finds only the untouched keys.
 
 use futures_util::future::try_join_all;
 use nokv_client::space::{cluster_key, family_span, user_key};
@@ -13,23 +13,24 @@ use nokv_client::{Bytes, Client, ClusterError, Mutation, NextStep, Result, Span,
 use crate::{CfId, Expiry};
 
 const PREFIX: &[u8] = b"!redis:ttl!";
-/// Transactions that run at the same time. Each holds one value.
+/// The number of concurrent transactions. Each holds one value in memory.
 const AT_ONCE: usize = 32;
-/// How often a transaction begins again after a conflict.
+/// The maximum number of retries after a transaction conflict.
 const RETRIES_MAX: usize = 100;
-/// Redis counts milliseconds in 63 bits.
+/// The latest possible expiry: Redis stores milliseconds in a signed 64-bit integer.
 const UNIX_MS_MAX: u64 = i64::MAX as u64;
 
-/// What became of the TTL keys.
+/// The number of TTL keys with each outcome of the conversion.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Report {
-    /// Their keys have an expiry now.
+    /// TTL keys that were converted into an expiry of their data key.
     pub converted: u64,
-    /// Their keys were overdue, and are deleted.
+    /// TTL keys whose time had passed. Their data keys were deleted.
     pub expired: u64,
-    /// They were deleted without an effect: the key is missing, is no string or has an expiry already, or the time is 0.
+    /// TTL keys that were deleted without effect: the data key is missing, is not a string or already has an expiry, or
+    /// the time is 0.
     pub unused: u64,
-    /// They stay, because their values are no times. The old gateway ignores them, too.
+    /// TTL keys that were kept because their value is not a valid time. The NoKV 0.7 gateway ignores them too.
     pub malformed: u64,
 }
 
@@ -78,7 +79,7 @@ async fn convert_one(client: &Client, ttl_key: &Bytes) -> Result<Outcome> {
     }
 }
 
-/// Converts all TTL keys. `progress` is told how many are done. After an error, call it again.
+/// Converts all TTL keys. `progress` receives the number processed so far. After an error, call this function again.
 pub fn convert(client: &Client, progress: &mut dyn FnMut(u64)) -> Result<Report> {
     let (mut report, mut done) = (Report::default(), 0);
     let mut rest = Some(Span { keys_only: true, ..family_span(CfId::DEFAULT, PREFIX, b"", None)? });

@@ -1,24 +1,27 @@
-//! The checker for locks and expiry. All times are the simulator's true time, in milliseconds: never the cluster's own.
+//! Checks leases (locks with a TTL) and key expiry. Times are the simulator's true time in milliseconds, never cluster
+//! time.
 //!
-//! A history is of one key, whose value names its owner. An owner takes the key when it is free, and renews it while it has it,
-//! always for the same time to live. Nobody deletes it, and no owner comes twice.
+//! A history covers one key, whose value is the id of the lease owner. An owner acquires the key when it is absent and
+//! renews it while holding it, always with the same TTL. The key is never deleted, and owner ids are not reused.
 //!
-//! 1. The key stays for its time to live from when a write was sent, and no other owner gets it meanwhile.
-//! 2. It is gone a second after that, plus the time without a leader of the control region.
-//! 3. An owner whose key was seen expired never has it again.
+//! 1. The key lives for at least its TTL, counted from when the write was sent. No other owner acquires it in that
+//!    time.
+//! 2. The key expires at most one second late, plus any time during which the control region had no leader.
+//! 3. Once a read has seen an owner's key expired, that owner never holds the key again.
 //!
-//! The first two do not hold across a full stop, whose length comes from wall clocks.
+//! Rules 1 and 2 do not apply across the loss of a majority, because the cluster measures that downtime with wall
+//! clocks.
 
 use std::ops::Range;
 
-/// How long a key may outlive its time.
+/// How long a key may outlive its TTL.
 const LATE_MS: u64 = 1_000;
 
-/// When the control region could not keep time.
+/// Periods in which the control region could not advance cluster time.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Outages {
     pub leaderless: Vec<Range<u64>>,
-    /// Moments at which no majority was running.
+    /// Times at which a majority of the control region's replicas was down.
     pub full_stops: Vec<u64>,
 }
 
@@ -39,18 +42,18 @@ pub(crate) struct Read {
     pub answered: u64,
 }
 
-/// A write that happened, or may have.
+/// A write that committed or whose outcome is unknown.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Write {
     pub owner: u64,
     pub sent: u64,
-    /// By then its expiry was fixed.
+    /// The time by which the client had obtained the timestamp that the expiry is computed from.
     pub stamped: u64,
-    /// When it was acknowledged, and its commit timestamp.
+    /// The time of the acknowledgement and the commit timestamp. `None` if the outcome is unknown.
     pub committed: Option<(u64, u64)>,
 }
 
-/// What happened to one key.
+/// The history of one lease key.
 #[derive(Debug, Default)]
 pub(crate) struct Lease {
     pub ttl_ms: u64,
@@ -58,13 +61,13 @@ pub(crate) struct Lease {
     pub writes: Vec<Write>,
 }
 
-/// A symptom, and what was seen.
+/// The result of a check. An error holds the symptom and its details.
 type Verdict = Result<(), (&'static str, String)>;
 
 impl Lease {
-    /// Rules 1 and 2.
+    /// Checks that the key expires neither early nor late and never has two owners (rules 1 and 2).
     pub fn check_durations(&self, outages: &Outages) -> Verdict {
-        // Clocks may drift by a thousandth, and expiries have whole milliseconds.
+        // Allow for a clock drift of 0.1 percent, and for expiries being rounded to whole milliseconds.
         let least_ms = self.ttl_ms - self.ttl_ms / 1000 - 1;
         for write in &self.writes {
             let Some((acknowledged, commit)) = write.committed else { continue };
@@ -96,7 +99,7 @@ impl Lease {
         Ok(())
     }
 
-    /// Rule 3.
+    /// Checks that an expired key never reappears with the same owner (rule 3).
     pub fn check_no_return(&self) -> Verdict {
         let seen = self.reads.iter().filter_map(|read| Some((read.owner?, read.sent, read.answered)));
         let written =

@@ -1,13 +1,13 @@
-//! Is a history of transactions over lists one of strict snapshot isolation?
+//! Checks a history of list-append transactions for strict snapshot isolation, in the manner of Jepsen's Elle.
 //!
-//! Who may call it: tests whose lists start empty and that append a value to a key only once.
+//! Lists must start empty, and each value may be appended to a key only once. The checked properties are:
 //!
-//! 1. A transaction reads one snapshot and its own appends, also if it aborts later.
-//! 2. A snapshot has all that was acknowledged before the transaction began.
+//! 1. A transaction reads one snapshot plus its own appends, even if it aborts later.
+//! 2. A snapshot contains every commit that was acknowledged before the transaction began.
 //! 3. Of two committed writers of a key, one has the other in its snapshot. Write skew is allowed.
 //!
-//! The longest read of a key shows the order of its writers. A refusal is always right. Every anomaly is found if
-//! the history ends with a read of all keys; otherwise the order of the appends that nobody read is not judged.
+//! The longest read of a key gives the order of its writers. There are no false positives. Every anomaly is found if
+//! the history ends with a read of all keys; otherwise the order of appends that were never read is not checked.
 
 mod graph;
 
@@ -16,48 +16,49 @@ use std::fmt;
 
 use graph::{Edge, Graph};
 
-/// One thing that a transaction did.
+/// One operation of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// It added an element at the end of a list.
+    /// Appends an element to a list.
     Append {
-        /// Names the list.
+        /// The key of the list.
         key: u64,
-        /// The element.
+        /// The appended element.
         value: u64,
     },
-    /// It read a whole list.
+    /// Reads a whole list.
     Read {
-        /// Names the list.
+        /// The key of the list.
         key: u64,
-        /// What it found.
+        /// The elements that the read returned.
         list: Vec<u64>,
     },
 }
 
-/// What the client was told.
+/// The outcome of a transaction, as reported to its client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
-    /// It committed, and the answer came at this time.
+    /// The transaction committed, and the acknowledgement arrived at this time.
     Committed(u64),
-    /// It has no effect, and never will.
+    /// The transaction has no effect and can never commit.
     Aborted,
-    /// It may have committed or not, or may still.
+    /// The outcome is unknown: the transaction may have committed, or may still commit.
     Unknown,
 }
 
 /// A transaction as its client saw it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Txn {
-    /// What it did, in order.
+    /// The transaction's operations, in order.
     pub steps: Vec<Step>,
-    /// A time before it took its snapshot.
+    /// Any time before the transaction took its snapshot.
     pub begun: u64,
-    /// How it ended.
+    /// The outcome reported to the client.
     pub end: End,
 }
 
-/// Why a history is refused. Shown as its name, a reason, and the transactions by their index in the history.
+/// An isolation anomaly. Displays its name, an explanation, and the transactions involved with their indexes in the
+/// history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Anomaly(String);
 
@@ -76,10 +77,10 @@ impl fmt::Display for Anomaly {
 
 impl std::error::Error for Anomaly {}
 
-/// Judges a history, which may be in any order.
+/// Checks a history for strict snapshot isolation. The transactions may be listed in any order.
 ///
 /// # Errors
-/// The first anomaly found.
+/// Returns the first anomaly found.
 pub fn check(history: &[Txn]) -> Result<(), Anomaly> {
     let mut lists = BTreeMap::new();
     for (at, txn) in history.iter().enumerate() {
@@ -102,21 +103,21 @@ pub fn check(history: &[Txn]) -> Result<(), Anomaly> {
     graph.check()
 }
 
-/// All that the history says about one key. Transactions are indexes into the history.
+/// The reads and appends of one key. Transactions are identified by their index in the history.
 #[derive(Default)]
 struct List<'a> {
     history: &'a [Txn],
     key: u64,
-    /// The writer of each value.
+    /// The transaction that appended each value.
     writers: BTreeMap<u64, usize>,
-    /// The values of each writer.
+    /// The values that each transaction appended.
     appends: BTreeMap<usize, Vec<u64>>,
     /// Each read, without the reader's own appends.
     reads: Vec<(usize, &'a [u64])>,
     longest: (usize, &'a [u64]),
-    /// The place of each value in the longest read.
+    /// The position of each value in the longest read.
     positions: BTreeMap<u64, usize>,
-    /// The writer of each place.
+    /// The transaction that appended the value at each position of the longest read.
     order: Vec<usize>,
 }
 
@@ -200,7 +201,7 @@ impl<'a> List<'a> {
         Ok(())
     }
 
-    /// The appends that are in no snapshot, as (value, writer).
+    /// The appends that no read returned, as (value, writer).
     fn unread(&self) -> impl Iterator<Item = (&u64, &usize)> {
         self.writers.iter().filter(|(value, _)| !self.positions.contains_key(value))
     }
@@ -230,7 +231,8 @@ impl<'a> List<'a> {
         for pair in self.order.windows(2).filter(|pair| pair[0] != pair[1]) {
             graph.add(Graph::commit(pair[0]), Edge::WriteWrite, Graph::snapshot(pair[1]));
         }
-        // A moment after all snapshots that read this key, and before the commit of every unread append.
+        // An auxiliary graph node: after all snapshots that read this key, and before the commit of every unread
+        // append.
         let beyond = graph.moment();
         for (_, &writer) in self.unread().filter(|(_, writer)| committed[**writer]) {
             graph.add(beyond, Edge::Then, Graph::commit(writer));

@@ -1,6 +1,7 @@
-//! Checkers of what clients saw: [`is_linearizable`] for one key, [`lists`] for transactions.
+//! Consistency checkers for client histories: [`is_linearizable`] for a single key, [`lists`] for transactions.
 //!
-//! Who may call it: tests. Times are any numbers from one clock. Operations that share a moment overlap.
+//! Times may be in any unit, but must come from one clock. Two operations that share a point in time count as
+//! concurrent.
 
 pub(crate) mod leases;
 pub mod lists;

@@ -1,37 +1,41 @@
-//! Is a history of reads and writes of one key one that a single copy could have had?
+//! Linearizability checker for the reads and writes of one key (a register).
 //!
-//! One pass over the history keeps every state that the copy may be in. These rules keep the states few:
+//! One pass over the history tracks every state that the register may be in. These rules keep the number of states
+//! small:
 //!
-//! 1. A read takes effect as soon as the copy has its value. Writes wait until some operation has to end.
-//! 2. A value is *spent* when its last read has begun. Its writes take effect just before the next write, for free.
-//! 3. Of several writes of one value, the one that ends first goes first. Those that never end are only counted.
-//! 4. A state that overwrites a value for good before it is spent is dropped.
+//! 1. A read takes effect as soon as the register has its value. Writes are deferred until some operation must
+//!    complete.
+//! 2. A value is *spent* once its last read has begun. Its writes take effect just before the next write, without
+//!    branching.
+//! 3. Of several writes of one value, the one that ends first is applied first. Unacknowledged writes are only counted.
+//! 4. A state is dropped if it overwrites a value that is not spent and cannot be written again.
 //!
-//! The answer is always exact. The time is near linear if few values are written more than once, as 0 is by deletes.
+//! The result is exact. The running time is near linear if few values are written more than once (deletes all write 0).
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What was done to a key.
+/// A read or write of a register.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OpKind {
-    /// This value was set.
+    /// A write of this value.
     Set(u64),
-    /// This value was found; 0: none.
+    /// A read that returned this value. 0 means that the key was absent.
     Found(u64),
 }
 
-/// An operation. Times are any numbers that grow.
+/// One operation in the history of a register. Times come from any monotonic clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Op {
-    /// What it did.
+    /// The kind of the operation and its value.
     pub did: OpKind,
-    /// When it was begun.
+    /// The time of the request.
     pub begun: u64,
-    /// When it was answered. `None`: never, so it may have happened or not, or may still.
+    /// The time of the response. `None` if none arrived: the operation may have taken effect, or may still do so.
     pub ended: Option<u64>,
 }
 
-/// Could one copy of the key have answered like this: each operation at some moment between its begin and its end?
+/// Returns whether the history is linearizable: each operation appears to take effect atomically between its request
+/// and its response.
 pub fn is_linearizable(history: &[Op]) -> bool {
     let mut ahead = Ahead::default();
     let mut events = Vec::new();
@@ -58,7 +62,7 @@ pub fn is_linearizable(history: &[Op]) -> bool {
     !states.is_empty()
 }
 
-/// When the last read and the last write of each value begin.
+/// Look-ahead for pruning: the start times of the last read and the last write of each value.
 #[derive(Default)]
 struct Ahead {
     now: u64,
@@ -76,15 +80,15 @@ impl Ahead {
     }
 }
 
-/// The copy, and the operations that have begun but not yet taken effect.
+/// A possible state: the register's value, and the operations that have begun but not yet taken effect.
 #[derive(Default, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct State {
     value: u64,
-    /// (end, value), sorted.
+    /// Pending reads as (end time, value), sorted.
     reads: Vec<(u64, u64)>,
-    /// (end, value), sorted.
+    /// Pending writes as (end time, value), sorted.
     writes: Vec<(u64, u64)>,
-    /// The number of writes without an end, by value. Never 0.
+    /// The number of pending unacknowledged writes of each value. Counts are never 0.
     spare: BTreeMap<u64, usize>,
 }
 
@@ -103,7 +107,8 @@ impl State {
         self.spare.contains_key(&value) || self.writes.iter().any(|write| write.1 == value)
     }
 
-    /// The state after a write of `value`, if there is such a write and the state has a future.
+    /// The state after a write of `value`. `None` if no such write is pending, or if a later read could no longer be
+    /// satisfied.
     fn write(&self, value: u64, ahead: &Ahead) -> Option<Self> {
         let old = self.value;
         if !self.can_write(value) || !(ahead.is_spent(old) || ahead.will_write(old) || self.can_write(old)) {
@@ -120,7 +125,8 @@ impl State {
         Some(next)
     }
 
-    /// Is this `other`, but with at least its spare writes?
+    /// Returns whether this state subsumes `other`: it is equal, except that it may have more unacknowledged writes
+    /// left.
     fn covers(&self, other: &Self) -> bool {
         (self.value, &self.reads, &self.writes) == (other.value, &other.reads, &other.writes)
             && other.spare.iter().all(|(value, count)| self.spare.get(value) >= Some(count))

@@ -1,18 +1,19 @@
-//! The oracles that need the whole storm, or a look into the stores.
+//! The checks that need the complete history of a simulation run, or access to the stores' internal state.
 
 use super::client::Client;
 use super::{Part, STALL_MS_MAX, Simulation, Violation};
 use crate::history::{OpKind, is_linearizable, lists};
 use crate::replicas;
 
-/// After so long, all is tidy. An operator may have left a store that gives everything away.
+/// The time allowed for cleanup after the last fault. It includes moving all replicas off a store that is still
+/// draining.
 const CLEANUP_MS: u64 = 120_000;
 
-/// Absolute times are right so long after the wall clocks agree.
+/// The time allowed for the cluster to correct its wall time estimate once all wall clocks agree.
 const CORRECTION_MS: u64 = 10_000;
 
 impl Simulation {
-    /// What stores and clients have noticed by themselves.
+    /// Fails if a store has exited with an error or a client has reported a violation.
     pub(super) fn check(&self) -> Result<(), Violation> {
         let ended = self.clients.world.ended().first().map(|why| ("a store ends", why.clone()));
         ended.or_else(|| self.recorder.observed().violation.take()).map_or(Ok(()), Err)
@@ -22,16 +23,17 @@ impl Simulation {
         replicas::compare(&self.clients.world).map_err(|what| ("replicas differ", what))
     }
 
-    /// After the last fault: all goes on, and nothing is missing or too much.
+    /// Runs after the last fault. Checks liveness, cleanup, replica equality and the client histories.
     pub(super) fn check_final_state(&mut self, has_workload: bool) -> Result<(), Violation> {
-        // Stores tell each other within a beat that their disks have room again.
+        // Wait one store heartbeat, so that stores learn that the disks of the others have free space again.
         self.clients.run(1_200);
         self.within_deadline(|mut client| async move { client.write_key().await })?;
-        // What clients did after the last reads would look lost.
+        // Wait for all clients: a write after the final reads would appear to be lost.
         self.wait_until("clients do not finish", STALL_MS_MAX, |simulation| {
             Ok(simulation.clients.is_busy().then(String::new))
         })?;
-        // With a short history the stores have to clean up alone. Else readers resolve the locks that they meet.
+        // With a short GC lifetime the stores must clean up on their own. Otherwise readers resolve the locks that they
+        // encounter.
         let world = &self.clients.world;
         let is_short = self.plan.has(Part::ShortHistory);
         let sweeps = is_short && world.running().all(|store| store.cluster_version() >= 2);
@@ -56,7 +58,7 @@ impl Simulation {
         self.check_time()
     }
 
-    /// Expiry and absolute times, against true time. Older builds make no promise about either.
+    /// Checks key expiry and the cluster's wall time against true time. Older builds guarantee the accuracy of neither.
     fn check_time(&mut self) -> Result<(), Violation> {
         let keeps_time = !self.plan.has(Part::OldBuilds);
         for lease in self.recorder.observed().leases.values() {
@@ -85,7 +87,7 @@ impl Simulation {
         }
     }
 
-    /// Lets time pass until `open` finds nothing.
+    /// Advances time until `open` returns `None`. Fails with `symptom` after `ms` milliseconds.
     fn wait_until(
         &mut self,
         symptom: &'static str,

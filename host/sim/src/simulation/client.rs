@@ -1,4 +1,4 @@
-//! A client of a storm. Its operations are in the modules below.
+//! A client of a simulation run. Each submodule implements one workload.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ mod operator;
 
 pub(super) use self::lists::Appender;
 
-/// With lulls, clients work for the first part of each period.
+/// With [`Part::Lulls`], clients work for the first `WORK_MS` of each period and are idle for the rest.
 const PERIOD_MS: u64 = 7_000;
 const WORK_MS: u64 = 4_000;
 
@@ -35,7 +35,7 @@ pub(super) fn key(kind: char, number: u64) -> Bytes {
     format!("\x01{kind}{number:02}").into()
 }
 
-/// The number that a value starts with; 0 if there is none.
+/// Decodes the first 8 bytes of a value as a little-endian number. Returns 0 if the value is shorter.
 fn number_in(value: &[u8]) -> u64 {
     value.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes))
 }
@@ -48,13 +48,13 @@ fn bytes_of(number: u64) -> Bytes {
     Bytes::copy_from_slice(&number.to_le_bytes())
 }
 
-/// Did an error leave open whether the write happened?
+/// Returns whether the write that failed with this error may still have been applied.
 const fn is_outcome_unknown(error: &ClusterError) -> bool {
     matches!(error.next_step(), NextStep::Look)
 }
 
 impl Client {
-    /// Works until the storm is over, with pauses below `pause_ms`.
+    /// Runs random operations until fault injection ends, with random pauses of less than `pause_ms`.
     pub async fn work(mut self, pause_ms: u64) {
         while self.rest(pause_ms).await {
             let part = self.plan.pick(OPERATIONS, &mut self.rng).unwrap_or(Part::Keys);
@@ -73,7 +73,7 @@ impl Client {
         let cluster = self.cluster.net().dying_after(1 + self.rng.below(3)).client(super::options());
         let mut dying = Self { cluster, rng: Rng::new(self.rng.next()), ..self.clone() };
         self.cluster.net().spawn(Box::pin(async move {
-            // What came of it is in the notes.
+            // The operation records its own outcome in the history.
             let _ = dying.operation(part).await;
             if dying.cluster.net().is_dead() {
                 dying.recorder.count("fault: clients that died in a commit");
@@ -107,7 +107,7 @@ impl Client {
         Ok(())
     }
 
-    /// Pauses for less than `ms`, and through a lull. False when the storm is over.
+    /// Sleeps for less than `ms`, then until the end of any idle period. Returns false once fault injection has ended.
     async fn rest(&mut self, ms: u64) -> bool {
         self.pause(ms).await;
         let into_ms = self.cluster.net().now_ms() % PERIOD_MS;
@@ -121,7 +121,7 @@ impl Client {
         self.cluster.net().sleep(self.rng.below(below_ms)).await;
     }
 
-    /// Reads everything once more, when nobody writes.
+    /// Reads the data of every workload one last time, after all writers have stopped.
     pub async fn read_all(mut self) -> Result<()> {
         self.read_keys().await?;
         self.read_lists().await?;
@@ -130,7 +130,8 @@ impl Client {
         self.count_transfers().await
     }
 
-    /// Reads every row of the cluster. Of a transaction that was given up, each page removes one lock and passes the others.
+    /// Scans all rows of the cluster. Each page resolves one lock of a rolled-back transaction and skips its other
+    /// locks.
     pub async fn scan_all(self) -> Result<()> {
         let mut rest = Some(Span { start: FIRST_KEY, keys_only: true, ..Span::default() });
         while let Some(span) = rest {

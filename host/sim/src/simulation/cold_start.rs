@@ -1,6 +1,8 @@
-//! All stores lose their power, and come back one by one in any order, with any hints, some of them at new addresses.
+//! The cold start fault: all stores lose power and restart one by one, in random order, with random seed addresses.
+//! Some restart at a new address.
 //!
-//! One store never moves. So every store can find the others from its disk alone, whatever the hints say.
+//! One store keeps its address. Every store can therefore find the others from its disk alone, even with wrong seed
+//! addresses.
 
 use nokv_proto::v1::StoreInfo;
 
@@ -11,12 +13,12 @@ use crate::world::World;
 #[derive(Default)]
 pub(super) struct ColdStart {
     down: Vec<u64>,
-    /// The store that never moves.
+    /// The store that keeps its address.
     anchor: Option<u64>,
 }
 
 impl ColdStart {
-    /// Cuts the power, and starts some of the stores again.
+    /// Cuts the power of all running stores, and restarts some of them.
     pub fn begin(&mut self, world: &mut World, rng: &mut Rng, stores: u64) {
         let anchor = *self.anchor.get_or_insert_with(|| 1 + rng.below(stores));
         let running: Vec<u64> = (1..=stores).filter(|id| world.incarnation(*id).is_some()).collect();
@@ -30,13 +32,13 @@ impl ColdStart {
         (0..rng.below(stores + 1)).for_each(|_| self.start_one(world, rng));
     }
 
-    /// Starts any one of the stores that are still down.
+    /// Starts a random store among those that are still down.
     pub fn start_one(&mut self, world: &mut World, rng: &mut Rng) {
         if self.down.is_empty() {
             return;
         }
         let id = self.down.swap_remove(rng.below(self.down.len() as u64) as usize);
-        // That one may have been refused. It starts when it gets its own disk back.
+        // A store on an older disk copy may have been rejected. It restarts when its current disk is restored.
         if !world.is_on_older_disk(id) {
             let hints = hints(&world.stores(), rng);
             world.start_with_hints(id, hints);
@@ -50,7 +52,8 @@ impl ColdStart {
     }
 }
 
-/// No hints, or a mix of `--peer` and `--join` with addresses that are right, dead, or those of any store, its own included.
+/// Generates seed addresses: none, or a mix of `--peer` and `--join` entries that are correct, unreachable, or point to
+/// a random store (possibly the starting one).
 fn hints(stores: &[StoreInfo], rng: &mut Rng) -> Vec<StoreInfo> {
     let thousandths = [0, 500, 1000][rng.below(3) as usize];
     let mut hints = Vec::new();

@@ -1,25 +1,27 @@
-//! A storm in which something did not hold: made smaller, and written down as a test.
+//! A failed simulation run: shrinks its plan, and saves the plan as a regression test.
 
 use std::fmt;
 
 use super::{Plan, Report};
 
-/// Seeds that a smaller plan is tried with. Any change makes another run of it, so the first one alone would seldom fail again.
+/// The number of seeds tried with each smaller plan. Any change of the plan changes the execution, so the original seed
+/// alone would seldom fail again.
 const TRIES: u64 = 10;
 
-/// What did not hold.
+/// A violation found by a simulation run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
-    /// The storm.
+    /// The plan that reproduces the failure.
     pub plan: Plan,
-    /// A few words that are the same for all failures of a kind.
+    /// A short description that is identical for all failures of the same kind.
     pub symptom: &'static str,
-    /// What was seen, the last events, and the state of all replicas.
+    /// The offending observation, the last events, and the state of all replicas.
     pub details: String,
 }
 
 impl Failure {
-    /// The same symptom with as few operations and parts as a greedy search finds. `run` is what gave this failure.
+    /// Greedily minimises the plan's operations and parts while the same symptom still occurs. `run` must be the
+    /// function that produced this failure.
     #[must_use]
     pub fn shrunk(mut self, run: impl Fn(&Plan) -> Result<Report, Self>) -> Self {
         while self.plan.operations > 50 && self.try_with(&run, |plan| plan.operations /= 2) {}
@@ -41,16 +43,17 @@ impl Failure {
         failures.find(|failure| failure.symptom == self.symptom).map(|failure| *self = failure).is_some()
     }
 
-    /// The source of a test that runs this storm again, named by the symptom.
+    /// Returns the source code of a regression test that repeats this run, named after the symptom.
     pub fn test(&self) -> String {
         let (name, Plan { seed, operations, parts }) = (self.symptom.replace(' ', "_"), &self.plan);
         format!("\n#[test]\nfn {name}_{seed}() {{\n    holds({seed}, {operations}, &{parts:?});\n}}\n")
     }
 
-    /// Appends [`Failure::test`] to a source file that has a function `holds`, unless it is there.
+    /// Appends [`Failure::test`] to the source file at `path`, unless the file already contains it. The file must
+    /// define the function `holds` that the test calls.
     ///
     /// # Errors
-    /// What the file system gives.
+    /// Returns the I/O error if the file cannot be read or written.
     #[allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "the simulation is over")]
     pub fn append_test(&self, path: &str) -> std::io::Result<()> {
         if !std::fs::read_to_string(path)?.contains(&self.test()) {

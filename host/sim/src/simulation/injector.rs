@@ -1,4 +1,5 @@
-//! Faults that come and go, up to three at a time. They do not spare a majority, and those of different kinds may hit one store.
+//! Injects and repairs faults, with up to three active at a time. Faults may take down a majority, and one store may
+//! have several faults of different kinds.
 
 use nokv_vfs_mem::MemFs;
 
@@ -11,12 +12,12 @@ use crate::rng::Rng;
 use crate::world::World;
 
 const YEAR_MS: i64 = 365 * 24 * 3600 * 1000;
-/// Within this time a store has synced again, and all others have noted that on their disks.
+/// Within this time every store has synced again, and the other stores have recorded its progress on their disks.
 const SYNC_RECORDED_MS: u64 = 7_500;
-/// Within this time all stores of a new cluster have heard each other.
+/// Within this time all stores of a new cluster have exchanged messages.
 const DISCOVERY_MS: u64 = 2_000;
 
-/// What a trouble hits. A store has one of each kind at a time.
+/// The component that a fault affects. A store has at most one active fault of each kind.
 #[derive(PartialEq, Eq)]
 enum Kind {
     Process,
@@ -40,9 +41,9 @@ pub(super) struct FaultInjector<'a> {
     rng: Rng,
     stores: u64,
     at_once: usize,
-    /// Those that last, with their stores.
+    /// The active faults, each with the id of the affected store.
     active: Vec<(Part, u64)>,
-    /// The disks of all stores before the storm.
+    /// Copies of all stores' disks, taken before fault injection began.
     older: Vec<MemFs>,
     cold_start: ColdStart,
 }
@@ -61,7 +62,7 @@ impl<'a> FaultInjector<'a> {
         }
     }
 
-    /// Takes the copies for [`Part::OlderDisk`], and lets them age.
+    /// Copies the disks for [`Part::OlderDisk`], then runs the cluster until the copies are detectably stale.
     pub fn copy_disks(&mut self, clients: &mut Clients) {
         if self.plan.has(Part::ColdStart) {
             clients.run(DISCOVERY_MS);
@@ -72,7 +73,8 @@ impl<'a> FaultInjector<'a> {
         }
     }
 
-    /// One trouble begins or ends. `phase`: what a store has just begun.
+    /// Injects or repairs one fault. `phase` names the phase (such as a split) that a store has just entered, and that
+    /// store.
     pub fn step(&mut self, world: &mut World, phase: Option<(&str, u64)>) {
         self.cold_start.start_one(world, &mut self.rng);
         let is_full = self.active.len() >= self.at_once;
@@ -83,7 +85,7 @@ impl<'a> FaultInjector<'a> {
         let Some(part) = self.plan.pick(FAULTS, &mut self.rng) else { return };
         let any = 1 + self.rng.below(self.stores);
         let store = phase.filter(|_| self.rng.chance(700)).map_or(any, |(_, store)| store);
-        // Two older disks would vouch for each other.
+        // Allow one stale disk at a time: two stores with stale disks would confirm each other's state.
         let is_unseen = part == Part::OlderDisk
             && (self.older.is_empty() || self.active.iter().any(|(other, _)| *other == part));
         let mut there = self.active.iter().filter(|(_, target)| *target == store).peekable();
@@ -131,7 +133,7 @@ impl<'a> FaultInjector<'a> {
                     }
                 }
             }
-            // The cluster believes most clocks, so only one is ever far off.
+            // The cluster trusts the majority of the wall clocks, so only store 1 ever gets a large clock error.
             Part::ClockJump if store == 1 => {
                 world.skew(store, if rng.chance(500) { YEAR_MS } else { -YEAR_MS })
             }

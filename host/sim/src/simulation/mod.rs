@@ -1,16 +1,16 @@
-//! Clients at work while everything goes wrong, and what must hold all the same.
+//! Randomised simulation runs: client workloads under fault injection, followed by consistency checks.
 //!
-//! | what must hold | how it is seen |
+//! | property | how it is checked |
 //! |---|---|
 //! | each key is linearizable | histories of reads and writes of unique values |
-//! | strict snapshot isolation | the dependencies between appends to lists; the sum of all accounts |
-//! | nothing acknowledged is lost, nothing is done twice | everything is read at the end; each transfer is counted |
-//! | locks hold and keys expire on time | what clients saw, against true time |
-//! | a feed gives every change, in order | against the writes that were acknowledged |
-//! | replicas are equal at an equal index | their rows, during the storm and after it |
-//! | no lock, outcome, row, replica or snapshot file stays behind | the disks, once all is quiet |
-//! | the cluster goes on | within a bound after the last fault |
-//! | no store meets what cannot be | none ends by itself |
+//! | strict snapshot isolation | the dependency graph of list appends; the total of all accounts |
+//! | no acknowledged write is lost or applied twice | a final read of all data; a counter of transfers |
+//! | leases are exclusive and keys expire on time | client observations, against true time |
+//! | a change feed delivers every change in order | against the acknowledged writes |
+//! | replicas are equal at the same applied index | their rows, during and after fault injection |
+//! | no lock, transaction status, row, replica or snapshot file leaks | the disks, once the cluster is idle |
+//! | liveness | requests succeed within a deadline after the last fault |
+//! | no internal invariant is violated | no store panics or exits with an error |
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -41,21 +41,22 @@ pub use self::plan::{Part, Plan};
 pub use self::stats::Stats;
 pub use self::workload::{Workload, WorkloadContext};
 
-/// A cluster that is whole again answers within this time.
+/// A cluster without faults must answer within this time.
 const PROGRESS_MS: u64 = 15_000;
-/// All troubles end when nothing was answered for so long. Messages are still lost and late then, so the cluster gets more time.
+/// All injected faults are repaired when no operation has succeeded for this long. Messages are still dropped and
+/// delayed, so the run fails only after `STALL_MS_MAX` without progress.
 const REPAIR_AFTER_MS: u64 = 3_500;
 const STALL_MS_MAX: u64 = 60_000;
 
-/// A symptom, and what was seen.
+/// A failed check: its symptom and details.
 type Violation = (&'static str, String);
 
-/// What came of a storm.
+/// The result of a successful simulation run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
-    /// What happened in it.
+    /// Counts of the operations, faults and cluster events in the run.
     pub tally: Stats,
-    /// See [`World::fingerprint`].
+    /// A hash of the execution. See [`World::fingerprint`].
     pub print: u64,
 }
 
@@ -64,10 +65,10 @@ fn options() -> ClusterOptions {
 }
 
 impl Plan {
-    /// Runs the storm.
+    /// Runs the simulation with the built-in workloads.
     ///
     /// # Errors
-    /// What did not hold.
+    /// Returns the first violation found.
     pub fn run(&self) -> Result<Report, Failure> {
         self.execute(None)
     }
@@ -168,7 +169,7 @@ impl Simulation {
         Client { id, cluster, plan: self.plan.clone(), recorder: self.recorder.clone(), rng }
     }
 
-    /// Work of a new client that has to succeed within the bound.
+    /// Runs `work` on a new client, and fails unless it succeeds within `PROGRESS_MS`.
     fn within_deadline<T: Send + 'static, F>(
         &mut self,
         work: impl FnOnce(Client) -> F,
@@ -186,7 +187,7 @@ impl Simulation {
 
     fn start_clients(&mut self, opened: u64) {
         let pause_ms = [2, 20, 100, 200][self.rng.below(4) as usize];
-        // The workers of one process share its routes and its requests for timestamps.
+        // The workers of one client process share its region cache and batch their timestamp requests.
         let (processes, workers) = [(12, 1), (6, 3), (4, 6), (3, 12), (2, 16)][self.rng.below(5) as usize];
         for process in 0..processes {
             let follows = self.rng.chance(600) && self.plan.has(Part::FollowerReads);
@@ -214,7 +215,7 @@ impl Simulation {
         self.recorder.observed().answered
     }
 
-    /// Troubles come and go until enough operations are answered.
+    /// Injects and repairs faults until the planned number of operations has succeeded.
     fn inject_faults(&mut self, mut injector: FaultInjector<'_>) -> Result<(), Violation> {
         let mut progress_ms = self.clients.world.time();
         while let before = self.answered()
@@ -237,7 +238,8 @@ impl Simulation {
         Ok(())
     }
 
-    /// Lets some time or some operations pass; less if a store begins something that is worth aiming at.
+    /// Advances by a random time or number of operations. With [`Part::Aim`], may return early with the phase (such as
+    /// a split) that a store has just entered, and that store's id.
     fn wait_for_next_fault(&mut self) -> Option<(&'static str, u64)> {
         let end = self.clients.world.time() + 50 + self.rng.below(2_000);
         let enough = self.answered() + 10 + self.rng.below(250);

@@ -1,10 +1,11 @@
-//! What a storm consists of. Each seed switches on other parts: a fault that is always there hides those that need calm.
+//! The configuration of a simulation run. Each seed enables a different subset of workloads and faults (swarm testing),
+//! because a fault that is always on hides bugs that occur only without it.
 
 use crate::rng::Rng;
 
 macro_rules! parts {
     ($($list:ident { $($(#[$doc:meta])* $name:ident,)* })*) => {
-        /// Something that a storm has or lacks.
+        /// A workload, fault or condition that a simulation run can enable.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Part {
             $($($(#[$doc])* $name,)*)*
@@ -23,73 +24,75 @@ parts! {
         Transfers,
         /// Transactions that read lists and append to them.
         Lists,
-        /// Appends that run at the leader, as Redis commands do.
+        /// List appends that run as coprocessor requests at the leader, as Redis commands do.
         Programs,
         /// Requests for timestamps.
         Timestamps,
-        /// Locks with a time to live.
+        /// Leases: locks with a TTL.
         Leases,
     }
     ADMIN_OPERATIONS {
-        /// An operator cuts regions,
+        /// An administrator splits regions.
         Splits,
-        /// merges them,
+        /// An administrator merges regions.
         Merges,
-        /// moves their leaders,
+        /// An administrator transfers region leaders.
         LeaderMoves,
-        /// moves their replicas,
+        /// An administrator moves replicas between stores.
         ReplicaMoves,
-        /// drains stores and takes them back.
+        /// An administrator drains stores and returns them to service.
         Drains,
     }
     FAULTS {
-        /// A process is killed.
+        /// A store process is killed.
         Kill,
-        /// A store loses its power between two steps,
+        /// A store loses power between two steps of its event loop.
         PowerCut,
-        /// at any call to its disk,
+        /// A store loses power at a random disk operation.
         PowerCutInWrite,
-        /// and again while it recovers.
+        /// A store loses power, and loses it again during recovery.
         PowerCutInRecovery,
-        /// All lose their power at once.
+        /// All stores lose power at once.
         Blackout,
-        /// A process stands still.
+        /// A store process is suspended.
         Pause,
-        /// Nothing gets from one store to another.
+        /// All messages from one store to another are dropped, in one direction only.
         OneWayCut,
-        /// The stores fall into two sides.
+        /// A network partition splits the stores into two groups.
         Partition,
-        /// Two sides, and one store that reaches both.
+        /// A network partition in which one store can still reach both groups.
         Bridge,
-        /// A wall clock jumps by seconds, or by a year.
+        /// One store's wall clock jumps by seconds or by a year.
         ClockJump,
         /// Every sync of a store is slow.
         SlowDisk,
-        /// Each takes seconds, and the store does nothing else meanwhile.
+        /// Every sync of a store takes seconds and blocks its event loop.
         HungDisk,
-        /// Its flushes and compactions hang.
+        /// A store's flushes and compactions hang.
         StalledDisk,
-        /// It starts on a copy of its disk from before the storm. Older builds cannot notice that, so it excludes them.
+        /// A store restarts on a disk copy taken before fault injection. Ignored with [`Part::OldBuilds`], which cannot
+        /// detect this.
         OlderDisk,
-        /// Its disk is full, or nearly.
+        /// A store's disk is full or nearly full.
         FullDisk,
-        /// All wall clocks are set forward or back, by seconds or by an hour, and stay so.
+        /// All wall clocks are permanently set forward or back, by seconds or by an hour.
         ClockStep,
-        /// All lose their power, and come back in any order, with any hints, some at new addresses.
+        /// All stores lose power and restart in random order with random seed addresses, some at a new address.
         ColdStart,
     }
     CONDITIONS {
         /// Messages between stores are lost.
         Loss,
-        /// Messages and requests arrive twice,
+        /// Messages and client requests are duplicated.
         Doubling,
-        /// or late and out of order.
+        /// Messages and client requests are delayed and reordered.
         Delay,
-        /// Requests and answers are lost.
+        /// Client requests and responses are lost.
         LostCalls,
-        /// Single syncs take long.
+        /// Occasional disk syncs are slow.
         SlowSyncs,
-        /// Troubles hit a store just when it splits, merges, changes members, gets a snapshot or reaches a level.
+        /// Faults target a store just as it splits, merges, changes membership, installs a snapshot or raises the
+        /// cluster version.
         Aim,
         /// Some stores run an older build until their next start.
         OldBuilds,
@@ -99,13 +102,13 @@ parts! {
         FollowerReads,
         /// Some values are large: memtables are flushed, and the log is cut.
         LargeValues,
-        /// All clients rest at times, so that groups go idle.
+        /// All clients pause periodically, so that Raft groups go idle.
         Lulls,
-        /// Old versions go after seconds.
+        /// The GC lifetime is only a few seconds.
         ShortHistory,
-        /// Regions split by their size and their load.
+        /// Size and load thresholds are low, so that regions split automatically.
         SmallRegions,
-        /// Stores stand in up to three zones.
+        /// Stores are spread over up to three zones.
         Zones,
         /// A client follows the change feed.
         Feed,
@@ -114,19 +117,19 @@ parts! {
     }
 }
 
-/// A storm follows from this alone.
+/// The complete input of a simulation run. Equal plans produce equal runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// Decides the shape of the cluster, and all chances.
+    /// Determines the cluster topology and all random choices.
     pub seed: u64,
-    /// Troubles go on until so many operations are answered.
+    /// Fault injection continues until this many client operations have succeeded.
     pub operations: u64,
-    /// What is switched on. Without any kind of operation, that is [`Part::Keys`].
+    /// The enabled workloads, faults and conditions. If no workload is listed, [`Part::Keys`] is used.
     pub parts: Vec<Part>,
 }
 
 impl Plan {
-    /// The parts that `seed` draws.
+    /// Creates a plan whose parts are chosen at random from `seed`.
     pub fn from_seed(seed: u64, operations: u64) -> Self {
         let mut rng = Rng::new(!seed);
         let mut parts = Vec::new();
@@ -141,7 +144,7 @@ impl Plan {
         self.parts.contains(&part)
     }
 
-    /// Any part of `list` that is switched on.
+    /// Picks a random enabled part from `list`.
     pub(super) fn pick(&self, list: &[Part], rng: &mut Rng) -> Option<Part> {
         let on = || list.iter().copied().filter(|part| self.has(*part));
         on().nth(rng.below(on().count() as u64) as usize)

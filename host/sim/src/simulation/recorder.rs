@@ -1,4 +1,4 @@
-//! What the clients of a storm did and saw.
+//! Records the operations and observations of all clients in a simulation run.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,24 +15,24 @@ pub(super) struct Observations {
     pub keys: BTreeMap<u64, Vec<Op>>,
     pub lists: Vec<lists::Txn>,
     pub leases: BTreeMap<u64, leases::Lease>,
-    /// Transfers of each client: acknowledged, and with unknown outcome.
+    /// For each client, the numbers of acknowledged transfers and of transfers with an unknown outcome.
     pub transfers: BTreeMap<u64, (u64, u64)>,
-    /// The highest timestamp that was handed out.
+    /// The highest timestamp that any client has received.
     pub timestamp: u64,
-    /// Values by commit timestamp and key: those that were acknowledged, and those that the feed gave.
+    /// Acknowledged writes by commit timestamp and key. `feed_changes` holds the writes that the change feed delivered.
     pub written: BTreeMap<(u64, Bytes), u64>,
     pub feed_changes: BTreeMap<(u64, Bytes), u64>,
-    /// The feed has given all commits up to here.
+    /// The change feed has delivered all commits up to this timestamp.
     pub feed_resolved_ts: u64,
     pub is_backing_up: bool,
     pub violation: Option<Violation>,
-    /// The storm has passed.
+    /// Fault injection has ended.
     pub is_over: bool,
     pub stats: Stats,
 }
 
 impl Observations {
-    /// A moment after all earlier ones. It also serves as a value that nobody else writes.
+    /// Advances the logical clock and returns it. The result also serves as a unique value to write.
     pub const fn tick(&mut self) -> u64 {
         self.clock += 1;
         self.clock

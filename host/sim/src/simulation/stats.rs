@@ -1,21 +1,21 @@
-//! How often each thing happened, in one storm or many.
+//! Statistics of one or more simulation runs.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::world::Counts;
 
-/// Counts by name. It prints as a table.
+/// Named counters of operations, faults and cluster events. Displays as a table.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Stats(BTreeMap<String, u64>);
 
 impl Stats {
-    /// Adds those of another storm.
+    /// Adds the counters of `other` to these.
     pub fn merge(&mut self, other: &Self) {
         other.0.iter().for_each(|(what, count)| self.add(what, *count));
     }
 
-    /// The count of a line of the table.
+    /// Returns the counter named `what`, or 0 if there is none.
     pub fn get(&self, what: &str) -> u64 {
         self.0.get(what).copied().unwrap_or(0)
     }

@@ -1,6 +1,7 @@
-//! Guests: programs of other packages that work in a storm, and judge their own results.
+//! Custom workloads: clients from other packages that run under fault injection and check their own results.
 //!
-//! They take the place of most of the storm's clients, and must leave its keys alone: those below `m` of the family `default`.
+//! A custom workload replaces most of the built-in clients. It must not touch their keys, which are those below `m` in
+//! the column family `default`.
 
 use std::sync::Arc;
 
@@ -11,69 +12,69 @@ use super::recorder::Recorder;
 use super::{Failure, Part, Plan, Report, Simulation, options};
 use crate::clients::SimNet;
 
-/// The longest pause of the storm's own client.
+/// The longest pause of the built-in client that runs beside a custom workload.
 const PAUSE_MS: u64 = 400;
 
-/// See [`Plan::run_with`].
+/// A custom workload for [`Plan::run_with`].
 pub trait Workload {
-    /// What runs their programs at leaders.
+    /// Returns the coprocessor that the stores use for this workload's requests.
     fn evaluator(&self) -> Arc<dyn Evaluator>;
 
-    /// All that they do. It must end within a minute after [`WorkloadContext::is_over`], with the jobs that it spawned, and leave no lock
-    /// that scans do not remove.
+    /// Returns the workload's main task. That task and all tasks it spawns must end within a simulated minute after
+    /// [`WorkloadContext::is_over`] becomes true. They may leave only locks that a scan resolves.
     fn work(&self, context: WorkloadContext) -> Job;
 }
 
-/// What guests see of a storm.
+/// A custom workload's interface to the simulation run.
 #[derive(Clone)]
 pub struct WorkloadContext {
-    /// Connections, time and chance.
+    /// The simulated network, clock and RNG.
     pub net: SimNet,
-    /// Those of all stores.
+    /// The addresses of all stores.
     pub addresses: Vec<String>,
     recorder: Recorder,
 }
 
 impl WorkloadContext {
-    /// Has the last fault ended?
+    /// Returns whether fault injection has ended.
     pub fn is_over(&self) -> bool {
         self.recorder.is_over()
     }
 
-    /// A number above all earlier ones: a moment in a history, or a unique value.
+    /// Advances the logical clock and returns it. Use the result as a time in a history, or as a unique value.
     pub fn tick(&self) -> u64 {
         self.recorder.observed().tick()
     }
 
-    /// Counts towards [`Plan::operations`].
+    /// Counts one successful operation towards [`Plan::operations`].
     pub fn count_operation(&self) {
         self.recorder.observed().answered += 1;
     }
 
-    /// Adds to a line of the tally.
+    /// Adds `count` to the counter named `what` in the run's statistics.
     pub fn count(&self, what: &str, count: u64) {
         self.recorder.observed().stats.add(what, count);
     }
 
-    /// The tally counts the faults that begin while this is set.
+    /// Marks a backup as running or finished. The statistics count the faults that begin during a backup.
     pub fn set_backing_up(&self, is_backing_up: bool) {
         self.recorder.observed().is_backing_up = is_backing_up;
     }
 
-    /// Fails the storm.
+    /// Fails the simulation run with this symptom. Only the first failure is reported.
     pub fn fail(&self, symptom: &'static str, details: String) {
         self.recorder.fail(symptom, details);
     }
 }
 
 impl Plan {
-    /// Runs the storm with guests, one operator and one client of its own.
+    /// Runs the simulation with a custom workload, plus one built-in administrator and one built-in client.
     ///
     /// # Errors
-    /// What did not hold.
+    /// Returns the first violation found.
     pub fn run_with(&self, workload: &dyn Workload) -> Result<Report, Failure> {
         let mut plan = self.clone();
-        // The stores have the guests' evaluator.
+        // The stores run the custom workload's coprocessor, so the built-in coprocessor requests would not work.
         plan.parts.retain(|part| *part != Part::Programs);
         plan.execute(Some(workload))
     }

@@ -1,6 +1,7 @@
-//! Stores that move to other addresses, the hints that they start with, and what arrives where.
+//! Address changes of stores, and the seed addresses that stores start with.
 //!
-//! A message arrives only if its sender has the receiver's current address. Clients find a store at any address that it ever had.
+//! A message arrives only if its sender knows the receiver's current address. Clients can reach a store at any address
+//! that it ever had.
 
 use nokv_proto::v1::{RaftBatch, StoreInfo};
 
@@ -8,11 +9,11 @@ use super::World;
 use crate::node::Node;
 
 impl World {
-    /// Starts a store that is down, with only these hints to where the others are. Id 0 stands for an address of `--join`.
-    /// [`World::start`] gives a store the current addresses of all others.
+    /// Starts a store that is down, with `hints` as its only seed addresses. An entry with id 0 acts as a `--join`
+    /// address. In contrast, [`World::start`] passes the current addresses of all stores.
     ///
     /// # Panics
-    /// It cannot start.
+    /// Panics if the store fails to open.
     pub fn start_with_hints(&mut self, id: u64, hints: Vec<StoreInfo>) {
         self.nodes.get(&id).into_iter().for_each(Node::keep_power);
         self.open_with(id, hints).unwrap_or_else(|error| panic!("store {id} does not start: {error}"));
@@ -34,13 +35,13 @@ impl World {
         self.nodes.get(&id).is_some_and(|node| node.address() == address)
     }
 
-    /// Does store `from` send to the address that store `to` has now?
+    /// Returns whether store `from` knows the current address of store `to`.
     pub(super) fn has_address(&self, from: u64, to: u64) -> bool {
         let known = self.store(from).and_then(|store| store.others().find(|(id, _)| *id == to));
         known.is_some_and(|(_, address)| self.is_at(to, address))
     }
 
-    /// Delivers the probes that have the right address. Servers refuse the others.
+    /// Delivers the discovery probes that are addressed correctly. A real server would reject the others.
     pub(super) fn send_probes(&mut self, from: u64, probes: Vec<(String, RaftBatch)>) {
         for (address, batch) in probes {
             if self.is_at(batch.to_store, &address) && !self.nodes.get(&from).is_some_and(Node::has_crashed) {

@@ -1,4 +1,4 @@
-//! True time: what wall clocks show, and when the promises about expiry apply.
+//! Simulated wall clocks, and tracking of the control region outages during which the expiry guarantees do not apply.
 
 use nokv_raftstore::group::control;
 
@@ -6,21 +6,21 @@ use super::{EPOCH_MS, World};
 use crate::history::leases::Outages;
 use crate::node::Node;
 
-/// A leader of the control region that takes no turn for longer than two ticks counts as none.
+/// The control region counts as leaderless if its leader runs no event loop iteration for longer than this.
 const GAP_MS: u64 = 2 * super::TICK_MS;
 
-/// Watches the control region.
+/// Records the outages of the control region.
 #[derive(Debug, Default)]
 pub(super) struct ControlWatch {
     outages: Outages,
-    /// When a leader last took a turn.
+    /// The time of the last event loop iteration of a control region leader.
     led_ms: u64,
-    /// [`super::Counts::deaths`] at the last look.
+    /// The value of [`super::Counts::deaths`] at the last check.
     deaths: u64,
 }
 
 impl ControlWatch {
-    /// A store that serves the control region takes a turn.
+    /// Records that the leader of the control region runs an event loop iteration at `time`.
     pub fn led(&mut self, time: u64) {
         if time - self.led_ms > GAP_MS {
             self.outages.leaderless.push(self.led_ms..time);
@@ -30,13 +30,14 @@ impl ControlWatch {
 }
 
 impl World {
-    /// Sets the wall clocks of all stores forward or back, as a time service does. A [skew](World::skew) comes on top.
+    /// Steps the wall clocks of all stores forward or back, as NTP might. A store's [skew](World::skew) is added on
+    /// top.
     pub fn step_clocks(&mut self, ms: i64) {
         self.log(format!("all clocks are set by {ms} ms"));
         self.nodes.values_mut().for_each(|node| node.step_ms += ms);
     }
 
-    /// What a wall clock without skew shows, in Unix milliseconds.
+    /// The reading of a wall clock without skew, in Unix milliseconds.
     pub fn wall_ms(&self) -> u64 {
         (EPOCH_MS + self.time)
             .saturating_add_signed(self.nodes.values().next().map_or(0, |node| node.step_ms))
@@ -46,8 +47,8 @@ impl World {
         &self.control.outages
     }
 
-    /// Notes a full stop if a death has left no majority of the control region. A store that has heard of no other one since
-    /// its start is still down.
+    /// Records an outage if a store's death has left the control region without a running majority. A restarted store
+    /// counts as down until it has learned the cluster time.
     pub(super) fn watch_full_stop(&mut self) {
         if std::mem::replace(&mut self.control.deaths, self.counts.deaths) == self.counts.deaths {
             return;

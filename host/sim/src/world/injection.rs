@@ -1,4 +1,4 @@
-//! What a test does to stores, disks, clocks and links.
+//! Fault injection for tests: stops and starts stores, and manipulates their disks, clocks and network links.
 
 use nokv_db::Result;
 use nokv_proto::v1::StoreInfo;
@@ -10,18 +10,18 @@ use crate::faults::Disk;
 use crate::node::Node;
 
 impl World {
-    /// Starts a store that was stopped, or was about to lose its power.
+    /// Starts a store that is down. If the store is running, only cancels a scheduled power failure.
     ///
     /// # Panics
-    /// It cannot start.
+    /// Panics if the store fails to open.
     pub fn start(&mut self, id: u64) {
         self.try_start(id).unwrap_or_else(|error| panic!("store {id} does not start: {error}"));
     }
 
-    /// The same for a disk that may be damaged.
+    /// Like [`World::start`], for a store whose disk may be corrupt.
     ///
     /// # Errors
-    /// Why the store refuses it.
+    /// Returns the error with which the database or the store fails to open.
     pub fn try_start(&mut self, id: u64) -> Result<()> {
         self.nodes.get(&id).into_iter().for_each(Node::keep_power);
         self.open(id)
@@ -53,7 +53,7 @@ impl World {
         }
     }
 
-    /// Ends the process of a store. Its disk keeps what was written.
+    /// Kills a store process. Its disk keeps all written data, synced or not.
     pub fn kill(&mut self, id: u64) {
         self.log(format!("store {id} is killed"));
         if let Some(node) = self.nodes.get_mut(&id) {
@@ -62,7 +62,7 @@ impl World {
         }
     }
 
-    /// Takes the power from a store. Its disk keeps what was synced, and perhaps more.
+    /// Cuts a store's power. Its disk keeps all synced data and a random part of the unsynced data.
     pub fn power_cut(&mut self, id: u64) {
         self.log(format!("store {id} has no power"));
         let seed = self.rng.next();
@@ -72,7 +72,7 @@ impl World {
         }
     }
 
-    /// The power of a store fails at one of the next changes of its disk.
+    /// Schedules a power failure at a random one of the store's next 200 disk operations.
     pub fn power_cut_soon(&mut self, id: u64) {
         self.log(format!("store {id} will have no power"));
         let most = if self.rng.chance(500) { 30 } else { 200 };
@@ -82,10 +82,10 @@ impl World {
         }
     }
 
-    /// Takes the power from a store, and again while it recovers or soon after.
+    /// Cuts a store's power and restarts it, with a second power failure scheduled during or soon after recovery.
     ///
     /// # Panics
-    /// It cannot start.
+    /// Panics if the store fails to open.
     pub fn power_cut_twice(&mut self, id: u64) {
         self.power_cut(id);
         let (changes, seed) = (1 + self.rng.below(30), self.rng.next());
@@ -95,12 +95,12 @@ impl World {
         self.open(id).unwrap_or_else(|error| panic!("store {id} does not start: {error}"));
     }
 
-    /// A copy of the disk of a store, as it is now. The database is its directory `db`.
+    /// Returns a copy of a store's current disk. The database is in the directory `db`.
     pub fn copy_disk(&self, id: u64) -> MemFs {
         self.nodes.get(&id).map_or_else(MemFs::new, |node| node.fs.kill_clone())
     }
 
-    /// Ends the process of a store, and gives it another disk.
+    /// Stops a store and replaces its disk.
     pub fn replace_disk(&mut self, id: u64, disk: MemFs) {
         self.log(format!("store {id} gets another disk"));
         if let Some(node) = self.nodes.get_mut(&id) {
@@ -109,7 +109,8 @@ impl World {
         }
     }
 
-    /// Restarts a store on an older copy of its disk, until [`World::restore_disk`]. That it refuses the copy is no failure.
+    /// Restarts a store on an older copy of its disk, until [`World::restore_disk`]. If the store detects the stale
+    /// disk and exits, that is not reported by [`World::ended`].
     pub fn roll_back_disk(&mut self, id: u64, older: MemFs) {
         let own = self.copy_disk(id);
         self.replace_disk(id, older);
@@ -117,7 +118,7 @@ impl World {
         self.start(id);
     }
 
-    /// Restarts it on its own disk.
+    /// Undoes [`World::roll_back_disk`]: restarts the store on the disk that it had before.
     pub fn restore_disk(&mut self, id: u64) {
         if let Some(own) = self.nodes.get_mut(&id).and_then(|node| node.set_aside.take()) {
             self.replace_disk(id, own);
@@ -125,7 +126,7 @@ impl World {
         }
     }
 
-    /// The process of a store stands still until [`World::resume`]. What comes for it waits.
+    /// Suspends a store process until [`World::resume`]. Messages for the store are queued.
     pub fn pause(&mut self, id: u64) {
         self.log(format!("store {id} stands still"));
         if let Some(node) = self.nodes.get_mut(&id) {
@@ -133,13 +134,13 @@ impl World {
         }
     }
 
-    /// As [`World::pause`], and its monotonic clock stops too, as in a virtual machine that is paused.
+    /// Like [`World::pause`], but also stops the store's monotonic clock, as in a paused virtual machine.
     pub fn freeze(&mut self, id: u64) {
         self.pause(id);
         self.nodes.entry(id).and_modify(|node| node.frozen_since = node.frozen_since.or(Some(self.time)));
     }
 
-    /// The process of a store goes on, as if no time had passed.
+    /// Resumes a store after [`World::pause`] or [`World::freeze`].
     pub fn resume(&mut self, id: u64) {
         self.log(format!("store {id} goes on"));
         if let Some(node) = self.nodes.get_mut(&id) {
@@ -148,7 +149,7 @@ impl World {
         }
     }
 
-    /// A store runs this build from its next start on.
+    /// Makes a store that runs an older build use the current build from its next start.
     pub fn upgrade(&mut self, id: u64) {
         self.options.old_builds.retain(|old| *old != id);
     }
@@ -161,7 +162,7 @@ impl World {
         }
     }
 
-    /// Moves the wall clock of a store.
+    /// Sets the error of a store's wall clock to `ms` milliseconds.
     pub fn skew(&mut self, id: u64, ms: i64) {
         self.log(format!("the clock of store {id} is {ms} ms off"));
         if let Some(node) = self.nodes.get_mut(&id) {
@@ -169,13 +170,13 @@ impl World {
         }
     }
 
-    /// From now on nothing gets from one store to another.
+    /// Drops all messages from store `from` to store `to`, until [`World::heal`].
     pub fn cut(&mut self, from: u64, to: u64) {
         self.log(format!("nothing gets from {from} to {to}"));
         self.cuts.insert((from, to));
     }
 
-    /// All stores reach each other again.
+    /// Restores all network links between stores.
     pub fn heal(&mut self) {
         self.log("the network is whole".to_owned());
         self.cuts.clear();

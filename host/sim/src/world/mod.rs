@@ -1,4 +1,4 @@
-//! The events of all stores and their network, in the order of time.
+//! The discrete-event simulator: a time-ordered event queue for all stores and their network.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -23,45 +23,46 @@ mod injection;
 mod network;
 mod turns;
 
-/// When a simulation begins, in Unix milliseconds.
+/// The wall time at which a simulation begins, in Unix milliseconds.
 pub(crate) const EPOCH_MS: u64 = 1_700_000_000_000;
-/// Between two ticks of a store.
+/// The interval between two ticks of a store.
 const TICK_MS: u64 = 50;
-/// The cluster's number.
+/// The id of the simulated cluster.
 const CLUSTER: u64 = 77;
 
-/// How a world is made.
+/// The configuration of a simulated cluster.
 #[derive(Debug, Clone)]
 pub struct WorldOptions {
-    /// Everything follows from it.
+    /// The seed of all random choices.
     pub seed: u64,
     /// Number of stores.
     pub stores: u64,
-    /// So many of them make the cluster, the others join it; 0 = all.
+    /// The number of stores that bootstrap the cluster. The others join later. 0 means all stores.
     pub founders: u64,
-    /// Where the data is cut into regions.
+    /// The split keys of the initial regions.
     pub cuts: Vec<Vec<u8>>,
     /// Replicas of each region; 0 = as many as there are stores.
     pub replicas: u32,
-    /// Regions are split when they take more.
+    /// A region splits when it grows beyond this many bytes.
     pub split_bytes: u64,
-    /// ... or get more commands in a second; 0 = never.
+    /// A region splits when it receives more than this many commands per second. 0 disables load-based splits.
     pub split_load: u64,
     /// The zone of each store, if it has one.
     pub zones: Vec<String>,
     /// Stores that run an older build, until [`World::upgrade`].
     pub old_builds: Vec<u64>,
-    /// The level of that build.
+    /// The highest cluster version that the stores in `old_builds` support.
     pub old_level: u32,
-    /// What a turn of a store takes, with its sync. Longer ones do more at once.
+    /// The duration of one event loop iteration of a store, including its sync. Longer iterations produce larger
+    /// batches.
     pub turn_ms: u64,
-    /// Snapshots can be read for so long.
+    /// The GC lifetime: how long a snapshot stays readable.
     pub history_ms: u64,
-    /// Of each store. The largest command has to fit several times.
+    /// The memtable size of each store. It must be several times the size of the largest command.
     pub mem_table_bytes: usize,
-    /// What runs programs at leaders.
+    /// The coprocessor that executes requests at region leaders.
     pub evaluator: Option<Arc<dyn Evaluator>>,
-    /// What goes wrong by itself.
+    /// The rates of random network and disk faults.
     pub faults: Faults,
 }
 
@@ -87,7 +88,7 @@ impl Default for WorldOptions {
     }
 }
 
-/// How often things happened in a world.
+/// Event counters of a simulated cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Messages between replicas of data regions.
@@ -98,39 +99,39 @@ pub struct Counts {
     pub splits: u64,
     /// Regions that were frozen for a merge.
     pub freezes: u64,
-    /// Those of them that were merged.
+    /// Completed region merges.
     pub merges: u64,
-    /// Changes of members.
+    /// Raft membership changes.
     pub changes: u64,
-    /// Reads that a replica served which did not lead.
+    /// Reads served by followers.
     pub follower_reads: u64,
-    /// Messages, requests and answers that chance lost.
+    /// Messages, requests and responses that were dropped at random.
     pub lost: u64,
-    /// Those that it doubled.
+    /// Messages and requests that were duplicated.
     pub doubled: u64,
-    /// Those that it delayed.
+    /// Messages and requests that were delayed.
     pub late: u64,
-    /// Single syncs that took long.
+    /// Disk syncs that were slowed down at random.
     pub slow_syncs: u64,
-    /// Ends of a store's process.
+    /// Terminations of a store process, for any reason.
     pub deaths: u64,
-    /// Those of them by a loss of power in the middle of a step.
+    /// Terminations caused by a power failure in the middle of a step.
     pub torn_steps: u64,
-    /// Stores that ended by themselves after [`World::roll_back_disk`].
+    /// Stores that detected a stale disk and exited after [`World::roll_back_disk`].
     pub refused_disks: u64,
 }
 
-/// A request that was sent.
+/// The id of a request sent with [`World::call`].
 pub type Call = u64;
 
-/// What happens at some time.
+/// An event in the simulator's queue.
 enum Scheduled {
     Tick,
-    /// The records of a turn are on the disk.
+    /// The disk sync of an event loop iteration has completed.
     Synced,
     Event(Box<Event>),
     Read(Ticket, Box<Permit>),
-    /// The data of a snapshot, and the message behind it.
+    /// A Raft snapshot arrives: the Raft message and the data frames.
     Snapshot(Box<RaftBatch>, Vec<Bytes>),
     Install(u64, Box<Install<MemFs, nokv_db::BuiltinIndex>>),
 }
@@ -140,7 +141,7 @@ impl Scheduled {
         Self::Event(Box::new(event))
     }
 
-    /// A number that follows from what is seen of it outside of its store.
+    /// A hash of the event's externally visible properties, for the fingerprint of the execution.
     fn fingerprint(&self) -> u64 {
         match self {
             Self::Tick => 1,
@@ -165,39 +166,39 @@ impl Scheduled {
     }
 }
 
-/// See the crate.
+/// A simulated cluster: stores, disks, network and clocks, all driven by one seed.
 pub struct World {
     options: WorldOptions,
     rng: Rng,
     time: u64,
-    /// Events by time and order: the store, its life, and what.
+    /// The event queue, by time and then in insertion order. Each entry is (store id, incarnation, event).
     due: BTreeMap<u64, VecDeque<(u64, u64, Scheduled)>>,
     nodes: BTreeMap<u64, Node>,
-    /// Nothing gets from the first to the second.
+    /// Blocked network links, as (sender, receiver).
     cuts: BTreeSet<(u64, u64)>,
     answers: BTreeMap<Call, Answer>,
     calls: Call,
-    /// The last things that happened, for who looks for the cause of a failure.
+    /// A log of the most recent events, for failure reports.
     history: VecDeque<String>,
-    /// Stores that ended by themselves, and why; and what no group may do.
+    /// Errors with which stores exited, and violations of Raft or version compatibility invariants.
     ended: Vec<String>,
-    /// Who led, by region and term: never two.
+    /// The leader's store for each (region, term), used to detect two leaders in one term.
     leaders: BTreeMap<(u64, u64), u64>,
-    /// Follows from all that happened.
+    /// A running hash of all events processed so far.
     fingerprint: u64,
     counts: Counts,
-    /// Each region as its leaders last had it.
+    /// The newest descriptor of each region seen at any leader.
     regions: BTreeMap<u64, Region>,
-    /// The last delicate thing that a store has begun, and the store.
+    /// The latest phase worth targeting with a fault (such as a split), and the store that entered it.
     phase: Option<(&'static str, u64)>,
     control: clocks::ControlWatch,
 }
 
 impl World {
-    /// Starts the stores, and makes a cluster of them.
+    /// Starts the stores and bootstraps a cluster.
     ///
     /// # Panics
-    /// A store cannot start.
+    /// Panics if a store fails to open, or if the first store does not answer the bootstrap request.
     pub fn new(options: WorldOptions) -> Self {
         let mut world = Self::empty(options);
         let mut stores = world.stores();
@@ -205,7 +206,7 @@ impl World {
             stores.truncate(world.options.founders as usize);
         }
         if stores.len() * 2 <= world.nodes.len() {
-            // A minority founds a cluster only through an elected founder.
+            // A minority of the stores can bootstrap a cluster only after electing a founder.
             let vote = Command::Form(Form { founder: 1, previous: 0 });
             let call = world.call(1, Request { command: Some(vote), ..Request::default() });
             world.wait(call, 60_000).expect("the first store answers");
@@ -217,10 +218,10 @@ impl World {
         world
     }
 
-    /// Starts stores that belong to no cluster.
+    /// Starts the stores without bootstrapping a cluster.
     ///
     /// # Panics
-    /// A store cannot start.
+    /// Panics if a store fails to open.
     pub fn empty(options: WorldOptions) -> Self {
         let mut world = Self {
             rng: Rng::new(options.seed),
@@ -247,7 +248,7 @@ impl World {
         world
     }
 
-    /// All stores.
+    /// The ids and current addresses of all stores, running or not.
     pub fn stores(&self) -> Vec<StoreInfo> {
         self.nodes
             .values()
@@ -255,27 +256,27 @@ impl World {
             .collect()
     }
 
-    /// Milliseconds since the start.
+    /// Simulated milliseconds since the simulation began.
     pub const fn time(&self) -> u64 {
         self.time
     }
 
-    /// The chance of this world.
+    /// The simulation's random number generator.
     pub const fn rng(&mut self) -> &mut Rng {
         &mut self.rng
     }
 
-    /// What goes wrong by itself from now on.
+    /// Changes the rates of random network and disk faults.
     pub const fn set_faults(&mut self, faults: Faults) {
         self.options.faults = faults;
     }
 
-    /// A store that runs.
+    /// Returns the store with this id, or `None` if it is down.
     pub fn store(&self, id: u64) -> Option<&Store<MemFs>> {
         self.nodes.get(&id)?.store.as_ref()
     }
 
-    /// All stores that run.
+    /// Iterates over the running stores.
     pub fn running(&self) -> impl Iterator<Item = &Store<MemFs>> {
         self.nodes.values().filter_map(|node| node.store.as_ref())
     }
@@ -284,46 +285,47 @@ impl World {
         self.phase.take()
     }
 
-    /// Which life a store is in; `None` while it is down.
+    /// The number of times a store has started, or `None` while it is down.
     pub fn incarnation(&self, id: u64) -> Option<u64> {
         self.nodes.get(&id).filter(|node| node.store.is_some()).map(|node| node.incarnation)
     }
 
-    /// Does more happen in this millisecond, while clients have nothing to hear of?
+    /// Returns whether another event is due in this millisecond while no response is waiting for a client.
     pub(crate) fn has_internal_event(&self) -> bool {
         self.answers.is_empty() && self.due.first_key_value().is_some_and(|(time, _)| *time == self.time)
     }
 
-    /// All answers that nobody took yet.
+    /// Removes and returns all responses that have not been collected.
     pub(crate) fn answers(&mut self) -> BTreeMap<Call, Answer> {
         std::mem::take(&mut self.answers)
     }
 
-    /// Stores that ended by themselves, and why: none does as long as its disk and the messages are sound.
+    /// Errors with which stores exited, and invariant violations such as two leaders in one term. Must be empty unless
+    /// a test corrupts a disk or a message.
     pub fn ended(&self) -> &[String] {
         &self.ended
     }
 
-    /// A number that follows from all that happened: two equal ones are two equal runs.
+    /// A hash of all events so far. Compare the hashes of two runs to check that they are deterministic.
     pub const fn fingerprint(&self) -> u64 {
         self.fingerprint
     }
 
-    /// What has happened so far, by kind.
+    /// The event counters so far.
     pub const fn counts(&self) -> Counts {
         self.counts
     }
 
-    /// The last things that happened.
+    /// The last 1,000 log lines about store starts, exits and injected faults, oldest first.
     pub fn history(&self) -> impl Iterator<Item = &str> {
         self.history.iter().map(String::as_str)
     }
 
-    /// What is not as it should be yet, in the stores that run, but can come right by itself: a replica lags or is missing, the
-    /// regions do not cover each key once, or a lock, a row of no replica or a snapshot file is still there.
+    /// Describes why the running stores have not converged yet, or returns `None` if they have. Possible reasons are a
+    /// lagging or missing replica, a gap or overlap between regions, or a leftover lock, row or snapshot file.
     ///
     /// # Errors
-    /// What can never come right: replicas that differ.
+    /// Returns a description if replicas differ at the same applied index, or if a database cannot be read.
     pub fn unfinished(&self) -> Result<Option<String>, String> {
         crate::replicas::compare(self)?;
         crate::replicas::leftovers(self, false)
@@ -354,12 +356,12 @@ impl World {
         self.calls
     }
 
-    /// The answer to a request, once it is there.
+    /// Removes and returns the response to a request, if it has arrived.
     pub fn answer(&mut self, call: Call) -> Option<Answer> {
         self.answers.remove(&call)
     }
 
-    /// Goes on until the answer is there, or so much time has passed.
+    /// Advances the simulation until the response to `call` arrives. Returns `None` after `ms` milliseconds.
     pub fn wait(&mut self, call: Call, ms: u64) -> Option<Answer> {
         let end = self.time + ms;
         while self.time < end {
@@ -371,7 +373,7 @@ impl World {
         None
     }
 
-    /// Lets time pass.
+    /// Advances the simulation by `ms` milliseconds.
     pub fn run(&mut self, ms: u64) {
         let end = self.time + ms;
         while self.time < end {
@@ -379,7 +381,7 @@ impl World {
         }
     }
 
-    /// The next event, unless it is later than `end`. Gives false if it was.
+    /// Processes the next event. If none is due by the time `end`, advances to `end` and returns false.
     pub fn step(&mut self, end: u64) -> bool {
         self.watch_full_stop();
         let Some(mut entry) = self.due.first_entry().filter(|entry| *entry.key() <= end) else {
@@ -397,7 +399,7 @@ impl World {
         let lives =
             self.nodes.get(&to).is_some_and(|node| node.incarnation == incarnation && node.store.is_some());
         if lives && let Err(error) = self.handle(to, due) {
-            // A store that cannot go on ends, as its process would.
+            // A store error is fatal, as it is for a real store process.
             self.log(format!("store {to} ends: {error}"));
             if self.nodes.get(&to).is_some_and(|node| node.set_aside.is_some())
                 && error.to_string().contains("older copy")

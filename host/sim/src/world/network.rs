@@ -1,4 +1,4 @@
-//! Carries what stores give out, and loses, doubles and delays some of it.
+//! The simulated network: delivers the stores' output, and randomly drops, duplicates and delays messages.
 
 use nokv_db::Result;
 use nokv_proto::v1::RaftBatch;
@@ -18,7 +18,7 @@ impl World {
         }
     }
 
-    /// Sends what a store gave out.
+    /// Delivers the replies, Raft messages and snapshots in a store's outbox, and schedules its background work.
     pub(super) fn send(&mut self, from: u64, mut out: Outbox<MemFs>) -> Result<()> {
         if self.nodes.get(&from).is_some_and(Node::has_crashed) {
             return Ok(());
@@ -49,7 +49,7 @@ impl World {
             })?;
             let to = message.to.unwrap_or_default().store;
             let (region, peer) = (message.region, message.to.unwrap_or_default().id);
-            // Large ones take their time.
+            // Some transfers take much longer, as those of large snapshots do.
             let late =
                 if self.rng.chance(self.options.faults.late) { 10 * self.options.faults.late_ms } else { 20 };
             let after = 2 + self.rng.below(late);
@@ -89,7 +89,7 @@ impl World {
         is_lost
     }
 
-    /// How late a message arrives, and its double; `None`: never.
+    /// Draws the extra delays of a message and of its duplicate. `None` means that this copy is not delivered.
     pub(super) fn arrivals(&mut self, lost: u64) -> [Option<u64>; 2] {
         let faults = self.options.faults;
         let is_doubled = self.rng.chance(faults.doubled);
@@ -113,7 +113,7 @@ impl World {
             old_build::strip(&mut batch, self.options.old_level);
         }
         if self.incarnation(to).is_none() {
-            // Its machine says that nobody listens.
+            // The receiver is down, so the connection is refused.
             return self.push(1, from, Scheduled::event(Event::Unreachable(to)));
         }
         if self.cuts.contains(&(from, to)) {

@@ -1,4 +1,4 @@
-//! Drives a store, as its server would.
+//! Drives a store's event loop as the real server does. A *turn* is one iteration of that loop.
 
 use nokv_db::Result;
 use nokv_proto::Bytes;
@@ -28,7 +28,7 @@ impl World {
                 {
                     return Err(error);
                 }
-                // As in a process, the time that a turn takes too long is not made up for.
+                // As in the real server, ticks that are missed during a slow iteration are coalesced into one.
                 if !node.inbox.iter().any(|event| matches!(**event, Event::Tick)) {
                     node.inbox.push_back(Box::new(Event::Tick));
                 }
@@ -68,7 +68,7 @@ impl World {
         self.turn(id)
     }
 
-    /// Starts a turn of a store that has something to do, unless one is under way.
+    /// Starts an event loop iteration if the store has work and is not waiting for a sync.
     fn turn(&mut self, id: u64) -> Result<()> {
         let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };
         let now = node.now(self.time);
@@ -138,7 +138,7 @@ impl World {
     }
 }
 
-/// Takes the data of a snapshot, as it comes before its message.
+/// Writes the data of a Raft snapshot to the store's disk. The data arrives before the snapshot's Raft message.
 fn receive(store: &Store<MemFs>, batch: &RaftBatch, frames: &[Bytes]) -> Result<()> {
     let Some(message) = batch.messages.first() else { return Ok(()) };
     let snapshot = message.message.as_ref().and_then(|message| message.snapshot.as_ref());

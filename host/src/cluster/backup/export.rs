@@ -1,9 +1,9 @@
-//! A key range of a cluster, copied into a new embedded database.
+//! Exports a key range of a cluster into a new embedded database.
 //!
-//! | step | crash after it leaves |
+//! | step | state after a crash following this step |
 //! |---|---|
-//! | a. the database in `DIR.nokv-export`, flushed and closed | no `DIR`; the next export starts again |
-//! | b. renamed to `DIR` | the whole export |
+//! | a. build, flush and close the database in `DIR.nokv-export` | `DIR` has no data; the next export starts over |
+//! | b. rename it to `DIR` | the export is complete |
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -22,12 +22,15 @@ use super::shift_expiry::shift_expiry;
 use super::{BATCH_BYTES, BackupError, Progress, Result, create_dir, lock, scan, sync_dir};
 use crate::{CfId, Db, Error, Kind, Options, StdFs, Version, WriteBatch};
 
-/// Copies the keys from `span.start` to `span.end`, as they are now, into a new database in `dir`. Gives the timestamp of that
-/// snapshot. A Redis key brings its elements along, wherever they lie. Column families keep their numbers, and those from 3 on
-/// are named `family-N`.
+/// Copies a snapshot of the keys from `span.start` to `span.end` into a new database in `dir`, and returns the
+/// snapshot's timestamp.
+///
+/// The elements of a Redis key are exported with it, even if they are stored outside `span`. Column families keep their
+/// ids; those with id 3 or higher are named `family-N`.
 ///
 /// # Errors
-/// [`BackupError::Occupied`] unless `dir` is missing or empty; what the cluster and the files met.
+/// Returns [`BackupError::Occupied`] unless `dir` is missing or empty, [`BackupError::BeingRestored`] during a restore,
+/// [`BackupError::Cluster`] if a read fails, and [`BackupError::Files`] if the database cannot be written.
 pub fn export(client: &Client, span: &Span, dir: &Path, progress: Progress<'_>) -> Result<u64> {
     let dir: PathBuf = std::path::absolute(dir).map_err(|e| failed("find", dir, &e))?.components().collect();
     if dir.exists() && !fs::read_dir(&dir).is_ok_and(|mut entries| entries.next().is_none()) {
@@ -38,7 +41,7 @@ pub fn export(client: &Client, span: &Span, dir: &Path, progress: Progress<'_>) 
     check_not_restoring(client, at)?;
     let (files, partial) = (StdFs::new(), format!("{}.nokv-export", dir.display()));
     create_dir(&files, &partial)?;
-    // An export that still runs holds this lock.
+    // Taking the lock fails if another export to this directory is still running.
     let stale = lock(&files, &partial)?;
     fs::remove_dir_all(&partial).map_err(|e| failed("remove", partial.as_ref(), &e))?;
     drop(stale);
@@ -57,7 +60,7 @@ pub fn export(client: &Client, span: &Span, dir: &Path, progress: Progress<'_>) 
     copy.range(span)?;
     db.flush()?;
     db.close()?;
-    // ORDER: the database is durable before it has its name.
+    // ORDER: the database is durable before it is renamed to its final path.
     fs::rename(&partial, &dir).map_err(|e| failed("rename", &dir, &e))?;
     sync_dir(&files, &dir.parent().unwrap_or(&dir).to_string_lossy())?;
     Ok(at)
@@ -72,7 +75,7 @@ fn all_of(space: Space) -> Span {
     space.span(b"", b"", None)
 }
 
-/// The keys of `span` that lie in `space`.
+/// The intersection of `span` with the key space `space`.
 fn within(span: &Span, space: Space) -> Span {
     let all = all_of(space);
     let end = if span.end.is_empty() { all.end } else { all.end.min(span.end.clone()) };
@@ -84,7 +87,7 @@ struct Export<'a, 'p> {
     at: u64,
     offset: ClockOffset,
     db: &'a Db,
-    /// Where the spaces go that have keys to be copied.
+    /// The destination column family of each key space that has keys to export.
     families: Vec<(Space, CfId)>,
     batch: WriteBatch,
     keys: u64,
@@ -106,7 +109,7 @@ impl Export<'_, '_> {
             self.copy(all_of(SYSTEM))?;
         }
         let is_whole = |space| within(span, space) == all_of(space);
-        // Three scans cost less than some for each key.
+        // When all Redis keys are exported, three full scans are cheaper than several scans per key.
         let has_all_keys = is_whole(Space::of_family(CfId::DEFAULT)?) && is_whole(KEYS);
         if has_all_keys {
             [ELEMENTS, SCORES, EXPIRIES].into_iter().try_for_each(|space| self.copy(all_of(space)))?;
@@ -127,7 +130,8 @@ impl Export<'_, '_> {
         self.apply()
     }
 
-    /// A database numbers its families in the order of their creation, so those between are created and dropped.
+    /// Creates the destination column families. Ids are assigned in creation order, so unused ids are skipped by
+    /// creating and dropping a family.
     fn create_families(&mut self, span: &Span) -> Result<()> {
         let mut last = CfId::WRITE;
         for (family, space) in numbered() {

@@ -1,6 +1,7 @@
-//! Where the column families of an embedded database lie in a cluster.
+//! Maps the column families of an embedded database to the key spaces of a cluster.
 //!
-//! A family keeps its number. Those of the Redis server go by their names, to the spaces in which the gateway has its tables.
+//! A column family is mapped by its id. The Redis server's families are mapped by name, to the key spaces that the
+//! Redis gateway uses.
 
 use nokv_client::space::front::{ELEMENTS, EXPIRIES, KEYS, NOTES, SCORES, SYSTEM};
 use nokv_client::space::{FAMILIES, Space};
@@ -8,7 +9,7 @@ use nokv_core::formats::redis;
 
 use crate::CfId;
 
-/// The families of the Redis server.
+/// The Redis server's column families and their key spaces.
 pub(super) const REDIS: [(&str, Space); 5] = [
     (redis::FAMILY_KEYS, KEYS),
     (redis::FAMILY_ELEMENTS, ELEMENTS),
@@ -17,7 +18,7 @@ pub(super) const REDIS: [(&str, Space); 5] = [
     (redis::FAMILY_SYSTEM, SYSTEM),
 ];
 
-/// The families that go by their numbers.
+/// The column families that are mapped by id, with their key spaces.
 pub(super) fn numbered() -> impl Iterator<Item = (CfId, Space)> {
     (0..FAMILIES).map(CfId).filter_map(|family| Some((family, Space::of_family(family).ok()?)))
 }
@@ -27,7 +28,7 @@ pub(super) fn space_of(name: &str, family: CfId) -> nokv_client::Result<Space> {
     of_redis.map_or_else(|| Space::of_family(family), |(_, space)| Ok(*space))
 }
 
-/// Is this a row that a Redis server writes without any command, and makes again if it is missing?
+/// Returns whether this is a bookkeeping row that a Redis server writes on its own and recreates if it is missing.
 pub(super) fn is_server_metadata(key: &[u8]) -> bool {
     let notes = [redis::SYSTEM_COUNTS, redis::SYSTEM_SIZES, redis::SYSTEM_STARTED];
     NOTES.strip(key).is_some() || SYSTEM.strip(key).is_some_and(|name| notes.contains(&name))

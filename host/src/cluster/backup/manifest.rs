@@ -1,4 +1,4 @@
-//! The file that makes a backup whole: it names the tables, and is written after them.
+//! The backup manifest. It lists the backup's tables and is written last, so its presence marks the backup as complete.
 //!
 //! ```text
 //! backup-NNNNNN.manifest := json LF crc LF           crc: CRC-32C of json, 8 hexadecimal digits
@@ -14,33 +14,34 @@ use super::{BackupError, Backups, Result, read_file, write_file};
 use crate::Error;
 
 const FORMAT: u64 = 1;
-/// That of a backup that may have attached rows or homed values, which earlier releases must not restore.
+/// The format of a backup that may hold co-located Redis rows or values that refer to them. Earlier releases must not
+/// restore it.
 pub(super) const FORMAT_COLOCATED: u64 = 2;
-/// Enough for the tables of 100 TiB.
+/// The maximum size of a manifest: enough to list the tables of a 100 TiB backup.
 const BYTES_MAX: u64 = 64 << 20;
 
-/// A finished backup.
+/// The description of a completed backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backup {
     pub(super) format: u64,
-    /// Its number in the directory.
+    /// The backup's sequence number in its directory, starting at 1.
     pub number: u64,
-    /// The id of its cluster.
+    /// The id of the cluster that was backed up.
     pub cluster: u64,
-    /// It equals a snapshot at this timestamp.
+    /// The timestamp of the snapshot that the backup holds.
     pub timestamp: u64,
-    /// For an incremental backup, the timestamp of the backup before it, which it needs.
+    /// For an incremental backup, the timestamp of the previous backup, on which it depends.
     pub since: Option<u64>,
-    /// Keys of the snapshot.
+    /// The number of keys in the snapshot.
     pub keys: u64,
-    /// Keys that it stores itself, deleted ones included.
+    /// The number of entries in this backup's own tables, including tombstones.
     pub changes: u64,
-    /// Bytes of its own tables.
+    /// The size of this backup's own tables in bytes, without the backups that it depends on.
     pub bytes: u64,
-    /// Wall time minus the cluster time in which its expiries are stored.
+    /// Wall time minus cluster time when the backup was taken. Expiries in the backup are in cluster time.
     #[serde(default)]
     pub(super) clock_offset_ms: i64,
-    /// The ids of its tables in hexadecimal. All checksums of a table cover its id.
+    /// The unique ids of the backup's tables, in hexadecimal. Every checksum in a table covers the table's id.
     pub(super) tables: Vec<String>,
 }
 
@@ -61,7 +62,7 @@ impl Backup {
         }
     }
 
-    /// When it was taken, in Unix milliseconds.
+    /// The wall time at which the backup was taken, in Unix milliseconds.
     pub fn unix_ms(&self) -> u64 {
         ClockOffset(self.clock_offset_ms).to_wall(nokv_client::unix_ms(self.timestamp))
     }
@@ -91,18 +92,19 @@ pub(super) fn file_name(number: u64, ending: &str) -> String {
 }
 
 impl<V: Vfs> Backups<V> {
-    /// The finished backups, oldest first.
+    /// Lists the completed backups, oldest first.
     ///
     /// # Errors
-    /// [`BackupError::Files`].
+    /// Returns [`BackupError::Files`] if the directory or a manifest is unreadable or corrupt.
     pub fn list(&self) -> Result<Vec<Backup>> {
         self.numbers()?.into_iter().map(|number| self.read(number)).collect()
     }
 
-    /// Backup `number`; `None`: the newest.
+    /// Returns the backup with this number, or the newest backup if `number` is `None`.
     ///
     /// # Errors
-    /// [`BackupError::NoBackup`], [`BackupError::Files`].
+    /// Returns [`BackupError::NoBackup`] if there is no such backup, and [`BackupError::Files`] if its manifest is
+    /// unreadable or corrupt.
     pub fn get(&self, number: Option<u64>) -> Result<Backup> {
         let found = self.numbers()?.into_iter().rfind(|found| number.is_none_or(|number| number == *found));
         self.read(found.ok_or(BackupError::NoBackup(number))?)
@@ -133,7 +135,7 @@ impl<V: Vfs> Backups<V> {
         Ok(backup)
     }
 
-    /// A backup and those that it needs, newest first.
+    /// Returns `backup` and the earlier backups that it depends on, newest first.
     pub(super) fn chain(&self, backup: &Backup) -> Result<Vec<Backup>> {
         let mut chain = vec![backup.clone()];
         while let Some(&Backup { since: Some(since), number, .. }) = chain.last() {

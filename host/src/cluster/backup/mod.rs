@@ -1,11 +1,12 @@
-//! Backups of a running cluster, and the ways between a cluster and an embedded database.
+//! Online backup and restore of a cluster, and data migration between a cluster and an embedded database.
 //!
 //! ```text
 //! manifest, tables   the files of a backup
 //! take, restore      from a cluster to a directory, and back
 //! export, promote    from a cluster to an embedded database, and back
-//! families           where the column families of an embedded database lie in a cluster
-//! detach             the rows of Redis keys in an export
+//! families           maps column families to the cluster's key spaces
+//! separate           converts co-located Redis rows for an export
+//! shift_expiry       converts expiries between clocks
 //! ```
 
 use nokv_client::{BlockingNet, Client, ClusterError, Pair, Span};
@@ -28,44 +29,44 @@ pub use manifest::Backup;
 pub use promote::{EMBEDDED_DIR, PROMOTED_STORE, promote, promote_on};
 pub use restore::is_being_restored;
 
-/// One write takes no further key from this size on.
+/// A write batch is closed once it reaches this size.
 const BATCH_BYTES: usize = 512 << 10;
 
 /// Result of this module's operations.
 pub type Result<T> = std::result::Result<T, BackupError>;
 
-/// Is told how many keys are done.
+/// A progress callback. It receives the number of keys processed so far.
 pub type Progress<'a> = &'a mut dyn FnMut(u64);
 
-/// Why data was not copied.
+/// The error of a backup, restore, export or promotion.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BackupError {
-    /// The cluster failed.
+    /// A request to the cluster failed.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
-    /// A file cannot be read or written, or is damaged.
+    /// A file cannot be read or written, or is corrupt.
     #[error(transparent)]
     Files(#[from] Error),
     /// The directory has no finished backup, or none with this number.
     #[error("there is no finished backup{}", .0.map(|number| format!(" {number}")).unwrap_or_default())]
     NoBackup(Option<u64>),
-    /// The backups in the directory are of another cluster, or of a later state of this one.
+    /// The directory holds backups of another cluster, or of a later state of this cluster.
     #[error("the directory holds the backups of another cluster")]
     OtherCluster,
-    /// A restore needs a cluster without data.
+    /// The target of a restore is not empty. Holds one of its keys.
     #[error("the cluster has data, such as the key \"{0}\"")]
     HasData(String),
-    /// The cluster holds a part of this backup. Only its restore can go on.
+    /// The cluster holds an unfinished restore of the named backup. Run that restore again to finish it.
     #[error("the restore of {0} into this cluster is not finished")]
     BeingRestored(String),
-    /// A later run of the restore has begun, so this one writes no more.
+    /// A later run of the same restore has started, so this run has stopped writing.
     #[error("another run has taken over this restore")]
     TakenOver,
-    /// This path is needed, and something else is there.
+    /// The destination directory at this path is not empty.
     #[error("{0} is not empty")]
     Occupied(String),
-    /// The database cannot become a cluster.
+    /// The database cannot be promoted to a cluster, for the given reason.
     #[error("{0}")]
     Unfit(String),
 }
@@ -78,22 +79,23 @@ pub struct Backups<V: Vfs = StdFs> {
 }
 
 impl Backups {
-    /// The backups in `dir`, which the first backup creates.
+    /// Refers to the backups in `dir`. The first backup creates the directory.
     pub fn new(dir: &str) -> Self {
         Self::on(StdFs::new(), dir)
     }
 }
 
 impl<V: Vfs> Backups<V> {
-    /// The same on any file system.
+    /// Like [`Backups::new`], on the file system `fs`.
     pub fn on(fs: V, dir: &str) -> Self {
         Self { fs, dir: dir.to_owned() }
     }
 
-    /// Reads all that a restore of backup `number` (`None`: the newest) needs, and checks it.
+    /// Reads and verifies every file needed to restore backup `number`, or the newest backup if `number` is `None`.
     ///
     /// # Errors
-    /// [`BackupError::NoBackup`]; [`BackupError::Files`] names what is missing or damaged.
+    /// Returns [`BackupError::NoBackup`] if there is no such backup, and [`BackupError::Files`] with the name of a
+    /// missing or corrupt file.
     pub fn verify(&self, number: Option<u64>, progress: Progress<'_>) -> Result<Backup> {
         let backup = self.get(number)?;
         let (mut content, mut keys) = (self.content(&backup)?, 0);
@@ -105,7 +107,8 @@ impl<V: Vfs> Backups<V> {
     }
 }
 
-/// Visits the pairs of a range at a timestamp. Expired ones are among them: the Redis server has rows that refer to them.
+/// Visits the key-value pairs of a range at timestamp `at`. Expired pairs are included, because other Redis rows may
+/// refer to them.
 fn scan(
     client: &Client<impl BlockingNet>,
     at: u64,
@@ -136,13 +139,13 @@ fn create_dir(fs: &impl Vfs, dir: &str) -> crate::Result<()> {
     parent.map_or(Ok(()), |parent| sync_dir(fs, parent))
 }
 
-/// Keeps other processes out of a directory.
+/// Locks a directory against other processes.
 fn lock<V: Vfs>(fs: &V, dir: &str) -> crate::Result<V::Lock> {
     let path = join(dir, "LOCK");
     fs.lock(&path).map_err(|e| Error::io("lock", &path, e))
 }
 
-/// A small file, up to `most` bytes of it.
+/// Reads the first `most` bytes of a file, or the whole file if it is shorter.
 fn read_file(fs: &impl Vfs, path: &str, most: u64) -> crate::Result<Vec<u8>> {
     let read = fs.open(path, nokv_core::vfs::OpenMode::Read).and_then(|file| {
         let mut bytes = vec![0; file.size()?.min(most) as usize];
@@ -151,10 +154,10 @@ fn read_file(fs: &impl Vfs, path: &str, most: u64) -> crate::Result<Vec<u8>> {
     read.map_err(|e| Error::io("read", path, e))
 }
 
-/// Writes or replaces a file durably. A crash leaves the old one or the new one.
+/// Creates or replaces a file atomically and durably.
 fn write_file(fs: &impl Vfs, dir: &str, name: &str, bytes: &[u8]) -> crate::Result<()> {
     let (path, new) = (join(dir, name), join(dir, &format!("{name}.tmp")));
-    // Left by a crash, if it is there. If it stays, creating it fails.
+    // Remove a temporary file left by a crash. If the removal fails, the creation below reports the error.
     let _ = fs.unlink(&new);
     let written = fs.create(&new).and_then(|file| file.write_at(bytes, 0).and_then(|()| file.sync()));
     written.and_then(|()| fs.rename(&new, &path)).map_err(|e| Error::io("write", &new, e))?;

@@ -1,16 +1,16 @@
-//! An embedded database becomes the first node of a new cluster, in its own directory.
+//! Promotion: converts an embedded database into the first node of a new cluster, in the same directory.
 //!
-//! A store keeps keys and values in another form, so it is built beside the database. Then the two change places. Meanwhile
-//! `CURRENT` holds a note in place of a manifest's name, and nobody can open the directory.
+//! A store encodes keys and values differently, so it is built in a subdirectory and then swapped with the database.
+//! During the swap, `CURRENT` holds a marker instead of a manifest name, so the directory cannot be opened.
 //!
-//! | step | crash after it leaves |
+//! | step | state after a crash following this step |
 //! |---|---|
-//! | a. the store in `nokv-promotion`; a copy of `CURRENT` in `nokv-embedded` | the old database; the next run starts again |
-//! | b. `CURRENT` says [`MOVING_OUT`] | no database; the next run goes on with c |
-//! | c. the old files move to `nokv-embedded` | the same |
-//! | d. `CURRENT` says [`MOVING_IN`] | no database; the next run goes on with e |
-//! | e. the store's files move in | the same |
-//! | f. the store's `CURRENT` replaces the note | the node, with the old database whole in `nokv-embedded` |
+//! | a. build the store in `nokv-promotion`; copy `CURRENT` to `nokv-embedded` | the old database; the next run starts over |
+//! | b. write [`MOVING_OUT`] to `CURRENT` | no usable database; the next run resumes at c |
+//! | c. move the old files to `nokv-embedded` | as after b |
+//! | d. write [`MOVING_IN`] to `CURRENT` | no usable database; the next run resumes at e |
+//! | e. move the store's files in | as after d |
+//! | f. replace the marker with the store's `CURRENT` | the node, with the old database intact in `nokv-embedded` |
 
 use nokv_client::{PAIR_BYTES_MAX, StoreInfo};
 use nokv_core::formats::cluster;
@@ -27,44 +27,46 @@ use super::families::{is_server_metadata, space_of};
 use super::{BATCH_BYTES, BackupError, Progress, Result, create_dir, lock, read_file, sync_dir, write_file};
 use crate::{CfId, Db, Error, IterOptions, Options, StdFs, Version, WriteBatch};
 
-/// The number of the promoted node.
+/// The store id of the promoted node.
 pub const PROMOTED_STORE: u64 = 1;
-/// Where the embedded database is kept, below the directory.
+/// The subdirectory in which promotion keeps the original embedded database.
 pub const EMBEDDED_DIR: &str = "nokv-embedded";
 const NEW_DIR: &str = "nokv-promotion";
 const MOVING_OUT: &[u8] = b"Run nokv cluster promote again: the old files are moving out.\n";
 const MOVING_IN: &[u8] = b"Run nokv cluster promote again: the new files are moving in.\n";
-/// The commit timestamp of all keys: below any that a cluster hands out, whatever its clocks say.
+/// The commit timestamp of all promoted keys. It is below every timestamp that a cluster issues, regardless of its
+/// clocks.
 const COMMIT: Version = Version(1);
-/// What a client counts for a mutation beside its key and value.
+/// The per-mutation overhead that the cluster client adds to key and value when it checks the size limit.
 const MUTATION_BYTES: usize = 32;
 
-/// Makes the closed database in `options.work_dir` node [`PROMOTED_STORE`] of a new cluster, which others can join. The old
-/// database stays in the subdirectory [`EMBEDDED_DIR`].
+/// Converts the closed database in `options.work_dir` into node [`PROMOTED_STORE`] of a new cluster, which other nodes
+/// can join. The original database is kept in the subdirectory [`EMBEDDED_DIR`].
 ///
 /// # Errors
-/// [`BackupError::Unfit`] leaves the database as it was. After other errors, or a crash, call again.
+/// Returns [`BackupError::Unfit`], with the database unchanged, if it is already a node or holds a key that a cluster
+/// cannot store. After any other error or a crash, call this function again to finish.
 pub fn promote(options: &Options, progress: Progress<'_>) -> Result<()> {
     let result = promote_on(&StdFs::new(), options, progress);
     if matches!(result, Ok(()) | Err(BackupError::Unfit(_))) {
-        // Nothing in it is needed, and it does no harm if it stays.
+        // The staging directory is no longer needed, and is harmless if it cannot be removed.
         let _ = std::fs::remove_dir_all(options.work_dir.join(NEW_DIR));
     }
     result
 }
 
-/// [`promote`] on any file system with atomic renames. It leaves empty directories behind.
+/// Like [`promote`], on any file system with atomic renames. Leaves empty staging directories behind.
 ///
 /// # Errors
-/// As [`promote`].
+/// The same as for [`promote`].
 pub fn promote_on<V: Vfs>(fs: &V, options: &Options, progress: Progress<'_>) -> Result<()> {
     let dir = &*options.work_dir.to_string_lossy();
     let (old, tries) = (join(dir, EMBEDDED_DIR), join(dir, NEW_DIR));
     let read_current = || read_file(fs, &join(dir, CURRENT), 1 << 16);
-    // A directory without a database gets no lock file.
+    // Check for a database first, so that no lock file is created in an unrelated directory.
     read_current()?;
     let _lock = lock(fs, dir)?;
-    // ORDER: a run that was killed may have left its note unsynced.
+    // ORDER: a killed run may have left its marker in `CURRENT` unsynced. Make it durable before acting on it.
     sync_dir(fs, dir)?;
     let current = read_current()?;
     if current != MOVING_OUT && current != MOVING_IN {
@@ -94,7 +96,8 @@ pub fn promote_on<V: Vfs>(fs: &V, options: &Options, progress: Progress<'_>) -> 
     Ok(move_files(fs, &new, dir, |name| name == CURRENT)?)
 }
 
-/// Each try builds in a subdirectory with the next number: a [`Vfs`] cannot remove the directories of an earlier one.
+/// The number of the latest attempt. Each attempt builds in a new numbered subdirectory, because a [`Vfs`] cannot
+/// remove directories.
 fn last_try(fs: &impl Vfs, dir: &str) -> crate::Result<u64> {
     Ok(list(fs, dir)?.iter().filter_map(|entry| entry.name.parse::<u32>().ok()).max().map_or(0, u64::from))
 }
@@ -102,7 +105,7 @@ fn last_try(fs: &impl Vfs, dir: &str) -> crate::Result<u64> {
 /// Fills an empty database with the keys of `source`, makes it the only store of a cluster, and closes it.
 fn build<V: Vfs>(source: &Db<V>, db: &Db<V>, progress: Progress<'_>) -> Result<()> {
     let random = || std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), 0).max(1);
-    // Nothing listens yet. The node tells its address when it starts.
+    // The address is a placeholder. The node announces its real address when it starts.
     let options =
         ServerOptions::new(PROMOTED_STORE, ([127, 0, 0, 1], 0).into(), random()).store(String::new());
     let mut store = Store::open(db.clone(), options)?;
@@ -119,7 +122,7 @@ fn build<V: Vfs>(source: &Db<V>, db: &Db<V>, progress: Progress<'_>) -> Result<(
 fn copy<V: Vfs>(source: &Db<V>, db: &Db<V>, progress: Progress<'_>) -> Result<()> {
     let (mut batch, mut row, mut keys) = (WriteBatch::new(), Vec::new(), 0);
     for (name, cf) in source.cfs() {
-        // With expired keys: the Redis server has rows that refer to them.
+        // Include expired keys, because other Redis rows may refer to them.
         let mut iter = source.iter_stored(IterOptions { cf, no_cache: true, ..IterOptions::default() })?;
         iter.rewind()?;
         while let (Some(key), Some(entry)) = (iter.key(), iter.entry()?) {
@@ -154,7 +157,7 @@ fn copy<V: Vfs>(source: &Db<V>, db: &Db<V>, progress: Progress<'_>) -> Result<()
     Ok(())
 }
 
-/// Other files in the directory are the user's, and stay.
+/// Returns whether a directory entry belongs to the storage engine. Other entries are the user's and are not moved.
 fn is_of_engine(name: &str) -> bool {
     matches!(name, "wal" | "tables" | "vlog") || name.starts_with("MANIFEST-")
 }

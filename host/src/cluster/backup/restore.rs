@@ -1,14 +1,15 @@
-//! Restoring a backup: ordinary writes into a cluster without data, which splits and spreads them as it does any others.
+//! Restores a backup with ordinary writes into an empty cluster, which splits and balances the regions as usual.
 //!
-//! | step | an interruption after it leaves |
+//! | step | state after an interruption following this step |
 //! |---|---|
-//! | a. all files of the backup are checked | the cluster as it was |
-//! | b. a mark that names the backup, if the cluster has no data | a cluster that takes only this restore, and gives no backup |
-//! | c. the keys, in batches | the same; the next run writes all of them again |
-//! | d. the mark is deleted | the restored cluster |
+//! | a. verify all files of the backup | the cluster is unchanged |
+//! | b. if the cluster is empty, write a marker that names the backup | the cluster refuses backups and any other restore |
+//! | c. write the keys in batches | as after b; the next run writes all keys again |
+//! | d. delete the marker | the restore is complete |
 //!
-//! Each run writes the mark anew, and its version is the id of the run. Each write of c and d is a transaction that sees this
-//! version. If it arrives after a later run has finished, it conflicts with what that run wrote to the same keys.
+//! The marker fences earlier runs. Each run rewrites it, and its version is the id of the run. Each write of steps c
+//! and d is a transaction that checks this version. A write that arrives after a later run has finished conflicts with
+//! that run's writes to the same keys.
 
 use futures_util::future::try_join_all;
 use nokv_client::space::{RESTORE_MARK, describe};
@@ -23,19 +24,19 @@ use super::shift_expiry::shift_expiry;
 use super::tables::Content;
 use super::{BATCH_BYTES, Backup, BackupError, Backups, Progress, Result, scan};
 
-/// What a key counts for beside its bytes and its value.
+/// The per-row overhead that is added to key and value when a batch is sized.
 const ROW_BYTES: usize = 64;
-/// Writes that are under way together.
+/// The number of batches that are written concurrently.
 const BATCHES: usize = 4;
-/// How often a write begins again: it can meet the last writes of an earlier run.
+/// The maximum number of retries of a batch. A batch can conflict with the last writes of an earlier run.
 const RETRIES: usize = 16;
-/// In a mark, between the name of the backup and the shift of its expiries.
+/// In the restore marker, separates the name of the backup from the offset that is applied to its expiries.
 const SHIFT: &str = ", expiry shift in ms ";
 
-/// Has a restore into this cluster begun and not finished?
+/// Returns whether the cluster holds an unfinished restore.
 ///
 /// # Errors
-/// What the cluster met.
+/// Returns the client's error if the restore marker cannot be read.
 pub fn is_being_restored(client: &Client<impl BlockingNet>) -> nokv_client::Result<bool> {
     Ok(client.wait(client.cluster().get(RESTORE_MARK))?.is_some())
 }
@@ -44,14 +45,15 @@ fn unfinished(mark: &[u8]) -> BackupError {
     BackupError::BeingRestored(String::from_utf8_lossy(mark).into_owned())
 }
 
-/// Refuses a snapshot that shows a part of a backup.
+/// Fails if the snapshot at `at` contains an unfinished restore.
 pub(super) fn check_not_restoring(client: &Client<impl BlockingNet>, at: u64) -> Result<()> {
     let mark = client.wait(client.cluster().get_many_at(at, &[RESTORE_MARK]))?.pop().flatten();
     mark.map_or(Ok(()), |mark| Err(unfinished(&mark.value)))
 }
 
-/// Step b. It is a transaction, so that only one of two different restores begins. Gives the id of the run, and by how much
-/// expiries move. The mark keeps that for later runs: they must write the same keys, though the cluster's clock offset may change.
+/// Writes the restore marker (step b) in a transaction, so that only one of two competing restores starts. Returns the
+/// run id and the offset to apply to expiries. The marker stores that offset, because a later run must write the same
+/// keys even if the cluster's clock offset has changed.
 fn claim(client: &Client<impl BlockingNet>, backup: &Backup) -> Result<(u64, ClockOffset)> {
     let name = format!("backup {} (timestamp {})", backup.number, backup.timestamp);
     let mut txn = client.wait(client.cluster().begin())?;
@@ -71,7 +73,7 @@ fn claim(client: &Client<impl BlockingNet>, backup: &Backup) -> Result<(u64, Clo
     Ok((client.wait(txn.commit())?, ClockOffset(shift_ms)))
 }
 
-/// The shift of expiries in a mark, if it is that of the backup `name`.
+/// Parses the expiry offset from a restore marker. Returns `None` if the marker is not that of the backup `name`.
 fn shift_in(mark: &[u8], name: &str) -> Option<i64> {
     match std::str::from_utf8(mark).ok()?.strip_prefix(name)? {
         "" => Some(0),
@@ -79,7 +81,7 @@ fn shift_in(mark: &[u8], name: &str) -> Option<i64> {
     }
 }
 
-/// Writes a batch, unless another run has taken over: then it gives false.
+/// Writes a batch. Returns false without writing if another run has taken over the restore.
 async fn write_batch(
     client: &Client<impl BlockingNet>,
     run: u64,
@@ -121,10 +123,13 @@ fn next_batch<V: Vfs>(content: &mut Content<'_, V>, shift: ClockOffset) -> Resul
 }
 
 impl<V: Vfs> Backups<V> {
-    /// Writes backup `number` (`None`: the newest) into a cluster without data. The keys get new commit timestamps.
+    /// Restores backup `number`, or the newest backup if `number` is `None`, into an empty cluster. The keys get new
+    /// commit timestamps.
     ///
     /// # Errors
-    /// [`BackupError`]. If writing had begun, [`is_being_restored`] says so: repeat the call.
+    /// Fails as [`Backups::verify`] does, with [`BackupError::HasData`] if the cluster is not empty, and with
+    /// [`BackupError::BeingRestored`] or [`BackupError::TakenOver`] if another restore interferes. If
+    /// [`is_being_restored`] returns true after an error, repeat the call to finish the restore.
     pub fn restore(
         &self,
         client: &Client<impl BlockingNet>,
@@ -144,7 +149,7 @@ impl<V: Vfs> Backups<V> {
             write(client, run, batches)?;
             progress(keys);
         }
-        // ORDER: after every batch was acknowledged.
+        // ORDER: delete the marker only after every batch has been acknowledged.
         write(client, run, vec![vec![delete(RESTORE_MARK)]])?;
         Ok(backup)
     }

@@ -1,4 +1,5 @@
-//! Redis keys on their way into an embedded database, where no row is attached.
+//! Converts Redis data for export to an embedded database, which stores elements and expiries in separate column
+//! families instead of co-locating them with their key.
 
 use nokv_client::space::front::{ELEMENTS, EXPIRIES, SCORES, SYSTEM};
 use nokv_client::{BlockingNet, Bytes, Client, Pair, Span};
@@ -10,17 +11,18 @@ use crate::cluster::redis_rows::{
     COLOCATED, CollectionRef, Expiry, elements_of, homed_kind, name_of, number_of_row,
 };
 
-/// Where the number of the collection stands in a head, and in the value of an expiry.
+/// Byte offsets of the collection number in a collection's header and in the value of an expiry row.
 const NUMBER_IN_HEAD: usize = 8;
 const NUMBER_IN_EXPIRY: usize = 1;
 
-/// Could rows be attached, or values be homed, at this timestamp?
+/// Returns whether the cluster may hold co-located Redis rows at timestamp `at`. The fence key is written before the
+/// first such row.
 pub(super) fn has_fence(client: &Client<impl BlockingNet>, at: u64) -> super::Result<bool> {
     let fence = client.wait(client.cluster().get_many_at(at, &[attached::FENCE.into()]))?;
     Ok(fence.iter().any(Option::is_some))
 }
 
-/// The other rows of a Redis key: its elements, their scores, and its expiry.
+/// Returns the key ranges of the other rows that belong to a Redis key: its elements, their scores and its expiry.
 pub(super) fn rows_of(pair: &Pair) -> Result<Vec<Span>> {
     let (Some((space, key)), Some(value)) = (name_of(&pair.key), &pair.value) else { return Ok(Vec::new()) };
     let span = |start, end| Span { start, end, with_attached: true, ..Span::default() };
@@ -33,7 +35,8 @@ pub(super) fn rows_of(pair: &Pair) -> Result<Vec<Span>> {
     Ok(rows)
 }
 
-/// A row as it would be if nothing were attached. `None` for a hint.
+/// Rewrites a row from the co-located layout to the separate layout. Returns `None` for an expiry index entry, which is
+/// not exported.
 pub(super) fn separated(Pair { mut key, value }: Pair) -> Option<Pair> {
     let mut value = value?;
     if let Some((_, rest)) = attached::split(&key) {
@@ -61,7 +64,7 @@ pub(super) fn separated(Pair { mut key, value }: Pair) -> Option<Pair> {
     Some(Pair { key, value: Some(value) })
 }
 
-/// `bytes` with another number in place of the one that was read `at`.
+/// Returns `bytes` with the 8 bytes at offset `at` replaced by `number`.
 fn replaced(bytes: &[u8], at: usize, number: [u8; 8]) -> Bytes {
     [&bytes[..at], &number, &bytes[at + number.len()..]].concat().into()
 }

@@ -1,11 +1,12 @@
-//! Expiries on their way from one clock to another: each cluster stores them in its own cluster time.
+//! Converts expiries from one clock to another. Each cluster stores expiries in its own cluster time.
 
 use nokv_client::space::front::EXPIRIES;
 use nokv_client::{Bytes, ClockOffset, Value};
 use nokv_core::formats::redis;
 use nokv_proto::attached;
 
-/// Moves the expiry of a row by `shift`. The Redis server's rows about an expiry have it in their keys.
+/// Shifts the expiry of a row by `shift`. Redis expiry rows and expiry index entries hold the time in their keys, which
+/// are rewritten too.
 pub(super) fn shift_expiry(key: Bytes, value: Value, shift: ClockOffset) -> (Bytes, Value) {
     if shift == ClockOffset::default() {
         return (key, value);
@@ -15,7 +16,7 @@ pub(super) fn shift_expiry(key: Bytes, value: Value, shift: ClockOffset) -> (Byt
     } else if let Some(row) = EXPIRIES.strip(&key)
         && let Ok((time, name)) = redis::split_expiry_key(row)
     {
-        // The mark of a hint stays at the end of the name.
+        // The suffix that marks an expiry index entry is part of `name`, so it is preserved.
         [&key[..key.len() - row.len()], &redis::expiry_key(row[0], shift.to_wall(time), name)].concat().into()
     } else {
         key

@@ -1,10 +1,10 @@
-//! The data of a backup: table files of the engine, in the order of their keys.
+//! The data files of a backup: SSTables in the engine's format, in key order.
 //!
 //! ```text
-//! backup-NNNNNN.TTTTTT.sst   one entry for each key of the cluster, as a store has it: under its commit timestamp, with its
-//!                            meta byte, and a `version` of `nokv_formats::cluster` as the value
+//! backup-NNNNNN.TTTTTT.sst   one entry per cluster key, encoded as in a store: the commit timestamp as its version,
+//!                            its meta byte, and a `version` record of `nokv_formats::cluster` as its value
 //! ```
-//! A reader has one table open for each backup of a chain.
+//! A reader keeps one table open for each backup in a chain of incremental backups.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use super::manifest::file_name;
 use super::{Backup, Backups, Result};
 use crate::{CfId, Compression, Error, TableWriter, Version};
 
-/// A table ends after so many bytes of keys and values.
+/// A table is finished once it holds this many bytes of keys and values.
 const TABLE_BYTES: usize = 64 << 20;
 const COMPRESSION: Compression = if cfg!(feature = "lz4") { Compression::Lz4 } else { Compression::None };
 
@@ -43,7 +43,7 @@ impl<'a, V: Vfs> Writer<'a, V> {
         self.backups.table_path(self.backup.number, self.backup.tables.len())
     }
 
-    /// Adds the next key; without a value, as deleted.
+    /// Adds the next key in key order. A `value` of `None` writes a tombstone.
     pub(super) fn add(&mut self, key: &[u8], value: Option<&Value>) -> Result<()> {
         let (what, version, meta) = match value {
             Some(&Value { ref value, expires_at, version, meta, .. }) => {
@@ -71,7 +71,7 @@ impl<'a, V: Vfs> Writer<'a, V> {
         Ok(())
     }
 
-    /// Makes the bytes of all tables durable.
+    /// Finishes and syncs the last table. The caller must still sync the directory.
     pub(super) fn finish(mut self) -> Result<Backup> {
         self.end_table()?;
         Ok(self.backup)
@@ -91,7 +91,7 @@ impl<V: Vfs> Reader<'_, V> {
         self.cursor.as_ref().filter(|cursor| cursor.valid()).map(|cursor| cursor.key().user_key)
     }
 
-    /// To the next key, or to the first one.
+    /// Moves to the next key, or to the first key on the first call.
     fn advance(&mut self) -> crate::Result<()> {
         if let Some(cursor) = &mut self.cursor {
             cursor.next_key()?;
@@ -111,7 +111,7 @@ impl<V: Vfs> Reader<'_, V> {
         Ok(())
     }
 
-    /// The value of its key; `None` if that is deleted.
+    /// The value at the current key, or `None` for a tombstone.
     fn value(&self) -> crate::Result<Option<Value>> {
         let Some(cursor) = &self.cursor else { return Ok(None) };
         let Some(entry) = cursor.entry() else { return Ok(None) };
@@ -129,9 +129,9 @@ impl<V: Vfs> Reader<'_, V> {
     }
 }
 
-/// The snapshot that a backup stands for: its own tables over those of the backups that it needs.
+/// Iterates over a backup's snapshot by merging its tables with those of the backups that it depends on.
 pub(super) struct Content<'a, V: Vfs> {
-    /// Newest first.
+    /// One reader per backup in the chain, newest first.
     readers: Vec<Reader<'a, V>>,
     keys: u64,
 }
@@ -144,7 +144,7 @@ impl<V: Vfs> Content<'_, V> {
     pub(super) fn next(&mut self) -> crate::Result<Option<(Bytes, Value)>> {
         loop {
             let heads = self.readers.iter().filter_map(|reader| Some((reader.key()?, reader)));
-            // Of equal keys this is the first one.
+            // Among equal keys, `min_by_key` returns the first, which is from the newest backup.
             let Some((key, newest)) = heads.min_by_key(|(key, _)| *key) else { break };
             let (key, value) = (Bytes::copy_from_slice(key), newest.value()?);
             for reader in self.readers.iter_mut().filter(|reader| reader.key() == Some(&key[..])) {

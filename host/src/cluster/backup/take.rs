@@ -1,12 +1,12 @@
-//! Taking a backup: one scan of the cluster at a timestamp that is held.
+//! Takes a backup with one scan of the cluster at a pinned snapshot.
 //!
-//! An incremental backup walks the backup before it beside the scan, and stores the difference. So it needs no history in the
-//! cluster, and it checks the files that it builds on.
+//! An incremental backup reads the previous backup alongside the scan and stores the difference. It therefore needs no
+//! old MVCC versions in the cluster, and it verifies the files that it depends on.
 //!
-//! | step | crash after it leaves |
+//! | step | state after a crash following this step |
 //! |---|---|
-//! | a. the tables, synced with their directory | files that no manifest names: the next backup removes them |
-//! | b. the manifest, by a rename | a finished backup |
+//! | a. write the tables; sync them and their directory | unreferenced files, which the next backup removes |
+//! | b. rename the manifest into place | the backup is complete |
 
 use nokv_client::{BlockingNet, Client, Pair, Span};
 use nokv_core::vfs::{Vfs, join};
@@ -18,22 +18,25 @@ use super::tables::{Content, Writer};
 use super::{Backup, BackupError, Backups, Progress, Result, create_dir, lock, scan, sync_dir};
 use crate::Error;
 
-/// The most backups that one restore reads side by side. The next backup is a full one.
+/// The maximum length of a chain of backups, all of which a restore reads at once. The next backup is then a full one.
 const CHAIN_MAX: usize = 64;
 
 impl<V: Vfs> Backups<V> {
-    /// Adds a backup of the cluster as it is now: an incremental one, unless it is the first, or the last 63 were incremental.
+    /// Backs up the current state of the cluster. The backup is incremental, unless it is the first or the last 63 were
+    /// incremental.
     ///
     /// # Errors
-    /// [`BackupError`]. Earlier backups stay as they are, and the call can be repeated.
+    /// Returns [`BackupError::OtherCluster`] if the directory belongs to another cluster,
+    /// [`BackupError::BeingRestored`] during a restore, and otherwise the cluster's or the file system's error. Earlier
+    /// backups are unaffected, and the call can be repeated.
     pub fn take(&self, client: &Client<impl BlockingNet>, progress: Progress<'_>) -> Result<Backup> {
         self.add(client, false, progress)
     }
 
-    /// Adds a backup that needs no earlier one.
+    /// Takes a full backup, which depends on no earlier one.
     ///
     /// # Errors
-    /// As [`Backups::take`].
+    /// The same as for [`Backups::take`].
     pub fn take_full(&self, client: &Client<impl BlockingNet>, progress: Progress<'_>) -> Result<Backup> {
         self.add(client, true, progress)
     }
@@ -54,7 +57,7 @@ impl<V: Vfs> Backups<V> {
             Ok(last) if last.cluster != cluster || last.timestamp >= at => {
                 return Err(BackupError::OtherCluster);
             }
-            // Also the way to go on after damage.
+            // A full backup ignores errors in the previous one, so backups can resume after corruption.
             _ if is_full => None,
             Ok(last) => (self.chain(&last)?.len() < CHAIN_MAX).then_some(last),
             Err(BackupError::NoBackup(_)) => None,
@@ -69,7 +72,7 @@ impl<V: Vfs> Backups<V> {
         let backup = Backup { clock_offset_ms: client.cluster().clock_offset().0, ..backup };
         let before = base.map_or(Ok(Content::empty()), |base| self.content(&base))?;
         let backup = self.write_difference(client, backup, before, progress)?;
-        // ORDER: the names of the tables are durable before the manifest names them.
+        // ORDER: the tables' directory entries are durable before the manifest refers to them.
         sync_dir(&self.fs, &self.dir)?;
         self.write_manifest(&backup)?;
         Ok(backup)
@@ -99,14 +102,15 @@ impl<V: Vfs> Backups<V> {
             if value.version > since {
                 tables.add(&key, Some(&value))?;
             } else if old_version < Some(value.version) {
-                // Below level 4, a client of NoKV 0.7 can commit under the last backup. The scan left the value out.
+                // Below cluster version 4, a NoKV 0.7 client can commit below the previous backup's timestamp. The scan
+                // omitted that value, so fetch it.
                 let stored = client.wait(client.cluster().stored(at, std::slice::from_ref(&key)))?.pop();
                 let Some(stored) = stored.filter(|stored| !stored.deleted) else {
                     return tables.add(&key, None);
                 };
                 tables.add(&key, Some(&stored))?;
             } else if old_version > Some(value.version) {
-                // The cluster's past is not the one that was backed up: its disks were set back.
+                // The key is older than in the previous backup, so the cluster's disks were rolled back.
                 return Err(BackupError::OtherCluster);
             }
             keys += 1;

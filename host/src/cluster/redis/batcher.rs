@@ -1,8 +1,9 @@
-//! Batches of clients on their way to leaders. Those that wait for the same region share a program, and so one round of Raft.
+//! Forwards clients' command batches to region leaders. Batches queued for the same region are combined into one
+//! coprocessor request, and so share one Raft round trip.
 //!
-//! 1. Reads have a lane of their own: they wait for no lock, and their replies are not stored.
-//! 2. A client has one batch at most, so `maxclients` bounds the queues.
-//! 3. A writing batch that meets a lock waits outside its lane. Then the server sends it again.
+//! 1. Reads have their own queue per region: they never wait for a lock, and their replies are not stored.
+//! 2. A client has at most one batch in flight, so `maxclients` bounds the queues.
+//! 3. A write batch that encounters a lock waits outside its queue. The server then sends it again.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -21,17 +22,17 @@ use super::layout::Layout;
 use super::messages;
 use super::outage::Outage;
 
-/// Commands and bytes of one program.
+/// The maximum number of commands in one coprocessor request. `PROGRAM_BYTES_MAX` limits its size.
 pub(super) const COMMANDS_MAX: usize = 1024;
 pub(super) const PROGRAM_BYTES_MAX: usize = 512 << 10;
-/// What a batch takes in a program beside its own bytes.
+/// The framing overhead of one batch in a coprocessor request.
 const FRAME_BYTES: usize = 8;
-/// Programs of a lane that are under way: one gets its timestamp while the other is replicated.
+/// Concurrent requests per queue: one can fetch its timestamp while the other is being replicated.
 const IN_FLIGHT_MAX: usize = 2;
-/// After a store declined a whole program, as those of an earlier release do, none is sent for so long.
+/// Forwarding is disabled for this long after a store declines a whole request, as stores of earlier releases do.
 const PAUSE_MS: u64 = 1000;
 
-/// A region, and whether the batches may write.
+/// Identifies a queue: the region id, and whether its batches may write.
 type QueueId = (u64, bool);
 type ReplySender = oneshot::Sender<Result<Report>>;
 
@@ -47,7 +48,7 @@ struct Queue {
     running: usize,
 }
 
-/// See the module.
+/// Queues command batches per region, and sends them to the leaders as coprocessor requests.
 pub(super) struct Batcher<N: Net> {
     client: Client<N>,
     outage: Outage,
@@ -74,12 +75,12 @@ impl<N: BlockingNet> Batcher<N> {
         })
     }
 
-    /// Do the stores run programs, for all that is known?
+    /// Returns false while forwarding is disabled because a store recently declined a request.
     pub(super) fn is_enabled(&self) -> bool {
         self.paused_until_ms.load(Ordering::Relaxed) <= self.client.cluster().net().now_ms()
     }
 
-    /// Queues a batch that has the cluster's key `key`.
+    /// Queues a batch and returns a future for its result. `key` is the cluster key by which the request is routed.
     pub(super) fn send(
         self: &Arc<Self>,
         queue_id: QueueId,
@@ -103,7 +104,7 @@ impl<N: BlockingNet> Batcher<N> {
             let key = waiters[0].key.clone();
             let (batches, senders): (Vec<_>, Vec<_>) =
                 waiters.into_iter().map(|w| (w.batch, w.sender)).unzip();
-            // The server may have ended.
+            // Ignore send errors: the Redis server may have shut down.
             match self.run(key, queue_id.1, batches).await {
                 Ok(reports) => self.deliver(queue_id.1, senders, reports),
                 Err(error) => senders.into_iter().for_each(|sender| drop(sender.send(Err(error.clone())))),
@@ -114,7 +115,8 @@ impl<N: BlockingNet> Batcher<N> {
     fn deliver(&self, writes: bool, senders: Vec<ReplySender>, reports: Vec<RedisReport>) {
         let mut locked = BTreeMap::<Bytes, Vec<ReplySender>>::new();
         for (sender, mut report) in senders.into_iter().zip(reports) {
-            // A reader gets past a lock in a transaction. A writer would wait there, and the whole server with it.
+            // A locked read falls back to a transaction, which reads past the lock. A locked write waits here, because
+            // waiting in a transaction would block the whole server.
             let waits = writes && !report.lock.is_empty();
             report.declined &= !waits;
             if waits && report.replies.is_empty() {
@@ -137,7 +139,7 @@ impl<N: BlockingNet> Batcher<N> {
         }
     }
 
-    /// The batches of the next program, at least one; `None` ends the task that asks.
+    /// Dequeues the batches for the next request, at least one. `None` tells the sending task to exit.
     fn next_program(&self, queue_id: QueueId) -> Option<Vec<Waiter>> {
         let mut queues = self.queues.lock();
         let queue = queues.get_mut(&queue_id)?;

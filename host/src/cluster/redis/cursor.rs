@@ -1,4 +1,4 @@
-//! A cursor of the Redis server over pages of the cluster's rows.
+//! Adapts paged cluster scans to the Redis server's cursor interface.
 
 use std::sync::Arc;
 
@@ -9,22 +9,22 @@ use nokv_redis::store::backend::{Cursor, Stored, Table};
 
 use super::layout::Layout;
 
-/// Keys of the cluster with their values; none is deleted.
+/// One page of a scan: cluster keys with their values, without tombstones.
 type Page = Vec<(Bytes, Value)>;
 
-/// See the module.
+/// A cursor over one Redis table that fetches pages on demand.
 pub(super) struct PageCursor<F> {
     next_page: F,
     layout: Arc<Layout>,
     table: Table,
-    /// Bytes before each key of the front.
+    /// The length of the prefix that is stripped from a cluster key to get the table's key.
     skip: usize,
     page: std::vec::IntoIter<(Bytes, Value)>,
     current: Option<(Bytes, Value)>,
 }
 
 impl<F: FnMut() -> Result<Option<Page>> + Send + 'static> PageCursor<F> {
-    /// Over pages of a table, until `next_page` gives none.
+    /// Creates a cursor that calls `next_page` until it returns `None`.
     pub(super) fn over(layout: Arc<Layout>, table: Table, skip: usize, next_page: F) -> Box<dyn Cursor> {
         Box::new(Self { next_page, layout, table, skip, page: Vec::new().into_iter(), current: None })
     }
@@ -44,7 +44,7 @@ impl<F: FnMut() -> Result<Option<Page>> + Send> Cursor for PageCursor<F> {
 
     fn key(&self) -> &[u8] {
         let Some((key, _)) = &self.current else { return &[] };
-        // A hint stands for its row.
+        // An expiry index entry is presented under the key of the expiry row that it points to.
         let key = if self.table == Table::Expiries { attached::owner(key) } else { key };
         key.get(self.skip..).unwrap_or_default()
     }
@@ -52,7 +52,8 @@ impl<F: FnMut() -> Result<Option<Page>> + Send> Cursor for PageCursor<F> {
     fn entry(&self) -> Result<Stored> {
         let on_nothing = || Error::InvalidArgument("a cursor that stands on nothing".to_owned());
         let (_, value) = self.current.as_ref().ok_or_else(on_nothing)?;
-        // A walk over keys meets any number of collections, and uses none.
+        // Do not cache home keys during a scan of Redis keys: it passes any number of collections and accesses none of
+        // their rows.
         Ok(self.layout.open(self.table, self.key(), value.clone(), !matches!(self.table, Table::Keys(_))))
     }
 

@@ -1,6 +1,7 @@
-//! Redis commands as the programs of a store: the rows of one region are the backend of the command code.
+//! The Redis coprocessor: executes Redis commands at a region's leader, with the region's rows as the storage backend.
 //!
-//! The table `System` is out of reach here. A command that needs it leaves work for later, and only a server can do that.
+//! The table `System` is not accessible here. Commands that need it schedule deferred work, which only a gateway can
+//! do.
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -21,15 +22,15 @@ use super::cursor::PageCursor;
 use super::layout::Layout;
 use super::messages;
 
-/// Rows of the first page of a scan. Each next page has twice as many.
+/// The number of rows in the first page of a scan. Each further page is twice as large.
 const FIRST_PAGE: usize = 4;
 
 thread_local! {
-    /// Kept between programs only because it takes time to make one.
+    /// The command executor, cached between requests only because it is expensive to create.
     static RUNNER: RefCell<Option<Runner>> = const { RefCell::new(None) };
 }
 
-/// Runs the programs of Redis servers.
+/// The coprocessor that executes batches of Redis commands sent by gateways.
 #[derive(Debug)]
 pub struct Commands;
 
@@ -43,7 +44,8 @@ impl Evaluator for Commands {
             return None;
         }
         let mut runner = RUNNER.take().or_else(|| Runner::new().ok())?;
-        // A bug in one command must not end this store, and then each one that the program is sent to next.
+        // Catch panics: a bug in one command must not crash this store, and then every store at which the request is
+        // retried.
         let ran = catch_unwind(AssertUnwindSafe(|| run_batches(&mut runner, program, start, rows))).ok()?;
         RUNNER.set(Some(runner));
         ran
@@ -83,13 +85,14 @@ fn run_batches(
 
 struct ProgramState {
     rows: Option<CoprocessorRows>,
-    /// The command under way asked for something that it did not get.
+    /// The current command needed data that is not available here, so it must be rerun as a transaction.
     has_missed: bool,
-    /// Hints that lie in other regions.
+    /// Changes to expiry index entries in other regions. They are returned to the gateway, which writes them.
     hints: Vec<RedisHint>,
 }
 
-/// The rows of a region as a backend. Nobody else writes while a program runs, so every condition holds.
+/// A Redis storage backend over one region's rows. There are no concurrent writes during a coprocessor request, so
+/// conflict checks always pass.
 #[derive(Clone)]
 struct Region {
     state: Arc<Mutex<ProgramState>>,
@@ -116,7 +119,8 @@ const fn reach(table: Table) -> std::result::Result<Table, NeedsTransaction> {
     if matches!(table, Table::System) { Err(NeedsTransaction) } else { Ok(table) }
 }
 
-/// The ranges of other tables have attached rows or hints among their own.
+/// Allows range access only to elements and scores. Ranges of the other tables are interleaved with co-located rows or
+/// expiry index entries.
 const fn reach_range(table: Table) -> std::result::Result<Table, NeedsTransaction> {
     if matches!(table, Table::Elements | Table::Scores) { Ok(table) } else { Err(NeedsTransaction) }
 }
@@ -178,7 +182,7 @@ impl Backend for Region {
             for range in changes.ranges() {
                 let (span, _) =
                     self.layout.span(reach_range(range.table)?, &range.lower, range.upper.as_deref())?;
-                // Without a limit a page is the whole range, or passes the budget.
+                // Without a row limit, a partial page means that the range exceeds the request's budget.
                 let page = rows.scan((span.start, span.end), false, usize::MAX)?;
                 if page.rest.is_some() {
                     return Err(NeedsTransaction);

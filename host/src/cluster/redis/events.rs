@@ -1,10 +1,14 @@
-//! News between Redis servers, by way of the board at the leader of the control region.
+//! Carries events (such as Pub/Sub messages) between Redis gateways, through the message bus at the leader of the
+//! control region. On the wire the bus is called `board`, and is identified by the leader's term.
 //!
-//! 1. A server numbers its notices, and a listener takes each number once and in order.
-//! 2. A board ends with its leader. So a server keeps what it posted for [`REPOST_MS`], and posts it again on the next board.
-//! 3. Nothing is stored on disk. News is lost for a server that falls far behind, and when more waits than [`OUTBOX_BYTES_MAX`].
-//! 4. The board also tells when rows may be attached: while all stores and all running servers know them. A new board may
-//!    lack servers of the last one, so the first such row waits until they have gathered.
+//! 1. A gateway numbers its events. A receiver accepts each number once and in order.
+//! 2. The bus is lost when the leader changes. A gateway therefore keeps sent events for [`REPOST_MS`], and resends
+//!    them to the next bus.
+//! 3. Nothing is stored on disk. Events are lost if a receiver falls far behind, or if more than [`OUTBOX_BYTES_MAX`]
+//!    are queued.
+//! 4. The bus's member list also decides when rows may be co-located: only while all stores and all running gateways
+//!    support that. A new bus may not list every gateway yet, so the first co-located row waits until they have had
+//!    time to register.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
@@ -21,32 +25,32 @@ use tokio::sync::{Notify, mpsc};
 use super::layout::Layout;
 use super::messages;
 
-/// A notice that a live board has had for so long has reached all listeners.
+/// An event that has been on a live bus for this long is assumed to have reached all receivers.
 const REPOST_MS: u64 = 3000;
-/// Bytes of notices that a server keeps, and what each takes beside its body.
+/// The memory limit for a gateway's outgoing events. Each event counts as its body plus `NOTICE_BYTES`.
 const OUTBOX_BYTES_MAX: usize = 64 << 20;
 const NOTICE_BYTES: usize = 64;
-/// A post takes no further notice from this size on.
+/// A batch of outgoing events is closed once it reaches this size.
 const POST_BYTES: usize = 1 << 20;
-/// The largest notice.
+/// The maximum size of one event. Larger events are dropped.
 const BODY_BYTES_MAX: usize = 8 << 20;
-/// Answers of the board that wait for the server's thread.
+/// The maximum number of bus responses queued for the Redis server's thread.
 const ANSWERS_MAX: usize = 16;
-/// Members of the old board have so long to come to a new one.
+/// The time that gateways have to register with the new bus after a leader change.
 const GATHER_MS: u64 = 3000;
-/// A region begins in term 1 without a leader, so no board came before this one.
+/// The term of the first possible bus. A region starts in term 1 without a leader, so no bus precedes this one.
 const FIRST_BUS_TERM: u64 = 2;
-/// How long the last number of a sender that is gone is remembered.
+/// How long the last sequence number of a silent sender is remembered.
 const SENDER_MS: u64 = 600_000;
-/// The pause after a failure, and between two warnings.
+/// The backoff after a failed request, and the minimum interval between two warnings.
 const PAUSE_MS: u64 = 1000;
-/// How long one try to prepare the cluster for attached rows may take.
+/// The timeout of one attempt to enable co-located rows in the cluster.
 const ALLOW_MS: u64 = 2000;
 
 #[derive(Default)]
 struct Outbox {
     board: u64,
-    /// What this board has, with the time when it took it; then what it does not have.
+    /// Events that the current bus has accepted, each with the time of acceptance. `waiting` holds the unsent events.
     posted: VecDeque<(u64, Notice)>,
     waiting: VecDeque<Notice>,
     bytes: usize,
@@ -56,7 +60,8 @@ struct Outbox {
 }
 
 impl Outbox {
-    /// `board` has answered.
+    /// Handles a response from the bus of term `board`: requeues the sent events if that bus is new, and drops events
+    /// older than `REPOST_MS`.
     fn follow(&mut self, board: u64, now_ms: u64) {
         if board > self.board {
             self.board = board;
@@ -71,7 +76,7 @@ impl Outbox {
         self.bytes -= self.posted.pop_front().map_or(0, |(_, notice)| NOTICE_BYTES + notice.body.len());
     }
 
-    /// The next post; `None` ends the task that asks.
+    /// Returns the next batch of events to send. `None` tells the sending task to exit.
     fn next_post(&mut self) -> Option<Post> {
         self.is_posting = !self.waiting.is_empty();
         let mut bytes = 0;
@@ -84,7 +89,7 @@ impl Outbox {
     }
 }
 
-/// What the server and the tasks that post and listen share.
+/// State shared by the Redis server and the tasks that send and receive events.
 struct Shared<N: Net> {
     cluster: Cluster<N>,
     id: u64,
@@ -92,11 +97,11 @@ struct Shared<N: Net> {
     outbox: Mutex<Outbox>,
     member_info: Mutex<Bytes>,
     member_info_changed: Notify,
-    /// Closed when the server is gone: the tasks end then.
+    /// Passes bus responses to the Redis server. The background tasks exit when this channel closes.
     answers: mpsc::Sender<Heard>,
 }
 
-/// See the module.
+/// A gateway's connection to the cluster's message bus.
 pub(super) struct EventBus<N: Net> {
     shared: Arc<Shared<N>>,
     answers: Arc<tokio::sync::Mutex<mpsc::Receiver<Heard>>>,
@@ -111,7 +116,7 @@ impl<N: Net> EventBus<N> {
         Self { shared, answers: Arc::new(receiver.into()) }
     }
 
-    /// The first call begins to listen.
+    /// Sets this gateway's member info. The first call starts the task that receives events.
     pub(super) fn register(&self, card: &Card) {
         let old = std::mem::replace(&mut *self.shared.member_info.lock(), messages::write_member_info(card));
         if old.is_empty() {
@@ -179,7 +184,8 @@ impl<N: Net> Shared<N> {
                 }
                 Err(_) if self.answers.is_closed() => return,
                 Err(error) => {
-                    // A store of an earlier release has no board, and a token may not reach it.
+                    // Drop the events if retrying cannot help: stores of earlier releases have no bus, and a token may
+                    // lack access to it.
                     if matches!(error, ClusterError::Invalid(_) | ClusterError::Denied { .. }) {
                         let outbox = &mut *self.outbox.lock();
                         (outbox.posted, outbox.waiting, outbox.bytes) = Default::default();
@@ -190,7 +196,8 @@ impl<N: Net> Shared<N> {
         }
     }
 
-    /// Does the fence exist? It is written only when all members are known.
+    /// Returns whether the fence key that enables co-located rows exists. Writes that key if all gateways have had time
+    /// to register.
     async fn allow(&self, has_gathered: bool) -> Result<bool, ClusterError> {
         if has_gathered {
             self.cluster.allow_attached().await.map(|()| true)
@@ -223,7 +230,7 @@ impl<N: Net> Shared<N> {
             let (level, heard) = (heard.level, inbox.take(heard, now_ms));
             let is_known = level >= attached::LEVEL && inbox.members.values().all(|(_, knows)| *knows);
             if is_known && !is_allowed && asks_at_ms <= now_ms {
-                // News must not wait long for a region that is down.
+                // Use a timeout, so that an unavailable region does not delay event delivery for long.
                 let (allow, pause) =
                     (pin!(self.allow(inbox.has_gathered(now_ms))), pin!(self.cluster.net().sleep(ALLOW_MS)));
                 (is_allowed, asks_at_ms) = match select(allow, pause).await {
@@ -239,26 +246,26 @@ impl<N: Net> Shared<N> {
     }
 }
 
-/// What a listener knows.
+/// The receiving side's state: its position on the bus, and the known senders and members.
 #[derive(Default)]
 struct Inbox {
     position: Listen,
-    /// It has passed what was posted before it came.
+    /// Whether the receiver has skipped all events that were sent before it subscribed.
     has_caught_up: bool,
-    /// The last number of each sender, and when that came.
+    /// For each sender, the last sequence number and the time at which it arrived.
     senders: BTreeMap<u64, (u64, u64)>,
-    /// Each with whether it can read attached rows.
+    /// The member info of each gateway, and whether that gateway can read co-located rows.
     members: BTreeMap<u64, (Card, bool)>,
     gathers_until_ms: u64,
 }
 
 impl Inbox {
-    /// Have the members of earlier boards had time to come?
+    /// Returns whether the gateways of earlier terms have had time to register with the current bus.
     const fn has_gathered(&self, now_ms: u64) -> bool {
         self.position.board == FIRST_BUS_TERM || self.gathers_until_ms <= now_ms
     }
 
-    /// What is new in an answer; `None` while it catches up.
+    /// Extracts the member list and the new events from a bus response. Returns `None` while still skipping old events.
     fn take(&mut self, heard: v1::Heard, now_ms: u64) -> Option<Heard> {
         let v1::Heard { board, next, more, notices, members_version, members, .. } = heard;
         if board != self.position.board {

@@ -1,16 +1,17 @@
-//! Hints: they tell servers when to look at an attached expiry. No reply depends on them.
+//! Maintains the expiry index. Its entries are ordered by time, and tell gateways when to check an expiry row that is
+//! co-located with its key. The index serves only background deletion: no reply depends on it.
 //!
-//! A transaction writes its hints itself, and so does a leader whose region holds them. Other leaders report them, and the server
-//! writes them here, many at a time, after its reply.
+//! A transaction writes its own index entries, as does a leader whose region holds them. Other leaders return the
+//! entries to the gateway, which writes them here in batches, after replying to its client.
 //!
-//! | step | if the server dies after it, or never gets the answer |
+//! | step | if the gateway dies after this step, or never gets the response |
 //! |---|---|
-//! | a. the key and its attached expiry, in one write | No hint. Reads hide the key in time, and remove it. Once the expiry is older than the history, the sweep reports its region, and any server writes the hint |
-//! | b. the hint | Any server removes the key in time |
-//! | c. the key loses this expiry, with its row | A hint without a row. The server that meets it deletes it, and nothing else |
-//! | d. the hint is deleted | Nothing is left |
+//! | a. write the key and its co-located expiry row atomically | There is no index entry. Reads still hide and delete the expired key. Once the expiry is older than the GC lifetime, garbage collection reports the region, and any gateway writes the entry |
+//! | b. write the index entry | Any gateway deletes the key on time |
+//! | c. change or remove the expiry, and delete its row | The index entry is stale. The gateway that finds it deletes only the entry |
+//! | d. delete the index entry | Nothing is left over |
 //!
-//! Hints that overtake each other, or find the queue full, leave the state after a or c.
+//! Index updates that are reordered, or dropped because the queue is full, leave the same state as after step a or c.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,30 +26,31 @@ use parking_lot::Mutex;
 use super::layout::Read;
 use crate::cluster::redis_rows::Expiry;
 
-/// Bytes of the hints that wait, and what each takes beside its key.
+/// The memory limit for queued index updates. Each update counts as its key plus `ENTRY_BYTES`.
 const QUEUE_BYTES_MAX: usize = 32 << 20;
 const ENTRY_BYTES: usize = 64;
-/// A write takes no further hint from this size on.
+/// A batch of index updates is closed once it reaches this size.
 const WRITE_BYTES: usize = 512 << 10;
-/// The pause after a write that had room for more, and after one that failed.
+/// The delay for collecting more updates when less than a full batch is queued. `RETRY_MS` is the backoff after a
+/// failed write.
 const GATHER_MS: u64 = 20;
 const RETRY_MS: u64 = 1000;
-/// How long a server that stops waits for its hints.
+/// How long a gateway that is shutting down waits for queued index updates to be written.
 const DRAIN_MS: u64 = 2000;
 
 #[derive(Default)]
 struct Queue {
-    /// Whether each hint is to exist. It stays here until that is written.
+    /// Pending updates: for each index key, whether the entry should exist. An update stays here until it is written.
     wanted: BTreeMap<Bytes, bool>,
     bytes: usize,
     is_writing: bool,
     is_searching: bool,
-    /// The earliest time of each space that got a hint since the server last asked.
+    /// For each Redis space, the earliest expiry among the index entries written since the server last asked.
     written: BTreeMap<u8, u64>,
 }
 
 impl Queue {
-    /// The next write; `None` ends the task that asks.
+    /// Returns the next batch of updates. `None` tells the writer task to exit.
     fn next_write(&mut self) -> Option<Vec<Mutation>> {
         let mut bytes = 0;
         let fit = self.wanted.iter().take_while(|(key, _)| {
@@ -79,7 +81,7 @@ impl Queue {
     }
 }
 
-/// See the module.
+/// The gateway's asynchronous writer of expiry index entries.
 pub(super) struct ExpiryIndex<N: Net> {
     cluster: Cluster<N>,
     queue: Arc<Mutex<Queue>>,
@@ -96,7 +98,7 @@ impl<N: Net> ExpiryIndex<N> {
         Self { cluster, queue: Arc::default() }
     }
 
-    /// Has a hint written or deleted soon.
+    /// Queues a write (`exists`) or delete of an index entry. The update is dropped if the queue is full.
     pub(super) fn want(&self, key: &[u8], exists: bool) {
         let queue = &mut *self.queue.lock();
         if let Some(wanted) = queue.wanted.get_mut(key) {
@@ -110,19 +112,20 @@ impl<N: Net> ExpiryIndex<N> {
         }
     }
 
-    /// The hints of a transaction for which an older write waits. It may come later, so they are to be wanted after the commit.
+    /// Returns a transaction's index updates whose keys also have an older queued update. The older update may be
+    /// applied later, so the caller must queue these again after the commit.
     pub(super) fn waiting(&self, mutations: &[Mutation]) -> Vec<(Bytes, bool)> {
         let wanted = &self.queue.lock().wanted;
         let entries = mutations.iter().filter(|entry| wanted.contains_key(&entry.key));
         entries.map(|entry| (entry.key.clone(), entry.kind() == MutationKind::Put)).collect()
     }
 
-    /// The spaces that got hints since the last call, each with the earliest time.
+    /// Returns the Redis spaces that got index entries since the last call, each with its earliest expiry.
     pub(super) fn take_written(&self) -> Vec<(u8, u64)> {
         std::mem::take(&mut self.queue.lock().written).into_iter().collect()
     }
 
-    /// Waits until all hints are written, for [`DRAIN_MS`] at most.
+    /// Waits up to [`DRAIN_MS`] for all queued updates to be written.
     pub(super) async fn drain(&self) {
         let net = self.cluster.net();
         let end_ms = net.now_ms() + DRAIN_MS;
@@ -136,7 +139,7 @@ impl<N: Net> ExpiryIndex<N> {
             let Some(entries) = self.queue.lock().next_write() else { return };
             match self.cluster.write(entries.clone()).await {
                 Ok(_) => self.queue.lock().note_written(&entries),
-                // The server is gone.
+                // The gateway has been dropped, so stop retrying.
                 Err(_) if Arc::strong_count(&self.queue) == 1 => return,
                 Err(error) => {
                     tracing::debug!(%error, "hints of expiries wait");
@@ -149,13 +152,14 @@ impl<N: Net> ExpiryIndex<N> {
         }
     }
 
-    /// Gives each hint in a page of the order of expiry the value of its row. One without a row is left out, and deleted.
+    /// Replaces the value of each index entry in a scanned page with the value of its expiry row. Entries without a row
+    /// are removed from the page and queued for deletion.
     pub(super) fn resolve(&self, pairs: &mut Vec<Pair>, read: Read<'_>) -> Result<()> {
         let entries: Vec<&mut Pair> = pairs.iter_mut().filter(|pair| attached::is_hint(&pair.key)).collect();
         let rows = entries.iter().map(|entry| Ok(Expiry::of(&attached::owner(&entry.key)[1..])?.colocated));
         let rows = read(&rows.collect::<Result<Vec<_>>>()?)?;
         for (entry, row) in entries.into_iter().zip(rows) {
-            // What waits is newer than this page.
+            // A queued update is newer than this page, so do not override it.
             if row.is_none() && !self.queue.lock().wanted.contains_key(&entry.key) {
                 self.want(&entry.key, false);
             }
@@ -165,7 +169,7 @@ impl<N: Net> ExpiryIndex<N> {
         Ok(())
     }
 
-    /// Writes the hints of expiries that are over in the regions that report one, in the background.
+    /// Starts a background scan of the regions that report overdue expiries, and writes the missing index entries.
     pub(super) fn find_lost(&self) {
         if std::mem::replace(&mut self.queue.lock().is_searching, true) {
             return;

@@ -1,9 +1,13 @@
-//! Where the tables of the Redis server lie in a cluster. The command code does not see which rows are attached.
+//! Maps the Redis server's tables to cluster keys, and hides from the command code which rows are co-located.
 //!
-//! 1. A transaction reads a value that names a collection before its rows, and so learns their home.
-//! 2. An expiry has exactly one row, written with its key. If that row is attached, the order of expiry has only a hint: see
-//!    [`super::expiry_index`].
-//! 3. A collection that lies apart has its expiry apart. Servers of earlier releases can change it, and must find that row.
+//! A collection's *home* is the Redis key that its co-located rows are stored next to.
+//!
+//! 1. A transaction reads a value that refers to a collection before it accesses the collection's rows, and so learns
+//!    the home.
+//! 2. An expiry has exactly one row, written together with its key. If that row is co-located, the time-ordered expiry
+//!    table holds only an index entry: see [`super::expiry_index`].
+//! 3. A collection that is not co-located has no co-located expiry either. Gateways of earlier releases can modify such
+//!    a collection, and must find its expiry row.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,15 +24,15 @@ use parking_lot::Mutex;
 
 use crate::cluster::redis_rows::{COLOCATED, CollectionRef, Expiry, HOMED_KIND, homed_kind, number_of_row};
 
-/// The longest key of an element or a score that fits behind any home.
+/// The longest element or score key that still fits the engine's key limit when prefixed with the longest home key.
 const ROW_BYTES_MAX: usize = 65_000;
-// Two bytes of spaces, the tag, and one more byte for a bound.
+// The 4 extra bytes are two key space prefixes, the row tag, and one byte for a range bound.
 const _: () = assert!(HOME_BYTES_MAX + MARK.len() + ROW_BYTES_MAX + 4 <= KEY_BYTES_MAX);
 
-/// Reads keys of the cluster, expired ones included.
+/// A callback that reads cluster keys, including expired values.
 pub(super) type Read<'a> = &'a mut dyn FnMut(&[Bytes]) -> Result<Vec<Option<Value>>>;
 
-/// The space of a table, and the byte before its keys if it shares that space.
+/// Returns a table's key space, and the prefix byte of its keys if it shares that space with other tables.
 fn space_of(table: Table) -> Result<(Space, Option<u8>)> {
     Ok(match table {
         Table::Keys(0) => (Space::of_family(nokv_db::CfId::DEFAULT)?, None),
@@ -40,7 +44,7 @@ fn space_of(table: Table) -> Result<(Space, Option<u8>)> {
     })
 }
 
-/// The cluster's key for a row that is not attached.
+/// Returns the cluster key of a row that is not co-located.
 pub(super) fn key_of(table: Table, key: &[u8]) -> Result<Bytes> {
     let (space, shared) = space_of(table)?;
     Ok(match shared {
@@ -49,7 +53,7 @@ pub(super) fn key_of(table: Table, key: &[u8]) -> Result<Bytes> {
     })
 }
 
-/// Can this key of an element or a score be stored?
+/// Returns whether an element or score key is short enough to be stored. The limit applies only to co-located rows.
 pub(super) fn fits(row: &[u8]) -> bool {
     row.len() <= ROW_BYTES_MAX || number_of_row(row).is_none()
 }
@@ -63,12 +67,12 @@ const fn collection_ref(table: Table, key: &[u8]) -> Option<CollectionRef<'_>> {
     }
 }
 
-/// What a backend knows of the places of rows.
+/// A backend's state for translating Redis rows to cluster keys.
 #[derive(Default)]
 pub(super) struct Layout {
-    /// New collections and expiries get attached rows.
+    /// Whether new collections and expiries are co-located with their keys.
     colocates: AtomicBool,
-    /// The homes of the collections that this transaction has met.
+    /// The home key of each co-located collection that this transaction has accessed, by collection number.
     homes: Mutex<HashMap<u64, Vec<u8>>>,
 }
 
@@ -81,7 +85,7 @@ impl Layout {
         self.colocates.store(colocates, Ordering::Relaxed);
     }
 
-    /// A transaction begins.
+    /// Clears the cached home keys at the start of a transaction.
     pub(super) fn begin(&self) {
         *self.homes.lock() = HashMap::new();
     }
@@ -90,7 +94,7 @@ impl Layout {
         self.colocates() && key.len() <= HOME_BYTES_MAX
     }
 
-    /// The number of a new collection of `key`.
+    /// Returns the number for a new collection at `key`, with the `COLOCATED` bit set if its rows will be co-located.
     pub(super) fn assign_number(&self, number: u64, key: &[u8]) -> u64 {
         if !self.colocates_with(key) {
             return number;
@@ -99,7 +103,7 @@ impl Layout {
         number | COLOCATED
     }
 
-    /// Could the rows of a collection lie behind `key`, though they do not?
+    /// Returns whether a collection's rows could be co-located with `key` but are stored elsewhere.
     pub(super) fn is_away(&self, number: u64, key: &[u8]) -> bool {
         self.colocates_with(key) && self.homes.lock().get(&number).is_none_or(|home| home != key)
     }
@@ -109,7 +113,7 @@ impl Layout {
         self.homes.lock().get(&number).cloned().ok_or_else(unknown)
     }
 
-    /// What stands before the key of an element or a score that is attached.
+    /// Returns the cluster key prefix of a co-located element or score, or `None` for any other row.
     fn prefix(&self, table: Table, row: &[u8]) -> Result<Option<Vec<u8>>> {
         let (tag, number) = match (table, number_of_row(row)) {
             (Table::Elements, Some(number)) => (attached::ELEMENT, number),
@@ -119,13 +123,13 @@ impl Layout {
         Ok(Some(attached::key(&key_of(Table::Keys(row[0]), &self.home(number)?)?, tag, &[])))
     }
 
-    /// The cluster's key for any row but an expiry.
+    /// Returns the cluster key of a row. Not for expiry rows, which have two possible locations.
     pub(super) fn key(&self, table: Table, key: &[u8]) -> Result<Bytes> {
         self.prefix(table, key)?.map_or_else(|| key_of(table, key), |prefix| Ok(join(&prefix, key)))
     }
 
-    /// A range of a table, and how many bytes stand before the table's keys there. One that begins in a collection with attached
-    /// rows ends with that collection.
+    /// Translates a range of a table to a cluster key range. Also returns the length of the prefix before the table's
+    /// own keys. A range that starts in a co-located collection ends with that collection.
     pub(super) fn span(&self, table: Table, lower: &[u8], upper: Option<&[u8]>) -> Result<(Span, usize)> {
         let span =
             Span { with_expired: true, with_attached: !matches!(table, Table::Keys(_)), ..Span::default() };
@@ -144,7 +148,8 @@ impl Layout {
         Ok((Span { start, end, ..span }, 1 + shared.len()))
     }
 
-    /// An entry as the command code sees it. With `learns`, the rows of its collection can be used afterwards.
+    /// Decodes a stored value for the command code. With `learns`, caches the collection's home key, so that its rows
+    /// can be accessed afterwards.
     pub(super) fn open(&self, table: Table, key: &[u8], value: Value, learns: bool) -> Stored {
         let plain = collection_ref(table, key).and_then(|reference| reference.homed(&value)).map(
             |(number, home, plain)| {
@@ -154,7 +159,7 @@ impl Layout {
                 plain
             },
         );
-        // A scan of keys brings no values.
+        // A keys-only scan returns empty values, so only the kind byte can be decoded.
         let kind = homed_kind(&value)
             .filter(|_| plain.is_some() || value.value.is_empty())
             .unwrap_or(value.meta as u8);
@@ -171,7 +176,7 @@ impl Layout {
         Ok(found.map(|value| self.open(table, key, value, true)))
     }
 
-    /// Sets `key` of a table, which is `at` in the cluster.
+    /// Builds the mutation that writes `key` of a table. `at` is the row's cluster key.
     fn put(&self, table: Table, key: &[u8], put: &Put, at: Bytes) -> Result<Mutation> {
         if matches!(table, Table::Elements | Table::Scores) && !fits(key) {
             return Err(Error::KeyTooLarge(key.len()));
@@ -189,7 +194,7 @@ impl Layout {
         Ok(Mutation { meta: kind.into(), expires_at: put.expires_at, ..nokv_client::put(at, value) })
     }
 
-    /// The puts and deletes of single rows, with those of hints.
+    /// Builds the mutations for all single-row puts and deletes in `changes`, including expiry index entries.
     pub(super) fn writes(&self, changes: &Changes, read: Read<'_>) -> Result<Vec<Mutation>> {
         let mut mutations = self.expiry_writes(changes, read)?;
         for (table, writes) in changes.tables().filter(|(table, _)| *table != Table::Expiries) {
@@ -229,7 +234,7 @@ impl Layout {
                 None => {}
             }
         }
-        // A key that already had this expiry had its row apart.
+        // If a key already had the same expiry, that expiry has a separate row, which the co-located row now replaces.
         let owners = read(
             &added
                 .iter()
@@ -253,7 +258,8 @@ impl Layout {
     }
 }
 
-/// A row that is too long is cut to one byte more than fits. No such row is stored, and as a bound it means the same.
+/// Concatenates a prefix and a row key. An oversized key is truncated to one byte above the limit: no such row exists,
+/// so it is equivalent as a range bound.
 fn join(prefix: &[u8], row: &[u8]) -> Bytes {
     [prefix, &row[..row.len().min(ROW_BYTES_MAX + 1)]].concat().into()
 }

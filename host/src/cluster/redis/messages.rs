@@ -1,4 +1,5 @@
-//! The Redis server's batches, reports, cards and news as the messages of `redis.proto`, and back.
+//! Converts the Redis server's command batches, results, member info and events to and from the messages of
+//! `redis.proto`.
 
 use nokv_db::core::formats::redis::SPACES;
 use nokv_proto::v1::{
@@ -14,7 +15,7 @@ fn each<A, B: From<A>>(all: Vec<A>) -> Vec<B> {
     all.into_iter().map(B::from).collect()
 }
 
-/// The number of a database or a space.
+/// Validates the number of a Redis database or space.
 fn space(number: u32) -> Option<u8> {
     u8::try_from(number).ok().filter(|number| usize::from(*number) < SPACES)
 }
@@ -79,7 +80,7 @@ pub(super) fn write_member_info(card: &Card) -> Bytes {
     .into()
 }
 
-/// A card, and whether its server can read attached rows.
+/// Decodes a gateway's member info. The flag says whether that gateway can read co-located rows.
 pub(super) fn read_member_info(bytes: Bytes) -> Option<(Card, bool)> {
     let RedisCard { run_id, host, port, tls_port, events, blocks, knows_attached } =
         RedisCard::decode(bytes).ok()?;
@@ -103,7 +104,7 @@ pub(super) fn write_event(news: News) -> Bytes {
     RedisNews { news: Some(news) }.encode_to_vec().into()
 }
 
-/// `None` for news that this release does not know.
+/// Decodes an event. Returns `None` if it is malformed or of a kind that this release does not know.
 pub(super) fn read_event(bytes: Bytes) -> Option<News> {
     Some(match RedisNews::decode(bytes).ok()?.news? {
         redis_news::News::Message(RedisMessage { channel, message, sharded }) => {

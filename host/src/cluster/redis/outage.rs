@@ -1,20 +1,20 @@
-//! Whether the cluster answers. While it does not, commands fail at once: a server that let each of them wait for its deadline
-//! would answer nobody, not even a PING.
+//! A circuit breaker for the cluster. During an outage, commands fail at once. If each waited for its deadline, the
+//! Redis server could not answer any client, not even a PING.
 
 use std::sync::Arc;
 
 use nokv_client::{BlockingNet, Client, Cluster, ClusterError, Net, NextStep};
 use parking_lot::Mutex;
 
-/// Between two looks.
+/// The interval between two probes during an outage.
 const PAUSE_MS: u64 = 200;
 
-/// See the module.
+/// The circuit breaker's state: the latest error while the cluster is unreachable, otherwise `None`.
 #[derive(Clone, Default)]
 pub(super) struct Outage(Arc<Mutex<Option<ClusterError>>>);
 
 impl Outage {
-    /// Waits for an operation, unless the cluster is known to answer none.
+    /// Blocks on a cluster operation. Fails at once during a known outage.
     pub(super) fn wait<T>(
         &self,
         client: &Client<impl BlockingNet>,
@@ -24,17 +24,19 @@ impl Outage {
         client.wait(operation).inspect_err(|error| self.note(error, client.cluster()))
     }
 
-    /// Fails while the cluster is known to answer nothing.
+    /// Returns the latest error if the cluster is known to be unreachable.
     pub(super) fn check(&self) -> Result<(), ClusterError> {
         self.0.lock().clone().map_or(Ok(()), Err)
     }
 
-    /// Looks at an error of an operation. If the cluster did not answer it, a task asks until it does.
+    /// Inspects an operation's error. If the cluster did not respond, opens the breaker and spawns a task that probes
+    /// until it does.
     pub(super) fn note(&self, error: &ClusterError, cluster: &Cluster<impl Net>) {
         let is_silent = match error {
-            // The commands that fail at once are not sent, so their outcome is known.
+            // Store the underlying cause: commands rejected by the breaker are never sent, so their outcome is not
+            // unknown.
             ClusterError::OutcomeUnknown { why, .. } => return self.note(why, cluster),
-            // Others hold a key, or a store has too much to do or no room: it answers.
+            // A locked key, an overloaded store or a full disk is not an outage: the cluster did respond.
             ClusterError::Locked { .. } | ClusterError::Busy(_) | ClusterError::DisksFull(_) => false,
             other => other.next_step() == NextStep::TryAgain,
         };

@@ -1,7 +1,8 @@
 //! KvCommit, KvBatchRollback and KvResolveLock.
 //!
-//! 1. The primary key decides, and every other key commits at its timestamp: see [`super::commit_ts`].
-//! 2. Each key is committed as if it were the primary, so that it has an outcome of its own.
+//! 1. The primary key determines the transaction's status, and all secondary keys commit at its timestamp: see
+//!    [`super::commit_ts`].
+//! 2. Each key is committed as if it were the primary, so that it gets its own transaction status record.
 //! 3. No key of a committed transaction is rolled back.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,15 +22,15 @@ use super::errors::{Refused, RequestResult, abort};
 use super::local_store::RequestContext;
 use super::{CONCURRENCY_MAX, KEYS_MAX, keys};
 
-/// The distinct keys of a request, by whether its transaction has locked them.
+/// The distinct keys of a request, grouped by whether the request's transaction holds their lock.
 #[derive(Default)]
 struct Keys {
-    /// By the primary that their locks name.
+    /// The locked keys, grouped by the primary key recorded in their locks.
     locked: BTreeMap<Bytes, Vec<Bytes>>,
     unlocked: Vec<Bytes>,
 }
 
-/// The first error of a step that runs for each key.
+/// Runs `step` for each key with bounded concurrency, and returns the first error.
 async fn first_error<'a, F: Future<Output = RequestResult<Option<KeyError>>>>(
     keys: &'a [Bytes],
     step: impl Fn(&'a Bytes) -> F,
@@ -44,7 +45,7 @@ async fn first_error<'a, F: Future<Output = RequestResult<Option<KeyError>>>>(
     Ok(None)
 }
 
-/// What is wrong with the timestamps of a transaction?
+/// Returns an error unless `0 < start < commit`.
 fn check_timestamps(start: u64, commit: u64) -> Option<KeyError> {
     if start == 0 {
         Some(abort("0 is no start"))
@@ -85,17 +86,17 @@ impl RequestContext<'_> {
         };
         let mut answer = self.ask(&command(key)).await?;
         if matches!(answer, Err(Refused::CommitTooLow(_))) {
-            // Only the primary's minimum counts.
+            // Only the primary's minimum commit timestamp is binding, so commit this key as an ordinary secondary.
             answer = self.ask(&command(primary)).await?;
         }
         Ok(match answer {
             Ok(_) | Err(Refused::Committed(_)) => None,
-            // Without an outcome, another client has resolved the lock meanwhile.
+            // Unless the key has a rollback record, another client has committed the lock in the meantime.
             Err(_) => self.rows().is_rolled_back(key, start)?.then(not_locked),
         })
     }
 
-    /// Commits the locks that name one primary, at `least` or later.
+    /// Commits locked keys that share one primary, at timestamp `least` or later.
     async fn commit_locks(
         &self,
         primary: &Bytes,
@@ -121,17 +122,17 @@ impl RequestContext<'_> {
         })
     }
 
-    /// KvCommit.
+    /// Handles `KvCommit`.
     pub async fn commit(&self, request: &CommitRequest) -> RequestResult<CommitResponse> {
         let &CommitRequest { ref keys, start_version: start, commit_version: least } = request;
         let answer = |error| Ok(CommitResponse { error });
         if let Some(error) = check_timestamps(start, least) {
             return answer(Some(error));
         }
-        // Those before an empty key are committed.
+        // The keys before the first empty key are still committed. The empty key is reported afterwards.
         let named = keys.iter().position(Bytes::is_empty).unwrap_or(keys.len());
         let Keys { locked, unlocked } = self.classify(keys.get(..named).unwrap_or_default(), start)?;
-        // ORDER: a key that was rolled back must stop the commit before the primary decides it.
+        // ORDER: check for rolled-back keys before committing the primary, which is irrevocable.
         if let Some(error) = first_error(&unlocked, |key| self.check_committed(key, start, least)).await? {
             return answer(Some(error));
         }
@@ -143,7 +144,7 @@ impl RequestContext<'_> {
         answer((named < keys.len()).then(|| abort("an empty key")))
     }
 
-    /// Gives the transaction up at these keys, but for those where it has committed.
+    /// Rolls back the transaction on these keys, except on keys where it has already committed.
     pub async fn roll_back_keys(&self, keys: &[Bytes], start: u64) -> RequestResult<()> {
         let rollback = |keys: &[Bytes]| {
             let primary = keys.first().cloned().unwrap_or_default();
@@ -156,7 +157,7 @@ impl RequestContext<'_> {
             for some in some.chunks(CONCURRENCY_MAX) {
                 let commands: Vec<Command> = some.chunks(1).map(rollback).collect();
                 for ended in join_all(commands.iter().map(|command| self.ask(command))).await {
-                    // One that has committed stays so.
+                    // Ignore the refusal for a key that has already committed.
                     let _ = ended?;
                 }
             }
@@ -164,7 +165,7 @@ impl RequestContext<'_> {
         Ok(())
     }
 
-    /// Rolls back the locks that name one primary. If that has committed, they are committed instead.
+    /// Rolls back locked keys that share one primary. If the primary has committed, commits them instead.
     async fn roll_back_locks(
         &self,
         primary: &Bytes,
@@ -180,7 +181,7 @@ impl RequestContext<'_> {
         }
     }
 
-    /// KvBatchRollback.
+    /// Handles `KvBatchRollback`.
     pub async fn rollback(&self, request: &BatchRollbackRequest) -> RequestResult<BatchRollbackResponse> {
         let &BatchRollbackRequest { ref keys, start_version: start } = request;
         if start == 0 {
@@ -197,7 +198,7 @@ impl RequestContext<'_> {
         Ok(BatchRollbackResponse { error: (named < keys.len()).then(|| abort("an empty key")) })
     }
 
-    /// KvResolveLock.
+    /// Handles `KvResolveLock`.
     pub async fn resolve(&self, request: &ResolveLockRequest) -> RequestResult<ResolveLockResponse> {
         let &ResolveLockRequest { start_version: start, commit_version: least, ref keys } = request;
         let mut resolved_locks = 0;

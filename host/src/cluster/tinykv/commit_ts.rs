@@ -1,17 +1,19 @@
-//! The commit timestamp of a transaction.
+//! Chooses the commit timestamp of a NoKV 0.7 transaction.
 //!
-//! Snapshot isolation needs a commit timestamp that was issued after the last lock was written. The Go client takes it before the
-//! prewrite, so the timestamp in a request is only a lower bound.
+//! Snapshot isolation needs a commit timestamp that was issued after the last lock was written. The Go client fetches
+//! its commit timestamp before the prewrite, so the timestamp in a request is only a lower bound.
 //!
-//! | step | a crash after it leaves |
+//! | step | state after a crash following this step |
 //! |---|---|
-//! | a. a prewrite writes its locks | no answer; the client repeats the prewrite, or its locks expire |
-//! | b. it takes a timestamp, and raises the primary's minimum commit timestamp above that | the same |
-//! | c. the primary commits: at the client's timestamp if that reaches the minimum, else at a fresh one | a committed transaction |
-//! | d. each other key commits at the primary's timestamp | nothing |
+//! | a. a prewrite writes its locks | no response; the client repeats the prewrite, or its locks expire |
+//! | b. the prewrite fetches a timestamp, and raises the primary's minimum commit timestamp above it | as after a |
+//! | c. the primary commits at the client's timestamp if that reaches the minimum, otherwise at a fresh one | the transaction is committed |
+//! | d. each secondary key commits at the primary's timestamp | nothing is left over |
 //!
-//! 1. If step b finds the primary not locked yet, the primary's own step b comes later and covers it.
-//! 2. A client that takes its timestamp after the last prewrite keeps it, unless a reader has pushed the transaction.
+//! 1. If step b finds the primary not locked yet, the primary's own prewrite runs step b later, with a higher
+//!    timestamp.
+//! 2. A client that fetches its timestamp after the last prewrite commits at that timestamp, unless a reader has pushed
+//!    the transaction.
 
 use nokv_client::Decision;
 use nokv_client::space::default_key;
@@ -23,8 +25,8 @@ use super::errors::{RequestResult, abort, commit_expired};
 use super::keys;
 use super::local_store::RequestContext;
 
-/// The cluster levels at which nodes of earlier releases may run. They commit each key at the client's timestamp, so all nodes must.
-/// A new cluster has level 1 only until its stores have reported.
+/// The cluster versions at which nodes of earlier releases may be running. Those nodes commit each key at exactly the
+/// client's timestamp, so all nodes must. A new cluster is at version 1 only until its stores have reported.
 const EXACT_LEVELS: std::ops::Range<u32> = 2..4;
 
 /// The error for a key that is neither locked nor committed.
@@ -37,7 +39,8 @@ impl RequestContext<'_> {
         Ok(!EXACT_LEVELS.contains(&self.rows().level()?))
     }
 
-    /// Step b. `least` is the minimum commit timestamp that the client asked for.
+    /// Raises the primary's minimum commit timestamp above the current time (step b), and at least to the client's
+    /// minimum `least`.
     pub async fn raise_min_commit(&self, primary: &Bytes, start: u64, least: u64) -> RequestResult<()> {
         if self.may_raise_commits()? {
             let push = self.now().await?.max(least.saturating_sub(1));
@@ -54,8 +57,9 @@ impl RequestContext<'_> {
         })
     }
 
-    /// Step c, unless it is done: gives the commit timestamp. `locked` are the request's keys. A client that commits any key has
-    /// finished its prewrites, so the primary need not be among them.
+    /// Commits the primary (step c) unless it is already committed, and returns the commit timestamp. `locked` holds
+    /// the request's keys. The primary need not be among them, because a client that commits any key has finished all
+    /// its prewrites.
     pub async fn decide(
         &self,
         primary: &Bytes,
@@ -72,7 +76,8 @@ impl RequestContext<'_> {
             }
         }
         let may_raise = self.may_raise_commits()?;
-        // Step b always puts the minimum above start + 1, which is what the Go gateway sends.
+        // The Go gateway commits at start + 1. The prewrite always raises the minimum above that, so skip the futile
+        // attempt.
         let mut decision = if may_raise && least == start + 1 {
             Decision::TooLow(least)
         } else {

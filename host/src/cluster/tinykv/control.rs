@@ -1,6 +1,6 @@
-//! The control region: where regions are, and ids.
+//! Region lookup, timestamps and id allocation for the `pb.PD` service, backed by the control region.
 //!
-//! Any store that holds the control region knows where regions are; its leader gives ids.
+//! Any store with a replica of the control region can locate a region. Only the leader allocates ids.
 
 use std::pin::pin;
 
@@ -19,14 +19,14 @@ use super::errors::status_of;
 use super::keys;
 use super::local_store::{ELECTION_MS, REQUEST_TIMEOUT_MS};
 
-/// How long one store may take to answer.
+/// The timeout of one request to one store.
 const TRY_MS: u64 = 500;
-/// Between two rounds of questions.
+/// The backoff between two attempts.
 const PAUSE_MS: u64 = 20;
 /// A key of the control region.
 const OWN_KEY: Bytes = Bytes::from_static(&[0]);
 
-/// See the module.
+/// A client of the control region.
 pub struct Control {
     cluster: Cluster<Wire>,
     addresses: Vec<String>,
@@ -34,7 +34,7 @@ pub struct Control {
 }
 
 impl Control {
-    /// That of `cluster`, of which some stores are at `addresses`.
+    /// Creates a client. `addresses` lists known stores, the local one first. No id below `first_id` is allocated.
     pub const fn new(cluster: Cluster<Wire>, addresses: Vec<String>, first_id: u64) -> Self {
         Self { cluster, addresses, first_id }
     }
@@ -48,13 +48,13 @@ impl Control {
         }
     }
 
-    /// The number of the cluster; 0 if there is none yet.
+    /// The cluster id, or 0 if the cluster is not initialised yet.
     async fn id(&self) -> Result<u64, Status> {
         let own = self.addresses.first().map_or("", String::as_str);
         Ok(self.cluster.status(own).await.map_err(|error| status_of(&error))?.cluster)
     }
 
-    /// The region of a key of the cluster.
+    /// Looks up the region that contains a cluster key.
     async fn locate(&self, cluster: u64, key: &Bytes) -> Result<Location, Status> {
         let net = self.cluster.net();
         let until_ms = net.now_ms() + REQUEST_TIMEOUT_MS;
@@ -63,13 +63,13 @@ impl Control {
             let request = Request { cluster, command, ..Request::default() };
             for address in &self.addresses {
                 let mut answer = self.ask(address, request.clone()).await;
-                // A store without the control region says where that is.
+                // A store without a replica of the control region redirects to a store that has one.
                 if let Some(Answer::Refusal(Refusal { why: Some(Why::NotLeader(hint)) })) = &answer
                     && let Some(store) = &hint.store
                 {
                     answer = self.ask(&store.address, request.clone()).await;
                 }
-                // Just after a split, the map may lack one half.
+                // Just after a split, the region map may still lack one of the two halves.
                 if let Some(Answer::Location(location)) = answer
                     && location.region.as_ref().is_some_and(|region| keys::covers(region, key))
                 {
@@ -81,7 +81,7 @@ impl Control {
         Err(Status::internal("no store that knows the regions answers"))
     }
 
-    /// The region of a client's key; `None`: there is no cluster yet.
+    /// Looks up the region that contains a client's key. Returns `None` if the cluster is not initialised yet.
     pub async fn region(&self, key: &Bytes) -> Result<Option<RegionMeta>, Status> {
         let cluster = self.id().await?;
         if cluster == 0 {
@@ -101,7 +101,8 @@ impl Control {
         }
     }
 
-    /// The peer that answers as the leader of a region now. These clients give up if the first peer is on a dead store.
+    /// Probes a region's peers to find the current leader. NoKV 0.7 clients fail if the first listed peer is on a dead
+    /// store.
     async fn leader(&self, cluster: u64, location: &Location) -> Option<u64> {
         let region = location.region.as_ref()?;
         let command = Some(Command::Get(Get::default()));
@@ -125,19 +126,19 @@ impl Control {
         }
     }
 
-    /// `count` timestamps in a row: the first of them.
+    /// Allocates `count` consecutive timestamps and returns the first.
     pub async fn timestamps(&self, count: u32) -> Result<u64, Status> {
         self.cluster.timestamps(count).await.map_err(|error: ClusterError| status_of(&error))
     }
 
-    /// `count` numbers in a row that nobody had.
+    /// Allocates `count` consecutive unique ids.
     pub async fn ids(&self, count: u32) -> Result<IdRange, Status> {
         loop {
             let range = self.next_ids(count).await?;
             if range.first >= self.first_id {
                 return Ok(range);
             }
-            // Those below the first one are used up, once in the life of the cluster.
+            // Skip the ids below `first_id` by allocating them. This happens once in the life of a cluster.
             let missing = self.first_id.saturating_sub(range.first + u64::from(count));
             if missing > 0 {
                 self.next_ids(missing.min(super::pd::COUNT_MAX) as u32).await?;
@@ -153,7 +154,7 @@ impl Control {
             let Location { region, stores, leader } = self.locate(cluster, &OWN_KEY).await?;
             let region = region.unwrap_or_default();
             let mut leader = region.peers.iter().find(|peer| peer.id == leader).copied();
-            // Who does not lead any more says who does.
+            // Follow the leader hints of peers that no longer lead.
             while let Some(peer) = leader.take() {
                 let Some(store) = stores.iter().find(|store| store.id == peer.store) else { break };
                 let request = Request {

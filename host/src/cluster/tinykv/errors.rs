@@ -1,4 +1,4 @@
-//! Refusals as clients of NoKV 0.7 understand them.
+//! Translates store errors into the region errors, key errors and gRPC statuses that NoKV 0.7 clients expect.
 
 use nokv_client::ClusterError;
 use nokv_client::space::default_key;
@@ -14,16 +14,16 @@ use nokv_proto::v1::{Conflict, Lock, Peer, Region};
 
 use super::keys::{self, to_client_key};
 
-/// Why a request has no response.
+/// An error that fails a whole request.
 #[derive(Debug)]
 pub enum RequestError {
-    /// The client is to ask elsewhere, or anew.
+    /// A region error. The client refreshes its routing and retries.
     Region(Box<RegionError>),
-    /// The client gives up.
+    /// A gRPC error. The client does not retry.
     Status(Status),
 }
 
-/// What a request comes to.
+/// The result of handling a request.
 pub type RequestResult<T> = Result<T, RequestError>;
 
 impl From<Status> for RequestError {
@@ -50,7 +50,7 @@ impl From<RegionError> for RequestError {
     }
 }
 
-/// An error of the cluster's client.
+/// Converts an error of the cluster client into a gRPC status.
 pub fn status_of(error: &ClusterError) -> Status {
     match error {
         ClusterError::Invalid(_) | ClusterError::TooLarge(_) => Status::invalid_argument(error.to_string()),
@@ -58,47 +58,48 @@ pub fn status_of(error: &ClusterError) -> Status {
     }
 }
 
-/// Another store leads, or none.
+/// The region error for a store that is not the leader. `leader` is `None` if no leader is known.
 pub fn not_leader(region: u64, leader: Option<&Peer>) -> RegionError {
     let leader = leader.map(keys::peer);
     RegionError { not_leader: Some(NotLeader { region_id: region, leader }), ..RegionError::default() }
 }
 
-/// The region is another one than the client believes; `None`: it is not here.
+/// The region error for a stale region epoch. `current` is `None` if the region is not on this store.
 pub fn epoch_not_match(current: Option<&Region>, regions: Vec<RegionMeta>) -> RegionError {
     let current_epoch = current.map(keys::epoch);
     RegionError { epoch_not_match: Some(EpochNotMatch { current_epoch, regions }), ..RegionError::default() }
 }
 
-/// No store takes so much at once.
+/// The region error for a request that exceeds the size limit of a Raft entry.
 pub fn too_large(region: u64) -> RegionError {
     RegionError { entry_too_large: Some(RaftEntryTooLarge { region_id: region }), ..RegionError::default() }
 }
 
-/// What the rules of transactions say against a command.
+/// The reason why the transaction protocol rejected a command.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Refused {
-    /// A lock is in the way.
+    /// Another transaction holds a lock on the key.
     Locked(Lock),
-    /// Somebody wrote the key after the start.
+    /// Another transaction wrote the key after this transaction's start timestamp.
     Conflict(Conflict),
-    /// The transaction was given up.
+    /// The transaction was rolled back.
     RolledBack,
-    /// It has committed, at this timestamp.
+    /// The transaction has already committed at this timestamp.
     Committed(u64),
-    /// The commit timestamp must be at least this one.
+    /// The commit timestamp is too low. Holds the minimum.
     CommitTooLow(u64),
 }
 
-/// The transaction is over, or its request makes no sense.
+/// A key error that makes the client abort: the transaction has ended, or the request is invalid.
 pub fn abort(why: &str) -> KeyError {
     KeyError { abort: why.to_owned(), ..KeyError::default() }
 }
 
-/// A lock is in the way. `row` tells more of it, unless it has just gone.
+/// The key error for a conflicting lock. `row` is the stored lock with further details, or `None` if it has just been
+/// removed.
 pub fn locked(lock: &Lock, row: Option<&nokv_percolator::Lock>) -> KeyError {
     if default_key(&lock.primary).is_none() {
-        // Its transaction is decided at a key that the client cannot name, and will be over soon.
+        // The lock's primary is outside the key space that this client can address, so tell the client to retry.
         let retryable = "the key is locked by a transaction of another client".to_owned();
         return KeyError { retryable, ..KeyError::default() };
     }
@@ -118,18 +119,18 @@ pub fn locked(lock: &Lock, row: Option<&nokv_percolator::Lock>) -> KeyError {
     KeyError { locked: Some(locked), ..KeyError::default() }
 }
 
-/// The key has a value, and should have none.
+/// The key error for a failed "must not exist" assertion.
 pub fn already_exists(key: Bytes) -> KeyError {
     KeyError { already_exists: Some(KeyAlreadyExists { key }), ..KeyError::default() }
 }
 
-/// Readers were promised that nothing appears so early.
+/// The key error for a commit timestamp below the lock's minimum, which would change what a reader has already seen.
 pub fn commit_expired(key: Bytes, commit_ts: u64, min_commit_ts: u64) -> KeyError {
     let expired = CommitTsExpired { key, commit_ts, min_commit_ts };
     KeyError { commit_ts_expired: Some(expired), ..KeyError::default() }
 }
 
-/// Why `key` was not locked for the transaction of `start`.
+/// The key error for a failed prewrite of `key` by the transaction with start timestamp `start`.
 pub fn not_prewritten(refused: &Refused, key: Bytes, primary: Bytes, start: u64) -> KeyError {
     let conflict = |conflict_ts, start_ts| {
         let conflict = WriteConflict { key, primary, conflict_ts, commit_ts: start, start_ts };
@@ -138,7 +139,8 @@ pub fn not_prewritten(refused: &Refused, key: Bytes, primary: Bytes, start: u64)
     match refused {
         Refused::Locked(lock) => locked(lock, None),
         Refused::Conflict(found) => conflict(found.version, 0),
-        // What a transaction left of itself is a write of its own: a rollback stands at its start.
+        // The transaction's own rollback or commit record is reported as a write conflict. A rollback is dated at the
+        // start timestamp.
         Refused::RolledBack => conflict(start, start),
         Refused::Committed(at) => conflict(*at, start),
         Refused::CommitTooLow(_) => abort("a prewrite was answered as a commit"),

@@ -1,7 +1,7 @@
-//! Keys and regions as clients of NoKV 0.7 see them.
+//! Translates keys and regions between the cluster and NoKV 0.7 clients.
 //!
-//! Who may call it: the files beside it. Those clients know one space of keys, which is the family `default`. A region that also
-//! holds keys of other spaces is shown without them; one that holds no key of the family is not shown.
+//! These clients know a single key space: the column family `default`. Regions are clipped to that family, and a region
+//! that holds none of its keys is hidden.
 
 use nokv_client::ClusterError;
 use nokv_client::space::{cluster_key, default_key};
@@ -13,11 +13,11 @@ use nokv_proto::{Bytes, attached};
 
 use crate::CfId;
 
-/// Where the family begins and ends in the space of the cluster.
+/// The bounds of the column family `default` in the cluster's key space.
 const FIRST: &[u8] = &[1];
 const END: &[u8] = &[2];
 
-/// The cluster's key.
+/// Converts a client's key into a cluster key.
 pub fn to_cluster_key(key: &[u8]) -> Result<Bytes, Status> {
     cluster_key(CfId::DEFAULT, key).map_err(|error: ClusterError| Status::invalid_argument(error.to_string()))
 }
@@ -29,12 +29,12 @@ pub fn require(caller: &Caller, level: Level, keys: &[&Bytes]) -> Result<(), Sta
         .map_err(Status::permission_denied)
 }
 
-/// The client's key; empty for a key that it cannot name.
+/// Converts a cluster key into a client's key. Returns an empty key if it is outside the column family `default`.
 pub fn to_client_key(key: &Bytes) -> Bytes {
     default_key(key).map(|own| key.slice_ref(own)).unwrap_or_default()
 }
 
-/// What a region has of the family, as a range of the cluster's keys; `None`: nothing.
+/// The intersection of a region with the column family `default`, as cluster keys. `None` if it is empty.
 pub fn span(region: &Region) -> Option<(Bytes, Bytes)> {
     let start = region.start.clone().max(Bytes::from_static(FIRST));
     let end = match &region.end {
@@ -57,10 +57,11 @@ pub const fn epoch(region: &Region) -> RegionEpoch {
     RegionEpoch { conf_ver: region.members_version, version: region.version }
 }
 
-/// The region for a client, which takes the first peer for the leader. `None`: it is not shown.
+/// Converts a region descriptor for a client. The leader is listed first, as the client expects. Returns `None` for a
+/// hidden region.
 pub fn meta(region: &Region, leader: u64) -> Option<RegionMeta> {
     let (start, end) = span(region)?;
-    // A border inside a Redis collection is shown behind it.
+    // A region boundary inside a Redis collection is reported as lying just after that collection.
     let shown = |border: Bytes| {
         attached::split(&border).map(|(owner, _)| attached::behind(owner)).map_or(border, Bytes::from)
     };
@@ -70,7 +71,7 @@ pub fn meta(region: &Region, leader: u64) -> Option<RegionMeta> {
     Some(RegionMeta {
         id: region.id,
         start_key: to_client_key(&start),
-        // The end of the family is the end of all keys.
+        // The end of the column family becomes an empty end key, which means unbounded.
         end_key: to_client_key(&end),
         epoch_version: region.version,
         epoch_conf_version: region.members_version,

@@ -1,9 +1,10 @@
-//! The node's own store: which region a request is meant for, and one command until it is answered.
+//! Routes NoKV 0.7 requests to the node's own store: validates the region epoch, and retries commands after transient
+//! errors.
 //!
-//! 1. A request is refused if its epoch is not that of the region. The store compares the version once more when the command
-//!    comes to its turn.
-//! 2. A client never hears of a region as it was before the client's own description: a store that lags sends it to the leader.
-//! 3. While nobody leads, the client waits here: it would use up its tries at once.
+//! 1. A request is rejected if its epoch differs from the region's. The store checks the region version again when it
+//!    executes the command.
+//! 2. A client never receives a region descriptor older than its own: a lagging store redirects it to the leader.
+//! 3. During an election the request waits here, because the client would exhaust its retries at once.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,18 +27,18 @@ use super::keys;
 use super::recent_reads::RecentReads;
 use super::rows::Rows;
 
-/// How long a request may take.
+/// The deadline of a request.
 pub const REQUEST_TIMEOUT_MS: u64 = 3_000;
-/// How long a new leader, or news of a region, is waited for.
+/// How long a request waits for a leader election, or for a lagging replica to catch up.
 pub const ELECTION_MS: u64 = 1_000;
-/// How long the list of regions is good for, unless something speaks against it.
+/// How long the cached list of regions is used, unless a request contradicts it.
 const MAP_MS: u64 = 1_000;
-/// A request that has no more time than this no longer waits for a lock.
+/// A request stops waiting for a lock when less than this time remains until its deadline.
 const LOCK_LEFT_MS: u64 = 1_000;
-/// Between two tries.
+/// The backoff between two attempts.
 const PAUSE_MS: u64 = 5;
 
-/// The regions of the store.
+/// A cached list of the local store's regions, and of those that it leads.
 struct Map {
     read_ms: u64,
     cluster: u64,
@@ -46,7 +47,7 @@ struct Map {
     led: BTreeSet<u64>,
 }
 
-/// See the module.
+/// The entry point of `pb.TinyKv` requests to the node's own store.
 pub struct LocalStore {
     cluster: Cluster<Wire>,
     address: String,
@@ -55,7 +56,7 @@ pub struct LocalStore {
     recent: Mutex<RecentReads>,
 }
 
-/// A request that was let in: its region, and how long it may take.
+/// A request that has passed the permission and epoch checks, with its caller, region and deadline.
 pub struct RequestContext<'a> {
     store: &'a LocalStore,
     caller: Caller,
@@ -69,12 +70,12 @@ fn age_of(epoch: RegionEpoch) -> (u64, u64) {
 }
 
 impl LocalStore {
-    /// The store at `address`, which is one of `cluster`.
+    /// Creates the entry point for the store at `address`, a member of `cluster`.
     pub fn new(cluster: Cluster<Wire>, address: String, rows: Rows) -> Self {
         Self { cluster, address, rows, map: Mutex::default(), recent: Mutex::default() }
     }
 
-    /// The regions as they were at most so long ago.
+    /// Returns the local store's regions, from the cache if that is younger than `age_ms`.
     async fn map(&self, age_ms: u64) -> RequestResult<Arc<Map>> {
         let now = self.cluster.net().now_ms();
         let known = self.map.lock().clone();
@@ -113,13 +114,13 @@ impl LocalStore {
         Ok(response.answer.ok_or_else(|| Status::internal("the store gave no answer"))?)
     }
 
-    /// The peer that leads a region, as far as it is known here.
+    /// Returns the leader of a region, if the local store knows it.
     async fn leader(&self, map: &Map, region: &Region) -> Option<Peer> {
         let own = region.peers.iter().find(|peer| peer.store == map.store).copied();
         if map.led.contains(&region.id) {
             return own;
         }
-        // A read of nothing: who does not lead says who does.
+        // Probe with an empty read: a follower responds with a leader hint.
         match self.call(map, region, Command::Get(Get::default()), ELECTION_MS).await {
             Ok(Answer::Refusal(refusal)) => match refusal.why {
                 Some(Why::NotLeader(hint)) => hint.leader,
@@ -130,7 +131,8 @@ impl LocalStore {
         }
     }
 
-    /// A region that is not on this store, or no longer. A write of these clients fails unless it is told of its region again.
+    /// Looks up a region that is not on this store. A NoKV 0.7 client's write fails unless the error includes its
+    /// region's descriptor.
     async fn elsewhere(&self, map: &Map, id: u64) -> Option<RegionMeta> {
         if map.cluster == 0 {
             return None;
@@ -142,8 +144,8 @@ impl LocalStore {
         })
     }
 
-    /// What a client is told whose description of a region is not right: the region as it is now, and the one behind it, which
-    /// may have been a part of it.
+    /// Builds the `EpochNotMatch` error for a stale client. It holds the current descriptors of the region and of its
+    /// right neighbour, which may have been split from it.
     async fn changed(&self, id: u64) -> RequestError {
         let map = match self.map(0).await {
             Ok(map) => map,
@@ -162,7 +164,8 @@ impl LocalStore {
         errors::epoch_not_match(Some(region), regions).into()
     }
 
-    /// Lets a request in that names its region as it is, and only keys in it for which the caller has `level`.
+    /// Admits a request if its region epoch is current, all its keys are in the region, and the caller has the
+    /// permission `level` for them.
     pub async fn enter(
         &self,
         caller: Caller,
@@ -196,7 +199,7 @@ impl LocalStore {
                         until_ms,
                     });
                 }
-                // What is known here may be old.
+                // The cached region list may be stale, so refresh it and check again.
                 _ if age_ms != 0 => age_ms = 0,
                 (Some(region), Some(Ordering::Greater)) if !map.led.contains(&id) => {
                     let leader = self.leader(&map, region).await.filter(|peer| peer.store != map.store);
@@ -210,49 +213,50 @@ impl LocalStore {
         }
     }
 
-    /// A timestamp from now.
+    /// Fetches a fresh timestamp.
     pub async fn now(&self) -> RequestResult<u64> {
         Ok(self.cluster.timestamps(1).await?)
     }
 
-    /// Reads a key as clients of this release do: the lock of a transaction that is over goes by that.
+    /// Reads a key with the native client, which resolves the lock of a finished transaction. Returns whether the read
+    /// succeeded.
     async fn clean(&self, key: Bytes) -> bool {
         self.cluster.get(key).await.is_ok()
     }
 }
 
 impl RequestContext<'_> {
-    /// The rows of the store.
+    /// Direct read access to the local store's database.
     pub const fn rows(&self) -> &Rows {
         &self.store.rows
     }
 
-    /// A client with the node's own rights, for keys in other regions.
+    /// A cluster client with the node's own permissions, for keys in other regions.
     pub const fn client(&self) -> &Cluster<Wire> {
         &self.store.cluster
     }
 
-    /// See [`RecentReads::note_read`].
+    /// Records a read by this connection, to detect lost updates. See [`RecentReads::note_read`].
     pub fn note_read(&self, key: &[u8], at: u64) {
         self.store.recent.lock().note_read(key, super::unary::connection(), at, self.client().net().now_ms());
     }
 
-    /// See [`RecentReads::note_lock`].
+    /// Records a prewrite by this connection, to detect lost updates. See [`RecentReads::note_lock`].
     pub fn note_lock(&self, key: &[u8]) -> Option<u64> {
         self.store.recent.lock().note_lock(key, super::unary::connection(), self.client().net().now_ms())
     }
 
-    /// Who asks.
+    /// The authenticated sender of the request.
     pub const fn caller(&self) -> &Caller {
         &self.caller
     }
 
-    /// The region that was asked.
+    /// The region that the request addresses.
     pub const fn region(&self) -> &Region {
         &self.region
     }
 
-    /// A timestamp from now.
+    /// Fetches a fresh timestamp.
     pub async fn now(&self) -> RequestResult<u64> {
         self.store.now().await
     }
@@ -262,12 +266,13 @@ impl RequestContext<'_> {
         self.ask(&Command::Get(Get::default())).await.map(drop)
     }
 
-    /// Waits until the transaction of a lock is over, and removes the lock. False: the time is up.
-    /// The transaction is not pushed: at a node of an earlier release, the commit of a Go client would fail.
+    /// Waits for a lock's transaction to end, and resolves the lock. Returns false if time runs out. The transaction's
+    /// commit timestamp is not pushed, because that would make a Go client's commit fail at a node of an earlier
+    /// release.
     async fn wait_for_lock(&self, lock: &Lock) -> bool {
         let cluster = &self.store.cluster;
         let mut pause_ms = PAUSE_MS;
-        // `ask` has waited for a lock whose first key it hides.
+        // An empty primary means that `ask` has hidden it from the caller, and has already waited for the lock.
         while !lock.primary.is_empty() && cluster.net().now_ms() + LOCK_LEFT_MS < self.until_ms {
             if cluster.resolve_lock(lock.clone()).await.is_ok() {
                 return true;
@@ -278,12 +283,13 @@ impl RequestContext<'_> {
         false
     }
 
-    /// Gets a lock out of the way of a reader at `at`: waits for it, and then pushes its transaction above the reader.
+    /// Lets a reader at timestamp `at` proceed past a lock: first waits for the lock, then pushes its commit timestamp
+    /// above `at`.
     pub async fn read_past(&self, lock: Lock, at: u64, pushed: &mut Vec<u64>) -> RequestResult<()> {
         if self.wait_for_lock(&lock).await {
             return Ok(());
         }
-        // `ask` may have hidden the primary.
+        // Read the primary from the stored lock, because `ask` may have hidden it.
         let Some(row) = self.rows().lock_of(&lock.key, lock.start)? else { return Ok(()) };
         if self.client().push_lock(Lock { primary: row.primary.into(), ..lock }, at).await? {
             pushed.push(row.start);
@@ -291,7 +297,8 @@ impl RequestContext<'_> {
         Ok(())
     }
 
-    /// Sends a command, which may be carried out twice, until it is answered or refused by the rules of transactions.
+    /// Sends a command to the local store, and retries after transient errors until the deadline. The command must be
+    /// idempotent. The inner error is a rejection by the transaction protocol.
     pub async fn ask(&self, command: &Command) -> RequestResult<Result<Answer, Refused>> {
         let net = self.store.cluster.net();
         let leaderless_ms = net.now_ms() + ELECTION_MS;
@@ -329,7 +336,8 @@ impl RequestContext<'_> {
                 Some(Why::RegionChanged(_) | Why::UnknownRegion(_) | Why::OtherCluster(_)) => {
                     return Err(self.store.changed(self.region.id).await);
                 }
-                // The client cannot ask about a transaction that began in another space, or beyond its rights: it is waited for.
+                // The client cannot resolve a lock whose primary is in another key space or beyond its permissions, so
+                // wait for that lock here.
                 Some(Why::Locked(mut lock)) => {
                     if !self.caller.may_resolve(&lock.key, &lock.primary) {
                         lock.primary.clear();
@@ -356,7 +364,7 @@ impl RequestContext<'_> {
                 }
                 Some(Why::Failed(why)) => return Err(Status::internal(why).into()),
                 Some(Why::Busy(ms)) => pause_ms = u64::from(ms),
-                // The store may not have heard of the newest timestamps yet.
+                // The store may not know the latest issued timestamp yet, so this error is final only after a wait.
                 Some(Why::TimeAhead(limit)) if net.now_ms() > leaderless_ms => {
                     let what = format!("a timestamp above {limit}, the highest that was handed out");
                     return Err(Status::invalid_argument(what).into());

@@ -1,28 +1,30 @@
-//! The services of NoKV 0.7, `pb.TinyKv` and `pb.PD`: its clients work on a cluster of this release.
+//! The gRPC services of NoKV 0.7, `pb.TinyKv` and `pb.PD`, which let its clients use a cluster of this release.
 //!
-//! Who may call it: a node, which serves them on its port. Every request becomes commands of `nokv.v1` to the node's own store,
-//! or to the control region.
+//! A node serves them on its own port. Each request is translated into `nokv.v1` commands for the node's own store or
+//! the control region.
 //!
 //! ```text
-//! keys        keys and regions: these clients see the family `default` alone
-//! errors      refusals as errors of `pb`
-//! here        the node's own store: which region is meant, and one command until it is answered
-//! rows        locks and outcomes, read from the store's database
-//! reads       KvGet, KvBatchGet, KvScan
-//! prewrite    KvPrewrite
-//! recent      reads of each connection, to detect lost updates
-//! decide      the commit timestamp of a transaction
-//! ends        KvCommit, KvBatchRollback, KvResolveLock
-//! status      KvCheckTxnStatus
-//! service     the service of them
-//! unary       one call of either service, and its memory
-//! control, pd the control region, and the service `pb.PD`
+//! keys          translates keys and regions; these clients see only the column family `default`
+//! errors        translates store errors into those of `pb`
+//! local_store   checks the region epoch, and sends commands to the node's own store
+//! rows          reads locks and transaction status records from the store's database
+//! reads         KvGet, KvBatchGet, KvScan
+//! prewrite      KvPrewrite
+//! recent_reads  tracks the reads of each connection, to detect lost updates
+//! commit_ts     chooses the commit timestamp of a transaction
+//! commit        KvCommit, KvBatchRollback, KvResolveLock
+//! status        KvCheckTxnStatus
+//! service       the service `pb.TinyKv`
+//! unary         unary gRPC calls and their memory accounting
+//! control, pd   the client of the control region, and the service `pb.PD`
 //! ```
-//! 1. What passes by itself is waited for, or is a region error: these clients give up after an error of gRPC.
-//! 2. An answer without a region error has a response, if only an empty one.
-//! 3. A transaction leaves an outcome under each of its keys, not under the first one alone: a request to commit does not name
-//!    the first key, and each key must be able to say what became of it.
-//! 4. The store sees these commands as the node's own. So the rights of the caller are checked here, when a request enters.
+//! 1. A transient error is retried here or returned as a region error, because these clients give up after a gRPC
+//!    error.
+//! 2. A reply without a region error always has a response message, even if it is empty.
+//! 3. A transaction leaves a status record under each of its keys, not only the primary. A commit request does not name
+//!    the primary, so each key must record its own outcome.
+//! 4. The store executes these commands with the node's own permissions, so the caller's permissions are checked here,
+//!    on admission.
 
 use nokv_client::{Cluster, ClusterOptions, Wire};
 use nokv_net::Service;
@@ -45,15 +47,15 @@ mod unary;
 use control::Control;
 use local_store::{LocalStore, REQUEST_TIMEOUT_MS};
 
-/// Requests of one caller's request that are under way at the same time.
+/// The maximum number of concurrent store commands for one client request.
 const CONCURRENCY_MAX: usize = 64;
-/// Keys in one command.
+/// The maximum number of keys in one store command.
 const KEYS_MAX: usize = 1024;
-/// The largest answer: these clients take 4 MiB unless they are told otherwise.
+/// The maximum size of a response. NoKV 0.7 clients accept only 4 MiB by default.
 const ANSWER_BYTES_MAX: usize = 32 << 20;
 
-/// The services for the store at `own`. `addresses` are those of all known stores, this one first.
-/// `db` is the store's database. No id below `first_id` is handed out.
+/// Creates both services for the store at the address `own`. `addresses` lists all known stores, this one first. `db`
+/// is the store's database. No id below `first_id` is allocated.
 pub(super) fn serve(
     wire: Wire,
     own: String,

@@ -1,7 +1,7 @@
-//! The service `pb.PD`.
+//! The service `pb.PD`, the placement driver API of NoKV 0.7.
 //!
-//! Stores of this release tell the cluster about themselves in their own way. So reports to this service are checked as NoKV 0.7
-//! checks them, and change nothing.
+//! Stores of this release do not use it for heartbeats. Heartbeats sent to it are validated as in NoKV 0.7, and then
+//! ignored.
 
 use nokv_net::{Call, Level, Serving};
 use nokv_proto::pb::pd_server::SERVICE_NAME;
@@ -15,13 +15,13 @@ use nokv_proto::tonic::Status;
 use super::control::Control;
 use super::unary;
 
-/// Timestamps or ids in one request.
+/// The maximum number of timestamps or ids in one request.
 pub const COUNT_MAX: u64 = 1 << 16;
 
-/// See the module.
+/// The gRPC service `pb.PD`.
 pub struct Service(pub Control);
 
-/// How many are asked for: none stands for one.
+/// Validates the requested number of timestamps or ids. 0 is treated as 1.
 fn count_of(count: u64) -> Result<u32, Status> {
     let too_many = || Status::invalid_argument(format!("{count} at once, of 1 to {COUNT_MAX}"));
     u32::try_from(count.max(1)).ok().filter(|count| u64::from(*count) <= COUNT_MAX).ok_or_else(too_many)
@@ -31,7 +31,8 @@ fn check(id: u64, what: &str) -> Result<(), Status> {
     if id == 0 { Err(Status::invalid_argument(format!("the request names no {what}"))) } else { Ok(()) }
 }
 
-/// Reports are for those who run the cluster. Time, ids and the map are for every client that was let in.
+/// Heartbeats and region removal need the admin permission. Timestamps, ids and region lookups are open to all
+/// authenticated clients.
 fn require_admin(call: &Call) -> Result<(), Status> {
     call.caller().require_all(Level::Admin).map_err(Status::permission_denied)
 }

@@ -1,7 +1,7 @@
-//! KvPrewrite: locks each key by itself, and tells which could not be locked.
+//! `KvPrewrite`: locks each key independently, and reports the keys that could not be locked.
 //!
-//! The store locks all keys of a command or none. So a command that is refused is sent again without the key that was in the way;
-//! if the refusal names none, in two halves.
+//! The store locks all keys of a command or none. A rejected command is therefore resent without the conflicting key,
+//! or split in half if the error names no key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,13 +18,13 @@ use super::local_store::RequestContext;
 use super::unary::AnswerSize;
 use super::{CONCURRENCY_MAX, KEYS_MAX, keys};
 
-/// Bytes of keys and values in one command.
+/// The maximum total size of the keys and values in one store command.
 const BYTES_MAX: usize = 1 << 20;
 
-/// A mutation that is to be locked, by its place in the request.
+/// A mutation that is not locked yet, with its index in the request.
 type Pending = (usize, v1::Mutation);
 
-/// The errors of a request, by the place of their mutations. Each may repeat a long primary key.
+/// The errors of a request, by mutation index. Their total size is limited, because each may repeat a long primary key.
 #[derive(Default)]
 struct Errors {
     by_index: BTreeMap<usize, KeyError>,
@@ -39,7 +39,7 @@ impl Errors {
     }
 }
 
-/// What the store is to do for a mutation.
+/// Maps a client's mutation to the store's mutation kind, or returns why it is invalid.
 fn translate(mutation: &Mutation) -> Result<MutationKind, &'static str> {
     if mutation.key.is_empty() {
         return Err("an empty key");
@@ -52,7 +52,7 @@ fn translate(mutation: &Mutation) -> Result<MutationKind, &'static str> {
     }
 }
 
-/// Cuts mutations into commands.
+/// Groups mutations into store commands that respect the limits on key count and size.
 fn commands(open: Vec<Pending>) -> Vec<Vec<Pending>> {
     let mut commands: Vec<Vec<Pending>> = Vec::new();
     let mut bytes = 0;
@@ -70,7 +70,7 @@ fn commands(open: Vec<Pending>) -> Vec<Vec<Pending>> {
     commands
 }
 
-/// What is left to try of a command that was refused, and the mutations that are in the way.
+/// Splits a rejected command into the commands to retry and the mutations that have failed.
 fn without(refused: &Refused, mut command: Vec<Pending>) -> (Vec<Vec<Pending>>, Vec<Pending>) {
     let key = match refused {
         Refused::Locked(lock) => Some(&lock.key),
@@ -83,7 +83,8 @@ fn without(refused: &Refused, mut command: Vec<Pending>) -> (Vec<Vec<Pending>>, 
     if let Some(key) = key {
         let (failed, rest): (Vec<Pending>, Vec<Pending>) =
             command.into_iter().partition(|(_, m)| m.key == *key);
-        // A key that is not among them cannot be in their way: nothing would be left out.
+        // If the error names a key outside the command, fail all its mutations: retrying the same command would loop
+        // forever.
         return if failed.is_empty() { (Vec::new(), rest) } else { (vec![rest], failed) };
     }
     let second = command.split_off(command.len() / 2);
@@ -91,7 +92,7 @@ fn without(refused: &Refused, mut command: Vec<Pending>) -> (Vec<Vec<Pending>>, 
 }
 
 impl RequestContext<'_> {
-    /// KvPrewrite.
+    /// Handles `KvPrewrite`.
     pub async fn prewrite(&self, request: &PrewriteRequest) -> RequestResult<PrewriteResponse> {
         let start = request.start_version;
         let mut errors = Errors::default();
@@ -124,7 +125,8 @@ impl RequestContext<'_> {
             if let Err(refused) = self.ask(&Command::Prewrite(prewrite)).await? {
                 let (rest, failed) = without(&refused, command);
                 commands.extend(rest);
-                // A request may repeat a key, and its lock may hold a large value.
+                // Build one error per distinct key: a request may repeat a key, and reading its lock may load a large
+                // value.
                 for same in failed.chunk_by(|a, b| a.1.key == b.1.key) {
                     let key = keys::to_client_key(&same[0].1.key);
                     let error = self.not_prewritten(&refused, key, request.primary_lock.clone(), start)?;
@@ -148,16 +150,18 @@ impl RequestContext<'_> {
             }
         }
         if errors.by_index.len() < request.mutations.len() {
-            // ORDER: after the locks, before the answer.
+            // ORDER: raise the minimum commit timestamp after writing the locks and before responding.
             self.raise_min_commit(&primary, start, request.min_commit_ts).await?;
         }
         Ok(PrewriteResponse { errors: errors.by_index.into_values().collect() })
     }
 
-    /// What is left to do for a key that the store has locked.
+    /// Finishes the prewrite of a locked key: checks for conflicts that the store cannot see, and applies the client's
+    /// minimum commit timestamp.
     async fn settle(&self, own_key: &Bytes, request: &PrewriteRequest) -> RequestResult<Option<KeyError>> {
         let (key, start) = (keys::to_cluster_key(own_key)?, request.start_version);
-        // A committed `Lock` leaves no version, so the store saw no conflict. None can commit behind the lock that is there now.
+        // A committed `Lock` mutation writes no version, so the store missed that conflict. No new one can commit while
+        // this transaction holds the lock.
         let last = self.rows().last_commit(&key, u64::MAX)?;
         let mut conflict = last.filter(|(of, at)| *of != start && *at > start).map(|(_, at)| at);
         if let Some(read_at) = self.note_lock(&key) {
@@ -173,13 +177,13 @@ impl RequestContext<'_> {
         if request.min_commit_ts > start.saturating_add(1) {
             let push = request.min_commit_ts - 1;
             let check = CheckTxn { primary: key, start, now: start, push, ttl_ms: u64::MAX };
-            // If it is over already, its commit will be told.
+            // If the transaction has already ended, its commit request will report that.
             let _ = self.ask(&Command::CheckTxn(check)).await?;
         }
         Ok(None)
     }
 
-    /// Why a key was not locked, with what the rows know beyond the refusal.
+    /// Builds the key error for a failed prewrite, with details from the stored lock or transaction status record.
     fn not_prewritten(
         &self,
         refused: &Refused,
@@ -200,7 +204,8 @@ impl RequestContext<'_> {
         Ok(error)
     }
 
-    /// The errors of keys that must have no value. They are looked at as of the start: the prewrite refuses what was written after it.
+    /// Checks the "must not exist" assertions at the start timestamp, and returns the errors by key. Later writes fail
+    /// the prewrite as conflicts.
     async fn failed_assertions(&self, request: &PrewriteRequest) -> RequestResult<BTreeMap<Bytes, KeyError>> {
         let start = request.start_version;
         let asserted =

@@ -1,11 +1,13 @@
 //! KvGet, KvBatchGet and KvScan.
 //!
-//! 1. A get of a locked key is neither found nor missing: the answer has the lock. That includes a lock that goes while the read
-//!    waits: its commit lies above the reader, and a client that reads before it starts a write must not build on the old value.
-//! 2. A scan gives as many pairs as were asked for, or all to the end of the region: the client goes on behind the last pair
-//!    in a way that passes over its neighbours.
-//! 3. A scan never reports a lock: it waits for it, then reads past it. The Go client would skip the rest of the region.
-//! 4. A Redis collection is no value: a scan skips it, and a get reports an error.
+//! 1. A get of a locked key returns the lock. This holds even if the lock is released while the read waits: its
+//!    transaction commits above the read timestamp, and a client that reads before starting a write must not build on
+//!    the old value.
+//! 2. A scan returns the requested number of pairs, or all pairs up to the end of the region. The client's way of
+//!    resuming after a shorter page would skip keys.
+//! 3. A scan never returns a lock, because the Go client would skip the rest of the region. It waits for the lock, then
+//!    reads past it.
+//! 4. A scan skips Redis collections, and a get of one returns an error.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -25,28 +27,28 @@ use super::local_store::RequestContext;
 use super::unary::{self, AnswerSize};
 use super::{KEYS_MAX, keys};
 
-/// As a version: the newest value.
+/// The read version with which a client asks for the latest value.
 const NEWEST: u64 = u64::MAX;
-/// Pairs in the answer to one scan. In memory, a small pair takes many times its bytes.
+/// The maximum number of pairs in a scan response. In memory, a small pair takes many times its encoded size.
 const PAIRS_MAX: usize = 1_000_000;
 
-/// Is there a value for a reader at this timestamp?
+/// Returns whether a value exists and is neither deleted nor expired at timestamp `at`.
 const fn is_there(value: &Value, at: u64) -> bool {
     let is_expired = value.expires_at != 0 && value.expires_at <= unix_ms(at);
     value.version != 0 && !value.deleted && !is_expired
 }
 
-/// How the store's `RolledBack` to a read is told.
+/// The error for a read below the GC safe point, which the store reports as `RolledBack`.
 pub fn too_old() -> RequestError {
     Status::out_of_range("the version is older than the cluster's history or its restore").into()
 }
 
-/// The store answered another question.
+/// The error for a store response that does not match the command.
 pub fn unexpected_response() -> RequestError {
     Status::internal("the store gave an answer without sense").into()
 }
 
-/// The response for a key that has this value at `at`.
+/// Builds the get response for a key that has `value` at timestamp `at`.
 fn response(key: &[u8], value: Value, at: u64) -> GetResponse {
     if !is_there(&value, at) {
         return GetResponse { not_found: true, ..GetResponse::default() };
@@ -61,7 +63,8 @@ fn response(key: &[u8], value: Value, at: u64) -> GetResponse {
 }
 
 impl RequestContext<'_> {
-    /// Whether a key has a value at `at`; or the lock in the way. A scan, unlike a get, can leave out the value.
+    /// Returns whether a key has a value at timestamp `at`, or the blocking lock. Uses a keys-only scan to avoid
+    /// fetching the value.
     pub async fn exists(&self, key: Bytes, at: u64) -> RequestResult<Result<bool, errors::Refused>> {
         let end = [&key[..], &[0]].concat().into();
         let scan = Scan { start: key, end, limit: 1, at, keys_only: true, ..Scan::default() };
@@ -76,7 +79,8 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Reads distinct keys at `at`, one answer of the store at a time. `emit` takes each response, in any order.
+    /// Reads distinct keys at timestamp `at`, one store response at a time. Passes each key's result to `emit`, in any
+    /// order.
     async fn get_each(
         &self,
         keys: Vec<Bytes>,
@@ -92,7 +96,7 @@ impl RequestContext<'_> {
                 None => open.push_back(key),
             }
         }
-        // Also without keys: only the leader may answer.
+        // Send at least one command even if no keys remain, to confirm that this store is the leader.
         loop {
             let keys: Vec<Bytes> = open.iter().take(KEYS_MAX).cloned().collect();
             let expected = keys.len().min(1)..=keys.len();
@@ -118,7 +122,7 @@ impl RequestContext<'_> {
     }
 
     async fn get_all(&self, requests: &[GetRequest]) -> RequestResult<Vec<GetResponse>> {
-        // The places in the request, by version and key.
+        // The indexes of the gets in the request, grouped by read version and key.
         let mut indexes = BTreeMap::<u64, BTreeMap<Bytes, Vec<usize>>>::new();
         for (index, get) in requests.iter().enumerate() {
             if get.key.is_empty() {
@@ -131,7 +135,7 @@ impl RequestContext<'_> {
                 .or_default()
                 .push(index);
         }
-        // Nothing is as old as version 0.
+        // No value exists at version 0, so these gets only need a leadership check.
         if indexes.remove(&0).is_some() {
             self.confirm().await?;
         }
@@ -154,17 +158,17 @@ impl RequestContext<'_> {
         Ok(responses)
     }
 
-    /// KvGet.
+    /// Handles `KvGet`.
     pub async fn get(&self, request: &GetRequest) -> RequestResult<GetResponse> {
         self.get_all(std::slice::from_ref(request)).await?.pop().ok_or_else(unexpected_response)
     }
 
-    /// KvBatchGet.
+    /// Handles `KvBatchGet`.
     pub async fn batch_get(&self, request: &BatchGetRequest) -> RequestResult<BatchGetResponse> {
         Ok(BatchGetResponse { responses: self.get_all(&request.requests).await? })
     }
 
-    /// KvScan.
+    /// Handles `KvScan`.
     pub async fn scan(&self, request: &ScanRequest) -> RequestResult<ScanResponse> {
         let (at, version) = match request.version {
             0 | NEWEST => (self.now().await?, NEWEST),
@@ -172,7 +176,7 @@ impl RequestContext<'_> {
         };
         let Some((first, end)) = keys::span(self.region()) else { return Err(unexpected_response()) };
         let mut start = keys::to_cluster_key(&request.start_key)?;
-        // These scans name no end: they stop where the caller's right to read does.
+        // NoKV 0.7 scans have no end key, so stop at the end of the range that the caller may read.
         let end = match self.caller().reach(nokv_net::Level::Read, &start).unwrap_or(&start) {
             [] => end,
             reach => end.min(reach.to_vec().into()),

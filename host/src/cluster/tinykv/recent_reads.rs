@@ -1,21 +1,22 @@
-//! Detects lost updates of clients that read a key, and only then take the start timestamp of their write.
+//! Detects lost updates by clients that read a key before they fetch the start timestamp of their write.
 //!
-//! By its timestamps such a write is blind, so the store sees no conflict with a commit between the read and the start. The node
-//! links the two by their connection: a prewrite of a key that its connection has just read is an *update*.
+//! By its timestamps such a write is blind, so the store sees no conflict with a commit between the read and the start.
+//! The node links read and write by their connection: a prewrite of a key that the same connection has just read is an
+//! *update*.
 //!
-//! 1. An update is checked against its read only if another connection updates the key, too. A client that reads a key and later
-//!    sets it, beside plain writers, is not disturbed.
-//! 2. A prewrite uses up the read. So a blind write fails at most once.
-//! 3. This is in memory only. A read is forgotten after one or two generations, and a new leader knows none.
+//! 1. An update is checked against its read only if another connection also updates the key. A client that reads a key
+//!    and later sets it, concurrently with blind writers, gets no conflict.
+//! 2. A prewrite consumes the recorded read, so a blind write fails at most once.
+//! 3. The state is in memory only. A read is forgotten after one or two generations, and a new leader starts empty.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 
-/// A generation ends at this age, or with so many entries.
+/// The table of recent reads is rotated at this age, or when it has `GENERATION_ENTRIES_MAX` entries.
 const GENERATION_MS: u64 = 10_000;
 const GENERATION_ENTRIES_MAX: usize = 100_000;
 
-/// Keys are hashed. A collision can cause one needless conflict.
+/// The reads and updates of one period, by key hash. A hash collision can cause one spurious conflict.
 #[derive(Default)]
 struct Generation {
     /// The timestamp of the last read, by key and connection.
@@ -44,13 +45,14 @@ impl RecentReads {
         }
     }
 
-    /// A connection has read a key at the timestamp `at`.
+    /// Records that a connection has read a key at timestamp `at`.
     pub fn note_read(&mut self, key: &[u8], connection: u64, at: u64, now_ms: u64) {
         self.rotate(now_ms);
         self.new.reads.insert((self.hasher.hash_one(key), connection), at);
     }
 
-    /// A connection has locked a key. Gives the timestamp of its read, if a later version of the key is a conflict.
+    /// Records that a connection has locked a key. Returns the timestamp of its earlier read if any newer version must
+    /// count as a conflict.
     pub fn note_lock(&mut self, key: &[u8], connection: u64, now_ms: u64) -> Option<u64> {
         self.rotate(now_ms);
         let key = self.hasher.hash_one(key);

@@ -1,7 +1,8 @@
-//! What these clients are told and the store's answers leave out: every lock with its kind, and who wrote a key last.
+//! Reads details that NoKV 0.7 clients expect but store responses omit: every lock with its kind, and the last writer
+//! of a key.
 //!
-//! Who may call it: a request that the store has just answered as the leader. Its database then holds all that was acknowledged
-//! before. Nothing is written here.
+//! Use this module only after the store has answered a command of the request as the leader. Its database then holds
+//! all writes acknowledged before the request. Nothing is written here.
 
 use nokv_client::space::default_key;
 use nokv_net::Caller;
@@ -15,13 +16,14 @@ use nokv_raftstore::data::Data;
 use super::errors::{self, RequestError, RequestResult};
 use crate::{CfId, Db, Version};
 
-/// Outcomes or versions of one key that a search may step over.
+/// The maximum number of transaction status records or versions of one key that a search examines.
 const STEPS_MAX: usize = 65_536;
 
-/// The rows of the node's own store.
+/// Read-only access to the database of the node's own store.
 pub struct Rows(pub Db);
 
-/// The lock as a reader at `at` is told of it. NoKV 0.7 tells of all that began by then, also of those that cannot change the answer.
+/// The key error for a lock seen by a reader at `at`. NoKV 0.7 reports every lock that started by then, even one that
+/// cannot affect the result.
 fn met(caller: &Caller, key: Bytes, lock: &Lock, at: u64) -> Option<KeyError> {
     let reported =
         v1::Lock { key, primary: lock.primary.clone().into(), start: lock.start, ttl_ms: lock.ttl_ms };
@@ -37,7 +39,7 @@ fn too_many_steps() -> RequestError {
 }
 
 impl Rows {
-    /// The cluster's level, as far as this store knows.
+    /// The cluster version known to this store.
     pub fn level(&self) -> RequestResult<u32> {
         Ok(nokv_raftstore::rows::identity(&self.0)?.map_or(0, |identity| identity.form))
     }
@@ -52,8 +54,9 @@ impl Rows {
         Ok(self.0.outcome(key, start)? == Some(FinalStatus::RolledBack))
     }
 
-    /// For a key without a lock or an outcome of the transaction: did a native client commit its lock, at `least` or later? That
-    /// leaves only a version, which is the first one after the start. A rollback would have left an outcome.
+    /// For a key with neither a lock nor a status record of the transaction, returns whether a native client committed
+    /// its lock at `least` or later. Such a commit leaves only a version, the first one after `start`. A rollback would
+    /// have left a status record.
     pub fn was_resolved(&self, key: &[u8], start: u64, least: u64) -> RequestResult<bool> {
         let (mut first, mut below) = (0, Version::MAX);
         for _ in 0..STEPS_MAX {
@@ -67,23 +70,23 @@ impl Rows {
         Err(too_many_steps())
     }
 
-    /// The lock that a transaction has on a key.
+    /// Returns the lock on `key` if it belongs to the transaction with start timestamp `start`.
     pub fn lock_of(&self, key: &[u8], start: u64) -> RequestResult<Option<Lock>> {
         Ok(self.0.lock(key)?.filter(|lock| lock.start == start))
     }
 
-    /// A lock that the store told of.
+    /// Builds the key error for a lock that the store reported, with details from the stored lock.
     pub fn locked(&self, lock: &v1::Lock) -> RequestResult<KeyError> {
         Ok(errors::locked(lock, self.lock_of(&lock.key, lock.start)?.as_ref()))
     }
 
-    /// The lock that a reader of this key meets.
+    /// Returns the key error for the lock, if any, that blocks a read of `key` at timestamp `at`.
     pub fn blocking_lock(&self, caller: &Caller, key: Bytes, at: u64) -> RequestResult<Option<KeyError>> {
         Ok(self.0.lock(&key)?.and_then(|lock| met(caller, key, &lock, at)))
     }
 
-    /// Start and commit of the last transaction up to `start_max` that committed at this key and left its outcome there. Native
-    /// clients leave one only under their first key.
+    /// Returns the start and commit timestamps of the latest transaction with a commit record at this key and a start
+    /// up to `start_max`. Native clients write commit records only under their primary key.
     pub fn last_commit(&self, key: &[u8], start_max: u64) -> RequestResult<Option<(u64, u64)>> {
         let mut below = Version(start_max);
         for _ in 0..STEPS_MAX {

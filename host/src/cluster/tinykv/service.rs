@@ -1,4 +1,4 @@
-//! The service `pb.TinyKv`: what every request has in common.
+//! The service `pb.TinyKv`: request validation, admission and dispatch to the handlers.
 
 use nokv_net::Level::{Read, Write};
 use nokv_net::{Call, Caller, Serving};
@@ -16,10 +16,10 @@ use super::errors::{RequestError, RequestResult};
 use super::local_store::LocalStore;
 use super::unary;
 
-/// See the module.
+/// The gRPC service `pb.TinyKv`.
 pub struct Service(pub LocalStore);
 
-/// Both parts of a request have to be there.
+/// Checks that a request has both a region context and a body.
 fn parts<T>(context: Option<Context>, request: Option<T>) -> Result<(Context, T), Status> {
     let context = context.filter(|context| context.region_id != 0);
     let context = context.ok_or_else(|| Status::invalid_argument("the request names no region"))?;
@@ -27,7 +27,7 @@ fn parts<T>(context: Option<Context>, request: Option<T>) -> Result<(Context, T)
     Ok((context, request))
 }
 
-/// A response, or why there is none.
+/// Splits a result into the response and region error fields of a reply. Other errors become a gRPC status.
 fn split<T>(answered: RequestResult<T>) -> Result<(Option<T>, Option<RegionError>), Status> {
     match answered {
         Ok(response) => Ok((Some(response), None)),
@@ -127,7 +127,7 @@ impl Service {
     }
 }
 
-/// The methods of the service: their messages, and what answers them.
+/// Generates the gRPC dispatch from rows of method name, request type, response type and handler.
 macro_rules! methods {
     ($($name:literal, $request:ident, $response:ident, $answer:ident;)*) => {
         impl nokv_net::Service for Service {

@@ -1,7 +1,7 @@
-//! KvCheckTxnStatus: what became of a transaction.
+//! `KvCheckTxnStatus`: reports the status of a transaction, and rolls it back if its lock has expired.
 //!
-//! The store looks a transaction up and gives it up in one step. So it is asked twice: first at the transaction's own start, when
-//! nothing has expired yet, then with the time of now.
+//! The store's command looks up and rolls back in one step. It is therefore sent twice: first with the transaction's
+//! start timestamp as the current time, so that nothing expires, then with a fresh timestamp.
 
 use nokv_client::unix_ms;
 use nokv_proto::Bytes;
@@ -16,7 +16,7 @@ use super::keys;
 use super::local_store::RequestContext;
 use super::reads::unexpected_response;
 
-/// How long a first key without a lock is waited for: for ever, so that the question changes nothing.
+/// An infinite TTL for a primary that is not locked yet, so that the status check never rolls the transaction back.
 const NO_TIMEOUT: u64 = u64::MAX;
 
 fn ended(action: Action) -> CheckTxnStatusResponse {
@@ -39,12 +39,12 @@ impl RequestContext<'_> {
         }
     }
 
-    /// The lock or outcome that a transaction has at one key. It changes nothing.
+    /// Returns a transaction's status at one key, without changing it.
     pub async fn look_up(&self, key: &Bytes, start: u64) -> RequestResult<Status> {
         self.status(CheckTxn { primary: key.clone(), start, now: start, push: 0, ttl_ms: NO_TIMEOUT }).await
     }
 
-    /// KvCheckTxnStatus.
+    /// Handles `KvCheckTxnStatus`.
     pub async fn check_txn(&self, request: &CheckTxnStatusRequest) -> RequestResult<CheckTxnStatusResponse> {
         if request.primary_key.is_empty() || request.lock_ts == 0 {
             let error = Some(abort("a transaction has a first key and a start"));
@@ -62,7 +62,7 @@ impl RequestContext<'_> {
             Status::NotLockedYet(_) => {
                 return Ok(match self.status(CheckTxn { ttl_ms: 0, ..look }).await? {
                     Status::Committed(at) => committed(at),
-                    // Its lock has come meanwhile.
+                    // The prewrite of the primary has arrived in the meantime.
                     Status::AliveMs(ttl_ms) => alive(ttl_ms, Action::CheckTxnStatusNoAction),
                     _ => ended(Action::CheckTxnStatusLockNotExistRollback),
                 });

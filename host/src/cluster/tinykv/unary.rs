@@ -1,4 +1,4 @@
-//! A call with one request and one response, and the memory that it takes in between.
+//! Serves unary gRPC calls, and accounts for the memory that they use.
 
 use std::cell::RefCell;
 
@@ -10,9 +10,10 @@ use nokv_raftstore::server::messages::{RawMessage, send};
 
 use super::ANSWER_BYTES_MAX;
 
-/// The largest request: the default of gRPC, which NoKV 0.7 has.
+/// The maximum size of a request: the gRPC default, as in NoKV 0.7.
 pub const REQUEST_BYTES_MAX: usize = 4 << 20;
-/// An element of a request becomes a part of a command, and a result or an error. These take so many times its memory.
+/// The memory charged per request element, as a multiple of its decoded size. It covers the store command and the
+/// result or error.
 const WORK_PER_ELEMENT: usize = 6;
 
 tokio::task_local! {
@@ -20,12 +21,12 @@ tokio::task_local! {
     static CONNECTION: u64;
 }
 
-/// The connection of the running call.
+/// The id of the current call's connection.
 pub fn connection() -> u64 {
     CONNECTION.get()
 }
 
-/// Counts bytes against the caller of the running call, until that ends.
+/// Charges `bytes` to the caller's memory quota until the current call ends.
 pub fn count(bytes: usize) {
     HELD.with(|held| {
         let sum = held.borrow().bytes().saturating_add(bytes);
@@ -33,12 +34,12 @@ pub fn count(bytes: usize) {
     });
 }
 
-/// The size of an answer that is being built.
+/// The running size of a response that is being built.
 #[derive(Default)]
 pub struct AnswerSize(usize);
 
 impl AnswerSize {
-    /// Counts a part of the answer. Fails above [`ANSWER_BYTES_MAX`].
+    /// Adds `bytes` to the response size. Fails if the total exceeds [`ANSWER_BYTES_MAX`].
     pub fn add(&mut self, bytes: usize) -> Result<(), Status> {
         self.0 += bytes;
         if self.0 > ANSWER_BYTES_MAX { Err(too_much()) } else { Ok(()) }
@@ -50,7 +51,7 @@ fn too_much() -> Status {
     Status::resource_exhausted(format!("the answer is above the limit of {mib} MiB: ask for less"))
 }
 
-/// Answers the request of `call`.
+/// Receives the single request of `call`, passes it to `answer`, and sends the response.
 pub async fn serve<Q: Message + Default, A: Message, F: Future<Output = Result<A, Status>>>(
     call: &Call,
     answer: impl FnOnce(Q) -> F,
@@ -64,7 +65,7 @@ pub async fn serve<Q: Message + Default, A: Message, F: Future<Output = Result<A
     let (request, held) = arrived.decode()?;
     let work = HELD.scope(RefCell::new(held), answer(request));
     let response = CONNECTION.scope(call.account().connection(), work).await?;
-    // `AnswerSize` does not count the framing of values.
+    // Check the encoded size too, because `AnswerSize` does not count protobuf framing.
     if response.encoded_len() > 2 * ANSWER_BYTES_MAX {
         return Err(too_much());
     }

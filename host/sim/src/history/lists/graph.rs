@@ -1,4 +1,4 @@
-//! What must have happened before what. A cycle is an anomaly.
+//! The dependency graph of a transaction history. A cycle is an isolation anomaly.
 //!
 //! A transaction is two nodes: its snapshot and its commit. An anti-dependency runs from a snapshot to a commit, and
 //! every other dependency from a commit to a snapshot. So two anti-dependencies in a row form no path, and the cycles
@@ -8,13 +8,14 @@ use std::collections::VecDeque;
 
 use super::{Anomaly, End, Txn};
 
-/// From how many nodes of a cycle a simpler one is sought.
+/// The maximum number of a cycle's nodes from which the search for a simpler cycle starts.
 const STARTS_MAX: usize = 32;
 
-/// Why one node comes before another. The search for cycles admits the kinds in this order.
+/// The kind of a dependency edge. The cycle search adds the kinds in this order, so that it reports the simplest
+/// anomaly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Edge {
-    /// From a snapshot to its own commit, or onward from a moment.
+    /// A structural edge: from a transaction's snapshot to its commit, or out of an auxiliary node.
     Then,
     WriteWrite,
     WriteRead,
@@ -23,7 +24,7 @@ pub enum Edge {
     ReadWrite,
 }
 
-/// Nodes, each with the edge that leaves it.
+/// The nodes of a cycle, each with its outgoing edge.
 type Cycle = Vec<(usize, Edge)>;
 
 pub struct Graph<'a> {
@@ -32,7 +33,8 @@ pub struct Graph<'a> {
 }
 
 impl<'a> Graph<'a> {
-    /// The order of real time. A chain of moments, one for each answer, keeps its edges linear in number.
+    /// Builds the real-time edges. A chain of auxiliary nodes, one per acknowledgement, keeps the number of edges
+    /// linear.
     pub fn new(history: &'a [Txn]) -> Self {
         let mut graph = Self { history, edges: vec![Vec::new(); 2 * history.len()] };
         let mut events = Vec::new();
@@ -66,7 +68,7 @@ impl<'a> Graph<'a> {
         2 * txn + 1
     }
 
-    /// A new node that belongs to no transaction.
+    /// Adds an auxiliary node: a point in time that belongs to no transaction.
     pub fn moment(&mut self) -> usize {
         self.edges.push(Vec::new());
         self.edges.len() - 1

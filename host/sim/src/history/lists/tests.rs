@@ -1,5 +1,7 @@
-//! `x+1` appends 1 to x, `x=12` reads [1, 2], `!` aborts, `?` gets no answer.
-//! Transactions with `|` between them overlap. Those after a `;` begin when those before it have ended.
+//! Tests of the snapshot isolation checker.
+//!
+//! Notation: `x+1` appends 1 to list x, `x=12` reads [1, 2], `!` marks an abort and `?` an unknown outcome.
+//! Transactions separated by `|` are concurrent. Transactions after a `;` begin when all earlier ones have ended.
 
 use super::*;
 use crate::Rng;
@@ -53,7 +55,7 @@ const WRONG: &[(&str, &str)] = &[
 ];
 
 const RIGHT: &[&str] = &[
-    // One after the other.
+    // Serial transactions.
     "",
     "x=",
     "x+1 ; x=1",
@@ -62,7 +64,7 @@ const RIGHT: &[&str] = &[
     "x+1 y+1 ; x=1 y=1",
     "x= x+1 ; x=1 x+2 ; x=12 x+3",
     "x+1 ; x=1 ; x+2 ; x+3",
-    // Side by side.
+    // Concurrent transactions.
     "x+1 | x=",
     "x+1 | x=1",
     "x+1 | x= x= ; x=1",
@@ -78,12 +80,12 @@ const RIGHT: &[&str] = &[
     "x= y= x+1 | x= y= y+1",
     "x= y+1 | y= z+1 | z= x+1",
     "x= y= x+1 | y= y+1 | x= y=1 ; x=1",
-    // Aborts.
+    // Aborted transactions.
     "x+1 ! ; x=",
     "x+1 x=1 ! ; x+2 ; x=2",
     "x= x+1 | x= x+2 ! ; x=1",
     "x+1 ; x=1 y+1 ! ; y=",
-    // No answer.
+    // Transactions with an unknown outcome.
     "x+1 ? ; x=",
     "x+1 ? ; x=1",
     "x+1 ? ; x= ; x=1",
@@ -132,7 +134,7 @@ fn right_histories_are_accepted() {
 
 type Lists = BTreeMap<u64, Vec<u64>>;
 
-/// Runs the steps on `lists`, and returns them with what the reads found.
+/// Executes the steps on `lists`, and returns the steps with the results of the reads filled in.
 fn run(steps: &[Step], lists: &mut Lists) -> Vec<Step> {
     let step = |step: &Step| match *step {
         Step::Read { key, .. } => Step::Read { key, list: lists.get(&key).cloned().unwrap_or_default() },
@@ -144,7 +146,8 @@ fn run(steps: &[Step], lists: &mut Lists) -> Vec<Step> {
     steps.iter().map(step).collect()
 }
 
-/// Tries every order of ends and every snapshot. `done` has the time of each answer and the lists after it.
+/// Reference checker: tries every commit order and every snapshot. `done` holds each placed transaction's outcome and
+/// the resulting lists.
 fn brute_force(left: &[&Txn], done: &mut Vec<(End, Lists)>) -> bool {
     let fits = |at: usize| {
         let (txn, rest) = (left[at], [&left[..at], &left[at + 1..]].concat());
@@ -187,7 +190,8 @@ fn draw_steps(rng: &mut Rng, txn: u64, keys: u64) -> Vec<Step> {
     values.map(step).collect()
 }
 
-/// A history of a database that takes old snapshots, mixes them, ignores conflicts and sometimes lies.
+/// Generates a history of a faulty database: stale and mixed snapshots, ignored conflicts, and wrongly reported
+/// outcomes.
 fn draw_sloppy(rng: &mut Rng) -> Vec<Txn> {
     let mut versions = vec![Lists::new()];
     let mut history = Vec::new();

@@ -1,4 +1,6 @@
-//! `w1 0-3` writes 1 from time 0 to 3, `r1 4-5` reads it, `w2 6-` gets no answer.
+//! Tests of the linearizability checker.
+//!
+//! Notation: `w1 0-3` writes 1 between times 0 and 3, `r1 4-5` reads 1, and `w2 6-` is a write without a response.
 
 use super::*;
 use crate::Rng;
@@ -44,7 +46,7 @@ fn other_histories_are_rejected() {
     }
 }
 
-/// Tries every order.
+/// Reference checker: tries every order of the operations.
 fn brute_force(left: &[Op], value: u64) -> bool {
     let Some(end) = left.iter().filter_map(|op| op.ended).min() else { return true };
     (0..left.len()).filter(|at| left[*at].begun <= end).any(|at| {
@@ -56,7 +58,7 @@ fn brute_force(left: &[Op], value: u64) -> bool {
     })
 }
 
-/// A right history. About `overlap` operations run at a time, and a fifth get no answer.
+/// Generates a linearizable history. About `overlap` operations are concurrent, and a fifth get no response.
 fn draw(rng: &mut Rng, ops: u64, values: u64, overlap: u64) -> Vec<Op> {
     let mut value = 0;
     let op = |now| {

@@ -1,4 +1,5 @@
-//! Transfers between accounts. Every snapshot has the same sum, and each transfer counts up a counter of its client.
+//! The bank workload: transfers between accounts. Every snapshot must have the same total. Each transfer also
+//! increments a per-client counter, which reveals lost or duplicated commits.
 
 use nokv_client::{Bytes, Result, Span, put};
 
@@ -8,7 +9,7 @@ pub(super) const ACCOUNTS: u64 = 10;
 const BALANCE: u64 = 100;
 
 impl Client {
-    /// Gives the commit timestamp.
+    /// Creates the accounts and returns the commit timestamp.
     pub async fn open_accounts(self) -> Result<u64> {
         self.cluster
             .write((0..ACCOUNTS).map(|account| put(key('a', account), bytes_of(BALANCE))).collect())
@@ -25,7 +26,8 @@ impl Client {
         for (key, new) in keys.into_iter().zip([old[0] - sum, old[1] + sum, old[2] + 1]) {
             txn.put(key, bytes_of(new));
         }
-        // No reader resolves the lock of a mere check: stores do, once it is older than the history.
+        // Readers never resolve the lock of a check-only mutation. Stores resolve it once it is older than the GC
+        // lifetime.
         if self.plan.has(super::Part::ShortHistory) && self.rng.chance(200) {
             txn.check(key('a', self.rng.below(ACCOUNTS)));
         }
@@ -37,7 +39,7 @@ impl Client {
         result.map(drop)
     }
 
-    /// Reads all accounts at one moment: by their names, or as a range.
+    /// Reads all accounts in one snapshot, by batch get or by range scan, and checks the total.
     pub(super) async fn add_up(&mut self) -> Result<()> {
         if self.rng.chance(600) {
             let at = self.cluster.timestamps(1).await?;
@@ -69,7 +71,8 @@ impl Client {
         }
     }
 
-    /// Reads snapshots for longer than a short history lasts. Without a hold that may fail, but it is never wrong.
+    /// Scans snapshots so slowly that a short GC lifetime runs out. Without a snapshot pin the scan may fail, but it
+    /// must never return wrong data.
     pub async fn back_up(mut self) {
         while self.rest(1_000).await {
             let Ok(at) = self.cluster.timestamps(1).await else { continue };

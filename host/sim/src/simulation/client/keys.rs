@@ -1,4 +1,4 @@
-//! Single keys, written with values that are all different; and the change feed of these keys.
+//! The register workload: reads, deletes and writes of unique values on single keys, and a change feed over those keys.
 
 use nokv_client::{Bytes, ClusterError, Position, Result, Span, delete, put};
 
@@ -23,7 +23,8 @@ impl Client {
         }
         let write = if value == 0 { delete(key('k', at)) } else { put(key('k', at), bytes) };
         let result = self.cluster.write(vec![write]).await;
-        // After any other error nobody may find it.
+        // Record the write if it succeeded or its outcome is unknown. After any other error, no read may return its
+        // value.
         if result.as_ref().err().is_none_or(is_outcome_unknown) {
             self.note(at, OpKind::Set(value), begun, result.is_ok());
         }
@@ -54,7 +55,7 @@ impl Client {
         Ok(())
     }
 
-    /// Reads a key at one moment, and later at the same moment again.
+    /// Reads a key twice at the same timestamp, with a pause in between, and checks that the results agree.
     async fn read_twice(&mut self, key: Bytes) -> Result<u64> {
         let (at, keys) = (self.cluster.timestamps(1).await?, [key]);
         let first = number(self.cluster.get_many_at(at, &keys).await?.remove(0));
@@ -66,7 +67,8 @@ impl Client {
         Ok(first)
     }
 
-    /// Follows the changes after `timestamp`, and now and then starts a new feed where the last one stopped.
+    /// Consumes the change feed after `timestamp`. At random times it opens a new feed at the position of the previous
+    /// one.
     pub async fn follow(mut self, timestamp: u64) {
         let mut position = Position::after(timestamp);
         while !self.has_followed() {

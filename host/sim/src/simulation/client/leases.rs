@@ -1,4 +1,4 @@
-//! Locks with a time to live: clients take them, renew them and watch them expire.
+//! The lease workload: clients acquire and renew locks with a TTL, and observe them expire.
 
 use nokv_client::{Bytes, Mutation, Net, Result, Value, put, unix_ms};
 
@@ -8,7 +8,8 @@ use crate::history::leases::{Lease, Read, Write};
 /// The time to live of each lock.
 const TTL_MS: [u64; 4] = [60, 300, 1_200, 4_000];
 
-/// A key that holders write with their lock. It sorts before all others, so it is often in another region.
+/// A key that the lock holder writes in the same transaction as the lock. It sorts first, so it is often in another
+/// region.
 fn guarded(lock: u64) -> Bytes {
     key('A', lock)
 }
@@ -23,7 +24,7 @@ impl Client {
         note(self.recorder.observed().leases.entry(lock).or_insert_with(new));
     }
 
-    /// Notes what a read found, and gives the owner.
+    /// Records a read of a lock, and returns the lock's owner.
     fn saw(&self, lock: u64, sent: u64, value: Option<Value>) -> Option<u64> {
         let read = Read { owner: value.map(|value| number_in(&value.value)), sent, answered: self.now_ms() };
         self.record(lock, |lease| lease.reads.push(read));
@@ -37,7 +38,7 @@ impl Client {
         Ok(())
     }
 
-    /// Takes a lock if it is free. Otherwise it sometimes acts for the owner, and renews it: rather when it is about to expire.
+    /// Acquires a lock if it is free. If the lock is about to expire, usually renews it on behalf of its owner.
     pub(super) async fn take_lock(&mut self) -> Result<()> {
         let (lock, sent) = (self.rng.below(TTL_MS.len() as u64), self.now_ms());
         let mut txn = self.cluster.begin().await?;
@@ -77,7 +78,7 @@ impl Client {
         Ok(())
     }
 
-    /// What the cluster takes for the wall time.
+    /// The cluster's estimate of the wall time, in Unix milliseconds.
     pub async fn wall_ms(self) -> Result<u64> {
         let now = self.cluster.timestamps(1).await?;
         Ok(self.cluster.clock_offset().to_wall(unix_ms(now)))

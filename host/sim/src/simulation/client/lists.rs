@@ -1,4 +1,4 @@
-//! Lists that only grow, so that each read tells the order of all appends before it.
+//! The list-append workload. Lists only grow, so each read reveals the order of all earlier appends.
 
 use std::collections::BTreeSet;
 
@@ -8,11 +8,11 @@ use nokv_raftstore::group::coprocessor::{CoprocessorRows, Evaluator};
 use super::{Client, is_outcome_unknown, key, number_in};
 use crate::history::lists::{End, Step, Txn};
 
-/// Lists that are in use at a time, and the transactions after which one gives way to a new one.
+/// The number of lists in use at a time. After every `TURN` transactions, a new list replaces the oldest.
 pub(super) const LISTS: u64 = 10;
 const TURN: u64 = 25;
 
-/// A new list lies beside the one that it replaces.
+/// The key of a list. A new list sorts next to the list that it replaces.
 fn key_of(list: u64) -> Bytes {
     [&key('l', list % LISTS)[..], &list.to_be_bytes()].concat().into()
 }
@@ -25,7 +25,8 @@ fn content(value: Option<Value>) -> Bytes {
     value.unwrap_or_default().value
 }
 
-/// Runs the program "element, key": appends, and replies with the list as it was.
+/// A coprocessor whose request is an 8-byte element followed by a key. It appends the element and returns the previous
+/// list.
 #[derive(Debug)]
 pub struct Appender;
 
@@ -71,7 +72,8 @@ impl Client {
         self.note_txn(steps, begun, result.map(drop))
     }
 
-    /// As a gateway does it: where the leader declines, a transaction follows.
+    /// Appends through a coprocessor request. Like the Redis gateway, it falls back to a transaction if the leader
+    /// declines.
     pub(super) async fn append_at_leader(&mut self) -> Result<()> {
         let key = self.any_list();
         let value = self.recorder.observed().tick();

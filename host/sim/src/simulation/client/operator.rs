@@ -1,4 +1,4 @@
-//! An operator who cannot make up their mind.
+//! A simulated administrator who issues random splits, merges, leader transfers, replica moves and store drains.
 
 use nokv_client::StoreState;
 
@@ -8,7 +8,7 @@ use super::lists::LISTS;
 use super::{Client, Part, key};
 use crate::simulation::plan::ADMIN_OPERATIONS;
 
-/// No more are cut.
+/// The administrator stops splitting at this number of regions.
 const REGIONS_MAX: usize = 7;
 
 impl Client {
@@ -23,7 +23,8 @@ impl Client {
                 continue;
             };
             let (from, to) = (rng.pick(&region.peers).map_or(0, |peer| peer.store), 1 + rng.below(stores));
-            // What becomes of it shows at the end: regions and replicas must be whole whatever was begun.
+            // Ignore the result: the final checks require consistent regions and replicas, whether or not the operation
+            // succeeded.
             let _ = match operation {
                 Part::Splits if overview.regions.len() >= REGIONS_MAX => continue,
                 Part::Splits => {
