@@ -18,7 +18,9 @@ const OPERATIONS: u64 = 2_000;
 pub(crate) fn main() -> ExitCode {
     let numbers: Vec<u64> = std::env::args().skip(1).filter_map(|arg| arg.parse().ok()).collect();
     let (Some(&first), Some(&last)) = (numbers.first(), numbers.last()) else {
-        eprintln!("storm FIRST [LAST]: runs the storms of these seeds");
+        eprintln!(
+            "usage: simulate FIRST [LAST]\nRuns one cluster simulation for each seed from FIRST to LAST."
+        );
         return ExitCode::from(2);
     };
     let (next, failed) = (AtomicU64::new(first), AtomicU64::new(0));
@@ -28,7 +30,9 @@ pub(crate) fn main() -> ExitCode {
             && seed <= last
         {
             match Plan::from_seed(seed, OPERATIONS).run() {
-                Ok(report) => tally.lock().expect("nobody fails with it").merge(&report.tally),
+                Ok(report) => {
+                    tally.lock().expect("no thread panics while it holds the statistics").merge(&report.tally)
+                }
                 Err(failure) => {
                     failed.fetch_add(1, Ordering::Relaxed);
                     println!("{failure}");
@@ -38,7 +42,8 @@ pub(crate) fn main() -> ExitCode {
     };
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));
-    let (tally, failed) = (tally.into_inner().expect("nobody failed with it"), failed.into_inner());
+    let (tally, failed) =
+        (tally.into_inner().expect("no thread panicked while it held the statistics"), failed.into_inner());
     println!("{tally}{failed} failed, in {:.1} s", since.elapsed().as_secs_f64());
     ExitCode::from(u8::from(failed > 0))
 }

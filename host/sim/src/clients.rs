@@ -73,7 +73,7 @@ impl SimNet {
 impl Net for SimNet {
     async fn call(&self, address: &str, request: Request) -> Answer {
         if self.is_dead() {
-            return Err(Unreachable { sent: false, why: "the client is cut off".to_owned() });
+            return Err(Unreachable { sent: false, why: "the simulated client has crashed".to_owned() });
         }
         if let (Some(left), Some(Command::Prewrite(_) | Command::Commit(_))) =
             (&self.steps_left, &request.command)
@@ -84,7 +84,7 @@ impl Net for SimNet {
         self.shared().calls.push((crate::node::store_at(address), request, sender));
         receiver
             .await
-            .unwrap_or_else(|_| Err(Unreachable { sent: true, why: "the world has ended".to_owned() }))
+            .unwrap_or_else(|_| Err(Unreachable { sent: true, why: "the simulation has ended".to_owned() }))
     }
 
     fn now_ms(&self) -> u64 {

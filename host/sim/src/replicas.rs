@@ -126,7 +126,7 @@ fn layout_error(world: &World) -> Option<String> {
         for group in store.groups() {
             let region = group.region();
             if regions.get(&region.id) != Some(region) || group.is_removed() || group.is_frozen() {
-                return Some(format!("store {} has an old replica: {region:?}", store.info().id));
+                return Some(format!("store {} has a stale replica: {region:?}", store.info().id));
             }
             applied.entry(region.id).or_default().push(group.applied_position().index);
         }
@@ -135,7 +135,9 @@ fn layout_error(world: &World) -> Option<String> {
         all.len() != region.peers.len() || all.iter().any(|at| *at != all[0])
     };
     let lagging = regions.values().zip(applied.values()).find(lags);
-    lagging.map(|(region, all)| format!("the replicas stand at {all:?}: {region:?}"))
+    lagging.map(|(region, all)| {
+        format!("replicas are missing or lagging, with applied indexes {all:?}: {region:?}")
+    })
 }
 
 /// Finds a row outside the key ranges of all the store's replicas.

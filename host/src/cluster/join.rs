@@ -99,7 +99,9 @@ impl Joiner<'_> {
             let errors: Vec<&ClusterError> =
                 answers.iter().filter_map(|answer| answer.as_ref().err()).collect();
             let Some(error) = errors.last() else {
-                tracing::warn!("the nodes to join belong to no cluster yet: form one with nokv cluster init");
+                tracing::warn!(
+                    "the nodes to join belong to no cluster yet: create one with nokv cluster init"
+                );
                 return Ok(Vec::new());
             };
             if self.own_cluster(client)? != 0 {
@@ -118,7 +120,7 @@ impl Joiner<'_> {
         // The store list is unavailable without a quorum. Continue anyway: this node may be needed to restore the
         // quorum.
         let overview = client.wait(client.cluster().overview()).unwrap_or_else(|error| {
-            tracing::warn!(%error, "the cluster does not say which nodes it has");
+            tracing::warn!(%error, "cannot fetch the cluster's list of nodes; joining through the seed addresses");
             Default::default()
         });
         for store in overview.stores {
@@ -132,13 +134,16 @@ impl Joiner<'_> {
         members.retain(|member| member.id != self.id);
         self.server.add_hints(members);
         let end = Instant::now() + JOIN_TIMEOUT;
-        let cluster = loop {
-            match self.own_cluster(client)? {
-                0 if Instant::now() >= end => return Err(self.refused("its nodes do not answer the new one")),
-                0 => std::thread::sleep(POLL_INTERVAL),
-                cluster => break cluster,
-            }
-        };
+        let cluster =
+            loop {
+                match self.own_cluster(client)? {
+                    0 if Instant::now() >= end => return Err(self.refused(
+                        "its nodes did not contact this node in time: check that they can reach its address",
+                    )),
+                    0 => std::thread::sleep(POLL_INTERVAL),
+                    cluster => break cluster,
+                }
+            };
         if ![0, cluster].contains(&client.cluster().id()) {
             return Err(self.refused("this directory belongs to another cluster"));
         }

@@ -147,7 +147,7 @@ impl Local {
         let nodes = match (nodes, there as u64) {
             (Some(nodes), 0) if nodes.is_multiple_of(2) => {
                 return Err(wrong(format!(
-                    "{nodes} nodes survive no more failures than {}: take an odd number",
+                    "{nodes} nodes tolerate no more failures than {}: use an odd number",
                     nodes - 1
                 )));
             }
@@ -251,13 +251,15 @@ impl Local {
             if let Some(child) = &mut node.child {
                 let Some(status) = child.try_wait()? else { continue };
                 node.child = None;
-                events.push(format!("node {} has ended ({status})", node.spec.id));
+                events.push(format!("node {} exited ({status})", node.spec.id));
                 // A node that was killed by a signal does not increase the backoff: its next start may well succeed.
                 let fails = node.since.elapsed() < UPTIME_MIN && status.code().is_some();
                 node.backoff = if fails { (2 * node.backoff).clamp(BACKOFF, BACKOFF_MAX) } else { BACKOFF };
                 if node.since.elapsed() < UPTIME_MIN {
                     node.since = Instant::now();
-                    events.extend(node.spec.last_log_line().map(|words| format!("its last words: {words}")));
+                    events.extend(
+                        node.spec.last_log_line().map(|words| format!("last line of its log: {words}")),
+                    );
                     self.write()?;
                     continue;
                 }
@@ -272,7 +274,7 @@ impl Local {
             }
             let id = node.spec.id;
             self.spawn(at)?;
-            events.push(format!("node {id} was started again"));
+            events.push(format!("node {id} was restarted"));
             self.write()?;
         }
         Ok(events)

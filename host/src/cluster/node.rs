@@ -127,7 +127,7 @@ impl NodeOptions {
 #[non_exhaustive]
 pub enum NodeError {
     /// The node would listen on this non-loopback address without TLS or authentication.
-    #[error("{0} can be reached by other machines, and there is neither encryption nor a password")]
+    #[error("{0} is reachable from other machines, but neither TLS nor authentication is configured")]
     Unprotected(SocketAddr),
     /// The certificate, key, CA certificates or token file cannot be loaded.
     #[error(transparent)]
@@ -144,7 +144,9 @@ pub enum NodeError {
         why: String,
     },
     /// The data directory is new, but a running node of the cluster already has this store id.
-    #[error("this directory is new, and store {id} of the cluster is the node at {address}")]
+    #[error(
+        "this directory is new, but store id {id} is already used by the node at {address}: choose another id"
+    )]
     Taken {
         /// The duplicate store id.
         id: u64,
@@ -193,7 +195,7 @@ impl Node {
         if options.trust_disks {
             nokv_raftstore::store::trust_disks(&db)?;
             tracing::warn!(
-                "older disks are trusted, so writes may be missing; all nodes must be started this way"
+                "stale disk detection is reset, so acknowledged writes may be missing; start all nodes with this option"
             );
         }
         let seed = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), std::process::id());

@@ -249,7 +249,7 @@ impl<N: BlockingNet> Gateway<N> {
         let mut ahead = Vec::new();
         let mut records = self.scan(Table::System, SYSTEM_BUILDING, None, false)?;
         while records.advance()? && records.key().starts_with(SYSTEM_BUILDING) {
-            let malformed = |m| Error::malformed("a collection that is built", 0, m);
+            let malformed = |m| Error::malformed("the record of a collection under construction", 0, m);
             let (space, number) =
                 split_building(records.key(), &records.entry()?.value).map_err(malformed)?;
             for table in [Table::Elements, Table::Scores] {
@@ -453,8 +453,11 @@ impl<N: BlockingNet> Backend for Gateway<N> {
         entries.iter().for_each(|(key, exists)| self.expiry_index.want(key, *exists));
         if !left.is_empty() {
             // The command has committed, so the error must not invite a retry by claiming that it had no effect.
-            let unfinished =
-                |error: Error| Error::OutcomeUnknown(format!("the flush is not finished: {error}"));
+            let unfinished = |error: Error| {
+                Error::OutcomeUnknown(format!(
+                    "the flush committed, but deleting the remaining keys failed: {error}"
+                ))
+            };
             self.finish_flush(at, left, &own).map_err(|error| CommitError::Store(unfinished(error)))?;
         }
         self.at.fetch_max(commit, Ordering::Relaxed);

@@ -33,7 +33,8 @@ pub fn make(name: &str, rights: &[impl AsRef<str>]) -> Result<NewToken, String> 
     let rights: Vec<&str> = rights.iter().map(AsRef::as_ref).collect();
     grant(name, &rights)?;
     let mut random = [0; 32];
-    getrandom::fill(&mut random).map_err(|error| format!("the system gives no random numbers: {error}"))?;
+    getrandom::fill(&mut random)
+        .map_err(|error| format!("the system's random number generator failed: {error}"))?;
     let secret = format!("nokv_{}", hex(&random));
     let line = format!("{name} sha256:{} {}", hex(&hash_token(&secret)), rights.join(" "));
     Ok(NewToken { secret, line })
@@ -60,7 +61,9 @@ fn add(tokens: &mut Tokens, line: &str) -> Result<(), String> {
     };
     let bytes: Option<Vec<u8>> =
         hash.strip_prefix("sha256:").and_then(|hex| hex.as_bytes().chunks(2).map(byte).collect());
-    let hash = bytes.and_then(|bytes| bytes.try_into().ok()).ok_or("a hash is sha256: and 64 hex digits")?;
+    let hash = bytes
+        .and_then(|bytes| bytes.try_into().ok())
+        .ok_or("a hash must be sha256: followed by 64 hex digits")?;
     match tokens.insert(hash, Arc::new(grant(name, rights)?)) {
         Some(_) => Err("this token is listed twice".to_owned()),
         None => Ok(()),
@@ -71,10 +74,10 @@ fn grant(name: &str, rights: &[&str]) -> Result<Grant, String> {
     if !(1..=64).contains(&name.len())
         || !name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.@".contains(&b))
     {
-        return Err("a name has 1 to 64 letters, digits and signs of -_.@".to_owned());
+        return Err("a name must be 1 to 64 letters, digits or characters from -_.@".to_owned());
     }
     if rights.is_empty() {
-        return Err("a token needs a right".to_owned());
+        return Err("a token needs at least one right".to_owned());
     }
     let rights = (1..).zip(rights).map(|(n, text)| right(text).map_err(|what| format!("right {n}: {what}")));
     Ok(Grant { name: name.to_owned(), rights: rights.collect::<Result<_, _>>()? })

@@ -115,7 +115,7 @@ impl Lease {
             {
                 return Err((
                     "an expired key comes back",
-                    format!("{gone:?}, between two signs of {owner:?}"),
+                    format!("{gone:?}, between two observations of {owner:?}"),
                 ));
             }
         }

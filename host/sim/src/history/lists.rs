@@ -195,7 +195,11 @@ impl<'a> List<'a> {
                 return self.refuse("own writes", "its own append is in its snapshot", &[reader]);
             }
             if self.appends[&writer].last() != list.last() {
-                return self.refuse("G1b", "a read ends amid the appends of another", &[writer, reader]);
+                return self.refuse(
+                    "G1b",
+                    "a read saw only part of another transaction's appends",
+                    &[writer, reader],
+                );
             }
         }
         Ok(())

@@ -156,7 +156,7 @@ impl Simulation {
         self.check_final_state(workload.is_some())?;
         let (observed, world) = (self.recorder.observed(), &self.clients.world);
         let mut tally = observed.stats.clone();
-        tally.add("all: storms", 1);
+        tally.add("all: simulation runs", 1);
         tally.add("all: operations", observed.answered);
         tally.add("all: simulated seconds", world.time() / 1000);
         tally.add("clients: changes from feeds", observed.feed_changes.len() as u64);

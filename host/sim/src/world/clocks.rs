@@ -33,7 +33,7 @@ impl World {
     /// Steps the wall clocks of all stores forward or back, as NTP might. A store's [skew](World::skew) is added on
     /// top.
     pub fn step_clocks(&mut self, ms: i64) {
-        self.log(format!("all clocks are set by {ms} ms"));
+        self.log(format!("all wall clocks are stepped by {ms} ms"));
         self.nodes.values_mut().for_each(|node| node.step_ms += ms);
     }
 

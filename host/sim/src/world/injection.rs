@@ -15,7 +15,7 @@ impl World {
     /// # Panics
     /// Panics if the store fails to open.
     pub fn start(&mut self, id: u64) {
-        self.try_start(id).unwrap_or_else(|error| panic!("store {id} does not start: {error}"));
+        self.try_start(id).unwrap_or_else(|error| panic!("store {id} failed to start: {error}"));
     }
 
     /// Like [`World::start`], for a store whose disk may be corrupt.
@@ -47,7 +47,7 @@ impl World {
 
     pub(super) fn end_if_crashed(&mut self, id: u64) {
         if self.nodes.get_mut(&id).is_some_and(Node::end_if_crashed) {
-            self.log(format!("store {id} has no power"));
+            self.log(format!("store {id} loses power"));
             self.counts.deaths += 1;
             self.counts.torn_steps += 1;
         }
@@ -64,7 +64,7 @@ impl World {
 
     /// Cuts a store's power. Its disk keeps all synced data and a random part of the unsynced data.
     pub fn power_cut(&mut self, id: u64) {
-        self.log(format!("store {id} has no power"));
+        self.log(format!("store {id} loses power"));
         let seed = self.rng.next();
         if let Some(node) = self.nodes.get_mut(&id) {
             node.power_cut(seed);
@@ -74,7 +74,7 @@ impl World {
 
     /// Schedules a power failure at a random one of the store's next 200 disk operations.
     pub fn power_cut_soon(&mut self, id: u64) {
-        self.log(format!("store {id} will have no power"));
+        self.log(format!("store {id} is scheduled to lose power"));
         let most = if self.rng.chance(500) { 30 } else { 200 };
         let (changes, seed) = (1 + self.rng.below(most), self.rng.next());
         if let Some(node) = self.nodes.get_mut(&id).filter(|node| node.store.is_some()) {
@@ -92,7 +92,7 @@ impl World {
         if let Some(node) = self.nodes.get_mut(&id) {
             node.power_cut_within(changes, seed);
         }
-        self.open(id).unwrap_or_else(|error| panic!("store {id} does not start: {error}"));
+        self.open(id).unwrap_or_else(|error| panic!("store {id} failed to start: {error}"));
     }
 
     /// Returns a copy of a store's current disk. The database is in the directory `db`.
@@ -128,7 +128,7 @@ impl World {
 
     /// Suspends a store process until [`World::resume`]. Messages for the store are queued.
     pub fn pause(&mut self, id: u64) {
-        self.log(format!("store {id} stands still"));
+        self.log(format!("store {id} is paused"));
         if let Some(node) = self.nodes.get_mut(&id) {
             node.paused = true;
         }
@@ -142,7 +142,7 @@ impl World {
 
     /// Resumes a store after [`World::pause`] or [`World::freeze`].
     pub fn resume(&mut self, id: u64) {
-        self.log(format!("store {id} goes on"));
+        self.log(format!("store {id} resumes"));
         if let Some(node) = self.nodes.get_mut(&id) {
             node.paused = false;
             node.lost_ms += node.frozen_since.take().map_or(0, |since| self.time - since);
@@ -172,13 +172,13 @@ impl World {
 
     /// Drops all messages from store `from` to store `to`, until [`World::heal`].
     pub fn cut(&mut self, from: u64, to: u64) {
-        self.log(format!("nothing gets from {from} to {to}"));
+        self.log(format!("the link from store {from} to store {to} is cut"));
         self.cuts.insert((from, to));
     }
 
     /// Restores all network links between stores.
     pub fn heal(&mut self) {
-        self.log("the network is whole".to_owned());
+        self.log("all network links are restored".to_owned());
         self.cuts.clear();
     }
 }

@@ -400,7 +400,7 @@ impl World {
             self.nodes.get(&to).is_some_and(|node| node.incarnation == incarnation && node.store.is_some());
         if lives && let Err(error) = self.handle(to, due) {
             // A store error is fatal, as it is for a real store process.
-            self.log(format!("store {to} ends: {error}"));
+            self.log(format!("store {to} exits: {error}"));
             if self.nodes.get(&to).is_some_and(|node| node.set_aside.is_some())
                 && error.to_string().contains("older copy")
             {

@@ -108,7 +108,7 @@ impl World {
         self.counts.messages += batch.messages.iter().filter(|message| message.region != 1).count() as u64;
         if [from, to].iter().any(|id| self.nodes.get(id).is_some_and(|node| node.level < CLUSTER_VERSION)) {
             if old_build::is_too_new(&batch, self.options.old_level) {
-                self.ended.push(format!("store {from} sent {to} what an old build does not know"));
+                self.ended.push(format!("store {from} sent {to} a message that an old build cannot handle"));
             }
             old_build::strip(&mut batch, self.options.old_level);
         }

@@ -58,7 +58,7 @@ impl World {
             Scheduled::Synced => {
                 node.syncing = false;
                 let now = node.now(self.time);
-                let store = node.store.as_mut().expect("it lives");
+                let store = node.store.as_mut().expect("the store is running");
                 let mut out = Outbox::default();
 
                 store.finish(now, &mut out)?;

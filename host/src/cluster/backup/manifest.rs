@@ -141,7 +141,7 @@ impl<V: Vfs> Backups<V> {
         while let Some(&Backup { since: Some(since), number, .. }) = chain.last() {
             let base = self.read(number - 1)?;
             if (base.cluster, base.timestamp) != (backup.cluster, since) {
-                let what = "the backup that the next one is based on";
+                let what = "the base backup of the next incremental backup";
                 return Err(Error::corrupt(self.manifest_path(base.number), 0, what).into());
             }
             chain.push(base);

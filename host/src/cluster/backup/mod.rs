@@ -52,10 +52,12 @@ pub enum BackupError {
     #[error("there is no finished backup{}", .0.map(|number| format!(" {number}")).unwrap_or_default())]
     NoBackup(Option<u64>),
     /// The directory holds backups of another cluster, or of a later state of this cluster.
-    #[error("the directory holds the backups of another cluster")]
+    #[error(
+        "the directory holds backups of another cluster, or of a later state of this one: use a new directory"
+    )]
     OtherCluster,
     /// The target of a restore is not empty. Holds one of its keys.
-    #[error("the cluster has data, such as the key \"{0}\"")]
+    #[error("the cluster has data, such as the key \"{0}\": a restore needs an empty cluster")]
     HasData(String),
     /// The cluster holds an unfinished restore of the named backup. Run that restore again to finish it.
     #[error("the restore of {0} into this cluster is not finished")]

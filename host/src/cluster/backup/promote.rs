@@ -135,7 +135,9 @@ fn copy<V: Vfs>(source: &Db<V>, db: &Db<V>, progress: Progress<'_>) -> Result<()
             let key =
                 space_of(&name, cf).and_then(|space| space.key(key)).map_err(|e| unfit(e.to_string()))?;
             if MUTATION_BYTES + key.len() + entry.value.len() > PAIR_BYTES_MAX {
-                return Err(unfit(format!("with its value it is above a cluster's {PAIR_BYTES_MAX} bytes")));
+                return Err(unfit(format!(
+                    "key and value exceed the cluster's limit of {PAIR_BYTES_MAX} bytes"
+                )));
             }
             if !is_server_metadata(&key) {
                 row.clear();

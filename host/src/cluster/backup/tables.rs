@@ -159,7 +159,7 @@ impl<V: Vfs> Content<'_, V> {
             Some(Reader { backups, backup, .. }) if backup.keys != self.keys => Err(Error::corrupt(
                 backups.manifest_path(backup.number),
                 0,
-                "as many keys as its tables have",
+                "a key count that matches the backup's tables",
             )),
             _ => Ok(None),
         }

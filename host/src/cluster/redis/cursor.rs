@@ -50,7 +50,7 @@ impl<F: FnMut() -> Result<Option<Page>> + Send> Cursor for PageCursor<F> {
     }
 
     fn entry(&self) -> Result<Stored> {
-        let on_nothing = || Error::InvalidArgument("a cursor that stands on nothing".to_owned());
+        let on_nothing = || Error::InvalidArgument("the cursor is not positioned on an entry".to_owned());
         let (_, value) = self.current.as_ref().ok_or_else(on_nothing)?;
         // Do not cache home keys during a scan of Redis keys: it passes any number of collections and accesses none of
         // their rows.

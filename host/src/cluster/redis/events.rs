@@ -141,7 +141,7 @@ impl<N: Net> EventBus<N> {
                 outbox.quiet_until_ms = now_ms + PAUSE_MS;
                 tracing::warn!(
                     bytes,
-                    "other Redis servers miss a message: it is too large, or too many wait"
+                    "dropped an event for other Redis servers: it is too large, or the outgoing queue is full"
                 );
             }
             return;

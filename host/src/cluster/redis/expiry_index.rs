@@ -142,7 +142,7 @@ impl<N: Net> ExpiryIndex<N> {
                 // The gateway has been dropped, so stop retrying.
                 Err(_) if Arc::strong_count(&self.queue) == 1 => return,
                 Err(error) => {
-                    tracing::debug!(%error, "hints of expiries wait");
+                    tracing::debug!(%error, "cannot write expiry index entries; retrying");
                     self.cluster.net().sleep(RETRY_MS).await;
                 }
             }
@@ -177,7 +177,7 @@ impl<N: Net> ExpiryIndex<N> {
         let index = self.clone();
         self.cluster.net().spawn(Box::pin(async move {
             if let Err(error) = index.search().await {
-                tracing::debug!(%error, "the search for overdue expiries ends early");
+                tracing::debug!(%error, "the scan for overdue expiries failed");
             }
             index.queue.lock().is_searching = false;
         }));

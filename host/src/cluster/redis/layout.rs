@@ -109,7 +109,7 @@ impl Layout {
     }
 
     fn home(&self, number: u64) -> Result<Vec<u8>> {
-        let unknown = || Error::corrupt("a Redis collection", 0, "the key behind which its elements lie");
+        let unknown = || Error::corrupt("a Redis collection", 0, "the home key of its co-located elements");
         self.homes.lock().get(&number).cloned().ok_or_else(unknown)
     }
 

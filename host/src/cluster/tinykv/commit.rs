@@ -48,9 +48,9 @@ async fn first_error<'a, F: Future<Output = RequestResult<Option<KeyError>>>>(
 /// Returns an error unless `0 < start < commit`.
 fn check_timestamps(start: u64, commit: u64) -> Option<KeyError> {
     if start == 0 {
-        Some(abort("0 is no start"))
+        Some(abort("the start timestamp must not be 0"))
     } else if commit <= start {
-        Some(abort("the commit timestamp is not above the start"))
+        Some(abort("the commit timestamp must be greater than the start timestamp"))
     } else {
         None
     }
@@ -141,7 +141,7 @@ impl RequestContext<'_> {
                 return answer(Some(error));
             }
         }
-        answer((named < keys.len()).then(|| abort("an empty key")))
+        answer((named < keys.len()).then(|| abort("the key is empty")))
     }
 
     /// Rolls back the transaction on these keys, except on keys where it has already committed.
@@ -185,7 +185,7 @@ impl RequestContext<'_> {
     pub async fn rollback(&self, request: &BatchRollbackRequest) -> RequestResult<BatchRollbackResponse> {
         let &BatchRollbackRequest { ref keys, start_version: start } = request;
         if start == 0 {
-            return Ok(BatchRollbackResponse { error: Some(abort("0 is no start")) });
+            return Ok(BatchRollbackResponse { error: Some(abort("the start timestamp must not be 0")) });
         }
         let named = keys.iter().position(Bytes::is_empty).unwrap_or(keys.len());
         let Keys { locked, unlocked } = self.classify(keys.get(..named).unwrap_or_default(), start)?;
@@ -195,7 +195,7 @@ impl RequestContext<'_> {
             }
         }
         self.roll_back_keys(&unlocked, start).await?;
-        Ok(BatchRollbackResponse { error: (named < keys.len()).then(|| abort("an empty key")) })
+        Ok(BatchRollbackResponse { error: (named < keys.len()).then(|| abort("the key is empty")) })
     }
 
     /// Handles `KvResolveLock`.

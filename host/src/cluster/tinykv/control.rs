@@ -78,7 +78,7 @@ impl Control {
             }
             net.sleep(PAUSE_MS).await;
         }
-        Err(Status::internal("no store that knows the regions answers"))
+        Err(Status::internal("cannot locate the region: no replica of the control region responds"))
     }
 
     /// Looks up the region that contains a client's key. Returns `None` if the cluster is not initialised yet.
@@ -179,6 +179,6 @@ impl Control {
             }
             net.sleep(PAUSE_MS).await;
         }
-        Err(Status::internal("nobody gives ids: the control region has no leader"))
+        Err(Status::internal("cannot allocate ids: the control region has no leader"))
     }
 }

@@ -143,7 +143,7 @@ pub fn not_prewritten(refused: &Refused, key: Bytes, primary: Bytes, start: u64)
         // start timestamp.
         Refused::RolledBack => conflict(start, start),
         Refused::Committed(at) => conflict(*at, start),
-        Refused::CommitTooLow(_) => abort("a prewrite was answered as a commit"),
+        Refused::CommitTooLow(_) => abort("unexpected commit error in response to a prewrite"),
     }
 }
 

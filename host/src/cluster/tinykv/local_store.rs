@@ -111,7 +111,7 @@ impl LocalStore {
         };
         let response = self.cluster.net().call(&self.address, request).await;
         let response = response.map_err(|error| Status::internal(error.to_string()))?;
-        Ok(response.answer.ok_or_else(|| Status::internal("the store gave no answer"))?)
+        Ok(response.answer.ok_or_else(|| Status::internal("the store's response is empty"))?)
     }
 
     /// Returns the leader of a region, if the local store knows it.
@@ -306,7 +306,7 @@ impl RequestContext<'_> {
         loop {
             let left_ms = self.until_ms.saturating_sub(net.now_ms());
             if left_ms == 0 {
-                let what = format!("no answer in time, and a write may still happen: {why_not}");
+                let what = format!("deadline exceeded, and a write may still be applied: {why_not}");
                 return Err(Status::internal(what).into());
             }
             let request = Request {
@@ -331,7 +331,7 @@ impl RequestContext<'_> {
                     if hint.leader.is_some() || net.now_ms() > leaderless_ms {
                         return Err(errors::not_leader(self.region.id, hint.leader.as_ref()).into());
                     }
-                    why_not = "nobody leads the region";
+                    why_not = "the region has no leader";
                 }
                 Some(Why::RegionChanged(_) | Why::UnknownRegion(_) | Why::OtherCluster(_)) => {
                     return Err(self.store.changed(self.region.id).await);
@@ -355,9 +355,10 @@ impl RequestContext<'_> {
                 Some(Why::Invalid(why)) => return Err(Status::invalid_argument(why).into()),
                 Some(Why::Denied(why)) => return Err(Status::internal(why).into()),
                 Some(Why::Forgotten(_)) => {
-                    return Err(
-                        Status::out_of_range("the transaction is older than the cluster's history").into()
-                    );
+                    return Err(Status::out_of_range(
+                        "the transaction is older than the GC safe point (the cluster's history)",
+                    )
+                    .into());
                 }
                 Some(Why::DisksFull(_)) => {
                     return Err(Status::resource_exhausted("the disks of the region are full").into());
@@ -366,12 +367,12 @@ impl RequestContext<'_> {
                 Some(Why::Busy(ms)) => pause_ms = u64::from(ms),
                 // The store may not know the latest issued timestamp yet, so this error is final only after a wait.
                 Some(Why::TimeAhead(limit)) if net.now_ms() > leaderless_ms => {
-                    let what = format!("a timestamp above {limit}, the highest that was handed out");
+                    let what = format!("the timestamp is above {limit}, the highest that was issued");
                     return Err(Status::invalid_argument(what).into());
                 }
                 Some(Why::TimeAhead(_) | Why::Deadline(_) | Why::StaleTime(_)) => {}
                 Some(Why::UnknownOutcome(_)) => why_not = "the region has no majority",
-                None => return Err(Status::internal("the store gave an answer without sense").into()),
+                None => return Err(Status::internal("unexpected response from the store").into()),
             }
             net.sleep(pause_ms.min(left_ms)).await;
         }

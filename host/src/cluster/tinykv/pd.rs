@@ -23,12 +23,12 @@ pub struct Service(pub Control);
 
 /// Validates the requested number of timestamps or ids. 0 is treated as 1.
 fn count_of(count: u64) -> Result<u32, Status> {
-    let too_many = || Status::invalid_argument(format!("{count} at once, of 1 to {COUNT_MAX}"));
+    let too_many = || Status::invalid_argument(format!("count {count} exceeds the limit of {COUNT_MAX}"));
     u32::try_from(count.max(1)).ok().filter(|count| u64::from(*count) <= COUNT_MAX).ok_or_else(too_many)
 }
 
 fn check(id: u64, what: &str) -> Result<(), Status> {
-    if id == 0 { Err(Status::invalid_argument(format!("the request names no {what}"))) } else { Ok(()) }
+    if id == 0 { Err(Status::invalid_argument(format!("the request has no {what} id"))) } else { Ok(()) }
 }
 
 /// Heartbeats and region removal need the admin permission. Timestamps, ids and region lookups are open to all

@@ -42,13 +42,13 @@ impl Errors {
 /// Maps a client's mutation to the store's mutation kind, or returns why it is invalid.
 fn translate(mutation: &Mutation) -> Result<MutationKind, &'static str> {
     if mutation.key.is_empty() {
-        return Err("an empty key");
+        return Err("the key is empty");
     }
     match Op::try_from(mutation.op) {
         Ok(Op::Put) => Ok(MutationKind::Put),
         Ok(Op::Delete) => Ok(MutationKind::Delete),
         Ok(Op::Lock) => Ok(MutationKind::Check),
-        Ok(Op::Rollback) | Err(_) => Err("a prewrite puts, deletes or locks"),
+        Ok(Op::Rollback) | Err(_) => Err("a prewrite mutation must be Put, Delete or Lock"),
     }
 }
 
@@ -101,7 +101,7 @@ impl RequestContext<'_> {
         for (at, mutation) in request.mutations.iter().enumerate() {
             match (translate(mutation), existing.get(&mutation.key)) {
                 (Err(why), _) => errors.insert(at, abort(why))?,
-                _ if start == 0 => errors.insert(at, abort("0 is no start"))?,
+                _ if start == 0 => errors.insert(at, abort("the start timestamp must not be 0"))?,
                 (_, Some(error)) if mutation.assertion_not_exist => errors.insert(at, error.clone())?,
                 (Ok(kind), _) => {
                     let value = if kind == MutationKind::Put { mutation.value.clone() } else { Bytes::new() };

@@ -40,12 +40,15 @@ const fn is_there(value: &Value, at: u64) -> bool {
 
 /// The error for a read below the GC safe point, which the store reports as `RolledBack`.
 pub fn too_old() -> RequestError {
-    Status::out_of_range("the version is older than the cluster's history or its restore").into()
+    Status::out_of_range(
+        "the read version is older than the GC safe point (the cluster's history) or the cluster's restore",
+    )
+    .into()
 }
 
 /// The error for a store response that does not match the command.
 pub fn unexpected_response() -> RequestError {
-    Status::internal("the store gave an answer without sense").into()
+    Status::internal("unexpected response from the store").into()
 }
 
 /// Builds the get response for a key that has `value` at timestamp `at`.
@@ -126,7 +129,7 @@ impl RequestContext<'_> {
         let mut indexes = BTreeMap::<u64, BTreeMap<Bytes, Vec<usize>>>::new();
         for (index, get) in requests.iter().enumerate() {
             if get.key.is_empty() {
-                return Err(Status::internal("an empty key").into());
+                return Err(Status::internal("the key is empty").into());
             }
             indexes
                 .entry(get.version)
@@ -214,7 +217,8 @@ impl RequestContext<'_> {
                 unary::count(2 * size_of::<Kv>());
                 size.add(pair.key.len() + value.value.len())?;
                 if kvs.len() == PAIRS_MAX {
-                    let what = format!("the answer is above the limit of {PAIRS_MAX} pairs: ask for less");
+                    let what =
+                        format!("the response exceeds the limit of {PAIRS_MAX} pairs: lower the scan limit");
                     return Err(Status::resource_exhausted(what).into());
                 }
                 let (key, value) = (keys::to_client_key(&pair.key), value.value);

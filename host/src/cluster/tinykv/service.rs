@@ -22,7 +22,7 @@ pub struct Service(pub LocalStore);
 /// Checks that a request has both a region context and a body.
 fn parts<T>(context: Option<Context>, request: Option<T>) -> Result<(Context, T), Status> {
     let context = context.filter(|context| context.region_id != 0);
-    let context = context.ok_or_else(|| Status::invalid_argument("the request names no region"))?;
+    let context = context.ok_or_else(|| Status::invalid_argument("the request has no region id"))?;
     let request = request.ok_or_else(|| Status::invalid_argument("the request is empty"))?;
     Ok((context, request))
 }
@@ -66,7 +66,7 @@ impl Service {
         request: &pb::ScanRequest,
     ) -> RequestResult<pb::ScanResponse> {
         if request.reverse {
-            return Err(Status::unimplemented("a scan goes forward").into());
+            return Err(Status::unimplemented("reverse scans are not supported").into());
         }
         self.0.enter(caller, Read, context, &[&request.start_key]).await?.scan(request).await
     }

@@ -47,7 +47,7 @@ impl RequestContext<'_> {
     /// Handles `KvCheckTxnStatus`.
     pub async fn check_txn(&self, request: &CheckTxnStatusRequest) -> RequestResult<CheckTxnStatusResponse> {
         if request.primary_key.is_empty() || request.lock_ts == 0 {
-            let error = Some(abort("a transaction has a first key and a start"));
+            let error = Some(abort("the primary key and the lock timestamp are required"));
             return Ok(CheckTxnStatusResponse { error, ..CheckTxnStatusResponse::default() });
         }
         let start = request.lock_ts;

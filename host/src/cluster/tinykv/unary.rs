@@ -48,7 +48,7 @@ impl AnswerSize {
 
 fn too_much() -> Status {
     let mib = ANSWER_BYTES_MAX >> 20;
-    Status::resource_exhausted(format!("the answer is above the limit of {mib} MiB: ask for less"))
+    Status::resource_exhausted(format!("the response exceeds the limit of {mib} MiB: request fewer keys"))
 }
 
 /// Receives the single request of `call`, passes it to `answer`, and sends the response.
@@ -59,7 +59,7 @@ pub async fn serve<Q: Message + Default, A: Message, F: Future<Output = Result<A
     let (Some(arrived), None) =
         (RawMessage::next(call, REQUEST_LISTS_BYTES_MAX).await?, call.receive().await)
     else {
-        return Err(Status::invalid_argument("this method takes one request"));
+        return Err(Status::invalid_argument("this method takes exactly one request message"));
     };
     let _work = call.account().charge(WORK_PER_ELEMENT * arrived.lists());
     let (request, held) = arrived.decode()?;

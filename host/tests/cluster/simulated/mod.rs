@@ -115,5 +115,5 @@ fn many_storms() {
     let seeds = variable("NOKV_SEEDS", "1-500");
     let (first, last) = seeds.split_once('-').unwrap_or((&seeds, &seeds));
     let tally = storms(number(first)..=number(last), number(&variable("NOKV_OPERATIONS", "2000")));
-    assert!(tally.get("all: storms") > 0, "no seed is in {seeds}");
+    assert!(tally.get("all: simulation runs") > 0, "no seed is in {seeds}");
 }

@@ -90,7 +90,9 @@ impl Client {
         for (id, (done, open)) in transfers {
             let found = number(self.cluster.get(key('c', id)).await?);
             if !(done..=done + open).contains(&found) {
-                let details = format!("{found} are there, {done} were acknowledged and {open} are open");
+                let details = format!(
+                    "{found} are stored, {done} were acknowledged and {open} have an unknown outcome"
+                );
                 self.recorder.fail("transfers are lost or doubled", details);
             }
         }
