@@ -56,14 +56,14 @@ impl Authority {
     }
 }
 
-struct Place {
+struct CertDir {
     dir: tempfile::TempDir,
     ours: Authority,
     other: Authority,
     server: Pair,
 }
 
-impl Place {
+impl CertDir {
     fn new() -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let (ours, other) = (Authority::new(dir.path(), "ca"), Authority::new(dir.path(), "other"));
@@ -127,7 +127,7 @@ fn words(words: &[&[u8]]) -> Vec<Vec<u8>> {
 
 #[test]
 fn commands_pipelines_and_messages_go_through_tls() {
-    let place = Place::new();
+    let place = CertDir::new();
     let server = OurRedis::start(place.config("tls-auth-clients no"));
     let mut client = place.connect(server.at(), &place.ours, None).expect("a connection");
     let value = vec![b'v'; 3 << 20];
@@ -160,7 +160,7 @@ fn commands_pipelines_and_messages_go_through_tls() {
 
 #[test]
 fn who_does_not_speak_tls_is_let_go_and_others_are_served() {
-    let place = Place::new();
+    let place = CertDir::new();
     let server = OurRedis::start(place.config("tls-auth-clients no"));
     // It says nothing; it has its time.
     let _silent: Vec<TcpStream> =
@@ -178,7 +178,7 @@ fn who_does_not_speak_tls_is_let_go_and_others_are_served() {
 
 #[test]
 fn clients_show_a_certificate_where_they_must() {
-    let place = Place::new();
+    let place = CertDir::new();
     let good = place.ours.pair(place.dir.path(), "good");
     let bad = place.other.pair(place.dir.path(), "bad");
     // What is shown: none, a good one, a bad one.
@@ -196,7 +196,7 @@ fn clients_show_a_certificate_where_they_must() {
 
 #[test]
 fn what_is_missing_or_open_is_refused_at_the_start() {
-    let place = Place::new();
+    let place = CertDir::new();
     let check = |more: &str, port: u16| {
         Bound::check(&Config { port, ..place.config(more) }).map_err(|error| error.to_string())
     };

@@ -15,7 +15,7 @@ use nokv_sim::simulation::{Failure, Plan};
 mod cases;
 
 /// Storms that a bug may live through.
-const STORMS: u64 = 40;
+const RUNS: u64 = 40;
 
 /// The scenario that is there for a bug; the others are for storms.
 const fn scenario_of(bug: Bug) -> Option<fn() -> cases::Outcome> {
@@ -23,7 +23,7 @@ const fn scenario_of(bug: Bug) -> Option<fn() -> cases::Outcome> {
         Bug::TimeWithoutRound => cases::an_old_leader_hands_out_no_timestamps,
         Bug::NobodyPasses => cases::an_acknowledged_write_is_found_at_the_next_timestamp,
         Bug::AnyTimestampIsServed => cases::a_timestamp_that_nobody_handed_out_is_refused,
-        Bug::AnswersAtOnce => cases::nobody_is_told_of_a_write_that_may_never_commit,
+        Bug::AnswersAtOnce => cases::an_uncommitted_write_is_never_reported,
         Bug::TimeFollowsTheClock => cases::timestamps_do_not_jump_with_a_clock,
         Bug::NewLeadersTrustThemselves => cases::a_new_leader_respects_what_the_old_one_served,
         Bug::OldLogJoinsSnapshot => cases::a_snapshot_leaves_no_old_log_behind_it,
@@ -92,7 +92,7 @@ fn found(bug: Bug) -> Option<String> {
         None => Plan { seed, operations: 300, parts: parts_for(bug).to_vec() },
     };
     let Failure { plan, symptom, details } =
-        (1..=swarm.unwrap_or(STORMS)).find_map(|seed| plan(seed).run().err())?;
+        (1..=swarm.unwrap_or(RUNS)).find_map(|seed| plan(seed).run().err())?;
     plant(None);
     plan.run().is_ok().then(|| format!("storm {:<4} {symptom}: {details}", plan.seed))
 }
@@ -102,7 +102,7 @@ fn a_failure_is_shrunk_to_what_it_needs() {
     plant(Some(Bug::InstallsAreNotFlushed));
     let plan = |seed| Plan { seed, operations: 100, parts: vec![Lists, Doubling, PowerCut, Feed] };
     // Leaving a part out changes the timing, so some seeds need one that has nothing to do with the bug.
-    let failures = (1..=STORMS).filter_map(|seed| plan(seed).run().err());
+    let failures = (1..=RUNS).filter_map(|seed| plan(seed).run().err());
     let mut all = failures.map(|failure| failure.shrunk(Plan::run));
     let shrunk = all.find(|shrunk| shrunk.plan.parts == [PowerCut]).expect("a failure of power cuts alone");
     assert_eq!(shrunk.plan.run().as_ref(), Err(&shrunk));

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value as Json;
 
 /// Far above what any wait here takes; it ends a test that would hang.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 struct Ended {
     code: i32,
@@ -490,7 +490,7 @@ fn wait_for_records(db: &str, count: usize, importer: &mut Child) {
     let wal = format!("{db}/wal");
     while nokv(&["wal", "dump", &wal, "--json"]).out.lines().count() < count {
         assert!(importer.try_wait().expect("it runs").is_none(), "the import ended");
-        assert!(start.elapsed() < PATIENCE, "the import does not go on");
+        assert!(start.elapsed() < TIMEOUT, "the import does not go on");
     }
 }
 
@@ -541,7 +541,7 @@ fn one_process_at_a_time_and_looks_beside_it() {
     stdin.write_all(b"after\t2\n").expect("the importer reads");
     let start = Instant::now();
     while fs::read_to_string(format!("{db}/LOCK")).unwrap_or_default().trim() != pid {
-        assert!(start.elapsed() < PATIENCE, "the import does not start");
+        assert!(start.elapsed() < TIMEOUT, "the import does not start");
         std::thread::yield_now();
     }
     for args in [&["set", "k", "v"][..], &["del", "before"], &["compact"]] {

@@ -157,7 +157,7 @@ fn beside_a_redis_server_commands_say_how_to_ask_it() {
 
 /// Whoever starts on the directory of a Redis server sees what is not read, whatever is logged.
 #[test]
-fn append_only_files_of_redis_are_told_of() {
+fn append_only_files_of_redis_are_reported() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let files = dir.path().join("old/appendonlydir");
     fs::create_dir_all(&files).expect("a writable directory");

@@ -83,7 +83,7 @@ fn segment(dir: &str, number: u32) -> PathBuf {
 }
 
 #[test]
-fn append_takes_lines_values_and_hex_and_tells_where_they_went() {
+fn append_takes_lines_values_and_hex_and_prints_their_positions() {
     let dir = Dir::new();
     let log = dir.path("log");
     let report = with_input(&["wal", "append", &log, "--json"], "one\n\ntwo");

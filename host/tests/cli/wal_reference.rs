@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// Far above what any wait here takes; it ends a test that would hang.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// Lines that are fed at most between two stops. Each stop reads the whole log, which must not grow with a busy machine's delays.
 const LINES_AHEAD_MAX: u64 = 1_000;
 
@@ -280,7 +280,7 @@ fn stopped_at_many_instants(name: &str, args: &[&str], stops: u64) {
         });
         let (ends, start) = (Enough(&enough, &child), Instant::now());
         while image_is_empty(&log) {
-            assert!(start.elapsed() < PATIENCE, "no segment appears");
+            assert!(start.elapsed() < TIMEOUT, "no segment appears");
             std::thread::yield_now();
         }
         let mut seen = vec![];
@@ -288,7 +288,7 @@ fn stopped_at_many_instants(name: &str, args: &[&str], stops: u64) {
             let start = Instant::now();
             signal(&child, "STOP");
             while state(&child) != 'T' {
-                assert!(start.elapsed() < PATIENCE, "it does not stop");
+                assert!(start.elapsed() < TIMEOUT, "it does not stop");
                 std::thread::yield_now();
             }
             let segments = image(&log);
@@ -301,7 +301,7 @@ fn stopped_at_many_instants(name: &str, args: &[&str], stops: u64) {
             let until = records_from(&crc, &log, newest) + stop % 7;
             signal(&child, "CONT");
             while records_from(&crc, &log, newest) < until {
-                assert!(start.elapsed() < PATIENCE, "it does not go on");
+                assert!(start.elapsed() < TIMEOUT, "it does not go on");
             }
         }
         drop(ends);

@@ -102,9 +102,9 @@ fn a_node_joins_one_is_drained_one_dies_and_the_data_stays() {
 
     on(&["split", "key-250"]);
     let regions = json(&["cluster", "regions", "--pd-addr", &at]);
-    let borders: Vec<&Json> =
+    let boundaries: Vec<&Json> =
         regions["regions"].as_array().expect("regions").iter().map(|r| &r["start"]).collect();
-    assert_eq!(borders, ["control", "", "key-250"]);
+    assert_eq!(boundaries, ["control", "", "key-250"]);
     check();
 
     // Nobody could take what store 3 has.

@@ -37,7 +37,7 @@ fn address(line: &str) -> String {
 }
 
 #[test]
-fn a_cluster_tells_its_nodes_and_who_leads_which_region() {
+fn a_cluster_reports_its_nodes_and_region_leaders() {
     let dir = tempfile::tempdir().expect("a directory");
     let cluster = Cluster::start_with(dir.path(), &["--metrics-addr", "0"], 5);
     let at = address(&cluster.greeting[4]);
@@ -66,7 +66,7 @@ fn a_cluster_tells_its_nodes_and_who_leads_which_region() {
 }
 
 #[test]
-fn a_node_alone_tells_which_others_are_down() {
+fn a_node_alone_reports_which_others_are_down() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut node = Command::new(NOKV)
         .args([

@@ -10,7 +10,7 @@ use serde_json::Value as Json;
 
 pub const NOKV: &str = env!("CARGO_BIN_EXE_nokv");
 /// Longer than anything here takes on a slow machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Cluster {
     dir: PathBuf,
@@ -84,7 +84,7 @@ impl Cluster {
     pub fn kill(&self, node: usize) {
         let (_, pid) = self.nodes()[node].clone();
         kill(pid, "-KILL");
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         while self.nodes()[node].1 == pid || self.nodes()[node].1 == 0 {
             assert!(Instant::now() < end, "node {node} was not started again");
             std::thread::sleep(Duration::from_millis(5));

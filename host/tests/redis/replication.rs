@@ -17,7 +17,7 @@ use nokv::redis::store::embedded::Embedded;
 use nokv::redis::{Bound, Config, ServeError, conf_file};
 use nokv::{Db, Options};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A real Redis server.
 struct Redis {
@@ -52,7 +52,7 @@ impl Redis {
             }
         };
         let server = Self { process, at };
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         while TcpStream::connect(at).is_err() {
             assert!(Instant::now() < end, "redis-server does not listen");
             std::thread::yield_now();
@@ -104,7 +104,7 @@ struct Client(BufReader<TcpStream>);
 impl Client {
     fn new(at: SocketAddr) -> Self {
         let stream = TcpStream::connect(at).expect("a connection");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
         Self(BufReader::new(stream))
     }
 
@@ -135,7 +135,7 @@ impl Client {
     }
 
     fn until(&mut self, command: &str, wanted: &str) {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         loop {
             let answer = self.ask(command).join(" ");
             if answer.contains(wanted) {
@@ -483,7 +483,7 @@ fn a_paused_replica_reads_on_and_changes_nothing() {
     assert_eq!(here.ask("CLIENT PAUSE 600000 WRITE"), ["+OK"]);
     there.ask("SET k behind");
     let sent = offset(&mut there, "master_repl_offset");
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     while offset(&mut here, "slave_read_repl_offset") < sent {
         assert!(Instant::now() < end, "the stream does not arrive");
         std::thread::yield_now();

@@ -205,16 +205,16 @@ fn a_subscriber_that_does_not_read_goes_and_others_are_served() {
     assert_eq!(slow.ask("subscribe c"), "subscribe c 1");
     let mut client = server.client();
     let publish = format!("*3\r\n$7\r\npublish\r\n$1\r\nc\r\n$100000\r\n{}\r\n", "m".repeat(100_000));
-    let mut told = 0;
+    let mut delivered = 0;
     loop {
         client.send(&publish);
         if client.reply() != "1" {
             break;
         }
-        told += 1;
-        assert!(told < 2000, "it is still there");
+        delivered += 1;
+        assert!(delivered < 2000, "it is still there");
     }
-    assert!(told >= 10);
+    assert!(delivered >= 10);
     assert_eq!(client.ask("ping"), "PONG");
 }
 

@@ -106,9 +106,9 @@ pub const CAMPAIGNS: &[Campaign] = &[
     Campaign {
         name: "cluster",
         fault: "stores, network and clocks of a cluster fail",
-        unit: "storms",
+        unit: "simulation runs",
         floor: (20, 20_000),
-        run: crate::storms::run_all,
+        run: crate::simulation::run_all,
     },
 ];
 

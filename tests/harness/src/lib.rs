@@ -35,6 +35,6 @@ pub mod record_log;
 #[cfg(all(feature = "redis", not(shuttle)))]
 pub mod redis;
 #[cfg(not(shuttle))]
-pub mod small_db;
+pub mod simulation;
 #[cfg(not(shuttle))]
-pub mod storms;
+pub mod small_db;

@@ -20,7 +20,7 @@ fn server(place: &Path, conf: &str) -> ServerProcess {
 }
 
 fn place() -> tempfile::TempDir {
-    nokv_harness::real::image::place("nokv-redis-limits-")
+    nokv_harness::real::image::temp_dir("nokv-redis-limits-")
 }
 
 fn client(at: SocketAddr) -> Client {

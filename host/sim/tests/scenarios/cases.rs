@@ -263,7 +263,7 @@ pub fn a_timestamp_that_nobody_handed_out_is_refused() -> Outcome {
 }
 
 /// A leader without followers evaluates on top of a write that never commits. It must not tell anyone of it.
-pub fn nobody_is_told_of_a_write_that_may_never_commit() -> Outcome {
+pub fn an_uncommitted_write_is_never_reported() -> Outcome {
     let mut lab = Lab::new();
     let (earlier, later) = (lab.times(2), lab.times(2));
     let leader = lab.leader(DATA);

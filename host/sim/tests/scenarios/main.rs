@@ -21,7 +21,7 @@ scenarios! {
     an_old_leader_hands_out_no_timestamps
     an_acknowledged_write_is_found_at_the_next_timestamp
     a_timestamp_that_nobody_handed_out_is_refused
-    nobody_is_told_of_a_write_that_may_never_commit
+    an_uncommitted_write_is_never_reported
     a_write_of_a_deposed_leader_is_sent_again
     a_vote_outlives_a_loss_of_power
     an_emptied_disk_makes_no_majority
@@ -67,15 +67,15 @@ scenarios! {
 }
 
 #[test]
-fn storms_end_well_and_repeat_exactly() {
-    let storm = |seed| Plan::from_seed(seed, 400).run().unwrap_or_else(|what| panic!("{what}"));
-    let reports: Vec<_> = (1..=6).map(storm).collect();
+fn simulations_pass_and_repeat_exactly() {
+    let simulate = |seed| Plan::from_seed(seed, 400).run().unwrap_or_else(|what| panic!("{what}"));
+    let reports: Vec<_> = (1..=6).map(simulate).collect();
     assert!(reports.iter().all(|report| report.tally.get("all: operations") >= 400));
-    assert_eq!(storm(1), reports[0]);
+    assert_eq!(simulate(1), reports[0]);
 }
 
 #[test]
-fn storms_have_older_disks_refused() {
+fn simulations_refuse_older_disks() {
     let plan = Plan { seed: 1, operations: 400, parts: vec![Part::OlderDisk] };
     let report = plan.run().unwrap_or_else(|what| panic!("{what}"));
     assert!(report.tally.get("cluster: older disks refused") > 0);
@@ -92,7 +92,7 @@ fn locks_hold_through_new_leaders_restarts_and_clock_steps() {
 }
 
 #[test]
-fn storms_come_back_from_cold_starts() {
+fn simulations_recover_from_cold_starts() {
     for seed in 1..=4 {
         let plan = Plan { seed, operations: 400, parts: vec![Part::ColdStart, Part::ReplicaMoves] };
         let report = plan.run().unwrap_or_else(|what| panic!("{what}"));

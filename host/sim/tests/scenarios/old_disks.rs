@@ -68,11 +68,11 @@ pub fn an_older_disk_makes_no_majority() -> Outcome {
     let mut outage = Outage::new();
     let disks = [&outage.older, &outage.disks[2].1, &outage.disks[1].1].map(MemFs::kill_clone);
     let answers = disks.into_iter().map(|disk| outage.answers_with(disk)).collect::<Result<Vec<_>, _>>()?;
-    let is_told = outage.lab.0.world.ended().iter().any(|why| why.contains("an older copy"));
-    if answers == [false, false, true] && is_told {
+    let is_reported = outage.lab.0.world.ended().iter().any(|why| why.contains("an older copy"));
+    if answers == [false, false, true] && is_reported {
         Ok(())
     } else {
-        Err(format!("answers: {answers:?}, told: {is_told}"))
+        Err(format!("answers: {answers:?}, told: {is_reported}"))
     }
 }
 
@@ -158,13 +158,13 @@ pub fn a_manifest_that_lost_its_end_makes_no_majority() -> Outcome {
 
 /// Each file in turn is missing, cut, zeroed from some byte on, rotten, or yesterday's.
 pub fn a_damaged_disk_gives_no_wrong_answer() -> Outcome {
-    let (mut outage, mut dice, mut refused) = (Outage::new(), Rng::new(1), 0);
+    let (mut outage, mut rng, mut refused) = (Outage::new(), Rng::new(1), 0);
     for path in files(&outage.disks[1].1, "db") {
         // What is lost reaches back to before the third store failed: nobody who is there can know of a younger loss.
         let older = outage.older.contents(&path).unwrap_or_default();
         let Some(used) = older.iter().rposition(|byte| *byte != 0) else { continue };
         for damage in ["missing", "cut", "zeroed", "rotten", "older"] {
-            let (disk, at) = (outage.disks[1].1.kill_clone(), dice.below(used as u64) as usize);
+            let (disk, at) = (outage.disks[1].1.kill_clone(), rng.below(used as u64) as usize);
             let mut bytes = disk.contents(&path).expect("a file");
             match damage {
                 "cut" => bytes.truncate(at),

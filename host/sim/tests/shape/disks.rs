@@ -5,7 +5,7 @@ use nokv_sim::Disk;
 use super::*;
 
 #[test]
-fn leaders_leave_a_sick_store_and_come_back_when_it_is_well() {
+fn leaders_leave_a_degraded_store_and_return_when_it_is_healthy() {
     for (disk, bytes) in [
         (Disk::Slow(100), 1),
         (Disk::Slow(20_000), 1),

@@ -48,7 +48,7 @@ fn ask(clients: &mut Clients, store: u64, command: Command) {
 fn concurrent_inits_form_one_cluster_through_power_failures() {
     for seed in 1..=60 {
         let stores = 2 + seed % 4;
-        let (mut clients, mut dice) = (empty(seed, stores), Rng::new(seed));
+        let (mut clients, mut rng) = (empty(seed, stores), Rng::new(seed));
         clients.world.set_faults(Faults {
             calls_lost: 50,
             doubled: 50,
@@ -63,11 +63,11 @@ fn concurrent_inits_form_one_cluster_through_power_failures() {
                 let is_formed = init.await.is_ok();
                 *successes.lock().expect("no panic") += u64::from(is_formed);
             });
-            clients.run(dice.below(4));
+            clients.run(rng.below(4));
         }
-        for _ in 0..dice.below(6) {
-            clients.run(dice.below(60));
-            let store = 1 + dice.below(stores);
+        for _ in 0..rng.below(6) {
+            clients.run(rng.below(60));
+            let store = 1 + rng.below(stores);
             match clients.world.incarnation(store) {
                 Some(_) => clients.world.power_cut(store),
                 None => clients.world.start(store),

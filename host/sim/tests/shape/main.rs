@@ -9,11 +9,11 @@ use nokv_client::{
 use nokv_db::CfId;
 use nokv_sim::{Clients, Rng, SimNet, World, WorldOptions};
 
+mod contention;
 mod disks;
 mod forming;
 mod idle;
 mod logs;
-mod rivals;
 mod voters;
 
 const ROWS: u64 = 3000;
@@ -24,8 +24,8 @@ fn key(number: u64) -> Bytes {
 
 /// 1000 bytes that no compression makes smaller.
 fn value(number: u64) -> Vec<u8> {
-    let mut dice = Rng::new(number);
-    (0..125).flat_map(|_| dice.next().to_le_bytes()).collect()
+    let mut rng = Rng::new(number);
+    (0..125).flat_map(|_| rng.next().to_le_bytes()).collect()
 }
 
 /// Lets time pass until `look` is content.
@@ -132,8 +132,8 @@ fn a_cluster_grows_spreads_and_survives_the_loss_of_a_store() {
 
     clients.world.kill(1);
     let cluster = clients.client(ClusterOptions::default());
-    let told = clients.wait(60_000, async move { cluster.set_store(1, StoreState::Gone).await });
-    told.expect("an answer").expect("the store is given up");
+    let reply = clients.wait(60_000, async move { cluster.set_store(1, StoreState::Gone).await });
+    reply.expect("an answer").expect("the store is given up");
     until(&mut clients, 120, |world| {
         is_whole(world)?;
         let places = places(world);
@@ -210,7 +210,7 @@ fn an_open_snapshot_keeps_what_it_sees_until_it_ends() {
 }
 
 #[test]
-fn regions_merge_when_their_data_is_deleted_but_for_the_borders_of_operators() {
+fn emptied_regions_merge_except_at_manual_split_points() {
     let options = WorldOptions {
         stores: 5,
         founders: 3,

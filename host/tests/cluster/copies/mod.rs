@@ -38,11 +38,11 @@ fn key(n: u64) -> Bytes {
 /// A transaction over several regions and key spaces, the same for each seed.
 fn mutations(seed: u64) -> Vec<Mutation> {
     let one = |i: u64| {
-        let dice = (seed * 8 + i + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 20;
-        let mut key = key(i * 100 + dice % 23).to_vec();
+        let random = (seed * 8 + i + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 20;
+        let mut key = key(i * 100 + random % 23).to_vec();
         key[0] = [1, 1, 1, 8, 202][i as usize];
-        let value = format!("{seed} ").repeat([0, 1, 50, 2000][dice as usize % 4]);
-        match dice % 5 {
+        let value = format!("{seed} ").repeat([0, 1, 50, 2000][random as usize % 4]);
+        match random % 5 {
             0 => delete(key),
             1 => Mutation { meta: 9, expires_at: (1 << 44) + seed, ..put(key, value) },
             _ => put(key, value),

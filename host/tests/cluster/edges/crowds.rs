@@ -12,7 +12,7 @@ use super::raw::{CALLS, RAFT, Raw};
 use super::{Process, Site, run};
 
 /// Of 1,024 descriptors, a quarter goes to the connections of the node's port.
-const PLACES: usize = 256;
+const CONNECTIONS_MAX: usize = 256;
 
 #[test]
 fn too_many_clients_shut_out_neither_stores_nor_files() {
@@ -25,7 +25,7 @@ fn too_many_clients_shut_out_neither_stores_nor_files() {
         assert_eq!(store.call(RAFT, Bytes::new()).await.0, Code::Ok);
         assert_eq!(store.requests.current_max_send_streams(), 256);
         let mut clients = Vec::new();
-        for _ in 0..PLACES + 30 {
+        for _ in 0..CONNECTIONS_MAX + 30 {
             let client = Raw::connect(&site.address).await;
             assert_eq!(client.call(CALLS, Bytes::new()).await.0, Code::Ok);
             clients.push(client);
@@ -34,10 +34,10 @@ fn too_many_clients_shut_out_neither_stores_nor_files() {
             (0..80).map(|_| TcpStream::connect(&site.address).expect("a connection")).collect();
         // The store was quiet for longest. Strangers have pushed out no client.
         assert_eq!(store.call(RAFT, Bytes::new()).await.0, Code::Ok);
-        assert_eq!(clients[PLACES].call(CALLS, Bytes::new()).await.0, Code::Ok);
+        assert_eq!(clients[CONNECTIONS_MAX].call(CALLS, Bytes::new()).await.0, Code::Ok);
         assert!(clients[0].is_closed());
         site.check();
-        assert!(descriptors() <= before + PLACES + 8);
+        assert!(descriptors() <= before + CONNECTIONS_MAX + 8);
         Process::start(&format!("serve --workdir n --store-id 2 --join {}", site.address))
             .address("listens at 127.0.0.1:");
     });
@@ -59,7 +59,7 @@ fn silent_and_half_open_connections_are_closed() {
         open(&site.address, &PREFACE[..9]),
     ]);
     // One that answers no ping has half a minute.
-    if super::dice::rounds(1) > 1 {
+    if super::rng::rounds(1) > 1 {
         sockets.push(open(&site.address, PREFACE));
     }
     assert!(is_healthy(&metrics));

@@ -18,10 +18,10 @@ use crate::process::NOKV;
 
 mod absurd;
 mod crowds;
-mod dice;
 mod garbage;
 mod memory;
 mod raw;
+mod rng;
 
 const MIB: usize = 1 << 20;
 /// `--client-bytes` of the nodes, and `maxmemory-clients` of the gateways.
@@ -142,6 +142,6 @@ impl Site {
 
 fn run<T>(work: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    let patience = Duration::from_secs(180) * dice::rounds(1) as u32;
-    runtime.block_on(async { tokio::time::timeout(patience, work).await.expect("it ends") })
+    let timeout = Duration::from_secs(180) * rng::rounds(1) as u32;
+    runtime.block_on(async { tokio::time::timeout(timeout, work).await.expect("it ends") })
 }

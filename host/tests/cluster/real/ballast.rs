@@ -22,9 +22,9 @@ fn name(write: u64) -> String {
 
 /// Up to 16 KiB, on both sides of the value log's threshold.
 fn value(write: u64) -> String {
-    let mut dice = Rng::new(write);
-    let words = if write == 0 { 0 } else { 1 + dice.below(1024) };
-    (0..words).map(|_| format!("{:016x}", dice.next())).collect()
+    let mut rng = Rng::new(write);
+    let words = if write == 0 { 0 } else { 1 + rng.below(1024) };
+    (0..words).map(|_| format!("{:016x}", rng.next())).collect()
 }
 
 impl Ballast {

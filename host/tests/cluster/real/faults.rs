@@ -38,21 +38,21 @@ pub struct Fault {
     form: usize,
 }
 
-fn shuffled<T>(dice: &mut Rng, items: impl IntoIterator<Item = T>) -> Vec<T> {
+fn shuffled<T>(rng: &mut Rng, items: impl IntoIterator<Item = T>) -> Vec<T> {
     let mut items: Vec<T> = items.into_iter().collect();
-    items.sort_by_cached_key(|_| dice.next());
+    items.sort_by_cached_key(|_| rng.next());
     items
 }
 
 /// One to three faults of different kinds. Every kind has its turn within ten rounds.
-pub fn draw(dice: &mut Rng, round: u64, spared: &[u64]) -> Vec<Fault> {
-    let mut kinds = shuffled(dice, KINDS);
+pub fn draw(rng: &mut Rng, round: u64, spared: &[u64]) -> Vec<Fault> {
+    let mut kinds = shuffled(rng, KINDS);
     if let Ok(names) = std::env::var("NOKV_FAULTS") {
         kinds.retain(|kind| names.split(',').any(|name| name == format!("{kind:?}")));
         assert_eq!(kinds.len(), names.split(',').count(), "NOKV_FAULTS takes some of {KINDS:?}");
     }
     kinds.sort_by_key(|kind| *kind != KINDS[round as usize % KINDS.len()]);
-    kinds.truncate(1 + dice.below(3) as usize);
+    kinds.truncate(1 + rng.below(3) as usize);
     kinds.sort();
     let mut faults: Vec<Fault> = Vec::new();
     for kind in kinds {
@@ -66,16 +66,16 @@ pub fn draw(dice: &mut Rng, round: u64, spared: &[u64]) -> Vec<Fault> {
             !(faults.iter().any(|other| rivals.contains(&other.kind) && other.victims.contains(host))
                 || matches!(kind, Sigkill | RestartWave) && spared.contains(host))
         };
-        let mut victims = shuffled(dice, STORES.filter(is_free));
+        let mut victims = shuffled(rng, STORES.filter(is_free));
         match kind {
             Bridge | RestartWave => {}
-            Sigkill | PacketLoss if dice.chance(200) => {}
-            _ => victims.truncate(1 + dice.below(2) as usize),
+            Sigkill | PacketLoss if rng.chance(200) => {}
+            _ => victims.truncate(1 + rng.below(2) as usize),
         }
-        if !matches!(kind, FullDisk | HungDisk | RestartWave) && dice.chance(400) {
-            victims.extend(shuffled(dice, GATEWAYS.filter(is_free)).pop());
+        if !matches!(kind, FullDisk | HungDisk | RestartWave) && rng.chance(400) {
+            victims.extend(shuffled(rng, GATEWAYS.filter(is_free)).pop());
         }
-        faults.push(Fault { kind, victims, form: dice.below(6) as usize });
+        faults.push(Fault { kind, victims, form: rng.below(6) as usize });
     }
     faults
 }

@@ -63,24 +63,24 @@ impl Operator {
         Some(())
     }
 
-    fn draw(&self, dice: &mut Rng) -> Option<Change> {
-        let (region, _) = self.regions.values().nth(dice.below(self.regions.len() as u64) as usize)?;
+    fn draw(&self, rng: &mut Rng) -> Option<Change> {
+        let (region, _) = self.regions.values().nth(rng.below(self.regions.len() as u64) as usize)?;
         let (members, others): (Vec<u64>, Vec<u64>) =
             STORES.partition(|store| region.peers.iter().any(|peer| peer.store == *store));
-        let choice = dice.below(8);
-        let mut one_of = |stores: &[u64]| stores.get(dice.below(stores.len() as u64) as usize).copied();
+        let choice = rng.below(8);
+        let mut one_of = |stores: &[u64]| stores.get(rng.below(stores.len() as u64) as usize).copied();
         Some(match choice {
             0 => Change::Lead { region: region.id, to: one_of(&members)? },
             1 => Change::Move { region: region.id, from: one_of(&members)?, to: one_of(&others)? },
             2..6 => Change::Merge { region: region.id },
-            _ => Change::Split { slot: 1 + dice.below(SLOTS - 1) },
+            _ => Change::Split { slot: 1 + rng.below(SLOTS - 1) },
         })
     }
 
     /// Asks for a new change, or again for the last one.
-    pub fn act(&mut self, dice: &mut Rng) -> Option<()> {
+    pub fn act(&mut self, rng: &mut Rng) -> Option<()> {
         self.look();
-        let (change, tries) = self.unfinished.take().or_else(|| Some((self.draw(dice)?, 1)))?;
+        let (change, tries) = self.unfinished.take().or_else(|| Some((self.draw(rng)?, 1)))?;
         let (client, cluster) = (&self.client, self.client.cluster());
         let answer = match change {
             Change::Lead { region, to } => client.wait(cluster.move_leader(region, to)),

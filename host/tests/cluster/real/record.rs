@@ -16,12 +16,12 @@ use super::sandbox::Sandbox;
 const REGISTERS: usize = 3;
 
 /// Operations that were answered, refused, and left unknown, by kind of client.
-pub type Tally = BTreeMap<&'static str, [u64; 3]>;
+pub type Stats = BTreeMap<&'static str, [u64; 3]>;
 
 pub struct Record {
     round: u64,
     sandbox: Arc<Sandbox>,
-    tally: Arc<Mutex<Tally>>,
+    stats: Arc<Mutex<Stats>>,
     /// Gives both times and unique values.
     counter: AtomicU64,
     registers: [Mutex<Vec<Op>>; REGISTERS],
@@ -29,11 +29,11 @@ pub struct Record {
 }
 
 impl Record {
-    pub fn new(round: u64, sandbox: Arc<Sandbox>, tally: Arc<Mutex<Tally>>) -> Self {
+    pub fn new(round: u64, sandbox: Arc<Sandbox>, stats: Arc<Mutex<Stats>>) -> Self {
         Self {
             round,
             sandbox,
-            tally,
+            stats,
             counter: 1.into(),
             registers: Default::default(),
             txns: Mutex::default(),
@@ -61,7 +61,7 @@ impl Record {
             Err(Failure::Unknown(why)) => (2, Err(format!("unknown: {why}"))),
         };
         let (kind, said) = (session.kind(), answer.as_ref().err().map_or("answered", String::as_str));
-        self.tally.lock().entry(kind).or_default()[column] += 1;
+        self.stats.lock().entry(kind).or_default()[column] += 1;
         self.sandbox.note("clients", &format!("round {} begun {begun} {kind} {said}", self.round));
         answer
     }
@@ -100,14 +100,14 @@ impl Record {
     }
 
     /// Some operation. It may fail.
-    pub fn draw(&self, session: &mut dyn Session, dice: &mut Rng) {
-        let (register, lists) = (dice.below(REGISTERS as u64) as usize, session.lists());
-        let _ = match dice.below(20) {
+    pub fn draw(&self, session: &mut dyn Session, rng: &mut Rng) {
+        let (register, lists) = (rng.below(REGISTERS as u64) as usize, session.lists());
+        let _ = match rng.below(20) {
             0 => self.set(session, register, 0),
             1..5 => self.set(session, register, self.next()),
             5..12 => self.get(session, register),
             _ => {
-                let plan = (0..=dice.below(4)).map(|_| match (dice.below(lists), dice.chance(500)) {
+                let plan = (0..=rng.below(4)).map(|_| match (rng.below(lists), rng.chance(500)) {
                     (key, true) => Step::Append { key, value: self.next() },
                     (key, false) => Step::Read { key, list: Vec::new() },
                 });
@@ -126,7 +126,7 @@ impl Record {
         self.transact(session, plan)
     }
 
-    pub fn judge(&self) {
+    pub fn check(&self) {
         let txns = self.txns.lock();
         if let Err(anomaly) = lists::check(&txns) {
             txns.iter().for_each(|txn| self.sandbox.note("history", &format!("{txn:?}")));

@@ -26,7 +26,7 @@ pub fn compare(hosts: &mut Hosts, client: &Client) -> usize {
         hosts.assert_alive();
         STORES.for_each(|store| hosts.signal(store, Signal::TERM));
         STORES.for_each(|store| hosts.reap(store, Signal::TERM));
-        judge(STORES.flat_map(read).collect()).inspect_err(|why| {
+        check(STORES.flat_map(read).collect()).inspect_err(|why| {
             println!("not at rest: {why}");
             STORES.for_each(|store| hosts.start(store));
             sleep_ms(15_000);
@@ -68,20 +68,20 @@ fn read(store: u64) -> Vec<Replica> {
 }
 
 /// Returns an error for what may still pass, and panics at what is wrong for good.
-fn judge(replicas: Vec<Replica>) -> Result<usize, String> {
+fn check(replicas: Vec<Replica>) -> Result<usize, String> {
     let mut regions: BTreeMap<_, Vec<&Replica>> = BTreeMap::new();
     for replica in &replicas {
         regions.entry((&replica.region.start, replica.region.id)).or_default().push(replica);
     }
-    let mut border = None;
+    let mut boundary = None;
     for ((start, id), all) in regions {
         let first = all[0];
         if all.len() != first.region.peers.len() || all.iter().any(|other| other.applied != first.applied) {
             let places: Vec<_> = all.iter().map(|replica| (replica.store, replica.applied)).collect();
             return Err(format!("{:?} is at (store, index) {places:?}", first.region));
         }
-        assert!(border.is_none_or(|end| end == start), "region {id} does not start at {border:?}");
-        border = Some(&first.region.end);
+        assert!(boundary.is_none_or(|end| end == start), "region {id} does not start at {boundary:?}");
+        boundary = Some(&first.region.end);
         for other in &all[1..] {
             assert_eq!(first.region, other.region);
             for at in 0..first.rows.len().max(other.rows.len()) {
@@ -95,6 +95,6 @@ fn judge(replicas: Vec<Replica>) -> Result<usize, String> {
         }
         assert_eq!(first.rows.iter().find(|row| row.0 == CfId::LOCK), None, "region {id} has a lock left");
     }
-    assert!(border.is_some_and(|end| end.is_empty()), "no region has the last keys");
+    assert!(boundary.is_some_and(|end| end.is_empty()), "no region has the last keys");
     Ok(replicas.iter().map(|replica| replica.rows.len()).sum())
 }

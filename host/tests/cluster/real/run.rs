@@ -13,7 +13,7 @@ use super::clients::{Grpc, Redis, Rust, SLOTS, Session};
 use super::faults::{self, Fault, KINDS, Kind};
 use super::hosts::{self, GATEWAYS, Hosts, STORES};
 use super::operator::Operator;
-use super::record::{Record, Tally};
+use super::record::{Record, Stats};
 use super::sandbox::Sandbox;
 use super::{in_seconds, replicas, setting, sleep_ms, until};
 
@@ -26,7 +26,7 @@ pub struct Run {
     pub hosts: Hosts,
     seed: u64,
     /// Draws the faults, and seeds everything else.
-    dice: Rng,
+    rng: Rng,
     sessions: Vec<Box<dyn Session>>,
     /// Reads and deletes all keys of a round: only a Redis client sees them all.
     auditor: Redis,
@@ -35,7 +35,7 @@ pub struct Run {
     ballast: Ballast,
     operator: Operator,
     records: VecDeque<Record>,
-    tally: Arc<Mutex<Tally>>,
+    stats: Arc<Mutex<Stats>>,
     /// Whether each fault took effect.
     effects: BTreeMap<Kind, Vec<bool>>,
     /// The time to progress after each round.
@@ -56,7 +56,7 @@ impl Run {
         Self {
             hosts: Hosts::new(sandbox, spared),
             seed,
-            dice: Rng::new(seed),
+            rng: Rng::new(seed),
             sessions: vec![
                 Box::new(Rust::new(ReadFrom::Leader)),
                 Box::new(Rust::new(ReadFrom::Any)),
@@ -71,7 +71,7 @@ impl Run {
             ballast: Ballast::new(),
             operator: Operator::new(),
             records: VecDeque::new(),
-            tally: Arc::default(),
+            stats: Arc::default(),
             effects: BTreeMap::new(),
             recoveries: Vec::new(),
         }
@@ -79,16 +79,16 @@ impl Run {
 
     pub fn round(&mut self) {
         let round = self.recoveries.len() as u64 + 1;
-        let record = Record::new(round, self.hosts.sandbox.clone(), self.tally.clone());
-        let faults = faults::draw(&mut self.dice, round, self.hosts.spared);
+        let record = Record::new(round, self.hosts.sandbox.clone(), self.stats.clone());
+        let faults = faults::draw(&mut self.rng, round, self.hosts.spared);
         // Some faults outlast the history, the gateways' deadline and the connections' keep-alive.
-        let length_ms = if self.dice.chance(50) { 13_000 } else { 2500 + self.dice.below(2000) };
+        let length_ms = if self.rng.chance(50) { 13_000 } else { 2500 + self.rng.below(2000) };
         println!("round {round}, {length_ms} ms: {faults:?}");
         // No client meets this lock: the stores have to find it.
         let key = format!("{}/abandoned/{round}", round % SLOTS);
         until(in_seconds(60), "a lock", || self.quitter.abandon_lock(&key).map_err(|why| format!("{why:?}")));
         let healed = self.load(&record, &faults, Duration::from_millis(length_ms));
-        record.judge();
+        record.check();
         self.await_progress(&record, healed);
         self.audit(&record);
         self.records.push_back(record);
@@ -99,15 +99,15 @@ impl Run {
 
     /// Returns when the last fault was healed.
     fn load(&mut self, record: &Record, faults: &[Fault], length: Duration) -> Instant {
-        let Self { hosts, dice, sessions, ballast, operator, effects, .. } = self;
+        let Self { hosts, rng, sessions, ballast, operator, effects, .. } = self;
         let beat_ms = setting("NOKV_BEAT_MS", 125).max(1);
         std::thread::scope(|scope| {
             // A panic drops it too, and so ends the threads.
             let running = Arc::new(Instant::now());
-            let mut worker = || (Arc::downgrade(&running), Rng::new(dice.next()));
+            let mut worker = || (Arc::downgrade(&running), Rng::new(rng.next()));
             for session in sessions {
-                let (running, mut dice) = worker();
-                scope.spawn(move || paced(running, beat_ms, || record.draw(&mut **session, &mut dice)));
+                let (running, mut rng) = worker();
+                scope.spawn(move || paced(running, beat_ms, || record.draw(&mut **session, &mut rng)));
             }
             let ((writing, _), (operating, mut choices)) = (worker(), worker());
             scope.spawn(move || paced(writing, beat_ms, || ballast.write()));
@@ -115,8 +115,8 @@ impl Run {
             let mut heals = Vec::new();
             for fault in faults {
                 // Just after a beat, when operations are under way.
-                sleep_ms(200 + dice.below(300));
-                sleep_ms(beat_ms - running.elapsed().as_millis() as u64 % beat_ms + dice.below(10));
+                sleep_ms(200 + rng.below(300));
+                sleep_ms(beat_ms - running.elapsed().as_millis() as u64 % beat_ms + rng.below(10));
                 hosts.sandbox.note("faults", &format!("{fault:?}"));
                 heals.push((fault.kind, fault.make(hosts)));
             }
@@ -155,7 +155,7 @@ impl Run {
 
     fn audit(&mut self, record: &Record) {
         until(in_seconds(60), "all keys are read", || record.read_all(&mut self.auditor));
-        record.judge();
+        record.check();
     }
 
     fn retire_oldest(&mut self) {
@@ -200,7 +200,7 @@ impl Drop for Run {
         for (what, count) in &self.operator.seen {
             println!("| {what} | {count} | seen |");
         }
-        for (kind, [answered, refused, unknown]) in &*self.tally.lock() {
+        for (kind, [answered, refused, unknown]) in &*self.stats.lock() {
             println!("| {kind} operations | {answered} | answered; {refused} refused, {unknown} unknown |");
         }
         self.recoveries.sort();

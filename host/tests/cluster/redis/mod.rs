@@ -1,6 +1,6 @@
 //! Redis servers on a cluster.
 
-mod attached;
+mod colocated;
 mod commands;
 mod plain;
 mod programs;

@@ -10,13 +10,13 @@ fn messages_arrive_once_and_in_order_while_the_control_region_changes_its_leader
     assert_eq!(subscriber.pipeline("SUBSCRIBE c\nSSUBSCRIBE s"), ["[subscribe c :1]", "[ssubscribe s :1]"]);
     let mut sent = 0;
     std::thread::scope(|scope| {
-        let trouble = scope.spawn(|| {
+        let faults = scope.spawn(|| {
             move_leader(&world.client, &world.addresses, CONTROL);
             let (_, node) = leader(&world.client, &world.addresses, CONTROL);
             drop(world.nodes.remove(node));
             leader(&world.client, &world.addresses, CONTROL);
         });
-        while !trouble.is_finished() {
+        while !faults.is_finished() {
             assert_eq!(publisher.ask(&format!("PUBLISH c {sent}")), ":0");
             sent += 1;
         }

@@ -12,13 +12,13 @@ use tempfile::TempDir;
 
 use crate::process::NOKV;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// A key of the control region.
 pub const CONTROL: &[u8] = &[0];
 
 /// Waits until `look` finds something.
 pub fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     loop {
         if let Some(found) = look() {
             return found;
@@ -68,11 +68,11 @@ impl World {
     pub fn start(count: u64) -> Self {
         let world = Self::at_level(count, None);
         await_programs(&world.client);
-        world.await_attached();
+        world.await_colocated();
         world
     }
 
-    pub fn await_attached(&self) {
+    pub fn await_colocated(&self) {
         until("level 3", || self.client.wait(self.client.cluster().allow_attached()).ok());
     }
 
@@ -155,7 +155,7 @@ pub struct Redis(pub BufReader<TcpStream>);
 impl Redis {
     pub fn connect(address: &str) -> Self {
         let stream = TcpStream::connect(address).expect("a connection");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
         Self(BufReader::new(stream))
     }
 

@@ -14,12 +14,12 @@ use crate::snapshots::until;
 
 #[test]
 fn each_mistake_of_a_client_has_its_own_error() {
-    let place = Place::new();
-    place.certificate("expired", "ca", "app", 0);
-    place.authority("other");
-    place.certificate("foreign", "other", "nokv-store", 2);
-    let (nodes, _root) = place.cluster(1);
-    let with = |ca, cert| client(&nodes[0], place.files(ca, cert, ""));
+    let certs = CertDir::new();
+    certs.certificate("expired", "ca", "app", 0);
+    certs.authority("other");
+    certs.certificate("foreign", "other", "nokv-store", 2);
+    let (nodes, _root) = certs.cluster(1);
+    let with = |ca, cert| client(&nodes[0], certs.files(ca, cert, ""));
     set(&with("ca", "client"), &["a"], "1").expect("a write");
     until("it expires", || get(&with("ca", "expired"), "a").is_err());
     for (ca, cert, words) in [
@@ -33,48 +33,48 @@ fn each_mistake_of_a_client_has_its_own_error() {
         denied(set(&with(ca, cert), &["a"], "2"), words);
     }
     assert_eq!(get(&with("ca", "client"), "a").expect("a read"), "1");
-    let plain = Node::start(NodeOptions::new(9, place.path("9"))).expect("a node");
-    denied(get(&client(&plain, place.files("ca", "client", "")), "a"), "does not speak TLS");
+    let plain = Node::start(NodeOptions::new(9, certs.path("9"))).expect("a node");
+    denied(get(&client(&plain, certs.files("ca", "client", "")), "a"), "does not speak TLS");
 }
 
 #[test]
 fn a_node_with_wrong_files_does_not_start() {
-    let place = Place::new();
-    place.authority("other");
-    place.token("app", &["read"]);
-    place.write("flat.key", &place.read("node.key").replace('\n', " "));
-    let with_key = |name| CredentialFiles { key: Some(place.path(name)), ..place.files("ca", "node", "") };
+    let certs = CertDir::new();
+    certs.authority("other");
+    certs.token("app", &["read"]);
+    certs.write("flat.key", &certs.read("node.key").replace('\n', " "));
+    let with_key = |name| CredentialFiles { key: Some(certs.path(name)), ..certs.files("ca", "node", "") };
     for (credentials, words) in [
-        (place.files("ca", "client", ""), "lacks the DNS name nokv-store"),
-        (place.files("other", "node", ""), "an untrusted certificate authority"),
-        (place.files("ca", "", ""), "needs a certificate"),
-        (place.files("", "node", ""), "no CA certificate"),
-        (place.files("", "", ""), "tokens need TLS"),
-        (place.files("absent", "node", ""), "absent.pem"),
+        (certs.files("ca", "client", ""), "lacks the DNS name nokv-store"),
+        (certs.files("other", "node", ""), "an untrusted certificate authority"),
+        (certs.files("ca", "", ""), "needs a certificate"),
+        (certs.files("", "node", ""), "no CA certificate"),
+        (certs.files("", "", ""), "tokens need TLS"),
+        (certs.files("absent", "node", ""), "absent.pem"),
         (with_key("client.key"), "client.key"),
         (with_key("flat.key"), "flat.key: it is not valid PEM"),
     ] {
         let error =
-            Node::start(NodeOptions { credentials, ..place.options(1) }).err().expect(words).to_string();
+            Node::start(NodeOptions { credentials, ..certs.options(1) }).err().expect(words).to_string();
         assert!(error.contains(words), "{error}");
     }
-    assert!(!place.path("1").exists());
+    assert!(!certs.path("1").exists());
 }
 
 #[test]
 fn neither_a_certificate_nor_a_token_of_a_client_makes_a_store() {
-    let place = Place::new();
-    let without_tokens = Node::start(place.options(1)).expect("a node");
-    place.token("boss", &["admin"]);
+    let certs = CertDir::new();
+    let without_tokens = Node::start(certs.options(1)).expect("a node");
+    certs.token("boss", &["admin"]);
     let with_tokens =
-        Node::start(NodeOptions { require_client_cert: true, ..place.options(2) }).expect("a node");
+        Node::start(NodeOptions { require_client_cert: true, ..certs.options(2) }).expect("a node");
     for (node, cert, token, code) in [
         (&without_tokens, "client", "", Code::PermissionDenied),
         (&with_tokens, "client", "boss", Code::PermissionDenied),
         (&with_tokens, "client", "", Code::Unauthenticated),
         (&with_tokens, "", "boss", Code::Unauthenticated),
     ] {
-        over(node, place.files("ca", cert, token), async |connection| {
+        over(node, certs.files("ca", cert, token), async |connection| {
             let mut store = StoreClient::new(connection);
             let errors = [
                 store.raft(empty()).await.err(),
@@ -91,38 +91,38 @@ fn neither_a_certificate_nor_a_token_of_a_client_makes_a_store() {
 }
 
 #[test]
-fn the_authority_of_a_running_cluster_is_replaced() {
-    let place = Place::new();
-    let (nodes, root) = place.cluster(3);
-    place.authority("next");
-    place.certificate("renewed", "next", "app", 2);
+fn the_ca_of_a_running_cluster_is_replaced() {
+    let certs = CertDir::new();
+    let (nodes, root) = certs.cluster(3);
+    certs.authority("next");
+    certs.certificate("renewed", "next", "app", 2);
     let all_answer = |ca| {
         nodes.iter().all(|node| {
-            let client = client(node, place.files(ca, "renewed", ""));
+            let client = client(node, certs.files(ca, "renewed", ""));
             client.wait(client.cluster().status(&node.address().to_string())).is_ok()
         })
     };
-    let old = client(&nodes[0], place.files("ca", "client", ""));
+    let old = client(&nodes[0], certs.files("ca", "client", ""));
     set(&old, &["a", "z"], "1").expect("a write");
     assert!(!all_answer("ca"));
 
     // The nodes read a key that does not fit their certificate, and keep the old pair.
-    place.write("node.key", &place.read("client.key"));
+    certs.write("node.key", &certs.read("client.key"));
     assert!(nodes.iter().all(|node| root.wait(root.cluster().status(&node.address().to_string())).is_ok()));
-    place.certificate("node", "ca", "nokv-store", 2);
+    certs.certificate("node", "ca", "nokv-store", 2);
 
-    place.write("ca.pem", &(place.read("ca.pem") + &place.read("next.pem")));
+    certs.write("ca.pem", &(certs.read("ca.pem") + &certs.read("next.pem")));
     until("both authorities count", || all_answer("ca"));
-    place.certificate("node", "next", "nokv-store", 2);
+    certs.certificate("node", "next", "nokv-store", 2);
     until("the nodes show the new certificate", || all_answer("next"));
     set(&old, &["a", "z"], "2").expect("a write");
-    place.write("ca.pem", &place.read("next.pem"));
+    certs.write("ca.pem", &certs.read("next.pem"));
     until("the open connection of the old client ends", || get(&old, "a").is_err());
     denied(get(&old, "a"), "an untrusted certificate authority");
     set(&root, &["z"], "3").expect("a write with the files as they are now");
 
     let join = vec![nodes[0].address().to_string()];
-    let fourth = Node::start(NodeOptions { join, ..place.options(4) }).expect("it joins");
+    let fourth = Node::start(NodeOptions { join, ..certs.options(4) }).expect("it joins");
     until("a replica moves", || {
         let _ = root.wait(root.cluster().move_replica(2, 3, 4));
         fourth.snapshots().received_bytes() > 0
@@ -132,11 +132,11 @@ fn the_authority_of_a_running_cluster_is_replaced() {
 
 #[test]
 fn silent_connections_are_closed_and_keep_nobody_out() {
-    let place = Place::new();
-    let (nodes, root) = place.cluster(1);
+    let certs = CertDir::new();
+    let (nodes, root) = certs.cluster(1);
     let silent: Vec<_> =
         (0..270).map(|_| TcpStream::connect(nodes[0].address()).expect("a connection")).collect();
-    set(&client(&nodes[0], place.files("ca", "client", "")), &["a"], "1").expect("a write");
+    set(&client(&nodes[0], certs.files("ca", "client", "")), &["a"], "1").expect("a write");
     // They run out of time.
     for mut socket in silent {
         socket.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
@@ -147,16 +147,16 @@ fn silent_connections_are_closed_and_keep_nobody_out() {
 
 #[test]
 fn bad_certificates_of_stores_are_refused_in_both_directions() {
-    let place = Place::new();
-    place.certificate_of_year("past", 2001);
-    place.certificate_of_year("future", 2201);
-    place.authority("other");
-    place.certificate("foreign", "other", "nokv-store", 2);
-    let (nodes, root) = place.cluster(1);
+    let certs = CertDir::new();
+    certs.certificate_of_year("past", 2001);
+    certs.certificate_of_year("future", 2201);
+    certs.authority("other");
+    certs.certificate("foreign", "other", "nokv-store", 2);
+    let (nodes, root) = certs.cluster(1);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     // What a store does to reach another one.
     let link = |cert, address: &str| {
-        let credentials = Credentials::load(place.files("ca", cert, "")).expect("credentials");
+        let credentials = Credentials::load(certs.files("ca", cert, "")).expect("credentials");
         runtime.block_on(async {
             let connection = credentials.connect(address, Duration::from_secs(30)).await?;
             StoreClient::new(connection).raft(empty()).await.map_err(ConnectError::from)
@@ -170,14 +170,14 @@ fn bad_certificates_of_stores_are_refused_in_both_directions() {
         ("foreign", "an untrusted certificate authority"),
         ("client", "name nokv-store"),
     ] {
-        let own = Node::start(NodeOptions { credentials: place.files("ca", cert, ""), ..place.options(2) });
+        let own = Node::start(NodeOptions { credentials: certs.files("ca", cert, ""), ..certs.options(2) });
         assert!(own.err().expect(cert).to_string().contains(words), "{cert}");
         // No node starts with it, so another server shows it.
         let line =
             format!("s_server -accept 127.0.0.1:0 -naccept 1 -alpn h2 -cert {cert}.pem -key {cert}.key");
         let mut server = Command::new("openssl")
             .args(line.split(' '))
-            .current_dir(&place.0)
+            .current_dir(&certs.0)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())

@@ -7,11 +7,11 @@ use super::*;
 use crate::process::{Cluster, NOKV};
 
 /// Runs a command in the directory: what it printed, or its error.
-fn run(place: &Place, line: &str) -> Result<String, String> {
+fn run(certs: &CertDir, line: &str) -> Result<String, String> {
     let output = Command::new(NOKV)
         .args(line.split(' '))
         .env("NOKV_CLUSTER_CA", "ca.pem")
-        .current_dir(&place.0)
+        .current_dir(&certs.0)
         .output()
         .expect("nokv runs");
     let text = |bytes| String::from_utf8(bytes).expect("text");
@@ -20,12 +20,12 @@ fn run(place: &Place, line: &str) -> Result<String, String> {
 
 #[test]
 fn a_token_from_the_command_line_works_there() {
-    let place = Place::new();
-    place.write("shop.token", &run(&place, "token --tokens tokens shop write:s*").expect("a token"));
-    run(&place, "token --tokens node.key shop read").expect_err("this is no list");
-    let (nodes, _root) = place.cluster(1);
+    let certs = CertDir::new();
+    certs.write("shop.token", &run(&certs, "token --tokens tokens shop write:s*").expect("a token"));
+    run(&certs, "token --tokens node.key shop read").expect_err("this is no list");
+    let (nodes, _root) = certs.cluster(1);
     let shop =
-        |line| run(&place, &format!("{line} --pd-addr {} --token-file shop.token", nodes[0].address()));
+        |line| run(&certs, &format!("{line} --pd-addr {} --token-file shop.token", nodes[0].address()));
     shop("set s1 one").expect("a write");
     assert!(shop("scan --prefix s").expect("a scan").contains("one"));
     for line in ["get a", "set a 1", "scan", "cluster split s5"] {
@@ -36,22 +36,22 @@ fn a_token_from_the_command_line_works_there() {
 
 #[test]
 fn a_local_cluster_and_its_redis_server_use_tls() {
-    let place = Place::new();
+    let certs = CertDir::new();
     let flags = [("ca", "ca.pem"), ("cert", "node.pem"), ("key", "node.key")]
-        .map(|(flag, file)| format!("--cluster-{flag}={}", place.path(file).display()));
-    let cluster = Cluster::start_with(&place.path("cluster"), &flags.each_ref().map(String::as_str), 4);
+        .map(|(flag, file)| format!("--cluster-{flag}={}", certs.path(file).display()));
+    let cluster = Cluster::start_with(&certs.path("cluster"), &flags.each_ref().map(String::as_str), 4);
     let mut redis = TcpStream::connect(cluster.redis()).expect("a connection");
     redis.write_all(b"SET a one\r\n").expect("a command");
     assert_eq!(BufReader::new(redis).lines().next().expect("a reply").expect("text"), "+OK");
     let line =
         format!("get a --pd-addr {} --cluster-cert client.pem --cluster-key client.key", cluster.addresses());
-    assert_eq!(run(&place, &line).as_deref(), Ok("one\n"));
+    assert_eq!(run(&certs, &line).as_deref(), Ok("one\n"));
     denied(get(&cluster.client(), "a"), "accepts only TLS");
 }
 
 #[test]
 fn an_embedded_database_needs_no_credentials() {
-    let place = Place::new();
-    run(&place, "set --workdir db a 1 --token-file missing").expect("a write");
-    assert_eq!(run(&place, "get --workdir db a --token-file missing").as_deref(), Ok("1\n"));
+    let certs = CertDir::new();
+    run(&certs, "set --workdir db a 1 --token-file missing").expect("a write");
+    assert_eq!(run(&certs, "get --workdir db a --token-file missing").as_deref(), Ok("1\n"));
 }

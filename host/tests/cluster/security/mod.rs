@@ -17,15 +17,15 @@ mod commands;
 mod rights;
 
 /// A directory with the authority `ca`, and its certificates `node` and `client`.
-struct Place(TempDir);
+struct CertDir(TempDir);
 
-impl Place {
+impl CertDir {
     fn new() -> Self {
-        let place = Self(tempfile::tempdir().expect("a directory"));
-        place.authority("ca");
-        place.certificate("node", "ca", "nokv-store", 2);
-        place.certificate("client", "ca", "localhost,IP:127.0.0.1", 2);
-        place
+        let certs = Self(tempfile::tempdir().expect("a directory"));
+        certs.authority("ca");
+        certs.certificate("node", "ca", "nokv-store", 2);
+        certs.certificate("client", "ca", "localhost,IP:127.0.0.1", 2);
+        certs
     }
 
     fn path(&self, name: &str) -> PathBuf {

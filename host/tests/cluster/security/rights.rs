@@ -91,12 +91,12 @@ fn rights_are_read_as_written_and_mistakes_are_refused() {
 
 #[test]
 fn a_token_works_within_its_rights_until_it_is_revoked() {
-    let place = Place::new();
-    let files = place.token("shop", &["write:b*", "admin:s*", "read:p*"]);
-    let (nodes, root) = place.cluster(1);
+    let certs = CertDir::new();
+    let files = certs.token("shop", &["write:b*", "admin:s*", "read:p*"]);
+    let (nodes, root) = certs.cluster(1);
     let shop = client(&nodes[0], files.clone());
-    let shown = format!("{shop:?} {:?} {}", Credentials::load(files), place.read("tokens"));
-    assert!(!shown.contains(&place.read("shop.token")));
+    let shown = format!("{shop:?} {:?} {}", Credentials::load(files), certs.read("tokens"));
+    assert!(!shown.contains(&certs.read("shop.token")));
 
     set(&shop, &["s1"], "1").expect("the first write of a leader");
     set(&shop, &["b1", "s1"], "2").expect("a write to two regions");
@@ -120,23 +120,23 @@ fn a_token_works_within_its_rights_until_it_is_revoked() {
     denied(shop.wait(shop.cluster().split_at(key("b5"))), "\"admin\"");
     denied(shop.wait(shop.cluster().move_leader(2, 1)), "whole cluster");
     shop.wait(shop.cluster().split_at(key("s5"))).expect("a split");
-    denied(get(&client(&nodes[0], place.files("ca", "client", "")), "p1"), "requires a token");
+    denied(get(&client(&nodes[0], certs.files("ca", "client", "")), "p1"), "requires a token");
 
-    place.write("tokens", &place.read("tokens").replace("read:p*", ""));
+    certs.write("tokens", &certs.read("tokens").replace("read:p*", ""));
     until("the open stream loses a right", || get(&shop, "p1").is_err());
     assert_eq!(get(&shop, "b1").expect("a read"), "2");
-    place.write("tokens", "");
+    certs.write("tokens", "");
     until("the open stream ends", || get(&shop, "b1").is_err());
     denied(set(&shop, &["b1"], "5"), "revoked");
-    place.token("shop", &["read"]);
+    certs.token("shop", &["read"]);
     until("the client uses its new token", || get(&shop, "q").is_ok());
 }
 
 #[test]
 fn the_node_resolves_locks_whose_first_key_is_beyond_a_token() {
-    let place = Place::new();
-    let files = [place.token("reader", &["read:s*"]), place.token("writer", &["write:s*"])];
-    let (nodes, root) = place.cluster(1);
+    let certs = CertDir::new();
+    let files = [certs.token("reader", &["read:s*"]), certs.token("writer", &["write:s*"])];
+    let (nodes, root) = certs.cluster(1);
     let node = &nodes[0];
     let [reader, writer] = files.map(|files| client(node, files));
     set(&root, &["s1", "s2"], "old").expect("a write");
@@ -177,12 +177,12 @@ fn the_node_resolves_locks_whose_first_key_is_beyond_a_token() {
 
 #[test]
 fn the_services_of_nokv_0_7_keep_to_the_same_rights() {
-    let place = Place::new();
-    let files = place.token("shop", &["write:s*", "read:p*"]);
-    let (nodes, root) = place.cluster(1);
+    let certs = CertDir::new();
+    let files = certs.token("shop", &["write:s*", "read:p*"]);
+    let (nodes, root) = certs.cluster(1);
     set(&root, &["p1", "p2", "q", "s1"], "old").expect("a write");
     abandon(&root, &nodes[0], ["a", "s1"], 1);
-    over(&nodes[0], place.files("ca", "", ""), async |connection| {
+    over(&nodes[0], certs.files("ca", "", ""), async |connection| {
         let refused = pb::pd_client::PdClient::new(connection).tso(pb::TsoRequest::default()).await;
         assert_eq!(refused.expect_err("no token").code(), Code::Unauthenticated);
     });

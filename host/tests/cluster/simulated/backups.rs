@@ -11,8 +11,8 @@ use nokv_vfs_mem::MemFs;
 use parking_lot::Mutex;
 
 use super::process::{IMMORTAL, Process};
-use super::storm::{GROUPS, Scene, key, name};
-use super::{Calm, Verdict, ensure};
+use super::workload::{GROUPS, WorkloadState, key, name};
+use super::{HealthyCluster, Verdict, ensure};
 
 /// Without versions: a restore gives new ones.
 pub type Rows = BTreeMap<Bytes, Value>;
@@ -57,7 +57,7 @@ impl Archive {
         }
     }
 
-    pub fn judge(&self, seed: u64) -> Verdict {
+    pub fn check(&self, seed: u64) -> Verdict {
         for (number, (at, snapshot)) in (1..).zip(&*self.taken.lock()) {
             let restored = self.restore(seed, number)?;
             if let Some(snapshot) = snapshot {
@@ -97,7 +97,7 @@ impl Archive {
         let backups = self.backups.clone();
         let options =
             WorldOptions { seed, stores: 1, cuts: vec![key("r3").into()], ..WorldOptions::default() };
-        let restored = Calm::run(options, move |calm| async move {
+        let restored = HealthyCluster::run(options, move |calm| async move {
             calm.process(move |client| backups.restore(&client, Some(number), &mut |_| {})).await?;
             Ok(rows(&calm.cluster, 0).await?)
         });
@@ -105,13 +105,13 @@ impl Archive {
     }
 }
 
-impl Scene {
+impl WorkloadState {
     /// Writes plain keys. Unlike a Redis client, it learns their commit timestamps.
     pub async fn write_ledger(&self) {
         while self.rest(300).await {
             let first = self.below(4 * GROUPS);
             let keys = [first, first + 1 + self.below(GROUPS)].map(|number| key(&self.name("plain", number)));
-            let value = (self.below(3) > 0).then(|| Bytes::from(self.visit.tick().to_string()));
+            let value = (self.below(3) > 0).then(|| Bytes::from(self.context.tick().to_string()));
             let mutations = keys.clone().map(|key| match value.clone() {
                 Some(value) => put(key, value),
                 None => delete(key),
@@ -140,14 +140,15 @@ impl Scene {
     }
 
     async fn take_backup(self: &Arc<Self>) -> Option<()> {
-        let (visit, scene, is_full) = (&self.visit, self.clone(), self.archive.taken.lock().len() % 4 == 3);
-        let requests = if self.below(6) == 0 && !visit.is_over() { 1 + self.below(20) } else { IMMORTAL };
-        visit.set_backing_up(true);
-        let result = Process::run(&visit.net, &visit.addresses, requests, move |client| {
+        let (context, scene, is_full) =
+            (&self.context, self.clone(), self.archive.taken.lock().len() % 4 == 3);
+        let requests = if self.below(6) == 0 && !context.is_over() { 1 + self.below(20) } else { IMMORTAL };
+        context.set_backing_up(true);
+        let result = Process::run(&context.net, &context.addresses, requests, move |client| {
             // A slow disk gives faults and garbage collection time to fall between two pages.
             let pause_ms = [10, 400, 1_500][scene.below(3) as usize];
             let progress = &mut |keys: u64| {
-                if keys.is_power_of_two() && !scene.visit.is_over() {
+                if keys.is_power_of_two() && !scene.context.is_over() {
                     client.cluster().net().block_on(scene.rest(pause_ms));
                 }
             };
@@ -155,17 +156,17 @@ impl Scene {
             if is_full { backups.take_full(&client, progress) } else { backups.take(&client, progress) }
         })
         .await;
-        visit.set_backing_up(false);
+        context.set_backing_up(false);
         match &result {
-            None => visit.count("fault: backups that were killed", 1),
-            Some(Ok(backup)) if backup.since.is_some() => visit.count("backups: incremental", 1),
-            Some(Ok(_)) => visit.count("backups: full", 1),
-            Some(Err(BackupError::Cluster(_))) => visit.count("backups: given up", 1),
-            Some(Err(error)) => visit.fail("no fault explains why a backup fails", error.to_string()),
+            None => context.count("fault: backups that were killed", 1),
+            Some(Ok(backup)) if backup.since.is_some() => context.count("backups: incremental", 1),
+            Some(Ok(_)) => context.count("backups: full", 1),
+            Some(Err(BackupError::Cluster(_))) => context.count("backups: given up", 1),
+            Some(Err(error)) => context.fail("no fault explains why a backup fails", error.to_string()),
         }
         let at = result?.ok()?.timestamp;
         let snapshot = self.snapshot(at).await;
-        visit.count("backups: compared with a scan", snapshot.is_some().into());
+        context.count("backups: compared with a scan", snapshot.is_some().into());
         self.archive.taken.lock().push((at, snapshot));
         Some(())
     }
@@ -174,7 +175,7 @@ impl Scene {
         let _hold = self.cluster.pin_snapshot(at);
         loop {
             match rows(&self.cluster, at).await {
-                Err(error) if error.next_step() == NextStep::TryAgain => self.visit.net.sleep(100).await,
+                Err(error) if error.next_step() == NextStep::TryAgain => self.context.net.sleep(100).await,
                 result => return result.ok(),
             }
         }

@@ -6,7 +6,7 @@ use nokv_sim::history::{Op, OpKind};
 
 use super::ensure;
 use super::gateway::{Answer, Connection, Failed, Reply};
-use super::storm::{GROUPS, Scene};
+use super::workload::{GROUPS, WorkloadState};
 
 /// All clients stay with one kind for so many operations, so that they meet on its keys.
 const PHASE: usize = 20;
@@ -27,7 +27,7 @@ pub enum Kind {
 pub const KINDS: [Kind; 6] =
     [Kind::Strings, Kind::Lists, Kind::Increments, Kind::Watches, Kind::Transfers, Kind::Expiries];
 
-impl Scene {
+impl WorkloadState {
     /// One client, until the storm is over.
     pub async fn use_redis(&self, kinds: &[Kind], pause_ms: u64) {
         while self.rest(pause_ms).await {
@@ -45,11 +45,11 @@ impl Scene {
                 Kind::Expiries => self.expire(&mut redis).await,
             };
             if let Err(failed) = answer {
-                self.visit.count(&format!("Redis operations that failed: {failed:?}"), 1);
+                self.context.count(&format!("Redis operations that failed: {failed:?}"), 1);
                 self.rest(300).await;
             } else {
-                self.visit.count(&format!("Redis operations: {kind:?}"), 1);
-                self.visit.count_operation();
+                self.context.count(&format!("Redis operations: {kind:?}"), 1);
+                self.context.count_operation();
                 self.history.lock().answered += 1;
             }
         }
@@ -76,7 +76,7 @@ impl Scene {
     fn string_step(&self) -> (u64, OpKind) {
         let did = match self.below(10) {
             0 => OpKind::Set(0),
-            1..5 => OpKind::Set(self.visit.tick()),
+            1..5 => OpKind::Set(self.context.tick()),
             _ => OpKind::Found(0),
         };
         (self.below(GROUPS), did)
@@ -88,7 +88,7 @@ impl Scene {
             (name, OpKind::Set(value)) => format!("SET {name} {value}"),
             (name, OpKind::Found(_)) => format!("GET {name}"),
         };
-        let (begun, commands) = (self.visit.tick(), Vec::from_iter(steps.iter().map(command)));
+        let (begun, commands) = (self.context.tick(), Vec::from_iter(steps.iter().map(command)));
         let answers = redis.pipeline(&commands).await;
         for ((key, did), answer) in steps.into_iter().zip(&answers) {
             let did = match (did, answer) {
@@ -96,7 +96,7 @@ impl Scene {
                 (OpKind::Set(_), Ok(_) | Err(Failed::Unknown)) => did,
                 _ => continue,
             };
-            let ended = answer.is_ok().then(|| self.visit.tick());
+            let ended = answer.is_ok().then(|| self.context.tick());
             self.history.lock().strings.entry(key).or_default().push(Op { did, begun, ended });
         }
         all(answers)
@@ -109,7 +109,7 @@ impl Scene {
     fn list_step(&self) -> Step {
         let key = self.first_list() + self.below(GROUPS);
         match self.below(2) {
-            0 => Step::Append { key, value: self.visit.tick() },
+            0 => Step::Append { key, value: self.context.tick() },
             _ => Step::Read { key, list: Vec::new() },
         }
     }
@@ -120,7 +120,7 @@ impl Scene {
             Step::Append { key, value } => format!("RPUSH {} {value}", self.name("list", *key)),
             Step::Read { key, .. } => format!("LRANGE {} 0 -1", self.name("list", *key)),
         };
-        let (begun, commands) = (self.visit.tick(), Vec::from_iter(steps.iter().map(command)));
+        let (begun, commands) = (self.context.tick(), Vec::from_iter(steps.iter().map(command)));
         if is_multi {
             let answer = redis.multi(&commands).await;
             return self.note_txn(steps, begun, answer.map(|reply| reply.parts().to_vec()));
@@ -139,7 +139,7 @@ impl Scene {
             }
         }
         let end = match answer {
-            Ok(_) => End::Committed(self.visit.tick()),
+            Ok(_) => End::Committed(self.context.tick()),
             Err(Failed::Unknown) => End::Unknown,
             Err(Failed::Refused) => End::Aborted,
         };
@@ -169,7 +169,7 @@ impl Scene {
         let next = redis.ask(format!("GET {name}")).await?.number() + 1;
         let answer = redis.multi(&[format!("SET {name} {next}")]).await;
         if answer == Ok(Reply::Nil) {
-            self.visit.count("Redis: transactions that WATCH stopped", 1);
+            self.context.count("Redis: transactions that WATCH stopped", 1);
             return Ok(());
         }
         note(answer.map(|_| next))
@@ -196,7 +196,7 @@ impl Scene {
 
     /// A new key is there until its time by the cluster's clock, and no longer.
     async fn expire(&self, redis: &mut Connection) -> Answer<()> {
-        let (name, life_ms) = (self.name("mortal", self.visit.tick()), 1 + self.below(300));
+        let (name, life_ms) = (self.name("mortal", self.context.tick()), 1 + self.below(300));
         let earliest = self.cluster_ms().await? + life_ms;
         let set = format!("SET {name} 1 PX {life_ms}");
         match self.below(3) {
@@ -207,7 +207,7 @@ impl Scene {
             }
         }
         let latest = self.cluster_ms().await? + life_ms;
-        self.visit.net.sleep(self.below(life_ms * 3 / 2)).await;
+        self.context.net.sleep(self.below(life_ms * 3 / 2)).await;
         let (before, exists) = (self.cluster_ms().await?, format!("EXISTS {name}"));
         let found = match self.below(2) {
             0 => self.connect()?.ask(exists).await?.number(),

@@ -43,7 +43,7 @@ pub struct History {
 }
 
 impl History {
-    pub fn judge(&self) -> Verdict {
+    pub fn check(&self) -> Verdict {
         for (key, ops) in &self.strings {
             ensure(is_linearizable(ops), "a Redis string is not linearizable", (key, ops))?;
         }

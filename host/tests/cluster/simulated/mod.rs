@@ -7,8 +7,8 @@ mod gateway;
 mod history;
 mod process;
 mod stop;
-mod storm;
 mod time;
+mod workload;
 
 use std::fmt::Debug;
 
@@ -28,12 +28,12 @@ fn ensure(holds: bool, symptom: &'static str, seen: impl Debug) -> Verdict {
 }
 
 /// A new simulated cluster without faults.
-struct Calm {
+struct HealthyCluster {
     cluster: Cluster<SimNet>,
     addresses: Vec<String>,
 }
 
-impl Calm {
+impl HealthyCluster {
     fn run<F>(options: WorldOptions, work: impl FnOnce(Self) -> F) -> F::Output
     where
         F: Future<Output: Send> + Send + 'static,
@@ -54,20 +54,20 @@ impl Calm {
 
 /// A storm with the kinds of commands that its seed draws.
 fn run(plan: &Plan) -> Result<Report, Failure> {
-    let (mut dice, mut kinds) = (Rng::new(plan.seed.rotate_left(32)), Vec::new());
+    let (mut rng, mut kinds) = (Rng::new(plan.seed.rotate_left(32)), Vec::new());
     while kinds.is_empty() {
-        kinds.extend(KINDS.iter().filter(|_| dice.chance(650)));
+        kinds.extend(KINDS.iter().filter(|_| rng.chance(650)));
     }
-    storm::run(plan, &kinds)
+    workload::run(plan, &kinds)
 }
 
 /// Runs the storms of all seeds, prints those that fail and the tally of the others, and leaves a test of the first failure.
-fn storms(seeds: impl Iterator<Item = u64> + Send, operations: u64) -> Stats {
-    let (seeds, tally, failed) = (Mutex::new(seeds), Mutex::new(Stats::default()), Mutex::new(Vec::new()));
+fn simulate_all(seeds: impl Iterator<Item = u64> + Send, operations: u64) -> Stats {
+    let (seeds, stats, failed) = (Mutex::new(seeds), Mutex::new(Stats::default()), Mutex::new(Vec::new()));
     let work = || {
         for seed in std::iter::from_fn(|| seeds.lock().next()) {
             match run(&Plan::from_seed(seed, operations)) {
-                Ok(report) => tally.lock().merge(&report.tally),
+                Ok(report) => stats.lock().merge(&report.tally),
                 Err(failure) => {
                     println!("{failure}");
                     failed.lock().push(failure);
@@ -77,21 +77,21 @@ fn storms(seeds: impl Iterator<Item = u64> + Send, operations: u64) -> Stats {
     };
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));
-    println!("{}", tally.lock());
+    println!("{}", stats.lock());
     if let Some(first) = failed.into_inner().into_iter().next() {
         let (shrunk, path) =
             (first.shrunk(run), concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/simulated/found.rs"));
         panic!("{shrunk}\nits test, in {path}: {:?}", shrunk.append_test(path));
     }
-    tally.into_inner()
+    stats.into_inner()
 }
 
 #[test]
-fn a_storm_holds_and_its_seed_repeats_it() {
+fn a_simulation_passes_and_its_seed_repeats_it() {
     use Part::{Delay, Doubling, Kill, LeaderMoves, LostCalls, Merges, Partition, PowerCut};
     let parts = vec![Merges, LeaderMoves, Kill, PowerCut, Partition, Doubling, Delay, LostCalls];
     let plan = Plan { seed: 1, operations: 150, parts };
-    let run = || storm::run(&plan, &KINDS).unwrap_or_else(|failure| panic!("{failure}"));
+    let run = || workload::run(&plan, &KINDS).unwrap_or_else(|failure| panic!("{failure}"));
     let report = run();
     println!("{}", report.tally);
     assert_eq!(report, run());
@@ -109,11 +109,11 @@ fn a_storm_holds_and_its_seed_repeats_it() {
 
 #[test]
 #[ignore = "long: .ci/campaigns gateways"]
-fn many_storms() {
+fn many_simulations() {
     let variable = |name, default: &str| std::env::var(name).unwrap_or_else(|_| default.to_owned());
     let number = |text: &str| text.parse::<u64>().expect("NOKV_SEEDS=FIRST[-LAST] NOKV_OPERATIONS=COUNT");
     let seeds = variable("NOKV_SEEDS", "1-500");
     let (first, last) = seeds.split_once('-').unwrap_or((&seeds, &seeds));
-    let tally = storms(number(first)..=number(last), number(&variable("NOKV_OPERATIONS", "2000")));
-    assert!(tally.get("all: simulation runs") > 0, "no seed is in {seeds}");
+    let stats = simulate_all(number(first)..=number(last), number(&variable("NOKV_OPERATIONS", "2000")));
+    assert!(stats.get("all: simulation runs") > 0, "no seed is in {seeds}");
 }

@@ -8,13 +8,13 @@ use nokv_proto::attached;
 use nokv_sim::WorldOptions;
 use tokio::sync::mpsc::unbounded_channel;
 
-use super::Calm;
+use super::HealthyCluster;
 use super::backups::rows;
 use super::gateway::{Connection, serve};
-use super::storm::key;
+use super::workload::key;
 
 #[test]
-fn a_gateway_writes_its_hints_before_it_stops() {
+fn a_gateway_writes_its_expiry_index_entries_before_it_stops() {
     // The keys and their hints are in different regions.
     let options = WorldOptions {
         cuts: vec![key("z").into()],
@@ -22,7 +22,7 @@ fn a_gateway_writes_its_hints_before_it_stops() {
         ..WorldOptions::default()
     };
     for keys in 2..6 {
-        let rows = Calm::run(options.clone(), move |calm| async move {
+        let rows = HealthyCluster::run(options.clone(), move |calm| async move {
             calm.cluster.allow_attached().await.expect("the level");
             let (port, listener) = unbounded_channel();
             let client = async move {

@@ -14,7 +14,7 @@ use tokio::sync::{Mutex, oneshot};
 
 use super::gateway::{Answer, Connection, Failed, Port, Reply, serve};
 use super::process::{IMMORTAL, Process};
-use super::storm::key;
+use super::workload::key;
 
 const HOUR_MS: i64 = 3_600_000;
 

@@ -194,7 +194,7 @@ fn a_scan_ends_at_its_limit_or_the_end_of_the_region_and_reads_past_locks() {
 }
 
 #[test]
-fn a_prewrite_locks_what_it_can_and_tells_the_rest() {
+fn a_prewrite_locks_what_it_can_and_reports_the_rest() {
     World::start(1).run(async |old| {
         let early = old.ts().await;
         let (_, commit) = old.write(vec![put("a", "1")], &["a"]).await;
@@ -245,7 +245,7 @@ fn a_commit_is_repeated_freely_and_refused_once_the_transaction_is_over() {
 }
 
 #[test]
-fn the_status_of_a_transaction_is_told_as_it_was() {
+fn the_status_of_a_transaction_is_reported_as_it_was() {
     World::start(1).run(async |old| {
         let seen = |found: &CheckTxnStatusResponse| (found.action(), found.lock_ttl, found.commit_version);
         let (start, commit) = old.write(vec![put("a", "1")], &["a"]).await;
@@ -327,7 +327,7 @@ fn pd_gives_rising_numbers() {
 }
 
 #[test]
-fn locks_of_all_kinds_are_told_with_their_lowest_commit() {
+fn locks_of_all_kinds_are_reported_with_their_min_commit_ts() {
     World::start(1).run(async |old| {
         let early = old.ts().await;
         let written = old.write(vec![put("a", "1"), put("b", "1")], &["a", "b"]).await;
@@ -345,13 +345,14 @@ fn locks_of_all_kinds_are_told_with_their_lowest_commit() {
             ..PrewriteRequest::default()
         };
         assert_eq!(ask!(old, b"b", kv_prewrite, KvPrewriteRequest, request).errors, []);
-        let told = |error: Option<KeyError>| error?.locked.map(|lock| (lock.lock_type(), lock.min_commit_ts));
+        let reported =
+            |error: Option<KeyError>| error?.locked.map(|lock| (lock.lock_type(), lock.min_commit_ts));
         // The primary's minimum is a timestamp from after the prewrite.
-        let (kind, minimum) = told(old.get_at(least, "b").await.error).expect("a lock");
+        let (kind, minimum) = reported(old.get_at(least, "b").await.error).expect("a lock");
         assert!(kind == Op::Lock && minimum > least && minimum <= old.ts().await);
         for version in [reader, least] {
-            assert_eq!(told(old.get_at(version, "b").await.error), Some((Op::Lock, minimum)));
-            assert_eq!(told(old.get_at(version, "c").await.error), Some((Op::Delete, least)));
+            assert_eq!(reported(old.get_at(version, "b").await.error), Some((Op::Lock, minimum)));
+            assert_eq!(reported(old.get_at(version, "c").await.error), Some((Op::Delete, least)));
             let found = old.scan(ScanRequest { limit: 9, version, ..ScanRequest::default() }).await;
             assert_eq!((found.kvs.len(), found.error), (2, None));
         }

@@ -24,7 +24,7 @@ async fn refused(old: &mut Old, store: u64, context: Context, key: &'static str)
 }
 
 #[test]
-fn a_region_that_is_not_as_the_client_believes_is_told_anew() {
+fn a_stale_epoch_is_answered_with_the_current_region() {
     World::start(1).run(async |old| {
         let (left, right) = (region_of(old, b"a").await, region_of(old, b"z").await);
         assert_eq!((&left.start_key[..], &left.end_key[..]), (&b""[..], &b"m"[..]));

@@ -308,8 +308,8 @@ impl<V: Vfs, I: MemIndex> Drive<V, I> {
     pub fn checkpoint(&mut self, dir: &str) {
         let seq = self.engine().flushed_seq().0;
         self.track.update(|mark| mark.copies.push(Copy { dir: dir.to_owned(), seq, done: false }));
-        let told = self.engine().checkpoint(dir).expect("checkpoint");
-        assert_eq!(told.0, seq);
+        let reported = self.engine().checkpoint(dir).expect("checkpoint");
+        assert_eq!(reported.0, seq);
         self.track.update(|mark| {
             if let Some(copy) = mark.copies.last_mut() {
                 copy.done = true;

@@ -34,7 +34,7 @@ const GROUP: u64 = 7;
 
 /// Whether the seq that was recovered is right beside a typed record.
 #[derive(Debug, Clone, Copy)]
-struct Place {
+struct SeqBounds {
     /// Without the record at most this is there: what came before it.
     before: u64,
     /// With it at least this.
@@ -44,16 +44,16 @@ struct Place {
 /// Typed records, in the order of the log.
 #[derive(Debug, Clone, Default)]
 struct Records {
-    places: Vec<Place>,
+    bounds: Vec<SeqBounds>,
     acknowledged: usize,
     synced: usize,
 }
 
 /// The books of typed records, shared with those who judge.
 #[derive(Debug, Clone, Default)]
-pub struct Book(Arc<Mutex<Records>>);
+pub struct SharedRecords(Arc<Mutex<Records>>);
 
-impl Book {
+impl SharedRecords {
     fn with<T>(&self, f: impl FnOnce(&mut Records) -> T) -> T {
         f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -96,16 +96,16 @@ fn kind(seed: u64) -> Kind {
 }
 
 /// A history under way.
-struct Story<V: Vfs> {
+struct HistoryRunner<V: Vfs> {
     drive: Drive<V, Skiplist>,
-    book: Book,
+    book: SharedRecords,
     course: Course,
     /// Most bytes of a batch.
     most: usize,
     typed: bool,
 }
 
-impl<V: Vfs> Story<V> {
+impl<V: Vfs> HistoryRunner<V> {
     fn ops(&mut self, count: u64, len: u64) -> Vec<Op> {
         let course = &mut self.course;
         (0..count)
@@ -139,8 +139,8 @@ impl<V: Vfs> Story<V> {
     fn append(&mut self) {
         let at = self.drive.engine().published().0;
         let i = self.book.with(|book| {
-            book.places.push(Place { before: at, with: at });
-            book.places.len() - 1
+            book.bounds.push(SeqBounds { before: at, with: at });
+            book.bounds.len() - 1
         });
         let bytes = payload(i);
         let section = TypedSection { kind: RecordKind::RaftEntries, group: GROUP, bytes: &bytes };
@@ -163,8 +163,8 @@ impl<V: Vfs> Story<V> {
         let engine = Arc::clone(self.drive.engine());
         let (before, with) = (engine.published().0, engine.published().0 + ops.len() as u64);
         let i = self.book.with(|book| {
-            book.places.push(Place { before, with });
-            book.places.len() - 1
+            book.bounds.push(SeqBounds { before, with });
+            book.bounds.len() - 1
         });
         let bytes = payload(i);
         let section = TypedSection { kind: RecordKind::RaftEntries, group: GROUP, bytes: &bytes };
@@ -194,7 +194,7 @@ impl<V: Vfs> Story<V> {
             }
             86..93 => {
                 self.drive.sync();
-                self.book.with(|book| book.synced = book.places.len());
+                self.book.with(|book| book.synced = book.bounds.len());
             }
             93..95 => self.drive.work(),
             95 => self.drive.flush(),
@@ -210,14 +210,15 @@ impl<V: Vfs> Story<V> {
 ///
 /// # Panics
 /// When one of its own calls fails.
-pub fn history<V: Vfs>(fs: V, seed: u64, steps: u64, track: Track, book: Book) {
+pub fn history<V: Vfs>(fs: V, seed: u64, steps: u64, track: Track, book: SharedRecords) {
     let kind = kind(seed);
     // Later opens have memtables of 96 KiB.
     let most = 64 << 10;
     let drive = Drive::new(fs, kind.options, track);
-    let mut story = Story { drive, book, course: Course::new(mix(seed, 21)), most, typed: kind.typed };
-    (0..steps).for_each(|_| story.step());
-    story.drive.close();
+    let mut runner =
+        HistoryRunner { drive, book, course: Course::new(mix(seed, 21)), most, typed: kind.typed };
+    (0..steps).for_each(|_| runner.step());
+    runner.drive.close();
 }
 
 /// What the seed's disk can do.
@@ -225,13 +226,13 @@ pub fn capabilities(seed: u64) -> Capabilities {
     kind(seed).capabilities
 }
 
-struct Judge {
+struct Checker {
     kind: Kind,
     track: Track,
-    book: Book,
+    book: SharedRecords,
 }
 
-impl Judge {
+impl Checker {
     fn image(&self, image: &MemFs, mark: &Mark, records: &Records, origin: Origin, seed: u64) -> Verdict<()> {
         let question = Question::<Skiplist> {
             options: &self.kind.options,
@@ -243,14 +244,14 @@ impl Judge {
         };
         let further = seed.is_multiple_of(GO_ON).then(|| image.kill_clone());
         let (engine, found) = question.recover(image)?;
-        records.judge(&engine, found, origin)?;
+        records.check(&engine, found, origin)?;
         drop(engine);
         further.map_or(Ok(()), |image| question.verify(&image).map(drop))
     }
 }
 
 impl Records {
-    fn judge(&self, engine: &Engine<MemFs, Skiplist>, found: Recovered, origin: Origin) -> Verdict<()> {
+    fn check(&self, engine: &Engine<MemFs, Skiplist>, found: Recovered, origin: Origin) -> Verdict<()> {
         let mut there = 0;
         let mut other = None;
         let replayed = engine.replay_group(GROUP, &mut |_, _, bytes: &[u8]| {
@@ -265,12 +266,12 @@ impl Records {
             return Err(format!("typed record {i} has other bytes"));
         }
         let least = if origin == Origin::Killed { self.acknowledged.max(self.synced) } else { self.synced };
-        if there < least || there > self.places.len() {
-            return Err(format!("{there} typed records, not within {least}..={}", self.places.len()));
+        if there < least || there > self.bounds.len() {
+            return Err(format!("{there} typed records, not within {least}..={}", self.bounds.len()));
         }
         // One log, one order: what stands before a record is there when it is, and nothing behind one that is not.
-        let with = self.places[..there].last().map_or(0, |place| place.with);
-        let before = self.places.get(there).map_or(u64::MAX, |place| place.before);
+        let with = self.bounds[..there].last().map_or(0, |bounds| bounds.with);
+        let before = self.bounds.get(there).map_or(u64::MAX, |bounds| bounds.before);
         if found.last < with || found.last > before {
             return Err(format!(
                 "{there} typed records and seq {}, not within {with}..={before}",
@@ -292,30 +293,30 @@ fn points(seed: u64, steps: u64) -> (u64, u64) {
     }
     let fs = MemFs::with_capabilities(capabilities(seed));
     let end = End(fs.clone());
-    let (track, book) = (Track::new(), Book::default());
-    let judge = Judge { kind: kind(seed), track: track.clone(), book: book.clone() };
+    let (track, book) = (Track::new(), SharedRecords::default());
+    let checker = Checker { kind: kind(seed), track: track.clone(), book: book.clone() };
     let counts: Arc<[AtomicU64; 2]> = Arc::default();
     let hook = {
         let (fs, counts) = (fs.clone(), Arc::clone(&counts));
         move |call: u64, op: &str, path: &str| {
-            let mark = judge.track.mark();
+            let mark = checker.track.mark();
             if !mark.created {
                 return;
             }
             counts[0].fetch_add(1, Ordering::Relaxed);
             counts[1].fetch_add(u64::from(op == "store"), Ordering::Relaxed);
-            let records = judge.book.with(|book| book.clone());
+            let records = checker.book.with(|book| book.clone());
             let seed = mix(mix(seed, 22), call);
-            let told = |how: &str, e: String| panic!("{how} before call {call} ({op} {path}): {e}");
-            judge
+            let fail = |how: &str, e: String| panic!("{how} before call {call} ({op} {path}): {e}");
+            checker
                 .image(&fs.kill_clone(), &mark, &records, Origin::Killed, seed)
-                .unwrap_or_else(|e| told("kill", e));
+                .unwrap_or_else(|e| fail("kill", e));
             let cut = [CrashImage::Random, CrashImage::OneOnly, CrashImage::AllButOne, CrashImage::Random];
             let cut = cut[(seed >> 8) as usize % cut.len()];
-            let image = fs.crash_clone(seed, judge.kind.mode, cut);
-            judge
+            let image = fs.crash_clone(seed, checker.kind.mode, cut);
+            checker
                 .image(&image, &mark, &records, Origin::PowerCut, mix(seed, 1))
-                .unwrap_or_else(|e| told(&format!("{cut:?} power cut"), e));
+                .unwrap_or_else(|e| fail(&format!("{cut:?} power cut"), e));
         }
     };
     fs.set_call_hook(Box::new(hook));

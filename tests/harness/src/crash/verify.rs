@@ -150,20 +150,20 @@ impl<I: MemIndex> Question<'_, I> {
     /// The rule that does not hold.
     pub fn recover(&self, fs: &MemFs) -> Verdict<(Arc<Engine<MemFs, I>>, Recovered)> {
         let engine = context("open", self.open(fs, DIR))?;
-        let found = self.judge(&engine)?;
+        let found = self.check_contents(&engine)?;
         Ok((engine, found))
     }
 
-    fn judge(&self, engine: &Engine<MemFs, I>) -> Verdict<Recovered> {
+    fn check_contents(&self, engine: &Engine<MemFs, I>) -> Verdict<Recovered> {
         let mark = self.mark;
         if engine.open_report().created && mark.created {
             return Err("the database is gone".to_owned());
         }
         let found = Recovered { last: engine.published().0, flushed: engine.flushed_seq().0 };
         if found.flushed < mark.flushed[0] {
-            let told = mark.flushed[0];
+            let reported = mark.flushed[0];
             return Err(format!(
-                "flushed up to seq {}, and {told} was acknowledged as flushed",
+                "flushed up to seq {}, and {reported} was acknowledged as flushed",
                 found.flushed
             ));
         }
@@ -256,8 +256,8 @@ impl<I: MemIndex> Question<'_, I> {
         let after = fs.crash_clone(self.seed, self.mode, CrashImage::None);
         let again = context("open after another power cut", self.open(&after, DIR))?;
         if again.published() != last {
-            let told = again.published();
-            return Err(format!("another power cut: seq {told} instead of the synced {last}"));
+            let reported = again.published();
+            return Err(format!("another power cut: seq {reported} instead of the synced {last}"));
         }
         compare(&again, families, state).map_err(|e| format!("another power cut: {e}"))?;
         drop(again);
@@ -272,7 +272,7 @@ impl<I: MemIndex> Question<'_, I> {
         let options = EngineOptions { read_only: true, ..self.options.clone() };
         let engine: Arc<Engine<MemFs, I>> =
             context("open", Engine::open(fs.clone(), DIR, options, environment()))?;
-        self.judge(&engine)?;
+        self.check_contents(&engine)?;
         context("close", engine.close())?;
         if fs.calls() == calls { Ok(()) } else { Err("it wrote".to_owned()) }
     }

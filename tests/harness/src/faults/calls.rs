@@ -6,8 +6,8 @@ use nokv_core::error::Error;
 use nokv_core::vfs::IoErrorKind;
 use nokv_vfs_mem::{FaultFs, MemFs, Op, Rule};
 
-use super::told::{Told, content};
-use super::works::{Work, op, wanted};
+use super::outcomes::{Outcomes, content};
+use super::workloads::{Workload, op, wanted};
 use super::{Db, open, reopens, survives};
 use crate::campaign::{Scale, run_cases};
 use crate::crash::drive::write;
@@ -32,7 +32,7 @@ enum How {
 const HOWS: [How; 6] = [How::Io, How::NoSpace, How::TooManyFiles, How::Short, How::Partial, How::Afterwards];
 
 struct Case {
-    work: &'static Work,
+    work: &'static Workload,
     how: How,
     sticky: bool,
     call: u64,
@@ -69,18 +69,18 @@ impl Case {
 }
 
 /// Calls of a work: how many its first open makes, and all, to the end of the last close.
-fn calls_of(work: &Work) -> (u64, Vec<Op>) {
-    let (disk, mut told) = work.disk();
+fn calls_of(work: &Workload) -> (u64, Vec<Op>) {
+    let (disk, mut outcomes) = work.disk();
     let fs = FaultFs::new(disk);
     let ops: Arc<Mutex<Vec<Op>>> = Arc::default();
     let seen = Arc::clone(&ops);
     fs.observe(move |op, _| seen.lock().unwrap_or_else(PoisonError::into_inner).push(op));
     let engine = open(&fs, work).expect("nothing fails");
     let first = fs.calls();
-    let engine = work.run(&fs, engine, &mut told, &mut |_, _| {}).expect("nothing fails");
-    assert!(told.error.is_none(), "{told}");
-    reads(&fs, &engine, &told);
-    reads(&fs, &engine, &told);
+    let engine = work.run(&fs, engine, &mut outcomes, &mut |_, _| {}).expect("nothing fails");
+    assert!(outcomes.error.is_none(), "{outcomes}");
+    reads(&fs, &engine, &outcomes);
+    reads(&fs, &engine, &outcomes);
     engine.close().expect("nothing fails");
     let ops = std::mem::take(&mut *ops.lock().unwrap_or_else(PoisonError::into_inner));
     assert!(ops.len() as u64 > first + 150, "{}", ops.len());
@@ -88,63 +88,65 @@ fn calls_of(work: &Work) -> (u64, Vec<Op>) {
 }
 
 fn fail(case: &Case) {
-    let (disk, mut told) = case.work.disk();
+    let (disk, mut outcomes) = case.work.disk();
     let fs = FaultFs::new(disk.clone());
     fs.add_rule(case.rule(case.call));
     match open(&fs, case.work) {
         Err(error) => assert!(case.call < case.first, "the first open: {error}"),
         Ok(engine) => {
             let mut looked = false;
-            let mut look = |engine: &Db<FaultFs<MemFs>>, told: &Told| {
+            let mut look = |engine: &Db<FaultFs<MemFs>>, outcomes: &Outcomes| {
                 if fs.failures() > 0 && !looked {
                     looked = true;
-                    reads(&fs, engine, told);
-                    survives(&disk, case.work, told);
+                    reads(&fs, engine, outcomes);
+                    survives(&disk, case.work, outcomes);
                 }
             };
-            if let Some(engine) = case.work.run(&fs, engine, &mut told, &mut look) {
-                after(&fs, &engine, case, &mut told);
+            if let Some(engine) = case.work.run(&fs, engine, &mut outcomes, &mut look) {
+                after(&fs, &engine, case, &mut outcomes);
             }
         }
     }
-    assert!(fs.failures() > 0, "the call was never made; {told}");
+    assert!(fs.failures() > 0, "the call was never made; {outcomes}");
     fs.clear();
-    reopens(&disk, case.work, &told, case.call);
+    reopens(&disk, case.work, &outcomes, case.call);
 }
 
 /// What the open database shows is what was acknowledged, or an error because a call failed.
-fn reads(fs: &FaultFs<MemFs>, engine: &Db<FaultFs<MemFs>>, told: &Told) {
+fn reads(fs: &FaultFs<MemFs>, engine: &Db<FaultFs<MemFs>>, outcomes: &Outcomes) {
     let before = fs.failures();
     match content(engine) {
-        Ok(found) => assert!(told.is_shown(&found), "what is read is not what was acknowledged; {told}"),
-        Err(error) => assert!(fs.failures() > before, "a read failed: {error}; {told}"),
+        Ok(found) => {
+            assert!(outcomes.is_shown(&found), "what is read is not what was acknowledged; {outcomes}")
+        }
+        Err(error) => assert!(fs.failures() > before, "a read failed: {error}; {outcomes}"),
     }
 }
 
 /// What the open database must still do, and its close under the fault.
-fn after(fs: &FaultFs<MemFs>, engine: &Db<FaultFs<MemFs>>, case: &Case, told: &mut Told) {
-    reads(fs, engine, told);
+fn after(fs: &FaultFs<MemFs>, engine: &Db<FaultFs<MemFs>>, case: &Case, outcomes: &mut Outcomes) {
+    reads(fs, engine, outcomes);
     let failure = engine.failure();
     if let Some(cause) = &failure {
-        assert!(!case.is_clean(), "a full disk closed the database to writes: {cause}; {told}");
+        assert!(!case.is_clean(), "a full disk closed the database to writes: {cause}; {outcomes}");
         // Writes are refused with the cause.
         let refused = write(engine, &[op(0)], true);
-        assert!(matches!(refused, Err(Error::ReadOnly(_))), "{cause}: {refused:?}; {told}");
+        assert!(matches!(refused, Err(Error::ReadOnly(_))), "{cause}: {refused:?}; {outcomes}");
     }
     // Reads go on once the disk answers again.
     if case.sticky {
         fs.clear();
     }
-    reads(fs, engine, told);
+    reads(fs, engine, outcomes);
     if case.sticky {
         fs.add_rule(case.rule(0));
     }
     match engine.close() {
         Ok(()) => {
-            assert!(failure.is_none(), "a clean close after {failure:?}; {told}");
-            told.flushed();
+            assert!(failure.is_none(), "a clean close after {failure:?}; {outcomes}");
+            outcomes.flushed();
         }
-        Err(error) => assert!(fs.failures() > 0, "close: {error}; {told}"),
+        Err(error) => assert!(fs.failures() > 0, "close: {error}; {outcomes}"),
     }
 }
 

@@ -4,15 +4,15 @@
 //! failed write or sync closes the database to writes, reads go on and are right: an error perhaps, never a wrong answer.
 //! It is looked at as soon as the fault was met, when what only the log holds is still in the log alone, and at the end.
 //!
-//! - `works` are the works; `told` is what their writer was told, and which contents that allows;
+//! - `works` are the works; `outcomes` is what their writer was told, and which contents that allows;
 //! - `calls` fails the Nth call, `space` takes the space away at the Nth call, `syncs` fails the Nth sync in each way
 //!   that systems know.
 
 pub mod calls;
+mod outcomes;
 pub mod space;
 pub mod syncs;
-mod told;
-mod works;
+mod workloads;
 
 use std::sync::Arc;
 
@@ -25,63 +25,71 @@ use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 use crate::crash::drive::{DIR, environment, write};
 use crate::crash::track::Content;
 use crate::crash::verify::strangers;
-use told::{Told, content};
-use works::{Work, op};
+use outcomes::{Outcomes, content};
+use workloads::{Workload, op};
 
 type Db<V> = Arc<Engine<V, Skiplist>>;
 
-fn open<V: Vfs>(fs: &V, work: &Work) -> Result<Db<V>> {
+fn open<V: Vfs>(fs: &V, work: &Workload) -> Result<Db<V>> {
     Engine::open(fs.clone(), DIR, (work.options)(), environment())
 }
 
 /// Opens a disk that fails no more; what it shows must be right, and the check clean.
 fn opens(
     fs: &MemFs,
-    work: &Work,
-    told: &Told,
+    work: &Workload,
+    outcomes: &Outcomes,
     name: &str,
     right: &dyn Fn(&Content) -> bool,
 ) -> (Db<MemFs>, Content) {
-    let engine = open(fs, work).unwrap_or_else(|e| panic!("{name}: {e}; {told}"));
-    let found = content(&engine).unwrap_or_else(|e| panic!("{name}: {e}; {told}"));
+    let engine = open(fs, work).unwrap_or_else(|e| panic!("{name}: {e}; {outcomes}"));
+    let found = content(&engine).unwrap_or_else(|e| panic!("{name}: {e}; {outcomes}"));
     assert!(
         right(&found),
-        "{name}: no prefix, or what must be there is lost; {told}{}",
-        told.difference(&found)
+        "{name}: no prefix, or what must be there is lost; {outcomes}{}",
+        outcomes.difference(&found)
     );
-    let report = engine.check(&mut |_| {}).unwrap_or_else(|e| panic!("{name}: {e}; {told}"));
-    assert!(report.is_clean(), "{name}: {:?}; {told}", report.problems);
+    let report = engine.check(&mut |_| {}).unwrap_or_else(|e| panic!("{name}: {e}; {outcomes}"));
+    assert!(report.is_clean(), "{name}: {:?}; {outcomes}", report.problems);
     (engine, found)
 }
 
 /// A death and a power cut at this moment.
-fn survives(fs: &MemFs, work: &Work, told: &Told) {
-    opens(&fs.kill_clone(), work, told, "killed at the fault", &|found| told.has_all(found));
+fn survives(fs: &MemFs, work: &Workload, outcomes: &Outcomes) {
+    opens(&fs.kill_clone(), work, outcomes, "killed at the fault", &|found| outcomes.has_all(found));
     let cut = fs.crash_clone(3, CrashMode::Posix, CrashImage::None);
-    opens(&cut, work, told, "power cut at the fault", &|found| told.allows(found));
+    opens(&cut, work, outcomes, "power cut at the fault", &|found| outcomes.allows(found));
 }
 
 /// Reopens after a death and after power cuts: a prefix that holds what was synced, and the database works.
-fn reopens(fs: &MemFs, work: &Work, told: &Told, seed: u64) {
+fn reopens(fs: &MemFs, work: &Workload, outcomes: &Outcomes, seed: u64) {
     let images = [
         ("killed", fs.kill_clone()),
         ("nothing", fs.crash_clone(1, CrashMode::Posix, CrashImage::None)),
         ("random", fs.crash_clone(seed, CrashMode::Posix, CrashImage::Random)),
     ];
     for (name, image) in images {
-        let right = |found: &Content| if name == "killed" { told.has_all(found) } else { told.allows(found) };
-        let (engine, found) = opens(&image, work, told, name, &right);
-        goes_on(&image, work, told, name, engine, found);
+        let right =
+            |found: &Content| if name == "killed" { outcomes.has_all(found) } else { outcomes.allows(found) };
+        let (engine, found) = opens(&image, work, outcomes, name, &right);
+        goes_on(&image, work, outcomes, name, engine, found);
     }
 }
 
 /// Writes, closes, opens: all is there, and nothing that nobody names.
-fn goes_on(fs: &MemFs, work: &Work, told: &Told, name: &str, engine: Db<MemFs>, mut found: Content) {
-    write(&engine, &[op(1)], true).unwrap_or_else(|e| panic!("{name}: {e}; {told}"));
+fn goes_on(
+    fs: &MemFs,
+    work: &Workload,
+    outcomes: &Outcomes,
+    name: &str,
+    engine: Db<MemFs>,
+    mut found: Content,
+) {
+    write(&engine, &[op(1)], true).unwrap_or_else(|e| panic!("{name}: {e}; {outcomes}"));
     op(1).apply(&mut found);
-    engine.close().unwrap_or_else(|e| panic!("{name}: {e}; {told}"));
+    engine.close().unwrap_or_else(|e| panic!("{name}: {e}; {outcomes}"));
     drop(engine);
-    let (engine, _) = opens(fs, work, told, &format!("{name}, again"), &|again| *again == found);
-    assert!(engine.open_report().clean, "{name}: a clean close is not seen as one; {told}");
-    strangers(fs, DIR, &engine).unwrap_or_else(|e| panic!("{name}: {e}; {told}"));
+    let (engine, _) = opens(fs, work, outcomes, &format!("{name}, again"), &|again| *again == found);
+    assert!(engine.open_report().clean, "{name}: a clean close is not seen as one; {outcomes}");
+    strangers(fs, DIR, &engine).unwrap_or_else(|e| panic!("{name}: {e}; {outcomes}"));
 }

@@ -3,8 +3,8 @@
 
 use nokv_vfs_mem::MemFs;
 
-use super::told::{Fate, Told, content};
-use super::works::{Work, op, wanted};
+use super::outcomes::{Outcome, Outcomes, content};
+use super::workloads::{Workload, op, wanted};
 use super::{Db, open, reopens, survives};
 use crate::campaign::{Scale, run_cases};
 use crate::crash::drive::write;
@@ -20,12 +20,12 @@ enum Full {
 }
 
 struct Case {
-    work: &'static Work,
+    work: &'static Workload,
     full: Full,
 }
 
 fn fill(case: &Case) {
-    let (fs, mut told) = case.work.disk();
+    let (fs, mut outcomes) = case.work.disk();
     let opened = match case.full {
         Full::At(kib) => {
             fs.set_capacity(fs.used() + (kib << 10));
@@ -41,53 +41,55 @@ fn fill(case: &Case) {
         }
     };
     let mut looked = false;
-    let mut look = |engine: &Db<MemFs>, told: &Told| {
+    let mut look = |engine: &Db<MemFs>, outcomes: &Outcomes| {
         if fs.refusals() > 0 && !looked {
             looked = true;
-            let found = content(engine).unwrap_or_else(|e| panic!("reads need no space: {e}; {told}"));
-            assert!(told.is_shown(&found), "what is read is not what was acknowledged; {told}");
-            assert!(engine.failure().is_none(), "{:?}; {told}", engine.failure());
+            let found = content(engine).unwrap_or_else(|e| panic!("reads need no space: {e}; {outcomes}"));
+            assert!(outcomes.is_shown(&found), "what is read is not what was acknowledged; {outcomes}");
+            assert!(engine.failure().is_none(), "{:?}; {outcomes}", engine.failure());
             // The next process has space again.
             let left = fs.kill_clone();
             left.set_capacity(u64::MAX);
-            survives(&left, case.work, told);
+            survives(&left, case.work, outcomes);
         }
     };
     let engine = match opened {
-        Ok(engine) => case.work.run(&fs, engine, &mut told, &mut look),
+        Ok(engine) => case.work.run(&fs, engine, &mut outcomes, &mut look),
         Err(error) => {
             assert!(error.is_no_space(), "open: {error}");
             None
         }
     };
     fs.clear_call_hook();
-    if let Some((_, error)) = &told.error {
-        assert!(error.is_no_space(), "{told}");
+    if let Some((_, error)) = &outcomes.error {
+        assert!(error.is_no_space(), "{outcomes}");
     }
     if let Some(engine) = &engine {
-        assert!(engine.failure().is_none(), "{:?}; {told}", engine.failure());
-        let found = content(engine).unwrap_or_else(|e| panic!("reads need no space: {e}; {told}"));
-        assert!(told.is_shown(&found), "what is read is not what was acknowledged; {told}");
+        assert!(engine.failure().is_none(), "{:?}; {outcomes}", engine.failure());
+        let found = content(engine).unwrap_or_else(|e| panic!("reads need no space: {e}; {outcomes}"));
+        assert!(outcomes.is_shown(&found), "what is read is not what was acknowledged; {outcomes}");
     }
     // There is space again: at once with the database that is open, or with one that is opened now.
     fs.set_capacity(u64::MAX);
     let engine = match engine {
         Some(engine) => engine,
         None => {
-            let engine = open(&fs, case.work).unwrap_or_else(|e| panic!("with space again: {e}; {told}"));
-            told.starts_again(content(&engine).unwrap_or_else(|e| panic!("with space again: {e}; {told}")));
+            let engine = open(&fs, case.work).unwrap_or_else(|e| panic!("with space again: {e}; {outcomes}"));
+            outcomes.starts_again(
+                content(&engine).unwrap_or_else(|e| panic!("with space again: {e}; {outcomes}")),
+            );
             engine
         }
     };
-    engine.run_all_work().unwrap_or_else(|e| panic!("background work: {e}; {told}"));
-    write(&engine, &[op(3)], true).unwrap_or_else(|e| panic!("write: {e}; {told}"));
-    told.writes.push((vec![op(3)], Fate::Logged));
-    engine.sync().unwrap_or_else(|e| panic!("sync: {e}; {told}"));
-    told.synced = told.writes.len();
-    engine.flush_all().unwrap_or_else(|e| panic!("flush: {e}; {told}"));
-    told.flushed();
+    engine.run_all_work().unwrap_or_else(|e| panic!("background work: {e}; {outcomes}"));
+    write(&engine, &[op(3)], true).unwrap_or_else(|e| panic!("write: {e}; {outcomes}"));
+    outcomes.writes.push((vec![op(3)], Outcome::Logged));
+    engine.sync().unwrap_or_else(|e| panic!("sync: {e}; {outcomes}"));
+    outcomes.synced = outcomes.writes.len();
+    engine.flush_all().unwrap_or_else(|e| panic!("flush: {e}; {outcomes}"));
+    outcomes.flushed();
     drop(engine);
-    reopens(&fs, case.work, &told, 2);
+    reopens(&fs, case.work, &outcomes, 2);
 }
 
 /// No more space than is used, from call `from` on, up to call `to`.
@@ -103,12 +105,12 @@ fn full_between(fs: &MemFs, from: u64, to: u64) {
     }));
 }
 
-fn calls_of(work: &Work) -> u64 {
-    let (fs, mut told) = work.disk();
+fn calls_of(work: &Workload) -> u64 {
+    let (fs, mut outcomes) = work.disk();
     let before = fs.calls();
     let engine = open(&fs, work).expect("there is space");
-    let engine = work.run(&fs, engine, &mut told, &mut |_, _| {}).expect("there is space");
-    assert!(told.error.is_none(), "{told}");
+    let engine = work.run(&fs, engine, &mut outcomes, &mut |_, _| {}).expect("there is space");
+    assert!(outcomes.error.is_none(), "{outcomes}");
     engine.close().expect("there is space");
     fs.calls() - before
 }

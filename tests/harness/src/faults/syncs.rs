@@ -7,14 +7,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use nokv_core::error::Error;
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs, SyncFailure, SyncFault};
 
-use super::told::{Fate, Told, content};
-use super::works::{Work, op, wanted};
+use super::outcomes::{Outcome, Outcomes, content};
+use super::workloads::{Workload, op, wanted};
 use super::{Db, goes_on, open, opens};
 use crate::campaign::{Scale, run_cases};
 use crate::crash::drive::write;
 
 struct Case {
-    work: &'static Work,
+    work: &'static Workload,
     model: SyncFailure,
     sticky: bool,
     skip: u64,
@@ -25,9 +25,9 @@ struct Case {
 }
 
 fn fail(case: &Case) {
-    let (fs, mut told) = case.work.disk();
+    let (fs, mut outcomes) = case.work.disk();
     // Names are the file system's own journal: when that fails, the next process does not get to write.
-    told.ends_with_error = case.is_dir;
+    outcomes.ends_with_error = case.is_dir;
     let fault = SyncFault { path: String::new(), skip: case.skip, sticky: case.sticky, model: case.model };
     fs.set_sync_fault(Some(fault));
     let syncs = Arc::new(AtomicU64::new(0));
@@ -36,39 +36,39 @@ fn fail(case: &Case) {
         counted.fetch_add(u64::from(is_sync(op)), Ordering::SeqCst);
     }));
     let mut looked = false;
-    let mut look = |engine: &Db<MemFs>, told: &Told| {
+    let mut look = |engine: &Db<MemFs>, outcomes: &Outcomes| {
         if syncs.load(Ordering::SeqCst) > case.skip && !looked {
             looked = true;
-            reads(engine, case, told);
-            power_cuts(case, &fs, told, "at the fault");
+            reads(engine, case, outcomes);
+            power_cuts(case, &fs, outcomes, "at the fault");
         }
     };
     if let Ok(engine) = open(&fs, case.work)
-        && let Some(engine) = case.work.run(&fs, engine, &mut told, &mut look)
+        && let Some(engine) = case.work.run(&fs, engine, &mut outcomes, &mut look)
     {
-        reads(&engine, case, &told);
-        if let Some((step, error)) = &told.error
+        reads(&engine, case, &outcomes);
+        if let Some((step, error)) = &outcomes.error
             // One that was opened since is another process.
-            && told.reopened.is_none_or(|at| at < *step)
+            && outcomes.reopened.is_none_or(|at| at < *step)
             // The files of a copy, and the directory that holds it, are not the database's own.
             && !matches!(error, Error::Io { file, .. } if file.is_empty() || file.starts_with("copy"))
         {
-            assert!(engine.failure().is_some(), "{told}");
-            assert!(matches!(write(&engine, &[op(0)], true), Err(Error::ReadOnly(_))), "{told}");
-            assert!(engine.sync().is_err(), "a sync was tried again; {told}");
+            assert!(engine.failure().is_some(), "{outcomes}");
+            assert!(matches!(write(&engine, &[op(0)], true), Err(Error::ReadOnly(_))), "{outcomes}");
+            assert!(engine.sync().is_err(), "a sync was tried again; {outcomes}");
         }
         if case.closes {
             match engine.close() {
-                Ok(()) => told.flushed(),
-                Err(error) => assert!(syncs.load(Ordering::SeqCst) > case.skip, "close: {error}; {told}"),
+                Ok(()) => outcomes.flushed(),
+                Err(error) => assert!(syncs.load(Ordering::SeqCst) > case.skip, "close: {error}; {outcomes}"),
             }
         }
     }
     fs.clear_call_hook();
     fs.set_sync_fault(None);
-    power_cuts(case, &fs, &told, "at the end");
+    power_cuts(case, &fs, &outcomes, "at the end");
     if !case.sticky && !case.is_dir {
-        again(case, &fs, told);
+        again(case, &fs, outcomes);
     }
 }
 
@@ -77,37 +77,41 @@ fn is_sync(op: &str) -> bool {
 }
 
 /// What the open database shows is what was acknowledged; an error only where bytes were thrown away under it.
-fn reads(engine: &Db<MemFs>, case: &Case, told: &Told) {
+fn reads(engine: &Db<MemFs>, case: &Case, outcomes: &Outcomes) {
     match content(engine) {
-        Ok(found) => assert!(told.is_shown(&found), "what is read is not what was acknowledged; {told}"),
-        Err(error) => assert!(case.model == SyncFailure::Reverted, "a read failed: {error}; {told}"),
+        Ok(found) => {
+            assert!(outcomes.is_shown(&found), "what is read is not what was acknowledged; {outcomes}")
+        }
+        Err(error) => assert!(case.model == SyncFailure::Reverted, "a read failed: {error}; {outcomes}"),
     }
 }
 
 /// Writes that were not synced may be anywhere: their bytes were given up. Nothing that was is lost.
-fn power_cuts(case: &Case, fs: &MemFs, told: &Told, when: &str) {
+fn power_cuts(case: &Case, fs: &MemFs, outcomes: &Outcomes, when: &str) {
     for (n, image) in [CrashImage::None, CrashImage::All, CrashImage::Random].into_iter().enumerate() {
         let left = fs.crash_clone(case.skip * 3 + n as u64, CrashMode::Posix, image);
-        opens(&left, case.work, told, &format!("power cut {when}, {image:?}"), &|found| told.allows(found));
+        opens(&left, case.work, outcomes, &format!("power cut {when}, {image:?}"), &|found| {
+            outcomes.allows(found)
+        });
     }
 }
 
 /// The next process reads what the cache shows, as if it were durable; what it makes durable is.
-fn again(case: &Case, fs: &MemFs, mut told: Told) {
+fn again(case: &Case, fs: &MemFs, mut outcomes: Outcomes) {
     let kept = case.model != SyncFailure::Reverted;
-    let right = |found: &_| if kept { told.has_all(found) } else { told.allows(found) };
-    let (engine, found) = opens(fs, case.work, &told, "again", &right);
-    write(&engine, &[op(7)], true).unwrap_or_else(|e| panic!("again: {e}; {told}"));
-    engine.sync().unwrap_or_else(|e| panic!("again: {e}; {told}"));
-    told.starts_again(found);
-    told.writes.push((vec![op(7)], Fate::Logged));
-    told.synced = told.writes.len();
+    let right = |found: &_| if kept { outcomes.has_all(found) } else { outcomes.allows(found) };
+    let (engine, found) = opens(fs, case.work, &outcomes, "again", &right);
+    write(&engine, &[op(7)], true).unwrap_or_else(|e| panic!("again: {e}; {outcomes}"));
+    engine.sync().unwrap_or_else(|e| panic!("again: {e}; {outcomes}"));
+    outcomes.starts_again(found);
+    outcomes.writes.push((vec![op(7)], Outcome::Logged));
+    outcomes.synced = outcomes.writes.len();
     drop(engine);
     for image in [CrashImage::None, CrashImage::Random] {
         let left = fs.crash_clone(case.skip * 5, CrashMode::Posix, image);
         let name = format!("power cut after it, {image:?}");
-        let (engine, found) = opens(&left, case.work, &told, &name, &|found| told.allows(found));
-        goes_on(&left, case.work, &told, &name, engine, found);
+        let (engine, found) = opens(&left, case.work, &outcomes, &name, &|found| outcomes.allows(found));
+        goes_on(&left, case.work, &outcomes, &name, engine, found);
     }
 }
 
@@ -153,8 +157,8 @@ fn run_works(only: Option<&str>, scale: Scale) -> u64 {
 }
 
 /// The syncs of files, directories and maps that the work makes: is it one of a directory, and of the last close?
-fn syncs_of(work: &Work) -> Vec<(bool, bool)> {
-    let (fs, mut told) = work.disk();
+fn syncs_of(work: &Workload) -> Vec<(bool, bool)> {
+    let (fs, mut outcomes) = work.disk();
     let syncs: Arc<Mutex<Vec<bool>>> = Arc::default();
     let seen = Arc::clone(&syncs);
     fs.set_call_hook(Box::new(move |_, op, _| {
@@ -164,7 +168,7 @@ fn syncs_of(work: &Work) -> Vec<(bool, bool)> {
     }));
     let taken = || syncs.lock().unwrap_or_else(PoisonError::into_inner).clone();
     let engine = open(&fs, work).expect("nothing fails");
-    let engine = work.run(&fs, engine, &mut told, &mut |_, _| {}).expect("nothing fails");
+    let engine = work.run(&fs, engine, &mut outcomes, &mut |_, _| {}).expect("nothing fails");
     let before = taken().len();
     engine.close().expect("nothing fails");
     fs.clear_call_hook();

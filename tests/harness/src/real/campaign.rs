@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-use super::child::Orders;
-use super::dice::{Dice, mix};
-use super::image::{Image, place};
+use super::child::ChildArgs;
+use super::image::{Image, temp_dir};
 use super::model::{Model, Resolved};
 use super::process::Process;
 use super::record::Record;
+use super::rng::{Rng, mix};
 use super::script::Shape;
 use super::verify::{Question, Verdict, keep};
 use crate::campaign::text_of;
@@ -88,8 +88,8 @@ impl Shared {
     /// Checks an image on files of its own.
     fn check(&self, job: &Job) -> Verdict<Resolved> {
         let started = Instant::now();
-        let place = place("nokv-real-image-");
-        let dir = place.path().join("db");
+        let temp_dir = temp_dir("nokv-real-image-");
+        let dir = temp_dir.path().join("db");
         let result = catch_unwind(AssertUnwindSafe(|| {
             job.image.put(&dir).map_err(|e| format!("the copy: {e}"))?;
             Question { dir: &dir, model: &job.model, n: job.n }.verify()
@@ -119,9 +119,9 @@ impl Shared {
 /// One database and its processes.
 struct Campaign<'a> {
     plan: Plan,
-    place: TempDir,
+    temp_dir: TempDir,
     model: Model,
-    dice: Dice,
+    rng: Rng,
     generation: u64,
     first: Vec<u64>,
     done: Done,
@@ -130,9 +130,9 @@ struct Campaign<'a> {
 
 /// The workload of a seed.
 pub const fn shape(seed: u64) -> Shape {
-    let mut dice = Dice::new(mix(seed, 1));
-    let threads = 1 + dice.below(4);
-    Shape { seed, threads, keys: 20 + dice.below(60), large: 9000, large_one_in: 6 + dice.below(10) }
+    let mut rng = Rng::new(mix(seed, 1));
+    let threads = 1 + rng.below(4);
+    Shape { seed, threads, keys: 20 + rng.below(60), large: 9000, large_one_in: 6 + rng.below(10) }
 }
 
 /// Runs a campaign.
@@ -146,9 +146,9 @@ pub fn run(plan: Plan) -> Done {
     let shape = shape(plan.seed);
     let mut campaign = Campaign {
         plan,
-        place: place("nokv-real-"),
+        temp_dir: temp_dir("nokv-real-"),
         model: Model::new(shape),
-        dice: Dice::new(mix(plan.seed, 2)),
+        rng: Rng::new(mix(plan.seed, 2)),
         generation: 0,
         first: vec![1; shape.threads as usize + 1],
         done: Done::default(),
@@ -175,7 +175,7 @@ pub fn run(plan: Plan) -> Done {
 
 impl Campaign<'_> {
     fn dir(&self) -> std::path::PathBuf {
-        self.place.path().join("db")
+        self.temp_dir.path().join("db")
     }
 
     fn all(&mut self, send: &SyncSender<Job>) -> Verdict<()> {
@@ -188,9 +188,9 @@ impl Campaign<'_> {
 
     /// One process from start to kill.
     fn one(&mut self, send: &SyncSender<Job>) -> Verdict<()> {
-        let record_path = self.place.path().join("record");
+        let record_path = self.temp_dir.path().join("record");
         let record = Record::create(&record_path).map_err(|e| e.to_string())?;
-        let orders = Orders {
+        let child_args = ChildArgs {
             dir: self.dir(),
             record: record_path,
             shape: self.model.shape,
@@ -198,7 +198,7 @@ impl Campaign<'_> {
             first: self.first.clone(),
             ballast: Vec::new(),
         };
-        let mut child = Process::start(&orders.to_args(), &self.place.path().join("errors"));
+        let mut child = Process::start(&child_args.to_args(), &self.temp_dir.path().join("errors"));
         for stop in 0..self.plan.stops {
             if let Some(error) = self.shared.failed() {
                 return Err(error);
@@ -213,7 +213,7 @@ impl Campaign<'_> {
         self.pause();
         if self.plan.stops == 0 {
             // Long enough to get anywhere: into recovery, or far behind it.
-            std::thread::sleep(Duration::from_micros(self.dice.below(60_000)));
+            std::thread::sleep(Duration::from_micros(self.rng.below(60_000)));
         }
         child.kill()?;
         self.after_kill(&record)
@@ -221,10 +221,10 @@ impl Campaign<'_> {
 
     /// Lets the child run for a while.
     fn pause(&mut self) {
-        let micros = match self.dice.below(64) {
+        let micros = match self.rng.below(64) {
             0 => 20_000,
-            1..8 => self.dice.below(5_000),
-            _ => self.dice.below(1_200),
+            1..8 => self.rng.below(5_000),
+            _ => self.rng.below(1_200),
         };
         let started = Instant::now();
         std::thread::sleep(Duration::from_micros(micros));
@@ -248,7 +248,7 @@ impl Campaign<'_> {
         let what = format!("kill of process {}", self.generation);
         let job = self.image(record, &what)?;
         self.done.images -= u64::from(self.plan.stops == 0);
-        let resolved = if self.dice.one_in(2) {
+        let resolved = if self.rng.one_in(2) {
             let question = Question { dir: &self.dir(), model: &job.model, n: job.n };
             let result = catch_unwind(AssertUnwindSafe(|| question.verify()));
             let result = result.unwrap_or_else(|panic| Err(format!("panic: {}", text_of(panic))));

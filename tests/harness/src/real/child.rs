@@ -8,14 +8,14 @@ use std::time::Duration;
 use nokv::core::vfs::IoErrorKind;
 use nokv::{CfId, Db, Error, WriteOptions};
 
-use super::dice::{Dice, mix};
 use super::options::{file_system, options};
 use super::record::{Record, STEPS_MAX};
+use super::rng::{Rng, mix};
 use super::script::{EXTRA, EXTRA_ID, Op, Shape, Step, batch_of};
 
 /// What a child is told.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Orders {
+pub struct ChildArgs {
     /// The database.
     pub dir: PathBuf,
     /// The record of what it does.
@@ -30,7 +30,7 @@ pub struct Orders {
     pub ballast: Vec<PathBuf>,
 }
 
-impl Orders {
+impl ChildArgs {
     /// As arguments.
     pub fn to_args(&self) -> Vec<String> {
         let Shape { seed, threads, keys, large, large_one_in } = self.shape;
@@ -63,7 +63,7 @@ impl Orders {
 struct Work<'a> {
     db: &'a Db,
     record: &'a Record,
-    orders: &'a Orders,
+    child_args: &'a ChildArgs,
     steps: &'a AtomicU64,
     full: &'a Full,
 }
@@ -108,11 +108,11 @@ impl Full {
 ///
 /// # Panics
 /// When the database gives an error that no call of a workload can meet.
-pub fn work(orders: &Orders) {
+pub fn work(child_args: &ChildArgs) {
     let _ = rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL));
-    let (seed, n) = (orders.shape.seed, orders.generation * 2);
-    let record = Record::open(&orders.record).expect("the record is there");
-    let db = Db::open_on(file_system(seed, n), options(&orders.dir, seed, n))
+    let (seed, n) = (child_args.shape.seed, child_args.generation * 2);
+    let record = Record::open(&child_args.record).expect("the record is there");
+    let db = Db::open_on(file_system(seed, n), options(&child_args.dir, seed, n))
         .unwrap_or_else(|e| panic!("open: {e}"));
     if db.cf(EXTRA).is_none() {
         let id = db.create_cf(EXTRA).unwrap_or_else(|e| panic!("create family: {e}"));
@@ -120,13 +120,13 @@ pub fn work(orders: &Orders) {
     }
     record.set_open().expect("the record can be written");
     let (steps, full) = (AtomicU64::new(0), Full::default());
-    let work = Work { db: &db, record: &record, orders, steps: &steps, full: &full };
+    let work = Work { db: &db, record: &record, child_args, steps: &steps, full: &full };
     std::thread::scope(|scope| {
-        for thread in 0..orders.shape.threads {
+        for thread in 0..child_args.shape.threads {
             let work = &work;
             scope.spawn(move || or_exit(|| work.logged(thread)));
         }
-        if orders.ballast.is_empty() {
+        if child_args.ballast.is_empty() {
             scope.spawn(|| or_exit(|| work.unlogged()));
             scope.spawn(|| or_exit(|| work.maintain()));
         } else {
@@ -149,19 +149,19 @@ pub fn is_full(error: &Error) -> bool {
 
 impl Work<'_> {
     fn range(&self, thread: u64) -> std::ops::Range<u64> {
-        let first = self.orders.first[thread as usize];
+        let first = self.child_args.first[thread as usize];
         first..first + STEPS_MAX
     }
 
     fn logged(&self, thread: u64) {
-        let (shape, first) = (self.orders.shape, self.orders.first[thread as usize]);
+        let (shape, first) = (self.child_args.shape, self.child_args.first[thread as usize]);
         for n in self.range(thread) {
             self.record.set_pending(thread, n).expect("the record can be written");
             let step = shape.step(thread, n);
             let seq = loop {
                 match self.step(&step) {
                     Ok(seq) => break seq,
-                    Err(error) if is_full(&error) && !self.orders.ballast.is_empty() => self.full.wait(),
+                    Err(error) if is_full(&error) && !self.child_args.ballast.is_empty() => self.full.wait(),
                     Err(error) => panic!("thread {thread}, step {n}, {step:?}: {error}"),
                 }
             };
@@ -171,7 +171,7 @@ impl Work<'_> {
     }
 
     fn step(&self, step: &Step) -> nokv::Result<u64> {
-        let seed = self.orders.shape.seed;
+        let seed = self.child_args.shape.seed;
         match step {
             Step::Batch(ops, sync) => {
                 let options = WriteOptions { sync: sync.then_some(true), ..WriteOptions::default() };
@@ -192,8 +192,8 @@ impl Work<'_> {
     }
 
     fn unlogged(&self) {
-        let shape = self.orders.shape;
-        let (thread, first) = (shape.threads, self.orders.first[shape.threads as usize]);
+        let shape = self.child_args.shape;
+        let (thread, first) = (shape.threads, self.child_args.first[shape.threads as usize]);
         let options = WriteOptions { disable_wal: true, ..WriteOptions::default() };
         for n in self.range(thread) {
             self.record.set_pending(thread, n).expect("the record can be written");
@@ -214,14 +214,14 @@ impl Work<'_> {
 
     /// Flushes, merges, collects and reads, each after so many steps of the others.
     fn maintain(&self) {
-        let mut dice = Dice::new(mix(mix(self.orders.shape.seed, 404), self.orders.generation));
+        let mut rng = Rng::new(mix(mix(self.child_args.shape.seed, 404), self.child_args.generation));
         loop {
-            let until = self.steps.load(Ordering::Relaxed) + 20 + dice.below(300);
+            let until = self.steps.load(Ordering::Relaxed) + 20 + rng.below(300);
             while self.steps.load(Ordering::Relaxed) < until {
                 std::thread::sleep(Duration::from_micros(200));
             }
-            let cf = CfId(dice.below(u64::from(super::script::FAMILIES)) as u32);
-            let (what, result) = match dice.below(8) {
+            let cf = CfId(rng.below(u64::from(super::script::FAMILIES)) as u32);
+            let (what, result) = match rng.below(8) {
                 0 => ("flush", self.db.flush()),
                 1 | 2 => ("compact", self.db.compact_range(cf, None, None)),
                 3 | 4 => ("collect", self.db.run_value_log_gc(0.05).map(drop)),
@@ -250,8 +250,8 @@ impl Work<'_> {
 
     /// Each time that every thread has met a full disk: reads must go on, then a file is removed, and all go on.
     fn free_space(&self) {
-        for path in &self.orders.ballast {
-            self.full.wait_for(self.orders.shape.threads);
+        for path in &self.child_args.ballast {
+            self.full.wait_for(self.child_args.shape.threads);
             self.readable();
             std::fs::remove_file(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
             let before = self.steps.load(Ordering::Relaxed);
@@ -261,9 +261,9 @@ impl Work<'_> {
                 std::thread::sleep(Duration::from_millis(1));
             }
         }
-        self.full.wait_for(self.orders.shape.threads);
+        self.full.wait_for(self.child_args.shape.threads);
         self.readable();
-        if self.orders.generation.is_multiple_of(2) {
+        if self.child_args.generation.is_multiple_of(2) {
             // A close on a full disk may fail; it loses nothing.
             let _ = self.db.close();
         }

@@ -12,12 +12,12 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use super::child::Orders;
-use super::dice::{Dice, mix};
-use super::image::{Image, place};
+use super::child::ChildArgs;
+use super::image::{Image, temp_dir};
 use super::model::Model;
 use super::process::{Process, add_child_args, program};
 use super::record::Record;
+use super::rng::{Rng, mix};
 use super::script::Shape;
 use super::verify::{Question, keep};
 use crate::campaign::not_run;
@@ -27,7 +27,7 @@ const BALLAST_BYTES: usize = 2 << 20;
 /// So many of them are removed under way, one at a time.
 const BALLASTS: usize = 3;
 /// Far above what a run takes: it ends one that would hang.
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 /// Mounts the disk at `$1` and runs what follows.
 const MOUNT_AND_RUN: &str = r#"at=$1; shift; mount -t tmpfs -o size=16m nokv-full "$at" || exit 97; "$@"; code=$?; umount "$at"; exit $code"#;
 
@@ -53,8 +53,8 @@ impl Way {
     }
 
     fn works(self) -> bool {
-        let place = place("nokv-real-mount-");
-        self.command(place.path()).arg("true").output().is_ok_and(|output| output.status.success())
+        let temp_dir = temp_dir("nokv-real-mount-");
+        self.command(temp_dir.path()).arg("true").output().is_ok_and(|output| output.status.success())
     }
 }
 
@@ -68,7 +68,7 @@ pub fn run(seed: u64, count: u64) -> u64 {
     };
     for i in 0..count {
         let seed = if i == 0 { seed } else { mix(mix(seed, 3), i) };
-        let (mount, work) = (place("nokv-real-full-"), place("nokv-real-"));
+        let (mount, work) = (temp_dir("nokv-real-full-"), temp_dir("nokv-real-"));
         let mut command = way.command(mount.path());
         let path = |path: &Path| path.display().to_string();
         command.arg(program());
@@ -94,9 +94,9 @@ pub fn run(seed: u64, count: u64) -> u64 {
 /// When a rule does not hold.
 pub fn supervise(mount: &Path, work: &Path, seed: u64) {
     let _ = rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL));
-    let mut dice = Dice::new(mix(seed, 5));
+    let mut rng = Rng::new(mix(seed, 5));
     // What lives in so many keys is more than the disk holds: compaction and collection cannot keep it from being full.
-    let shape = Shape { seed, threads: 1 + dice.below(3), keys: 6000, large: 12_000, large_one_in: 2 };
+    let shape = Shape { seed, threads: 1 + rng.below(3), keys: 6000, large: 12_000, large_one_in: 2 };
     let file = |name: String| {
         let path = mount.join(name);
         std::fs::write(&path, vec![1; BALLAST_BYTES]).expect("space for ballast");
@@ -107,12 +107,12 @@ pub fn supervise(mount: &Path, work: &Path, seed: u64) {
     let record_path = work.join("record");
     let record = Record::create(&record_path).expect("a record");
     let first = vec![1; shape.threads as usize + 1];
-    let generation = dice.below(100);
+    let generation = rng.below(100);
     let (dir, errors) = (mount.join("db"), work.join("errors"));
-    let orders =
-        Orders { dir: dir.clone(), record: record_path, shape, generation, first: first.clone(), ballast };
-    let mut child = Process::start(&orders.to_args(), &errors);
-    let ended = child.wait_killed(PATIENCE);
+    let child_args =
+        ChildArgs { dir: dir.clone(), record: record_path, shape, generation, first: first.clone(), ballast };
+    let mut child = Process::start(&child_args.to_args(), &errors);
+    let ended = child.wait_killed(TIMEOUT);
     ended.unwrap_or_else(|error| panic!("{error}\n{}", child.said()));
     let mut model = Model::new(shape);
     let steps = model.follow(&record, &first).expect("a record that can be read");

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 ///
 /// # Panics
 /// When none can be made.
-pub fn place(what: &str) -> TempDir {
+pub fn temp_dir(what: &str) -> TempDir {
     let mut builder = tempfile::Builder::new();
     builder.prefix(what);
     let memory = Path::new("/dev/shm");

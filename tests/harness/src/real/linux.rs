@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use super::campaign::{Done, Plan, run};
-use super::child::{Orders, work};
-use super::dice::mix;
+use super::child::{ChildArgs, work};
+use super::rng::mix;
 use super::{full, verify};
 use crate::campaign::Scale;
 
@@ -25,8 +25,8 @@ pub fn seed() -> u64 {
 pub fn child_main() -> Option<ExitCode> {
     let args = super::process::child_args()?;
     Some(match args.split_first().map(|(what, rest)| (what.as_str(), rest)) {
-        Some(("work", rest)) if Orders::from_args(rest).is_some() => {
-            Orders::from_args(rest).iter().for_each(work);
+        Some(("work", rest)) if ChildArgs::from_args(rest).is_some() => {
+            ChildArgs::from_args(rest).iter().for_each(work);
             ExitCode::SUCCESS
         }
         Some(("full", [mount, work, seed])) => {

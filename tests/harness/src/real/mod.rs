@@ -11,8 +11,6 @@ pub mod campaign;
 #[cfg(target_os = "linux")]
 pub mod child;
 #[cfg(target_os = "linux")]
-pub mod dice;
-#[cfg(target_os = "linux")]
 pub mod full;
 #[cfg(target_os = "linux")]
 pub mod image;
@@ -28,6 +26,8 @@ pub mod process;
 pub mod record;
 #[cfg(target_os = "linux")]
 pub mod resources;
+#[cfg(target_os = "linux")]
+pub mod rng;
 #[cfg(target_os = "linux")]
 pub mod script;
 #[cfg(target_os = "linux")]

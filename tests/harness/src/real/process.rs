@@ -139,14 +139,14 @@ impl Process {
     /// Waits until it kills itself with `SIGKILL`.
     ///
     /// # Errors
-    /// It ended otherwise, or went on for longer than `patience`.
-    pub fn wait_killed(&mut self, patience: Duration) -> Result<(), String> {
+    /// It ended otherwise, or went on for longer than `timeout`.
+    pub fn wait_killed(&mut self, timeout: Duration) -> Result<(), String> {
         let started = Instant::now();
         loop {
             match self.wait(WaitOptions::NOHANG) {
                 Some(status) if status.terminating_signal() == Some(Signal::KILL.as_raw()) => return Ok(()),
                 Some(status) => return Err(self.end_of(status)),
-                None if started.elapsed() > patience => return Err("the process hangs".to_owned()),
+                None if started.elapsed() > timeout => return Err("the process hangs".to_owned()),
                 None => std::thread::sleep(Duration::from_millis(2)),
             }
         }

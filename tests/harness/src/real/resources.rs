@@ -14,13 +14,13 @@ use std::time::{Duration, Instant};
 
 use nokv::{CfId, Db, Options, WriteBatch, WriteOptions};
 
-use super::child::Orders;
-use super::dice::{Dice, mix};
-use super::image::{Image, place};
+use super::child::ChildArgs;
+use super::image::{Image, temp_dir};
 use super::model::Model;
 use super::options::{file_system, options};
 use super::process::Process;
 use super::record::Record;
+use super::rng::{Rng, mix};
 use super::script::{FAMILIES, Shape};
 use super::verify::Question;
 use crate::campaign::Scale;
@@ -116,13 +116,13 @@ pub fn resources(scale: Scale) -> u64 {
     let rounds = scale.pick(10, 100);
     let seed = super::linux::seed();
     let shape = Shape { seed, threads: 2, keys: 60, large: 6000, large_one_in: 8 };
-    let place = place("nokv-real-loops-");
-    let dir = place.path().join("db");
+    let temp_dir = temp_dir("nokv-real-loops-");
+    let dir = temp_dir.path().join("db");
     let mut model = Model::new(shape);
     let mut first = vec![1; shape.threads as usize + 1];
     let mut figures = Vec::new();
     for round in 0..rounds {
-        let result = one(&mut model, &mut first, place.path(), &dir, round);
+        let result = one(&mut model, &mut first, temp_dir.path(), &dir, round);
         let round = result.unwrap_or_else(|error| {
             panic!(
                 "round {round}: {error}\n    NOKV_REAL_SEED={seed} cargo run --release -p nokv-tests --example campaigns resources"
@@ -154,13 +154,19 @@ pub fn resources(scale: Scale) -> u64 {
     rounds
 }
 
-fn one(model: &mut Model, first: &mut Vec<u64>, place: &Path, dir: &Path, n: u64) -> Result<Round, String> {
+fn one(
+    model: &mut Model,
+    first: &mut Vec<u64>,
+    temp_dir: &Path,
+    dir: &Path,
+    n: u64,
+) -> Result<Round, String> {
     let shape = model.shape;
-    let mut dice = Dice::new(mix(mix(shape.seed, 8), n));
-    let record_path = place.join("record");
+    let mut rng = Rng::new(mix(mix(shape.seed, 8), n));
+    let record_path = temp_dir.join("record");
     let record = Record::create(&record_path).map_err(|e| e.to_string())?;
     let mut figures = Round::default();
-    let orders = Orders {
+    let child_args = ChildArgs {
         dir: dir.to_owned(),
         record: record_path,
         shape,
@@ -168,13 +174,13 @@ fn one(model: &mut Model, first: &mut Vec<u64>, place: &Path, dir: &Path, n: u64
         first: first.clone(),
         ballast: Vec::new(),
     };
-    let mut child = Process::start(&orders.to_args(), &place.join("errors"));
+    let mut child = Process::start(&child_args.to_args(), &temp_dir.join("errors"));
     // Files that it may have open each on its own: those of the moment with the most, as the open files are.
     let (mut segments, mut log) = (0, 0);
     // Until it has done something.
     let mut steps = 0;
     while steps < 2_000 {
-        std::thread::sleep(Duration::from_millis(1 + dice.below(4)));
+        std::thread::sleep(Duration::from_millis(1 + rng.below(4)));
         child.stop()?;
         steps += model.follow(&record, first).map_err(|e| e.to_string())?;
         let pid = child.id().as_raw_nonzero();
@@ -239,18 +245,19 @@ fn check_child(figures: &Round, options: &Options, (segments, log): (u64, u64)) 
 /// Children differ in their options. A table of the last level stays as a child cut it until something newer overlaps it: how
 /// many of those are left tells when the kill came, not whether anything grows.
 fn settle(dir: &Path, seed: u64, n: u64) -> Result<(), String> {
-    let told = |what: &'static str| move |e: nokv::Error| format!("{what}: {e}");
+    let with_context = |what: &'static str| move |e: nokv::Error| format!("{what}: {e}");
     let options = Options { value_log_gc_interval: Duration::ZERO, ..options(dir, seed, 0) };
-    let db = Db::open_on(file_system(seed, n), options).map_err(told("open"))?;
+    let db = Db::open_on(file_system(seed, n), options).map_err(with_context("open"))?;
     // Two keys around all others come and go. Behind the first merge everything is in the last level; the second rewrites it.
     for comes in [true, false] {
         let mut batch = WriteBatch::new();
         for (cf, key) in [(CfId::DEFAULT, b"!"), (CfId(FAMILIES - 1), b"~")] {
-            if comes { batch.put(cf, key, b"") } else { batch.delete(cf, key) }.map_err(told("batch"))?;
+            if comes { batch.put(cf, key, b"") } else { batch.delete(cf, key) }
+                .map_err(with_context("batch"))?;
         }
-        db.write(batch, &WriteOptions::default()).map_err(told("write"))?;
+        db.write(batch, &WriteOptions::default()).map_err(with_context("write"))?;
         for cf in 0..FAMILIES {
-            db.compact_range(CfId(cf), None, None).map_err(told("compact"))?;
+            db.compact_range(CfId(cf), None, None).map_err(with_context("compact"))?;
         }
     }
     // Not before: a value is dead when a merge has dropped its pointer.
@@ -261,6 +268,6 @@ fn settle(dir: &Path, seed: u64, n: u64) -> Result<(), String> {
             Err(error) => return Err(format!("collect: {error}")),
         }
     }
-    db.wait_idle().map_err(told("wait"))?;
-    db.close().map_err(told("close"))
+    db.wait_idle().map_err(with_context("wait"))?;
+    db.close().map_err(with_context("close"))
 }

@@ -9,7 +9,7 @@
 
 use nokv::{CfId, WriteBatch};
 
-use super::dice::{Dice, mix};
+use super::rng::{Rng, mix};
 
 /// Families that a workload writes: the built-in ones and one that it makes.
 pub const FAMILIES: u32 = 4;
@@ -127,55 +127,55 @@ fn mark(thread: u64, step: u64) -> Op {
 }
 
 impl Shape {
-    fn value(&self, dice: &mut Dice, thread: u64, step: u64, index: u64, large: bool) -> ValueId {
-        let len = if large { 500 + dice.below(self.large) } else { dice.pick(&[0, 10, 60, 150, 300]) };
+    fn value(&self, rng: &mut Rng, thread: u64, step: u64, index: u64, large: bool) -> ValueId {
+        let len = if large { 500 + rng.below(self.large) } else { rng.pick(&[0, 10, 60, 150, 300]) };
         ValueId { thread, step, index, len }
     }
 
-    fn range(dice: &mut Dice, keys: u64) -> std::ops::Range<u64> {
-        let start = dice.below(keys);
-        start..(start + 1 + dice.below((keys / 8).min(RANGE_KEYS_MAX) + 1))
+    fn range(rng: &mut Rng, keys: u64) -> std::ops::Range<u64> {
+        let start = rng.below(keys);
+        start..(start + 1 + rng.below((keys / 8).min(RANGE_KEYS_MAX) + 1))
     }
 
     /// Step `n` of a thread that logs, from 1 on.
     pub fn step(&self, thread: u64, n: u64) -> Step {
-        let mut dice = Dice::new(mix(mix(self.seed, 77 + thread), n));
-        let cf = dice.below(u64::from(FAMILIES)) as u32;
-        if dice.one_in(3) {
+        let mut rng = Rng::new(mix(mix(self.seed, 77 + thread), n));
+        let cf = rng.below(u64::from(FAMILIES)) as u32;
+        if rng.one_in(3) {
             let kind = private(thread);
-            let at = key(cf, kind, dice.below(PRIVATE_KEYS));
-            let large = dice.one_in(self.large_one_in);
-            return Step::Single(match dice.below(10) {
+            let at = key(cf, kind, rng.below(PRIVATE_KEYS));
+            let large = rng.one_in(self.large_one_in);
+            return Step::Single(match rng.below(10) {
                 0..2 => Op::Delete(at),
-                2 => Op::DeleteRange(cf, kind, Self::range(&mut dice, PRIVATE_KEYS)),
-                _ => Op::Put(at, self.value(&mut dice, thread, n, 0, large)),
+                2 => Op::DeleteRange(cf, kind, Self::range(&mut rng, PRIVATE_KEYS)),
+                _ => Op::Put(at, self.value(&mut rng, thread, n, 0, large)),
             });
         }
-        let count = 1 + dice.below(4);
+        let count = 1 + rng.below(4);
         // A batch is never larger than the smallest memtable: one large value at most.
-        let mut large = dice.one_in(self.large_one_in);
+        let mut large = rng.one_in(self.large_one_in);
         let mut ops: Vec<Op> = (0..count)
             .map(|index| {
-                let cf = dice.below(u64::from(FAMILIES)) as u32;
-                let at = key(cf, 'k', dice.below(self.keys));
-                match dice.below(24) {
+                let cf = rng.below(u64::from(FAMILIES)) as u32;
+                let at = key(cf, 'k', rng.below(self.keys));
+                match rng.below(24) {
                     0..4 => Op::Delete(at),
-                    4 => Op::DeleteRange(cf, 'k', Self::range(&mut dice, self.keys)),
-                    _ => Op::Put(at, self.value(&mut dice, thread, n, index, std::mem::take(&mut large))),
+                    4 => Op::DeleteRange(cf, 'k', Self::range(&mut rng, self.keys)),
+                    _ => Op::Put(at, self.value(&mut rng, thread, n, index, std::mem::take(&mut large))),
                 }
             })
             .collect();
         ops.push(mark(thread, n));
-        Step::Batch(ops, dice.one_in(12))
+        Step::Batch(ops, rng.one_in(12))
     }
 
     /// Step `n` of the thread that logs nothing, from 1 on: it sets two of its keys and deletes one.
     pub fn unlogged_step(&self, n: u64) -> Vec<Op> {
         let thread = self.threads;
         let put = |index: u64, at: u64| {
-            let mut dice = Dice::new(mix(mix(self.seed, 33), n * 2 + index));
-            let large = dice.one_in(self.large_one_in);
-            Op::Put(key(1, 'u', at % UNLOGGED_KEYS), self.value(&mut dice, thread, n, index, large))
+            let mut rng = Rng::new(mix(mix(self.seed, 33), n * 2 + index));
+            let large = rng.one_in(self.large_one_in);
+            Op::Put(key(1, 'u', at % UNLOGGED_KEYS), self.value(&mut rng, thread, n, index, large))
         };
         vec![put(0, n), Op::Delete(key(1, 'u', (n + 9) % UNLOGGED_KEYS)), put(1, n + 5), mark(thread, n)]
     }

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use nokv::{CfId, Db, IterOptions, StdFs, Version, WriteBatch, WriteOptions};
 
 use super::child::is_full;
-use super::dice::{Dice, mix};
 use super::model::{Model, Resolved};
 use super::options::{file_system, options};
+use super::rng::{Rng, mix};
 use super::script::{EXTRA, FAMILIES, Key, MARKER, Step, ValueId, marker, private};
 
 /// What is wrong.
@@ -21,7 +21,7 @@ fn context<T, E: std::fmt::Display>(what: &str, result: Result<T, E>) -> Verdict
 type Content = BTreeMap<Key, Vec<u8>>;
 
 /// What scans show, and point reads with them.
-fn content_of(db: &Db, dice: &mut Dice) -> Verdict<Content> {
+fn content_of(db: &Db, rng: &mut Rng) -> Verdict<Content> {
     let mut content = Content::new();
     for (_, cf) in db.cfs() {
         let mut count = 0;
@@ -29,7 +29,7 @@ fn content_of(db: &Db, dice: &mut Dice) -> Verdict<Content> {
             let (key, value) = context("scan", item)?;
             let name =
                 String::from_utf8(key.to_vec()).map_err(|_| format!("a key that is not ours: {key:?}"))?;
-            if dice.one_in(3) {
+            if rng.one_in(3) {
                 let hit = context("get", db.get_cf(cf, &key))?;
                 if hit.is_none_or(|hit| *hit != *value) {
                     return Err(format!("get and scan differ on {name} of family {}", cf.0));
@@ -38,7 +38,7 @@ fn content_of(db: &Db, dice: &mut Dice) -> Verdict<Content> {
             content.insert((cf.0, name), value.to_vec());
             count += 1;
         }
-        if dice.one_in(8) {
+        if rng.one_in(8) {
             let reverse = IterOptions { cf, reverse: true, ..IterOptions::default() };
             let keys = context("reverse scan", db.iter(reverse))?.count();
             if keys != count {
@@ -103,15 +103,15 @@ impl Question<'_> {
     /// # Errors
     /// The rule that does not hold.
     pub fn verify(&self) -> Verdict<Resolved> {
-        let mut dice = Dice::new(mix(self.seed(), self.n));
+        let mut rng = Rng::new(mix(self.seed(), self.n));
         let (fs, db) = context("open", self.open(self.n * 2 + 1))?;
-        let found = content_of(&db, &mut dice)?;
-        let resolved = self.judge(&db, &found)?;
+        let found = content_of(&db, &mut rng)?;
+        let resolved = self.check_contents(&db, &found)?;
         let report = context("check", db.check_all())?;
         if let Some(problem) = report.problems.first() {
             return Err(format!("check: {problem}"));
         }
-        self.go_on(&db, &mut dice)?;
+        self.go_on(&db, &mut rng)?;
         context("close", db.close())?;
         // An open that cut something removes nothing: then the next one sweeps.
         let has_cut = db.open_report().cut.is_some() || db.open_report().manifest_torn_at.is_some();
@@ -119,12 +119,12 @@ impl Question<'_> {
             self.strangers(&fs, &db)?;
         }
         drop(db);
-        if has_cut || dice.one_in(4) {
+        if has_cut || rng.one_in(4) {
             let (fs, db) = context("open after a clean close", self.open(self.n * 2 + 3))?;
             if !db.open_report().clean {
                 return Err("a clean close is not seen as one".to_owned());
             }
-            let again = content_of(&db, &mut dice)?;
+            let again = content_of(&db, &mut rng)?;
             if again != found {
                 return Err("another open shows something else".to_owned());
             }
@@ -139,9 +139,9 @@ impl Question<'_> {
     /// # Errors
     /// The rule that does not hold.
     pub fn verify_on_full_disk(&self) -> Verdict<()> {
-        let mut dice = Dice::new(mix(self.seed(), self.n));
+        let mut rng = Rng::new(mix(self.seed(), self.n));
         match self.open(self.n * 2 + 1) {
-            Ok((_, db)) => self.judge(&db, &content_of(&db, &mut dice)?).map(drop),
+            Ok((_, db)) => self.check_contents(&db, &content_of(&db, &mut rng)?).map(drop),
             Err(error) if is_full(&error) => Ok(()),
             Err(error) => Err(format!("open on a full disk: {error}")),
         }
@@ -151,7 +151,7 @@ impl Question<'_> {
         context("files", crate::crash::verify::strangers(fs, &self.dir.to_string_lossy(), db.engine()))
     }
 
-    fn judge(&self, db: &Db, found: &Content) -> Verdict<Resolved> {
+    fn check_contents(&self, db: &Db, found: &Content) -> Verdict<Resolved> {
         let model = self.model;
         if model.created && db.cf(EXTRA).is_none() {
             return Err(format!("the family {EXTRA} is gone"));
@@ -174,7 +174,7 @@ impl Question<'_> {
                     resolved.pending[thread as usize] = Some(entry.seq.0);
                 }
             } else {
-                resolved.pending[thread as usize] = self.judge_single(found, thread)?;
+                resolved.pending[thread as usize] = self.check_single(found, thread)?;
             }
         }
         let is_private = |key: &str| key.starts_with(|c: char| c.is_ascii_uppercase());
@@ -188,12 +188,12 @@ impl Question<'_> {
                     .map_err(|e| format!("thread {thread}: {e}"))?;
             }
         }
-        resolved.unlogged = self.judge_unlogged(found)?;
+        resolved.unlogged = self.check_unlogged(found)?;
         Ok(resolved)
     }
 
     /// The private keys of a thread with a pending call on one of them: before it or after it. `Some` for after.
-    fn judge_single(&self, found: &Content, thread: u64) -> Verdict<Option<u64>> {
+    fn check_single(&self, found: &Content, thread: u64) -> Verdict<Option<u64>> {
         let mut errors = Vec::new();
         for after in [true, false] {
             let own = self.model.private(thread, after);
@@ -206,11 +206,12 @@ impl Question<'_> {
         Err(format!("thread {thread}: with its pending step {}; without it {}", errors[0], errors[1]))
     }
 
-    fn judge_unlogged(&self, found: &Content) -> Verdict<u64> {
+    fn check_unlogged(&self, found: &Content) -> Verdict<u64> {
         let model = self.model;
-        let place = marker(model.shape.threads);
-        let m =
-            found.get(&place).and_then(|bytes| Some(u64::from_le_bytes(bytes.as_slice().try_into().ok()?)));
+        let marker_key = marker(model.shape.threads);
+        let m = found
+            .get(&marker_key)
+            .and_then(|bytes| Some(u64::from_le_bytes(bytes.as_slice().try_into().ok()?)));
         let m = m.unwrap_or(0);
         let (low, high) = model.unlogged;
         if m < low || m > high {
@@ -223,13 +224,13 @@ impl Question<'_> {
     }
 
     /// It takes writes. They leave nothing behind.
-    fn go_on(&self, db: &Db, dice: &mut Dice) -> Verdict<()> {
-        let cf = CfId(dice.below(3) as u32);
+    fn go_on(&self, db: &Db, rng: &mut Rng) -> Verdict<()> {
+        let cf = CfId(rng.below(3) as u32);
         let key = format!("~{}", self.n);
-        let value = vec![7; dice.below(6000) as usize];
+        let value = vec![7; rng.below(6000) as usize];
         let mut batch = WriteBatch::new();
         context("write", batch.put(cf, key.as_bytes(), &value))?;
-        let options = WriteOptions { sync: Some(dice.one_in(2)), ..WriteOptions::default() };
+        let options = WriteOptions { sync: Some(rng.one_in(2)), ..WriteOptions::default() };
         context("write", db.write(batch, &options))?;
         let read = context("get", db.get_cf(cf, key.as_bytes()))?;
         if read.as_deref() != Some(&value[..]) {
@@ -272,8 +273,8 @@ pub fn keep(image: &super::image::Image, model: &Model, n: u64, error: &str) -> 
 pub fn verify_kept(dir: &Path) -> Verdict<Resolved> {
     let text = std::fs::read_to_string(dir.join("expected")).expect("a directory that a failure left");
     let (n, model) = text.split_once('\n').expect("two parts");
-    let place = super::image::place("nokv-real-again-");
-    let db = place.path().join("db");
+    let temp_dir = super::image::temp_dir("nokv-real-again-");
+    let db = temp_dir.path().join("db");
     super::image::Image::take(&dir.join("db")).and_then(|image| image.put(&db)).expect("a copy");
     let model = Model::from_text(model);
     Question { dir: &db, model: &model, n: n.parse().expect("a number") }.verify()

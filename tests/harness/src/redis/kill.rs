@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 
 use super::process::{ServerProcess, Shape};
 use super::wire::{Client, Wire};
-use crate::real::dice::{Dice, mix};
-use crate::real::image::place;
+use crate::real::image::temp_dir;
+use crate::real::rng::{Rng, mix};
 
 /// Clients at once.
 const CLIENTS: u64 = 6;
@@ -197,7 +197,7 @@ fn command(thread: u64, op: &Op) -> Vec<Vec<u8>> {
 /// A client, over all processes.
 struct Writer {
     thread: u64,
-    dice: Dice,
+    rng: Rng,
     next: u64,
     /// After all that was acknowledged.
     own: Own,
@@ -208,21 +208,21 @@ struct Writer {
 
 impl Writer {
     fn new(seed: u64, thread: u64) -> Self {
-        let dice = Dice::new(mix(seed, thread));
-        Self { thread, dice, next: 0, own: Own::default(), unknown: Vec::new(), acknowledged: 0 }
+        let rng = Rng::new(mix(seed, thread));
+        Self { thread, rng, next: 0, own: Own::default(), unknown: Vec::new(), acknowledged: 0 }
     }
 
     fn text(&mut self) -> String {
-        let bytes = self.dice.pick(&[0, 10, 100, 300, 3000]);
+        let bytes = self.rng.pick(&[0, 10, 100, 300, 3000]);
         format!("{}-{}", self.next, "x".repeat(bytes))
     }
 
     fn op(&mut self, list_len: usize) -> Op {
-        let name = self.dice.below(NAMES);
-        match self.dice.below(20) {
+        let name = self.rng.below(NAMES);
+        match self.rng.below(20) {
             0 => {
                 let text = self.text();
-                Op::SetFor(name, text, 1 + self.dice.below(BRIEF_MS))
+                Op::SetFor(name, text, 1 + self.rng.below(BRIEF_MS))
             }
             1 | 2 => Op::Set(name, self.text()),
             3 => Op::DelText(name),
@@ -231,9 +231,9 @@ impl Writer {
             6..=9 => Op::Pop,
             10..=12 => Op::HSet(name, self.text()),
             13 => Op::HDel(name),
-            14..=16 => Op::ZAdd(name, self.dice.below(1000) as i64 - 500),
+            14..=16 => Op::ZAdd(name, self.rng.below(1000) as i64 - 500),
             17 => Op::ZRem(name),
-            _ if self.dice.one_in(6) => Op::Del(self.dice.pick(&["l", "h", "z", "n"])),
+            _ if self.rng.one_in(6) => Op::Del(self.rng.pick(&["l", "h", "z", "n"])),
             _ => Op::Incr,
         }
     }
@@ -241,13 +241,13 @@ impl Writer {
     fn step(&mut self) -> Step {
         self.next += 1;
         let len = self.own.list_len();
-        match self.dice.below(10) {
+        match self.rng.below(10) {
             0 | 1 => vec![Op::Last(self.next), Op::PushToAll(self.next), Op::CountAll],
             4 => {
-                let name = self.dice.below(NAMES);
-                vec![Op::PushBrief(name), Op::ExpireBrief(name, 1 + self.dice.below(BRIEF_MS))]
+                let name = self.rng.below(NAMES);
+                vec![Op::PushBrief(name), Op::ExpireBrief(name, 1 + self.rng.below(BRIEF_MS))]
             }
-            2 | 3 => (0..2 + self.dice.below(5)).map(|_| self.op(len)).collect(),
+            2 | 3 => (0..2 + self.rng.below(5)).map(|_| self.op(len)).collect(),
             _ => vec![self.op(len)],
         }
     }
@@ -258,7 +258,7 @@ impl Writer {
     /// An answer that no step has.
     fn work(&mut self, client: &mut Client) -> Result<(), String> {
         loop {
-            for _ in 0..=self.dice.below(PIPELINE) {
+            for _ in 0..=self.rng.below(PIPELINE) {
                 let step = self.step();
                 let word = |text: &str| vec![text.as_bytes().to_vec()];
                 let is_transaction = step.len() > 1;
@@ -452,14 +452,14 @@ fn verify(client: Client, writers: &mut [Writer]) -> Result<(u64, u64), String> 
 /// # Panics
 /// When something acknowledged is gone, or anything else does not hold.
 pub fn run(seed: u64, sync: &str, kills: u64) -> Done {
-    let place = place("nokv-redis-kill-");
+    let temp_dir = temp_dir("nokv-redis-kill-");
     let mut writers: Vec<Writer> = (0..CLIENTS).map(|thread| Writer::new(seed, thread)).collect();
-    let mut dice = Dice::new(mix(seed, 77));
+    let mut rng = Rng::new(mix(seed, 77));
     let mut done = Done::default();
     let conf = format!("appendfsync {sync}");
     for open in 0..=kills {
         let result =
-            one(place.path(), &conf, Shape::Drawn(seed, open), &mut writers, &mut dice, open < kills);
+            one(temp_dir.path(), &conf, Shape::Drawn(seed, open), &mut writers, &mut rng, open < kills);
         let (keys, more) = result.unwrap_or_else(|error| {
             panic!("appendfsync {sync}, after {open} kills, NOKV_REDIS_SEED={seed}: {error}")
         });
@@ -473,18 +473,18 @@ pub fn run(seed: u64, sync: &str, kills: u64) -> Done {
 
 /// Starts a server, checks what it has, lets the writers work if they are to, and kills it.
 fn one(
-    place: &std::path::Path,
+    temp_dir: &std::path::Path,
     conf: &str,
     shape: Shape,
     writers: &mut [Writer],
-    dice: &mut Dice,
+    rng: &mut Rng,
     is_to_work: bool,
 ) -> Result<(u64, u64), String> {
-    let mut server = ServerProcess::start(place, conf, shape)?;
+    let mut server = ServerProcess::start(temp_dir, conf, shape)?;
     let connect = || Client::connect(server.at()).map_err(|error| error.to_string());
     let seen = verify(connect()?, writers)?;
     let clients = writers.iter().map(|_| connect()).collect::<Result<Vec<_>, _>>()?;
-    let until = Instant::now() + Duration::from_millis(20 + dice.below(300));
+    let until = Instant::now() + Duration::from_millis(20 + rng.below(300));
     std::thread::scope(|scope| {
         let pairs = writers.iter_mut().zip(clients).filter(|_| is_to_work);
         let threads: Vec<_> =

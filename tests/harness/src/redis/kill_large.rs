@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use super::process::{ServerProcess, Shape};
 use super::wire::{Client, Wire};
-use crate::real::dice::{Dice, mix};
-use crate::real::image::place;
+use crate::real::image::temp_dir;
+use crate::real::rng::{Rng, mix};
 
 /// Fields of the hash.
 const FIELDS: usize = 600;
@@ -43,13 +43,13 @@ impl Copied {
 /// # Panics
 /// When what is there is neither.
 pub fn run(seed: u64, sync: &str, kills: u64) -> (u64, u64) {
-    let place = place("nokv-redis-large-");
-    let mut dice = Dice::new(mix(seed, 78));
+    let temp_dir = temp_dir("nokv-redis-large-");
+    let mut rng = Rng::new(mix(seed, 78));
     let (mut state, mut is_made, mut copying, mut acknowledged) = (Copied::Absent, false, 0, 0);
     for open in 0..=kills {
         let mut one = || -> Result<(), String> {
             let conf = format!("appendfsync {sync}");
-            let mut server = ServerProcess::start(place.path(), &conf, Shape::Usual)?;
+            let mut server = ServerProcess::start(temp_dir.path(), &conf, Shape::Usual)?;
             let mut client = Client::connect(server.at()).map_err(|error| error.to_string())?;
             if is_made {
                 state = seen(&mut client, state)?;
@@ -57,7 +57,7 @@ pub fn run(seed: u64, sync: &str, kills: u64) -> (u64, u64) {
                 make(&mut client)?;
                 is_made = true;
             }
-            let until = Instant::now() + Duration::from_millis(20 + dice.below(400));
+            let until = Instant::now() + Duration::from_millis(20 + rng.below(400));
             std::thread::scope(|scope| {
                 let worker = scope.spawn(|| {
                     while let Ok(reply) = client.call(state.next().0) {

@@ -33,20 +33,21 @@ pub struct ServerProcess {
 }
 
 impl ServerProcess {
-    /// Starts one on the database `db` below `place`, with these lines of `redis.conf`.
+    /// Starts one on the database `db` below `temp_dir`, with these lines of `redis.conf`.
     ///
     /// # Errors
     /// It does not start; with what it said.
-    pub fn start(place: &Path, conf: &str, shape: Shape) -> Result<Self, String> {
-        let address = place.join("address");
+    pub fn start(temp_dir: &Path, conf: &str, shape: Shape) -> Result<Self, String> {
+        let address = temp_dir.join("address");
         let _ = std::fs::remove_file(&address);
         let (seed, open) = match shape {
             Shape::Usual => ("-".to_owned(), "-".to_owned()),
             Shape::Drawn(seed, open) => (seed.to_string(), open.to_string()),
         };
         let path = |path: &Path| path.display().to_string();
-        let args = ["redis".to_owned(), path(&place.join("db")), path(&address), seed, open, conf.to_owned()];
-        let process = Process::start(&args, &place.join("errors"));
+        let args =
+            ["redis".to_owned(), path(&temp_dir.join("db")), path(&address), seed, open, conf.to_owned()];
+        let process = Process::start(&args, &temp_dir.join("errors"));
         let started = Instant::now();
         loop {
             let at = std::fs::read_to_string(&address).ok().and_then(|text| text.parse().ok());
@@ -99,15 +100,15 @@ pub fn serve(args: &[String]) -> ExitCode {
 
 fn served(args: &[String]) -> Result<(), String> {
     let [dir, address, seed, open, conf] = args else { return Err("five arguments".to_owned()) };
-    let told = |what: &'static str| move |error: nokv::Error| format!("{what}: {error}");
+    let with_context = |what: &'static str| move |error: nokv::Error| format!("{what}: {error}");
     let db = match (seed.parse(), open.parse()) {
         (Ok(seed), Ok(open)) => Db::open_on(file_system(seed, open), options(Path::new(dir), seed, open)),
         _ => Db::open(Options::new(dir)),
     };
-    let db = db.map_err(told("open"))?;
+    let db = db.map_err(with_context("open"))?;
     let mut config = Config { port: 0, ..Config::default() };
     conf_file::read(conf, &mut config).map_err(|error| error.what)?;
-    let backend = Arc::new(Embedded::new(db.clone()).map_err(told("families"))?);
+    let backend = Arc::new(Embedded::new(db.clone()).map_err(with_context("families"))?);
     let bound = Bound::bind(config).map_err(|error| error.to_string())?;
     let at = bound.local_addrs().first().map(ToString::to_string).ok_or("no address")?;
     // Whole, or not there.
@@ -118,5 +119,5 @@ fn served(args: &[String]) -> Result<(), String> {
     let (stop, stopped) = tokio::sync::oneshot::channel();
     let served = bound.run(backend, stopped).map_err(|error| error.to_string());
     drop(stop);
-    served.and(db.close().map_err(told("close")))
+    served.and(db.close().map_err(with_context("close")))
 }

@@ -9,7 +9,7 @@
 //! ```
 //! The mark before a template says how its replies compare: see [`How`].
 
-use crate::real::dice::Dice;
+use crate::real::rng::Rng;
 
 /// How replies of a command compare.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub struct Drawn {
 
 /// Draws commands from templates.
 pub struct Draw {
-    dice: Dice,
+    rng: Rng,
 }
 
 const WORDS: &[&str] = &[
@@ -62,12 +62,12 @@ const WORDS: &[&str] = &[
 impl Draw {
     /// From a seed.
     pub const fn new(seed: u64) -> Self {
-        Self { dice: Dice::new(seed) }
+        Self { rng: Rng::new(seed) }
     }
 
     /// A command of one of these templates.
     pub fn command(&mut self, templates: &[&str]) -> Drawn {
-        let template = self.dice.pick(templates);
+        let template = self.rng.pick(templates);
         let (how, template) = match template.as_bytes().first() {
             Some(b'~') => (How::AnyOrder, &template[1..]),
             Some(b'%') => (How::Pairs, &template[1..]),
@@ -77,7 +77,7 @@ impl Draw {
         let mut args = Vec::new();
         self.words(template, &mut args);
         // Names of commands come in any case.
-        if self.dice.one_in(8)
+        if self.rng.one_in(8)
             && let Some(name) = args.first_mut()
         {
             name.make_ascii_lowercase();
@@ -92,7 +92,7 @@ impl Draw {
                 return;
             }
             let (times, after_plus) = match rest.strip_prefix('+') {
-                Some(after) => (1 + self.dice.below(4), after),
+                Some(after) => (1 + self.rng.below(4), after),
                 None => (1, rest),
             };
             let word = first_word(after_plus);
@@ -108,13 +108,13 @@ impl Draw {
         match word.as_bytes()[0] {
             b'(' => {
                 let choices = choices(inner());
-                let choice = self.dice.pick(&choices);
+                let choice = self.rng.pick(&choices);
                 self.words(choice, args);
             }
             b'[' => {
-                if self.dice.one_in(2) {
+                if self.rng.one_in(2) {
                     let choices = choices(inner());
-                    let choice = self.dice.pick(&choices);
+                    let choice = self.rng.pick(&choices);
                     self.words(choice, args);
                 }
             }
@@ -128,8 +128,8 @@ impl Draw {
 
     fn key(&mut self, of: &str) -> Vec<u8> {
         // Now and then a key of another type.
-        let of = if self.dice.one_in(25) { self.dice.pick(&["s", "b", "h", "l", "t", "z"]) } else { of };
-        format!("{of}{}", self.dice.below(5)).into_bytes()
+        let of = if self.rng.one_in(25) { self.rng.pick(&["s", "b", "h", "l", "t", "z"]) } else { of };
+        format!("{of}{}", self.rng.below(5)).into_bytes()
     }
 
     fn value(&mut self, what: &str) -> Vec<u8> {
@@ -138,51 +138,51 @@ impl Draw {
             // A key that holds a string, bits, a hash, a list, a set, a sorted set; any.
             "s" | "b" | "h" | "l" | "t" | "z" => self.key(what),
             // A sorted set whose scores are all the same: only then ranges of names mean something.
-            "x" => format!("x{}", self.dice.below(3)).into_bytes(),
+            "x" => format!("x{}", self.rng.below(3)).into_bytes(),
             "k" => {
-                let of = self.dice.pick(&["s", "b", "h", "l", "t", "z"]);
+                let of = self.rng.pick(&["s", "b", "h", "l", "t", "z"]);
                 self.key(of)
             }
             // A value, a member, a field.
-            "v" => match self.dice.below(12) {
-                0 => vec![b'x'; self.dice.below(200) as usize],
+            "v" => match self.rng.below(12) {
+                0 => vec![b'x'; self.rng.below(200) as usize],
                 // No 0: the oracle sorts texts as C strings.
-                1 => (0..self.dice.below(20)).map(|_| 1 + self.dice.below(255) as u8).collect(),
-                2..=4 => number(self.dice.below(1000) as i64 - 500),
-                _ => self.dice.pick(WORDS).as_bytes().to_vec(),
+                1 => (0..self.rng.below(20)).map(|_| 1 + self.rng.below(255) as u8).collect(),
+                2..=4 => number(self.rng.below(1000) as i64 - 500),
+                _ => self.rng.pick(WORDS).as_bytes().to_vec(),
             },
-            "m" => match self.dice.below(4) {
-                0 => number(self.dice.below(40) as i64 - 5),
-                _ => format!("m{}", self.dice.below(40)).into_bytes(),
+            "m" => match self.rng.below(4) {
+                0 => number(self.rng.below(40) as i64 - 5),
+                _ => format!("m{}", self.rng.below(40)).into_bytes(),
             },
             // A whole number: small, an index, any.
-            "n" => number(self.dice.below(12) as i64),
-            "i" => match self.dice.below(16) {
-                0 => number(self.dice.pick(&[i64::MAX, i64::MIN, 1_000_000, -1_000_000])),
+            "n" => number(self.rng.below(12) as i64),
+            "i" => match self.rng.below(16) {
+                0 => number(self.rng.pick(&[i64::MAX, i64::MIN, 1_000_000, -1_000_000])),
                 1 => b"x".to_vec(),
-                _ => number(self.dice.below(24) as i64 - 12),
+                _ => number(self.rng.below(24) as i64 - 12),
             },
-            "by" => match self.dice.below(12) {
-                0 => number(self.dice.pick(&[i64::MAX, i64::MIN])),
+            "by" => match self.rng.below(12) {
+                0 => number(self.rng.pick(&[i64::MAX, i64::MIN])),
                 1 => b"1.5".to_vec(),
-                _ => number(self.dice.below(200) as i64 - 100),
+                _ => number(self.rng.below(200) as i64 - 100),
             },
             // A count of things.
-            "c" => number(1 + self.dice.below(6) as i64),
+            "c" => number(1 + self.rng.below(6) as i64),
             // Offset of a bit, of a byte.
-            "bit" => number(self.dice.below(200) as i64),
-            "01" => number(self.dice.below(2) as i64),
-            "off" => number(self.dice.below(40) as i64),
+            "bit" => number(self.rng.below(200) as i64),
+            "01" => number(self.rng.below(2) as i64),
+            "off" => number(self.rng.below(40) as i64),
             // A score, and a bound of scores.
-            "f" => match self.dice.below(14) {
-                0 => self.dice.pick(&["inf", "-inf", "+inf", "1e3", "nan", "x", "1e400"]).as_bytes().to_vec(),
+            "f" => match self.rng.below(14) {
+                0 => self.rng.pick(&["inf", "-inf", "+inf", "1e3", "nan", "x", "1e400"]).as_bytes().to_vec(),
                 1 => b"0.1".to_vec(),
                 2 => b"-2.5".to_vec(),
-                _ => number(self.dice.below(20) as i64 - 5),
+                _ => number(self.rng.below(20) as i64 - 5),
             },
             "min" | "max" => {
-                let bound = number(self.dice.below(20) as i64 - 5);
-                match self.dice.below(6) {
+                let bound = number(self.rng.below(20) as i64 - 5);
+                match self.rng.below(6) {
                     0 => {
                         if what == "min" {
                             b"-inf".to_vec()
@@ -194,7 +194,7 @@ impl Draw {
                     _ => bound,
                 }
             }
-            "lexmin" | "lexmax" => match self.dice.below(6) {
+            "lexmin" | "lexmax" => match self.rng.below(6) {
                 0 => {
                     if what == "lexmin" {
                         b"-".to_vec()
@@ -203,21 +203,21 @@ impl Draw {
                     }
                 }
                 1 => b"m1".to_vec(),
-                2 => format!("(m{}", self.dice.below(40)).into_bytes(),
-                _ => format!("[m{}", self.dice.below(40)).into_bytes(),
+                2 => format!("(m{}", self.rng.below(40)).into_bytes(),
+                _ => format!("[m{}", self.rng.below(40)).into_bytes(),
             },
             // A time to live that does not end within the test.
-            "far" => number(1000 + self.dice.below(1000) as i64),
-            "farms" => number(1_000_000 + self.dice.below(1_000_000) as i64),
+            "far" => number(1000 + self.rng.below(1000) as i64),
+            "farms" => number(1_000_000 + self.rng.below(1_000_000) as i64),
             // One that ends soon.
-            "soon" => number(1 + self.dice.below(20) as i64),
+            "soon" => number(1 + self.rng.below(20) as i64),
             // A type of BITFIELD.
             "type" => {
-                let bits = 1 + self.dice.below(65);
-                format!("{}{bits}", self.dice.pick(&["i", "u"])).into_bytes()
+                let bits = 1 + self.rng.below(65);
+                format!("{}{bits}", self.rng.pick(&["i", "u"])).into_bytes()
             }
             "glob" => {
-                self.dice.pick(&["*", "s*", "?1", "[a-h]*", "m*", "*1*", "\\*", "[^s]?"]).as_bytes().to_vec()
+                self.rng.pick(&["*", "s*", "?1", "[a-h]*", "m*", "*1*", "\\*", "[^s]?"]).as_bytes().to_vec()
             }
             other => panic!("no such value: {other}"),
         }

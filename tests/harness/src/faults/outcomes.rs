@@ -13,11 +13,11 @@ use nokv_index_skiplist::Skiplist;
 
 use crate::crash::track::{Content, Op};
 
-use super::works::{KEYS, key};
+use super::workloads::{KEYS, key};
 
 /// What became of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum Outcome {
     /// It failed: it may have happened all the same, whole.
     Failed,
     /// Acknowledged, without a log record: it may vanish, whole, until it is flushed.
@@ -28,9 +28,9 @@ pub(super) enum Fate {
 
 /// In commit order.
 #[derive(Default)]
-pub(super) struct Told {
+pub(super) struct Outcomes {
     /// Batches: each is whole or absent.
-    pub(super) writes: Vec<(Vec<Op>, Fate)>,
+    pub(super) writes: Vec<(Vec<Op>, Outcome)>,
     /// So many of them are durable.
     pub(super) synced: usize,
     /// The first error, with the step it came in.
@@ -46,13 +46,13 @@ pub(super) struct Told {
 /// What each key was given, by whom: the number of a write and a value, in order.
 type Histories<'a> = BTreeMap<(u32, &'a [u8]), Vec<(usize, Option<&'a [u8]>)>>;
 
-impl Told {
+impl Outcomes {
     /// Everything so far is in durable files, whether it was logged or not.
     pub(super) fn flushed(&mut self) {
         self.synced = self.writes.len();
         for (_, fate) in &mut self.writes {
-            if *fate == Fate::Unlogged {
-                *fate = Fate::Logged;
+            if *fate == Outcome::Unlogged {
+                *fate = Outcome::Logged;
             }
         }
     }
@@ -63,7 +63,7 @@ impl Told {
     /// When it may not be so.
     pub(super) fn starts_again(&mut self, found: Content) {
         assert!(self.allows(&found), "opened again: no prefix, or synced writes are lost; {self}");
-        let put = |((cf, key), value)| (vec![Op::Put(cf, key, value)], Fate::Logged);
+        let put = |((cf, key), value)| (vec![Op::Put(cf, key, value)], Outcome::Logged);
         self.writes = found.into_iter().map(put).collect();
         self.synced = self.writes.len();
     }
@@ -71,7 +71,7 @@ impl Told {
     /// What the open database must show.
     pub(super) fn acknowledged(&self) -> Content {
         let mut content = Content::new();
-        let there = self.writes.iter().filter(|(_, fate)| *fate != Fate::Failed);
+        let there = self.writes.iter().filter(|(_, fate)| *fate != Outcome::Failed);
         there.flat_map(|(ops, _)| ops).for_each(|op| op.apply(&mut content));
         content
     }
@@ -100,11 +100,11 @@ impl Told {
             Some(value) => format!("{:?} x {}", value.first(), value.len()),
             None => "nothing".to_owned(),
         };
-        let told = self.acknowledged();
+        let outcomes = self.acknowledged();
         let mut text = String::new();
         for ((cf, key), history) in self.histories() {
             let at = (cf, key.to_vec());
-            let (shown, right) = (found.get(&at).map(|v| &**v), told.get(&at).map(|v| &**v));
+            let (shown, right) = (found.get(&at).map(|v| &**v), outcomes.get(&at).map(|v| &**v));
             if shown != right && text.len() < 6000 {
                 let history: Vec<_> =
                     history.iter().map(|(i, v)| (i, self.writes[*i].1, short(*v))).collect();
@@ -146,7 +146,7 @@ impl Told {
     /// all of its keys.
     fn leaves(&self, histories: &Histories<'_>, n: usize, found: &Content) -> bool {
         let mut happened: Vec<bool> =
-            self.writes[..n].iter().map(|(_, fate)| *fate == Fate::Logged).collect();
+            self.writes[..n].iter().map(|(_, fate)| *fate == Outcome::Logged).collect();
         for ((cf, key), value) in found {
             let history = histories.get(&(*cf, key.as_slice()));
             let mut writers = history.into_iter().flatten().filter(|(i, v)| *i < n && *v == Some(&**value));
@@ -172,7 +172,7 @@ impl Told {
     }
 }
 
-impl fmt::Display for Told {
+impl fmt::Display for Outcomes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} writes, {} durable, first error {:?}", self.writes.len(), self.synced, self.error)
     }
@@ -228,21 +228,21 @@ mod tests {
     #[test]
     fn a_failed_batch_is_whole_or_absent() {
         let writes = vec![
-            (vec![put("a", 1)], Fate::Logged),
-            (vec![put("a", 2), put("b", 2)], Fate::Failed),
-            (vec![put("c", 3)], Fate::Logged),
+            (vec![put("a", 1)], Outcome::Logged),
+            (vec![put("a", 2), put("b", 2)], Outcome::Failed),
+            (vec![put("c", 3)], Outcome::Logged),
         ];
-        let told = Told { writes, synced: 1, ..Told::default() };
+        let outcomes = Outcomes { writes, synced: 1, ..Outcomes::default() };
         for right in [&[("a", 1), ("c", 3)][..], &[("a", 2), ("b", 2), ("c", 3)]] {
-            assert!(told.has_all(&found(right)) && told.allows(&found(right)), "{right:?}");
+            assert!(outcomes.has_all(&found(right)) && outcomes.allows(&found(right)), "{right:?}");
         }
         for prefix in [&[("a", 1)][..], &[("a", 2), ("b", 2)]] {
-            assert!(told.allows(&found(prefix)) && !told.has_all(&found(prefix)), "{prefix:?}");
+            assert!(outcomes.allows(&found(prefix)) && !outcomes.has_all(&found(prefix)), "{prefix:?}");
         }
         for wrong in [&[][..], &[("a", 2), ("c", 3)], &[("a", 1), ("b", 2), ("c", 3)], &[("a", 9), ("c", 3)]]
         {
-            assert!(!told.allows(&found(wrong)), "{wrong:?}");
+            assert!(!outcomes.allows(&found(wrong)), "{wrong:?}");
         }
-        assert!(told.is_shown(&found(&[("a", 1), ("c", 3)])));
+        assert!(outcomes.is_shown(&found(&[("a", 1), ("c", 3)])));
     }
 }

@@ -148,7 +148,7 @@ fn long_keys_long_members_and_builds_in_steps_work() {
 }
 
 #[test]
-fn scans_hide_attached_rows_and_copies_keep_them() {
+fn scans_hide_colocated_rows_and_copies_keep_them() {
     let (world, dir) = (World::start(1), tempfile::tempdir().expect("a directory"));
     let (server, client) = (world.attaching_server(), &world.client);
     let begin = Position::after(client.wait(client.cluster().timestamps(1)).expect("a timestamp"));
@@ -219,7 +219,7 @@ fn a_stream_counts_by_its_rows_and_an_empty_one_needs_backup_format_2() {
 }
 
 #[test]
-fn an_expiry_without_a_hint_happens_and_a_hint_without_an_expiry_does_nothing() {
+fn missing_and_stale_expiry_index_entries_are_harmless() {
     let world = World::with(1, |options| NodeOptions { history: Some(Duration::from_secs(3)), ..options });
     let (client, cluster) = (&world.client, world.client.cluster());
     world.split("m");
@@ -266,7 +266,7 @@ fn data_of_level_2_stays_usable_and_moves_to_its_keys() {
         Node::start(NodeOptions { listen, ..NodeOptions::new(1, world.dir.path().join("1")) })
             .expect("a node"),
     );
-    world.await_attached();
+    world.await_colocated();
     let server = world.attaching_server();
     let mut redis = server.connect();
     assert_eq!(redis.run("LRANGE l 0 -1;RPUSH l c;INCR c;DEL d e"), ("[a b] :3 :2 :2".to_owned(), 0));

@@ -10,13 +10,13 @@ pub fn rounds(usual: usize) -> usize {
     usual * setting("NOKV_EDGES_ROUNDS") as usize
 }
 
-pub struct Dice {
+pub struct Rng {
     state: u64,
     /// A timestamp of the cluster.
     pub now: u64,
 }
 
-impl Dice {
+impl Rng {
     pub fn new(now: u64) -> Self {
         Self { state: setting("NOKV_EDGES_SEED"), now }
     }

@@ -16,15 +16,15 @@ const FOUND: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../host/sim/tests/s
 /// When something does not hold in one. It is shrunk first, and left as a test.
 pub fn run_all(scale: Scale) -> u64 {
     let seeds: Vec<u64> = (1..=scale.pick(20, 20_000)).collect();
-    let tally = Mutex::new(Stats::default());
+    let stats = Mutex::new(Stats::default());
     let count =
         run_cases("cluster", &seeds, u64::to_string, |seed| match Plan::from_seed(*seed, OPERATIONS).run() {
-            Ok(report) => tally.lock().unwrap_or_else(PoisonError::into_inner).merge(&report.tally),
+            Ok(report) => stats.lock().unwrap_or_else(PoisonError::into_inner).merge(&report.tally),
             Err(failure) => {
                 let failure = failure.shrunk(Plan::run);
                 panic!("{failure}\nits test, in {FOUND}: {:?}", failure.append_test(FOUND));
             }
         });
-    say(&tally.into_inner().unwrap_or_else(PoisonError::into_inner).to_string());
+    say(&stats.into_inner().unwrap_or_else(PoisonError::into_inner).to_string());
     count
 }

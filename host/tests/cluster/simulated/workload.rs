@@ -36,9 +36,9 @@ pub fn key(name: &str) -> Bytes {
 
 /// Runs a storm with gateways and backups.
 pub fn run(plan: &Plan, kinds: &[Kind]) -> Result<Report, Failure> {
-    let guests = Party { archive: Arc::new(Archive::new()), kinds: kinds.to_vec() };
-    let report = plan.run_with(&guests)?;
-    guests.archive.judge(plan.seed).map_err(|(symptom, details)| Failure {
+    let workload = RedisWorkload { archive: Arc::new(Archive::new()), kinds: kinds.to_vec() };
+    let report = plan.run_with(&workload)?;
+    workload.archive.check(plan.seed).map_err(|(symptom, details)| Failure {
         plan: plan.clone(),
         symptom,
         details,
@@ -46,29 +46,29 @@ pub fn run(plan: &Plan, kinds: &[Kind]) -> Result<Report, Failure> {
     Ok(report)
 }
 
-struct Party {
+struct RedisWorkload {
     archive: Arc<Archive>,
     kinds: Vec<Kind>,
 }
 
-impl Workload for Party {
+impl Workload for RedisWorkload {
     fn evaluator(&self) -> Arc<dyn Evaluator> {
         Arc::new(Commands)
     }
 
-    fn work(&self, visit: WorkloadContext) -> Job {
-        let cluster = Cluster::new(visit.net.clone(), &visit.addresses, options());
+    fn work(&self, context: WorkloadContext) -> Job {
+        let cluster = Cluster::new(context.net.clone(), &context.addresses, options());
         let (history, ports) = (Mutex::default(), Mutex::new(Some(BTreeMap::new())));
         Box::pin(
-            Arc::new(Scene { visit, cluster, archive: self.archive.clone(), history, ports })
+            Arc::new(WorkloadState { context, cluster, archive: self.archive.clone(), history, ports })
                 .play(self.kinds.clone()),
         )
     }
 }
 
 /// What the guests share.
-pub struct Scene {
-    pub visit: WorkloadContext,
+pub struct WorkloadState {
+    pub context: WorkloadContext,
     pub cluster: Cluster<SimNet>,
     pub archive: Arc<Archive>,
     pub history: Mutex<History>,
@@ -76,15 +76,15 @@ pub struct Scene {
     ports: Mutex<Option<BTreeMap<u64, Port>>>,
 }
 
-impl Scene {
+impl WorkloadState {
     pub fn below(&self, bound: u64) -> u64 {
-        self.visit.net.random() % bound
+        self.context.net.random() % bound
     }
 
     /// Pauses for less than `ms`. False when the storm is over.
     pub async fn rest(&self, ms: u64) -> bool {
-        self.visit.net.sleep(self.below(ms)).await;
-        !self.visit.is_over()
+        self.context.net.sleep(self.below(ms)).await;
+        !self.context.is_over()
     }
 
     /// The name of a key that is about to be used.
@@ -102,13 +102,13 @@ impl Scene {
     }
 
     pub fn report(&self, verdict: Verdict) {
-        verdict.unwrap_or_else(|(symptom, details)| self.visit.fail(symptom, details));
+        verdict.unwrap_or_else(|(symptom, details)| self.context.fail(symptom, details));
     }
 
     async fn play(self: Arc<Self>, kinds: Vec<Kind>) {
         let gateways = join_all((0..2 + self.below(2)).map(|number| self.keep_gateway(number)));
         join(gateways, self.use_cluster(&kinds)).await;
-        self.report(self.history.lock().judge());
+        self.report(self.history.lock().check());
         while self.remove_locks().await.is_err() {
             self.rest(500).await;
         }
@@ -132,16 +132,16 @@ impl Scene {
             if self.ports.lock().as_mut().map(|ports| ports.insert(number, port)).is_none() {
                 return;
             }
-            let visit = self.visit.clone();
-            let requests = if visit.is_over() { IMMORTAL } else { 1 + self.below(life) };
-            let gateway = Process::run(&self.visit.net, &self.visit.addresses, requests, move |client| {
+            let context = self.context.clone();
+            let requests = if context.is_over() { IMMORTAL } else { 1 + self.below(life) };
+            let gateway = Process::run(&self.context.net, &self.context.addresses, requests, move |client| {
                 serve(&client, listener, |counters| {
-                    visit.count("Redis: commands at leaders", counters.at_leaders);
-                    visit.count("Redis: other commands", counters.commands - counters.at_leaders);
-                    visit.count("Redis: expired keys removed", counters.expired);
+                    context.count("Redis: commands at leaders", counters.at_leaders);
+                    context.count("Redis: other commands", counters.commands - counters.at_leaders);
+                    context.count("Redis: expired keys removed", counters.expired);
                 });
             });
-            self.visit.count("fault: gateways that died", gateway.await.is_none().into());
+            self.context.count("fault: gateways that died", gateway.await.is_none().into());
             self.rest(300).await;
         }
     }
@@ -155,7 +155,7 @@ impl Scene {
                 && let Some(row) = rows.keys().nth(self.below(rows.len().max(1) as u64) as usize)
                 && self.cluster.split_at(row.clone()).await.is_ok()
             {
-                self.visit.count("Redis: splits among its rows", 1);
+                self.context.count("Redis: splits among its rows", 1);
                 pause_ms = 4_000;
             }
         }
@@ -164,7 +164,7 @@ impl Scene {
     /// Dead gateways leave locks until the history ends, or somebody meets them. The storm's last scans meet most, but
     /// only a writer meets that of a key that was just read.
     async fn remove_locks(&self) -> nokv_client::Result<()> {
-        self.visit.net.sleep(options().lock_ms).await;
+        self.context.net.sleep(options().lock_ms).await;
         let deletes: Vec<_> = self.history.lock().names.iter().map(|name| delete(key(name))).collect();
         for some in deletes.chunks(100) {
             self.cluster.write(some.to_vec()).await?;

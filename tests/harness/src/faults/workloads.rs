@@ -6,7 +6,7 @@ use nokv_core::formats::CfId;
 use nokv_core::vfs::{Capabilities, Vfs};
 use nokv_vfs_mem::MemFs;
 
-use super::told::{Fate, Told, content};
+use super::outcomes::{Outcome, Outcomes, content};
 use super::{Db, open};
 use crate::crash::USUAL;
 use crate::crash::drive::{tiny, write};
@@ -39,7 +39,7 @@ pub(super) enum Then {
 }
 
 /// One of the works.
-pub(super) struct Work {
+pub(super) struct Workload {
     pub(super) name: &'static str,
     pub(super) capabilities: Capabilities,
     pub(super) options: fn() -> EngineOptions<()>,
@@ -105,7 +105,7 @@ fn roomy() -> EngineOptions<()> {
     EngineOptions { memtable_bytes: 1 << 20, table_bytes: 256 << 10, ..tiny(()) }
 }
 
-const MIXED: Work = Work {
+const MIXED: Workload = Workload {
     name: "mixed",
     capabilities: USUAL,
     options: || tiny(()),
@@ -117,10 +117,10 @@ const MIXED: Work = Work {
 
 const WITHOUT_MAPS: Capabilities = Capabilities { maps: false, ..USUAL };
 
-pub(super) static WORKS: [Work; 11] = [
+pub(super) static WORKLOADS: [Workload; 11] = [
     MIXED,
-    Work { name: "without-maps", capabilities: WITHOUT_MAPS, ..MIXED },
-    Work {
+    Workload { name: "without-maps", capabilities: WITHOUT_MAPS, ..MIXED },
+    Workload {
         name: "plain-disk",
         capabilities: Capabilities {
             maps: false,
@@ -130,7 +130,7 @@ pub(super) static WORKS: [Work; 11] = [
         },
         ..MIXED
     },
-    Work {
+    Workload {
         name: "values",
         batch: large,
         then: |i| match i % 8 {
@@ -140,9 +140,9 @@ pub(super) static WORKS: [Work; 11] = [
         },
         ..MIXED
     },
-    Work { name: "lazy-manifest", options: lazy, batch: ranges, ..MIXED },
-    Work { name: "unlogged", logged: |i| i % 3 != 1, ..MIXED },
-    Work {
+    Workload { name: "lazy-manifest", options: lazy, batch: ranges, ..MIXED },
+    Workload { name: "unlogged", logged: |i| i % 3 != 1, ..MIXED },
+    Workload {
         name: "names",
         batch: ranges,
         then: |i| match i % 10 {
@@ -154,7 +154,7 @@ pub(super) static WORKS: [Work; 11] = [
         },
         ..MIXED
     },
-    Work {
+    Workload {
         name: "recovery",
         options: changed,
         then: |i| match i % 12 {
@@ -167,8 +167,8 @@ pub(super) static WORKS: [Work; 11] = [
         ..MIXED
     },
     // The log starts new segments.
-    Work { name: "rotation", options: roomy, batch: wide, then: rarely, ..MIXED },
-    Work {
+    Workload { name: "rotation", options: roomy, batch: wide, then: rarely, ..MIXED },
+    Workload {
         name: "rotation-without-maps",
         capabilities: WITHOUT_MAPS,
         options: roomy,
@@ -177,7 +177,7 @@ pub(super) static WORKS: [Work; 11] = [
         ..MIXED
     },
     // Batches of two families with log records and without, edits of the manifest that nobody syncs, and reopening.
-    Work {
+    Workload {
         name: "lazy-unlogged",
         options: lazy,
         batch: pairs,
@@ -207,34 +207,34 @@ fn rarely(i: usize) -> Then {
 ///
 /// # Panics
 /// When there is none.
-pub(super) fn wanted(name: Option<&str>) -> Vec<&'static Work> {
-    let works: Vec<_> = WORKS.iter().filter(|work| name.is_none_or(|name| name == work.name)).collect();
+pub(super) fn wanted(name: Option<&str>) -> Vec<&'static Workload> {
+    let works: Vec<_> = WORKLOADS.iter().filter(|work| name.is_none_or(|name| name == work.name)).collect();
     assert!(!works.is_empty(), "no work {name:?}");
     works
 }
 
-impl Work {
+impl Workload {
     /// The disk that it starts with, and what the writer of that was told.
-    pub(super) fn disk(&self) -> (MemFs, Told) {
+    pub(super) fn disk(&self) -> (MemFs, Outcomes) {
         let fs = MemFs::with_capabilities(self.capabilities);
-        let mut told = Told::default();
+        let mut outcomes = Outcomes::default();
         if !self.recovers {
-            return (fs, told);
+            return (fs, outcomes);
         }
-        let before = Work { recovers: false, ..MIXED };
+        let before = Workload { recovers: false, ..MIXED };
         let engine = open(&fs, &before).expect("nothing fails yet");
         for i in 0..25 {
             let ops = vec![op(i + 100)];
             write(&engine, &ops, true).expect("nothing fails yet");
-            told.writes.push((ops, Fate::Logged));
+            outcomes.writes.push((ops, Outcome::Logged));
             match i {
                 6 => engine.flush_all().expect("nothing fails yet"),
                 18 => drop(engine.sync().expect("nothing fails yet")),
                 _ => continue,
             }
-            told.flushed();
+            outcomes.flushed();
         }
-        (fs.kill_clone(), told)
+        (fs.kill_clone(), outcomes)
     }
 
     /// Does it all; gives the database as it is at the end, unless it could not be opened again. `look` is called behind
@@ -243,8 +243,8 @@ impl Work {
         &self,
         fs: &V,
         engine: Db<V>,
-        told: &mut Told,
-        look: &mut dyn FnMut(&Db<V>, &Told),
+        outcomes: &mut Outcomes,
+        look: &mut dyn FnMut(&Db<V>, &Outcomes),
     ) -> Option<Db<V>> {
         let mut engine = engine;
         for i in 0..WRITES {
@@ -252,70 +252,70 @@ impl Work {
             let result = write(&engine, &ops, logged);
             if !matches!(result, Err(Error::ReadOnly(_) | Error::Closed)) {
                 let fate = match result {
-                    Err(_) => Fate::Failed,
-                    Ok(_) if logged => Fate::Logged,
-                    Ok(_) => Fate::Unlogged,
+                    Err(_) => Outcome::Failed,
+                    Ok(_) if logged => Outcome::Logged,
+                    Ok(_) => Outcome::Unlogged,
                 };
-                told.writes.push((ops, fate));
+                outcomes.writes.push((ops, fate));
             }
-            look(&engine, told);
+            look(&engine, outcomes);
             let then = (self.then)(i);
             if let Then::Reopen = then {
-                engine = self.reopen(fs, engine, i, told)?;
-                look(&engine, told);
+                engine = self.reopen(fs, engine, i, outcomes)?;
+                look(&engine, outcomes);
                 continue;
             }
-            match result.and_then(|_| follow(&engine, then, i, told)) {
+            match result.and_then(|_| follow(&engine, then, i, outcomes)) {
                 Ok(()) => {}
-                Err(error) => drop(told.error.get_or_insert((i, error))),
+                Err(error) => drop(outcomes.error.get_or_insert((i, error))),
             }
-            look(&engine, told);
+            look(&engine, outcomes);
         }
         Some(engine)
     }
 
     /// Closes, also after errors, and opens; `None` if it cannot be opened or must not be.
-    fn reopen<V: Vfs>(&self, fs: &V, engine: Db<V>, i: usize, told: &mut Told) -> Option<Db<V>> {
-        told.reopened = Some(i);
+    fn reopen<V: Vfs>(&self, fs: &V, engine: Db<V>, i: usize, outcomes: &mut Outcomes) -> Option<Db<V>> {
+        outcomes.reopened = Some(i);
         match engine.close() {
-            Ok(()) => told.flushed(),
-            Err(error) => drop(told.error.get_or_insert((i, error))),
+            Ok(()) => outcomes.flushed(),
+            Err(error) => drop(outcomes.error.get_or_insert((i, error))),
         }
         drop(engine);
-        if told.ends_with_error && told.error.is_some() {
+        if outcomes.ends_with_error && outcomes.error.is_some() {
             return None;
         }
         let engine = match open(fs, self) {
             Ok(engine) => engine,
             Err(error) => {
-                told.error.get_or_insert((i, error));
+                outcomes.error.get_or_insert((i, error));
                 return None;
             }
         };
-        if told.error.is_some() {
+        if outcomes.error.is_some() {
             match content(&engine) {
-                Ok(found) => told.starts_again(found),
-                Err(_) => told.is_vague = true,
+                Ok(found) => outcomes.starts_again(found),
+                Err(_) => outcomes.is_vague = true,
             }
         }
         Some(engine)
     }
 }
 
-fn follow<V: Vfs>(engine: &Db<V>, then: Then, i: usize, told: &mut Told) -> Result<()> {
+fn follow<V: Vfs>(engine: &Db<V>, then: Then, i: usize, outcomes: &mut Outcomes) -> Result<()> {
     match then {
         Then::Nothing | Then::Reopen => {}
         Then::Sync => {
             engine.sync()?;
-            told.synced = told.writes.len();
+            outcomes.synced = outcomes.writes.len();
         }
         Then::Flush => {
             engine.flush_all()?;
-            told.flushed();
+            outcomes.flushed();
         }
         Then::Everything => {
             engine.flush_all()?;
-            told.flushed();
+            outcomes.flushed();
             engine.run_all_work()?;
             while !engine.compact_range_step(CfId(0), None, None)? {}
             collect(engine)?;

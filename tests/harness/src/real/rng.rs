@@ -7,9 +7,9 @@ pub const fn mix(a: u64, b: u64) -> u64 {
 
 /// A seeded generator.
 #[derive(Debug, Clone)]
-pub struct Dice(u64);
+pub struct Rng(u64);
 
-impl Dice {
+impl Rng {
     /// Starts at `seed`.
     pub const fn new(seed: u64) -> Self {
         Self(mix(seed, 0x0d1c_e000))
