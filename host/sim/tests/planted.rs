@@ -1,7 +1,9 @@
-//! A net is measured by what it catches: every planted bug is found, and the same runs find nothing where nothing is planted.
+//! Mutation testing of the cluster's tests: every planted bug must be detected, and the same runs must pass without the
+//! bug.
 //!
-//! One test, for a plant is for the whole process. `NOKV_PLANTED=NAME` plants that one alone. To save time, the storms for a bug
-//! have just the parts that it needs. With `NOKV_SWARM=COUNT` they are the first ones of `campaigns cluster`.
+//! A planted bug affects the whole process, so this is a single test. `NOKV_PLANTED=NAME` selects one bug. To save
+//! time, the simulation runs for a bug enable only the parts that it needs. With `NOKV_SWARM=COUNT` they are the first
+//! runs of `campaigns cluster` instead.
 #![allow(missing_docs)]
 
 use std::panic::{catch_unwind, set_hook, take_hook};
@@ -14,10 +16,10 @@ use nokv_sim::simulation::{Failure, Plan};
 #[allow(dead_code, reason = "some are for no single bug")]
 mod cases;
 
-/// Storms that a bug may live through.
+/// Simulation runs that a bug may live through.
 const RUNS: u64 = 40;
 
-/// The scenario that is there for a bug; the others are for storms.
+/// The scenario that is there for a bug; the others are for simulation runs.
 const fn scenario_of(bug: Bug) -> Option<fn() -> cases::Outcome> {
     Some(match bug {
         Bug::TimeWithoutRound => cases::an_old_leader_hands_out_no_timestamps,
@@ -56,7 +58,7 @@ const fn scenario_of(bug: Bug) -> Option<fn() -> cases::Outcome> {
     })
 }
 
-/// What a storm needs to show a bug.
+/// What a simulation run needs to show a bug.
 const fn parts_for(bug: Bug) -> &'static [Part] {
     match bug {
         Bug::CommitsBelowReads | Bug::DeletesRemoveHistory => &[Keys, Delay, SlowSyncs],
@@ -94,7 +96,7 @@ fn found(bug: Bug) -> Option<String> {
     let Failure { plan, symptom, details } =
         (1..=swarm.unwrap_or(RUNS)).find_map(|seed| plan(seed).run().err())?;
     plant(None);
-    plan.run().is_ok().then(|| format!("storm {:<4} {symptom}: {details}", plan.seed))
+    plan.run().is_ok().then(|| format!("seed {:<5} {symptom}: {details}", plan.seed))
 }
 
 #[allow(clippy::disallowed_methods, reason = "the test is left in a real file")]

@@ -1,4 +1,4 @@
-//! The thinnest path: three stores agree on a write, and keep it.
+//! A minimal end-to-end test: three stores replicate a write and keep it across restarts.
 #![allow(missing_docs)]
 
 use nokv_proto::v1::refusal::Why;

@@ -1,4 +1,4 @@
-//! The binary as scripts and people call it: every command, every exit code, kill -9, two processes at once.
+//! End-to-end tests of the `nokv` program: every command, every exit code, `kill -9`, and two concurrent processes.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,5 +1,5 @@
-//! What helps people at the command line: an options file that works as it is, shell completion, the manual, and what
-//! commands say beside a Redis server.
+//! Usability of the command line: the generated options file, shell completion, the man page, and the messages of
+//! commands that run beside a Redis server.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};

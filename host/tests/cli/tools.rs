@@ -1,5 +1,5 @@
-//! The tools that watch a running process, and those that look at its files meanwhile: the binary against a process
-//! that serves metrics, and against a database that this process changes.
+//! Tests the monitoring and inspection commands against a process that serves metrics, and against a database that is
+//! being written.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,5 +1,5 @@
-//! `nokv wal append` against the published text of the walfs format: a reader written here from that text, byte by byte,
-//! which shares no code with the project, reads what the command wrote, also at instants at which it is stopped.
+//! Checks `nokv wal append` against the published walfs format. An independent reader, written from that specification,
+//! reads the command's output, also while the command is suspended.
 #![cfg(target_os = "linux")]
 
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
-//! Writers that note what was acknowledged, while nodes are killed.
+//! Kills nodes under write load, and checks that no acknowledged write is lost.
 //!
-//! `NOKV_KILLS=50 cargo test --release -p nokv --features cluster --test cluster -- --nocapture kills` does it for long, and
-//! prints how long writes were held up.
+//! `NOKV_KILLS=50 cargo test --release -p nokv --features cluster --test cluster -- --nocapture kills` runs longer, and
+//! prints how long writes were stalled.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};

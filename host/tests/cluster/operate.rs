@@ -1,4 +1,4 @@
-//! A day with a cluster of nodes that were started by hand: one joins, one leaves, one dies, and the data stays.
+//! Routine operations on manually started nodes: one joins, one is drained, one dies, and no data is lost.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};

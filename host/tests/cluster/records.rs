@@ -1,4 +1,4 @@
-//! The main job: a file goes in and comes out, whatever dies meanwhile.
+//! Imports a file into a cluster and exports it again while processes are killed.
 
 use std::fmt::Write as _;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The bounds of one caller's stream.
+//! Resource limits of one client's gRPC stream.
 
 use std::time::Duration;
 

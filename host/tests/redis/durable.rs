@@ -1,4 +1,4 @@
-//! With `appendfsync always` nothing that tells of a write leaves before the write is durable.
+//! With `appendfsync always`, nothing that reveals a write is sent before the write is durable.
 
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};

@@ -1,4 +1,4 @@
-//! The Redis server over sockets: limits, access, messages, the end.
+//! The Redis server over sockets: limits, access control, Pub/Sub and shutdown.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};

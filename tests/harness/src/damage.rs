@@ -1,10 +1,11 @@
-//! Rule 7: any damage to any byte of any file gives the right answer or an error; never a wrong value, never a missing
-//! key, never a panic. On a database that was closed, and on one whose process died, where the log behind the last
-//! durable record may end early.
+//! Corruption tests: after any corruption of any file, a read gives the right answer or an error, never a wrong value,
+//! a missing key or a panic. They run on a closed database and on a crashed one, whose log may end early after the last
+//! durable record.
 //!
-//! A case is one damage at one place, and its name says which: a slice takes some of the cases of a full run. A full run
-//! has every bit, cut, sector and pair of sectors of what is used, and of the first bytes of the zeros behind it. Of the
-//! zeros far behind it has one bit and one cut in each `ZEROS_STEP` bytes.
+//! A case is one corruption at one offset, and is named after both. A full run flips every bit, truncates at every
+//! offset, and corrupts every sector and pair of sectors, in the used part of a file and the first bytes of its zero
+//! padding. In the remaining padding it tries one bit flip and one truncation per `ZEROS_STEP` bytes. A slice runs a
+//! subset of these cases.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};

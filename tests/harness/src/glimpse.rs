@@ -1,9 +1,9 @@
-//! Reads in the middle of everything: before each insert into a memtable and before each changing call of the file
-//! system a reader looks at the whole database. It must see the steps up to the published seq, whole, and nothing of
-//! the step under way; and what it saw must survive the death of the process at that moment.
+//! Checks atomic visibility: a reader scans the whole database before each memtable insert and each mutating file
+//! system call. It must see all steps up to the published sequence number and nothing of the current step. All that it
+//! sees must survive a process kill at that moment.
 //!
-//! One thread: the index and the disk call the reader back, so every run is the same. No look while the value log
-//! writes: it makes its files under the lock that a read of a value takes.
+//! The index and the disk call the reader on the same thread, so every run is identical. There is no scan during value
+//! log writes, because the value log creates files under the lock that value reads take.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -1,6 +1,6 @@
-//! Suites that cross the crates of NoKV.
+//! Test suites that span several crates of NoKV.
 //!
-//! A build for the checker of schedules has the races alone: everything else needs threads of the system.
+//! A build for the `shuttle` schedule checker contains only the race tests, because all other suites need real threads.
 #![forbid(unsafe_code)]
 
 pub mod campaign;

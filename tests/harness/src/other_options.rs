@@ -1,6 +1,4 @@
-//! Another value than the default for every option, as it stands in TOML.
-//!
-//! Who may call it: the suites of options. All of them together are valid.
+//! A non-default value for every option, in TOML, for the options suites. The values are also valid in combination.
 
 /// Name and value of every option, in the order of the struct.
 pub const OTHER_VALUES: &[(&str, &str)] = &[

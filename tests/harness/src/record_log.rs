@@ -1,4 +1,4 @@
-//! Crash at every call of the record log: appends, both cuts, and starting again from nothing.
+//! Crash testing of the record log at every call: appends, truncation at both ends, and restarting from an empty log.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};

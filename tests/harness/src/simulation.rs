@@ -1,4 +1,4 @@
-//! Whole clusters in one thread each, with simulated disks, network and clocks, while everything goes wrong: [`nokv_sim`].
+//! The campaign of cluster simulation runs with fault injection. See [`nokv_sim`].
 
 use std::sync::{Mutex, PoisonError};
 
@@ -6,11 +6,11 @@ use nokv_sim::simulation::{Plan, Stats};
 
 use crate::campaign::{Scale, run_cases, say};
 
-/// Operations of each storm.
+/// Operations of each simulation run.
 const OPERATIONS: u64 = 2_000;
 const FOUND: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../host/sim/tests/scenarios/found.rs");
 
-/// Runs the storms of the first seeds, and prints what happened in them; gives their number.
+/// Runs the simulation runs of the first seeds, and prints what happened in them; gives their number.
 ///
 /// # Panics
 /// When something does not hold in one. It is shrunk first, and left as a test.

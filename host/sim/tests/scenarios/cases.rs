@@ -1,4 +1,5 @@
-//! What goes wrong in clusters of this kind, one sequence of events each. Storms seldom meet them.
+//! Scripted scenarios for known failure modes of Raft and Percolator systems, which random simulation runs seldom
+//! reach.
 
 use std::time::Duration;
 

@@ -1,6 +1,8 @@
-//! Storms that once failed, named by their symptoms. `campaigns cluster` appends them.
+//! Regression seeds: simulation runs that once failed, named after their symptoms. `campaigns cluster` appends new
+//! ones.
 //!
-//! A change of the cluster's timing makes another run of the same plan. So a fault that is understood also gets a scenario.
+//! Any change of the cluster's timing makes the same plan run differently, so a bug that is understood also gets a
+//! scripted scenario.
 
 use nokv_sim::simulation::Part::{self, *};
 use nokv_sim::simulation::Plan;

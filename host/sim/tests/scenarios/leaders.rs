@@ -1,4 +1,4 @@
-//! Scenarios of what a leader has to wait for.
+//! Scenarios in which a leader must wait before it serves a request.
 
 use nokv_proto::v1::MoveReplica;
 

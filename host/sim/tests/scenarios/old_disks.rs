@@ -1,4 +1,5 @@
-//! A store comes back with less than it had, at the worst moment: it is the only one left that had a write.
+//! Scenarios in which a store restarts with lost or stale data while it is the only remaining replica of an
+//! acknowledged write.
 
 use nokv_client::ClusterOptions;
 use nokv_db::core::vfs::{OpenMode, Vfs, VfsFile};

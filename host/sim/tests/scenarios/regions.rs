@@ -1,4 +1,4 @@
-//! Scenarios of merges, removed outcomes and reads at followers.
+//! Scenarios for region merges, garbage-collected transaction status records and follower reads.
 
 use nokv_client::ClusterError;
 use nokv_db::CfId;

@@ -1,4 +1,4 @@
-//! Scenarios of what a snapshot brings, and what it leaves.
+//! Scenarios for Raft snapshots: the rows that they must transfer, and the rows and files that they must remove.
 
 use nokv_raftstore::snapshot::Receive;
 

@@ -1,4 +1,4 @@
-//! Expiry against true time, and what a commit owes to the keys that it read.
+//! Scenarios that check key expiry against true time, and commits that depend on keys that they read.
 
 use nokv_client::{Cluster, ClusterError, unix_ms};
 use nokv_proto::v1::MutationKind;

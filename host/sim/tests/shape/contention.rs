@@ -1,4 +1,4 @@
-//! Transactions that want the same key. Prints the figures of the manual.
+//! Transactions that contend for one key. Prints contention figures.
 
 use futures_util::future::try_join_all;
 use nokv_client::NextStep;

@@ -1,4 +1,4 @@
-//! Stores that name each other form one cluster, and members start from their disks alone.
+//! Cluster bootstrap: stores that list each other form one cluster, and members restart from their disks alone.
 
 use std::sync::{Arc, Mutex};
 

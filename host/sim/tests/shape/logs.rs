@@ -1,4 +1,4 @@
-//! Entries stay in memory only while a member lacks them.
+//! Raft log entries stay in memory only while some replica still needs them.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The number of voters is odd at rest, while a cluster grows and shrinks.
+//! A region settles on an odd number of voters as the cluster grows and shrinks.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! From an embedded database to a cluster, and back.
+//! Promotion of an embedded database to a cluster, and export in the other direction.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};

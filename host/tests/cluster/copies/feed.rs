@@ -1,4 +1,4 @@
-//! The change feed against what its writers were told.
+//! Checks the change feed against the writes that were acknowledged.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Positions and timestamps of one cluster, given to another one.
+//! Using one cluster's feed positions and timestamps on another cluster, such as a restored one.
 
 use nokv::cluster::backup::Backups;
 use nokv_client::{ClusterError, Net, Position, Span, put};

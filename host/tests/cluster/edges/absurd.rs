@@ -1,4 +1,4 @@
-//! Messages that are well formed and make no sense, and the same with bytes changed.
+//! Well-formed messages with invalid contents, and mutations of their bytes.
 
 use std::collections::{BTreeSet, HashSet};
 use std::net::TcpListener;

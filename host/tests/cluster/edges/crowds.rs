@@ -1,4 +1,4 @@
-//! More connections and streams than a node takes.
+//! Opens more connections and streams than a node's limits allow.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

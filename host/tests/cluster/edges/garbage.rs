@@ -1,4 +1,4 @@
-//! Random, changed and endless bytes on the sockets of a node and a gateway.
+//! Sends random, mutated and endless byte streams to a node and a Redis gateway.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};

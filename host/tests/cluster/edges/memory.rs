@@ -1,4 +1,5 @@
-//! Messages that are too long, swell or never end; callers that do not read; and honest heavy load.
+//! Memory limits: messages that are oversized, expand when decoded or never end; clients that do not read; and heavy
+//! valid load.
 
 use std::time::Duration;
 

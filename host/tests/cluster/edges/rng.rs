@@ -1,4 +1,4 @@
-//! Seeded input.
+//! A seeded generator of random input.
 
 use nokv_proto::Bytes;
 

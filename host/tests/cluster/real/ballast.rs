@@ -1,4 +1,5 @@
-//! A fixed set of large values, overwritten all the time. They give snapshots, compaction and the value log work.
+//! Background load: keeps overwriting a fixed set of large values, to exercise Raft snapshots, compaction and the value
+//! log.
 
 use nokv::cluster::ReadFrom;
 use nokv_sim::Rng;

@@ -1,4 +1,4 @@
-//! The faults of a round: how each is drawn, made and healed, and what shows that it took effect.
+//! The faults of a round: how each is chosen, injected and repaired, and how its effect is confirmed.
 
 use std::fs::{self, File};
 

@@ -1,6 +1,7 @@
-//! Five stores and two Redis gateways under real faults, judged by what their clients saw. See `tests/README.md`.
+//! Five stores and two Redis gateways under real faults, with consistency checks of the client histories. See
+//! `tests/README.md`.
 //!
-//! Who may call it: `.ci/campaigns real soak`, as root.
+//! Run by `.ci/campaigns real soak`, as root.
 
 mod ballast;
 mod clients;

@@ -1,4 +1,4 @@
-//! Asks for splits, merges and moves, and counts those that it then sees, the cluster's own included.
+//! Requests splits, merges and replica moves, and counts those that happen, including automatic ones.
 
 use std::collections::BTreeMap;
 

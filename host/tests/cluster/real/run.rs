@@ -1,4 +1,5 @@
-//! A run is rounds on one cluster. A round is load under faults, then the proof of progress, then the verdict.
+//! A run is a series of rounds on one cluster. Each round has load under faults, a liveness check and a consistency
+//! check.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};

@@ -1,4 +1,4 @@
-//! Elements and expiries lie with their keys.
+//! Co-location: collection elements and expiries are stored next to their Redis keys.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Commands give the same replies wherever they run, and take effect once.
+//! Redis commands give the same replies at a leader and in a transaction, and take effect exactly once.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};

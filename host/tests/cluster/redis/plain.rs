@@ -1,4 +1,4 @@
-//! Redis keys as programs for plain keys see and change them.
+//! Reading and overwriting Redis keys through the plain key-value interfaces.
 
 use nokv::{CoreApi, IterOptions};
 use nokv_client::{Mutation, put, unix_ms};

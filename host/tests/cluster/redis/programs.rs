@@ -1,4 +1,4 @@
-//! Programs as a store gets them: repeated, late, and malformed.
+//! Coprocessor requests that reach a store twice, late or malformed.
 
 use nokv_client::{Bytes, Net};
 use nokv_proto::Message;

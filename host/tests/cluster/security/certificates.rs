@@ -1,4 +1,4 @@
-//! Who gets a connection, and how certificates change.
+//! Which TLS connections are accepted, and how certificates are rotated.
 
 use std::io::{BufRead, BufReader, Read};
 use std::net::TcpStream;

@@ -1,4 +1,4 @@
-//! What a token may do.
+//! Enforcement of the permissions of access tokens.
 
 use nokv::cluster::tokens;
 use nokv_client::{Net, Span};

@@ -1,4 +1,4 @@
-//! Backups in a storm. After it, each is restored into a new cluster, and judged by what that holds.
+//! Takes backups during a simulation run. Afterwards, each is restored into a new cluster and its contents are checked.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -129,7 +129,7 @@ impl WorkloadState {
         }
     }
 
-    /// Takes backups until the storm is over, and one after it. The second is an incremental one.
+    /// Takes backups until fault injection has ended, and one after it. The second is an incremental one.
     pub async fn back_up(self: &Arc<Self>) {
         loop {
             let rages = self.rest(1_500).await;

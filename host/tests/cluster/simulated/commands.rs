@@ -28,7 +28,7 @@ pub const KINDS: [Kind; 6] =
     [Kind::Strings, Kind::Lists, Kind::Increments, Kind::Watches, Kind::Transfers, Kind::Expiries];
 
 impl WorkloadState {
-    /// One client, until the storm is over.
+    /// One client, until fault injection has ended.
     pub async fn use_redis(&self, kinds: &[Kind], pause_ms: u64) {
         while self.rest(pause_ms).await {
             let kind = kinds[self.history.lock().answered / PHASE % kinds.len()];

@@ -1,4 +1,5 @@
-//! Storms that once failed, named by their symptoms. `.ci/campaigns gateways` appends them.
+//! Regression seeds: simulation runs that once failed, named after their symptoms. `.ci/campaigns gateways` appends new
+//! ones.
 
 use nokv_sim::simulation::Part::{self, *};
 use nokv_sim::simulation::Plan;

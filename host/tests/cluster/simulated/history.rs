@@ -1,4 +1,4 @@
-//! What the Redis clients of a storm did and saw, and its verdict.
+//! The history of the Redis clients in a simulation run, and its consistency checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ pub struct Counter {
     given: BTreeSet<u64>,
     /// Increments with an unknown outcome.
     open: u64,
-    /// Its value after the storm.
+    /// Its value after the simulation run.
     pub last: u64,
 }
 

@@ -1,4 +1,5 @@
-//! The real Redis gateways and backups in the simulator's storms. See tests/README.md.
+//! Runs the production Redis gateway and backup code in the cluster simulator, under fault injection. See
+//! `tests/README.md`.
 
 mod backups;
 mod commands;
@@ -52,7 +53,7 @@ impl HealthyCluster {
     }
 }
 
-/// A storm with the kinds of commands that its seed draws.
+/// A simulation run with the kinds of commands that its seed draws.
 fn run(plan: &Plan) -> Result<Report, Failure> {
     let (mut rng, mut kinds) = (Rng::new(plan.seed.rotate_left(32)), Vec::new());
     while kinds.is_empty() {
@@ -61,7 +62,7 @@ fn run(plan: &Plan) -> Result<Report, Failure> {
     workload::run(plan, &kinds)
 }
 
-/// Runs the storms of all seeds, prints those that fail and the tally of the others, and leaves a test of the first failure.
+/// Runs the simulation runs of all seeds, prints those that fail and the statistics of the others, and leaves a test of the first failure.
 fn simulate_all(seeds: impl Iterator<Item = u64> + Send, operations: u64) -> Stats {
     let (seeds, stats, failed) = (Mutex::new(seeds), Mutex::new(Stats::default()), Mutex::new(Vec::new()));
     let work = || {

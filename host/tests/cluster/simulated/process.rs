@@ -1,7 +1,7 @@
-//! A simulated process: code that blocks, in the simulator's one thread.
+//! A simulated process: runs blocking code in the simulator's single thread.
 //!
-//! 1. The code has a stack of its own. Where it would block, the simulator goes on instead.
-//! 2. A dead process sends nothing more, and all its jobs end. What it has sent may still arrive.
+//! 1. The code runs as a coroutine with its own stack, and yields to the simulator where it would block.
+//! 2. A dead process sends nothing more, and all its tasks end. Messages that it has already sent may still arrive.
 
 use std::future::{pending, poll_fn};
 use std::panic::resume_unwind;

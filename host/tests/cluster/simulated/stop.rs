@@ -1,4 +1,4 @@
-//! A gateway that stops in order.
+//! Graceful shutdown of a Redis gateway.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The guests of a storm: who runs, and in which order they end.
+//! The Redis and backup workload of a simulation run: its tasks, and the order in which they stop.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub fn key(name: &str) -> Bytes {
     format!("\x01{name}").into()
 }
 
-/// Runs a storm with gateways and backups.
+/// Runs a simulation run with gateways and backups.
 pub fn run(plan: &Plan, kinds: &[Kind]) -> Result<Report, Failure> {
     let workload = RedisWorkload { archive: Arc::new(Archive::new()), kinds: kinds.to_vec() };
     let report = plan.run_with(&workload)?;
@@ -81,7 +81,7 @@ impl WorkloadState {
         self.context.net.random() % bound
     }
 
-    /// Pauses for less than `ms`. False when the storm is over.
+    /// Pauses for less than `ms`. False when fault injection has ended.
     pub async fn rest(&self, ms: u64) -> bool {
         self.context.net.sleep(self.below(ms)).await;
         !self.context.is_over()
@@ -146,7 +146,7 @@ impl WorkloadState {
         }
     }
 
-    /// Cuts at stored rows: between keys, inside lists, among hints. The storm's operator merges and moves the regions.
+    /// Cuts at stored rows: between keys, inside lists, among expiry index entries. The simulation run's operator merges and moves the regions.
     async fn split(&self) {
         let mut pause_ms = 300;
         while self.rest(pause_ms).await {
@@ -161,7 +161,7 @@ impl WorkloadState {
         }
     }
 
-    /// Dead gateways leave locks until the history ends, or somebody meets them. The storm's last scans meet most, but
+    /// Dead gateways leave locks until the history ends, or somebody meets them. The simulation run's last scans meet most, but
     /// only a writer meets that of a key that was just read.
     async fn remove_locks(&self) -> nokv_client::Result<()> {
         self.context.net.sleep(options().lock_ms).await;

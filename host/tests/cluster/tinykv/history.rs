@@ -1,4 +1,4 @@
-//! Timestamps from the past.
+//! NoKV 0.7 requests with old timestamps.
 
 use std::time::Duration;
 

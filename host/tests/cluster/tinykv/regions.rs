@@ -1,4 +1,4 @@
-//! What clients are told of regions, and how they find the leader.
+//! The region descriptors that NoKV 0.7 clients receive, and how these clients find the leader.
 
 use nokv_proto::pb::{
     Context, GetRequest, KvBatchGetRequest, KvGetRequest, KvScanRequest, RegionEpoch, RegionError,

@@ -1,4 +1,4 @@
-//! Nodes in this process, and a client with the rules of the one of NoKV 0.7.
+//! In-process nodes, and a client that behaves like that of NoKV 0.7.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Drives an engine on one thread, step by step, and keeps the oracle's books.
+//! Drives an engine step by step on one thread, and records each step in the oracle.
 
 use std::sync::Arc;
 

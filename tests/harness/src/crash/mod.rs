@@ -1,5 +1,5 @@
-//! Crash at every call: a workload on a simulated disk, an image of that disk before each changing call, and what
-//! must hold of each image.
+//! Crash testing: runs a workload on a simulated disk, takes a crash image before every mutating file system call, and
+//! verifies recovery from each image.
 //!
 //! One thread runs the workload; two check images. Everything is deterministic: the same seed gives the same calls
 //! and images. A failing image prints how to run just that one, its name being

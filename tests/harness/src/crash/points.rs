@@ -1,13 +1,14 @@
-//! Kill points: histories that live in the log, and the death of the process before every changing call of each.
+//! Kill points: runs histories whose data is mostly still in the WAL, and simulates a crash before every mutating call.
 //!
-//! A history is drawn from its seed: small batches, groups, batches over several segments, batches without a log record,
-//! typed records alone and with a batch, syncs, flushes, deaths and clean closes, on one of four disks. Before every
-//! call, stores to a map among them, the files are looked at twice: as a death leaves them, and as one power cut may. What
-//! is not looked at here in every image (going on, other power cuts, files that nothing names) the campaign `crash` looks at.
+//! A seed generates the history: small batches, group commits, batches that span segments, unlogged batches, typed
+//! records with and without a batch, syncs, flushes, kills and clean closes, on one of four disk types. Before every
+//! call, including stores to a memory map, two images are checked: one after a process kill and one after a power
+//! failure. The campaign `crash` covers what is not checked here for every image (writes after recovery, other power
+//! failures, orphaned files).
 //!
-//! Who may call it: the list of campaigns, and the test of the trace. Invariants
-//! 1. A history depends on its seed and length alone: the same two give the same calls with the same arguments.
-//! 2. A point is a moment of one history: none is counted twice.
+//! Invariants:
+//! 1. A history depends only on its seed and length: equal inputs give the same calls with the same arguments.
+//! 2. A kill point is one moment of one history, and is never counted twice.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -49,7 +50,7 @@ struct Records {
     synced: usize,
 }
 
-/// The books of typed records, shared with those who judge.
+/// The books of typed records, shared with those who check.
 #[derive(Debug, Clone, Default)]
 pub struct SharedRecords(Arc<Mutex<Records>>);
 
@@ -282,7 +283,7 @@ impl Records {
     }
 }
 
-/// Runs a history and judges its points; gives their number, and how many of them stand before a store to a map.
+/// Runs a history and checks its points; gives their number, and how many of them stand before a store to a map.
 fn points(seed: u64, steps: u64) -> (u64, u64) {
     /// Also after a panic: the hook owns the file system that owns the hook.
     struct End(MemFs);

@@ -1,4 +1,4 @@
-//! Every workload, on one disk after another.
+//! Runs every crash workload on every type of simulated disk.
 
 use nokv_core::engine::EngineOptions;
 use nokv_core::vfs::Capabilities;

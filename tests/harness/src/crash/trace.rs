@@ -1,7 +1,5 @@
-//! A file system that hashes every call made on it, with arguments, bytes and answers: two runs with the same hash did
-//! the same, call by call.
-//!
-//! Who may call it: the test that a workload's seed alone decides its calls.
+//! A file system wrapper that hashes every call with its arguments, data and result. Equal hashes show that two runs
+//! made the same calls, which tests that a workload is deterministic.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex, PoisonError};

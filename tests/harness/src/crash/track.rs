@@ -1,7 +1,7 @@
-//! What a workload did, in commit order: the oracle that images are compared with.
+//! The oracle that crash images are compared with: a workload's writes in commit order.
 //!
-//! A *step* is what is whole or absent: a batch, or a bulk ingest. A step is registered before the engine is told,
-//! and acknowledged after; an image taken in between may hold it or not.
+//! A *step* is an atomic unit: a batch or a bulk ingest. It is registered before the engine call and acknowledged after
+//! it. An image taken in between may or may not contain the step.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,4 +1,4 @@
-//! What must hold of an image.
+//! Recovers a crash image and checks it against the oracle.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The workloads: each goes through one part of the engine, with little data.
+//! The crash workloads. Each exercises one part of the engine with little data.
 
 use nokv_core::MemIndex;
 use nokv_core::vfs::Vfs;

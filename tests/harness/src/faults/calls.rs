@@ -1,4 +1,4 @@
-//! The Nth call fails, once or from then on, in each way that a call can.
+//! Fails the Nth file system call, once or permanently, with each possible error.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

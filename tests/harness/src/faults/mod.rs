@@ -1,12 +1,14 @@
-//! Calls that fail, disks that are full, syncs that lie: each at every place of every work, recovery included.
+//! I/O fault injection: failing calls, full disks and syncs that lose data, at every call of every workload, including
+//! recovery.
 //!
-//! What must hold: nothing that a sync acknowledged is lost, nothing panics, a full disk is clean and passes, any other
-//! failed write or sync closes the database to writes, reads go on and are right: an error perhaps, never a wrong answer.
-//! It is looked at as soon as the fault was met, when what only the log holds is still in the log alone, and at the end.
+//! No synced write may be lost, and nothing may panic. A full disk is a clean, recoverable error. Any other failed
+//! write or sync closes the database to writes. Reads continue, and may fail but never return wrong data. This is
+//! checked right after the fault, while unflushed data is still only in the WAL, and again at the end.
 //!
-//! - `works` are the works; `outcomes` is what their writer was told, and which contents that allows;
-//! - `calls` fails the Nth call, `space` takes the space away at the Nth call, `syncs` fails the Nth sync in each way
-//!   that systems know.
+//! - `workloads` has the workloads; `outcomes` records the result of each write, and derives the allowed database
+//!   contents.
+//! - `calls` fails the Nth call, `space` fills the disk at the Nth call, and `syncs` fails the Nth sync in each way
+//!   that operating systems do.
 
 pub mod calls;
 mod outcomes;

@@ -1,4 +1,4 @@
-//! What a writer was told, and which contents that allows.
+//! Records the result of each write, and derives the database contents that these results allow.
 
 use std::collections::BTreeMap;
 use std::fmt;

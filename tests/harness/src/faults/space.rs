@@ -1,4 +1,4 @@
-//! The disk is full from the Nth call on: for good, for a while, or from the start at some size. Then there is space
+//! Fills the disk at the Nth call, permanently or temporarily, or limits its size from the start. Space is then freed
 //! again.
 
 use nokv_vfs_mem::MemFs;

@@ -1,5 +1,5 @@
-//! The Nth sync fails in each of the ways that systems know. The process that saw it ends; the next one finds what the
-//! cache shows, or what a power cut left.
+//! Fails the Nth sync in each way that operating systems do. The process then exits, and the next one sees either the
+//! page cache or the state after a power failure.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,4 +1,5 @@
-//! The works: forty writes each, with everything that a database does between them. They go on after errors.
+//! The fault injection workloads: forty writes each, with all kinds of background work in between. They continue after
+//! errors.
 
 use nokv_core::engine::{EngineOptions, GcStep};
 use nokv_core::error::{Error, Result};

@@ -1,5 +1,5 @@
-//! A file system and a memtable index that are written against the public interface only, as a user would write
-//! them: what they need and cannot get is a fault of the seams.
+//! A file system and a memtable index written only against the public API, as a user would write them. They test that
+//! the extension points are sufficient.
 
 mod index;
 mod map_fs;

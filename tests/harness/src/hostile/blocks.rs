@@ -1,4 +1,4 @@
-//! The decoders of a table's parts.
+//! Fuzz targets for the decoders of table blocks.
 
 use nokv_core::formats::block::{
     BlockBuilder, BlockRef, HEADER_BYTES, Layout, TRAILER_BYTES, common_prefix, split_raw_len, unseal,

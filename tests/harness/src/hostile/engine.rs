@@ -1,4 +1,4 @@
-//! A whole database directory: opened, read, written to, repaired.
+//! Fuzz targets that open, read, write and repair a whole database directory.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
-//! Puts every checksum of damaged bytes right, so that what stands behind it is decoded.
+//! Recomputes the checksums of mutated input, so that fuzzing reaches the decoders behind them.
 //!
-//! Who may call it: the targets and the seeds. Nothing here judges: bytes that cannot be walked are left as they are.
+//! This module checks nothing: bytes that cannot be parsed are left unchanged.
 
 use nokv_core::formats::block::TRAILER_BYTES;
 use nokv_core::formats::crc::{crc32c, extend};

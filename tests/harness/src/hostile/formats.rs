@@ -1,4 +1,4 @@
-//! The decoders of `nokv-formats` but for those of tables.
+//! Fuzz targets for the decoders of `nokv-formats`, except those of tables.
 
 use nokv_core::formats::batch::Ops;
 use nokv_core::formats::bytes::Reader;

@@ -1,4 +1,4 @@
-//! Directories of logs and manifests: opened, read, appended to, cut.
+//! Fuzz targets that open, read, append to and truncate logs and manifests.
 
 use nokv_core::formats::current::CleanClose;
 use nokv_core::formats::journal::{Entry, Op};

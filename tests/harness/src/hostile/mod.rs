@@ -1,14 +1,14 @@
-//! Hostile bytes: a function for each decoder that takes any bytes whatever, and what runs them.
+//! Fuzz targets: for each decoder, a function that accepts arbitrary bytes.
 //!
-//! Who may call it: the fuzz targets of `tests/fuzz`, which are one line each; the campaign `hostile` and the suite of that
-//! name, which replay the kept corpus and mutate it on any toolchain.
+//! The one-line targets in `tests/fuzz` call them. So do the campaign and the suite `hostile`, which replay and mutate
+//! the stored corpus on any toolchain.
 //!
-//! A target
-//! 1. never panics, never hangs, and holds no more memory than its bound: an error is an answer.
-//! 2. takes what it is given twice where the format has checksums: as it is, and with every checksum put right
-//!    ([`fixup`]), since a mutated byte would otherwise never get past the first one.
-//! 3. checks round trips: what decodes encodes to the bytes it came from, and what was encoded decodes to what it was.
-//! 4. is a function of its input alone: no time, no randomness, no file outside of memory.
+//! A target:
+//! 1. Never panics, hangs or exceeds its memory bound. Returning an error is allowed.
+//! 2. Runs twice if the format has checksums: on the input as it is, and with recomputed checksums ([`fixup`]).
+//!    Otherwise a mutated byte would never get past the first checksum.
+//! 3. Checks round trips, from bytes to value to bytes and from value to bytes to value.
+//! 4. Depends only on its input: no clock, no randomness and no real files.
 
 pub mod blocks;
 pub mod corpus;

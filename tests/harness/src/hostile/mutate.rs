@@ -1,4 +1,4 @@
-//! Changes bytes the way damage and malice do: bits, lengths that lie, cuts, splices.
+//! Mutates fuzz inputs: bit flips, wrong length fields, truncations and splices.
 //!
 //! The same seed gives the same bytes on every machine.
 

@@ -1,6 +1,6 @@
-//! Inputs to start from: real files, made by the engine as it is, and their parts.
+//! The seed corpus: real files written by the current engine, and their parts.
 //!
-//! The same code gives the same bytes: nothing here draws a number or asks a clock.
+//! The seeds are deterministic: nothing here uses random numbers or a clock.
 
 use std::sync::{Arc, OnceLock};
 

@@ -1,4 +1,4 @@
-//! Whole table files: opened, read every way, verified, ingested.
+//! Fuzz targets that open, read, verify and ingest whole table files.
 
 use std::ops::ControlFlow;
 use std::sync::{Arc, OnceLock};

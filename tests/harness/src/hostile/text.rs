@@ -1,4 +1,4 @@
-//! Text from users: options, and records to import.
+//! Fuzz targets for text input: options files and records to import.
 
 use nokv::Options;
 #[cfg(feature = "cli")]

@@ -1,4 +1,4 @@
-//! Law suites: what every implementation of a seam must do, run by each of them.
+//! Conformance suites ("laws") that every implementation of an extension trait must pass.
 
 pub mod index;
 pub mod vfs;

@@ -1,4 +1,4 @@
-//! The model: for each key the list of all operations, and reads that judge every one of them.
+//! The reference model: keeps all operations of each key, and answers a read by examining every one of them.
 //!
 //! An entry is visible at (seq S, time T) when it is a put with seq <= S, not expired at T, and no operation with a
 //! higher seq, up to S, hides it: one of the same version; a delete, or a put that has expired at T, of the same or
@@ -56,7 +56,7 @@ impl Put {
 pub struct Read {
     /// It sees operations up to here.
     pub seq: Seq,
-    /// It judges expiry at this time.
+    /// It checks expiry at this time.
     pub now_ms: u64,
 }
 

@@ -1,4 +1,4 @@
-//! What a run came to: a run that never compacted would agree about nothing.
+//! Coverage counters of a model run. A run that never flushed or compacted would prove little.
 
 use nokv::{Db, MemIndex, Vfs};
 

@@ -1,9 +1,8 @@
-//! The planted bugs of `nokv_core::planted`, each with the campaign that must find it and how many cases that
-//! campaign has for it.
+//! Mutation testing: maps each planted bug of `nokv_core::planted` to the test campaign that must detect it, and to a
+//! budget of cases.
 //!
-//! Who may call it: the test `planted`. A probe is the ordinary code of a campaign, cut to the narrowest run that must
-//! find the bug; it knows nothing of what is planted. Its budget is the number of its cases: what it did not find in
-//! those has escaped.
+//! The test `planted` uses this list. A probe is a campaign's ordinary code, narrowed to the smallest run that must
+//! detect the bug, and does not know which bug is planted. A bug that is not detected within the budget has escaped.
 
 use nokv::{BuiltinIndex, MemTableEngine};
 use nokv_core::planted::Bug;

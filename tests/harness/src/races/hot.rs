@@ -1,4 +1,4 @@
-//! Rings of hot keys: entering, competing for places, limits, removal and decay.
+//! Races in the hot key rings: insertion, contention for slots, limits, removal and decay.
 
 use std::sync::Arc;
 

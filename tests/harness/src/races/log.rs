@@ -1,4 +1,4 @@
-//! The general log: readers while somebody appends, cuts its end off, and cleans its start.
+//! Races in the general log: reads during appends, suffix truncation and prefix removal.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! The ring that makes batches visible in commit order, alone: its steps are few, so many schedules go deep.
+//! Races in the ring that publishes batches in commit order. It is tested alone, so that schedules can explore it
+//! deeply.
 
 use std::sync::Arc;
 

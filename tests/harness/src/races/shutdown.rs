@@ -1,4 +1,4 @@
-//! Closing, beside everything else.
+//! Races between closing the database and all other operations.
 
 use nokv::{CfId, Db, Error, IterOptions};
 use nokv_core::sync::model::thread::yield_now;

@@ -1,6 +1,7 @@
-//! One database under process after process: each is stopped at random moments, for an image each time, and killed in the end.
+//! Runs a series of processes on one database. Each is suspended at random moments to copy a crash image, and is
+//! finally killed.
 //!
-//! Two threads check images. The child stands still while they are behind, so that most of the time goes into checks.
+//! Two threads check the images. The child stays suspended while they lag, so that most of the time is spent on checks.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};

@@ -1,4 +1,4 @@
-//! The process that is stopped and killed: it runs a workload until that happens.
+//! The child process, which runs a workload until it is killed.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! A directory in memory, and places for directories.
+//! In-memory copies of directories, and temporary directories.
 
 use std::fs;
 use std::io::Result;

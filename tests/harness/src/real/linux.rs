@@ -1,4 +1,4 @@
-//! The campaigns, and the child's way in.
+//! The test campaigns that use real processes on Linux, and the entry point of the child process.
 
 use std::path::PathBuf;
 use std::process::ExitCode;

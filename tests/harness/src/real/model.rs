@@ -1,7 +1,7 @@
-//! What a database must answer after its process died, and how that is written down beside an image that fails.
+//! The expected contents of a database after a crash, and their text form, which is saved beside a failing image.
 //!
-//! Shared keys have the last writer by seq; private ones the last by step. Either order may be applied in any sequence,
-//! so that the steps of several threads need not be sorted.
+//! The last write wins: by sequence number for shared keys, and by step number for private keys. Writes may be applied
+//! to the model in any order, so the steps of several threads need not be sorted.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;

@@ -1,4 +1,5 @@
-//! Options drawn from a seed: small ones, so that everything happens with little data, and others at each open.
+//! Random options from a seed. Sizes are small, so that little data triggers all background work. Each open uses
+//! different options.
 
 use std::path::Path;
 use std::time::Duration;

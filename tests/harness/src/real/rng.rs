@@ -1,4 +1,4 @@
-//! Seeded numbers: the same seed gives the same workload, options and moments.
+//! A seeded random number generator. Equal seeds give the same workload, options and kill times.
 
 /// A number made of two.
 pub const fn mix(a: u64, b: u64) -> u64 {

@@ -1,4 +1,4 @@
-//! What must hold of the files that a killed process left: opens them and compares what is there with the model.
+//! Opens the files that a killed process left, and compares their contents with the model.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! One random stream to both servers; the replies must agree.
+//! Differential testing: sends one random command stream to real Redis and to NoKV, and compares the replies.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,4 @@
-//! The Redis server: beside a real one with the same commands, and killed under load.
+//! Tests of the Redis server: differential tests against real Redis, and kills under load.
 
 pub mod compare;
 #[cfg(target_os = "linux")]

@@ -1,4 +1,5 @@
-//! Clients of three kinds behind one interface. They share their keys, so each is judged by what the others see.
+//! Three kinds of clients behind one interface. They share their keys, so each kind's writes are checked by the others'
+//! reads.
 
 mod grpc;
 mod redis;

@@ -1,4 +1,4 @@
-//! The Rust client. Its errors are taken at their word: what they call unwritten must never be read.
+//! The Rust client. If its error says that a write had no effect, no read may return that write.
 
 use nokv::cluster::{Client, ClusterError, ClusterOptions, ReadFrom};
 use nokv_client::{NextStep, delete, put};

@@ -1,4 +1,4 @@
-//! The laws of steps over deleted keys: what they leave out, nobody misses.
+//! Conformance tests for cursor moves that skip deleted keys: they must never skip a visible entry.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

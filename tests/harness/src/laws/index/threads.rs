@@ -1,4 +1,4 @@
-//! The laws of an index that threads share.
+//! Conformance tests for a memtable index under concurrent access.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
