@@ -57,7 +57,7 @@ fn a_death_before_any_call_of_a_history_of_the_log_loses_nothing() {
 /// Every call with its arguments, of a history of this seed.
 fn trace_of(seed: u64) -> (u64, u64) {
     let fs = TracedFs::new(MemFs::with_capabilities(points::capabilities(seed)));
-    points::history(fs.clone(), seed, 60, Track::new(), points::Book::default());
+    points::history(fs.clone(), seed, 60, Track::new(), points::SharedRecords::default());
     fs.trace()
 }
 
