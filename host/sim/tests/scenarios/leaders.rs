@@ -15,7 +15,7 @@ pub fn a_read_waits_for_a_write_below_its_timestamp() -> Outcome {
     expect(&value(lab.read(leader, at))?, "1")
 }
 
-/// A leader dies before its followers know that a write is committed. The next one must not judge conflicts without it.
+/// A leader dies before its followers know that a write is committed. The next one must not check for conflicts without it.
 pub fn a_new_leader_applies_before_it_evaluates() -> Outcome {
     let mut lab = Lab::new();
     let (first, second, old) = (lab.times(2), lab.times(2), lab.leader(DATA));

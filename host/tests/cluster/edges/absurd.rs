@@ -15,7 +15,7 @@ use super::raw::{CALLS, RAFT, Raw, SNAPSHOT, TRANSFER, framed};
 use super::rng::{Rng, rounds};
 use super::{Site, run};
 
-/// A message whose named fields come from these methods of the dice, or from these expressions.
+/// A message whose named fields come from these methods of the RNG, or from these expressions.
 macro_rules! make {
     ($d:ident, $kind:ty: $($field:ident $how:ident),* $(; $($other:ident = $value:expr),*)?) => {{
         let mut message = <$kind>::default();
