@@ -7,26 +7,26 @@ pub struct RegionPeer {
     #[prost(uint64, tag = "2")]
     pub peer_id: u64,
 }
-/// A range of keys. An empty start is the first key; an empty end means: to the last key. The first peer leads, as far as is known.
+/// A region descriptor. An empty start or end key means unbounded. The first peer is the last known leader.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RegionMeta {
     #[prost(uint64, tag = "1")]
     pub id: u64,
     #[prost(bytes = "bytes", tag = "2")]
     pub start_key: ::prost::bytes::Bytes,
-    /// Not included.
+    /// Exclusive.
     #[prost(bytes = "bytes", tag = "3")]
     pub end_key: ::prost::bytes::Bytes,
-    /// Grows with each split or merge.
+    /// Increases with each split or merge.
     #[prost(uint64, tag = "4")]
     pub epoch_version: u64,
-    /// Grows with each change of the peers.
+    /// Increases with each membership change.
     #[prost(uint64, tag = "5")]
     pub epoch_conf_version: u64,
     #[prost(message, repeated, tag = "6")]
     pub peers: ::prost::alloc::vec::Vec<RegionPeer>,
 }
-/// The same two numbers as in RegionMeta, in the other order.
+/// A region's epoch: the same two counters as in RegionMeta, in reverse order.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RegionEpoch {
     #[prost(uint64, tag = "1")]
@@ -34,7 +34,7 @@ pub struct RegionEpoch {
     #[prost(uint64, tag = "2")]
     pub version: u64,
 }
-/// What a transaction does to a key.
+/// A transaction's operation on one key.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Mutation {
     #[prost(enumeration = "mutation::Op", tag = "1")]
@@ -43,7 +43,7 @@ pub struct Mutation {
     pub key: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", tag = "3")]
     pub value: ::prost::bytes::Bytes,
-    /// Refuse it if the key has a value.
+    /// Reject the mutation if the key already has a value.
     #[prost(bool, tag = "4")]
     pub assertion_not_exist: bool,
 }
@@ -64,9 +64,9 @@ pub mod mutation {
     pub enum Op {
         Put = 0,
         Delete = 1,
-        /// Writes nothing: nobody may have written the key after the start.
+        /// Writes nothing, but conflicts with any write to the key after the start timestamp.
         Lock = 2,
-        /// Refused.
+        /// Not supported: the mutation is rejected.
         Rollback = 3,
     }
     impl Op {
@@ -94,7 +94,7 @@ pub mod mutation {
         }
     }
 }
-/// Why a key was not read or written. One member is set.
+/// The reason a key could not be read or written. Exactly one field is set.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct KeyError {
     #[prost(message, optional, tag = "1")]
@@ -103,28 +103,28 @@ pub struct KeyError {
     pub write_conflict: ::core::option::Option<WriteConflict>,
     #[prost(message, optional, tag = "3")]
     pub already_exists: ::core::option::Option<KeyAlreadyExists>,
-    /// Send the same request again later.
+    /// A transient error. Retry the same request later.
     #[prost(string, tag = "4")]
     pub retryable: ::prost::alloc::string::String,
-    /// The transaction is over.
+    /// The transaction cannot continue and must be aborted.
     #[prost(string, tag = "5")]
     pub abort: ::prost::alloc::string::String,
-    /// Take a new commit timestamp.
+    /// Retry with a new commit timestamp.
     #[prost(message, optional, tag = "6")]
     pub commit_ts_expired: ::core::option::Option<CommitTsExpired>,
 }
-/// Another transaction holds the key. KvCheckTxnStatus says what became of it.
+/// Another transaction has locked the key. Use KvCheckTxnStatus to get its status.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Locked {
-    /// The key at which that transaction is decided.
+    /// The primary key of the locking transaction.
     #[prost(bytes = "bytes", tag = "1")]
     pub primary_lock: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", tag = "2")]
     pub key: ::prost::bytes::Bytes,
-    /// Its start.
+    /// The start timestamp of the locking transaction.
     #[prost(uint64, tag = "3")]
     pub lock_version: u64,
-    /// Milliseconds that the lock lives, counted from that start.
+    /// Lock TTL in milliseconds, counted from the start timestamp.
     #[prost(uint64, tag = "4")]
     pub lock_ttl: u64,
     #[prost(enumeration = "mutation::Op", tag = "5")]
@@ -132,20 +132,20 @@ pub struct Locked {
     #[prost(uint64, tag = "6")]
     pub min_commit_ts: u64,
 }
-/// Somebody wrote the key after the transaction began.
+/// Another transaction wrote the key after this one began.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WriteConflict {
     #[prost(bytes = "bytes", tag = "1")]
     pub key: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", tag = "2")]
     pub primary: ::prost::bytes::Bytes,
-    /// The commit timestamp of that write.
+    /// The commit timestamp of the conflicting write.
     #[prost(uint64, tag = "3")]
     pub conflict_ts: u64,
-    /// The start of the transaction that is refused.
+    /// Despite its name, the start timestamp of the rejected transaction.
     #[prost(uint64, tag = "4")]
     pub commit_ts: u64,
-    /// The start of that write; 0 if it is not known.
+    /// The start timestamp of the conflicting write; 0 if unknown.
     #[prost(uint64, tag = "5")]
     pub start_ts: u64,
 }
@@ -160,11 +160,11 @@ pub struct CommitTsExpired {
     pub key: ::prost::bytes::Bytes,
     #[prost(uint64, tag = "2")]
     pub commit_ts: u64,
-    /// The lowest that is possible.
+    /// The lowest permitted commit timestamp.
     #[prost(uint64, tag = "3")]
     pub min_commit_ts: u64,
 }
-/// Why a store did not take a request. One member is set.
+/// The reason a store rejected a request for a region. Exactly one field is set.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RegionError {
     #[prost(message, optional, tag = "1")]
@@ -180,16 +180,16 @@ pub struct RegionError {
 pub struct NotLeader {
     #[prost(uint64, tag = "1")]
     pub region_id: u64,
-    /// Ask this one. Without it nobody leads at the moment.
+    /// The current leader, to retry at. Unset if no leader is known.
     #[prost(message, optional, tag = "2")]
     pub leader: ::core::option::Option<RegionPeer>,
 }
-/// The region has changed.
+/// The request's region epoch is stale.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct EpochNotMatch {
     #[prost(message, optional, tag = "1")]
     pub current_epoch: ::core::option::Option<RegionEpoch>,
-    /// The region as it is now, and its neighbour.
+    /// The current descriptors of the region and its neighbour.
     #[prost(message, repeated, tag = "2")]
     pub regions: ::prost::alloc::vec::Vec<RegionMeta>,
 }
@@ -200,14 +200,14 @@ pub struct RaftEntryTooLarge {
     #[prost(uint64, tag = "1")]
     pub region_id: u64,
 }
-/// The region that is asked, as the caller knows it.
+/// The target region, as the client has it cached.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Context {
     #[prost(uint64, tag = "1")]
     pub region_id: u64,
     #[prost(message, optional, tag = "2")]
     pub region_epoch: ::core::option::Option<RegionEpoch>,
-    /// May be missing.
+    /// The target replica. Optional.
     #[prost(message, optional, tag = "3")]
     pub peer: ::core::option::Option<RegionPeer>,
 }
@@ -238,7 +238,7 @@ pub struct KvList {
 pub struct GetRequest {
     #[prost(bytes = "bytes", tag = "1")]
     pub key: ::prost::bytes::Bytes,
-    /// The timestamp to read at; 2^64-1 = the newest value.
+    /// The read timestamp; 2^64-1 reads the latest value.
     #[prost(uint64, tag = "2")]
     pub version: u64,
 }
@@ -266,13 +266,13 @@ pub struct BatchGetResponse {
 pub struct ScanRequest {
     #[prost(bytes = "bytes", tag = "1")]
     pub start_key: ::prost::bytes::Bytes,
-    /// Most pairs; 0 = 1.
+    /// Maximum number of pairs; 0 means 1.
     #[prost(uint32, tag = "2")]
     pub limit: u32,
-    /// The timestamp to read at; 0 = the newest values.
+    /// The read timestamp; 0 reads the latest values.
     #[prost(uint64, tag = "3")]
     pub version: u64,
-    /// May start_key itself be among the pairs?
+    /// Whether the range includes start_key itself.
     #[prost(bool, tag = "4")]
     pub include_start: bool,
     /// Not supported.
@@ -281,7 +281,7 @@ pub struct ScanRequest {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ScanResponse {
-    /// Less than the limit only at the end of the region, or before a locked key.
+    /// Has fewer pairs than the limit only if the scan reached the end of the region or a locked key.
     #[prost(message, repeated, tag = "1")]
     pub kvs: ::prost::alloc::vec::Vec<Kv>,
     #[prost(message, optional, tag = "2")]
@@ -291,12 +291,12 @@ pub struct ScanResponse {
 pub struct PrewriteRequest {
     #[prost(message, repeated, tag = "1")]
     pub mutations: ::prost::alloc::vec::Vec<Mutation>,
-    /// The key at which the transaction is decided.
+    /// The transaction's primary key.
     #[prost(bytes = "bytes", tag = "2")]
     pub primary_lock: ::prost::bytes::Bytes,
     #[prost(uint64, tag = "3")]
     pub start_version: u64,
-    /// Milliseconds; 0 = as long as possible, which is ten minutes.
+    /// Lock TTL in milliseconds; 0 selects the maximum, ten minutes.
     #[prost(uint64, tag = "4")]
     pub lock_ttl: u64,
     #[prost(uint64, tag = "5")]
@@ -306,7 +306,7 @@ pub struct PrewriteRequest {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PrewriteResponse {
-    /// One for each key that is not locked now.
+    /// One error for each key that could not be locked.
     #[prost(message, repeated, tag = "1")]
     pub errors: ::prost::alloc::vec::Vec<KeyError>,
 }
@@ -316,7 +316,7 @@ pub struct CommitRequest {
     pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     #[prost(uint64, tag = "2")]
     pub start_version: u64,
-    /// From after the last prewrite.
+    /// The commit timestamp. It must be obtained after the last prewrite has succeeded.
     #[prost(uint64, tag = "3")]
     pub commit_version: u64,
 }
@@ -341,7 +341,7 @@ pub struct BatchRollbackResponse {
 pub struct ResolveLockRequest {
     #[prost(uint64, tag = "1")]
     pub start_version: u64,
-    /// 0 = roll back.
+    /// The commit timestamp; 0 rolls the locks back.
     #[prost(uint64, tag = "2")]
     pub commit_version: u64,
     #[prost(bytes = "bytes", repeated, tag = "3")]
@@ -364,7 +364,7 @@ pub struct CheckTxnStatusRequest {
     pub current_ts: u64,
     #[prost(bool, tag = "4")]
     pub rollback_if_not_exist: bool,
-    /// The transaction may not commit at or below this timestamp any more; 0 = leave it.
+    /// Raises the transaction's minimum commit timestamp above this value; 0 leaves it unchanged.
     #[prost(uint64, tag = "5")]
     pub caller_start_ts: u64,
     #[prost(uint64, tag = "6")]
@@ -374,10 +374,10 @@ pub struct CheckTxnStatusRequest {
 pub struct CheckTxnStatusResponse {
     #[prost(message, optional, tag = "1")]
     pub error: ::core::option::Option<KeyError>,
-    /// Not 0: it is under way.
+    /// Non-zero if the transaction is in progress.
     #[prost(uint64, tag = "2")]
     pub lock_ttl: u64,
-    /// Not 0: it has committed.
+    /// Non-zero if the transaction has committed.
     #[prost(uint64, tag = "3")]
     pub commit_version: u64,
     #[prost(enumeration = "CheckTxnStatusAction", tag = "4")]
@@ -547,7 +547,7 @@ pub mod tiny_kv_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Keys and transactions of one region, at the store that leads it. Timestamps come from PD.Tso.
+    /// Reads and transactions on one region, served by its leader. Timestamps come from PD.Tso.
     #[derive(Debug, Clone)]
     pub struct TinyKvClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -862,7 +862,7 @@ pub mod tiny_kv_server {
             tonic::Status,
         >;
     }
-    /// Keys and transactions of one region, at the store that leads it. Timestamps come from PD.Tso.
+    /// Reads and transactions on one region, served by its leader. Timestamps come from PD.Tso.
     #[derive(Debug)]
     pub struct TinyKvServer<T> {
         inner: Arc<T>,
@@ -1337,7 +1337,7 @@ pub struct StoreHeartbeatRequest {
     pub region_num: u64,
     #[prost(uint64, tag = "3")]
     pub leader_num: u64,
-    /// Bytes.
+    /// Disk capacity in bytes.
     #[prost(uint64, tag = "4")]
     pub capacity: u64,
     #[prost(uint64, tag = "5")]
@@ -1395,13 +1395,13 @@ pub struct GetRegionByKeyResponse {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AllocIdRequest {
-    /// 0 = 1.
+    /// Number of ids; 0 means 1.
     #[prost(uint64, tag = "1")]
     pub count: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AllocIdResponse {
-    /// The first one; each next one is higher by 1.
+    /// The first of `count` consecutive ids.
     #[prost(uint64, tag = "1")]
     pub first_id: u64,
     #[prost(uint64, tag = "2")]
@@ -1409,13 +1409,13 @@ pub struct AllocIdResponse {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TsoRequest {
-    /// 0 = 1.
+    /// Number of timestamps; 0 means 1.
     #[prost(uint64, tag = "1")]
     pub count: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TsoResponse {
-    /// The first one; each next one is higher by 1.
+    /// The first of `count` consecutive timestamps.
     #[prost(uint64, tag = "1")]
     pub timestamp: u64,
     #[prost(uint64, tag = "2")]
@@ -1459,7 +1459,7 @@ pub mod pd_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Timestamps, ids, and where regions are. Every node answers.
+    /// The placement driver API: timestamps, ids and region lookup. Every node serves it.
     #[derive(Debug, Clone)]
     pub struct PdClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1540,7 +1540,7 @@ pub mod pd_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// The cluster steers itself: reports are accepted and change nothing.
+        /// The cluster has a built-in scheduler, so heartbeats and RemoveRegion are accepted but have no effect.
         pub async fn store_heartbeat(
             &mut self,
             request: impl tonic::IntoRequest<super::StoreHeartbeatRequest>,
@@ -1680,7 +1680,7 @@ pub mod pd_server {
     /// Generated trait containing gRPC methods that should be implemented for use with PdServer.
     #[async_trait]
     pub trait Pd: std::marker::Send + std::marker::Sync + 'static {
-        /// The cluster steers itself: reports are accepted and change nothing.
+        /// The cluster has a built-in scheduler, so heartbeats and RemoveRegion are accepted but have no effect.
         async fn store_heartbeat(
             &self,
             request: tonic::Request<super::StoreHeartbeatRequest>,
@@ -1718,7 +1718,7 @@ pub mod pd_server {
             request: tonic::Request<super::TsoRequest>,
         ) -> std::result::Result<tonic::Response<super::TsoResponse>, tonic::Status>;
     }
-    /// Timestamps, ids, and where regions are. Every node answers.
+    /// The placement driver API: timestamps, ids and region lookup. Every node serves it.
     #[derive(Debug)]
     pub struct PdServer<T> {
         inner: Arc<T>,

@@ -9,7 +9,6 @@
 //! | b. the founder flushes its first replicas, the region map and its identity in one batch | the cluster exists |
 //! | c. the replicas start | the cluster exists; the replicas start at the next open |
 
-use nokv_db::core::formats::key::KEY_BYTES_MAX;
 use nokv_db::{MemIndex, Result, Vfs, WriteBatch};
 use nokv_proto::Bytes;
 use nokv_proto::v1::refusal::Why;
@@ -34,8 +33,7 @@ fn check(init: &v1::Init, own: u64) -> Option<&'static str> {
     let stores: std::collections::BTreeSet<u64> = init.stores.iter().map(|store| store.id).collect();
     let cuts_rise = init.cuts.is_sorted_by(|a, b| a < b);
     let highest = FIRST_ID as usize / REPLICAS_MAX;
-    // Leave room for the prefix of the region's row key in the control region.
-    let is_long = |cut: &Bytes| cut.len() > KEY_BYTES_MAX - 16;
+    let is_long = |cut: &Bytes| cut.len() > crate::limits::BOUNDARY_BYTES_MAX;
     if init.cluster == 0 {
         Some("the cluster id must not be 0")
     } else if !stores.contains(&own) || stores.contains(&0) || stores.len() != init.stores.len() {

@@ -229,7 +229,7 @@ impl Cluster {
         let chosen = self.chosen.entry(entry.index).or_insert_with(|| entry.clone());
         assert_eq!(*chosen, entry, "member {id} applies another entry");
         if let Some(value) = self.waiting.remove(&(id, position)) {
-            assert_eq!(value, entry.data, "another value stands at {place:?}");
+            assert_eq!(value, entry.data, "another value stands at {position:?}");
             self.acknowledged.insert(value);
         }
         let member = self.member(id);
@@ -296,14 +296,14 @@ impl Cluster {
     pub fn propose(&mut self, id: u64, value: impl Into<Bytes>) -> Result<LogPosition, Dropped> {
         let value = value.into();
         let position = self.raft(id).propose(value.clone())?;
-        self.note(format!("{id} proposes {value:?} at {place:?}"));
+        self.note(format!("{id} proposes {value:?} at {position:?}"));
         self.waiting.insert((id, position), value);
         Ok(position)
     }
 
     pub fn change(&mut self, id: u64, steps: &[Change]) -> Result<LogPosition, Dropped> {
         let position = self.raft(id).propose_change(steps, Default::default());
-        self.note(format!("{id} proposes {steps:?}: {place:?}"));
+        self.note(format!("{id} proposes {steps:?}: {position:?}"));
         position
     }
 

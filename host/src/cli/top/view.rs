@@ -10,7 +10,7 @@ use crate::stats::{HotKeyStat, LsmLevelStats};
 const COLUMN: usize = 25;
 const NAME: usize = COLUMN - WIDTH_MAX;
 /// The operations whose latency can be shown, in order of priority.
-const OPERATIONS: &[&str] = &["get", "set", "sync", "scan", "flush"];
+const OPERATIONS: &[&str] = &["get", "set", "sync", "scan_step", "flush"];
 /// The number of latencies that fit on one line.
 const OPERATIONS_MAX: usize = 3;
 /// Width of a hot key.
@@ -317,7 +317,7 @@ user/1                             900  w                                    5
                 "counters": {"writes": u64::MAX},
                 "stall": {"state": "an unknown state that is long", "debt_bytes": u64::MAX, "seconds_to_slowdown": 1.7e308},
                 "memory": {"used_bytes": u64::MAX, "budget_bytes": u64::MAX},
-                "latency": {"get": latency, "set": latency, "sync": latency, "scan": latency},
+                "latency": {"get": latency, "set": latency, "sync": latency, "scan_step": latency},
             },
         });
         for samples in [vec![stats.clone()], vec![json!({}), stats.clone()], vec![json!({})]] {

@@ -83,8 +83,8 @@ fn scripts_get_whole_keys() {
     );
     assert_eq!(regions["regions"][2]["end"], Json::Null);
     let long = format!("\x01{}", "k".repeat(300));
-    assert_eq!(border(long.as_bytes()).len(), 300);
-    assert_eq!(cell(&border(long.as_bytes())).len(), KEY_WIDTH);
+    assert_eq!(boundary(long.as_bytes()).len(), 300);
+    assert_eq!(cell(&boundary(long.as_bytes())).len(), KEY_WIDTH);
 }
 
 #[test]
