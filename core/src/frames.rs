@@ -5,6 +5,8 @@
 //! 1. The file counts as it was long when it was opened; bytes that are gone since read as the end.
 //! 2. A record longer than the window is taken into memory only after its trailer and its checksum were found right, and is
 //!    checked once more there: the bytes that are handed out are the ones that were checked.
+//!
+//! Known limit: the search for a valid record after a corrupt one is slow on crafted files of many MiB.
 
 use alloc::format;
 use alloc::string::{String, ToString};

@@ -1,4 +1,20 @@
-//! The table of format numbers. A released number stays readable for ever; a retired one stays listed.
+//! The version number of each stored format.
+//!
+//! # Changing a format
+//! 1. Give every change of the bytes a new number here, even if older code would happen to read them correctly. A
+//!    decoder rejects an unknown number as `Unsupported`. Do not use reserved fields or unknown section kinds to avoid
+//!    a new number.
+//! 2. Keep reading every released number. A number can be retired only if the changelog announced it two minor
+//!    versions earlier and a `nokv` command rewrites the old data. A retired number stays listed here.
+//! 3. Convert nothing in place or at open. Data moves to the new format when its file is next written: tables by
+//!    compaction, segments by rotation, the manifest and `CURRENT` by a rewrite. Both formats may coexist.
+//! 4. Write the new format only when an option enables it, so that a downgrade stays possible until then. Change the
+//!    default one minor version later.
+//! 5. In the same commit, add golden files in a new directory `tests/golden/vN` (written with `NOKV_GOLDEN=write`), a
+//!    test that opens them, and a fuzz target for the decoder. Never rewrite existing golden files.
+//!
+//! `walfs` segments and index files must stay compatible with the original NoKV. A change to them needs a new kind of
+//! file.
 
 /// `walfs` segment header, as the original writes it.
 pub const WALFS_HEADER: u32 = 1;

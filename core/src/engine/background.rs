@@ -149,6 +149,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     /// How writers are to be slowed down now. Rises with debt, from nothing.
+    ///
+    /// The backlog is the largest of three fractions: level-0 tables between the slowdown and stop thresholds, sealed
+    /// memtables, and value-log garbage that is not collected yet. The delay is 64 us per KiB times the square of that
+    /// fraction. With the defaults, 18 level-0 tables (halfway from 12 to 24) limit each writing thread to 61 MiB/s.
     pub fn stall(&self) -> Stall {
         let view = self.view.load();
         let sealed = view.sealed.len();

@@ -35,6 +35,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Logged writes after `since`, up to what is published now, in commit order, each record with the seq of its
     /// first operation. Values are read from the value log. Batches without a log record are not there.
     ///
+    /// Ingested tables are omitted too. The call blocks writers and returns all changes at once, so use it only for
+    /// short gaps.
+    ///
     /// # Errors
     /// [`Error::InvalidArgument`] if the log does not go back to `since` any more: start from a checkpoint.
     pub fn changes_since(&self, since: Seq) -> Result<Vec<(Seq, WriteBatch)>> {

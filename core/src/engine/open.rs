@@ -9,6 +9,8 @@
 //! | any database: d. the torn tail of the log zeroed and removed | a shorter torn tail, the same prefix |
 //! | e. manifest rewritten, or CURRENT without its clean mark | an unclean stop with nothing lost |
 //! | f. unnamed tables, removed value-log segments and unfinished log segments unlinked | fewer of them |
+//!
+//! If the open had to truncate a torn WAL or manifest, it skips step f, and a later open removes those files.
 
 use alloc::string::ToString;
 use alloc::vec::Vec;

@@ -16,6 +16,11 @@
 //!    most `e^(-t / (m + 1))`, and `m` is at most touches per node of the bucket.
 //! 3. The number of nodes never passes the cap; a node holds at most [`REPORTED_KEY_BYTES_MAX`] bytes of its key.
 //! 4. A touch of a tracked key allocates nothing and waits for nobody.
+//!
+//! # Memory
+//! A bucket takes 72 bytes, plus about 100 once it is in use. A tracked key takes 72 bytes, 8 per window slot, and its
+//! length plus 4. A full ring with the defaults (4,096 buckets, 65,536 keys, 8 slots) and 24-byte keys therefore takes
+//! about 11 MiB, and rotation doubles that. Without a cap, memory grows with the number of distinct keys.
 
 mod bucket;
 mod node;

@@ -53,6 +53,13 @@
 //! | a. the engine has synced log, value log and manifest | an unclean stop |
 //! | b. `CURRENT` with the clean block replaces the one without | a clean database |
 //! | c. the next open replaces it by one without, before it writes anything else | an unclean stop |
+//!
+//! # Known limit
+//!
+//! After an unclean stop, recovery cannot always detect a manifest that lost its end exactly at a group boundary. This
+//! requires a disk that loses synced bytes. If the lost groups only dropped a column family, the family reappears. If
+//! they only added tables of writes that bypassed the WAL, those writes vanish without an error. Recording the
+//! manifest's length in the WAL would close this gap.
 
 mod current_file;
 mod replay;

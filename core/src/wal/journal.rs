@@ -14,6 +14,34 @@
 //! | before the mark is durable | all entries, or none if the mark reached the disk by itself |
 //! | before the segments are removed | none; opening removes them |
 //! | later | none |
+//!
+//! With [`SyncMode::None`], corruption after the last sync is treated as an incomplete write. Recovery then also
+//! discards the valid entries after it, and counts them in [`TornTail`].
+//!
+//! # Example
+//! ```
+//! use std::collections::BTreeMap;
+//!
+//! use nokv_core::wal::journal::{Entry, Op};
+//! use nokv_core::wal::{Journal, SyncMode};
+//! use nokv_core::{Error, Result, Vfs};
+//!
+//! fn example(fs: impl Vfs) -> Result<()> {
+//!     let journal = Journal::open(fs, "journal", SyncMode::Always)?;
+//!     let mut state = BTreeMap::new();
+//!     journal.replay(|entry| {
+//!         match entry.op {
+//!             Op::Put => state.insert(entry.key.to_owned(), entry.data.map(<[u8]>::to_vec)),
+//!             Op::Delete => state.remove(entry.key),
+//!         };
+//!         Ok::<_, Error>(())
+//!     })?;
+//!     journal.append(&Entry { op: Op::Put, entity: "job", key: "7", data: Some(b"running"), timestamp_ns: 0 })?;
+//!     // After saving `state` elsewhere:
+//!     journal.truncate()?;
+//!     Ok(())
+//! }
+//! ```
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;

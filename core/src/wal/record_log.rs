@@ -16,6 +16,25 @@
 //! Lock order: `cutting`, `appending`, then those of the log, then `shared`. Whoever cuts the log holds `cutting`, and
 //! `appending` too where ids change; appenders hold `appending` while they store, not while they sync. `shared` is
 //! never held across I/O.
+//!
+//! # Example
+//! ```
+//! use nokv_core::wal::record_log::Record;
+//! use nokv_core::wal::{LogOptions, RecordLog};
+//! use nokv_core::{Result, Vfs};
+//!
+//! fn example(fs: impl Vfs) -> Result<()> {
+//!     let log = RecordLog::open(fs, "raft", LogOptions::default())?;
+//!     log.append(&[Record { id: 1, data: b"a" }, Record { id: 2, data: b"b" }])?; // durable on return
+//!     let mut iter = log.iter(1);
+//!     while let Some(record) = iter.next()? {
+//!         println!("{}: {} bytes", record.id, record.data.len());
+//!     }
+//!     log.truncate(1)?; // removes record 2
+//!     log.trim(1)?; // allows record 1 to be removed
+//!     Ok(())
+//! }
+//! ```
 
 mod iter;
 

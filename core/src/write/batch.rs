@@ -144,6 +144,9 @@ impl WriteBatch {
 
     /// Commits the batch only if no write has touched `key` after `since`; otherwise the whole batch is
     /// refused with [`Error::Conflict`].
+    ///
+    /// Keep a snapshot at `since` open until the write. Otherwise a compaction may already have dropped the tombstone
+    /// that would prove a change, so a key without a plain value is conservatively reported as a conflict.
     pub fn require_unchanged(&mut self, cf: CfId, key: &[u8], since: Seq) {
         self.condition_keys.extend_from_slice(key);
         self.conditions.push((cf, self.condition_keys.len(), since));

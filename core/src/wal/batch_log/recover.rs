@@ -17,6 +17,10 @@
 //! e. ... and sealed, oldest first                    the same; their write offsets are true
 //! f. the last header's write offset stored           the same
 //! ```
+//!
+//! Known limit: if the sync in step c fails, the next recovery rewrites the records but not the zeros after them, which
+//! the page cache already shows as zeros. If the disk dropped those zeros, stale bytes can reappear after the end of the
+//! log following a power failure.
 
 use alloc::collections::VecDeque;
 use alloc::string::ToString;
