@@ -131,14 +131,15 @@ impl<V: Vfs, I: MemIndex> Data for Db<V, I> {
         expires_at: &mut u64,
     ) -> Result<Page<(Vec<u8>, u64)>> {
         page(self, CfId::DEFAULT, (start, end), (since, from), |key, entry| {
-            // This is the version visible at the safe point. If it is a tombstone or has expired, it is garbage itself.
+            // `entry` is the key's version visible at the safe point. If it is a tombstone or has expired, it is
+            // garbage itself.
             let found = cluster::Version::decode(&entry.value)
                 .map_err(|m| Error::malformed("family default", 0, m))?;
             let is_over = match found {
                 cluster::Version::Deleted => true,
                 cluster::Version::Value { expires_at: 0, .. } => {
-                    // GC leaves co-located expiry rows to the Redis server, which must also delete the key's elements
-                    // and emit an event.
+                    // GC leaves the expiry rows of Redis collections to the Redis server, which must also delete the
+                    // key's elements and emit an event.
                     if let Some(at) = attached::expiry(&key) {
                         let is_overdue =
                             at <= nokv_percolator::unix_ms(from) && self.newest(&key)? == entry.version.0;
@@ -202,8 +203,8 @@ impl<V: Vfs, I: MemIndex> Data for Db<V, I> {
     }
 }
 
-/// The work limit of one page, in rows. Below: the cost of the initial seek in rows, and the bytes that count as one
-/// row.
+/// A GC scan ends its page after `PAGE_ROWS` rows. Its initial seek counts as `SEEK_ROWS` rows, and every
+/// `ROW_BYTES` bytes count as one more.
 const PAGE_ROWS: usize = 500;
 const SEEK_ROWS: usize = 5;
 const ROW_BYTES: usize = 4 << 10;

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 pub use crate::deprecated::limits::*;
 
-/// Maximum encoded size of a command. A larger one is rejected with `too_large`.
+/// Maximum encoded size of a command, in bytes. A larger one is rejected with `too_large`.
 pub const COMMAND_BYTES_MAX: usize = 8 << 20;
-/// Maximum size of the rows that one command writes, excluding their values.
+/// Maximum size in bytes of the rows that one command writes, excluding their values.
 pub const ROWS_BYTES_MAX: usize = 16 << 20;
-/// Upper bound on the per-key overhead of stored rows, beyond the key itself.
+/// Upper bound on the bytes that a stored row needs in addition to its key and value.
 pub const ROW_BYTES: usize = 64;
-/// Commands are batched into one Raft entry until it reaches this size.
+/// Commands are batched into one Raft entry until it reaches this many bytes.
 pub const ENTRY_BYTES: usize = 256 << 10;
 /// Returns the size limit of one apply batch of committed entries. A batch always has at least one entry.
 pub const fn apply_bytes(mem_table_bytes: usize) -> usize {
@@ -22,13 +22,13 @@ pub const fn apply_bytes(mem_table_bytes: usize) -> usize {
 pub const fn record_bytes(mem_table_bytes: usize) -> usize {
     if mem_table_bytes < 16 << 20 { mem_table_bytes / 4 } else { 4 << 20 }
 }
-/// Maximum size of a replica's unapplied log. Above it, the replica accepts no more entries from its leader.
+/// Maximum size in bytes of a replica's unapplied log. Above it, the replica accepts no more entries from its leader.
 pub const UNAPPLIED_BYTES_MAX: usize = 256 << 20;
-/// Maximum lock TTL: the longest time that a crashed client's lock can block other writers.
+/// Maximum lock TTL in milliseconds: the longest time that a crashed client's lock can block other writers.
 pub const LOCK_MS_MAX: u64 = 600_000;
-/// The response to a scan or multi-key read is truncated at this size.
+/// The response to a scan or multi-key read is truncated at this many bytes.
 pub const ANSWER_BYTES: usize = 1 << 20;
-/// Maximum size of a change feed page. A page always has room for one change.
+/// Maximum size of a change feed page, in bytes. A page always has room for one change.
 pub const CHANGES_BYTES_MAX: usize = 4 << 20;
 /// Maximum number of pairs in a scan response.
 pub const ANSWER_PAIRS_MAX: usize = 10_000;
@@ -36,7 +36,7 @@ pub const ANSWER_PAIRS_MAX: usize = 10_000;
 pub const SCAN_STEPS_MAX: usize = 100_000;
 /// Maximum number of commands per region that await a reply.
 pub const WAITING_MAX: usize = 65_536;
-/// Size of a snapshot chunk on the wire.
+/// Size of a snapshot chunk on the wire, in bytes.
 pub const PIECE_BYTES: usize = 256 << 10;
 /// Default rate limit for snapshot transfers, in bytes per second, sent and received combined.
 pub const SNAPSHOT_RATE: u64 = 100 << 20;
@@ -51,51 +51,56 @@ const _: () = assert!(
     ENTRY_BYTES + COMMAND_BYTES_MAX + ROWS_BYTES_MAX < MESSAGE_BYTES_MAX,
     "an entry fits a message between stores, and the smallest memtable"
 );
-/// Maximum size of a gRPC message.
+/// Maximum size of a gRPC message, in bytes.
 pub const MESSAGE_BYTES_MAX: usize = 32 << 20;
-/// Target size of a batch of Raft messages. A batch always has room for one message.
+/// Target size of a batch of Raft messages, in bytes. A batch always has room for one message.
 pub const BATCH_BYTES: usize = 4 << 20;
-/// Maximum decoded size of a request's repeated fields. [`ROWS_BYTES_MAX`] allows 262,144 mutations, at 160 bytes each.
+/// Maximum decoded size in bytes of a request's repeated fields. [`ROWS_BYTES_MAX`] allows 262,144 mutations, at 160
+/// bytes each.
 pub const REQUEST_LISTS_BYTES_MAX: usize = 40 << 20;
-/// Maximum decoded size of a Raft batch's repeated fields: [`BATCH_BYTES`] of Raft heartbeats plus a store heartbeat
-/// with [`REGIONS_MAX`] regions.
+/// Maximum decoded size in bytes of a Raft batch's repeated fields: [`BATCH_BYTES`] of Raft heartbeats plus a store
+/// heartbeat with [`REGIONS_MAX`] regions.
 pub const BATCH_LISTS_BYTES_MAX: usize = 224 << 20;
 /// Default limit on client connections.
 pub const CLIENTS: usize = 4096;
-/// Default memory limit for client requests and responses. Commands being executed may use at most a quarter of it.
+/// Default memory limit for client requests and responses, in bytes. Commands being executed may use at most a quarter
+/// of it.
 pub const CLIENT_BYTES: usize = 1 << 30;
-/// Minimum client memory limit, which fits the largest request and the largest response.
+/// Minimum client memory limit in bytes, which fits the largest request and the largest response.
 pub const CLIENT_BYTES_MIN: usize = 128 << 20;
-/// One concurrent coprocessor request is allowed per this much client memory, which is twice the largest reply.
+/// One concurrent coprocessor request is allowed per this many bytes of the client memory limit, which is twice the
+/// largest reply.
 pub const CLIENT_BYTES_PER_COPROCESSOR: usize = 8 << 20;
-/// One concurrent large read is allowed per this much client memory.
+/// One concurrent large read is allowed per this many bytes of the client memory limit.
 pub const CLIENT_BYTES_PER_READ: usize = 32 << 20;
 /// File descriptors reserved in addition to those for SSTables: logs, compactions, snapshots, metrics and outgoing
 /// connections.
 pub const OWN_FILES: usize = 512;
-/// Maximum total size of one client stream's commands whose responses have not been sent.
+/// Maximum total size in bytes of one client stream's commands whose responses have not been sent.
 pub const STREAM_BYTES_WAITING: usize = 64 << 20;
 /// Maximum number of one client stream's commands whose responses have not been sent.
 pub const STREAM_CALLS_WAITING: usize = 8192;
 /// The store stops reading a client stream while more than this many bytes of large responses are queued for it.
 pub const STREAM_BACKLOG_BYTES: usize = 4 << 20;
-/// Maximum total size of incoming Raft batches that wait for the event loop.
+/// Maximum total size in bytes of incoming Raft batches that wait for the event loop.
 pub const RAFT_BYTES_WAITING: usize = 256 << 20;
 /// Maximum number of concurrent large reads per client stream.
 pub const READS_AT_ONCE: usize = 16;
-/// Upper limit on a request's timeout.
+/// Upper limit on a request's timeout, in milliseconds.
 pub const TIMEOUT_MS_MAX: u64 = 600_000;
 /// Default GC lifetime: how long an unpinned snapshot stays readable. It exceeds [`LOCK_MS_MAX`].
 pub const GC_LIFETIME: Duration = Duration::from_secs(900);
-/// Maximum age up to which a pinned snapshot holds back garbage collection.
+/// Maximum age in milliseconds up to which a pinned snapshot holds back garbage collection.
 pub const SNAPSHOT_PIN_MS_MAX: u64 = 24 * 3_600_000;
-/// Default size on disk above which a region is split.
+/// Default size on disk, in bytes, above which a region is split.
 pub const SPLIT_BYTES: u64 = 256 << 20;
 /// Default load, in commands per second, above which a region is split if the load persists.
 pub const SPLIT_LOAD: u64 = 3000;
-/// Default free space below which a disk counts as full. The reserve is kept for deletes, flushes and compactions.
+/// Default free space, in bytes, below which a disk counts as full. The reserve is kept for deletes, flushes and
+/// compactions.
 pub const RESERVE_BYTES: u64 = 512 << 20;
-/// Maximum length of a region's start key. It leaves room for the prefix of the region's row in the control region.
+/// Maximum length of a region's start key, in bytes. It leaves room for the prefix of the region's row in the control
+/// region.
 pub const BOUNDARY_BYTES_MAX: usize = nokv_db::core::formats::key::KEY_BYTES_MAX - 16;
 /// Maximum number of regions in a cluster. At the limit, regions grow instead of splitting.
 pub const REGIONS_MAX: usize = 20_000;

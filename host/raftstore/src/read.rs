@@ -23,7 +23,8 @@ use crate::rows;
 mod changes;
 mod origin;
 
-/// After this many consecutive co-located rows, seeking past the rest is cheaper than stepping.
+/// After this many consecutive co-located rows (elements of a Redis collection), seeking past the rest is cheaper than
+/// stepping.
 const ATTACHED_STEPS: usize = 4;
 
 /// Executes a permitted read and returns the response.
@@ -79,7 +80,8 @@ pub(crate) fn value_of(stored: &[u8], version: u64, meta: u8) -> Result<v1::Valu
     })
 }
 
-/// Returns whether range reads omit this key.
+/// Returns whether range reads omit this key, as they do for co-located rows (elements of a Redis collection) unless
+/// asked for them.
 fn is_hidden(key: &[u8], with_attached: bool) -> bool {
     key == attached::FENCE || (!with_attached && attached::split(key).is_some())
 }
@@ -119,8 +121,8 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
         Ok(Answer::Values(values))
     }
 
-    /// Rejects a scan across [`attached::FENCE`] from an older client, whose backup would silently miss co-located
-    /// rows.
+    /// Rejects an older client's scan across the marker key [`attached::FENCE`], if that key exists. Such a client's
+    /// backup would silently miss co-located rows (elements of Redis collections).
     fn fence(&self, with_attached: Option<bool>, range: &IterOptions) -> Result<Option<Answer>> {
         let is_fenced = with_attached.is_none()
             && range.lower.as_deref() <= Some(attached::FENCE)

@@ -30,9 +30,10 @@ use crate::limits::{PIECE_BYTES, apply_bytes};
 use crate::planted::{self, Bug};
 use crate::rows;
 
-/// Size of a frame header: length and checksum.
+/// Size in bytes of a frame header in a snapshot file: length and checksum.
 const FRAME_HEAD: usize = 8;
-/// Sanity limit on a frame's length. A data frame exceeds [`PIECE_BYTES`] by at most one entry.
+/// Sanity limit on the length of a frame in a snapshot file, in bytes. A data frame exceeds [`PIECE_BYTES`] by at most
+/// one entry.
 const FRAME_BYTES_MAX: usize = 2 << 30;
 /// The subdirectory of the database that holds received snapshots.
 const FOLDER: &str = "snapshots";

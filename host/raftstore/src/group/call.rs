@@ -14,12 +14,12 @@ use crate::limits;
 use crate::planted::{self, Bug};
 use crate::refusal::refused;
 
-/// The time fields of a request.
+/// The commit deadline and the clock offset that a client request carries.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct RequestTime {
-    /// The transaction must commit before this cluster time. 0 means no deadline.
+    /// The transaction's commit deadline, in milliseconds of cluster time (the TSO's clock). 0 means no deadline.
     pub deadline_ms: u64,
-    /// Wall time minus cluster time.
+    /// The clock offset in milliseconds: wall time minus cluster time (the TSO's clock).
     pub clock_offset_ms: i64,
 }
 

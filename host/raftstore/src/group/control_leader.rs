@@ -29,8 +29,8 @@ impl Group {
         }
         let Some(control) = &mut self.control else { return Ok(()) };
         let mut ops = Vec::new();
-        // The heartbeat is compared with the applied cluster map. While a map update is pending, leave that to the next
-        // heartbeat.
+        // Skip the cluster map update while an earlier one is pending, because the heartbeat is compared with the
+        // applied map. The next heartbeat makes up for it.
         if self.applied.index >= self.map_index {
             control.update_map(from, heartbeat, ctx, &mut ops)?;
             if !ops.is_empty() {
@@ -68,7 +68,8 @@ impl Group {
         Ok(())
     }
 
-    /// Cluster time plus the clock offset. `None` unless this replica runs the timestamp oracle.
+    /// The expected wall time in Unix milliseconds: cluster time plus the clock offset. `None` unless this replica runs
+    /// the timestamp oracle.
     pub(crate) fn expected_wall_ms(&self, now: Now) -> Option<u64> {
         self.control.as_ref().map(|control| control.oracle.expected_wall_ms(now))
     }

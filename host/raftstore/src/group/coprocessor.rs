@@ -40,10 +40,10 @@ pub use self::rows::{CoprocessorRows, NeedsTransaction, Obstacle, Page};
 
 /// The lowest cluster version at which all stores can decode a transaction status record that includes a reply.
 const MIN_CLUSTER_VERSION: u32 = 2;
-/// Maximum size of a coprocessor reply.
+/// Maximum size of a coprocessor reply, in bytes.
 const REPLY_BYTES_MAX: usize = 4 << 20;
-/// Bounds of the time for which coprocessor requests yield to a conflicting transaction: twice the duration of its
-/// failed attempt.
+/// Coprocessor requests yield to a conflicting transaction for twice the duration of its failed attempt, within these
+/// bounds in milliseconds.
 const YIELD_MS_MIN: u64 = 20;
 const YIELD_MS_MAX: u64 = 1000;
 /// Maximum number of contended keys tracked per region.

@@ -47,7 +47,8 @@ pub(super) struct GcState {
     expires_at: Option<u64>,
     /// The region has no lock with a start timestamp below this one.
     settled: u64,
-    /// Old locks that hold back `settled`, and the statuses found for old locks of other regions.
+    /// The old locks that hold back this region's lowest lock timestamp (`settled`), and the transaction statuses found
+    /// for old locks of other regions.
     pub locks: Vec<OldLock>,
     pub verdicts: Vec<Verdict>,
 }

@@ -6,8 +6,8 @@ use nokv_proto::v1::group_message::Note;
 use super::{Group, control};
 use crate::planted::{self, Bug};
 
-/// A learner without a leader sends a wake-up at this interval. It is long enough for the group to become idle again in
-/// between.
+/// A learner without a leader sends its group a wake-up message once per this many ticks. That is long enough for the
+/// group to hibernate again in between.
 const WAKE_TICKS: u64 = 96;
 
 impl Group {
@@ -40,7 +40,7 @@ impl Group {
             && !planted::is(Bug::LearnersDoNotCall)
     }
 
-    /// Queues `note` for all other peers of the region.
+    /// Queues the non-Raft message `note` for all other peers of the region.
     pub fn broadcast(&mut self, note: Note) {
         let own = self.peer();
         let peers = self.state.region.iter().flat_map(|region| &region.peers);

@@ -63,7 +63,7 @@ impl Load {
 mod tests {
     use super::*;
 
-    /// The split key chosen after 30 seconds of 101 commands per second.
+    /// Simulates 30 seconds of 101 commands per second, and returns the split key that load-based splitting chooses.
     fn split_key_of(limit: u64, keys: impl Fn(u32) -> [u32; 2]) -> Option<u32> {
         let mut load = Load::default();
         for second in 0..30 {

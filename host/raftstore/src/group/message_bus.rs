@@ -17,16 +17,16 @@ use super::{Reply, Ticket};
 use crate::limits;
 use crate::refusal::refused;
 
-/// Retention time of an event.
+/// How long the message bus keeps an event, in milliseconds.
 const KEPT_MS: u64 = 10_000;
-/// Memory limit for all events, and the overhead charged for each.
+/// The message bus's memory limit for all events, and the overhead charged for each, both in bytes.
 const BYTES_MAX: usize = 64 << 20;
 const NOTICE_BYTES: usize = 64;
-/// Timeout of a long poll.
+/// Timeout of a gateway's long poll on the message bus, in milliseconds.
 const WAIT_MS: u64 = 1000;
-/// A member is removed if it starts no poll for this long.
+/// A gateway is removed from the message bus if it starts no poll for this many milliseconds.
 const SILENT_MS: u64 = 3 * WAIT_MS;
-/// Maximum number of members, and of pending polls.
+/// Maximum number of gateways on the message bus, and of pending polls.
 const MEMBERS_MAX: usize = 1024;
 const MEMBER_INFO_BYTES_MAX: usize = 1024;
 
@@ -40,7 +40,7 @@ struct Listener {
     until_ms: u64,
 }
 
-/// The retained events, the members and their pending polls.
+/// The message bus: its retained events, its members (gateways) and their pending polls.
 #[derive(Default)]
 pub(super) struct MessageBus {
     /// Events with their arrival times, and the sequence number of the oldest event.

@@ -141,7 +141,7 @@ enum AfterReadIndex {
     Follower(u64, u64),
 }
 
-/// The ticket of commands that the replica issues itself. Their replies are discarded.
+/// The request id of commands that the replica issues itself. Their replies are discarded.
 const INTERNAL_TICKET: Ticket = Ticket::MAX;
 
 /// A replica of a region.
@@ -160,7 +160,7 @@ pub struct Group {
     proposed: VecDeque<(u64, Ticket, Answer)>,
     read_queue: ReadIndexQueue<AfterReadIndex>,
     replies: Vec<(Ticket, Reply)>,
-    /// Whether this replica was the leader, and the term, when the pending state above was created.
+    /// The role (true for leader) and term to which this replica's pending proposals and requests belong.
     leadership: (bool, u64),
     /// After a dropped proposal or a region change, no command is evaluated until this log index is applied.
     barrier: Option<u64>,
@@ -174,8 +174,8 @@ pub struct Group {
     /// A timestamp that cluster time has passed. `u64::MAX` while the store has no estimate, so request timestamps are
     /// trusted.
     cluster_time_ts: u64,
-    /// The [`Group::time_token`] for which `max_read_ts` also covers the reads of earlier leaders, and the number of
-    /// applied merges.
+    /// The leadership ([`Group::time_token`]) in which `max_read_ts` was last raised above all reads that earlier
+    /// leaders served. `merges` counts the applied merges.
     fresh_token: u64,
     merges: u64,
     control: Option<Control>,
@@ -393,7 +393,7 @@ impl Group {
         }
         self.leadership = leadership;
         self.barrier = None;
-        // The progress of earlier leaders is unknown.
+        // Reset GC progress and load statistics: a new leader does not know how far earlier leaders got.
         (self.gc, self.load, self.map_index) = Default::default();
         self.overlay.clear();
         self.change.clear();

@@ -42,7 +42,7 @@ impl Group {
             Some(What::ReadableFrom(from)) => self.propose_safe_point(*from, operator.outcomes_from),
             Some(What::Judge(lock)) => self.check_old_lock(lock, ctx)?,
             Some(What::Resolve(verdict)) => self.resolve(verdict, ctx)?,
-            // The store handles these operators itself.
+            // The store, not the replica, executes the operators that destroy a replica or merge regions.
             Some(What::Forget(_) | What::Merge(_)) | None => {}
         }
         Ok(())

@@ -154,7 +154,7 @@ fn rows_len(command: &Command) -> usize {
     if is_write { rows.sum() } else { 0 }
 }
 
-/// Encoded size of a command. 0 for kinds that are always small.
+/// Encoded size of a command, in bytes. 0 for kinds that are always small.
 fn command_len(command: &Command) -> usize {
     match command {
         Command::Write(write) => write.encoded_len(),

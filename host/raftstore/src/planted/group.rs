@@ -15,7 +15,7 @@ use super::{AfterReadIndex, Group, Permit, Read, Reply, StoreContext, Ticket};
 use crate::planted::{Bug, is};
 
 impl Group {
-    /// Dispatches a request without one of its timestamp safeguards.
+    /// Injected bug: dispatches a request without one of its timestamp safeguards.
     pub(super) fn wrong_dispatch(
         &mut self,
         ticket: Ticket,
@@ -39,7 +39,8 @@ impl Group {
         self.dispatch(ticket, request, ctx)
     }
 
-    /// A leader read that skips one step: raising `max_read_ts`, ReadIndex, or waiting for earlier proposals.
+    /// Injected bug: a leader read that skips one step: raising `max_read_ts`, ReadIndex, or waiting for earlier
+    /// proposals.
     pub(super) fn wrong_leader_read(&mut self, ticket: Ticket, at: u64, read: Read) {
         if !(matches!(read, Read::Changes(_)) && is(Bug::FeedsAreNoReaders)) {
             self.max_read_ts = self.max_read_ts.max(at);
@@ -54,7 +55,8 @@ impl Group {
         self.read_queue.push(ticket, need, AfterReadIndex::Read(read, version));
     }
 
-    /// Replies to a command that wrote nothing without waiting for ReadIndex or for the proposals that the command saw.
+    /// Injected bug: replies to a command that wrote nothing without waiting for ReadIndex or for the proposals that
+    /// the command saw.
     pub(super) fn wrong_answer(&mut self, ticket: Ticket, answer: Answer) -> Result<()> {
         self.replies.push((ticket, Reply::Answer(answer)));
         Ok(())
@@ -62,7 +64,7 @@ impl Group {
 }
 
 impl Evaluation<'_> {
-    /// Hides a transaction's commit record or rollback record.
+    /// Injected bug: hides a transaction's commit record or rollback record.
     pub(super) fn wrong_outcome(outcome: Option<FinalStatus>) -> Option<FinalStatus> {
         outcome.filter(|outcome| match outcome {
             FinalStatus::Committed(_) => !is(Bug::OutcomesAreForgotten),
@@ -70,7 +72,8 @@ impl Evaluation<'_> {
         })
     }
 
-    /// Writes an engine tombstone, which also hides all older versions, in place of an MVCC delete marker.
+    /// Injected bug: writes an engine tombstone, which also hides all older versions, in place of an MVCC delete
+    /// marker.
     pub(super) fn wrong_delete(&mut self, key: &[u8], commit: u64, meta: u8, expires_at: u64) {
         push_op(self.ops, Kind::Delete, (CfId::DEFAULT, key), Version(commit), meta, &[]);
         let version =

@@ -20,113 +20,134 @@ macro_rules! bugs {
 }
 
 bugs! {
-    /// A read at a timestamp does not wait for earlier proposals, so it misses a write that a repeated read finds.
+    /// Injected bug: a read at a timestamp does not wait for earlier proposals, so it misses a write that a repeated
+    /// read finds.
     ReadsPassProposals,
-    /// A delete also removes the key's older versions, so an older snapshot loses its value.
+    /// Injected bug: a delete also removes the key's older versions, so an older snapshot loses its value.
     DeletesRemoveHistory,
-    /// Timestamps are issued without ReadIndex, so a deposed leader issues stale ones and readers miss acknowledged writes.
+    /// Injected bug: timestamps are issued without ReadIndex, so a deposed leader issues stale ones and readers miss
+    /// acknowledged writes.
     TimeWithoutRound,
-    /// A write commits at or below `max_read_ts`, which changes a snapshot that was already read.
+    /// Injected bug: a write commits at or below the region's highest read timestamp, which changes a snapshot that was
+    /// already read.
     CommitsBelowReads,
-    /// Clients are not told to wait until the oracle has passed a commit timestamp, so the next reader misses the write.
+    /// Injected bug: clients are not told to wait until the oracle has passed a commit timestamp, so the next reader
+    /// misses the write.
     NobodyPasses,
-    /// A read at a timestamp that the oracle never issued is served, so no later write can commit above it.
+    /// Injected bug: a read at a timestamp that the oracle never issued is served, so no later write can commit above
+    /// it.
     AnyTimestampIsServed,
-    /// A command that writes nothing is answered at once, based on proposals that may never commit.
+    /// Injected bug: a command that writes nothing is answered at once, based on proposals that may never commit.
     AnswersAtOnce,
-    /// Reads are served without ReadIndex, so a deposed leader returns stale data.
+    /// Injected bug: reads are served without ReadIndex, so a deposed leader returns stale data.
     ReadsWithoutRound,
-    /// After a snapshot and a crash, log entries from before the snapshot are replayed on top of it.
+    /// Injected bug: after a snapshot and a crash, log entries from before the snapshot are replayed on top of it.
     OldLogJoinsSnapshot,
-    /// Votes are not persisted, so a member votes twice in a term and two leaders are elected.
+    /// Injected bug: votes are not persisted, so a member votes twice in a term and two leaders are elected.
     VotesAreNotStored,
-    /// Commit records are ignored, so a retried write is executed again and overwrites later writes.
+    /// Injected bug: commit records are ignored, so a retried write is executed again and overwrites later writes.
     OutcomesAreForgotten,
-    /// Rollback records are ignored, so a prewrite that arrives after its rollback still sets a lock.
+    /// Injected bug: rollback records are ignored, so a prewrite that arrives after its rollback still sets a lock.
     RollbacksAreForgotten,
-    /// Point reads ignore locks and see half of a transaction.
+    /// Injected bug: point reads ignore locks and see half of a transaction.
     LocksAreIgnored,
-    /// A reader's push of a lock's minimum commit timestamp is lost, so the transaction commits below the read.
+    /// Injected bug: a reader's push of a lock's minimum commit timestamp is lost, so the transaction commits below the
+    /// read.
     PushesAreForgotten,
-    /// Timestamps follow every jump of the leader's wall clock.
+    /// Injected bug: timestamps follow every jump of the leader's wall clock.
     TimeFollowsTheClock,
-    /// Members acknowledge entries before syncing them to disk.
+    /// Injected bug: members acknowledge entries before syncing them to disk.
     AcknowledgedBeforeSync,
-    /// A new leader accepts writes without a fresh timestamp, so they commit below reads that earlier leaders served.
+    /// Injected bug: a new leader accepts writes without a fresh timestamp, so they commit below reads that earlier
+    /// leaders served.
     NewLeadersTrustThemselves,
-    /// A store with a wiped disk rejoins under its old id and votes, without the entries that it had acknowledged.
+    /// Injected bug: a store with a wiped disk rejoins under its old id and votes, without the entries that it had
+    /// acknowledged.
     EmptyDisksMayVote,
-    /// After a crash, a replica forgets that a split or membership change was committed.
+    /// Injected bug: after a crash, a replica forgets that a split or membership change was committed.
     StepsAreForgotten,
-    /// A snapshot taken before a split overwrites the new region's data.
+    /// Injected bug: a snapshot taken before a split overwrites the new region's data.
     SnapshotsOverlap,
-    /// A region frozen for a merge still accepts writes, which replicas that merge first miss.
+    /// Injected bug: a region frozen for a merge still accepts writes, which replicas that merge first miss.
     FrozenRegionsAnswer,
-    /// After a merge, a write commits below the right region's `max_read_ts`.
+    /// Injected bug: after a merge, a write commits below the right region's `max_read_ts`.
     MergesForgetReaders,
-    /// After a crash, a merge is applied before the right region has reapplied all its entries.
+    /// Injected bug: after a crash, a merge is applied before the right region has reapplied all its entries.
     MergesDoNotWait,
-    /// GC removes a transaction's status record while one of its locks remains, so half of the transaction is lost.
+    /// Injected bug: GC removes a transaction's status record while one of its locks remains, so half of the
+    /// transaction is lost.
     OutcomesGoBeforeLocks,
-    /// A write whose status record was collected is reported as rolled back, so the client writes it again.
+    /// Injected bug: a write whose status record was collected is reported as rolled back, so the client writes it
+    /// again.
     ForgottenMeansRolledBack,
-    /// A follower serves a read before it has applied the log up to the read index.
+    /// Injected bug: a follower serves a read before it has applied the log up to the read index.
     FollowersReadAtOnce,
-    /// A follower does not send its read timestamp to the leader, so a later write changes that snapshot.
+    /// Injected bug: a follower does not send its read timestamp to the leader, so a later write changes that snapshot.
     FollowersKeepTheirTimestamps,
-    /// A store restarts from an older copy of its disk and votes, without the entries that it had acknowledged.
+    /// Injected bug: a store restarts from an older copy of its disk and votes, without the entries that it had
+    /// acknowledged.
     OlderDisksMayVote,
-    /// After a restart, a store forgets the other stores' sync counters, so it cannot detect their outdated disks.
+    /// Injected bug: after a restart, a store forgets how many log syncs the other stores had reported, so it cannot
+    /// detect a disk that lost synced writes.
     MarksAreForgotten,
-    /// A store whose manifest is truncated votes as if its replicas were new.
+    /// Injected bug: a store whose manifest is truncated votes as if its replicas were new.
     LostTablesGoUnseen,
-    /// A one-phase transaction skips its write conflict check, so an update is lost.
+    /// Injected bug: a one-phase transaction skips its write conflict check, so an update is lost.
     ConflictsAreIgnored,
-    /// The leader checks for write conflicts only in applied data, not in proposed writes.
+    /// Injected bug: the leader checks for write conflicts only in applied data, not in proposed writes.
     ProposedVersionsAreUnseen,
-    /// The leader checks for locks only in applied data, so two transactions lock the same key.
+    /// Injected bug: the leader checks for locks only in applied data, so two transactions lock the same key.
     ProposedLocksAreUnseen,
-    /// Scans ignore locks, although point reads respect them.
+    /// Injected bug: scans ignore locks, although point reads respect them.
     ScansPassLocks,
-    /// A region accepts commands for keys that a split has moved to another region.
+    /// Injected bug: a region accepts commands for keys that a split has moved to another region.
     RangesAreNotChecked,
-    /// A Raft snapshot omits the lock column family.
+    /// Injected bug: a Raft snapshot omits the lock column family.
     SnapshotsLackLocks,
-    /// The data of a replaced or removed replica is not deleted.
+    /// Injected bug: the data of a replaced or removed replica is not deleted.
     OldRowsStay,
-    /// A Raft snapshot is acknowledged before its data is durable.
+    /// Injected bug: a Raft snapshot is acknowledged before its data is durable.
     InstallsAreNotFlushed,
-    /// A received snapshot file that is never installed stays on disk.
+    /// Injected bug: a received snapshot file that is never installed stays on disk.
     SnapshotFilesStay,
-    /// A new leader evaluates commands before it has applied the entries that its predecessor committed.
+    /// Injected bug: a new leader evaluates commands before it has applied the entries that its predecessor committed.
     NewLeadersServeAtOnce,
-    /// A new timestamp oracle ignores the stored window limit, so timestamps go backwards.
+    /// Injected bug: a new timestamp oracle ignores the stored upper bound of issued timestamps, so timestamps go
+    /// backwards.
     TimeLimitIsForgotten,
-    /// GC also deletes the newest version at the safe point, which readers still need.
+    /// Injected bug: GC also deletes the newest version at the safe point, which readers still need.
     SweepsTakeTheNewest,
-    /// A read below the safe point is served from the versions that GC has left.
+    /// Injected bug: a read below the safe point is served from the versions that GC has left.
     OldReadsAreServed,
-    /// Stores roll back a crashed client's locks although its transaction has committed.
+    /// Injected bug: stores roll back a crashed client's locks although its transaction has committed.
     OldLocksAreRolledBack,
-    /// Change feed reads do not raise `max_read_ts`, so a write commits below the feed's position and is never delivered.
+    /// Injected bug: change feed reads do not raise `max_read_ts`, so a write commits below the feed's position and is
+    /// never delivered.
     FeedsAreNoReaders,
-    /// The Raft log is truncated up to the applied index before the memtable is flushed.
+    /// Injected bug: the Raft log is truncated up to the applied index before the memtable is flushed.
     LogGoesBeforeFlush,
-    /// A region is left out of store heartbeats while an admin entry is pending. If that hits every heartbeat, leader balancing never ends.
+    /// Injected bug: a region is left out of store heartbeats while an admin entry is pending. If that hits every
+    /// heartbeat, leader balancing never ends.
     StepsHideRegions,
-    /// A leader whose transfer is in progress still counts for its old store, so too many leaders are moved.
+    /// Injected bug: a leader whose transfer is in progress still counts for its old store, so too many leaders are
+    /// moved.
     MovingLeadersAreMiscounted,
-    /// A learner that starts while its group is idle sends no wake-up and is never promoted.
+    /// Injected bug: a learner that starts while its group is idle sends no wake-up and is never promoted.
     LearnersDoNotCall,
-    /// Timestamps are issued before cluster time reaches them, so locks expire early when the control region changes its leader.
+    /// Injected bug: timestamps are issued before cluster time reaches them, so locks expire early when the control
+    /// region changes its leader.
     TimestampsRunAhead,
-    /// A new leader of the control region takes cluster time from wall clocks, so keys expire early if those were set forward.
+    /// Injected bug: a new leader of the control region takes cluster time from wall clocks, so keys expire early if
+    /// those were set forward.
     NewLeadersFollowWallClocks,
-    /// The clock offset never changes, so absolute times stay wrong after wall clocks are corrected.
+    /// Injected bug: the offset between cluster time and wall time never changes, so absolute times stay wrong after
+    /// wall clocks are corrected.
     ClockCorrectionsAreIgnored,
-    /// A transaction commits after a value that it read has expired, so a key that was reported missing comes back.
+    /// Injected bug: a transaction commits after a value that it read has expired, so a key that was reported missing
+    /// comes back.
     ExpiredKeysAreRenewed,
-    /// A commit does not count as a read of the keys that it checked, so a delayed write commits below it.
+    /// Injected bug: a commit does not count as a read of the keys that it checked, so a delayed write commits below
+    /// it.
     CommitsAreNoReads,
 }
 

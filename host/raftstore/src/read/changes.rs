@@ -30,7 +30,7 @@ use super::{SnapshotReader, is_hidden, value_of};
 use crate::refusal::refused;
 use crate::{limits, rows};
 
-/// After so many old versions of one key, a seek to the next key is cheaper than more steps.
+/// After this many old versions of one key, a seek to the next key is cheaper than more steps.
 const OLD_VERSIONS: usize = 8;
 
 /// A commit timestamp and a key: the sort order of a change feed.
@@ -51,7 +51,7 @@ struct Page {
     from: CommitKey,
     /// Versions at or after this position are left for later pages.
     next: CommitKey,
-    /// All versions left for later pages have a sequence number above this one.
+    /// All versions left for later change feed pages have an engine sequence number above this one.
     seq: u64,
     versions: BTreeMap<CommitKey, Stored>,
     bytes: usize,

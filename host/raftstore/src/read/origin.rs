@@ -21,11 +21,11 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
     pub(super) fn is_foreign(&self, read: &Read) -> Result<bool> {
         Ok(match read {
             Read::Get(Get { at, .. }) | Read::Scan(Scan { at, .. }) => {
-                // Allow the read while the marker still exists, because a running restore reads its own marker.
+                // Allow the read while the restore marker key still exists, because a running restore reads that key.
                 *at != 0 && self.restore_mark()?.is_some_and(|mark| mark.deleted && *at < mark.version)
             }
             Read::Changes(Changes { from: None, .. }) => false,
-            // A consumer at position 0 has no state yet, so any cluster will do.
+            // A change feed consumer at position 0 has no state yet, so its position is valid in any cluster.
             Read::Changes(Changes { from: Some(FeedPosition { cluster: 0, after, .. }), .. }) => {
                 *after != 0 && self.restore_mark()?.is_some_and(|mark| *after < mark.version)
             }

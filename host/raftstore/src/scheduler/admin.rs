@@ -9,7 +9,7 @@ use super::{MIN_CLUSTER_VERSION, OPERATOR_COOLDOWN_MS, Scheduler};
 use crate::group::control::CONTROL_BYTE;
 use crate::limits::{BOUNDARY_BYTES_MAX, REGIONS_MAX};
 
-/// After an administrator's operator, automatic scheduling skips the region for this long.
+/// After an administrator's command, automatic scheduling skips the region for this many milliseconds.
 const ADMIN_COOLDOWN_MS: u64 = 10_000;
 
 /// The progress of an administrator's command.

@@ -11,9 +11,9 @@ use super::plan::StoreView;
 use super::{OPERATOR_COOLDOWN_MS, RegionStatus, Scheduler};
 use crate::region::{epoch, share_stores};
 
-/// Regions are merged only after their load has been low for this long.
+/// Regions are merged only after their load has been low for this many milliseconds.
 const LOW_LOAD_MS: u64 = 30_000;
-/// A merge is aborted if a replica is still not frozen after this long.
+/// A merge is aborted if a replica is still not frozen after this many milliseconds.
 const FROZEN_MS_MAX: u64 = 2_000;
 /// Maximum number of merges started per scheduling pass.
 const MERGES_MAX: usize = 16;
@@ -43,8 +43,8 @@ fn should_merge(left: &RegionStatus, right: &RegionStatus, now_ms: u64) -> bool 
 }
 
 impl Scheduler {
-    /// Freezes the regions that can be merged now. Returns, for both regions of each candidate pair, the left region:
-    /// their replicas must move to its stores.
+    /// Freezes the regions that can be merged now. Returns a map from both regions of each candidate pair to the pair's
+    /// left region, to whose stores their replicas must move.
     pub(super) fn begin_merges(
         &mut self,
         stores: &BTreeMap<u64, StoreView>,

@@ -33,15 +33,15 @@ mod voters;
 
 pub use self::admin::AdminStatus;
 
-/// A store that is silent for this long counts as gone, and its replicas are rebuilt on other stores.
+/// A store that is silent for this many milliseconds counts as gone, and its replicas are rebuilt on other stores.
 const GONE_MS: u64 = 60_000;
-/// A region report expires after this long.
+/// The scheduler discards a leader's report of its region after this many milliseconds.
 const REPORT_MS: u64 = 5_000;
-/// After an operator, the scheduler skips the region for this long.
+/// After sending a region an operator, the scheduler skips that region for this many milliseconds.
 const OPERATOR_COOLDOWN_MS: u64 = 2_000;
 /// Maximum number of replica moves in progress at once.
 const MOVES_MAX: usize = 4;
-/// A replica move that takes longer than this no longer counts against `MOVES_MAX`.
+/// A replica move that takes more than this many milliseconds no longer counts against the limit on concurrent moves.
 const MOVE_MS: u64 = 300_000;
 /// The scheduler reserves `IDS` ids at a time for new peers and regions, when fewer than `IDS_MIN` are left.
 const IDS: u32 = 1024;
@@ -75,7 +75,7 @@ struct RegionStatus {
     admin_cooldown_until: u64,
     /// An administrator's merge request is valid until this time.
     merge_until: u64,
-    /// The times since which the region has had its current epoch, and a low load.
+    /// When the region got its current epoch, and since when its load has been low, both in milliseconds.
     version_ms: u64,
     low_load_ms: u64,
 }
@@ -115,7 +115,8 @@ pub struct Scheduler {
     ids: std::ops::Range<u64>,
     pending_ids: Option<IdRange>,
     operators: Vec<(u64, Order)>,
-    /// The lowest cluster version supported by any store that has not been given up.
+    /// The highest cluster version that all stores support, ignoring those that an administrator has removed, or
+    /// drained before they stopped.
     cluster_version: u32,
     /// The earliest time of the next safe point update.
     next_safe_point_ms: u64,
@@ -161,7 +162,8 @@ impl Scheduler {
             }
         }
         self.route_old_locks(heartbeat);
-        // Stores also list their frozen replicas in `lost`.
+        // A heartbeat's list of leaderless replicas (`lost`) also includes those frozen for a merge, so advance the
+        // merges.
         if !heartbeat.lost.is_empty() {
             self.end_merges(now_ms);
         }

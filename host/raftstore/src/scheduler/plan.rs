@@ -115,11 +115,11 @@ pub enum Action {
     Leader(u64),
 }
 
-/// The fixed cost of a region for balancing, added to its data size.
+/// The fixed cost of a region for balancing, in bytes, added to its data size.
 pub const REGION_BYTES: u64 = 1 << 20;
 /// A replica moves for balance only if the two stores differ by more than this multiple of its size.
 const MOVE_FACTOR: u64 = 2;
-/// A replica moves for balance only to a store with this multiple of the space that it needs.
+/// A replica moves for balance only to a store whose free space is this multiple of the space that the replica needs.
 const FREE_SPACE_FACTOR: u64 = 4;
 
 type Stores = BTreeMap<u64, StoreView>;

@@ -8,7 +8,8 @@ use nokv_proto::v1::StoreState;
 use super::plan::StoreView;
 use super::{RegionStatus, Scheduler};
 
-/// After a store is removed, a replacement node has this long to join before regions continue with fewer voters.
+/// After a store is removed, a replacement node has this many milliseconds to join before regions continue with fewer
+/// voters.
 const REPLACEMENT_MS: u64 = 5_000;
 
 impl RegionStatus {
@@ -25,7 +26,8 @@ impl RegionStatus {
 
 impl Scheduler {
     pub(super) fn note_removals(&mut self, states: &BTreeMap<u64, StoreState>, now_ms: u64) {
-        // Without a stored replication factor, a region would never regain the removed replicas.
+        // Ignore store removals if the cluster has no stored replication factor: a region would never regain the
+        // removed replicas.
         let removed = states.iter().filter(|(_, state)| **state == StoreState::Gone && self.replicas != 0);
         self.removed =
             removed.map(|(id, _)| (*id, self.removed.get(id).copied().unwrap_or(now_ms))).collect();

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 
 use crate::refusal::refused;
 
-/// Retry delay for a client while the node resolves a lock on its behalf.
+/// Retry delay in milliseconds for a client while the node resolves a lock on its behalf.
 const RESOLVE_MS: u32 = 2;
 
 /// Checks that `caller` may send `command`. The error names the missing permission.
@@ -56,8 +56,8 @@ pub(super) fn check(caller: &Caller, command: &Command) -> Result<(), String> {
     }
 }
 
-/// Requires `level` on `keys`. A co-located row requires it on the whole key space, because its collection may have
-/// been renamed to any key.
+/// Requires `level` on `keys`. A co-located row (an element of a Redis collection) requires it on the whole key space,
+/// because its collection may have been renamed to any key.
 fn require_keys<'a>(
     caller: &Caller,
     level: Level,

@@ -25,7 +25,7 @@ use crate::group::{Permit, Read, Reply};
 use crate::refusal::refused;
 use crate::{limits, read};
 
-/// Small responses are coalesced into one write, up to this size.
+/// Small responses are coalesced into one write, up to this many bytes.
 const PARCEL_BYTES: usize = 32 << 10;
 
 /// State shared by all client streams of a store.
@@ -79,7 +79,7 @@ impl<V: Vfs, I: MemIndex> Calls<V, I> {
 
     pub async fn serve(&self, call: &Call) -> Result<(), Status> {
         call.accept()?;
-        // The stream's quota bounds this channel.
+        // The reply channel can be unbounded, because the client stream's quota limits the commands in flight.
         let (stream, replies) = mpsc::unbounded_channel();
         tokio::try_join!(self.take(call, stream), self.answer(call, replies)).map(drop)
     }

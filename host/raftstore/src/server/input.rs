@@ -12,7 +12,7 @@ use super::calls::ReplyTo;
 use crate::limits;
 use crate::store::Event;
 
-/// Units taken from a [`Pool`], returned on drop.
+/// A semaphore permit for bytes or slots of a [`Pool`]. Dropping it returns them.
 pub(super) type Quota = OwnedSemaphorePermit;
 
 /// The store-wide quota of a command: its bytes, and a slot if its response can be large.

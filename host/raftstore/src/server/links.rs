@@ -105,7 +105,8 @@ impl Links {
         }
     }
 
-    /// Sends each of [`Store::probes`] on a connection of its own.
+    /// Sends each address probe (an empty Raft batch to a store's candidate address, see [`Store::probes`]) on a
+    /// connection of its own.
     pub fn probe(&self, probes: Vec<(String, RaftBatch)>) {
         for (address, batch) in probes {
             let (credentials, store) = (self.credentials.clone(), batch.to_store);
@@ -114,7 +115,7 @@ impl Links {
                     let mut client = connect(&credentials, &address).await?;
                     client.raft(tokio_stream::once(batch)).await.map(drop).map_err(ConnectError::from)
                 };
-                // Most probes fail, because at most one candidate address is right.
+                // Most address probes fail, because at most one candidate address is right.
                 let result = tokio::time::timeout(PROBE_TIMEOUT, send).await;
                 tracing::debug!(store, address, ?result, "probed an unresponsive store");
             });

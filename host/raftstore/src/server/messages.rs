@@ -7,7 +7,7 @@ use nokv_proto::{Bytes, Message, weight};
 
 pub use crate::deprecated::messages::*;
 
-/// Memory overhead of a message in the store, beyond its encoded bytes and repeated fields.
+/// Bytes of memory charged for each gRPC message, in addition to its encoded bytes and repeated fields.
 pub(super) const OVERHEAD_BYTES: usize = 1024;
 
 /// A received message that has not been decoded yet.

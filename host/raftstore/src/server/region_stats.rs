@@ -16,7 +16,7 @@ const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 struct Counts(Mutex<RegionStatsSnapshot>);
 
 impl RegionMetrics for Counts {
-    /// The store uses one log group of its own, for the sync counters.
+    /// Besides one log group per replica, the store uses one to record its count of log syncs.
     fn own_log_groups(&self) -> u64 {
         1
     }

@@ -13,7 +13,7 @@ use crate::limits::BOUNDARY_BYTES_MAX;
 const NUMBER_MAX: u64 = u64::MAX >> 1;
 /// Upper limit for sizes and milliseconds, so that summing or shifting them cannot overflow.
 const AMOUNT_MAX: u64 = NUMBER_MAX >> 18;
-/// Maximum length of an address or a zone name.
+/// Maximum length of an address or a zone name, in bytes.
 const NAME_BYTES_MAX: usize = 4096;
 
 /// Validates a Raft batch. The error names the invalid part.

@@ -23,7 +23,8 @@ use crate::rows;
 /// Maximum number of probes per round, since each opens a connection. The next round continues with the remaining
 /// addresses.
 const PROBES_MAX: usize = 32;
-/// For this many ticks after startup or after learning a new address, probes are sent with every store heartbeat.
+/// For this many ticks after startup or after learning a new address, address probes are sent with every store
+/// heartbeat.
 const EAGER_TICKS: u64 = 40 * HEARTBEAT_TICKS;
 /// Ticks between later probe rounds. They are rarer because a store that is permanently gone never responds.
 const LAZY_TICKS: u64 = 8 * HEARTBEAT_TICKS;

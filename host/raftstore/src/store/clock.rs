@@ -28,22 +28,23 @@ use crate::data::Data;
 use crate::group::{Now, Reply, control};
 use crate::planted::{self, Bug};
 
-/// Monotonic clocks are assumed to drift apart by less than one part in this many.
+/// The assumed maximum drift between two stores' monotonic clocks: less than 1 ms per this many milliseconds.
 const DRIFT: u64 = 1000;
-/// A reading from the leader that is below the estimate is ignored as a delayed message, unless the estimate is older
-/// than this.
+/// A clock reading from the TSO leader that is below this store's estimate of cluster time is ignored as a delayed
+/// message, unless the estimate is more than this many milliseconds old.
 const ESTIMATE_MS: u64 = 1000;
-/// Other followers' estimates are used only after the leader has been silent for this long, which is shorter than an
-/// election timeout.
+/// Other followers' estimates of cluster time are used only after the TSO leader has been silent for this many
+/// milliseconds, which is shorter than an election timeout.
 const SILENCE_MS: u64 = 250;
-/// A store's wall clock reading stays valid for this long. Store heartbeats are more frequent.
+/// A store's wall clock reading stays valid for this many milliseconds. Store heartbeats are more frequent.
 const WALL_MS: u64 = 3000;
-/// Two wall clocks agree if they differ by less than this.
+/// Two wall clocks agree if they differ by less than this many milliseconds.
 const SKEW_MS: u64 = 1000;
-/// After a full outage, how long a new leader waits for missing stores if no majority of wall clocks agrees.
+/// After a full outage, how many milliseconds a new TSO leader waits for missing stores if no majority of wall clocks
+/// agrees.
 const WITNESS_MS: u64 = 3000;
-/// How far a command's timestamp may exceed the estimate. A bogus future timestamp would make writes wait until that
-/// time.
+/// How many milliseconds a command's timestamp may exceed the store's estimate of cluster time. A bogus future
+/// timestamp would make writes wait until that time.
 const LEAD_MS: u64 = 500;
 /// The first cluster version in which all leaders send clock readings.
 const MIN_CLUSTER_VERSION: u32 = 4;
@@ -51,12 +52,13 @@ const MIN_CLUSTER_VERSION: u32 = 4;
 /// A store's estimate of cluster time.
 #[derive(Debug, Default)]
 pub(super) struct Clock {
-    /// The reading that the estimate is based on, and the monotonic time when it arrived. `is_source` is set if this
-    /// store started the clock.
+    /// The TSO clock reading that the estimate of cluster time is based on, and the monotonic time when it arrived.
+    /// `is_source` is set if this store started the clock.
     base: Option<(ClockReading, u64)>,
-    /// The monotonic time of the last reading from the leader that started the clock.
+    /// The monotonic time, in milliseconds, at which the last clock reading arrived directly from the TSO leader.
     source_heard_ms: u64,
-    /// The monotonic time and the term since which this store has been leader without having started its clock.
+    /// The monotonic time and the term since which this store has led the control region without having started the
+    /// TSO's clock.
     waits_since: Option<(u64, u64)>,
 }
 
@@ -93,8 +95,8 @@ impl Clock {
         }
     }
 
-    /// Starts the clock for `term` and returns its initial time; `None` while still waiting for other stores' wall
-    /// clocks.
+    /// Starts the TSO's clock for `term` and returns its initial time; `None` while still waiting for other stores'
+    /// wall clocks.
     fn start(&mut self, mono_ms: u64, term: u64, last: &TimeWindow, wall_clocks: &WallClocks) -> Option<u64> {
         let time_ms = match self.reading(mono_ms).filter(|_| last.term != 0) {
             _ if planted::is(Bug::NewLeadersFollowWallClocks) => wall_clocks.nearest_to(0),
@@ -179,8 +181,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         WallClocks { by_store, missing }
     }
 
-    /// Starts the clock if this store has newly become the control region's leader. Called before each step of that
-    /// region. Returns `now` with the majority's wall time.
+    /// Starts the TSO's clock if this store has newly become the control region's leader. Called before each step of
+    /// that region. Returns `now` with the majority's wall time.
     pub(super) fn keep_time(&mut self, now: Now) -> Result<Now> {
         let Some(term) = self.groups.get_mut(&control::REGION).and_then(|group| group.serving_term()) else {
             return Ok(now);

@@ -18,16 +18,17 @@ use super::heartbeat::SILENT_TICKS;
 use super::{Store, StoreOptions};
 use crate::group::{Group, Now, control};
 
-/// Sync latency is averaged over windows of this length.
+/// Disk sync latency is averaged over windows of this many milliseconds.
 const WINDOW_MS: u64 = 1000;
 /// A disk is slow if, for `SLOW_WINDOWS` consecutive windows, its mean sync latency is at least `SLOW_MS` and
 /// `SLOW_FACTOR` times the median of the other stores.
 const SLOW_MS: u64 = 40;
 const SLOW_FACTOR: u64 = 5;
 const SLOW_WINDOWS: u32 = 3;
-/// The engine counts as stalled after rejecting writes for this long.
+/// The engine counts as stalled after rejecting writes for this many milliseconds.
 const STALL_MS: u64 = 3000;
-/// A slow or stalled store stays degraded for this long, because without leaders it may look healthier than it is.
+/// A slow or stalled store stays degraded for this many milliseconds, because without leaders it may look healthier
+/// than it is.
 const RECOVERY_MS: u64 = 30_000;
 
 struct PeerHealth {

@@ -25,7 +25,8 @@ const WAKES_MAX: usize = 64;
 
 /// The state of a hibernating replica.
 pub(super) struct IdleGroup {
-    /// The id of the leader's store. The next field is the tick at which its heartbeat last listed the region.
+    /// The id of the leader's store, and the tick at which that store's heartbeat last listed the region as
+    /// hibernating.
     leader: u64,
     reported_tick: u64,
     /// A bitmask with the [`bit`] of each store that has a replica.

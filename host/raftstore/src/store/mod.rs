@@ -197,23 +197,23 @@ pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     uninitialized: BTreeMap<u64, ReplayedLog>,
     /// For each region, the highest peer id that was removed from this store.
     removed: BTreeMap<u64, u64>,
-    /// Removed peers whose log records are needed until the write with this sequence number is flushed.
+    /// Removed peers, each with the engine sequence number of its removal. A peer's log records are needed until that
+    /// write is flushed.
     tombstoned: Vec<(Seq, u64)>,
     /// The last known leader store of the control region.
     control_store: Option<u64>,
     /// True if the control region's leader has a report for every region, so that brief heartbeats suffice.
     control_knows_all_regions: bool,
-    /// The store id of each known peer. The next field has the address of each store.
+    /// The store id of each known peer, and the address of each store.
     peer_stores: BTreeMap<u64, u64>,
     addresses: BTreeMap<u64, String>,
     book: AddressBook,
-    /// The disk id of each other store. The next field has its last wall clock reading, with the local time of arrival.
+    /// The disk id of each other store, and its last wall clock reading with the local time of arrival.
     disks: BTreeMap<u64, u64>,
     clocks: BTreeMap<u64, Now>,
     clock: Clock,
     sync_counters: SyncCounters,
-    /// Ticking regions, with the tick of their last work. The next fields hold the hibernating regions, and those due
-    /// to wake.
+    /// The regions that tick, each with the tick of its last work; the hibernating regions; and those due to wake.
     running: BTreeMap<u64, u64>,
     idle: BTreeMap<u64, IdleGroup>,
     needed: Vec<u64>,
@@ -236,7 +236,8 @@ pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     coming: BTreeMap<u64, Region>,
     /// Newly split regions that campaign at the next tick. The delay lets the other stores create their replicas.
     campaigns: Vec<u64>,
-    /// Cached size and split key of the regions led here. The next field is the last region whose size was refreshed.
+    /// The cached size in bytes and split key of each region that this store leads, and the id of the last region whose
+    /// size was refreshed.
     sizes: BTreeMap<u64, (u64, Bytes)>,
     sized: u64,
     records: Vec<Record>,
@@ -298,7 +299,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         !self.awake.is_empty() || !self.records.is_empty()
     }
 
-    /// Wraps `messages` in a Raft batch for `store`, with this store's identity, clocks and sync counters.
+    /// Wraps `messages` in a Raft batch for `store`, with this store's identity, clocks and counts of log syncs (which
+    /// detect a disk that lost writes).
     pub fn batch_to(&self, store: u64, messages: Vec<GroupMessage>, now: Now) -> RaftBatch {
         RaftBatch {
             cluster: self.cluster(),

@@ -277,7 +277,7 @@ mod tests {
         let old: &[(u64, u64)] = &[(1, 4), (1, 5), (2, 6), (2, 7)];
         assert_eq!(replayed(&[old, &old[..2]]), old);
         assert_eq!(replayed(&[old, &old[..2], &old[2..]]), old);
-        // The first entries were in a segment that has been deleted.
+        // Replay also restores the log if the first entries' original WAL segment has been deleted.
         assert_eq!(replayed(&[&old[2..], &old[..3]]), old);
     }
 }

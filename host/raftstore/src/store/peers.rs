@@ -26,8 +26,8 @@ use crate::{rows, snapshot};
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     pub(super) fn receive(&mut self, now: Now, batch: RaftBatch, out: &mut Outbox<V, I>) -> Result<()> {
         if batch.cluster == 0 {
-            // The sender has no cluster yet. It will learn of this one from the next heartbeat, or the first after
-            // `init`.
+            // The sender has no cluster yet. It will learn of this cluster from the next store heartbeat, or the first
+            // after `init`.
             if let Some(new) = batch.from.filter(|_| batch.to_store == self.options.id) {
                 self.add_reported_address(new.id, &new.address);
             }

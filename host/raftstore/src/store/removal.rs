@@ -23,7 +23,7 @@ use crate::group::raft::Start;
 use crate::region::upper;
 use crate::{rows, snapshot};
 
-/// A removed replica smaller than this is left to the engine's regular compactions.
+/// A removed replica smaller than this many bytes is left to the engine's regular compactions.
 const RECLAIM_BYTES_MIN: u64 = 1 << 20;
 
 /// A task that reclaims a removed replica's disk space. Regular compactions would do so only after many more writes.

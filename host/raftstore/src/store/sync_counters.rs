@@ -24,18 +24,18 @@ use nokv_proto::v1::{Mark, RaftBatch, StoredMarks};
 
 use crate::planted::{self, Bug};
 
-/// The peer id under which sync counters are logged. No replica has this id.
+/// The peer id under which the stores' counts of log syncs are written to the shared Raft log. No replica has this id.
 pub(super) const PEER: u64 = 0;
 
 pub(super) struct SyncCounters {
-    /// This store's counter. `syncs` is 0 until the first sync after startup, because what recovery read may not be
-    /// durable.
+    /// This store's count of log syncs. `syncs` is 0 until the first sync after startup, because the count that
+    /// recovery read may not be durable.
     own: Mark,
-    /// The counter in the last record written, which may not be durable yet.
+    /// This store's count of log syncs as last written to the log, where it may not be durable yet.
     written: u64,
     others: BTreeMap<u64, Mark>,
     is_confirmed: bool,
-    /// True if the next iteration must write the counters even if it has no other records.
+    /// True if the next event loop iteration must write the counts of log syncs even if it has no other log records.
     pub is_due: bool,
 }
 
@@ -59,15 +59,16 @@ impl SyncCounters {
         self.others.get(&store).copied()
     }
 
-    /// Returns how many syncs this disk has lost, according to the counter that the batch's sender echoes.
+    /// Returns how many log syncs this store's disk has lost, compared with the count that the batch's sender last saw
+    /// from this store.
     pub fn lost(&self, batch: &RaftBatch) -> u64 {
         batch.to_mark.map_or(0, |known| lost(&self.own, &known))
     }
 
-    /// Records the counter of a store that has accepted this store's own. Returns false if that store's disk has lost
-    /// syncs.
+    /// Records the count of log syncs of another store, which has accepted this store's own count. Returns false if the
+    /// other store's disk has lost synced writes.
     pub fn on_peer_mark(&mut self, store: u64, mark: Option<Mark>) -> bool {
-        // Older releases send no counter.
+        // Older releases send no count of log syncs.
         let Some(mark) = mark else { return true };
         let known = self.others.entry(store).or_default();
         if lost(&mark, known) > 0 {
@@ -78,7 +79,8 @@ impl SyncCounters {
         true
     }
 
-    /// Returns the counter record to write with the next sync.
+    /// Returns the record to write with the next log sync: this store's count of log syncs, the counts seen from other
+    /// stores, and the flushed sequence number.
     pub fn next(&mut self, flushed: Seq) -> StoredMarks {
         self.is_due = false;
         self.written += u64::from(self.is_confirmed);
@@ -90,7 +92,7 @@ impl SyncCounters {
         }
     }
 
-    /// Marks the last counter record as durable, so that it may be sent to other stores.
+    /// Marks this store's last written count of log syncs as durable, so that it may be sent to other stores.
     pub const fn synced(&mut self) {
         self.own.syncs = self.written;
     }
@@ -106,7 +108,7 @@ fn lost(reported: &Mark, known: &Mark) -> u64 {
     known.syncs.saturating_sub(reported.opened)
 }
 
-/// Builds the fatal error of a store that has lost `lost` syncs.
+/// Builds the fatal error of a store that has lost the writes of `lost` log syncs.
 pub(super) fn refusal(store: u64, lost: u64) -> Error {
     Error::InvalidArgument(format!(
         "the disk of store {store} lacks its last {lost} syncs: it is an older copy, or its log is damaged. Restore the store's \
@@ -114,7 +116,7 @@ pub(super) fn refusal(store: u64, lost: u64) -> Error {
     ))
 }
 
-/// Writes and syncs a counter record immediately, outside the event loop's batching.
+/// Writes the stores' counts of log syncs to the log and syncs it immediately, outside the event loop's batching.
 pub(super) fn write<V: Vfs, I: MemIndex>(db: &Db<V, I>, sync_counters: &StoredMarks) -> Result<()> {
     let section =
         TypedSection { kind: RecordKind::RaftState, group: PEER, bytes: &sync_counters.encode_to_vec() };

@@ -123,7 +123,7 @@ pub fn regions(data: &dyn Data) -> Result<Vec<Region>> {
 /// # Errors
 /// Returns the engine's error if a read fails or a row is corrupt.
 pub fn locate(data: &dyn Data, key: &[u8]) -> Result<Option<Region>> {
-    // The last region that starts at or before the key.
+    // Find the last region that starts at or before the key.
     let end = [&region_key(key)[..], &[0]].concat();
     data.last_plain(REGIONS, &end)?.map(|(_, row)| decode(&row)).transpose()
 }
@@ -159,7 +159,7 @@ fn update_region(region: &Region, data: &dyn Data, ops: &mut Vec<u8>) -> Result<
         return Ok(());
     }
     if let Some(known) = before {
-        // The known region was split. Shorten it until its own leader reports the new range.
+        // The region in the cluster map was split. Shorten its range until its own leader reports the new range.
         let key = region_key(&known.start);
         put(ops, &key, &Region { end: region.start.clone(), ..known }.encode_to_vec());
     }

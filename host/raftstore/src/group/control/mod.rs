@@ -49,8 +49,8 @@ pub struct Control {
     next_id: u64,
     /// Tracks store and region reports and creates operators.
     scheduler: Scheduler,
-    /// Each store's last brief and last full heartbeat that matched the cluster map. An identical heartbeat needs no
-    /// map lookup.
+    /// For each store, the last brief and the last full heartbeat that matched the cluster map. (A brief one omits
+    /// hibernating regions.) An identical heartbeat needs no map lookup.
     mapped: BTreeMap<(u64, bool), (StoreInfo, Vec<v1::Region>)>,
 }
 

@@ -16,7 +16,8 @@ use crate::group::evaluate::push_op;
 use crate::limits::SNAPSHOT_PIN_MS_MAX;
 
 const PINS: &[u8] = &[CONTROL_BYTE, b'h'];
-/// Minimum lease of a pin. It outlasts an election and some retries even if the GC lifetime is short.
+/// Minimum lease of a snapshot pin, in milliseconds. It outlasts an election and some retries even if the GC lifetime
+/// is short.
 const LEASE_MS_MIN: u64 = 15_000;
 
 /// Creates or renews the pin for the snapshot at timestamp `at`. `now` is the current timestamp.

@@ -31,18 +31,20 @@ use crate::planted::{self, Bug};
 const WINDOW: &[u8] = &[CONTROL_BYTE, b'c'];
 pub(super) const BOUND: &[u8] = &[CONTROL_BYTE, b't'];
 
-/// How far ahead timestamps are reserved. This bounds a new leader's wait, and is shorter than an election.
+/// Length of a timestamp window: how many milliseconds ahead the TSO reserves timestamps. This bounds a new leader's
+/// wait, and is shorter than an election.
 const WINDOW_MS: u64 = 250;
-/// A timestamp window that is in use is renewed this long before it ends.
+/// A timestamp window that is in use is renewed this many milliseconds before it ends.
 const RENEW_MS: u64 = 150;
-/// An idle oracle still writes a window at this interval. The downtime of the whole cluster is measured from the last
-/// window.
+/// An idle TSO still persists a timestamp window at this interval, in milliseconds. The downtime of the whole cluster
+/// is measured from the last window.
 const IDLE_MS: u64 = 1000;
-/// How far the stored bound is ahead of cluster time; the window size of earlier releases. A new bound reaches all
-/// stores well within this time.
+/// How many milliseconds the stored upper bound of timestamps is ahead of cluster time. Earlier releases reserved this
+/// much at a time. A new bound reaches all stores well within this time.
 const BOUND_MS: u64 = 3002;
-/// The clock offset is corrected after it has been off by `OFFSET_ERROR_MS` for `OFFSET_DELAY_MS`. Remote clock
-/// readings have varying delays, and an absolute expiry time should read back as it was set.
+/// The clock offset (wall time minus cluster time) is corrected after it has been off by `OFFSET_ERROR_MS` for
+/// `OFFSET_DELAY_MS`. Remote clock readings have varying delays, and an absolute expiry time should read back as it was
+/// set.
 const OFFSET_ERROR_MS: u64 = 250;
 const OFFSET_DELAY_MS: u64 = 1500;
 /// The lowest cluster version at which the clock offset may be non-zero.
@@ -124,12 +126,14 @@ impl Oracle {
         self.time_ms(now) << COUNTER_BITS
     }
 
-    /// The expected wall time, assuming that no clock was set since the offset last changed.
+    /// The expected wall time in Unix milliseconds, assuming that no wall clock was set since the clock offset last
+    /// changed.
     pub fn expected_wall_ms(&self, now: Now) -> u64 {
         self.time_ms(now).saturating_add_signed(self.window.clock_offset_ms)
     }
 
-    /// A timestamp, at most [`IDLE_MS`] old, below which no later leader's cluster time can fall.
+    /// The timestamp at which the last window was reserved, at most [`IDLE_MS`] ago. No later leader's cluster time can
+    /// fall below it.
     pub const fn durable_time(&self) -> u64 {
         self.window.time_ms << COUNTER_BITS
     }

@@ -9,7 +9,7 @@ use nokv_proto::v1::Value;
 use crate::data::Data;
 use crate::read::value_of;
 
-/// Encoded size of a committed transaction's status.
+/// Encoded size of a committed transaction's status, in bytes.
 const COMMITTED_BYTES: usize = 9;
 
 /// Read access to applied rows, including their values.

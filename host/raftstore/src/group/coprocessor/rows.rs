@@ -18,7 +18,8 @@ use crate::refusal::lock_of;
 
 /// The budget of one coprocessor request, in bytes of keys and values.
 const BUDGET_BYTES: usize = 2 << 20;
-/// Fixed charge per row. It limits a request to 4,096 rows.
+/// Bytes charged to a coprocessor request's budget for each row, on top of its size. This limits a request to 4,096
+/// rows.
 const ROW_BYTES: usize = 512;
 
 /// The command cannot run in the coprocessor: a row is in another region, locked or unreadable, or the budget is spent.
@@ -74,7 +75,7 @@ pub struct CoprocessorRows {
     spent: usize,
     newest: u64,
     touched: Option<(Vec<u8>, Vec<u8>)>,
-    /// The id of the region, if its disks are full.
+    /// The region's id if the disks of its replicas are full, so that it accepts only deletes.
     full: Option<u64>,
     obstacle: Option<Obstacle>,
 }
@@ -121,7 +122,8 @@ impl CoprocessorRows {
     }
 
     fn touch(&mut self, key: &[u8]) {
-        // Ignore expiry index entries: a split in front of one costs the request nothing.
+        // Leave expiry index entries out of the accessed key range: a region split in front of one costs the request
+        // nothing.
         if attached::is_hint(key) {
             return;
         }
@@ -138,7 +140,7 @@ impl CoprocessorRows {
         self.unix_ms
     }
 
-    /// Wall time minus [`CoprocessorRows::unix_ms`].
+    /// The clock offset in milliseconds: wall time minus cluster time ([`CoprocessorRows::unix_ms`]).
     pub const fn clock_offset_ms(&self) -> i64 {
         self.clock_offset_ms
     }
@@ -234,7 +236,7 @@ impl CoprocessorRows {
                 (behind.clone(), std::mem::replace(&mut end, behind))
             }
         });
-        // This limit is safe: more locks than this would exhaust the budget anyway.
+        // Capping the number of locks read is safe: more would exhaust the request's byte budget anyway.
         for key in self.applied.locked((&start, &end), BUDGET_BYTES / ROW_BYTES)? {
             self.spend(key.len())?;
             self.admit(&key)?;

@@ -95,7 +95,8 @@ pub(super) fn check(at: &raft::Raft<Log>, m: &RaftMessage) -> Result<Option<Mess
                 return Ok(None);
             }
         }
-        // The leader sends MsgTimeoutNow to a fully persisted follower, so newer entries have arrived since.
+        // Ignore a stale MsgTimeoutNow: the leader sends it to a fully persisted follower, so unpersisted entries must
+        // have arrived since.
         MessageType::MsgTimeoutNow if at.raft_log.persisted != last => return Ok(None),
         _ => {}
     }

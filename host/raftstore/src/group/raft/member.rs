@@ -417,7 +417,7 @@ impl ElectionTimeout {
         Self { rng_state: mix(seed ^ mix(id)), min, ticks: min }
     }
 
-    /// The current timeout. A new one is drawn whenever raft-rs restarts its election timer.
+    /// The current election timeout, in ticks. A new one is drawn whenever raft-rs restarts its election timer.
     fn ticks(&mut self, elapsed: usize) -> usize {
         if elapsed == 0 {
             self.rng_state = mix(self.rng_state);

@@ -46,7 +46,8 @@ impl Case {
         self.plan_for(stores, 3)
     }
 
-    /// The first good store is the primary.
+    /// Plans the region's next action. The first store in service is the one that should hold the voter of single-voter
+    /// regions.
     fn plan_for(&self, stores: &Stores, replicas: usize) -> Option<Action> {
         let primary = stores.iter().find(|(_, store)| store.state == StoreState::Good).map(|(id, _)| *id);
         let Self { region, members, ready, split_key } = self;
@@ -100,7 +101,7 @@ fn there_are_as_many_replicas_as_wanted() {
     assert_eq!(Case::new(&[1], &[3]).plan(&stores(&[1, 2, 1])), Some(Action::Add(2)));
     let both = Action::Members(vec![22, 23], Vec::new());
     assert_eq!(Case::new(&[1], &[2, 3]).plan(&stores(&[1, 2, 1])), Some(both));
-    // One of two stores can be drained.
+    // In a cluster of two stores, one can be drained: its replica moves to the other.
     let mut two = stores(&[1, 1]);
     two.entry(1).and_modify(|store| store.state = StoreState::Leaving);
     assert_eq!(Case::new(&[1], &[]).plan(&two), Some(Action::Add(2)));
@@ -167,7 +168,7 @@ fn an_even_number_of_voters_is_made_odd() {
     let mut case = Case::new(&[1, 2, 3, 4], &[]);
     case.ready.retain(|id| *id != 12);
     assert_eq!(case.plan_for(&stores(&[1; 4]), 5), Some(Action::Demote(Peer { id: 12, store: 2 })));
-    // A single replica that moves ends on the new store.
+    // When a region's only replica moves, leadership goes to the new store, and then the old peer is removed.
     assert_eq!(Case::new(&[1, 2], &[]).plan_for(&stores(&[9, 1]), 1), Some(Action::Leader(12)));
     assert_eq!(
         Case::new(&[2, 1], &[]).plan_for(&stores(&[9, 1]), 1),

@@ -28,7 +28,7 @@ pub(super) use send::send;
 
 /// Maximum number of unacknowledged chunks per transfer.
 const WINDOW: usize = 16;
-/// Burst allowance of the rate limiter. It compensates for timers that fire late while the store syncs.
+/// Burst allowance of the snapshot rate limiter. It compensates for timers that fire late while the store syncs.
 const BURST: Duration = Duration::from_millis(50);
 
 /// Counters of a store's snapshot transfers since it started.
