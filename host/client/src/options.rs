@@ -53,8 +53,8 @@ pub(crate) const REQUEST_BYTES: usize = 1 << 20;
 /// Maximum number of requests that one operation has in flight.
 pub(crate) const CONCURRENT_REQUESTS_MAX: usize = 16;
 
-/// Size limit for one-phase commit. A larger write to one region uses two-phase commit with several requests. A store
-/// accepts commands of twice this size.
+/// Size limit for one-phase commit, in bytes. A larger write to one region uses two-phase commit with several requests.
+/// A store accepts commands of twice this size.
 pub(crate) const ONE_PHASE_BYTES: usize = 4 << 20;
 
 /// Maximum size of one key plus its value, in bytes. It leaves room for the primary key within a store's 8 MiB command
@@ -74,10 +74,10 @@ pub(crate) const BYPASSED_TXNS_MAX: usize = 1024;
 /// Maximum number of background lock resolutions. Beyond it, a commit resolves its secondary locks before it returns.
 pub(crate) const BACKGROUND_MAX: usize = 256;
 
-/// Initial retry backoff. It doubles with each retry, up to [`BACKOFF_MS_MAX`].
+/// Initial retry backoff in milliseconds. It doubles with each retry, up to [`BACKOFF_MS_MAX`].
 pub(crate) const BACKOFF_MS_MIN: u64 = 2;
 
-/// Maximum retry backoff, unless a store asks for a longer delay.
+/// Maximum retry backoff in milliseconds, unless a store asks for a longer delay.
 pub(crate) const BACKOFF_MS_MAX: u64 = 100;
 
 /// Number of redirects that an operation follows without backoff.
@@ -86,11 +86,12 @@ pub(crate) const REDIRECTS_MAX: u32 = 3;
 /// An operation fails after this many access denials: one per replica, since a single store may have a bad certificate.
 pub(crate) const DENIALS_MAX: u32 = 5;
 
-/// Hedging delay for requests that any store can serve: after this time without a response, the next store is asked
-/// too.
+/// Hedging delay in milliseconds for requests that any store can serve: after this long without a response, the next
+/// store is asked too.
 pub(crate) const HEDGE_MS: u64 = 200;
 
-/// Deadlock avoidance: how long a transaction that holds locks waits for an older transaction's lock before it aborts.
+/// Deadlock avoidance: how many milliseconds a transaction that holds locks waits for an older transaction's lock
+/// before it aborts.
 pub(crate) const DEADLOCK_WAIT_MS: u64 = 100;
 
 const _: () = assert!(REQUEST_BYTES <= ONE_PHASE_BYTES && ONE_PHASE_BYTES <= WRITE_BYTES_MAX);

@@ -143,7 +143,7 @@ pub fn redis_collection(key: &[u8], value: &Value) -> Option<&'static str> {
         Kind::Bloom => "a Bloom filter",
         Kind::Stream => "a stream",
     };
-    // Other programs may use the same meta byte for their own values.
+    // Also require a valid collection header: other programs may use the same metadata byte for their own values.
     Head::decode(head).is_ok().then_some(name)
 }
 

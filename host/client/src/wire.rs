@@ -26,9 +26,9 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::net::{Job, Net, Unreachable};
 
-/// Capacity of the send queue of one store.
+/// Maximum number of requests queued for sending to one store.
 const REQUESTS_MAX: usize = 1024;
-/// Maximum size of a gRPC message, in either direction.
+/// Maximum size of a gRPC message in bytes, in either direction.
 const ANSWER_BYTES_MAX: usize = 128 << 20;
 /// Idle time after which a store is sent a keepalive ping.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
@@ -97,7 +97,7 @@ impl Wire {
             streams.lock().retain(|_, stream| !Arc::ptr_eq(stream, &own));
             let waiting = own.waiting.lock().take().unwrap_or_default();
             for caller in waiting.into_values() {
-                // The caller may have stopped waiting.
+                // Ignore a send error: the caller may have stopped waiting for the response.
                 let _ = caller.send(last.clone());
             }
         });
@@ -112,7 +112,7 @@ async fn run(mut answers: Streaming<Response>, stream: &Stream) -> String {
             Ok(Some(response)) => {
                 let caller = stream.waiting.lock().as_mut().and_then(|waiting| waiting.remove(&response.id));
                 if let Some(caller) = caller {
-                    // The caller may have stopped waiting.
+                    // Ignore a send error: the caller may have stopped waiting for the response.
                     let _ = caller.send(Ok(response));
                 }
             }

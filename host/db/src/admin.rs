@@ -107,7 +107,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     pub fn compact_range(&self, cf: CfId, lower: Option<&[u8]>, upper: Option<&[u8]>) -> Result<()> {
         let _entered = self.enter()?;
         self.check(cf)?;
-        // Ignore later writes: under a steady write load the compaction would otherwise never finish.
+        // Compact only the writes made so far: under a steady write load the compaction would otherwise never finish.
         let up_to = self.published_seq();
         self.flush()?;
         loop {

@@ -39,7 +39,8 @@ enum Takes {
 /// The background threads of one database.
 pub(crate) struct Workers {
     stop: Arc<AtomicBool>,
-    /// For each thread, the event epoch at which it last found no work; `None` while it is busy.
+    /// For each thread, the value of the event counter (epoch) when the thread last found no work; `None` while it is
+    /// busy.
     idle_at: Arc<Vec<Mutex<Option<u64>>>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }

@@ -292,8 +292,8 @@ impl<I: MemIndex> CommitQueue<I> {
         prepared
     }
 
-    /// Queues a request, or leads a group if the previous leader has finished in the meantime. Returns the request's
-    /// ticket.
+    /// Queues a write request, or leads a commit group if the previous leader has finished in the meantime. Returns the
+    /// request's ticket (its sequence numbers and memtable).
     fn follow<V: Vfs>(
         &self,
         target: &WaitContext<'_, V, I>,
@@ -335,8 +335,8 @@ impl<I: MemIndex> CommitQueue<I> {
                         state.waiting.remove(at);
                         return Err(Error::DeadlineExceeded);
                     }
-                    // The request is no longer queued: a leader has taken or promoted it. Poll, since it may also be
-                    // requeued.
+                    // The request is no longer queued: a leader has taken it into a commit group or promoted its
+                    // writer. Poll, because the leader may still put it back in the queue.
                     until = Some(now() + Duration::from_millis(1));
                 }
             }
@@ -414,7 +414,7 @@ impl<I: MemIndex> CommitQueue<I> {
             followers = self.wait_for_others(target, own, options, params.scale);
         }
         let mut counts = LeaderCounts::default();
-        // Read the epoch before calling the engine, so that `wait_change` cannot miss a later event.
+        // Read the event counter (epoch) before calling the engine, so that `wait_change` cannot miss a later event.
         let epoch = target.signals.epoch();
         let log_alone = |counts: &mut LeaderCounts| {
             let mut own = Member { batch: own, disable_wal: options.disable_wal, outcome: None };
@@ -518,8 +518,8 @@ impl<I: MemIndex> CommitQueue<I> {
         epoch: u64,
     ) -> Result<()> {
         if !target.engine.is_drained() {
-            // This wait is short: every logged batch's writer has its ticket and inserts without needing the
-            // leadership.
+            // Wait for the logged batches to reach the memtable. The wait is short, because their writers insert them
+            // without needing to be the group-commit leader.
             target.signals.wait_published(|| target.engine.is_drained());
             return Ok(());
         }
@@ -616,8 +616,8 @@ fn wait_for_debt<V: Vfs, I: MemIndex>(
         match stall {
             Stall::None => return Ok(()),
             Stall::Slow { .. } if target.periodic.is_some() => {
-                // Without background threads, run one step instead of sleeping. A failure surfaces in the call that
-                // needs the step.
+                // Without background threads, run one flush or compaction step instead of sleeping. Ignore its error,
+                // which surfaces in the call that needs the step's result.
                 let _ = target.run_step();
                 return Ok(());
             }

@@ -17,7 +17,8 @@ use std::time::{Duration, Instant};
 use super::mailbox::Mailbox;
 use crate::sync::{Mutex, MutexGuard, now};
 
-/// A sync is delayed by half the duration of the previous sync, but at most by this much.
+/// Upper bound on how long a WAL sync waits for more writers. Below this bound, it waits for half the duration of the
+/// previous sync.
 const DELAY_MAX: Duration = Duration::from_millis(1);
 /// Caps the backoff: after `n` consecutive timeouts, the next `2^min(n, TIMEOUTS_MAX)` syncs are not delayed.
 const TIMEOUTS_MAX: u32 = 6;
@@ -34,7 +35,8 @@ struct State {
     is_syncing: bool,
     /// The writers waiting for the next sync, oldest first.
     waiting: Vec<Arc<Mailbox<Wakeup>>>,
-    /// The writers present when the last sync ended: those that it covered plus those that arrived during it.
+    /// The number of writers that the next WAL sync waits for: those that the last sync covered plus those that arrived
+    /// during it.
     expected_writers: usize,
     /// How long the last sync took.
     took: Duration,
@@ -45,7 +47,7 @@ struct State {
 }
 
 impl State {
-    /// Whether a sync should start now that `there` writers are waiting for one.
+    /// Whether a WAL sync should start now, given that the number of waiting writers is `there`.
     fn is_time(&self, there: usize) -> bool {
         !self.is_syncing && (self.undelayed_syncs > 0 || there >= self.expected_writers)
     }
@@ -55,8 +57,8 @@ impl State {
         now() + (self.took / 2).min(DELAY_MAX)
     }
 
-    /// Makes the oldest waiter the timekeeper. The message is sent under the lock; sent later, it could overwrite that
-    /// waiter's `Synced` message.
+    /// Makes the oldest waiter the timekeeper, which runs the WAL sync if the delay expires. The message is sent under
+    /// the lock; sent later, it could overwrite that waiter's `Synced` message.
     fn appoint_timekeeper(&self) {
         if let Some(timekeeper) = self.waiting.first() {
             timekeeper.send(Wakeup::BecomeTimekeeper);
@@ -84,7 +86,7 @@ impl GroupSync {
         let own = Arc::new(Mailbox::default());
         state.waiting.push(Arc::clone(&own));
         let mut until = None;
-        // If other writers are already waiting, one of them is the timekeeper.
+        // The first waiter becomes the timekeeper: it runs the sync if too few writers arrive by the deadline.
         if !state.is_syncing && state.waiting.len() == 1 {
             until = Some(state.delay_deadline());
         }

@@ -30,7 +30,7 @@ use crate::sync::atomic::{AtomicU64, Ordering};
 const TOP_K_DEFAULT: usize = 16;
 /// Minimum read count for a top key's block to be prefetched into the cache.
 const WARM_COUNT_MIN: u64 = 2;
-/// Maximum interval between two maintenance steps.
+/// Maximum interval between two maintenance steps of the hot-key trackers.
 const STEP_MAX: Duration = Duration::from_secs(1);
 const STEP_MIN: Duration = Duration::from_millis(10);
 

@@ -303,7 +303,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         };
         let engine = Engine::open(fs, &dir, options.to_engine(index, ids.next()), environment)?;
         if options.keep_expired {
-            // ORDER: set before the first compaction can start and drop expired entries.
+            // ORDER: protect expired entries before the first compaction can start and drop them.
             engine.keep_expired_from(0);
         }
         let is_inline = !options.read_only && !options.background_threads;

@@ -7,14 +7,14 @@ use crate::sync::{Condvar, Mutex, now};
 
 #[derive(Debug, Default)]
 struct State {
-    /// The end of the time reserved by all requests so far.
+    /// The instant until which earlier requests have reserved the I/O bandwidth.
     paid_at: Option<Instant>,
     waits: u64,
     is_stopped: bool,
 }
 
 impl State {
-    /// Reserves a further `cost` of time and returns the end of the reservation.
+    /// Reserves the I/O bandwidth for a further duration `cost`, and returns the instant at which the reservation ends.
     fn pay(&mut self, now: Instant, cost: Duration) -> Instant {
         let from = self.paid_at.map_or(now, |at| at.max(now));
         let until = from.checked_add(cost).unwrap_or(from);
@@ -90,7 +90,7 @@ mod tests {
 
     #[test]
     fn a_stop_frees_those_who_wait() {
-        // Without the stop this would take centuries.
+        // At 1 byte per second, the 8 GiB request below would block for centuries unless `stop` wakes it.
         let limit = RateLimit::new(1);
         std::thread::scope(|scope| {
             let taker = scope.spawn(|| limit.take(1 << 33));

@@ -136,7 +136,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.iter_from(None, options).map(Iter::with_expired)
     }
 
-    /// See [`nokv_core::engine::Engine::keep_expired_from`].
+    /// Keeps compactions from dropping expired entries whose expiry time is `unix_ms` or later. See
+    /// [`nokv_core::engine::Engine::keep_expired_from`].
     #[doc(hidden)]
     pub fn keep_expired_from(&self, unix_ms: u64) {
         self.inner.engine.keep_expired_from(unix_ms);

@@ -148,7 +148,7 @@ impl HostSignals {
     }
 }
 
-/// See [`HostSignals::urgent`].
+/// The guard that [`HostSignals::urgent`] returns. Value-log GC is throttled until it is dropped.
 pub(crate) struct Urgent<'a>(&'a HostSignals);
 
 impl Drop for Urgent<'_> {

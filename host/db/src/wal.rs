@@ -165,7 +165,8 @@ impl<V: Vfs, I: MemIndex> Wal<V, I> {
         self.db.sync().map(|_| ())
     }
 
-    /// The pointers of all raft groups, by group.
+    /// Returns each Raft group's pointer (the WAL position from which its records are still needed), ordered by group
+    /// id.
     pub fn raft_pointers(&self) -> Vec<RaftPointer> {
         self.db.inner.engine.raft_pointers()
     }

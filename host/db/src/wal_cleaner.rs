@@ -36,7 +36,7 @@ struct State {
     ended: bool,
     /// The number of calls to [`CleanerGuard::run_now`].
     asked: u64,
-    /// How many of those calls were made before the last completed step began.
+    /// The number of [`CleanerGuard::run_now`] calls that were made before the last completed cleaning step began.
     answered: u64,
     last: Option<Result<Cleaned>>,
 }

@@ -128,7 +128,7 @@ pub enum Refusal<E> {
     RolledBack,
     /// The transaction has already committed, at this timestamp.
     Committed(u64),
-    /// The commit timestamp is below this minimum.
+    /// The requested commit timestamp is too low. Holds the transaction's minimum commit timestamp.
     CommitTooLow(u64),
     /// The command is malformed.
     Invalid(&'static str),

@@ -100,7 +100,7 @@ impl Net for SimNet {
             shared.timers.insert((at, count), sender);
             Timer(self, (at, count))
         };
-        // An error means that the simulation has ended, which also ends the sleep.
+        // Ignore a receive error: it means that the simulation has ended, which also ends the sleep.
         let _ = receiver.await;
     }
 
@@ -180,7 +180,7 @@ impl Clients {
     ) -> Option<T> {
         let (sender, mut receiver) = oneshot::channel();
         self.spawn(async move {
-            // The receiver is gone if the wait has timed out.
+            // Ignore a send error: the receiver is gone if the wait has timed out.
             let _ = sender.send(work.await);
         });
         let end = self.world.time() + ms;
@@ -245,7 +245,7 @@ impl Clients {
                     }
                 }
                 None => {
-                    // The client may have cancelled the request.
+                    // Ignore a send error: the client may have cancelled the request.
                     let _ =
                         sender.send(Err(Unreachable { sent: false, why: "connection refused".to_owned() }));
                 }
@@ -259,7 +259,7 @@ impl Clients {
         let now = self.world.time();
         for (call, answer) in self.world.answers() {
             if let Some(pending) = self.pending.remove(&call) {
-                // The client may have cancelled the request.
+                // Ignore a send error: the client may have cancelled the request.
                 let _ = pending.sender.send(Ok(Response { id: call, answer: Some(answer) }));
             }
         }
@@ -269,7 +269,7 @@ impl Clients {
         let mut shared = self.net.shared();
         shared.now = now;
         while let Some(timer) = shared.timers.first_entry().filter(|timer| timer.key().0 <= now) {
-            // The client may have cancelled the sleep.
+            // Ignore a send error: the client may have cancelled the sleep.
             let _ = timer.remove().send(());
         }
     }
@@ -280,7 +280,7 @@ impl Clients {
             .partition(|(_, pending)| self.world.incarnation(pending.store) != Some(pending.incarnation));
         self.pending = open;
         for pending in broken.into_values() {
-            // The client may have cancelled the request.
+            // Ignore a send error: the client may have cancelled the request.
             let _ = pending.sender.send(Err(reset()));
         }
     }

@@ -14,7 +14,7 @@ use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 use crate::faults::Disk;
 use crate::world::WorldOptions;
 
-/// The disk space that a store keeps free. With less, the store treats its disk as full.
+/// The disk space in bytes that a store keeps free. With less, the store treats its disk as full.
 const RESERVE_BYTES: u64 = 16 << 20;
 
 /// A simulated machine. Its disk and clock outlive restarts of the store process.
@@ -24,9 +24,9 @@ pub(crate) struct Node {
     pub(crate) port: u64,
     pub(crate) fs: MemFs,
     clock: Arc<ManualClock>,
-    /// The error of this machine's wall clock.
+    /// The offset of this machine's wall clock from the correct time (clock skew), in milliseconds.
     pub(crate) skew_ms: i64,
-    /// The sum of the adjustments applied to the wall clocks of all machines.
+    /// The sum of the adjustments applied to the wall clocks of all machines, in milliseconds.
     pub(crate) step_ms: i64,
     pub(crate) store: Option<Store<MemFs>>,
     /// The number of times the store has started. Events addressed to an earlier incarnation are dropped.
@@ -36,9 +36,9 @@ pub(crate) struct Node {
     pub(crate) syncing: bool,
     /// The process is suspended.
     pub(crate) paused: bool,
-    /// The time at which the monotonic clock was frozen, if it is frozen. `lost_ms` is the total length of earlier
-    /// freezes.
+    /// The simulated time in milliseconds at which the monotonic clock was frozen; `None` while it runs.
     pub(crate) frozen_since: Option<u64>,
+    /// The total duration of earlier freezes of the monotonic clock, in milliseconds.
     pub(crate) lost_ms: u64,
     /// The highest cluster version that the store's build supports.
     pub(crate) level: u32,

@@ -22,7 +22,7 @@ fn shown(row: Option<&Row>) -> String {
     })
 }
 
-/// The first rows of `start..end`, at most `count` of each family.
+/// Returns the first rows in the key range `start..end`, at most `count` from each column family.
 fn rows(
     db: &Db<MemFs>,
     families: &[CfId],

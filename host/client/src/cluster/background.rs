@@ -66,7 +66,7 @@ impl<N: Net> Drop for JobGuard<N> {
             if state.running == 0 { std::mem::take(&mut state.waiting) } else { Vec::new() }
         };
         for waiter in waiting {
-            // The waiter may have timed out.
+            // Ignore a send error: the waiter may have timed out and dropped its receiver.
             let _ = waiter.send(());
         }
     }

@@ -31,7 +31,7 @@ use crate::error::{ClusterError, NextStep, Result};
 use crate::net::Net;
 use crate::options::STORES_MAX;
 
-/// Minimum delay between bootstrap attempts.
+/// Minimum delay between bootstrap attempts, in milliseconds.
 const RETRY_MS: u64 = 50;
 /// A cluster with at least this many stores uses this number as its default replication factor.
 const LARGE: u32 = 5;
@@ -83,14 +83,15 @@ impl Discovery {
 
     /// Returns an unreachable address whose store id is unknown, if there is one.
     fn unidentified(&self) -> Option<&String> {
-        // The same address may also be listed with its store id.
+        // An address that is also listed with a store id does not count as unidentified.
         let is_counted = |address: &String| self.missing.keys().any(|(id, at)| *id != 0 && at == address);
         self.missing.keys().find(|(id, address)| *id == 0 && !is_counted(address)).map(|(_, address)| address)
     }
 
     /// Chooses the founder, the store that will create the cluster.
     fn founder(&self) -> Result<&Voter> {
-        // Without the store's id, the cluster could not make it join later, and it could found a second cluster.
+        // Fail if an unreachable store's id is unknown: the cluster could not make that store join later, so the store
+        // could found a second cluster.
         if let Some(address) = self.unidentified() {
             let why = "no answer; another node lists it in --join, so it must be running for init".to_owned();
             return Err(ClusterError::Unreachable { address: address.clone(), why });
@@ -146,7 +147,7 @@ impl<N: Net> Cluster<N> {
         replicas: u32,
     ) -> Result<()> {
         let members = |_: &Discovery, founder: &Voter| {
-            // A concurrent attempt may have chosen a founder that this caller did not list.
+            // Add the founder to the members if this caller did not list it: a concurrent `init` may have chosen it.
             let is_listed =
                 stores.iter().any(|store| store.id == founder.info.id || store.address == founder.address);
             stores.iter().chain((!is_listed).then_some(&founder.info)).cloned().collect()
@@ -204,8 +205,8 @@ impl<N: Net> Cluster<N> {
     /// Makes all discovered stores vote for store `id`.
     async fn vote(&self, discovery: &Discovery, id: u64, backoff: &Backoff) -> Result<()> {
         let mut order: Vec<&Voter> = discovery.voters.iter().collect();
-        // ORDER: the founder votes for itself first. Rival candidates withdraw next, before their supporters' votes
-        // move.
+        // ORDER: the founder (the store that will create the cluster) votes for itself first. Rival candidates then
+        // withdraw, before the stores that voted for them change their votes.
         order.sort_by_key(|voter| (voter.info.id != id, voter.vote != Some(voter.info.id), voter.info.id));
         for voter in order {
             let Some(previous) = voter.vote.filter(|vote| *vote != id) else { continue };

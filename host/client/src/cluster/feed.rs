@@ -25,11 +25,11 @@ use crate::error::{ClusterError, Result};
 use crate::net::Net;
 use crate::space::{FIRST_KEY, RESTORE_MARK};
 
-/// Size of each part's first page in a polling round.
+/// Size limit in bytes of the first page that a polling round fetches from each subrange of the feed.
 const FIRST_PAGE_BYTES: usize = 64 << 10;
-/// Maximum size of a later page.
+/// Size limit in bytes of each later page from a subrange of the feed.
 const PAGE_BYTES_MAX: usize = 4 << 20;
-/// Total size budget that all parts share for their later pages.
+/// Budget in bytes that all subranges of the feed share for their pages after the first.
 const PAGES_BYTES: usize = 64 << 20;
 
 /// A subrange of the feed that is fetched with one request.
@@ -113,11 +113,13 @@ impl<N: Net> Cluster<N> {
     async fn origin_of(&self, position: &Position) -> Result<u64> {
         let is_foreign = match position.cluster() {
             Some(cluster) => cluster != self.id(),
-            // A consumer that starts from the beginning has no state, so any cluster will do.
+            // A consumer that starts from the beginning of the feed has no state, so its position is valid in any
+            // cluster.
             None if *position == Position::after(0) => return Ok(self.id()),
             None => match self.stored(0, &[RESTORE_MARK]).await {
                 Ok(marks) => marks.iter().any(|mark| position.after < mark.version),
-                // A token restricted to a key range cannot read the restore marker. The stores repeat this check.
+                // A token restricted to a key range cannot read the key that marks a restore. Accept the position here:
+                // the stores repeat this check.
                 Err(ClusterError::Denied { .. }) => false,
                 Err(error) => return Err(error),
             },
@@ -210,8 +212,8 @@ impl<N: Net> Feed<N> {
     /// [`ClusterError::HistoryGone`] if the changes have been garbage-collected. After any other error, the call can be
     /// retried.
     pub async fn next(&mut self) -> Result<Vec<Change>> {
-        // Advance the pin only now: until this call, the consumer might fail to store the previous batch and reopen the
-        // feed before it.
+        // Advance the GC pin only when the next batch is requested. Until then, the consumer might fail to store the
+        // previous batch and reopen the feed at the earlier position.
         self.pin = self.cluster.pin_snapshot(self.position.after);
         if self.is_caught_up() {
             self.at = self.cluster.timestamps(1).await?;
@@ -230,8 +232,8 @@ impl<N: Net> Feed<N> {
         }
     }
 
-    /// Merges adjacent parts that the same replica served. Called between polling rounds, when all parts have the same
-    /// position.
+    /// Merges adjacent subranges of the feed that the same replica served. Called between polling rounds, when all
+    /// subranges have the same position.
     fn join_parts(&mut self) {
         self.parts.dedup_by(|right, left| {
             let is_one = (left.hint.peer, left.hint.term) == (right.hint.peer, right.hint.term);
@@ -244,7 +246,7 @@ impl<N: Net> Feed<N> {
         self.parts.iter_mut().for_each(|part| (part.has_answered, part.timeout_doublings) = (false, 0));
     }
 
-    /// Reads one page of each part that has not advanced beyond the feed's position.
+    /// Reads one page from each subrange that has not advanced beyond the feed's position.
     async fn read_slowest_parts(&mut self) -> Result<()> {
         let (cluster, at) = (&self.cluster, self.at);
         let share = (PAGES_BYTES / self.parts.len().max(1)).clamp(FIRST_PAGE_BYTES, PAGE_BYTES_MAX);

@@ -43,8 +43,8 @@ impl<N: Net> Cluster<N> {
         let mut run = Run { start, key, program: request, writes, repeated: false };
         match self.retry_coprocessor(&mut run, &mut backoff).await {
             Err(why) if run.repeated => Err(ClusterError::OutcomeUnknown { start, why: Box::new(why) }),
-            // A coprocessor request needs access to all keys. The caller can fall back to a transaction, which needs
-            // only its own.
+            // Report a denial as a declined request. A coprocessor request needs access to all keys, but the caller can
+            // fall back to a transaction, which needs access only to the keys that it uses.
             Err(ClusterError::Denied { .. }) => Ok(None),
             result => result,
         }

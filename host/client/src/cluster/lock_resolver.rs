@@ -54,8 +54,8 @@ pub(super) struct StatusQuery {
     pub(super) now: u64,
     /// Raises the transaction's minimum commit timestamp above this value; 0 leaves it unchanged.
     pub(super) push: u64,
-    /// TTL of the lock that was found. With 0 (no lock found), a transaction without a primary lock is rolled back
-    /// immediately.
+    /// TTL in milliseconds of the lock that the caller found. With 0 (no lock found), a transaction without a primary
+    /// lock is rolled back immediately.
     pub(super) ttl_ms: u64,
 }
 

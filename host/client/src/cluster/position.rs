@@ -46,7 +46,7 @@ impl Position {
         Self { after: change.commit.saturating_sub(1), key: change.key.clone(), cluster: 0 }
     }
 
-    /// The same position, valid only in the cluster with this [id](super::Cluster::id).
+    /// Returns a copy of this feed position that is valid only in the cluster with this [id](super::Cluster::id).
     #[must_use]
     pub fn in_cluster(self, cluster: u64) -> Self {
         Self { cluster, ..self }

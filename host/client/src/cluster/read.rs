@@ -119,7 +119,7 @@ impl<N: Net> Cluster<N> {
         Ok(())
     }
 
-    /// Sends one attempt for each group. Returns the keys that remain to be read.
+    /// Sends one read attempt for each per-region group of keys. Returns the keys that remain to be read.
     async fn read_groups(
         &self,
         groups: Vec<Group<IndexedKey>>,

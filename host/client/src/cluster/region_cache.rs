@@ -50,8 +50,9 @@ pub(crate) struct RegionCache {
     /// Regions by start key.
     regions: BTreeMap<Bytes, CachedRegion>,
     stores: BTreeMap<u64, Arc<str>>,
-    /// The zone of each store. The next field holds the time until which a store is excluded from follower reads.
+    /// The availability zone of each store, by store id.
     zones: BTreeMap<u64, String>,
+    /// For each store id, the monotonic time in milliseconds until which the store is excluded from follower reads.
     excluded_until: BTreeMap<u64, u64>,
 }
 
@@ -258,7 +259,7 @@ mod tests {
         while let Some(route) = region_cache.find(b"k") {
             asked.push(route.store);
             region_cache.switch_peer(&route);
-            // A second command that failed at the same store changes nothing.
+            // A second failure report for the same store must not switch peers again.
             region_cache.switch_peer(&route);
         }
         assert_eq!(asked, [2, 3, 1]);

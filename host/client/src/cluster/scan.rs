@@ -161,7 +161,7 @@ impl<N: Net> Cluster<N> {
 fn just_below(end: &[u8]) -> Bytes {
     let mut key = end.to_vec();
     match key.pop() {
-        // "k" is the immediate predecessor of "k\0".
+        // Dropping a trailing zero byte gives the immediate predecessor: "k" for "k\0".
         Some(0) => {}
         Some(last) => key.extend([last - 1, 0xff, 0xff, 0xff, 0xff]),
         None => key.extend([0xff; 8]),

@@ -51,7 +51,8 @@ pub(super) struct Retry {
 /// which timestamps earlier leaders served reads.
 #[derive(Debug)]
 pub(super) struct TimestampChallenge {
-    /// Sent back with the timestamp, to prove that the timestamp was obtained after the challenge.
+    /// A token that the client returns with the fresh timestamp, to prove that it obtained the timestamp after the
+    /// leader asked for one.
     pub(super) token: u64,
     /// A key in the leader's region, used for routing.
     pub(super) key: Bytes,
@@ -68,7 +69,7 @@ pub(super) enum TxnRefusal {
     RolledBack,
     /// The transaction has already committed, at this timestamp.
     Committed(u64),
-    /// The commit timestamp is below this minimum.
+    /// The requested commit timestamp is too low. Holds the transaction's minimum commit timestamp.
     CommitTooLow(u64),
     /// The transaction with this start timestamp is so old that its status record may have been garbage-collected.
     Forgotten(u64),
@@ -111,8 +112,8 @@ impl Retry {
         }
     }
 
-    /// Of two concurrent failures, keeps the one that needs more before a retry: a timestamp challenge, or else the
-    /// longer delay.
+    /// Merges the retry instructions of two concurrent failures. Prefers the one in which a new leader asks for a fresh
+    /// timestamp, and otherwise the one with the longer delay.
     pub(super) fn max_delay(self, other: Option<Self>) -> Self {
         match other {
             Some(other)
@@ -275,7 +276,8 @@ impl<N: Net> Cluster<N> {
             Mutation { kind: MutationKind::Check.into(), key: challenge.key.clone(), ..Mutation::default() };
         let write = Command::Write(Write { start, mutations: vec![nothing], blind: true });
         let route = self.locate(&challenge.key, backoff).await?;
-        // Ignore the result. If the write was lost, the original command is challenged again.
+        // Ignore the result. If this no-op write is lost, the leader asks for a timestamp again when the original
+        // command is retried.
         let _ = self.try_command(&route, write, challenge.token, backoff).await;
         Ok(())
     }

@@ -15,7 +15,7 @@ use super::Cluster;
 use super::locate::CONTROL;
 use crate::net::Net;
 
-/// Interval at which the reporting task checks the pins.
+/// Interval in milliseconds at which the background task checks whether the oldest snapshot pin must be reported.
 const POLL_MS: u64 = 500;
 
 #[derive(Default)]

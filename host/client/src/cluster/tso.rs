@@ -23,7 +23,7 @@ use crate::error::{ClusterError, Result};
 use crate::net::{Net, within};
 use crate::options::TSO_BATCH_MAX;
 
-/// The wall time of most nodes minus cluster time, in milliseconds.
+/// The offset from cluster time to the wall-clock time of most nodes (wall time minus cluster time), in milliseconds.
 ///
 /// Cluster time is the physical part of a timestamp. It measures elapsed time, and does not jump when wall clocks are
 /// adjusted.
@@ -67,7 +67,7 @@ struct Waiter {
 /// The result of one TSO request.
 enum TsoReply {
     Range(TimeRange),
-    /// The request's lower bound was rejected: the TSO accepts none above this timestamp.
+    /// The TSO rejected the request's lower bound as too high. Holds the highest lower bound that the TSO accepts.
     Limit(u64),
 }
 

@@ -189,8 +189,8 @@ impl<N: Net> Cluster<N> {
             }
         };
         match result {
-            // Only a rollback is conclusive. Any other error leaves the outcome of the attempt with the lost response
-            // unknown.
+            // After a lost commit response, only a rollback proves that the transaction did not commit. Report any
+            // other error as an unknown outcome.
             Err(why) if lost && why != ClusterError::RolledBack => {
                 Err(ClusterError::OutcomeUnknown { start: pending.start, why: Box::new(why) })
             }

@@ -35,7 +35,7 @@ pub struct Txn<N: Net> {
     checks_reads: bool,
     /// Expiry times of the values that the transaction has read, by key.
     expiring: BTreeMap<Bytes, u64>,
-    /// See [`Txn::commit_before`].
+    /// The commit deadline in milliseconds of cluster time, if any. See [`Txn::commit_before`].
     deadline_ms: Option<u64>,
 }
 
@@ -197,7 +197,7 @@ impl<N: Net> Txn<N> {
         let relied_on =
             expiring.into_iter().filter(|(key, _)| writes.contains_key(key) || checks.contains(key));
         let deadline_ms = relied_on.map(|(_, at)| at).chain(deadline_ms).min().unwrap_or(0);
-        // Written keys are already checked for conflicts.
+        // Drop the checks of written keys: the write itself detects conflicts on them.
         checks.retain(|key| !writes.contains_key(key));
         let checks = checks.into_iter().map(|key| Mutation {
             kind: MutationKind::Check.into(),

@@ -29,7 +29,7 @@ use crate::options::{ONE_PHASE_BYTES, PAIR_BYTES_MAX, WRITE_BYTES_MAX};
 #[derive(Debug, Clone)]
 pub(super) struct PendingWrite {
     pub(super) start: u64,
-    /// When the start timestamp was requested, by [`Net::now_ms`]. Lock TTLs count from this time.
+    /// The monotonic time ([`Net::now_ms`]) at which the start timestamp was requested. Lock TTLs count from this time.
     pub(super) begun_ms: u64,
     /// Sorted by key, without duplicates. Never empty.
     pub(super) mutations: Vec<Mutation>,
@@ -135,8 +135,8 @@ impl<N: Net> Cluster<N> {
     /// Runs the write with retries. Reports a failure after a lost response as an unknown outcome.
     async fn execute_write(&self, mut pending: PendingWrite, backoff: &mut Backoff) -> Result<u64> {
         match self.retry_write(&mut pending, backoff).await {
-            // Only a conflict or rollback is conclusive. Any other error leaves the outcome of the attempt with the
-            // lost response unknown.
+            // After a lost response, only a conflict or rollback proves that the write did not commit. Report any other
+            // error as an unknown outcome.
             Err(why) if pending.lost && why.next_step() != NextStep::BeginAgain => {
                 Err(ClusterError::OutcomeUnknown { start: pending.start, why: Box::new(why) })
             }
@@ -198,8 +198,8 @@ impl<N: Net> Cluster<N> {
             Err(AttemptError::Fatal(error)) => Err(error),
             Err(AttemptError::Retry(mut retry)) => {
                 if let Some(challenge) = &mut retry.challenge {
-                    // Answer the challenge on the primary key: the client's access token may not cover the region's
-                    // start key.
+                    // Send the fresh timestamp that the new leader asked for in a request on the primary key: the
+                    // client's access token may not cover the region's start key.
                     challenge.key = pending.primary().clone();
                 }
                 pending.lost |= retry.lost;

@@ -145,7 +145,7 @@ impl Options {
         whole("ingest_shard_parallelism", self.ingest_shard_parallelism as u64, 0, THREADS_MAX, false)?;
         ratio("compaction_value_weight", self.compaction_value_weight, 1000.0)?;
         ratio("compaction_value_alert_threshold", self.compaction_value_alert_threshold, 1.0)?;
-        // A lower rate limit would delay a flush for an unreasonably long time.
+        // The minimum is 64 KiB/s: a lower rate limit would delay a flush for an unreasonably long time.
         whole("background_bytes_per_second", self.background_bytes_per_second, 64 * KIB, u64::MAX, true)
     }
 

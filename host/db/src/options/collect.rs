@@ -6,7 +6,8 @@ use nokv_core::vlog::GcOptions;
 use super::Options;
 
 impl Options {
-    /// The compaction picker's settings for ingest sets and value weighting, with 0 resolved to its documented meaning.
+    /// Returns the compaction picker's settings for ingest sets (a level's overlapping, unmerged SSTables) and for the
+    /// weight of value-log bytes. An option that is 0 is replaced by the value that its documentation gives.
     pub(super) fn to_ingest_pick(&self) -> PickOptions {
         let default = PickOptions::default();
         let batch = self.ingest_compact_batch_size;

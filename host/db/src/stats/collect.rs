@@ -313,7 +313,7 @@ fn flush(e: &EngineStats) -> FlushStatsSnapshot {
     }
 }
 
-/// Timings of the flush stages that the original NoKV does not report separately.
+/// Returns the timings of a flush's value-log sync and manifest update, which are reported under `engine.flush`.
 pub(super) fn more_flush_stages(e: &EngineStats) -> super::FlushStages {
     let (value_sync_ms, last_value_sync_ms, max_value_sync_ms) = stage(&e.flush.value_sync);
     let (install_ms, last_install_ms, max_install_ms) = stage(&e.flush.install);

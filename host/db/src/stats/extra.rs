@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::hot_key::HotKeyStat;
 use super::snapshot::RingSnapshot;
 
-/// Statistics beyond those of the original NoKV.
+/// Engine statistics that the original NoKV (the Go implementation) does not have.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct EngineSnapshot {
@@ -97,21 +97,24 @@ pub struct MemtableSnapshot {
     pub entries: u64,
 }
 
-/// Timings of flush stages 2 and 4 since the database was opened. [`super::FlushStatsSnapshot`] has stages 1, 3 and 5.
+/// Timings of a flush's value-log sync (stage 2) and manifest update (stage 4) since the database was opened.
+/// [`super::FlushStatsSnapshot`] has the other stages.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FlushStages {
-    /// Mean time to sync the value log before the new SSTable may point into it (stage 2).
+    /// Mean time in milliseconds that a flush takes to sync the value log, before its SSTable may point into it (flush
+    /// stage 2).
     pub value_sync_ms: f64,
-    /// Value-log sync time of the last flush.
+    /// Value-log sync time of the last flush, in milliseconds.
     pub last_value_sync_ms: f64,
-    /// Longest value-log sync time of any flush.
+    /// Longest value-log sync time of any flush, in milliseconds.
     pub max_value_sync_ms: f64,
-    /// Mean time to record the new SSTable in the manifest, including the wait for other manifest edits (stage 4).
+    /// Mean time in milliseconds that a flush takes to record its SSTable in the manifest, including the wait for other
+    /// manifest edits (flush stage 4).
     pub install_ms: f64,
-    /// Manifest update time of the last flush.
+    /// Manifest update time of the last flush, in milliseconds.
     pub last_install_ms: f64,
-    /// Longest manifest update time of any flush.
+    /// Longest manifest update time of any flush, in milliseconds.
     pub max_install_ms: f64,
 }
 
@@ -270,17 +273,17 @@ pub struct LatencySnapshot {
     pub sampled_one_in: u64,
     /// The number of timed operations.
     pub count: u64,
-    /// The total duration of the timed operations.
+    /// The total duration of the timed operations, in nanoseconds.
     pub sum_ns: u64,
-    /// The median latency.
+    /// The median latency, in nanoseconds.
     pub p50_ns: u64,
-    /// The 90th percentile latency.
+    /// The 90th percentile latency, in nanoseconds.
     pub p90_ns: u64,
-    /// The 99th percentile latency.
+    /// The 99th percentile latency, in nanoseconds.
     pub p99_ns: u64,
-    /// The 99.9th percentile latency.
+    /// The 99.9th percentile latency, in nanoseconds.
     pub p999_ns: u64,
-    /// The exact maximum latency of the timed operations.
+    /// The exact maximum latency of the timed operations, in nanoseconds.
     pub max_ns: u64,
 }
 
@@ -308,7 +311,7 @@ pub struct PinSnapshot {
     pub owner: String,
     /// The sequence number of the last write visible to the reader.
     pub seq: u64,
-    /// How long the reader has been open.
+    /// How long the snapshot or iterator has been open, in milliseconds.
     pub age_ms: u64,
     /// For an iterator: the size of the obsolete SSTables, memtables and value-log segments that it holds, possibly
     /// shared with other readers. For a snapshot: an upper bound on the overwritten entries retained for it.
@@ -335,7 +338,7 @@ pub struct RecoverySnapshot {
     pub cut_bytes: u64,
     /// Unreferenced files that were deleted.
     pub swept_files: u64,
-    /// How long opening the database took.
+    /// How long opening the database took, in milliseconds.
     pub duration_ms: u64,
 }
 

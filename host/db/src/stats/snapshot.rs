@@ -52,7 +52,7 @@ pub struct StatsSnapshot {
     pub transport: TransportSnapshot,
     /// The Redis server's counters; 0 if the database serves no Redis clients.
     pub redis: RedisSnapshot,
-    /// Statistics that the original NoKV does not have.
+    /// Engine statistics that the original NoKV (the Go implementation) does not have.
     pub engine: EngineSnapshot,
 }
 
@@ -69,7 +69,8 @@ impl StatsSnapshot {
     }
 }
 
-/// The memtable flush queue and the timings of flush stages 1, 3 and 5. [`super::FlushStages`] has stages 2 and 4.
+/// The memtable flush queue, and the timings of a flush's wait (stage 1), SSTable build (stage 3) and WAL removal
+/// (stage 5). [`super::FlushStages`] has the other stages.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FlushStatsSnapshot {
@@ -79,24 +80,26 @@ pub struct FlushStatsSnapshot {
     pub queue_length: i64,
     /// Memtables being flushed: 0 or 1.
     pub active: i64,
-    /// Mean time from sealing a memtable to the start of its flush, spent waiting for earlier flushes or for a batch
-    /// that is still being inserted (stage 1).
+    /// Mean time in milliseconds from sealing a memtable to the start of its flush, spent waiting for earlier flushes
+    /// or for a batch that is still being inserted (flush stage 1).
     pub wait_ms: f64,
-    /// Wait time of the last flush.
+    /// How long the last flush waited to start, in milliseconds.
     pub last_wait_ms: f64,
-    /// Longest wait time of any flush.
+    /// The longest that any flush waited to start, in milliseconds.
     pub max_wait_ms: f64,
-    /// Mean time to write the SSTable and sync it and its directory entry (stage 3).
+    /// Mean time in milliseconds that a flush takes to write its SSTable and to sync the file and its directory entry
+    /// (flush stage 3).
     pub build_ms: f64,
-    /// SSTable build time of the last flush.
+    /// SSTable build time of the last flush, in milliseconds.
     pub last_build_ms: f64,
-    /// Longest SSTable build time of any flush.
+    /// Longest SSTable build time of any flush, in milliseconds.
     pub max_build_ms: f64,
-    /// Mean time to remove obsolete WAL segments after a flush (stage 5); 0 if the WAL watchdog removes them instead.
+    /// Mean time in milliseconds to remove obsolete WAL segments after a flush (flush stage 5); 0 if the WAL watchdog
+    /// removes them instead.
     pub release_ms: f64,
-    /// WAL removal time of the last flush.
+    /// Time spent removing obsolete WAL segments after the last flush, in milliseconds.
     pub last_release_ms: f64,
-    /// Longest WAL removal time of any flush.
+    /// Longest time spent removing obsolete WAL segments after any flush, in milliseconds.
     pub max_release_ms: f64,
     /// Completed flushes; equal to `engine.counters.flushes`.
     pub completed: i64,
@@ -112,9 +115,9 @@ pub struct CompactionStatsSnapshot {
     /// The highest compaction score; a compaction is due at 1 or more. Inputs of running compactions are excluded,
     /// except while the manifest is being updated.
     pub max_score: f64,
-    /// Duration of the last compaction.
+    /// Duration of the last compaction, in milliseconds.
     pub last_duration_ms: f64,
-    /// Duration of the longest compaction.
+    /// Duration of the longest compaction, in milliseconds.
     pub max_duration_ms: f64,
     /// Successful compactions of any kind, including trivial moves.
     pub runs: u64,
@@ -123,9 +126,9 @@ pub struct CompactionStatsSnapshot {
     /// Compactions that merged SSTables within an ingest set that could not be drained into its level.
     #[serde(rename = "ingest_merge_runs")]
     pub merge_runs: i64,
-    /// Total duration of the `ingest_runs` compactions.
+    /// Total duration of the compactions counted in `ingest_runs`, in milliseconds.
     pub ingest_ms: f64,
-    /// Total duration of the compactions within ingest sets.
+    /// Total duration of the compactions within ingest sets, in milliseconds.
     #[serde(rename = "ingest_merge_ms")]
     pub merge_ms: f64,
     /// Ingest-set SSTables consumed by the `ingest_runs` compactions.
@@ -135,9 +138,9 @@ pub struct CompactionStatsSnapshot {
     pub merge_tables: i64,
     /// The configured `Options::compaction_value_weight`.
     pub value_weight: f64,
-    /// A value weight that would compact the level with the highest value density sooner. The last level and inputs of
-    /// running compactions are ignored. 0, and omitted from JSON, unless a density exceeds
-    /// `compaction_value_alert_threshold`.
+    /// A suggested `compaction_value_weight` that would compact the level with the highest value density (share of
+    /// value-log bytes) sooner. The last level and inputs of running compactions are ignored. 0, and omitted from JSON,
+    /// unless a density exceeds `compaction_value_alert_threshold`.
     #[serde(skip_serializing_if = "is_zero")]
     pub value_weight_suggested: f64,
 }
@@ -284,12 +287,13 @@ pub struct WriteStatsSnapshot {
     pub avg_batch_entries: f64,
     /// Mean encoded size of a commit group in bytes.
     pub avg_batch_bytes: f64,
-    /// Mean time that a batch waits in the queue, for `write_batch_wait` or for full memtables, over all batches.
+    /// Mean time in milliseconds, over all batches, that a batch waits: in the commit queue, for `write_batch_wait`, or
+    /// for full memtables to be flushed.
     pub avg_request_wait_ms: f64,
-    /// Mean time to append large values to the value log, over the batches that have any.
+    /// Mean time in milliseconds to append large values to the value log, over the batches that have any.
     #[serde(rename = "avg_vlog_ms")]
     pub avg_value_log_ms: f64,
-    /// Mean time to insert a batch into its memtable, sampled for about one batch in 64.
+    /// Mean time in milliseconds to insert a batch into its memtable, sampled for about one batch in 64.
     pub avg_apply_ms: f64,
     /// Commit groups that were logged.
     pub batches_total: i64,
@@ -401,7 +405,7 @@ pub struct LsmStatsSnapshot {
     pub levels: Vec<LsmLevelStats>,
     /// Bytes of value-log records that any SSTable points to.
     pub value_bytes_total: i64,
-    /// The highest value density of any level or ingest set, from 0 to 1.
+    /// The highest value density (share of bytes that are in the value log) of any level or ingest set, from 0 to 1.
     pub value_density_max: f64,
     /// Whether `value_density_max` exceeds `Options::compaction_value_alert_threshold`. Always false if that option is
     /// 0.
@@ -439,14 +443,14 @@ pub struct LsmLevelStats {
     pub ingest_value_density: f64,
     /// Compactions that merged SSTables of the ingest set into the sorted run.
     pub ingest_runs: i64,
-    /// Total duration of the `ingest_runs` compactions.
+    /// Total duration of the compactions counted in `ingest_runs`, in milliseconds.
     pub ingest_ms: f64,
     /// Ingest-set SSTables consumed by the `ingest_runs` compactions.
     pub ingest_tables_compacted: i64,
     /// Compactions that merged SSTables within the ingest set because it could not be drained.
     #[serde(rename = "ingest_merge_runs")]
     pub merge_runs: i64,
-    /// Total duration of the compactions within the ingest set.
+    /// Total duration of the compactions within the ingest set, in milliseconds.
     #[serde(rename = "ingest_merge_ms")]
     pub merge_ms: f64,
     /// SSTables consumed by the compactions within the ingest set.
@@ -480,7 +484,8 @@ pub struct TransportSnapshot {
     pub send_failures: u64,
     /// Connection attempts made after a failure.
     pub retries: u64,
-    /// Messages dropped because there was no connection. The other send failures met a full queue.
+    /// Messages dropped because there was no connection to the store. All other dropped messages found the send queue
+    /// full.
     pub retry_exhausted: u64,
     /// Stores that are currently unreachable, including permanently stopped ones.
     pub blocked_peers: u64,

@@ -45,9 +45,9 @@ struct Open<F> {
 /// The result of reading a frame from a file that may be written concurrently.
 enum Look {
     Record(Range<usize>),
-    /// Zeros, or the end of the file.
+    /// No record starts at this offset: the file holds zeros or ends here.
     End,
-    /// Bytes that are not a valid record, or not yet; the text says what was expected.
+    /// The bytes are not a valid record: they are corrupt or still being written. The text says what was expected.
     Other(&'static str),
 }
 
@@ -222,7 +222,8 @@ impl<V: Vfs> FileTail<V> {
         let path = join(&self.dir, &segment_file_name(next, &self.ext));
         let file = match self.fs.open(&path, OpenMode::Read) {
             Ok(file) => file,
-            // If a later segment exists, this one and the next were removed: read the open file to its end.
+            // The next segment is missing. If a later one exists, the current and the next segment were removed, so the
+            // open file is complete: read it to its end.
             Err(e) if e.kind == IoErrorKind::NotFound => {
                 let later = self.numbers()?.into_iter().any(|n| n > next);
                 return Ok(if later { Progress::Done { sealed_end: None } } else { Progress::Growing });

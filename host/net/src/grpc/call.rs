@@ -212,7 +212,8 @@ impl Call {
     /// `CANCELLED` if the client has disconnected.
     pub async fn drained(&self) -> Result<(), Status> {
         poll_fn(|cx| self.outbound.lock().poll_window(cx)).await?;
-        // Release the reservation, so that an idle stream does not hold part of the connection's window.
+        // Release the reserved send capacity, so that an idle stream does not hold part of the connection's
+        // flow-control window.
         self.outbound.lock().open()?.reserve_capacity(0);
         Ok(())
     }

@@ -30,10 +30,12 @@ use super::{
 const STREAMS_MAX: u32 = 256;
 const HEADER_BYTES_MAX: u32 = 16 << 10;
 const NARROW_WINDOW_BYTES: u32 = 256 << 10;
-/// A client keeps its large window for this long after its memory use was last at least half of the small window.
+/// How long a client keeps its large HTTP/2 flow-control window after it last needed it, that is, after it last used at
+/// least half of the small window's size in memory.
 const WIDE_FOR: Duration = Duration::from_secs(5);
-/// Keepalive ping interval, followed by the timeout for the reply.
+/// The interval between keepalive pings.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
+/// How long to wait for the reply to a keepalive ping.
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// State shared by all connections of a store's gRPC server.

@@ -18,9 +18,9 @@ use tonic::codegen::Bytes;
 use super::{Account, MemoryCharge};
 
 pub(super) const HEAD_BYTES: usize = 5;
-/// Memory overhead per message, beyond its payload.
+/// Bytes of memory charged for each message in addition to its payload.
 pub(super) const OVERHEAD_BYTES: usize = 128;
-/// While messages are queued, flow-control capacity is released in steps of at least this size.
+/// While messages are queued, flow-control capacity is released in steps of at least this many bytes.
 const RELEASE_BYTES: usize = 16 << 10;
 /// Capacity, in messages, below which the queue is not shrunk.
 const QUEUE_KEPT: usize = 128;
@@ -32,8 +32,9 @@ pub(super) struct Inbound {
     head: Vec<u8>,
     partial: Vec<u8>,
     complete: VecDeque<Vec<u8>>,
-    /// Wire size of the queued messages. The next field counts the flow-control bytes not yet released.
+    /// Total wire size of the queued messages, in bytes.
     waiting: usize,
+    /// Bytes received on the stream whose flow-control capacity has not been released yet.
     used: usize,
     charge: MemoryCharge,
     end: Option<Result<(), Status>>,
@@ -111,7 +112,8 @@ impl Inbound {
         let free = self.used.saturating_sub(self.waiting);
         if free >= RELEASE_BYTES || (free > 0 && self.complete.is_empty()) {
             self.used -= free;
-            // This fails only if the stream has ended, when the window no longer matters.
+            // Ignore an error: releasing capacity fails only after the stream has ended, when flow control no longer
+            // matters.
             let _ = self.stream.flow_control().release_capacity(free);
         }
     }

@@ -41,7 +41,7 @@ pub use rights::{Caller, Grant, Level, Right};
 /// The DNS name that identifies a certificate as a store's. It has a single label, so no wildcard matches it.
 pub const STORE_NAME: &str = "nokv-store";
 
-/// HTTP/2 flow-control windows, used by both clients and servers.
+/// Sizes in bytes of the HTTP/2 flow-control windows per stream and per connection, for both clients and servers.
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 

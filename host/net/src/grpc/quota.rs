@@ -22,7 +22,8 @@ const STORES_MAX: usize = 512;
 const STORE_BYTES_MAX: usize = 512 << 20;
 /// Slots reserved for connections that have not authenticated yet.
 const UNAUTHENTICATED_MIN: usize = 256;
-/// Added to every idle time in the eviction score, so that memory use decides among active connections.
+/// Milliseconds added to every idle time in the eviction score (bytes times idle time), so that memory use decides
+/// among active connections.
 const IDLE_MS_MIN: u128 = 100;
 
 /// Resource limits for the client connections of a store.

@@ -13,7 +13,8 @@ use sha2::{Digest, Sha256};
 pub(super) struct Reloaded<T> {
     paths: Vec<PathBuf>,
     load: Box<dyn Fn() -> io::Result<T> + Send + Sync>,
-    /// Held while files are read; taken before `value`.
+    /// The state of the last reload. This lock is held while the files are read, and is taken before the lock on
+    /// `value`.
     seen: Mutex<Seen>,
     value: Mutex<Arc<T>>,
 }
@@ -49,7 +50,7 @@ impl<T: Send + Sync + 'static> Reloaded<T> {
     /// Reloads the value if the files have changed, and returns it.
     pub async fn fresh(self: &Arc<Self>) -> Arc<T> {
         let this = self.clone();
-        // The task fails only when the runtime is shutting down.
+        // Ignore a join error: the reload task fails only when the runtime is shutting down.
         let _ = tokio::task::spawn_blocking(move || this.reload()).await;
         self.get()
     }

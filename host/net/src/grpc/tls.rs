@@ -114,7 +114,7 @@ impl Tls {
     }
 }
 
-/// Describes a certificate error as a predicate, such as "has expired".
+/// Describes a certificate error as a phrase for an error message, such as "has expired".
 fn flaw(error: &Error) -> String {
     match error {
         Error::InvalidCertificate(Flaw::Expired | Flaw::ExpiredContext { .. }) => "has expired".to_owned(),

@@ -14,7 +14,7 @@
 
 use std::ops::Range;
 
-/// How long a key may outlive its TTL.
+/// How long a key may outlive its TTL, in milliseconds.
 const LATE_MS: u64 = 1_000;
 
 /// Periods in which the control region could not advance cluster time.
@@ -47,9 +47,11 @@ pub(crate) struct Read {
 pub(crate) struct Write {
     pub owner: u64,
     pub sent: u64,
-    /// The time by which the client had obtained the timestamp that the expiry is computed from.
+    /// The simulated time in milliseconds by which the client had obtained the timestamp from which the key's expiry is
+    /// computed.
     pub stamped: u64,
-    /// The time of the acknowledgement and the commit timestamp. `None` if the outcome is unknown.
+    /// The pair (simulated time of the acknowledgement in milliseconds, commit timestamp). `None` if the write's
+    /// outcome is unknown.
     pub committed: Option<(u64, u64)>,
 }
 

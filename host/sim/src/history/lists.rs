@@ -51,7 +51,7 @@ pub enum End {
 pub struct Txn {
     /// The transaction's operations, in order.
     pub steps: Vec<Step>,
-    /// Any time before the transaction took its snapshot.
+    /// The transaction's start time: any reading of the history's clock from before the transaction took its snapshot.
     pub begun: u64,
     /// The outcome reported to the client.
     pub end: End,

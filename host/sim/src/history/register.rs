@@ -133,7 +133,7 @@ impl State {
     }
 }
 
-/// The states that follow from `open` once every operation that has ended has taken effect.
+/// Returns the register states reachable from the states in `open` by applying every operation that has ended.
 fn settle(mut open: Vec<State>, ahead: &Ahead) -> Vec<State> {
     let mut settled: Vec<State> = Vec::new();
     let mut seen = BTreeSet::new();

@@ -5,11 +5,11 @@ use super::{Part, STALL_MS_MAX, Simulation, Violation};
 use crate::history::{OpKind, is_linearizable, lists};
 use crate::replicas;
 
-/// The time allowed for cleanup after the last fault. It includes moving all replicas off a store that is still
-/// draining.
+/// Simulated milliseconds that the cluster may take to clean up after the last fault. This includes moving all replicas
+/// off a store that is still draining.
 const CLEANUP_MS: u64 = 120_000;
 
-/// The time allowed for the cluster to correct its wall time estimate once all wall clocks agree.
+/// Simulated milliseconds that the cluster may take to correct its wall time estimate once all wall clocks agree.
 const CORRECTION_MS: u64 = 10_000;
 
 impl Simulation {
@@ -87,7 +87,8 @@ impl Simulation {
         }
     }
 
-    /// Advances time until `open` returns `None`. Fails with `symptom` after `ms` milliseconds.
+    /// Advances the simulation until the callback `open` reports no remaining problem (`None`). Fails with `symptom`
+    /// after `ms` milliseconds.
     fn wait_until(
         &mut self,
         symptom: &'static str,

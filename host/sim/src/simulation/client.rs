@@ -18,7 +18,8 @@ mod operator;
 
 pub(super) use self::lists::Appender;
 
-/// With [`Part::Lulls`], clients work for the first `WORK_MS` of each period and are idle for the rest.
+/// The length of one work-and-idle cycle in milliseconds. With [`Part::Lulls`], clients work for the first `WORK_MS` of
+/// each cycle and are idle for the rest.
 const PERIOD_MS: u64 = 7_000;
 const WORK_MS: u64 = 4_000;
 

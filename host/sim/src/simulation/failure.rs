@@ -20,8 +20,8 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// Greedily minimises the plan's operations and parts while the same symptom still occurs. `run` must be the
-    /// function that produced this failure.
+    /// Greedily reduces the plan's operation count and its enabled workloads and faults while the same symptom still
+    /// occurs. `run` must be the function that produced this failure.
     #[must_use]
     pub fn shrunk(mut self, run: impl Fn(&Plan) -> Result<Report, Self>) -> Self {
         while self.plan.operations > 50 && self.try_with(&run, |plan| plan.operations /= 2) {}

@@ -41,10 +41,10 @@ pub use self::plan::{Part, Plan};
 pub use self::stats::Stats;
 pub use self::workload::{Workload, WorkloadContext};
 
-/// A cluster without faults must answer within this time.
+/// A cluster without faults must answer a request within this many simulated milliseconds.
 const PROGRESS_MS: u64 = 15_000;
-/// All injected faults are repaired when no operation has succeeded for this long. Messages are still dropped and
-/// delayed, so the run fails only after `STALL_MS_MAX` without progress.
+/// All injected faults are repaired when no operation has succeeded for this many milliseconds. Messages are still
+/// dropped and delayed, so the run fails only after `STALL_MS_MAX` without progress.
 const REPAIR_AFTER_MS: u64 = 3_500;
 const STALL_MS_MAX: u64 = 60_000;
 
@@ -238,8 +238,8 @@ impl Simulation {
         Ok(())
     }
 
-    /// Advances by a random time or number of operations. With [`Part::Aim`], may return early with the phase (such as
-    /// a split) that a store has just entered, and that store's id.
+    /// Runs the simulation for a random time or number of operations before the next fault. With [`Part::Aim`], may
+    /// return early with the phase (such as a split) that a store has just entered, and that store's id.
     fn wait_for_next_fault(&mut self) -> Option<(&'static str, u64)> {
         let end = self.clients.world.time() + 50 + self.rng.below(2_000);
         let enough = self.answered() + 10 + self.rng.below(250);

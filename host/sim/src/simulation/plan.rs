@@ -100,7 +100,7 @@ parts! {
         DyingClients,
         /// Clients read at followers.
         FollowerReads,
-        /// Some values are large: memtables are flushed, and the log is cut.
+        /// Some values are large, which triggers memtable flushes and log truncation.
         LargeValues,
         /// All clients pause periodically, so that Raft groups go idle.
         Lulls,
@@ -129,7 +129,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Creates a plan whose parts are chosen at random from `seed`.
+    /// Creates a plan whose workloads, faults and conditions are chosen at random from `seed`.
     pub fn from_seed(seed: u64, operations: u64) -> Self {
         let mut rng = Rng::new(!seed);
         let mut parts = Vec::new();
@@ -144,7 +144,7 @@ impl Plan {
         self.parts.contains(&part)
     }
 
-    /// Picks a random enabled part from `list`.
+    /// Picks at random one of the workloads or faults in `list` that this plan enables.
     pub(super) fn pick(&self, list: &[Part], rng: &mut Rng) -> Option<Part> {
         let on = || list.iter().copied().filter(|part| self.has(*part));
         on().nth(rng.below(on().count() as u64) as usize)

@@ -12,7 +12,7 @@ use super::recorder::Recorder;
 use super::{Failure, Part, Plan, Report, Simulation, options};
 use crate::clients::SimNet;
 
-/// The longest pause of the built-in client that runs beside a custom workload.
+/// The longest pause, in milliseconds, between operations of the built-in client that runs beside a custom workload.
 const PAUSE_MS: u64 = 400;
 
 /// A custom workload for [`Plan::run_with`].

@@ -6,14 +6,15 @@ use super::{EPOCH_MS, World};
 use crate::history::leases::Outages;
 use crate::node::Node;
 
-/// The control region counts as leaderless if its leader runs no event loop iteration for longer than this.
+/// The control region counts as leaderless if its leader runs no event loop iteration for more than this many
+/// milliseconds.
 const GAP_MS: u64 = 2 * super::TICK_MS;
 
 /// Records the outages of the control region.
 #[derive(Debug, Default)]
 pub(super) struct ControlWatch {
     outages: Outages,
-    /// The time of the last event loop iteration of a control region leader.
+    /// The simulated time in milliseconds at which a control region leader last ran an event loop iteration.
     led_ms: u64,
     /// The value of [`super::Counts::deaths`] at the last check.
     deaths: u64,

@@ -25,7 +25,7 @@ mod turns;
 
 /// The wall time at which a simulation begins, in Unix milliseconds.
 pub(crate) const EPOCH_MS: u64 = 1_700_000_000_000;
-/// The interval between two ticks of a store.
+/// The interval between two timer ticks of a store, in milliseconds.
 const TICK_MS: u64 = 50;
 /// The id of the simulated cluster.
 const CLUSTER: u64 = 77;
@@ -53,12 +53,12 @@ pub struct WorldOptions {
     pub old_builds: Vec<u64>,
     /// The highest cluster version that the stores in `old_builds` support.
     pub old_level: u32,
-    /// The duration of one event loop iteration of a store, including its sync. Longer iterations produce larger
-    /// batches.
+    /// The duration in milliseconds of one event loop iteration of a store, including its disk sync. Longer iterations
+    /// produce larger batches.
     pub turn_ms: u64,
-    /// The GC lifetime: how long a snapshot stays readable.
+    /// The GC lifetime: how long a snapshot stays readable, in milliseconds.
     pub history_ms: u64,
-    /// The memtable size of each store. It must be several times the size of the largest command.
+    /// The memtable size of each store, in bytes. It must be several times the size of the largest command.
     pub mem_table_bytes: usize,
     /// The coprocessor that executes requests at region leaders.
     pub evaluator: Option<Arc<dyn Evaluator>>,
@@ -115,7 +115,8 @@ pub struct Counts {
     pub slow_syncs: u64,
     /// Terminations of a store process, for any reason.
     pub deaths: u64,
-    /// Terminations caused by a power failure in the middle of a step.
+    /// Terminations of a store caused by a power failure in the middle of its disk operations, rather than between two
+    /// events.
     pub torn_steps: u64,
     /// Stores that detected a stale disk and exited after [`World::roll_back_disk`].
     pub refused_disks: u64,
@@ -206,7 +207,8 @@ impl World {
             stores.truncate(world.options.founders as usize);
         }
         if stores.len() * 2 <= world.nodes.len() {
-            // A minority of the stores can bootstrap a cluster only after electing a founder.
+            // A minority of the stores can bootstrap a cluster only after a vote for the founder, the store that
+            // creates it.
             let vote = Command::Form(Form { founder: 1, previous: 0 });
             let call = world.call(1, Request { command: Some(vote), ..Request::default() });
             world.wait(call, 60_000).expect("the first store answers");

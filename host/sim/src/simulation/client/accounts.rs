@@ -26,8 +26,8 @@ impl Client {
         for (key, new) in keys.into_iter().zip([old[0] - sum, old[1] + sum, old[2] + 1]) {
             txn.put(key, bytes_of(new));
         }
-        // Readers never resolve the lock of a check-only mutation. Stores resolve it once it is older than the GC
-        // lifetime.
+        // Sometimes add a check-only mutation, to test lock cleanup by the stores. Readers never resolve its lock;
+        // stores do so once the lock is older than the GC lifetime.
         if self.plan.has(super::Part::ShortHistory) && self.rng.chance(200) {
             txn.check(key('a', self.rng.below(ACCOUNTS)));
         }

@@ -5,7 +5,7 @@ use nokv_client::{Bytes, Mutation, Net, Result, Value, put, unix_ms};
 use super::{Client, bytes_of, is_outcome_unknown, key, number_in};
 use crate::history::leases::{Lease, Read, Write};
 
-/// The time to live of each lock.
+/// The TTL of each of the workload's locks, in milliseconds.
 const TTL_MS: [u64; 4] = [60, 300, 1_200, 4_000];
 
 /// A key that the lock holder writes in the same transaction as the lock. It sorts first, so it is often in another
