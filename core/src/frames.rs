@@ -115,7 +115,7 @@ impl<F: VfsFile> Frames<F> {
         if at < self.start || end > self.start + self.window.len() as u64 {
             let mut window = core::mem::take(&mut self.window);
             let most = usize::try_from(self.len.saturating_sub(at)).unwrap_or(usize::MAX).min(WINDOW_BYTES);
-            window.resize(most, 0);
+            crate::buffer::resize_zeroed(&mut window, most);
             let read = self.read(&mut window, at)?;
             window.truncate(read);
             (self.window, self.start) = (window, at);
@@ -206,7 +206,7 @@ impl<F: VfsFile> Frames<F> {
             let what = format!("no memory for the record of {len} bytes at byte {at} of {}", self.path);
             return Err(Error::InvalidArgument(what));
         }
-        long.resize(len, 0);
+        crate::buffer::resize_zeroed(&mut long, len);
         let read = self.read(&mut long, at)?;
         self.long = long;
         let is_whole = read == self.long.len()

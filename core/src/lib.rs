@@ -9,6 +9,7 @@
 extern crate alloc;
 
 pub mod arena;
+mod buffer;
 pub mod clock;
 pub mod compact;
 pub mod cursor;

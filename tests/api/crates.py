@@ -12,7 +12,7 @@ Json = Any
 FORMATS = (57,)
 
 # Packages that contain only tests.
-SKIPPED_PACKAGES = ("nokv-tests", "nokv-pages")
+SKIPPED_PACKAGES = ("nokv-harness", "nokv-tests", "nokv-pages")
 
 
 class UnreadableError(Exception):

@@ -114,7 +114,7 @@ impl<V: Vfs> Table<V> {
     fn read_stored(&self, offset: u64, len: usize) -> Result<Vec<u8>> {
         let mut stored = Vec::new();
         reserve_block(&mut stored, len);
-        stored.resize(len, 0);
+        crate::buffer::resize_zeroed(&mut stored, len);
         read(&*self.file()?, self.path(), offset, &mut stored)?;
         Ok(stored)
     }

@@ -192,7 +192,7 @@ impl Walk {
             self.next_ahead = FIRST_AHEAD_BYTES;
         }
         if self.ahead.len() < want {
-            self.ahead.resize(want, 0);
+            crate::buffer::resize_zeroed(&mut self.ahead, want);
         }
         (self.ahead_at, self.ahead_len) = (offset, 0);
         let bytes = self.ahead.get_mut(..want).unwrap_or_default();

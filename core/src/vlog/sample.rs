@@ -101,7 +101,7 @@ impl<F: VfsFile> Scan<'_, F> {
         };
         if !within(self.at, self.buf.len()) {
             let left = usize::try_from(self.size.saturating_sub(offset)).unwrap_or(usize::MAX);
-            self.buf.resize(len.max(CHUNK_BYTES).min(left), 0);
+            crate::buffer::resize_zeroed(&mut self.buf, len.max(CHUNK_BYTES).min(left));
             self.at = offset;
             let mut have = 0;
             while let Some(rest) = self.buf.get_mut(have..).filter(|rest| !rest.is_empty()) {

@@ -194,7 +194,7 @@ pub(super) fn read_payload<F: VfsFile>(
 ) -> Result<()> {
     let damaged = |what| Error::corrupt(path, offset, alloc::format!("expected {what}"));
     let free_bytes = limit.saturating_sub(offset);
-    out.resize(free_bytes.min(READ_BYTES_MIN) as usize, 0);
+    crate::buffer::resize_zeroed(out, free_bytes.min(READ_BYTES_MIN) as usize);
     let read = match file.read_at(out, offset) {
         Ok(read) => read,
         // What cannot be read may lie behind the record: its head tells which bytes are its own.
@@ -215,7 +215,7 @@ pub(super) fn read_payload<F: VfsFile>(
     let here = read.min(head.frame_len);
     out.copy_within(FRAME_HEAD_BYTES..here, 0);
     let here = here - FRAME_HEAD_BYTES;
-    out.resize(head.frame_len - FRAME_HEAD_BYTES, 0);
+    crate::buffer::resize_zeroed(out, head.frame_len - FRAME_HEAD_BYTES);
     if let Some(rest) = out.get_mut(here..).filter(|rest| !rest.is_empty()) {
         let wanted = rest.len();
         if file.read_at(rest, offset + (FRAME_HEAD_BYTES + here) as u64).at("read", path)? < wanted {

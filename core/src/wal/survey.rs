@@ -91,7 +91,7 @@ pub(crate) fn read_segment<V: Vfs>(fs: &V, path: &str, buf: &mut Vec<u8>) -> Res
     let size = usize::try_from(size).map_err(|_| Error::InvalidArgument(too_large(path)))?;
     buf.clear();
     buf.try_reserve_exact(size).map_err(|_| Error::InvalidArgument(too_large(path)))?;
-    buf.resize(size, 0);
+    crate::buffer::resize_zeroed(buf, size);
     let read = file.read_at(buf, 0).at("read", path)?;
     buf.truncate(read);
     Ok(())

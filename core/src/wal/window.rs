@@ -118,7 +118,7 @@ impl Window {
         let wanted = usize::try_from(span.end.saturating_sub(span.start)).unwrap_or(usize::MAX);
         if self.len < wanted {
             if self.bytes.len() < wanted {
-                self.bytes.resize(wanted, 0);
+                crate::buffer::resize_zeroed(&mut self.bytes, wanted);
             }
             let rest = self.bytes.get_mut(self.len..wanted).unwrap_or_default();
             self.len += file.read_at(rest, span.start + self.len as u64).at("read", path)?;

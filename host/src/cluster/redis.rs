@@ -49,7 +49,7 @@ mod layout;
 mod messages;
 mod outage;
 
-/// The maximum total size of the keys and values in one commit.
+/// The batch size that commands plan for when they build a collection in pieces. A transaction may be twice as large.
 const COMMIT_BYTES_MAX: u64 = 32 << 20;
 /// `FLUSHDB` and `FLUSHALL` delete about this many bytes of keys in their first, atomic commit.
 const PIECE_BYTES: usize = 4 << 20;

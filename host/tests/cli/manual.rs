@@ -20,7 +20,7 @@ const CALLS: [&str; 4] =
 /// Ports that pages use.
 const PORTS: [&str; 9] = ["6380", "7000", "9090", "9321", "20161", "20162", "20163", "20164", "20165"];
 /// Long flags of other programs that pages name by themselves.
-const FOREIGN: [&str; 10] = [
+const FOREIGN: [&str; 11] = [
     "--release",
     "--example",
     "--exclude",
@@ -28,6 +28,7 @@ const FOREIGN: [&str; 10] = [
     "--full",
     "--git",
     "--locked",
+    "--path",
     "--slice",
     "--trees",
     "--workspace",

@@ -297,7 +297,11 @@ fn run(image: &Image, case: &Case, counts: &Counts) {
 fn run_some(scale: Scale, wanted: impl Fn(&Image, &Case) -> bool) -> u64 {
     let images = [Image::closed(), Image::killed()];
     let counts = Counts::default();
-    let mut cases = scale.sample(cases_of(&images, scale));
+    let is_of_whole_file =
+        |case: &Case| matches!(case.damage, Damage::Longer | Damage::Missing | Damage::Replaced(_));
+    let (mut cases, at_offsets): (Vec<_>, Vec<_>) =
+        cases_of(&images, scale).into_iter().partition(is_of_whole_file);
+    cases.extend(scale.sample(at_offsets));
     cases.retain(|case| wanted(&images[case.image], case));
     let name = |case: &Case| {
         let image = &images[case.image];

@@ -146,7 +146,7 @@ fn images_of(fs: &MemFs, call: u64, seeds: u64) -> impl Iterator<Item = (String,
 }
 
 /// The workload on a disk with maps or without; `seeds` random images of each moment. Gives the number of images.
-fn crash_everywhere(maps: bool, seeds: u64, only: Option<&Case>) -> u64 {
+fn crash_everywhere(maps: bool, seeds: u64, stride: u64, only: Option<&Case>) -> u64 {
     let fs = MemFs::with_capabilities(Capabilities { maps, ..crate::crash::USUAL });
     let log = open(&fs).expect("open");
     let allowed: Arc<Mutex<Allowed>> = Arc::default();
@@ -159,7 +159,9 @@ fn crash_everywhere(maps: bool, seeds: u64, only: Option<&Case>) -> u64 {
                 return;
             }
             let allowed = allowed.lock().unwrap_or_else(PoisonError::into_inner).clone();
-            for (image, left) in images_of(&fs, call, seeds) {
+            for (image, left) in
+                images_of(&fs, call, seeds).skip((call % stride) as usize).step_by(stride as usize)
+            {
                 let case = (maps, call, image);
                 if only.as_ref().is_some_and(|only| *only != case) {
                     continue;
@@ -215,9 +217,9 @@ pub fn run_all(scale: Scale) -> u64 {
     match picked_of(CAMPAIGN) {
         None => {
             let seeds = scale.pick(2, 40);
-            [true, false].map(|maps| crash_everywhere(maps, seeds, None)).iter().sum()
+            [true, false].map(|maps| crash_everywhere(maps, seeds, scale.stride(), None)).iter().sum()
         }
         // Those of both scales are among these.
-        Some(name) => case_of(&name).map_or(0, |case| crash_everywhere(case.0, 40, Some(&case))),
+        Some(name) => case_of(&name).map_or(0, |case| crash_everywhere(case.0, 40, 1, Some(&case))),
     }
 }

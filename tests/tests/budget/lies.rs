@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use nokv::core::formats::crc::crc32c;
 use nokv::{CfId, Db, IterOptions, Result};
+use nokv_harness::campaign::Scale;
 use nokv_harness::small_db::{fill, options, read_only};
 
 use super::alone;
@@ -124,7 +125,8 @@ fn a_number_below_a_right_checksum_decides_no_allocation() {
     let _alone = alone();
     let files = build(true);
     let (whole, _) = files.peak();
-    let mut cases = 0;
+    let stride = Scale::of_suite(7).stride() as usize;
+    let (mut cases, mut frames) = (0, 0);
     for (n, (path, bytes)) in files.files.iter().enumerate() {
         let name = path.file_name().unwrap().to_str().unwrap();
         if !name.starts_with("MANIFEST") && !name.ends_with(".wal") {
@@ -139,7 +141,9 @@ fn a_number_below_a_right_checksum_decides_no_allocation() {
                 break;
             }
             let inside = start + 8..end;
-            for at in inside.clone().filter(|at| at - inside.start < 90 || at.is_multiple_of(31)) {
+            let offsets = inside.clone().filter(|at| at - inside.start < 90 || at.is_multiple_of(31));
+            // Each frame starts its sample elsewhere, so that every field has its turn.
+            for at in offsets.skip(frames % stride).step_by(stride) {
                 let lie = LIES[at % LIES.len()];
                 let mut frame = bytes[start..end].to_vec();
                 let place = at - start;
@@ -150,6 +154,7 @@ fn a_number_below_a_right_checksum_decides_no_allocation() {
                 files.with(n, start as u64, &frame, whole, &format!("a number at {at} in a frame"));
                 cases += 1;
             }
+            frames += 1;
             start = (end + 8).next_multiple_of(8);
         }
     }

@@ -1,6 +1,7 @@
 //! Random operations on the database equal a naive model: on memory and on files, with each index.
 
 use nokv::{BuiltinIndex, MemTableEngine, Options};
+use nokv_harness::campaign::Scale;
 use nokv_harness::model::{Setup, run};
 use nokv_vfs_mem::MemFs;
 use nokv_vfs_std::StdFs;
@@ -37,33 +38,34 @@ fn files(name: &'static str, index: fn(&Options) -> MemTableEngine, seed: u64, o
 #[cfg(feature = "skiplist")]
 #[test]
 fn skiplist_in_memory() {
-    mem("skiplist in memory", |_| MemTableEngine::Skiplist, 1, 200_000);
+    mem("skiplist in memory", |_| MemTableEngine::Skiplist, 1, Scale::of_suite(8).share(200_000));
 }
 
 #[cfg(feature = "art")]
 #[test]
 fn radix_tree_in_memory() {
-    mem("radix tree in memory", |_| MemTableEngine::Art, 2, 200_000);
+    mem("radix tree in memory", |_| MemTableEngine::Art, 2, Scale::of_suite(8).share(200_000));
 }
 
 #[test]
 fn either_index_in_memory() {
-    mem("either index in memory", |options| options.mem_table_engine, 3, 200_000);
+    // From 100,000 operations on, a run also checks that flushes, kills, conflicts and the like have all happened.
+    mem("either index in memory", |options| options.mem_table_engine, 3, Scale::of_suite(2).share(200_000));
 }
 
 #[cfg(feature = "skiplist")]
 #[test]
 fn skiplist_on_files() {
-    files("skiplist on files", |_| MemTableEngine::Skiplist, 4, 120_000);
+    files("skiplist on files", |_| MemTableEngine::Skiplist, 4, Scale::of_suite(8).share(120_000));
 }
 
 #[cfg(feature = "art")]
 #[test]
 fn radix_tree_on_files() {
-    files("radix tree on files", |_| MemTableEngine::Art, 5, 120_000);
+    files("radix tree on files", |_| MemTableEngine::Art, 5, Scale::of_suite(8).share(120_000));
 }
 
 #[test]
 fn one_history_under_many_option_sets() {
-    nokv_harness::model::metamorphic::run_all(nokv_harness::campaign::Scale::Slice);
+    nokv_harness::model::metamorphic::run_all(Scale::Slice);
 }

@@ -100,7 +100,13 @@ const TABLE: &[(&str, &[Bad])] = &[
     ("table_bytes", &[Set(|o| o.table_bytes = 4095), Set(|o| o.table_bytes = u64::MAX)]),
     ("block_bytes", &[Set(|o| o.block_bytes = 0), Set(|o| o.block_bytes = usize::MAX)]),
     ("bloom_bits_per_key", &[Set(|o| o.bloom_bits_per_key = 65)]),
-    ("compression", &[Set(|o| o.compression = nokv::Compression::Zstd)]),
+    (
+        "compression",
+        match nokv_core::table::is_available(nokv::Compression::Zstd) {
+            true => &[Nothing("this build has every codec")],
+            false => &[Set(|o| o.compression = nokv::Compression::Zstd)],
+        },
+    ),
     ("block_cache_bytes", &[Nothing("0 = no cache")]),
     ("bloom_cache_bytes", &[Nothing("0 = no bound")]),
     ("open_files_max", &[Set(|o| o.open_files_max = 0)]),

@@ -270,11 +270,13 @@ fn crash_everywhere(watchdog: bool, maps: bool) {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn with_the_watchdog() {
     crash_everywhere(true, true);
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn without_the_watchdog() {
     crash_everywhere(false, false);
 }

@@ -364,7 +364,8 @@ fn a_log_of_the_original_opens_and_goes_on() {
 
 #[test]
 fn a_crash_at_any_call_keeps_appends_cuts_whole_and_a_batch_a_prefix() {
-    assert!(nokv_harness::record_log::run_all(nokv_harness::campaign::Scale::Slice) > 500);
+    let scale = nokv_harness::campaign::Scale::of_suite(7);
+    assert!(nokv_harness::record_log::run_all(scale) > scale.share(1_500));
 }
 
 #[test]

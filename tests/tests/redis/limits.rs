@@ -186,6 +186,7 @@ fn headers_of_512_mib_take_nothing() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn a_request_split_at_every_byte_has_the_same_answers() {
     let server = OurRedis::start(Config::default());
     let requests: &[u8] = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$6\r\na\r\n\x00$1\r\n*2\r\n$3\r\nGET\r\n$1\r\nk\r\nSET q \"a b\\x41\"\r\nget q\n\
@@ -225,6 +226,7 @@ fn a_request_split_at_every_byte_has_the_same_answers() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn as_many_arguments_as_there_may_be() {
     const MOST: usize = 1 << 20;
     let place = place();

@@ -4,6 +4,7 @@
 use nokv::BuiltinIndex;
 use nokv_core::MemIndex;
 use nokv_core::vfs::Vfs;
+use nokv_harness::campaign::Scale;
 use nokv_harness::foreign::{MapFs, TreeIndex};
 use nokv_harness::laws::index::check_index;
 use nokv_harness::laws::vfs::check_vfs;
@@ -20,6 +21,7 @@ fn the_file_system_keeps_the_laws() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn the_index_keeps_the_laws() {
     check_index(|| TreeIndex::new(&(), 1 << 20));
 }
@@ -29,7 +31,16 @@ fn foreign_file_system_and_index() {
     let kill = Some(MapFs::kill_clone as fn(&MapFs) -> MapFs);
     let (fs, dir) = (MapFs::new(), "m".to_owned());
     let name = "foreign file system and index";
-    run::<_, TreeIndex>(Setup { name, fs, dir, index: |_| (), kill, seed: 6, option_set: 6, ops: 150_000 });
+    run::<_, TreeIndex>(Setup {
+        name,
+        fs,
+        dir,
+        index: |_| (),
+        kill,
+        seed: 6,
+        option_set: 6,
+        ops: Scale::of_suite(8).share(150_000),
+    });
 }
 
 #[test]
@@ -45,7 +56,7 @@ fn foreign_file_system() {
         kill,
         seed: 7,
         option_set: 7,
-        ops: 100_000,
+        ops: Scale::of_suite(8).share(100_000),
     });
 }
 
@@ -61,6 +72,6 @@ fn foreign_index() {
         kill,
         seed: 8,
         option_set: 8,
-        ops: 100_000,
+        ops: Scale::of_suite(8).share(100_000),
     });
 }

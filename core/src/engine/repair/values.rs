@@ -57,7 +57,7 @@ impl<'a, V: Vfs> Values<'a, V> {
         }
         let Ok(len) = usize::try_from(len) else { return Ok(false) };
         self.buf.clear();
-        self.buf.resize(len, 0);
+        crate::buffer::resize_zeroed(&mut self.buf, len);
         match file.read_exact_at(&mut self.buf, ptr.offset) {
             Ok(()) => {}
             // A sector that cannot be read.

@@ -122,7 +122,7 @@ impl<V: Vfs> Open<V> {
         let len = usize::try_from(self.end)
             .map_err(|_| Error::InvalidArgument(alloc::format!("{} does not fit in memory", self.path)))?;
         buf.clear();
-        buf.resize(len, 0);
+        crate::buffer::resize_zeroed(buf, len);
         self.file.read_exact_at(buf, 0).at("read", &self.path)
     }
 }

@@ -248,7 +248,7 @@ reads                   0  blocks, deeper     83.1 %  slowdown in             -
 log groups          1,000  filters               0 %  debt             1.00 MiB
 flushes                 4  indexes               0 %  max score            1.25
 compactions             0  memory            100 MiB  flushes due             0
-vlog GC runs            0  of at most        512 MiB  write queue             3
+vlog GC runs            0  memory limit      512 MiB  write queue             3
 p50/p99  get 1.20us/90.0us
 LEVEL    tables      size    values     stale    ingest  ing.size   density
 0             3  3.00 MiB       0 B       0 B         0       0 B       0 %

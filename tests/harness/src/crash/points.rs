@@ -333,7 +333,8 @@ fn points(seed: u64, steps: u64) -> (u64, u64) {
 pub fn run_all(scale: Scale) -> u64 {
     let (seeds, steps) = scale.pick((8, 100), (280, 200));
     let name = |case: &(u64, u64)| format!("{}/{}", case.0, case.1);
-    let mut cases: Vec<(u64, u64)> = (0..scale.share(seeds)).map(|seed| (seed, steps)).collect();
+    // The seed selects the kind of disk, so a sample has every seed and shorter histories.
+    let mut cases: Vec<(u64, u64)> = (0..seeds).map(|seed| (seed, scale.share(steps))).collect();
     // Any history can be run again, also one of the other scale.
     if let Some(picked) = picked_of(CAMPAIGN) {
         let parts =

@@ -221,6 +221,7 @@ fn verify(db: &Db<MemFs>, books: &Books, what: &str) {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn at_no_moment_is_an_entry_or_a_vote_gone() {
     for seed in 0..6 {
         let watched = Options { enable_wal_watchdog: seed % 2 == 0, ..options() };
