@@ -171,8 +171,8 @@ impl<V: Vfs, I: MemIndex> Wal<V, I> {
         self.db.inner.engine.raft_pointers()
     }
 
-    /// Durably sets a Raft group's pointer, which releases the group's records before that WAL position. The group's
-    /// newest [`RecordKind::RaftState`] record is always retained and replayed.
+    /// Durably sets a Raft group's pointer (its WAL retention position), which releases the group's records before that
+    /// position. The group's newest [`RecordKind::RaftState`] record is always retained and replayed.
     ///
     /// Earlier writes are made durable first, which requires a flush if any skipped the WAL ([`Db::apply`],
     /// `disable_wal`). To move many pointers, call [`Db::flush`] once and then this method for each group.
@@ -184,8 +184,8 @@ impl<V: Vfs, I: MemIndex> Wal<V, I> {
         self.when_flushed(|engine| engine.set_raft_pointer(pointer))
     }
 
-    /// Removes a Raft group's pointer and releases its WAL records. Earlier writes are made durable first, as in
-    /// [`Wal::set_raft_pointer`].
+    /// Removes a Raft group's pointer (its WAL retention position) and releases its WAL records. Earlier writes are
+    /// made durable first, as in [`Wal::set_raft_pointer`].
     ///
     /// # Errors
     /// As [`Wal::set_raft_pointer`].
@@ -206,7 +206,7 @@ impl<V: Vfs, I: MemIndex> Wal<V, I> {
     }
 
     /// Releases the typed records of all groups before WAL position `at`. This is for a store that tracks its own
-    /// retention and sets no pointers.
+    /// retention and sets no per-group pointers (WAL retention positions).
     ///
     /// The release is not persisted. After a reopen, replay returns whatever records remain, which are harmless to
     /// apply again, and this method must be called again. Frequent calls are cheap: nothing happens until a whole
@@ -219,8 +219,8 @@ impl<V: Vfs, I: MemIndex> Wal<V, I> {
         self.db.inner.engine.release_typed_before(at)
     }
 
-    /// Copies a lagging Raft group's live records to the end of the WAL and moves its pointer there, so that the group
-    /// no longer pins old segments. Returns the number of records copied.
+    /// Copies a lagging Raft group's live records to the end of the WAL and moves its pointer (its WAL retention
+    /// position) there, so that the group no longer pins old segments. Returns the number of records copied.
     ///
     /// # Errors
     /// [`Error::Busy`] if the group is written concurrently; retry. [`Error::BatchTooLarge`] if the records exceed 64
@@ -242,7 +242,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.inner.engine.wal_status()
     }
 
-    /// How far the Raft groups' pointers lag behind the end of the WAL.
+    /// How far the Raft groups' pointers (WAL retention positions) lag behind the end of the WAL.
     pub fn raft_status(&self) -> RaftStatus {
         self.inner.engine.raft_status()
     }

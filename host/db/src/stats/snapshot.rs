@@ -257,7 +257,7 @@ pub struct RecordCounts {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RaftStatsSnapshot {
-    /// Raft groups that have records or a pointer in the WAL.
+    /// Raft groups that have records or a pointer (retention position) in the WAL.
     pub group_count: i64,
     /// Groups that lag by more than `lag_warn_threshold` segments.
     pub lagging_groups: i64,

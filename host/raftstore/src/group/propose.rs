@@ -1,4 +1,5 @@
-//! A replica's output in one iteration of the event loop: the proposal, the Raft state to persist, and the replies that are due.
+//! What a replica produces in one iteration of the event loop: the proposal, the Raft state to persist, and the replies
+//! that are due.
 
 use nokv_db::Result;
 use nokv_db::core::formats::cluster::{begin_change, set_change_position};
@@ -117,7 +118,7 @@ impl Group {
         Some(work)
     }
 
-    /// Reports that the last [`Work`] is durable. Returns the messages that had to wait for it.
+    /// Reports that the last [`Work`] (raft-rs's `Ready`) is durable. Returns the messages that had to wait for it.
     pub fn stored(&mut self) -> Vec<RaftMessage> {
         let AfterPersist { messages, reads, .. } = self.raft.stored();
         for (round, index) in reads {

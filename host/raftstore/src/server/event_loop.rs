@@ -1,4 +1,5 @@
-//! The store's event loop: each iteration takes inputs, writes and syncs the log once, and dispatches the outputs.
+//! The store's event loop: each iteration takes inputs, writes and syncs the log once, and dispatches messages and
+//! replies.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -7,7 +7,7 @@
 //! messages       memory accounting before decoding
 //! validate       rejects malformed Raft batches
 //! input          the event loop's queue
-//! event_loop     takes inputs, writes one log record with one sync, dispatches outputs
+//! event_loop     takes inputs, writes one log record with one sync, dispatches messages and replies
 //! links          outgoing Raft streams, one to each other store
 //! transfer       sends and receives snapshot data
 //! snapshots      installs received snapshots

@@ -145,7 +145,7 @@ pub enum Event {
     Installed(u64, Result<(PeerState, AppliedState)>),
 }
 
-/// The outputs of a store, which the driver must send or run.
+/// The messages, replies and jobs that a store produces, which the driver must send or run.
 pub struct Outbox<V: Vfs, I: MemIndex = BuiltinIndex> {
     /// Raft messages. Those for the same store must be sent in this order.
     pub messages: Vec<GroupMessage>,

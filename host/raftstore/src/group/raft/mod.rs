@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! tick, step, propose, read_index ...    any number of times
-//! work -> Work                           send its messages; persist the rest in one atomic, synced record
+//! work -> Work (raft-rs's Ready)         send its messages; persist the rest in one atomic, synced record
 //! stored -> AfterPersist                 send its messages; apply committed entries; answer the reads
 //! applied, compact                       at any later time
 //! ```

@@ -11,7 +11,8 @@ use raft::eraftpb::{Message, MessageType};
 
 use super::{HardState, LogPosition, Raft, convert};
 
-/// A member's pending output. Everything except the messages must be persisted in one atomic record.
+/// What a member must persist and send: raft-rs's `Ready`. Everything except the messages must be persisted in one
+/// atomic record.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Work {
     /// Messages that may be sent before the rest is persisted.
@@ -32,7 +33,7 @@ impl Work {
     }
 }
 
-/// A member's output once a [`Work`] is durable.
+/// What a member may send and apply once a [`Work`] (raft-rs's `Ready`) is durable.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct AfterPersist {
     /// Messages to send.
@@ -102,7 +103,7 @@ impl Raft {
         Some(work)
     }
 
-    /// Reports that the last [`Work`] is durable and its snapshot is installed.
+    /// Reports that the last [`Work`] (raft-rs's `Ready`) is durable and its snapshot is installed.
     ///
     /// # Panics
     /// Panics if no [`Work`] is outstanding.
