@@ -25,7 +25,7 @@ use super::workload::WorkloadArgs;
 /// Only one process can have a database open at a time. Meanwhile `stats`, `manifest`, `vlog` and `regions` can still
 /// read its files, and `stats`, `top`, `hot` and `pins` can query the process with --expvar.
 ///
-/// Results go to standard output; errors, notes, progress bars and logs go to standard error. An error is one line:
+/// Results go to standard output; errors, notes, progress bars and logs go to standard error. Errors have the form
 /// `nokv: what failed: where: what to do next`. It is not an error if the reader of the output closes the pipe early.
 #[derive(Debug, Parser)]
 #[command(name = "nokv", version, max_term_width = 100)]

@@ -170,7 +170,7 @@ fn replicaof(call: &mut Call<'_>) -> Answer<Reply> {
     let port = integer(port).ok().and_then(|port| u16::try_from(port).ok());
     let port = port.ok_or(Fail::of("ERR Invalid master port"))?;
     if call.keys.txn().backend().is_shared() {
-        return Err(Fail::of("ERR a server on a cluster is no replica of another"));
+        return Err(Fail::of("ERR REPLICAOF is not supported on a cluster"));
     }
     let master = Some((String::from_utf8_lossy(host).into_owned(), port));
     if call.state.config.replicated.master == master {

@@ -156,7 +156,7 @@ fn full_sync(call: &mut Call<'_>, id: u64) -> Answer<Reply> {
         let written = write(&source, &mut out, &told)?;
         if written.left_out > 0 {
             return Err(Fail::text(format!(
-                "ERR {} keys are JSON documents or Bloom filters: a copy for replicas has no form for them",
+                "ERR {} keys are JSON documents or Bloom filters, which an RDB dump cannot hold",
                 written.left_out
             )));
         }

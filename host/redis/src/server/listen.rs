@@ -362,7 +362,7 @@ async fn encrypt(tls: Tls, shared: Rc<Shared>, client: ClientRef, stream: Socket
     match stream {
         Ok(stream) => connection::serve(shared, client, stream).await,
         Err(error) => {
-            tracing::warn!(client = client.borrow().id, %error, "a connection is not encrypted; it ends");
+            tracing::warn!(client = client.borrow().id, %error, "TLS handshake failed; closing the connection");
             shared.server.borrow_mut().forget(&client);
         }
     }
@@ -402,7 +402,7 @@ impl Server {
         self.state.look_for_watches();
         self.look_at_clock();
         let is_done = self.expire_due(EXPIRE_AT_ONCE).unwrap_or_else(|fail| {
-            tracing::warn!(error = %fail.line(), "keys do not expire");
+            tracing::warn!(error = %fail.line(), "cannot delete expired keys");
             true
         });
         let is_done = self.make_more_room() && is_done;

@@ -293,7 +293,10 @@ pub trait Backend: Send + Sync {
     /// # Errors
     /// What the store met; [`Error::InvalidArgument`] if the directory holds something, or if the store cannot.
     fn checkpoint(&self, _target: &str) -> Result<u64> {
-        Err(Error::InvalidArgument("this store makes no checkpoints".to_owned()))
+        Err(Error::InvalidArgument(
+            "this backend does not support checkpoints; back up a cluster with nokv cluster backup"
+                .to_owned(),
+        ))
     }
 
     /// Shows the front's counters among the store's statistics.
