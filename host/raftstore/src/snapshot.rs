@@ -131,7 +131,7 @@ pub struct Receive<V: Vfs> {
     /// The database's directory.
     dir: String,
     folder: String,
-    /// The temporary path. The complete file is renamed to `path`.
+    /// The path of the snapshot file while it is being received. The complete file is renamed to `path`.
     part: String,
     path: String,
     bytes: u64,
@@ -196,7 +196,8 @@ impl<V: Vfs> Drop for Receive<V> {
 /// A task that replaces a replica's data with a received snapshot.
 pub struct Install<V: Vfs, I: MemIndex> {
     db: Db<V, I>,
-    /// The replica's previous state. The peer id is kept and the generation is incremented.
+    /// The replica's state before the snapshot is installed. The installation keeps the peer id and increments the
+    /// generation number, which invalidates the old Raft log.
     old: PeerState,
     file: u64,
     /// The replica's Raft hard state, which must survive the installation.
@@ -241,13 +242,13 @@ impl<F: VfsFile> Frames<'_, F> {
 }
 
 impl<V: Vfs, I: MemIndex> Install<V, I> {
-    /// Creates the task. Nothing changes until [`Install::run`].
+    /// Creates a snapshot installation task. The database is not changed until [`Install::run`].
     pub const fn new(db: Db<V, I>, old: PeerState, file: u64, vote: nokv_proto::v1::RaftVote) -> Self {
         Self { db, old, file, vote, replaced: Vec::new() }
     }
 
-    /// Also removes these replicas, in the first write of the installation, because their regions were merged into this
-    /// one.
+    /// Makes the snapshot installation also remove, in its first write, the local replicas in `replaced`, whose regions
+    /// were merged into the snapshot's region.
     #[must_use]
     pub fn replacing(self, replaced: Vec<PeerState>) -> Self {
         Self { replaced, ..self }
@@ -280,8 +281,8 @@ impl<V: Vfs, I: MemIndex> Install<V, I> {
         let state = PeerState { peer: self.old.peer, generation, installing: self.file, ..state };
         let applied = AppliedState { vote: Some(self.vote), ..applied };
         self.write(|batch| {
-            // ORDER: delete the old ranges in the batch that overwrites their descriptors. Otherwise a crash would
-            // orphan their data.
+            // ORDER: delete the replaced replicas' data in the batch that overwrites their region descriptors.
+            // Otherwise a crash would leave data that belongs to no region.
             for old in self.replaced.iter().chain([&self.old]) {
                 let Some(range) = old.region.as_ref().filter(|range| range.version > 0) else { continue };
                 clear(&self.db, batch, range)?;
@@ -380,8 +381,8 @@ pub fn sweep_peer<V: Vfs, I: MemIndex>(db: &Db<V, I>, peer: u64) {
     }
 }
 
-/// Removes unused snapshot files in two passes. Among the files of replicas that are not `busy`, it removes those that
-/// the previous call returned (`before`), and returns the rest.
+/// Removes the snapshot files that two consecutive calls find unused. A file is unused if its replica is not in `busy`.
+/// Returns the unused files that remain; pass them as `before` to the next call.
 pub fn sweep_unused<V: Vfs, I: MemIndex>(db: &Db<V, I>, busy: &[u64], before: &[String]) -> Vec<String> {
     let unused = received(db).filter(|(peer, _)| !busy.contains(peer)).map(|(_, path)| path);
     unused.filter(|path| !before.contains(path) || db.engine().fs().unlink(path).is_err()).collect()

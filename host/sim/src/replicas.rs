@@ -164,8 +164,8 @@ fn old_version(db: &Db<MemFs>) -> Result<Option<Row>, String> {
     Ok(deleted.or_else(|| all.windows(2).find(|two| two[0].1 == two[1].1)?.last()).cloned())
 }
 
-/// Implements [`World::unfinished`]. With `is_swept`, transaction status records and old MVCC versions also count as
-/// leftovers.
+/// Describes a region layout error or leftover data, for [`World::unfinished`]. With `is_swept`, transaction status
+/// records and old MVCC versions also count as leftovers.
 pub(crate) fn leftovers(world: &World, is_swept: bool) -> Result<Option<String>, String> {
     if let Some(what) = layout_error(world) {
         return Ok(Some(what));

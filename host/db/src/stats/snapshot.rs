@@ -153,8 +153,8 @@ pub struct ValueLogStatsSnapshot {
     pub segments: i64,
     /// Segments that GC has collected but that readers, such as an open iterator, still hold.
     pub pending_deletes: i64,
-    /// Segments, including active ones, whose dead share is at least `value_log_gc_discard_ratio`. Segments that GC
-    /// refused after sampling are excluded.
+    /// Value-log segments, including active ones, whose share of garbage is at least `value_log_gc_discard_ratio`.
+    /// Segments that GC sampled and decided not to collect are excluded.
     pub discard_queue: i64,
     /// The newest segment of each non-empty bucket, by bucket number.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -163,8 +163,8 @@ pub struct ValueLogStatsSnapshot {
     pub gc: ValueLogGcSnapshot,
 }
 
-/// The newest segment of a value-log bucket. It receives the bucket's appends, except that each open starts a new
-/// segment.
+/// The newest segment of a value-log bucket. Values are appended to it, but after the database is reopened they go to a
+/// new segment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ValueLogHead {
@@ -257,13 +257,13 @@ pub struct RecordCounts {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RaftStatsSnapshot {
-    /// Raft groups that have records or a pointer (retention position) in the WAL.
+    /// Raft groups that have records in the WAL, or have registered a WAL position from which records must be kept.
     pub group_count: i64,
     /// Groups that lag by more than `lag_warn_threshold` segments.
     pub lagging_groups: i64,
     /// The oldest WAL segment that any group still needs; 0 without groups.
     pub min_log_segment: u32,
-    /// The newest WAL segment in which a group's needed records start; 0 without groups.
+    /// The maximum, over all Raft groups, of the oldest WAL segment that the group still needs; 0 without groups.
     pub max_log_segment: u32,
     /// The largest lag of any group behind the active WAL segment, in segments.
     pub max_lag_segments: i64,
@@ -317,7 +317,7 @@ pub struct RegionStatsSnapshot {
     pub removing: i64,
     /// Removed regions of which a tombstone remains.
     pub tombstone: i64,
-    /// Regions in any other state.
+    /// Regions that are not new, running, being removed or tombstones.
     pub other: i64,
 }
 
@@ -339,8 +339,9 @@ pub struct HotStatsSnapshot {
     pub write_ring: Option<RingSnapshot>,
 }
 
-/// The configuration and counters of one hot-key tracker (hot ring). With rotation, the configuration and key count are
-/// those of the active generation, and `touches` to `sample_drops` cover both generations.
+/// The configuration and counters of one hot-key tracker (hot ring). With rotation, the tracker has two tables and
+/// periodically replaces the older one. The configuration and key count then describe the active table, and the
+/// counters from `touches` to `sample_drops` cover both.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RingSnapshot {
@@ -350,31 +351,33 @@ pub struct RingSnapshot {
     pub nodes: u64,
     /// Tracked keys per hash bucket.
     pub load_factor: f64,
-    /// Slots in the sliding window; 0 if there is no window.
+    /// The number of time slots in the sliding window over which key accesses are counted; 0 if there is no window.
     pub window_slots: u64,
-    /// The duration of one window slot, in nanoseconds.
+    /// The duration of one slot of the hot-key tracker's sliding time window, in nanoseconds.
     pub window_slot_duration: u64,
-    /// The interval between decays, in nanoseconds; 0 if counts do not decay.
+    /// How often the hot-key tracker decays its access counts, in nanoseconds; 0 if it never does.
     pub decay_interval: u64,
-    /// Each decay divides all counts by `2^decay_shift`.
+    /// Each periodic decay divides the hot-key tracker's access counts by `2^decay_shift`.
     pub decay_shift: u32,
     /// The maximum number of tracked keys; 0 means unlimited.
     pub node_cap: u64,
-    /// When the tracker is full, only keys whose hash has none of these bits set may replace a tracked key.
+    /// A sampling mask. When the hot-key tracker is full, a new key may replace a tracked one only if `hash &
+    /// sample_mask` is 0.
     pub sample_mask: u64,
     /// Key accesses, including those of untracked keys.
     pub touches: u64,
     /// Keys added to the tracker.
     pub inserts: u64,
-    /// Keys removed from the tracker, by a hotter key or by rotation.
+    /// Keys removed from the hot-key tracker, because a hotter key replaced them or the tracker's table was rotated
+    /// out.
     pub removes: u64,
     /// Accesses rejected at `write_hot_key_limit`.
     pub clamps: u64,
-    /// Accesses of keys that are not tracked.
+    /// Accesses that the hot-key tracker dropped because it does not track the key.
     pub sample_drops: u64,
-    /// The number of completed decays.
+    /// How many times the hot-key tracker has decayed its access counts.
     pub decay_runs: u64,
-    /// The time of the last decay, in seconds since the Unix epoch; 0 if there was none.
+    /// When the hot-key tracker last decayed its access counts, in seconds since the Unix epoch; 0 if it never has.
     pub last_decay_unix: i64,
 }
 
@@ -489,15 +492,15 @@ pub struct TransportSnapshot {
     pub retry_exhausted: u64,
     /// Stores that are currently unreachable, including permanently stopped ones.
     pub blocked_peers: u64,
-    /// The time of the last failure, in seconds since the Unix epoch; 0 if there was none.
+    /// When Raft traffic to another store last failed, in seconds since the Unix epoch; 0 if it never has.
     pub last_failure_unix: i64,
     /// Whether any store is currently unreachable.
     pub watchdog_active: bool,
-    /// The highest current count of consecutive failures to any one store.
+    /// The highest current count of consecutive failures to reach any one store.
     pub watchdog_consecutive_fails: u64,
     /// The number of consecutive failures (3) after which a store counts as unreachable, until the next success.
     pub watchdog_threshold: u64,
-    /// A text that names the unreachable stores.
+    /// A warning message that names the unreachable stores.
     pub watchdog_reason: String,
 }
 

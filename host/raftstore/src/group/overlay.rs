@@ -47,13 +47,15 @@ impl Overlay {
         self.keys.get(key)?.lock.as_ref()
     }
 
-    /// The pending status record of a transaction, with its coprocessor reply.
+    /// Returns a transaction's proposed but unapplied status (committed or rolled back), and the reply to its
+    /// coprocessor request.
     pub fn outcome(&self, first_key: &[u8], start: u64) -> Option<(FinalStatus, Bytes)> {
         let outcomes = &self.keys.get(first_key)?.outcomes;
         outcomes.iter().find(|(_, of, ..)| *of == start).map(|(.., outcome, reply)| (*outcome, reply.clone()))
     }
 
-    /// The record for `key`, marked as written by the entry at `index`.
+    /// Returns the unapplied writes to `key` for updating, and records `index` as the last log entry that writes the
+    /// key.
     fn pending(&mut self, key: &[u8], index: u64) -> &mut Pending {
         if self.keys.get(key).is_none_or(|pending| pending.until != index) {
             let name = match self.keys.get_key_value(key) {
@@ -94,7 +96,8 @@ impl Overlay {
             let Some((at, key)) = self.order.pop_front() else { return };
             match self.keys.get_mut(&key) {
                 Some(pending) if pending.until == at => drop(self.keys.remove(&key)),
-                // A continuously written key never leaves the overlay, so drop its applied status records here.
+                // A continuously written key is never removed from the map of unapplied writes, so drop its applied
+                // transaction status records here.
                 Some(pending) => pending.outcomes.retain(|(of, ..)| *of > index),
                 None => {}
             }

@@ -15,7 +15,7 @@ use crate::planted::{self, Bug};
 use crate::refusal::refused;
 
 impl Group {
-    /// Proposes the pending entry, and starts a ReadIndex round if requests wait for one.
+    /// Proposes the batched writes as one Raft entry, and starts a ReadIndex round if requests wait for one.
     ///
     /// # Errors
     /// None at present.
@@ -33,8 +33,8 @@ impl Group {
             }
             self.propose_change();
         }
-        // Followers may learn late that data is committed. Region changes and the cluster map are announced at once,
-        // because stores act on them.
+        // Followers can wait for the next message to learn that a data write is committed. Commits that change a region
+        // or the cluster map are broadcast at once, because stores act on them.
         self.raft.announce_commits(self.barrier.is_some() || self.region().id == control::REGION);
         let raft = &mut self.raft;
         self.read_queue.start(|| raft.read_index());
@@ -50,17 +50,18 @@ impl Group {
             || controls && self.control.as_ref().is_none_or(Control::has_waiters)
     }
 
-    /// The log index that the pending entry will get.
+    /// The log index that the next proposed Raft entry will get.
     pub(super) fn next_index(&self) -> u64 {
         self.raft.last_index() + 1
     }
 
-    /// The log index that a read must wait for to see all writes evaluated so far.
+    /// The log index that must be applied before a read sees every write this leader has accepted, including writes not
+    /// yet proposed.
     pub(super) fn last_proposed(&self) -> u64 {
         self.raft.last_index() + u64::from(!self.change.is_empty())
     }
 
-    /// Starts the pending entry if there is none.
+    /// Starts encoding the next Raft entry to propose, unless one is already started.
     pub(super) fn begin(&mut self) {
         if self.change.is_empty() {
             begin_change(&mut self.change);
@@ -81,8 +82,8 @@ impl Group {
                 self.proposed
                     .extend(self.staged.drain(..).map(|(ticket, answer)| (at.index, ticket, answer)));
             }
-            // The entry was dropped, or got another log position, where all replicas skip it. Results that depend on it
-            // are invalid.
+            // Raft dropped the proposal, or appended it at an unexpected log position, where all replicas skip it.
+            // Replies computed from its writes are therefore invalid.
             other => {
                 let from = position.map_or(0, |position| position.index);
                 tracing::debug!(region = self.region().id, ?other, "a Raft proposal was dropped");
@@ -91,7 +92,7 @@ impl Group {
                 self.replies
                     .extend(open.into_iter().map(|ticket| (ticket, Reply::Answer(refused(Why::Busy(10))))));
                 self.barrier = Some(self.raft.last_index());
-                // The dropped entry may have held GC deletes.
+                // Restart MVCC garbage collection, because the dropped proposal may have contained its deletes.
                 self.gc = GcState::default();
                 if let Some(control) = &mut self.control {
                     control.dropped();

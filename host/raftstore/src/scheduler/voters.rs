@@ -40,8 +40,8 @@ impl Scheduler {
         self.removed.get(&store).is_some_and(|since| since + REPLACEMENT_MS <= now_ms)
     }
 
-    /// The store that should hold the voter of all single-voter regions: the one that already has the most, so that the
-    /// fewest move.
+    /// The store that should hold the voter of every single-voter region. It is the store that already leads the most
+    /// such regions, so that the fewest voters move.
     pub(super) fn primary(&self, stores: &BTreeMap<u64, StoreView>) -> Option<u64> {
         let mut votes: BTreeMap<u64, usize> = BTreeMap::new();
         for status in self.regions.values().filter(|status| status.has_one_voter()) {

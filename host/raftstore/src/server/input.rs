@@ -15,7 +15,8 @@ use crate::store::Event;
 /// A semaphore permit for bytes or slots of a [`Pool`]. Dropping it returns them.
 pub(super) type Quota = OwnedSemaphorePermit;
 
-/// The store-wide quota of a command: its bytes, and a slot if its response can be large.
+/// The semaphore permits that a command holds: one for its size in bytes, and a second if its response can be large.
+/// All commands of a store share the semaphores.
 pub(super) type Quotas = (Quota, Option<Quota>);
 
 /// A first-in, first-out semaphore of bytes or slots.
@@ -31,7 +32,8 @@ impl Pool {
         Self { free: Arc::new(Semaphore::new(size)), size }
     }
 
-    /// Waits for `count` units, or for the whole pool if it is smaller than that.
+    /// Acquires `count` permits from the semaphore, or all of them if its capacity is smaller. Waits until they are
+    /// free.
     pub async fn take(&self, count: usize) -> Quota {
         let count = u32::try_from(count.min(self.size)).unwrap_or(u32::MAX);
         self.free.clone().acquire_many_owned(count).await.expect("the semaphore is never closed")

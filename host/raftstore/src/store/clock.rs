@@ -70,15 +70,16 @@ impl Clock {
         Some(ClockReading { time_ms: base.time_ms + passed_ms - drift_ms, ..base })
     }
 
-    /// Returns the highest timestamp that a command may carry now. There is no bound in older cluster versions.
+    /// Returns the highest timestamp that a command may carry now: slightly ahead of the estimated cluster time. There
+    /// is no bound without an estimate, or in older cluster versions.
     pub fn timestamp_bound(&self, mono_ms: u64, cluster_version: u32) -> u64 {
         let estimate = self.reading(mono_ms).filter(|_| cluster_version >= MIN_CLUSTER_VERSION);
         estimate.map_or(u64::MAX, |estimate| (estimate.time_ms + LEAD_MS) << control::COUNTER_BITS)
     }
 
     pub fn on_reading(&mut self, mono_ms: u64, heard: ClockReading) {
-        // Subtract 1 ms because both stores round to milliseconds, and could otherwise push each other's estimates
-        // ahead.
+        // Subtract 1 ms from the received time. Sender and receiver both round to milliseconds, and could otherwise
+        // push each other's estimates of cluster time ahead.
         let time_ms = heard.time_ms.saturating_sub(1);
         let counts = match self.reading(mono_ms).zip(self.base) {
             None => true,
@@ -121,13 +122,13 @@ impl Clock {
 #[derive(Clone)]
 struct WallClocks {
     by_store: BTreeMap<u64, u64>,
-    /// The number of stores that count towards a majority but have no recent reading.
+    /// The number of stores that count towards the majority but whose wall clock has not been received recently.
     missing: usize,
 }
 
 impl WallClocks {
-    /// Returns the lowest and highest possible true time, assuming that only a minority of all clocks is wrong. If the
-    /// number of stores is odd and none is missing, both are the median.
+    /// Returns the lowest and highest possible true time, assuming that only a minority of the stores' wall clocks is
+    /// wrong. If the number of stores is odd and all have reported their clocks, both bounds are the median.
     fn range(&self) -> (u64, u64) {
         let mut sorted: Vec<u64> = self.by_store.values().copied().collect();
         sorted.sort_unstable();
@@ -138,13 +139,14 @@ impl WallClocks {
         }
     }
 
-    /// Returns the majority's wall time: `expected_ms`, unless a majority of clocks is later or a majority is earlier.
+    /// Returns the time nearest to `expected_ms` such that neither a majority of the stores' wall clocks is later nor a
+    /// majority is earlier.
     fn nearest_to(&self, expected_ms: u64) -> u64 {
         let (lowest, highest) = self.range();
         expected_ms.clamp(lowest, highest)
     }
 
-    /// Counts the cluster's in-service stores that have no recent reading.
+    /// Counts the in-service stores whose wall clock this store has not received recently.
     fn absent(&self, data: &dyn Data) -> Result<usize> {
         let states = control::map::states(data)?;
         let counts = |id: &u64| states.get(id).is_none_or(|state| *state == StoreState::Good);
@@ -152,7 +154,8 @@ impl WallClocks {
         Ok(ids.filter(|id| counts(id) && !self.by_store.contains_key(id)).count())
     }
 
-    /// Returns whether the clocks disagree, and a missing store could settle the disagreement.
+    /// Returns whether the stores' wall clocks disagree, and a store that has not reported its clock could settle the
+    /// disagreement.
     fn is_disputed(&self) -> bool {
         let (lowest, highest) = self.range();
         self.missing > 0 && highest - lowest >= SKEW_MS
@@ -176,13 +179,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 group.region().peers.iter().filter(|peer| group.raft().members().voters.contains(&peer.id));
             voters.filter(|peer| !by_store.contains_key(&peer.store)).count()
         });
-        // Count only missing voters: other stores may be down for a long time, and must not block a change of the clock
-        // offset.
+        // Among the stores that have not reported a wall clock, count only the control region's voters. Other stores
+        // may be down for a long time, and must not block updates of the offset between cluster time and wall time.
         WallClocks { by_store, missing }
     }
 
-    /// Starts the TSO's clock if this store has newly become the control region's leader. Called before each step of
-    /// that region. Returns `now` with the majority's wall time.
+    /// Starts the TSO's clock if this store has just become leader of the control region. Called before each step of
+    /// that region. On the leader, returns `now` with its wall time corrected to agree with the majority of the stores.
     pub(super) fn keep_time(&mut self, now: Now) -> Result<Now> {
         let Some(term) = self.groups.get_mut(&control::REGION).and_then(|group| group.serving_term()) else {
             return Ok(now);
@@ -191,8 +194,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let Some(group) = self.groups.get_mut(&control::REGION) else { return Ok(now) };
         if group.expected_wall_ms(now).is_none() {
             let last = control::tso::last_window(&self.db)?;
-            // A jump in cluster time is irreversible, so it needs a majority of all stores. A new cluster's first clock
-            // can only use the voters.
+            // A forward jump in cluster time is irreversible, so a majority of all stores' wall clocks must confirm it.
+            // When a new cluster first starts its TSO, only the control region's voters can be counted.
             let missing = if last.term == 0 { wall_clocks.missing } else { wall_clocks.absent(&self.db)? };
             let all = WallClocks { missing, ..wall_clocks.clone() };
             if let Some(time_ms) = self.clock.start(now.mono_ms, term, &last, &all) {

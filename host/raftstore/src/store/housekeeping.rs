@@ -24,7 +24,8 @@ const FILE_TICKS: u64 = 400;
 const GC_ROWS_PER_TICK: usize = 1000;
 /// Soft memory limit for all in-memory Raft logs together, as a multiple of the limit for one region.
 const LOGS_KEPT: usize = 4;
-/// Hard memory limit for all in-memory Raft logs, as the same kind of multiple. It applies however far followers lag.
+/// Hard memory limit for all in-memory Raft logs together, as a multiple of the limit for one region. It applies
+/// however far followers lag.
 const LOGS_KEPT_MAX: usize = 16;
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
@@ -135,7 +136,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.log.flushed(if is_hasty { self.db.published_seq() } else { self.db.engine().flushed_seq() });
         let Some(end) = self.db.wal().end() else { return Ok(()) };
         match self.db.wal().release_typed_before(self.log.first().unwrap_or(end)) {
-            // Recording the release needs disk space itself, so retry later.
+            // Releasing WAL segments writes a record, which fails on a full disk. Retry later.
             Err(error) if error.is_no_space() => return Ok(()),
             released => released?,
         };

@@ -26,8 +26,8 @@ use crate::{rows, snapshot};
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     pub(super) fn receive(&mut self, now: Now, batch: RaftBatch, out: &mut Outbox<V, I>) -> Result<()> {
         if batch.cluster == 0 {
-            // The sender has no cluster yet. It will learn of this cluster from the next store heartbeat, or the first
-            // after `init`.
+            // The sending store has not joined a cluster yet. It learns this cluster's id from the next store
+            // heartbeat, or, if this cluster is not initialised yet, from the first heartbeat after `init`.
             if let Some(new) = batch.from.filter(|_| batch.to_store == self.options.id) {
                 self.add_reported_address(new.id, &new.address);
             }
@@ -43,8 +43,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             )));
         }
         if is_ours && let lost @ 1.. = self.sync_counters.lost(&batch) {
-            // ORDER: persist the loss before stopping. After a restart, this store might meet only stores that do not
-            // know of it.
+            // ORDER: before stopping, durably record that this store's disk has lost synced writes. After a restart,
+            // the store might reach only stores that cannot detect the loss.
             sync_counters::write(
                 &self.db,
                 &StoredMarks { lost, ..self.sync_counters.next(self.db.engine().flushed_seq()) },
@@ -162,8 +162,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(())
     }
 
-    /// Returns whether a majority of the region's voters has been heard from since startup. This store and the
-    /// candidate always count, because entries not yet applied here may have made them voters.
+    /// Returns whether this store has heard from a majority of the region's voters since startup. This store and the
+    /// election candidate always count as voters, because log entries not yet applied here may have promoted them.
     fn has_witnesses(&self, region: u64, candidate: u64) -> bool {
         let Some(group) = self.groups.get(&region) else { return false };
         let members = group.raft().members();
@@ -186,8 +186,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 address,
             });
             let mut batch = WriteBatch::new();
-            // ORDER: write the sender's address in the same batch as the identity, so that every member always knows
-            // another member's address.
+            // ORDER: write the sender's address in the same batch as this store's cluster id, so that every cluster
+            // member always knows another member's address.
             sender.iter().try_for_each(|sender| rows::put_store(&mut batch, sender))?;
             self.belong_to(from.cluster, batch)?;
             if let Some(sender) = sender {
@@ -222,19 +222,21 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(true)
     }
 
-    /// Joins `cluster`: durably writes the store's identity, atomically with `batch`.
+    /// Joins `cluster`: durably writes the cluster id, store id and disk id, atomically with `batch`.
     pub(super) fn belong_to(&mut self, cluster: u64, mut batch: WriteBatch) -> Result<()> {
         let identity = StoreIdentity { form: rows::FORM, cluster, store: self.options.id, disk: self.disk() };
         rows::put_identity(&mut batch, &identity)?;
         let own =
             KnownStore { store: identity.store, disk: identity.disk, address: self.options.address.clone() };
         rows::put_store(&mut batch, &own)?;
-        // Delete the bootstrap vote, because older releases refuse to open a database with that row.
+        // Delete this store's vote on which store bootstraps the cluster: older releases refuse to open a database that
+        // has this row.
         if rows::founder(&self.db)? != 0 {
             rows::put_founder(&mut batch, 0)?;
         }
         self.db.apply(batch)?;
-        // ORDER: the identity must be durable before this store sends any message as a member.
+        // ORDER: this store's cluster id, store id and disk id must be durable before it sends any message as a cluster
+        // member.
         self.db.flush()?;
         self.identity = Some(identity);
         self.address_is_stored(own);
@@ -268,7 +270,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(true)
     }
 
-    /// Starts a replica, restoring any vote that its peer id cast while uninitialised.
+    /// Starts a replica. If an uninitialised replica with the same peer id voted in a Raft election, that vote is
+    /// restored.
     pub(super) fn start_group(
         &mut self,
         state: PeerState,

@@ -6,8 +6,8 @@ use nokv_proto::v1::Region;
 
 use crate::region::{covers, upper};
 
-/// Returns a key near the middle of the region. It separates a key from its co-located rows only if they exceed
-/// `split_bytes`.
+/// Returns a split key near the middle of the region. The split separates a Redis key from its co-located rows (such as
+/// collection elements) only if those rows exceed `split_bytes`.
 pub(super) fn by_size<V: Vfs, I: MemIndex>(
     db: &Db<V, I>,
     region: &Region,
@@ -16,7 +16,8 @@ pub(super) fn by_size<V: Vfs, I: MemIndex>(
     let Some(middle) = db.engine().middle_key(CfId::DEFAULT, &region.start, upper(region))? else {
         return Ok(None);
     };
-    // The midpoint need not be an existing key, so check the next row to see whether it falls among co-located rows.
+    // The midpoint need not be an existing key. Check the next row too, to see whether a split here would separate the
+    // co-located rows of one Redis key.
     let (lower, upper) = (Some(middle.clone()), upper(region).map(<[u8]>::to_vec));
     let mut rows = db.iter(IterOptions { lower, upper, ..Default::default() })?;
     rows.rewind()?;

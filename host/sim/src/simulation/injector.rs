@@ -74,8 +74,8 @@ impl<'a> FaultInjector<'a> {
         }
     }
 
-    /// Injects or repairs one fault. `phase` names the phase (such as a split) that a store has just entered, and that
-    /// store.
+    /// Injects or repairs one fault. If a store has just begun an operation such as a split, `phase` holds the
+    /// operation's name and the store's id.
     pub fn step(&mut self, world: &mut World, phase: Option<(&str, u64)>) {
         self.cold_start.start_one(world, &mut self.rng);
         let is_full = self.active.len() >= self.at_once;
@@ -86,7 +86,8 @@ impl<'a> FaultInjector<'a> {
         let Some(part) = self.plan.pick(FAULTS, &mut self.rng) else { return };
         let any = 1 + self.rng.below(self.stores);
         let store = phase.filter(|_| self.rng.chance(700)).map_or(any, |(_, store)| store);
-        // Allow one stale disk at a time: two stores with stale disks would confirm each other's state.
+        // Restore an old disk copy on only one store at a time: two such stores could not detect that the other's disk
+        // is stale.
         let is_unseen = part == Part::OlderDisk
             && (self.older.is_empty() || self.active.iter().any(|(other, _)| *other == part));
         let mut there = self.active.iter().filter(|(_, target)| *target == store).peekable();

@@ -15,9 +15,10 @@ use super::{HardState, LogPosition, Raft, convert};
 /// atomic record.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Work {
-    /// Messages that may be sent before the rest is persisted.
+    /// Raft messages that may be sent before the snapshot, entries and hard state are persisted.
     pub messages: Vec<RaftMessage>,
-    /// A snapshot to install before the rest is persisted. It replaces the whole log and all applied state.
+    /// A Raft snapshot to install before the entries and the hard state are persisted. It replaces the whole log and
+    /// all applied state.
     pub snapshot: Option<RaftSnapshot>,
     /// Entries to append. They replace any existing entries from their first index on.
     pub entries: Vec<RaftEntry>,
@@ -26,7 +27,8 @@ pub struct Work {
 }
 
 impl Work {
-    /// Whether anything must be persisted. If not, `stored` may be called at once.
+    /// Whether there is a snapshot, an entry or a hard state to persist. If not, the caller may report this `Ready` as
+    /// durable at once.
     #[must_use]
     pub fn stores(&self) -> bool {
         self.snapshot.is_some() || !self.entries.is_empty() || self.hard.is_some()
@@ -52,7 +54,7 @@ pub(super) struct PendingReady {
 }
 
 impl Raft {
-    /// Whether [`work`](Self::work) would return anything.
+    /// Whether raft-rs has a `Ready` for [`work`](Self::work) to return.
     #[must_use]
     pub fn has_work(&self) -> bool {
         self.node.has_ready()
@@ -81,7 +83,7 @@ impl Raft {
             return None;
         }
         let mut ready = node.ready();
-        // The caller reads committed entries from the log through `entries`.
+        // Discard raft-rs's committed entries: the caller reads them from the Raft log itself.
         drop(ready.take_committed_entries());
         let raft = &node.raft;
         let hard = HardState { term: raft.term, vote: raft.vote, commit: raft.raft_log.committed };

@@ -48,7 +48,7 @@ pub async fn send<V: Vfs, I: MemIndex>(
             Ok(client) => transfer.over(client).await,
             Err(error) => Err(Status::unavailable(error.to_string())),
         };
-        // Before the first acknowledgement there is nothing to resume.
+        // Reconnect and resume the snapshot transfer only if the receiver has acknowledged a chunk recently.
         let is_worth_it = transfer.progress.is_some_and(|at| at.elapsed() < budget.stall_timeout);
         match result {
             Err(status) if is_worth_it && status.code() != Code::FailedPrecondition => sleep(PAUSE).await,
@@ -63,7 +63,8 @@ fn read<V: Vfs, I: MemIndex>(export: Export<V, I>, label: SnapshotPiece) -> Piec
     tokio::task::spawn_blocking(move || {
         let mut offset = 0;
         let read = export.frames(|mut frame| {
-            // Split a frame with a large value into several chunks, so that the window is bounded in bytes.
+            // Split a large snapshot frame into several chunks, so that limiting the number of unacknowledged chunks
+            // also limits their bytes.
             while !frame.is_empty() {
                 let len = if frame.len() < 2 * PIECE_BYTES { frame.len() } else { PIECE_BYTES };
                 let piece = SnapshotPiece { offset, bytes: frame.split_to(len), ..label.clone() };
@@ -82,7 +83,7 @@ struct Transfer<'a> {
     pieces: Pieces,
     /// Unacknowledged chunks, at most [`WINDOW`].
     open: VecDeque<SnapshotPiece>,
-    /// The time of the last acknowledgement.
+    /// When the receiver last acknowledged a snapshot chunk.
     progress: Option<Instant>,
 }
 
@@ -115,7 +116,7 @@ impl Transfer<'_> {
                 piece = self.piece(sent), if sent < WINDOW && !is_all_sent => {
                     let piece = piece?;
                     budget.spend(piece.bytes.len(), &budget.counters.sent).await;
-                    // If the stream has ended, `acks` reports the error.
+                    // Ignore a send error: if the stream has ended, reading the next acknowledgement reports why.
                     let _ = wire.send(piece).await;
                     sent += 1;
                 }
