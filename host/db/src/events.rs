@@ -10,20 +10,20 @@ use nokv_core::{Error, Result};
 pub enum Event {
     /// A background step, such as a flush or compaction, succeeded.
     StepDone {
-        /// A description of the step.
+        /// A description of the background step that succeeded.
         what: String,
-        /// The duration of the step.
+        /// How long the background step took.
         took: Duration,
     },
     /// A background step failed. The database is now read-only, unless the error is transient (a full disk, for
     /// example).
     StepFailed {
-        /// A description of the step.
+        /// A description of the background step that failed.
         what: String,
-        /// The cause of the failure.
+        /// The error that the background step failed with.
         error: Error,
     },
-    /// The database is open.
+    /// The database was opened.
     Opened,
     /// The database was closed.
     Closed,

@@ -42,7 +42,7 @@ pub(crate) struct RotatingOptions {
 }
 
 impl RotatingOptions {
-    /// Whether counts decrease over time, through a sliding window, decay or rotation.
+    /// Whether the hot-key tracker's access counts decrease over time, through a sliding window, decay or rotation.
     pub(crate) const fn forgets(&self) -> bool {
         self.ring.window_slots > 0 || self.ring.decay_interval_ns > 0 || self.rotation_ns > 0
     }
@@ -53,7 +53,7 @@ impl RotatingOptions {
 pub(crate) struct HotOptions {
     /// Enables hot-key tracking.
     pub(crate) enabled: bool,
-    /// The database is read-only, so only the read ring is needed.
+    /// Whether the database is read-only. If so, only the hot-key tracker for reads is needed.
     pub(crate) read_only: bool,
     /// The configuration of the read ring and the write ring.
     pub(crate) shape: RotatingOptions,
@@ -151,7 +151,7 @@ impl HotRings {
         let counts_are_used = limit > 0 || self.options.burst_threshold > 0;
         let mut hottest = 0;
         for (n, op) in batch.iter().enumerate() {
-            // A range delete has no single key to count.
+            // Hot-key tracking skips range deletes, which have no single key to count.
             if op.kind == Kind::RangeDelete {
                 continue;
             }

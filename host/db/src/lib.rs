@@ -92,16 +92,16 @@ use waiting::WaitContext;
 /// When a key expires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Expiry {
-    /// At this time, in milliseconds since the Unix epoch.
+    /// The key expires at this absolute time, in milliseconds since the Unix epoch.
     At(u64),
-    /// This long after the write.
+    /// The key expires this long after it is written (a TTL).
     In(Duration),
 }
 
 /// A value and its metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// The value.
+    /// The value stored under the key.
     pub value: Value,
     /// MVCC version; [`Version::MAX`] for a plain write.
     pub version: Version,
@@ -303,7 +303,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         };
         let engine = Engine::open(fs, &dir, options.to_engine(index, ids.next()), environment)?;
         if options.keep_expired {
-            // ORDER: protect expired entries before the first compaction can start and drop them.
+            // ORDER: apply `keep_expired` before the background threads start, or a compaction could drop expired
+            // entries.
             engine.keep_expired_from(0);
         }
         let is_inline = !options.read_only && !options.background_threads;
@@ -362,7 +363,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Ok(guard)
     }
 
-    /// The context that a call needs in order to wait for background work.
+    /// Returns the engine, wake-up signals and shutdown flag that a database call needs to wait for background work.
     fn target(&self) -> WaitContext<'_, V, I> {
         let inner = &*self.inner;
         WaitContext {

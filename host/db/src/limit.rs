@@ -7,14 +7,15 @@ use crate::sync::{Condvar, Mutex, now};
 
 #[derive(Debug, Default)]
 struct State {
-    /// The instant until which earlier requests have reserved the I/O bandwidth.
+    /// The instant until which the rate limiter's I/O bandwidth is reserved; `None` before the first request.
     paid_at: Option<Instant>,
     waits: u64,
     is_stopped: bool,
 }
 
 impl State {
-    /// Reserves the I/O bandwidth for a further duration `cost`, and returns the instant at which the reservation ends.
+    /// Extends the rate limiter's bandwidth reservation by the duration `cost`, and returns the instant at which it
+    /// ends.
     fn pay(&mut self, now: Instant, cost: Duration) -> Instant {
         let from = self.paid_at.map_or(now, |at| at.max(now));
         let until = from.checked_add(cost).unwrap_or(from);
@@ -36,7 +37,7 @@ impl RateLimit {
         Self { bytes_per_second, ..Self::default() }
     }
 
-    /// The time that `bytes` take at the configured rate.
+    /// Returns how long it takes to transfer `bytes` at the rate limit.
     fn cost(&self, bytes: u64) -> Duration {
         let ns = u128::from(bytes) * 1_000_000_000 / u128::from(self.bytes_per_second.max(1));
         Duration::from_nanos(u64::try_from(ns).unwrap_or(u64::MAX))

@@ -22,7 +22,8 @@ const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// The maximum number of failing steps tracked for log suppression.
 const FAILING_MAX: usize = 64;
 
-/// The event epoch, the wait for write visibility, and the background I/O limiter of one database.
+/// Coordinates the threads of one database: wakes them on engine events, lets writers wait until their writes are
+/// visible, and rate-limits background I/O.
 #[derive(Debug, Default)]
 pub(crate) struct HostSignals {
     epoch: Mutex<u64>,
@@ -76,12 +77,12 @@ impl HostSignals {
         self.io.stop();
     }
 
-    /// How often background work waited for the I/O rate limiter.
+    /// Returns the number of background I/O requests that went through the rate limiter while a limit was set.
     pub(crate) fn limit_waits(&self) -> u64 {
         self.io.waits()
     }
 
-    /// The current epoch: the number of events so far.
+    /// Returns the wake-up epoch: a counter that every engine event increments.
     pub(crate) fn epoch(&self) -> u64 {
         *self.epoch.lock()
     }
@@ -93,7 +94,7 @@ impl HostSignals {
         (!stop.load(Ordering::Acquire)).then_some(epoch)
     }
 
-    /// Signals an event: increments the epoch and wakes all waiters.
+    /// Signals an engine event: increments the wake-up epoch and wakes all threads that wait for it to change.
     pub(crate) fn bump(&self) {
         *self.epoch.lock() += 1;
         self.changed.notify_all();
@@ -140,7 +141,7 @@ impl HostSignals {
         fence(Ordering::SeqCst);
         let mut lock = self.publish_lock.lock();
         while !is_published() {
-            // The timeout is only a safeguard: no wake-up can be lost.
+            // The condition variable's timeout is only a safeguard: the fence above ensures that no wake-up is lost.
             self.published.wait_for(&mut lock, Duration::from_millis(100));
         }
         drop(lock);
@@ -190,7 +191,8 @@ impl Signals for HostSignals {
 mod tests {
     use super::*;
 
-    /// Regression test: on a full disk, a step that failed ten times a second flooded the log.
+    /// Regression test: on a full disk, a background step such as a flush failed ten times a second and flooded the
+    /// error log.
     #[test]
     fn a_step_that_fails_again_and_again_is_news_once() {
         let signals = HostSignals::new(0, false);
@@ -201,7 +203,8 @@ mod tests {
         assert!(signals.should_log_failure("flush", 30_000_000_006));
     }
 
-    /// A thread that read the stop flag before the epoch would sleep through a stop between the two reads.
+    /// Tests for a lost wake-up at shutdown: a waiting thread that read the stop flag before the wake-up epoch would
+    /// miss a stop signalled between the two reads.
     #[test]
     fn a_stop_right_after_a_change_wakes_whoever_waits() {
         let signals = HostSignals::new(0, false);

@@ -12,7 +12,7 @@ use super::{Db, Snapshot, expiry_of};
 /// One stored version of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredVersion {
-    /// The key.
+    /// The key that this version belongs to.
     pub key: Vec<u8>,
     /// MVCC version; [`Version::MAX`] for a plain write.
     pub version: Version,
@@ -34,10 +34,10 @@ pub struct Versions<V: Vfs, I: MemIndex> {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// The current version has not been returned yet.
+    /// The iterator has not yet returned the version that it is positioned on.
     Fresh,
     Given,
-    /// An error occurred. The iterator ends, because continuing would produce a copy with missing entries.
+    /// A read failed. The version iterator ends, because a key range copied from it would otherwise miss entries.
     Failed,
 }
 

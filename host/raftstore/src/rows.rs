@@ -131,7 +131,7 @@ fn decode<M: Message + Default>(row: &[u8]) -> Result<M> {
 /// # Errors
 /// Returns the engine's error if the read fails.
 pub fn identity<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<Option<StoreIdentity>> {
-    // Read directly from the engine, so that hot-key statistics do not count this row.
+    // Read the store's identity row directly from the engine, so that hot-key statistics do not count the read.
     db.engine()
         .get(KeyRef::new(FAMILY, IDENTITY), Version::MAX)?
         .map(|entry| decode(&entry.value))
@@ -170,7 +170,7 @@ pub fn load<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<Stored> {
     if applied.len() != stored.peers.len() {
         return Err(Error::corrupt(format!("family {FAMILY_NAME}"), 0, "two rows of each replica"));
     }
-    // Both lists are sorted by peer id.
+    // The replicas' state rows and apply state rows are both sorted by peer id, so they pair up in order.
     stored.peers.iter_mut().zip(applied).for_each(|((_, row), applied)| *row = applied);
     Ok(stored)
 }

@@ -20,7 +20,7 @@ const RESERVE_BYTES: u64 = 16 << 20;
 /// A simulated machine. Its disk and clock outlive restarts of the store process.
 pub(crate) struct Node {
     pub(crate) id: u64,
-    /// Incremented when the store moves to a new address.
+    /// The port of the store's simulated address. Incremented to move the store to a new address.
     pub(crate) port: u64,
     pub(crate) fs: MemFs,
     clock: Arc<ManualClock>,
@@ -32,19 +32,20 @@ pub(crate) struct Node {
     /// The number of times the store has started. Events addressed to an earlier incarnation are dropped.
     pub(crate) incarnation: u64,
     pub(crate) inbox: VecDeque<Box<Event>>,
-    /// An event loop iteration is waiting for its Raft log records to be synced.
+    /// Whether the store's event loop is waiting for its Raft log records to be synced.
     pub(crate) syncing: bool,
-    /// The process is suspended.
+    /// Whether the simulated store process is suspended, as by SIGSTOP.
     pub(crate) paused: bool,
     /// The simulated time in milliseconds at which the monotonic clock was frozen; `None` while it runs.
     pub(crate) frozen_since: Option<u64>,
-    /// The total duration of earlier freezes of the monotonic clock, in milliseconds.
+    /// The total time for which this machine's monotonic clock was frozen, in milliseconds, excluding a freeze in
+    /// progress.
     pub(crate) lost_ms: u64,
     /// The highest cluster version that the store's build supports.
     pub(crate) level: u32,
     /// The fault injected into the disk, if any.
     pub(crate) disk: Disk,
-    /// The store's current disk, kept here while the store runs on an older copy.
+    /// The store's up-to-date disk, saved here while fault injection runs the store on an older copy of that disk.
     pub(crate) set_aside: Option<MemFs>,
     /// The disk image captured by a power failure in the middle of a step. The store is stopped when that step returns.
     crash: Arc<OnceLock<MemFs>>,
@@ -105,7 +106,7 @@ impl Node {
     /// Starts the store from the contents of its disk.
     pub(crate) fn start(&mut self, others: Vec<StoreInfo>, seed: u64, world: &WorldOptions) -> Result<()> {
         let &WorldOptions { split_bytes, split_load, history_ms, .. } = world;
-        // Starting needs free space, so assume that the operator has repaired the disk.
+        // A store needs free disk space to start, so clear any injected disk fault first.
         self.set_disk(Disk::Well);
         self.incarnation += 1;
         let db: Db<MemFs, BuiltinIndex> =
@@ -196,7 +197,7 @@ impl Node {
     }
 }
 
-/// The id of the store that has or once had this address, or 0 if there is none.
+/// Returns the store id in a simulated address of the form `store-ID:PORT`, or 0 for any other address.
 pub(crate) fn store_at(address: &str) -> u64 {
     let id = address.strip_prefix("store-").and_then(|rest| rest.split_once(':')?.0.parse().ok());
     id.unwrap_or(0)

@@ -111,7 +111,7 @@ impl CoreApi for Client {
         }))
     }
 
-    /// Always fails: statistics are per store, and are served at each store's metrics address.
+    /// Always returns an error: a cluster client has no statistics. Each store serves its own at its metrics address.
     fn stats(&self) -> Result<StatsSnapshot> {
         let what = "a client has no statistics: each node shows its own at its metrics address";
         Err(Error::InvalidArgument(what.to_owned()))

@@ -21,9 +21,10 @@ const TAG: &[u8] = b"\0\0nokv";
 /// id](Position::cluster).
 #[derive(Debug, Clone)]
 pub struct Position {
-    /// All commits up to and including this timestamp precede the position.
+    /// All commits with a timestamp up to and including `after` precede the feed position.
     pub(super) after: u64,
-    /// Within the commit at `after + 1`, changes to keys less than this one also precede the position.
+    /// The resume key within the commit at timestamp `after + 1`: that commit's changes to smaller keys also precede
+    /// the feed position.
     pub(super) key: Bytes,
     /// The cluster id; 0 if unknown.
     pub(super) cluster: u64,
@@ -57,7 +58,8 @@ impl Position {
         if self.cluster == 0 { None } else { Some(self.cluster) }
     }
 
-    /// Returns the timestamp up to which all transactions entirely precede this position.
+    /// Returns the commit timestamp up to which the change feed is complete: all changes committed at or below it
+    /// precede this position.
     pub const fn timestamp(&self) -> u64 {
         self.after
     }

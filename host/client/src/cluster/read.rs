@@ -28,7 +28,8 @@ type IndexedKey = (Bytes, usize);
 /// The results that a multi-key read has collected so far.
 struct Found {
     values: Vec<Value>,
-    /// The TSO must be advanced beyond this timestamp before the values are returned.
+    /// The highest timestamp that a store's reply asked the client to wait for. The client advances the timestamp
+    /// oracle beyond it before returning the values.
     pass: u64,
 }
 
@@ -103,8 +104,8 @@ impl<N: Net> Cluster<N> {
             let at_before = reader.at;
             remaining = self.read_groups(groups, &mut found, reader, backoff).await?;
             if at_before == 0 && reader.at != 0 && !remaining.is_empty() {
-                // The read now has a timestamp. Values read before it had one may be from a different snapshot, so read
-                // all keys again.
+                // The read has just obtained a timestamp and become a snapshot read. Values fetched before that may be
+                // from a different snapshot, so read all keys again.
                 remaining = all();
             }
         }
@@ -169,7 +170,7 @@ impl<N: Net> Cluster<N> {
             let keys = items.iter().map(|(key, _)| key.clone()).collect();
             let get = Command::Get(Get { keys, at: reader.at, pushed: reader.bypassed() });
             let answer = match self.try_command(&route, get, 0, backoff).await {
-                // If the values are large, a store may return only a prefix of them.
+                // To limit the response size, a store may return values for only the first few requested keys.
                 Ok(Answer::Values(values)) if (1..=items.len()).contains(&values.values.len()) => Ok(values),
                 Ok(_) => {
                     Err(AttemptError::Fatal(protocol(&route.address, "the values do not match the request")))

@@ -22,8 +22,8 @@ const STORES_MAX: usize = 512;
 const STORE_BYTES_MAX: usize = 512 << 20;
 /// Slots reserved for connections that have not authenticated yet.
 const UNAUTHENTICATED_MIN: usize = 256;
-/// Milliseconds added to every idle time in the eviction score (bytes times idle time), so that memory use decides
-/// among active connections.
+/// Milliseconds added to each connection's idle time in its eviction score (bytes held times idle time). Among active
+/// connections, the one that holds the most memory is then evicted first.
 const IDLE_MS_MIN: u128 = 100;
 
 /// Resource limits for the client connections of a store.
@@ -42,7 +42,7 @@ pub(super) enum Class {
     /// No request on the connection has been authenticated yet.
     Unauthenticated,
     Client,
-    /// The connection carries Raft messages or snapshots.
+    /// A connection from another store, which carries Raft messages or snapshots.
     Store,
 }
 
@@ -50,7 +50,7 @@ struct Entry {
     class: Class,
     bytes: usize,
     active: Instant,
-    /// Dropping this sender closes the connection.
+    /// The connection's eviction signal: dropping this channel sender closes the connection.
     _open: oneshot::Sender<()>,
 }
 
@@ -201,7 +201,8 @@ impl Account {
         }
     }
 
-    /// Moves the connection to the higher `class`, evicting another connection if that class is full.
+    /// Moves the connection to the quota of `class`, if that ranks higher (unauthenticated < client < store). Evicts
+    /// another connection of that class if its quota is full.
     pub(super) fn promote(&self, class: Class) {
         let mut table = self.quota.table.lock();
         if table.entries.get(&self.id).is_some_and(|entry| entry.class < class)

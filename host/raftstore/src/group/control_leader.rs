@@ -29,8 +29,8 @@ impl Group {
         }
         let Some(control) = &mut self.control else { return Ok(()) };
         let mut ops = Vec::new();
-        // Skip the cluster map update while an earlier one is pending, because the heartbeat is compared with the
-        // applied map. The next heartbeat makes up for it.
+        // The cluster map update is computed by comparing this store heartbeat with the applied map, so skip it while
+        // an earlier update is not yet applied. The next heartbeat triggers it again.
         if self.applied.index >= self.map_index {
             control.update_map(from, heartbeat, ctx, &mut ops)?;
             if !ops.is_empty() {
@@ -55,7 +55,7 @@ impl Group {
         self.control.as_mut().map(Control::take_operators).unwrap_or_default()
     }
 
-    /// The current term, if this replica is a leader that serves commands.
+    /// Returns the current Raft term if this replica is a leader that is ready to serve commands.
     pub(crate) fn serving_term(&mut self) -> Option<u64> {
         self.check_leadership();
         self.serves().then_some(self.leadership.1)
@@ -68,8 +68,8 @@ impl Group {
         Ok(())
     }
 
-    /// The expected wall time in Unix milliseconds: cluster time plus the clock offset. `None` unless this replica runs
-    /// the timestamp oracle.
+    /// Returns what wall clocks should read now, in Unix milliseconds: cluster time plus its recorded offset from wall
+    /// time. `None` unless this replica runs the timestamp oracle.
     pub(crate) fn expected_wall_ms(&self, now: Now) -> Option<u64> {
         self.control.as_ref().map(|control| control.oracle.expected_wall_ms(now))
     }

@@ -11,15 +11,16 @@ use crate::planted::{self, Bug};
 const WAKE_TICKS: u64 = 96;
 
 impl Group {
-    /// The replica's term and applied index, if it has applied its whole log and has no pending requests or background
-    /// work.
+    /// Returns the replica's term and applied index if it is idle: it has applied its whole log and has no pending
+    /// requests or background work.
     pub fn idle_state(&self) -> Option<Idle> {
         let is_done = self.applied.index == self.last_proposed() && self.waiting() == 0;
         let has_duties = self.region().id == control::REGION || self.is_frozen() || self.needs_gc();
         (is_done && !has_duties).then(|| Idle { term: self.raft.term(), index: self.applied.index })
     }
 
-    /// Whether this replica leads a group that may become idle. Peers on silent stores may lag if they are a minority.
+    /// Whether this replica leads a Raft group that may hibernate. Peers on responsive stores must be caught up and
+    /// form a majority; peers on unresponsive stores (`is_silent`) may lag.
     pub fn may_idle(&self, is_silent: impl Fn(u64) -> bool) -> bool {
         let peers = &self.region().peers;
         let heard = || peers.iter().filter(|peer| !is_silent(peer.store));

@@ -42,7 +42,8 @@ impl Group {
             Some(What::ReadableFrom(from)) => self.propose_safe_point(*from, operator.outcomes_from),
             Some(What::Judge(lock)) => self.check_old_lock(lock, ctx)?,
             Some(What::Resolve(verdict)) => self.resolve(verdict, ctx)?,
-            // The store, not the replica, executes the operators that destroy a replica or merge regions.
+            // Scheduler operators that destroy a replica or merge regions are executed by the store, not by this
+            // replica.
             Some(What::Forget(_) | What::Merge(_)) | None => {}
         }
         Ok(())
@@ -98,8 +99,8 @@ impl Group {
         );
     }
 
-    /// The membership of the new right region of a split: each peer has the role of its store's peer in this region.
-    /// `None` if the split is invalid.
+    /// Returns the Raft membership of the right region that a split creates. Each new peer inherits the role (voter or
+    /// learner) of the parent region's peer on the same store. `None` if the split is invalid.
     fn members_of(&self, right: &Region) -> Option<RaftMembers> {
         let own = self.region();
         let is_inside = right.start > own.start
@@ -138,7 +139,8 @@ impl Group {
     }
 
     fn new_members(&mut self, members: &NewMembers) {
-        // The pending entry was evaluated for the next log index, so propose it first.
+        // Commands that are evaluated but not yet proposed assume the next Raft log index, so propose them before the
+        // membership change.
         self.propose_change();
         let learners = members.learners.iter().map(|peer| Change::Learner(peer.id));
         let voters = members.voters.iter().map(|id| Change::Voter(*id));

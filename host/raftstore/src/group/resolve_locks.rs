@@ -46,7 +46,8 @@ impl Group {
         Ok(())
     }
 
-    /// Commits or rolls back the transaction's locks in one page of the lock column family.
+    /// Resolves a transaction's old locks: commits or rolls them back, as `verdict` says. Scans only one page of the
+    /// lock column family, starting at the reported lock.
     pub(super) fn resolve(&mut self, verdict: &Verdict, ctx: &StoreContext<'_>) -> Result<()> {
         let known = self.gc.locks.iter().position(|lock| Some(lock) == verdict.lock.as_ref());
         let Some(lock) = known.map(|at| self.gc.locks.remove(at)) else { return Ok(()) };

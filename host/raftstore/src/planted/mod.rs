@@ -34,10 +34,11 @@ bugs! {
     /// Injected bug: clients are not told to wait until the oracle has passed a commit timestamp, so the next reader
     /// misses the write.
     NobodyPasses,
-    /// Injected bug: a read at a timestamp that the oracle never issued is served, so no later write can commit above
-    /// it.
+    /// Injected bug: a store serves a read at a future timestamp that the oracle never issued. Later writes must commit
+    /// above that timestamp, and cannot.
     AnyTimestampIsServed,
-    /// Injected bug: a command that writes nothing is answered at once, based on proposals that may never commit.
+    /// Injected bug: the leader answers a command that writes nothing without waiting for earlier Raft proposals,
+    /// although the answer depends on them and they may never commit.
     AnswersAtOnce,
     /// Injected bug: reads are served without ReadIndex, so a deposed leader returns stale data.
     ReadsWithoutRound,
@@ -126,16 +127,16 @@ bugs! {
     FeedsAreNoReaders,
     /// Injected bug: the Raft log is truncated up to the applied index before the memtable is flushed.
     LogGoesBeforeFlush,
-    /// Injected bug: a region is left out of store heartbeats while an admin entry is pending. If that hits every
-    /// heartbeat, leader balancing never ends.
+    /// Injected bug: a region is left out of store heartbeats while an admin entry is pending in its Raft log. If one
+    /// is pending at every heartbeat, the scheduler never finishes balancing leaders.
     StepsHideRegions,
-    /// Injected bug: a leader whose transfer is in progress still counts for its old store, so too many leaders are
-    /// moved.
+    /// Injected bug: the scheduler counts a leader that is being transferred toward its old store, so it moves too many
+    /// leaders.
     MovingLeadersAreMiscounted,
     /// Injected bug: a learner that starts while its group is idle sends no wake-up and is never promoted.
     LearnersDoNotCall,
-    /// Injected bug: timestamps are issued before cluster time reaches them, so locks expire early when the control
-    /// region changes its leader.
+    /// Injected bug: the oracle issues timestamps whose physical part is ahead of the cluster's clock, so locks expire
+    /// early when the control region changes its leader.
     TimestampsRunAhead,
     /// Injected bug: a new leader of the control region takes cluster time from wall clocks, so keys expire early if
     /// those were set forward.
@@ -146,8 +147,8 @@ bugs! {
     /// Injected bug: a transaction commits after a value that it read has expired, so a key that was reported missing
     /// comes back.
     ExpiredKeysAreRenewed,
-    /// Injected bug: a commit does not count as a read of the keys that it checked, so a delayed write commits below
-    /// it.
+    /// Injected bug: committing a transaction does not raise `max_read_ts`, so a delayed write to a key that the
+    /// transaction only checked for conflicts can commit below the transaction's commit timestamp.
     CommitsAreNoReads,
 }
 

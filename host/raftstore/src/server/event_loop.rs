@@ -33,7 +33,8 @@ struct EventLoop<V: Vfs, I: MemIndex> {
     since: Duration,
     /// Commands that await a reply, with their deadlines.
     waiting: BTreeMap<Ticket, (Instant, ReplyTo, Quotas)>,
-    /// Commands that have timed out, with the time until which they keep their quota.
+    /// Client commands that have timed out, each with the instant at which its permits in the request quotas are
+    /// released.
     late: BTreeMap<Ticket, (Instant, Quotas)>,
     last: Ticket,
 }
@@ -52,7 +53,7 @@ fn uptime() -> Duration {
     Duration::try_from(rustix::time::clock_gettime(rustix::time::ClockId::Boottime)).unwrap_or_default()
 }
 
-/// A monotonic clock.
+/// Returns the monotonic time since the first call. Fallback for systems other than Linux.
 #[cfg(not(target_os = "linux"))]
 fn uptime() -> Duration {
     static START: std::sync::OnceLock<Instant> = std::sync::OnceLock::new();
@@ -169,7 +170,8 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
         match input {
             Input::Stop => return Ok(false),
             Input::Hints(hints) => self.store.add_hints(hints),
-            // Read the clock again: the event may have arrived after the iteration began.
+            // Use a fresh clock reading instead of `now`: this event may have arrived after the event loop iteration
+            // began.
             Input::Event(event, _quota) => self.store.step(self.now(), event, out)?,
             Input::Call { to, deadline, .. } if deadline <= Instant::now() => {
                 to.send(Reply::Answer(refused(Why::Deadline(true))));

@@ -165,7 +165,8 @@ async fn run(
 ) {
     let mut was_denied = false;
     while let Some(first) = batches.recv().await {
-        // Each connection gets its own channel. Batches in it are lost when the connection breaks.
+        // Each connection attempt gets its own channel of Raft batches. Batches still in that channel are lost when the
+        // connection breaks.
         let (sender, receiver) = mpsc::channel(1);
         let _ = sender.try_send(first);
         let feed = async {
@@ -187,7 +188,8 @@ async fn run(
         };
         let mut is_denied = false;
         let is_open = tokio::select! {
-            // Poll `stream` first: both futures end together, but only `stream` has the error.
+            // Poll the gRPC call (`stream`) before the future that feeds it (`feed`): both end when the connection
+            // breaks, but only the call returns the error.
             biased;
             ended = stream => {
                 is_denied = matches!(ended, Err(ConnectError::Denied(_)));

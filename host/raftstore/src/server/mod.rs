@@ -88,7 +88,8 @@ pub struct ServerOptions {
     pub snapshot_patience: Duration,
     /// Authenticates incoming requests, and holds the credentials for connections to other stores.
     pub gate: Authenticator,
-    /// Receives the locks that block clients who lack the permission to resolve them.
+    /// The channel to the node's lock resolver. A transaction lock is sent here when it blocks a client that lacks the
+    /// permission to resolve it.
     pub resolver: Option<mpsc::Sender<Lock>>,
     /// Size on disk, in bytes, above which a region is split.
     pub split_bytes: u64,
@@ -161,7 +162,7 @@ impl ServerOptions {
 /// The reason a server failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The store cannot be opened.
+    /// Opening the store failed.
     #[error(transparent)]
     Store(#[from] Error),
     /// The listen address cannot be bound.
@@ -169,7 +170,7 @@ pub enum StartError {
     Listen {
         /// The listen address.
         address: SocketAddr,
-        /// The operating system's error.
+        /// The I/O error from binding the listen address.
         source: std::io::Error,
     },
     /// A thread or the async runtime cannot be started.
@@ -246,7 +247,7 @@ impl Server {
     /// Adds address hints for other stores, like [`ServerOptions::others`]. Hints without a store id are ignored.
     pub fn add_hints(&self, mut hints: Vec<StoreInfo>) {
         hints.retain(|hint| hint.id != 0 && !hint.address.is_empty());
-        // Sending fails only if the store has stopped, and then the hints do not matter.
+        // Sending to the event loop fails only if the store has stopped, and then it needs no address hints.
         self.inputs.send(input::Input::Hints(hints));
     }
 

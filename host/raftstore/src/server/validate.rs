@@ -9,9 +9,10 @@ use nokv_proto::v1::{Beat, GroupMessage, Order, Peer, RaftBatch, Region, StoreIn
 
 use crate::limits::BOUNDARY_BYTES_MAX;
 
-/// Upper limit for ids, versions and timestamps, so that incrementing them cannot overflow.
+/// Upper limit for ids, versions and timestamps in a received Raft batch, so that incrementing them cannot overflow.
 const NUMBER_MAX: u64 = u64::MAX >> 1;
-/// Upper limit for sizes and milliseconds, so that summing or shifting them cannot overflow.
+/// Upper limit for sizes and millisecond values in a received Raft batch, so that summing or shifting them cannot
+/// overflow.
 const AMOUNT_MAX: u64 = NUMBER_MAX >> 18;
 /// Maximum length of an address or a zone name, in bytes.
 const NAME_BYTES_MAX: usize = 4096;
@@ -57,7 +58,8 @@ fn is_message(message: &GroupMessage) -> bool {
 
 fn is_operator(operator: &Order) -> bool {
     match &operator.what {
-        // A valid operator may be stale, so its split key is checked later, by the replica.
+        // The split key is not validated here but by the replica, because a correct scheduler may send a stale split
+        // operator.
         Some(What::Split(right)) => is_id(right.id) && right.peers.iter().all(is_peer),
         Some(What::Members(members)) => members.learners.iter().all(is_peer),
         Some(What::ReadableFrom(from)) => operator.outcomes_from.max(*from) <= NUMBER_MAX,

@@ -26,11 +26,12 @@ pub enum OpKind {
 /// One operation in the history of a register. Times come from any monotonic clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Op {
-    /// The kind of the operation and its value.
+    /// Whether the operation is a read or a write, and the value read or written.
     pub did: OpKind,
-    /// The time of the request.
+    /// The time at which the client invoked the operation, in the history's time unit.
     pub begun: u64,
-    /// The time of the response. `None` if none arrived: the operation may have taken effect, or may still do so.
+    /// The time at which the client received the response, in the history's time unit. `None` if no response arrived:
+    /// the operation may have taken effect, or may still do so.
     pub ended: Option<u64>,
 }
 
@@ -84,11 +85,12 @@ impl Ahead {
 #[derive(Default, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct State {
     value: u64,
-    /// Pending reads as (end time, value), sorted.
+    /// Reads that have begun but are not yet linearized, as sorted (response time, value read) pairs.
     reads: Vec<(u64, u64)>,
-    /// Pending writes as (end time, value), sorted.
+    /// Acknowledged writes that have begun but are not yet linearized, as sorted (response time, value written) pairs.
     writes: Vec<(u64, u64)>,
-    /// The number of pending unacknowledged writes of each value. Counts are never 0.
+    /// For each value, the number of its writes that never got a response and are not yet linearized. Counts are never
+    /// 0.
     spare: BTreeMap<u64, usize>,
 }
 
@@ -107,8 +109,8 @@ impl State {
         self.spare.contains_key(&value) || self.writes.iter().any(|write| write.1 == value)
     }
 
-    /// The state after a write of `value`. `None` if no such write is pending, or if a later read could no longer be
-    /// satisfied.
+    /// Returns the register state after linearizing a pending write of `value`. `None` if no such write is pending, or
+    /// if it would overwrite a value that a later read returns and that cannot be written again.
     fn write(&self, value: u64, ahead: &Ahead) -> Option<Self> {
         let old = self.value;
         if !self.can_write(value) || !(ahead.is_spent(old) || ahead.will_write(old) || self.can_write(old)) {
@@ -125,15 +127,16 @@ impl State {
         Some(next)
     }
 
-    /// Returns whether this state subsumes `other`: it is equal, except that it may have more unacknowledged writes
-    /// left.
+    /// Returns whether this register state makes `other` redundant in the search: the two are equal, except that this
+    /// one may have more unacknowledged writes left to linearize.
     fn covers(&self, other: &Self) -> bool {
         (self.value, &self.reads, &self.writes) == (other.value, &other.reads, &other.writes)
             && other.spare.iter().all(|(value, count)| self.spare.get(value) >= Some(count))
     }
 }
 
-/// Returns the register states reachable from the states in `open` by applying every operation that has ended.
+/// Returns the register states reachable from the candidate states `open` by linearizing every operation whose response
+/// has arrived.
 fn settle(mut open: Vec<State>, ahead: &Ahead) -> Vec<State> {
     let mut settled: Vec<State> = Vec::new();
     let mut seen = BTreeSet::new();

@@ -11,11 +11,12 @@ const TRIES: u64 = 10;
 /// A violation found by a simulation run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
-    /// The plan that reproduces the failure.
+    /// The simulation input (seed, operation count, workloads and faults) that reproduces the failure.
     pub plan: Plan,
-    /// A short description that is identical for all failures of the same kind.
+    /// A short description of the failure, identical for all simulation failures of the same kind.
     pub symptom: &'static str,
-    /// The offending observation, the last events, and the state of all replicas.
+    /// The failure report: the observation that violated a check, the last simulation events, and the state of all
+    /// replicas.
     pub details: String,
 }
 

@@ -109,7 +109,8 @@ pub(super) fn snapshot_out(snapshot: &Snapshot) -> RaftSnapshot {
     }
 }
 
-/// Converts a message that `check` has accepted as type `kind`.
+/// Converts a wire Raft message to a raft-rs message. It must have passed validation (`check`), which returns its type
+/// `kind`.
 pub(super) fn message_in(kind: MessageType, message: RaftMessage) -> Message {
     let mut to = Message::default();
     to.set_msg_type(kind);
