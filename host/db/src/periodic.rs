@@ -37,7 +37,7 @@ struct Due {
 /// The schedule of one periodic task.
 #[derive(Default)]
 struct Timer {
-    /// The interval in nanoseconds; `None` disables the task.
+    /// The time between runs of the periodic task, in nanoseconds; `None` disables the task.
     interval: Option<u64>,
     next: u64,
 }

@@ -35,7 +35,7 @@ impl LeaderCounts {
         self.record_batches_max = self.record_batches_max.max(batches as u64);
     }
 
-    /// Adds the counts of `other` to these.
+    /// Adds each write counter of `other` to the same counter of `self`.
     #[inline]
     pub(crate) fn add(&mut self, other: &Self) {
         self.records += other.records;
@@ -90,7 +90,7 @@ pub struct WriteSnapshot {
     /// How often a writer slept: in the queue, waiting for more batches, or waiting for a memtable flush. Brief
     /// spinning is not counted.
     pub waits: u64,
-    /// Total time of those waits, in nanoseconds.
+    /// Total time that writers slept, in nanoseconds.
     pub wait_ns: u64,
     /// Batches that wrote values to the value log.
     pub separated: u64,

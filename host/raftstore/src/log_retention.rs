@@ -9,12 +9,14 @@ use nokv_db::{Position, Seq};
 
 #[derive(Debug, Default)]
 struct Need {
-    /// For each record of entries: its last Raft index and its position in the log.
+    /// For each record of the shared log that holds this replica's Raft entries: the index of its last entry, and the
+    /// record's position.
     entries: VecDeque<(u64, Position)>,
-    /// The log position of the latest hard state record, unless a flushed row has a copy.
+    /// The log position of the replica's latest Raft hard state record; `None` once the engine has flushed a copy of
+    /// it.
     vote: Option<Position>,
-    /// Unflushed apply state rows: engine sequence number, applied index, and the position of the hard state copied
-    /// into the row.
+    /// Writes of the replica's Raft apply state that the engine has not flushed yet. Each is the engine sequence
+    /// number, the applied index, and the log position of the hard state record that the write includes a copy of.
     rows: VecDeque<(Seq, u64, Option<Position>)>,
 }
 
@@ -36,15 +38,15 @@ impl LogRetention {
         }
     }
 
-    /// Registers that the engine write `seq` applied entries up to `index`. `vote` is true if its row includes the
-    /// latest hard state.
+    /// Records that the engine write with sequence number `seq` applied a replica's Raft entries up to `index`. `vote`
+    /// is true if that write also stores a copy of the latest Raft hard state.
     pub fn applied(&mut self, peer: u64, seq: Seq, index: u64, vote: bool) {
         let need = self.peers.entry(peer).or_default();
         let vote = need.vote.filter(|_| vote);
         need.rows.push_back((seq, index, vote));
     }
 
-    /// Releases the records made redundant by a flush of all writes up to `seq`.
+    /// Marks Raft log records as no longer needed once the engine has flushed all writes up to sequence number `seq`.
     pub fn flushed(&mut self, seq: Seq) {
         for need in self.peers.values_mut() {
             while need.rows.front().is_some_and(|(at, ..)| *at <= seq) {
@@ -69,7 +71,8 @@ impl LogRetention {
         self.peers.values().filter_map(Self::first_of).min()
     }
 
-    /// Returns the replicas that need a record before `position` and have no pending flush that would release it.
+    /// Returns the replicas that still need a Raft log record before `position`, and have no unflushed engine write
+    /// whose flush could make that record obsolete.
     pub fn behind(&self, position: Position) -> Vec<u64> {
         let is_behind =
             |need: &Need| need.rows.is_empty() && Self::first_of(need).is_some_and(|at| at < position);
@@ -77,7 +80,8 @@ impl LogRetention {
         needs.map(|(peer, _)| *peer).collect()
     }
 
-    /// Releases all records of a replica. The caller must rewrite those that are still needed at the end of the log.
+    /// Stops retaining a replica's records in the shared Raft log. The caller must append to the log a new copy of any
+    /// record that the replica still needs.
     pub fn forget(&mut self, peer: u64) {
         self.peers.remove(&peer);
     }

@@ -144,7 +144,7 @@ pub struct Clients {
     net: SimNet,
     jobs: FuturesUnordered<Job>,
     pending: BTreeMap<Call, PendingCall>,
-    /// The number of store deaths when `pending` was last checked for broken connections.
+    /// How many times simulated stores had died when the in-flight requests were last checked for broken connections.
     deaths: u64,
     woken: Arc<Woken>,
 }

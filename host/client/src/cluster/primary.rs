@@ -17,9 +17,9 @@ use crate::net::Net;
 /// The result of [`Cluster::commit_primary`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Decision {
-    /// Committed at this timestamp, now or earlier.
+    /// The transaction is committed, by this call or an earlier one. Holds its commit timestamp.
     Committed(u64),
-    /// Not committed: the commit timestamp is below this minimum.
+    /// The transaction is not committed, because the requested commit timestamp is too low. Holds the minimum allowed.
     TooLow(u64),
     /// The primary key is not locked and not committed.
     Aborted,

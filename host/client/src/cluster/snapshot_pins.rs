@@ -79,7 +79,8 @@ impl<N: Net> Cluster<N> {
             }
             let answer = self.send(&CONTROL, &Command::Hold(v1::Hold { at }), &mut self.backoff()).await;
             if let Ok(Ok(Answer::Held(held))) = answer {
-                // If this pin is too old to be honoured, report the next oldest one without delay.
+                // If the control region rejected the reported snapshot pin as too old, report the next oldest pin at
+                // once.
                 let wait_ms = if at < held.lowest { 0 } else { held.again_ms };
                 (reported, due_ms, lowest) = (at, net.now_ms().saturating_add(wait_ms), held.lowest);
             }

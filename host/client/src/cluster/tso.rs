@@ -48,13 +48,13 @@ pub(super) struct TsoClient(Mutex<State>);
 #[derive(Default)]
 struct State {
     waiting: Vec<Waiter>,
-    /// True while the task that sends the batches is running.
+    /// True while the background task that sends batched TSO requests is running.
     in_flight: bool,
     /// The highest timestamp that this client has received.
     last: u64,
-    /// The clock offset in the latest TSO response.
+    /// Wall time minus cluster time (the physical part of timestamps) in milliseconds, from the latest TSO response.
     clock_offset_ms: i64,
-    /// The latest error since the last successful request, reported to callers that time out.
+    /// The latest TSO error since the last successful TSO request. It is returned to callers that time out.
     last_error: Option<ClusterError>,
 }
 
@@ -67,7 +67,8 @@ struct Waiter {
 /// The result of one TSO request.
 enum TsoReply {
     Range(TimeRange),
-    /// The TSO rejected the request's lower bound as too high. Holds the highest lower bound that the TSO accepts.
+    /// The TSO refused to issue timestamps above the requested lower bound, because that bound is too far in the
+    /// future. Holds the highest bound that the TSO accepts.
     Limit(u64),
 }
 
@@ -140,8 +141,8 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    /// Requests timestamps for one batch, retrying for at most one attempt timeout. After that, the batch is rebuilt to
-    /// include new callers.
+    /// Requests timestamps from the TSO for a batch of waiting callers. Retries for at most `try_ms` milliseconds, so
+    /// that the batch can then be rebuilt to include new callers.
     async fn request_batch(&self, batch: &[Waiter]) -> Result<TsoReply> {
         let net = &self.inner.net;
         let count = batch.iter().map(|waiter| waiter.count).sum();
@@ -167,14 +168,14 @@ impl<N: Net> Cluster<N> {
     }
 }
 
-/// Returns whether `range` is non-empty, does not overflow and starts above `last`.
+/// Returns whether the timestamp range is non-empty, does not overflow, and starts above the timestamp `last`.
 fn is_above(range: &TimeRange, last: u64) -> bool {
     range.count > 0 && range.first > last && range.first.checked_add(u64::from(range.count)).is_some()
 }
 
 impl TsoClient {
-    /// Takes the next batch of waiters. If there are none, clears `in_flight` so that the next caller starts a new
-    /// task.
+    /// Dequeues the next batch of callers waiting for timestamps. If there are none, clears `in_flight` so that the
+    /// next caller starts a new task to send TSO requests.
     fn take_waiting(&self) -> Vec<Waiter> {
         let mut state = self.0.lock();
         state.waiting.retain(|waiter| !waiter.sender.is_canceled());
@@ -208,8 +209,8 @@ impl TsoClient {
         state.waiting.splice(..0, unserved);
     }
 
-    /// Fails the waiters whose lower bound exceeds `limit` and requeues the rest, so that one bad caller does not block
-    /// the batch.
+    /// Fails the callers that asked for a timestamp above a bound greater than `limit`, the highest bound that the TSO
+    /// accepts. Requeues the others, so that one bad caller does not block the whole batch.
     fn refuse_above(&self, batch: Vec<Waiter>, limit: u64) {
         let (refused, others): (Vec<_>, Vec<_>) = batch.into_iter().partition(|waiter| waiter.above > limit);
         for waiter in refused {

@@ -38,7 +38,8 @@ pub fn page() -> String {
         let doc: Vec<&str> = field.doc.iter().map(|line| line.trim()).collect();
         let doc = doc.join(" ").replace('|', "\\|");
         let default = match field.name {
-            // These defaults depend on Cargo features, and the page must be the same in every build.
+            // These defaults depend on Cargo features. Describe them in words, so that the generated configuration page
+            // is the same in every build.
             "mem_table_engine" => "`\"art\"`, or `\"skiplist\"` if that is not compiled in".to_string(),
             "compression" => "`\"lz4\"`, or `\"none\"` if that is not compiled in".to_string(),
             _ => format!("`{}`", field.default_value()),

@@ -191,7 +191,8 @@ fn push(out: &mut String, text: std::fmt::Arguments<'_>) {
     let _ = out.write_fmt(text);
 }
 
-/// A suffix for an error message: the defaults of the options that the message names and the file omits.
+/// Returns a suffix for a configuration error message. It lists the default value of each option that the message
+/// mentions but the options file does not set.
 fn defaults_among<'a>(words: impl Iterator<Item = &'a str>, lines: &BTreeMap<&str, usize>) -> String {
     let mut absent: Vec<String> = Vec::new();
     for field in words.filter_map(OptionField::find).filter(|field| !lines.contains_key(field.name)) {

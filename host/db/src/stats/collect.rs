@@ -107,10 +107,12 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         };
         ValueLogStatsSnapshot {
             segments: signed(e.segments.len() as u64),
-            // Value-log segments only; SSTables awaiting deletion are counted in `engine.pins`.
+            // This counts only value-log segments that await deletion. SSTables that await deletion are counted in the
+            // `engine.pins` statistics.
             pending_deletes: signed(e.retired_segments),
             discard_queue: signed(gc.discard_queue),
-            // Segments are sorted, so the map keeps the newest of each bucket, even if it no longer accepts appends.
+            // Value-log segments are sorted oldest first, so collecting them into a map keeps each bucket's newest
+            // segment, even if that segment no longer accepts appends.
             heads: e.segments.iter().map(head).collect(),
             gc: ValueLogGcSnapshot {
                 gc_runs: gc.gc_runs,
@@ -218,7 +220,8 @@ impl StatsSnapshot {
         Ok(stats)
     }
 
-    /// Clears the fields that describe this process. For a database that was opened only to inspect its files.
+    /// Clears the statistics that describe the running process, such as memory usage. Used when a database was opened
+    /// only to inspect its files.
     #[doc(hidden)]
     pub fn of_files(mut self) -> Self {
         self.engine.offline = true;

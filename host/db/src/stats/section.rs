@@ -140,7 +140,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     }
 }
 
-/// Converts the engine's record of an open snapshot or iterator to its reported form.
+/// Converts the engine's statistics of an open snapshot or iterator to the public statistics type.
 pub(super) fn pin(pin: &PinStats) -> PinSnapshot {
     let owner = match pin.owner {
         PinOwner::Snapshot => "snapshot",

@@ -19,7 +19,7 @@ pub enum Order {
 /// The error for an incomplete UTF-16 character: an unpaired surrogate or a truncated code unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Broken {
-    /// The byte offset of that character in the UTF-16 input.
+    /// The byte offset of the incomplete character in the UTF-16 input.
     pub at: u64,
 }
 

@@ -7,14 +7,16 @@ use nokv_proto::{Bytes, attached};
 
 /// Number of consecutive windows in which a candidate split key must divide the load.
 const WINDOWS: u32 = 10;
-/// A region may be merged if its load is below the split threshold divided by this number.
+/// A region may be merged only if its request rate is below the threshold for load-based splitting divided by this
+/// number.
 const LOW_LOAD_DIVISOR: u64 = 8;
 
 /// Load statistics of one region.
 #[derive(Debug, Default)]
 pub struct Load {
     since_ms: u64,
-    /// Commands in this window: the total, and those entirely left or right of the candidate split key.
+    /// Raft commands in the current measurement window: the total, and those whose keys all lie left, or all right, of
+    /// the candidate split key.
     all: u64,
     left: u64,
     right: u64,

@@ -34,8 +34,8 @@ impl Group {
         self.borders().frozen_for.is_some()
     }
 
-    /// Proposes to merge in the right neighbour, unless the operator is stale. `right` is the state of that region's
-    /// local replica.
+    /// Proposes a Raft command that merges the right neighbour into this region, unless the scheduling operator is
+    /// stale. `right` is the state of the neighbour's replica on this store.
     pub fn merge(&mut self, operator: &Order, right: PeerState) {
         let own = self.region();
         let is_next =
@@ -46,14 +46,16 @@ impl Group {
         }
     }
 
-    /// Applies a freeze (`Some`) or the abort of a merge (`None`).
+    /// Freezes this region for a merge into its left neighbour at the given epoch (`Some`), or unfreezes it because the
+    /// merge was aborted (`None`).
     pub(super) fn set_frozen(&mut self, frozen_for: Option<Epoch>) {
         let region = Some(Region { version: self.region().version + 1, ..self.region().clone() });
         let borders = Some(Borders { frozen_for, ..self.borders() });
         self.next_state = Some(PeerState { region, borders, ..self.state.clone() });
     }
 
-    /// Applies a merge. Returns the epoch of the right replica, which must be removed in the same batch.
+    /// Applies a region merge by extending this region over its right neighbour. Returns the neighbour's epoch. The
+    /// caller must remove the neighbour's replica in the same write batch.
     pub(super) fn take_over(&mut self, right: PeerState) -> Option<Epoch> {
         let (own, range) = (self.region().clone(), right.region?);
         let version = own.version.max(range.version) + 1;
@@ -68,8 +70,8 @@ impl Group {
         Some(epoch(&range))
     }
 
-    /// A token that changes with each term and each merge: whenever another leader may have served reads of this
-    /// region's keys.
+    /// Returns a value that changes with each Raft term and each region merge. A change means that another leader may
+    /// have served reads of this region's keys.
     pub(super) fn time_token(&self) -> u64 {
         self.raft.term() ^ self.merges.reverse_bits()
     }

@@ -23,8 +23,8 @@ impl Scheduler {
             return;
         }
         self.next_safe_point_ms = now_ms.saturating_add(ctx.history_ms / 4);
-        // Each region reports a timestamp below which it has no lock (`settled`), which stays valid for its keys across
-        // splits and merges. Use the minimum only if the reports cover every key.
+        // Each region reports a timestamp (`settled`) below which its keys have no transaction locks. That stays true
+        // across splits and merges. The minimum holds for the whole cluster only if the reports cover every key.
         let settled = regions().map(|status| status.report.settled).min();
         let outcomes_from = settled.filter(|_| ctx.level >= 2 && self.knows_all_regions()).unwrap_or(0);
         let operators = regions().map(|status| status.new_operator(What::ReadableFrom(readable_from)));

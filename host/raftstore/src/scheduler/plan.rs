@@ -94,9 +94,10 @@ pub struct RegionView<'a> {
     pub split_key: &'a Bytes,
     /// The id of the leader's store.
     pub leader: u64,
-    /// If a merge is planned: the region to whose stores the replicas must move.
+    /// The neighbour that this region is to be merged with, if any. This region's replicas must first move to the
+    /// neighbour's stores.
     pub partner: Option<&'a Region>,
-    /// The store that should hold the only voter of every region with one voter and a learner.
+    /// The preferred store for the voter of every region that has just one voter and a learner.
     pub primary: Option<u64>,
 }
 
@@ -117,14 +118,17 @@ pub enum Action {
 
 /// The fixed cost of a region for balancing, in bytes, added to its data size.
 pub const REGION_BYTES: u64 = 1 << 20;
-/// A replica moves for balance only if the two stores differ by more than this multiple of its size.
+/// Rebalancing moves a replica only if the data sizes of the source and target stores differ by more than this multiple
+/// of the replica's size.
 const MOVE_FACTOR: u64 = 2;
-/// A replica moves for balance only to a store whose free space is this multiple of the space that the replica needs.
+/// Rebalancing moves a replica only to a store with at least this multiple of the disk space that the replica needs
+/// free.
 const FREE_SPACE_FACTOR: u64 = 4;
 
 type Stores = BTreeMap<u64, StoreView>;
 
-/// The largest odd number up to `count`. One more voter would tolerate no more failures.
+/// Returns the largest odd number not above `count`. Voter counts are kept odd, because an even count tolerates no more
+/// failures than the odd count below it.
 pub const fn odd(count: usize) -> usize {
     if count.is_multiple_of(2) { count.saturating_sub(1) } else { count }
 }
@@ -172,8 +176,8 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
         && to.is_none()
         && voters.iter().filter(is_sound).count() * 2 > voters.len()
     {
-        // A replica on an exhausted disk receives no entries, not even deletes. Only removing it frees space; it is
-        // rebuilt if it fits.
+        // A replica on a full disk receives no Raft entries, not even deletes, so only removing the replica frees
+        // space. The scheduler adds it again later if the region fits.
         return Some(Action::Members(Vec::new(), vec![starved.id]));
     }
     if let Some(action) = roles.demote(to) {
@@ -232,7 +236,8 @@ fn worst(view: &RegionView<'_>, voters: &[Peer], new: &Peer, stores: &Stores) ->
     voters.iter().copied().max_by_key(badness)
 }
 
-/// Whether two voters share a zone while the zone of store `to` has no voter.
+/// Whether moving a voter to store `to` would cover more failure zones: two voters share a zone, and the zone of `to`
+/// has none.
 fn adds_zone(voters: &[Peer], to: u64, stores: &Stores) -> bool {
     let zone = |store: u64| stores.get(&store).map(|store| &store.zone).filter(|zone| !zone.is_empty());
     let count = |of: &String| voters.iter().filter(|peer| zone(peer.store) == Some(of)).count();

@@ -16,7 +16,8 @@ const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 struct Counts(Mutex<RegionStatsSnapshot>);
 
 impl RegionMetrics for Counts {
-    /// Besides one log group per replica, the store uses one to record its count of log syncs.
+    /// Returns how many groups of the shared Raft log belong to no replica. There is one, in which the store records
+    /// how often it has synced the log.
     fn own_log_groups(&self) -> u64 {
         1
     }

@@ -26,21 +26,23 @@ const PROBES_MAX: usize = 32;
 /// For this many ticks after startup or after learning a new address, address probes are sent with every store
 /// heartbeat.
 const EAGER_TICKS: u64 = 40 * HEARTBEAT_TICKS;
-/// Ticks between later probe rounds. They are rarer because a store that is permanently gone never responds.
+/// Ticks between rounds of address probes once `EAGER_TICKS` have passed. Probing slows down because a store that is
+/// permanently gone never responds.
 const LAZY_TICKS: u64 = 8 * HEARTBEAT_TICKS;
 /// Maximum number of reported candidate addresses kept per store.
 const REPORTED_MAX: usize = 4;
 
-/// Candidate addresses of other stores, and the addresses that are persisted.
+/// A store's address book: the store addresses that it has persisted, and unconfirmed addresses at which other stores
+/// may be reachable.
 #[derive(Debug, Default)]
 pub(super) struct AddressBook {
     /// The persisted address of each store, including this one.
     stored: BTreeMap<u64, String>,
-    /// Configured hints, as store id (0 = unknown) and address.
+    /// Addresses of other stores given in the configuration, as pairs of store id (0 if unknown) and address.
     hints: BTreeSet<(u64, String)>,
     /// Addresses that other stores reported for unresponsive stores, oldest first.
     reported: BTreeMap<u64, Vec<String>>,
-    /// The tick at which the last new candidate address was learned.
+    /// The tick at which this store last learned a new unconfirmed address of another store.
     changed: u64,
     /// The total number of probes sent, which rotates the start of each round.
     sent: usize,
@@ -75,8 +77,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         (self.heartbeat_is_due, self.book.changed) = (true, self.ticks);
     }
 
-    /// Records an unconfirmed address for `store`. It is used only if none is known; otherwise it becomes a probe
-    /// target.
+    /// Records an unconfirmed network address for `store`. Raft messages use it only if no address is known for that
+    /// store. Otherwise, if the store is unresponsive, the address is kept to be probed.
     pub(super) fn add_reported_address(&mut self, store: u64, address: &str) {
         if store == 0 || store == self.options.id || address.is_empty() {
             return;
@@ -120,8 +122,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let heard: BTreeSet<&str> =
             self.others().filter(|(id, _)| !self.is_silent(*id)).map(|(_, address)| address).collect();
         let mut targets = self.all_addresses();
-        // A hint may have no id or a wrong one, so try it for every member. If no store responds, members may also have
-        // swapped addresses.
+        // A configured address hint may have no store id or a wrong one, so probe that address for every cluster
+        // member. If no store responds, do the same with the persisted addresses: members may have swapped them.
         let hints = self.book.hints.iter().map(|(_, address)| &address[..]);
         let swapped = self.book.stored.values().map(String::as_str).filter(|_| heard.is_empty());
         for address in hints.chain(swapped) {
@@ -147,7 +149,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             .collect();
         let mut batch = WriteBatch::new();
         changed.iter().try_for_each(|known| rows::put_store(&mut batch, known))?;
-        // If the engine cannot take the write now, it is retried with the next heartbeat.
+        // If the engine cannot accept the write now, the addresses are saved at the next store heartbeat.
         if !changed.is_empty() && self.try_write(&batch)?.is_some() {
             changed.into_iter().for_each(|known| self.address_is_stored(known));
             self.flush_at = Some(self.ticks);

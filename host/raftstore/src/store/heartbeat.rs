@@ -62,14 +62,16 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         report.cut.truncate(BOUNDARY_BYTES_MAX);
         heartbeat.verdicts.extend(group.verdicts());
         let range = group.region().clone();
-        // A peer from which entries are withheld cannot catch up, however small its lag.
+        // The leader may withhold Raft entries from a store with a full disk. A lagging peer there cannot catch up,
+        // however small its lag.
         let starves = |peer: &&Peer| {
             self.health.withholds_data(peer.store, group) && !group.raft().is_caught_up(peer.id)
         };
         for peer in range.peers.iter().filter(starves) {
             report.ready.retain(|id| *id != peer.id);
         }
-        // A hibernating leader does not notice unresponsive peers, so rely on store heartbeats.
+        // A hibernating Raft leader does not notice unresponsive peers. So count a peer as caught up only if its store
+        // still sends store heartbeats.
         report
             .ready
             .retain(|id| range.peers.iter().any(|peer| peer.id == *id && !self.is_silent(peer.store)));
@@ -98,8 +100,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let idle = self.idle.keys().take_while(|_| !heartbeat.brief);
         for (region, group) in self.running.keys().chain(idle).filter_map(|id| self.groups.get_key_value(id))
         {
-            // Report the region even while an admin command is pending: safe point updates can coincide with every
-            // heartbeat.
+            // Report the region even while an admin command is pending. GC safe point updates are admin commands and
+            // can coincide with every heartbeat, so the region might otherwise never be reported.
             if group.raft().serves() && (group.serves() || !planted::is(Bug::StepsHideRegions)) {
                 led.push(*region);
             }

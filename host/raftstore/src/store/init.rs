@@ -6,7 +6,7 @@
 //! | step | state after a crash |
 //! |---|---|
 //! | a. each store flushes its vote for the founder | empty stores; the next `init` elects the same founder |
-//! | b. the founder flushes its first replicas, the region map and its identity in one batch | the cluster exists |
+//! | b. the founder flushes one batch: first replicas, region map, cluster, store and disk ids | the cluster exists |
 //! | c. the replicas start | the cluster exists; the replicas start at the next open |
 
 use nokv_db::{MemIndex, Result, Vfs, WriteBatch};
@@ -23,7 +23,8 @@ use crate::rows;
 
 /// Maximum replication factor, which tolerates two failures.
 const REPLICAS_MAX: usize = 5;
-/// The default replication factor that a cluster started with fewer stores reaches as more join.
+/// The default replication factor. A cluster that starts with fewer stores adds replicas up to this number as stores
+/// join.
 const REPLICAS: usize = 3;
 /// The term and index at which every new region's Raft log begins.
 pub(super) const LOG_START: LogPosition = LogPosition { term: 1, index: 1 };
@@ -71,8 +72,8 @@ fn roles(peers: &[Peer]) -> RaftMembers {
     RaftMembers { voters, learners, ..RaftMembers::default() }
 }
 
-/// Chooses a region's initial peers, starting with the founder `own`. Stores without data are preferred for the control
-/// region, and get no other region.
+/// Chooses a region's initial peers, starting with `own`, the store that bootstraps the cluster. Stores configured to
+/// hold no user data are preferred for the control (cluster metadata) region, and get no other region.
 fn members(init: &v1::Init, region: u64, own: u64, next: &mut u64) -> Vec<Peer> {
     let control = init.stores.iter().filter(|store| store.no_data && region == control::REGION);
     let others = control
@@ -95,8 +96,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             return Ok(refused(Why::OtherCluster(self.cluster())));
         }
         let mut founder = rows::founder(&self.db)?;
-        // A store that has voted may not become a candidate again: others may have moved their votes because it
-        // withdrew.
+        // In the election of the store that bootstraps the cluster, a store that has already voted may not vote for
+        // itself again. It may have withdrawn as a candidate, and other stores may have changed their votes as a
+        // result.
         let stands_again = form.founder == self.options.id && founder != 0;
         if form.founder != 0 && form.previous == founder && !stands_again {
             let mut batch = WriteBatch::new();
@@ -122,7 +124,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let left_out =
             self.others().filter(|(id, _)| init.stores.iter().all(|store| store.id != *id)).count();
         Ok(match rows::founder(&self.db)? {
-            // Older clients hold no election. Accept their request only if it lists a majority of the known stores.
+            // Older clients send `Init` without first electing a store to bootstrap the cluster. Accept such a request
+            // only if it lists a majority of the known stores.
             0 if left_out >= init.stores.len() => {
                 Some(Why::Invalid("this store has peers that are not listed: list all of them".to_owned()))
             }

@@ -45,8 +45,8 @@ impl<V: Vfs, I: MemIndex> Reclaim<V, I> {
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// Adds the rows of the local replica that a split creates to the split's batch. Returns `None` if there is none,
-    /// or it already exists or was removed.
+    /// Adds the metadata of this store's replica of a newly split region to the split's write batch. Returns `None` if
+    /// the region has no peer on this store, or if that replica already exists or was removed.
     pub(super) fn child(&self, state: PeerState, batch: &mut WriteBatch) -> Result<Option<PeerState>> {
         let Some(region) = &state.region else { return Ok(None) };
         let Some(peer) = region.peers.iter().find(|peer| peer.store == self.options.id).copied() else {
@@ -63,8 +63,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(Some(state))
     }
 
-    /// Starts a replica created by a split. If `leads`, this store leads the parent region, and the new replica
-    /// campaigns.
+    /// Starts a replica created by a region split. `leads` is true if this store leads the parent region; the new
+    /// replica then starts a Raft election.
     pub(super) fn start_child(&mut self, state: PeerState, seq: Seq, leads: bool) -> Result<()> {
         let (region, peer) = (state.region.clone().unwrap_or_default().id, state.peer.unwrap_or_default().id);
         let members = state.members.clone().unwrap_or_default();
@@ -95,7 +95,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let Some(group) = self.groups.get(&region).filter(|group| group.peer() == peer) else {
             return Ok(());
         };
-        // After a crash, other local replicas may depend on a split or merge that this one has not reapplied yet.
+        // Keep a replica that has unapplied entries: after a crash, other replicas on this store may depend on a split
+        // or merge that it has not reapplied yet.
         if group.leader_term().is_some() || group.has_unapplied() || self.is_awaited(group) {
             return Ok(());
         }
@@ -110,7 +111,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(())
     }
 
-    /// Drops a replica from memory after the write `seq` has deleted its rows.
+    /// Drops a removed replica from memory after the engine write with sequence number `seq` has deleted its data and
+    /// metadata.
     pub(super) fn tombstone(&mut self, region: u64, seq: Seq) {
         let Some(peer) = self.forget_group(region).map(|group| group.peer()) else { return };
         self.removed.insert(region, peer);

@@ -32,8 +32,8 @@ impl Simulation {
         self.wait_until("clients do not finish", STALL_MS_MAX, |simulation| {
             Ok(simulation.clients.is_busy().then(String::new))
         })?;
-        // With a short GC lifetime the stores must clean up on their own. Otherwise readers resolve the locks that they
-        // encounter.
+        // With a short GC lifetime, the stores must resolve abandoned transaction locks on their own. Otherwise readers
+        // resolve the locks that they encounter.
         let world = &self.clients.world;
         let is_short = self.plan.has(Part::ShortHistory);
         let sweeps = is_short && world.running().all(|store| store.cluster_version() >= 2);
@@ -58,7 +58,8 @@ impl Simulation {
         self.check_time()
     }
 
-    /// Checks key expiry and the cluster's wall time against true time. Older builds guarantee the accuracy of neither.
+    /// Checks key expiry and the cluster's wall time estimate against the simulator's true time. Accuracy is not
+    /// checked in runs that include older NoKV builds, which do not guarantee it.
     fn check_time(&mut self) -> Result<(), Violation> {
         let keeps_time = !self.plan.has(Part::OldBuilds);
         for lease in self.recorder.observed().leases.values() {

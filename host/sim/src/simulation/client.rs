@@ -108,7 +108,8 @@ impl Client {
         Ok(())
     }
 
-    /// Sleeps for less than `ms`, then until the end of any idle period. Returns false once fault injection has ended.
+    /// Sleeps for a random time below `ms` milliseconds, then until the workload's idle phase, if any, is over. Returns
+    /// false once fault injection has ended.
     async fn rest(&mut self, ms: u64) -> bool {
         self.pause(ms).await;
         let into_ms = self.cluster.net().now_ms() % PERIOD_MS;
@@ -131,8 +132,8 @@ impl Client {
         self.count_transfers().await
     }
 
-    /// Scans all rows of the cluster. Each page resolves one lock of a rolled-back transaction and skips its other
-    /// locks.
+    /// Scans all keys of the cluster. For each rolled-back transaction, a page of the scan resolves one of its locks
+    /// and skips the others.
     pub async fn scan_all(self) -> Result<()> {
         let mut rest = Some(Span { start: FIRST_KEY, keys_only: true, ..Span::default() });
         while let Some(span) = rest {

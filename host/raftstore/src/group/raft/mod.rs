@@ -39,9 +39,9 @@ pub use crate::deprecated::group_raft::*;
 /// The Raft state that a member must persist.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct HardState {
-    /// The current term.
+    /// The current Raft term.
     pub term: u64,
-    /// The member voted for in that term; 0 if none.
+    /// The id of the Raft member that this member voted for in the current term; 0 if none.
     pub vote: u64,
     /// The commit index. It may be persisted lazily: at startup, applied entries count as committed.
     pub commit: u64,
@@ -56,5 +56,5 @@ pub struct LogPosition {
     pub index: u64,
 }
 
-/// Higher terms and indexes are rejected, so that arithmetic on them cannot overflow.
+/// The maximum Raft term and log index. Higher values are rejected, so that arithmetic on them cannot overflow.
 const NUMBER_MAX: u64 = u64::MAX >> 2;

@@ -60,7 +60,7 @@ impl SnapshotCounters {
 pub(super) struct Budget {
     bytes_per_second: u64,
     stall_timeout: Duration,
-    /// The time until which earlier transfers have used up the rate limit.
+    /// The instant until which the bytes already transferred use up the snapshot rate limit.
     spent_until: Mutex<Instant>,
     senders: Semaphore,
     pub counters: Arc<SnapshotCounters>,
