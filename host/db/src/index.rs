@@ -52,7 +52,7 @@ impl std::str::FromStr for MemTableEngine {
     }
 }
 
-/// One of the compiled-in indexes.
+/// A memtable index of one of the types that are compiled in.
 pub enum BuiltinIndex {
     /// An arena skiplist.
     #[cfg(feature = "skiplist")]
@@ -84,7 +84,7 @@ pub enum BuiltinEntries<'a> {
     /// Entries in a radix tree.
     #[cfg(feature = "art")]
     Art(<Art as MemIndex>::Entries<'a>),
-    /// No entries: the build has no index.
+    /// An empty iterator for builds without any memtable index.
     None(std::iter::Empty<EntryRef<'a>>),
 }
 
@@ -111,7 +111,7 @@ pub enum BuiltinCursor {
     /// A cursor over a radix tree.
     #[cfg(feature = "art")]
     Art(<Art as MemIndex>::Cursor),
-    /// A cursor that is never valid: the build has no index.
+    /// A placeholder cursor for builds without any memtable index. It is never valid.
     None,
 }
 

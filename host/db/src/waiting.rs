@@ -30,7 +30,7 @@ pub(crate) struct WaitContext<'a, V: Vfs, I: MemIndex> {
     pub(crate) signals: &'a HostSignals,
     /// Set when the database is closing, which ends all waits.
     pub(crate) closing: &'a AtomicBool,
-    /// Set if there are no background threads, so that callers run the work themselves.
+    /// The periodic tasks that waiting callers run themselves. `None` if the database has background threads.
     pub(crate) periodic: Option<&'a PeriodicTasks>,
 }
 
@@ -69,8 +69,8 @@ impl<V: Vfs, I: MemIndex> WaitContext<'_, V, I> {
             periodic.idle_waits.store(0, Ordering::Relaxed);
             return Ok(());
         }
-        // No step is available: another thread is busy, for example with an ingest, or the engine has only just found
-        // work. This cannot happen if a single thread makes all calls.
+        // No background step can run now: another thread is busy, for example with an ingest, or the engine has only
+        // just found new work. This point is never reached if a single thread makes all database calls.
         if !self.signals.wait_change(epoch, Some(now() + POLL_INTERVAL))
             && periodic.idle_waits.fetch_add(1, Ordering::Relaxed) >= POLLS_MAX
         {

@@ -26,7 +26,8 @@ use crate::options::BYPASSED_TXNS_MAX;
 pub(super) struct Reader {
     /// The read timestamp; 0 reads the latest values.
     pub(super) at: u64,
-    /// Start timestamps of transactions that can no longer commit at or below `at`.
+    /// Start timestamps of the transactions whose locks the read ignores, because they can no longer commit at or below
+    /// the read timestamp.
     bypassed: Vec<u64>,
 }
 
@@ -52,7 +53,8 @@ impl Reader {
 pub(super) struct StatusQuery {
     /// A timestamp obtained after the lock was found, used to decide whether the lock has expired.
     pub(super) now: u64,
-    /// Raises the transaction's minimum commit timestamp above this value; 0 leaves it unchanged.
+    /// The status check pushes the checked transaction's minimum commit timestamp above this timestamp; 0 means no
+    /// push.
     pub(super) push: u64,
     /// TTL in milliseconds of the lock that the caller found. With 0 (no lock found), a transaction without a primary
     /// lock is rolled back immediately.
@@ -133,8 +135,8 @@ impl<N: Net> Cluster<N> {
             let status = match self.send(primary, &command, backoff).await? {
                 Ok(Answer::TxnStatus(status)) => status.status,
                 Ok(_) => None,
-                // The status record was garbage-collected, so all of the transaction's locks are already resolved.
-                // Treat it as a rollback.
+                // The transaction's status record was garbage-collected, which happens only after all its locks are
+                // resolved. No lock is left to roll back, so it is safe to report a rollback.
                 Err(TxnRefusal::Forgotten(_)) if ttl_ms != 0 => Some(Status::RolledBack(true)),
                 Err(refused) => return Err(refused.into_error()),
             };

@@ -56,7 +56,8 @@ impl LogWatch {
         self.epoch.load(Ordering::SeqCst)
     }
 
-    /// Sleeps until the epoch differs from `seen`. Returns false if `until` passes first.
+    /// Sleeps until the log's change counter (the epoch) differs from `seen`. Returns false if the deadline `until`
+    /// passes first.
     fn wait(&self, seen: u64, until: Option<Instant>) -> bool {
         self.waiters.fetch_add(1, Ordering::SeqCst);
         let mut lock = self.lock.lock();

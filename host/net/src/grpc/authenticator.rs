@@ -124,8 +124,8 @@ impl Authenticator {
             .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
             .ok_or("the node requires a token")?;
         let hash = hash_token(token);
-        // ORDER: lock `used` before reading the token list, so that `is_still_valid` cannot miss a token accepted from
-        // an older list.
+        // ORDER: lock the connection's set of used tokens before reading the token list. Otherwise the revocation check
+        // (`is_still_valid`) could miss a token that is being accepted from an outdated list.
         let mut used = peer.used.lock();
         let grant = tokens.get().get(&hash).cloned().ok_or("the token is unknown, or was revoked")?;
         Ok(Caller::Token(used.entry(hash).or_insert(grant).clone()))

@@ -30,8 +30,8 @@ use super::{
 const STREAMS_MAX: u32 = 256;
 const HEADER_BYTES_MAX: u32 = 16 << 10;
 const NARROW_WINDOW_BYTES: u32 = 256 << 10;
-/// How long a client keeps its large HTTP/2 flow-control window after it last needed it, that is, after it last used at
-/// least half of the small window's size in memory.
+/// How long a client keeps its large HTTP/2 flow-control window after it last needed it. A client needs the large
+/// window while its memory use is at least half the size of the small one.
 const WIDE_FOR: Duration = Duration::from_secs(5);
 /// The interval between keepalive pings.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
@@ -126,8 +126,8 @@ impl Server {
         Ok((&**service.ok_or_else(|| Status::unimplemented("there is no such service"))?, caller))
     }
 
-    /// Returns the flow-control window that the connection should have. `wide` holds its permit for a large window, and
-    /// the time that window was last needed.
+    /// Returns the connection's HTTP/2 flow-control window size, in bytes. Only a limited number of clients get a large
+    /// window: `wide` holds this connection's permit for one, and the time at which it was last needed.
     fn window<'a>(&'a self, account: &Account, wide: &mut Option<(SemaphorePermit<'a>, Instant)>) -> u32 {
         let before = wide.take();
         *wide = match account.state() {

@@ -28,7 +28,7 @@ const HTTP_2: &[u8] = b"h2";
 /// The TLS configuration built from one version of the credential files.
 pub(super) struct Tls {
     connector: TlsConnector,
-    /// Accepts incoming connections; `None` in a client.
+    /// The TLS acceptor for incoming connections; `None` in a client.
     acceptor: Option<TlsAcceptor>,
     clients: Arc<dyn ClientCertVerifier>,
 }

@@ -17,7 +17,7 @@ use crate::planted::{self, Bug};
 pub struct Evaluation<'a> {
     /// Writes that are proposed but not yet applied.
     pub overlay: &'a mut Overlay,
-    /// The applied data.
+    /// Read access to the region's rows as of the applied Raft index.
     pub data: &'a dyn Data,
     /// The encoded operations of the pending Raft entry.
     pub ops: &'a mut Vec<u8>,

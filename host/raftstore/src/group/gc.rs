@@ -38,17 +38,17 @@ pub(super) struct GcState {
     /// Whether the safe point has advanced since the last GC pass began.
     is_due: bool,
     pass: Option<GcPass>,
-    /// The timestamps up to which the last complete GC pass collected.
+    /// The timestamp bounds, for versions and for transaction status records, of the last complete GC pass.
     collected: Bounds,
-    /// The last GC pass saw all versions below this timestamp. A lock that it found may commit later, but only above
-    /// its start timestamp.
+    /// The last GC pass saw all versions below this timestamp. A transaction whose lock the pass found may add versions
+    /// later, but only above its start timestamp, so the value is at most that start timestamp.
     seen: u64,
     /// The earliest future expiry time that the last GC pass found.
     expires_at: Option<u64>,
     /// The region has no lock with a start timestamp below this one.
     settled: u64,
-    /// The old locks that hold back this region's lowest lock timestamp (`settled`), and the transaction statuses found
-    /// for old locks of other regions.
+    /// The region's old locks, which keep the cluster from collecting their transactions' status records. The next
+    /// field holds the transaction statuses that this region looked up for old locks of other regions.
     pub locks: Vec<OldLock>,
     pub verdicts: Vec<Verdict>,
 }
@@ -65,7 +65,7 @@ struct GcPass {
     /// The column family and key at which the GC pass resumes.
     family: CfId,
     key: Vec<u8>,
-    /// The pass skips keys that have no version at or above this timestamp.
+    /// The GC pass skips keys that have no version at or above this timestamp.
     since: u64,
     oldest_lock: u64,
     expires_at: u64,
@@ -120,8 +120,8 @@ impl Group {
         self.gc.is_due = true;
     }
 
-    /// The refusal for a command whose transaction started below the safe point or whose status record may have been
-    /// collected.
+    /// Returns the refusal for a command whose transaction started below the GC safe point, or whose transaction status
+    /// record may have been garbage-collected.
     pub(super) fn too_old(&mut self, command: &Command, ctx: &StoreContext<'_>) -> Result<Option<Why>> {
         let (start, first) = match command {
             Command::Prewrite(prewrite) => {
@@ -172,7 +172,7 @@ impl Group {
     }
 
     fn begin_gc_pass(&mut self, ctx: &StoreContext<'_>) -> GcPass {
-        // Assume that earlier leaders wrote at timestamps up to now.
+        // If the region's highest write timestamp is unknown, assume that earlier leaders wrote up to the current time.
         self.gc.written.get_or_insert(ctx.time_limit);
         self.gc.is_due = false;
         self.gc.locks.clear();

@@ -35,7 +35,8 @@ struct Listener {
     ticket: Ticket,
     member: u64,
     next: u64,
-    /// The version of the member list that the caller has. `None` if the caller last polled an earlier leader's bus.
+    /// The version of the member list that the polling gateway has. `None` if its last poll went to an earlier leader's
+    /// message bus.
     members_version: Option<u64>,
     until_ms: u64,
 }
@@ -141,7 +142,8 @@ impl MessageBus {
         }
     }
 
-    /// The listener's next events from other members, up to the response size limit.
+    /// Returns the next bus events for a long poll, up to the response size limit. Skips the polling gateway's own
+    /// events.
     fn read(&self, listener: &mut Listener) -> Vec<Notice> {
         listener.next = listener.next.clamp(self.first, self.first + self.notices.len() as u64);
         let (mut found, mut bytes) = (Vec::new(), 0);
@@ -158,7 +160,7 @@ impl MessageBus {
         found
     }
 
-    /// Clears the bus when the leader steps down. Returns the tickets of the pending polls.
+    /// Clears the message bus when the leader steps down. Returns the request ids of the pending polls.
     pub(super) fn close(&mut self) -> Vec<Ticket> {
         std::mem::take(self).listeners.iter().map(|listener| listener.ticket).collect()
     }

@@ -87,7 +87,7 @@ pub struct StoreContext<'a> {
     pub level: u32,
     /// Read access to the applied data.
     pub data: &'a dyn Data,
-    /// Executes coprocessor requests. Without one they are refused.
+    /// The evaluator of coprocessor requests. If `None`, such requests are refused.
     pub evaluator: Option<&'a dyn coprocessor::Evaluator>,
     /// The GC lifetime: how long old versions stay readable, in milliseconds.
     pub history_ms: u64,
@@ -109,7 +109,7 @@ pub enum Reply {
 /// A read that has passed ReadIndex and may be executed.
 #[derive(Debug, Clone)]
 pub struct Permit {
-    /// The region id and version that the client used. The read checks them again in its engine snapshot.
+    /// The region id and epoch version in the client's request. The read checks them again in its engine snapshot.
     pub region: (u64, u64),
     /// The peer id of the replica that serves the read.
     pub peer: u64,
@@ -133,7 +133,7 @@ pub enum Read {
 /// The action to take once ReadIndex has confirmed the leader.
 #[derive(Debug)]
 enum AfterReadIndex {
-    /// Admit a read. The number is the region version that the client used.
+    /// Admit a read. The `u64` is the region epoch version in the client's request.
     Read(Read, u64),
     Answer(Answer),
     Time(u32, u64),
@@ -147,7 +147,7 @@ const INTERNAL_TICKET: Ticket = Ticket::MAX;
 /// A replica of a region.
 pub struct Group {
     state: PeerState,
-    /// The replica's state after the write batch that is being applied.
+    /// The state that the replica will have once the engine has accepted the current batch of committed entries.
     next_state: Option<PeerState>,
     raft: Raft,
     overlay: Overlay,
@@ -160,22 +160,24 @@ pub struct Group {
     proposed: VecDeque<(u64, Ticket, Answer)>,
     read_queue: ReadIndexQueue<AfterReadIndex>,
     replies: Vec<(Ticket, Reply)>,
-    /// The role (true for leader) and term to which this replica's pending proposals and requests belong.
+    /// Whether this replica was the leader, and in which term, when it accepted its pending proposals and requests.
     leadership: (bool, u64),
-    /// After a dropped proposal or a region change, no command is evaluated until this log index is applied.
+    /// A barrier, set after a dropped proposal or a change to the region's metadata: the leader evaluates no command
+    /// until this log index is applied.
     barrier: Option<u64>,
-    /// The highest timestamp at which a read was served. The oracle may not have issued it yet.
+    /// The highest timestamp at which the region served a read. It may be ahead of the timestamp oracle (TSO).
     max_read_ts: u64,
     /// The highest timestamp that the oracle is known to have issued.
     max_issued_ts: u64,
-    /// The highest timestamp in any request. A client may invent one, so it counts as issued only up to
-    /// `cluster_time_ts`.
+    /// The highest timestamp in any client request. A client could send one that the timestamp oracle (TSO) never
+    /// issued, so the value is trusted only up to the cluster's current time (`cluster_time_ts`).
     max_request_ts: u64,
-    /// A timestamp that cluster time has passed. `u64::MAX` while the store has no estimate, so request timestamps are
-    /// trusted.
+    /// A lower bound on the cluster's current time, as a timestamp. It limits how far timestamps in requests are
+    /// trusted. `u64::MAX` (no limit) while the store has no estimate of that time.
     cluster_time_ts: u64,
-    /// The leadership ([`Group::time_token`]) in which `max_read_ts` was last raised above all reads that earlier
-    /// leaders served. `merges` counts the applied merges.
+    /// Identifies the leadership period ([`Group::time_token`]) in which `max_read_ts` was last raised above the
+    /// timestamps of all reads served by earlier leaders. The next field counts the region merges that this replica has
+    /// applied.
     fresh_token: u64,
     merges: u64,
     control: Option<Control>,
@@ -380,7 +382,8 @@ impl Group {
         }
     }
 
-    /// Whether the apply backlog is too large. Uncommitted entries alone never count: they wait for other peers.
+    /// Whether this replica's backlog of unapplied entries is too large. False if all of them are uncommitted, because
+    /// then the replica is only waiting for other peers.
     fn lags(&self) -> bool {
         self.has_unapplied() && self.raft.lags(limits::UNAPPLIED_BYTES_MAX)
     }
@@ -398,7 +401,7 @@ impl Group {
         self.overlay.clear();
         self.change.clear();
         for (_, ticket, _) in std::mem::take(&mut self.proposed) {
-            // The entry was proposed, so a later leader may still commit it.
+            // The outcome is unknown: the Raft entry was proposed, so a later leader may still commit it.
             self.replies.push((ticket, Reply::Answer(refused(Why::UnknownOutcome(true)))));
         }
         let mut open: Vec<Ticket> = self.staged.drain(..).map(|(ticket, _)| ticket).collect();

@@ -54,7 +54,7 @@ impl Group {
         Ok(())
     }
 
-    /// Whether so many voters have full disks that the others are no majority.
+    /// Whether at least half of the region's voters have full disks, so that those with free space form no quorum.
     pub(super) fn is_full(&self, ctx: &StoreContext<'_>) -> bool {
         let learners = &self.raft.members().learners;
         let voters = || self.region().peers.iter().filter(|peer| !learners.contains(&peer.id));
@@ -96,7 +96,8 @@ pub(super) const fn is_for_control(command: &Command) -> bool {
     )
 }
 
-/// Why a command is invalid regardless of stored data. Every replica can write and read back a command that passes.
+/// Returns the reason why a command is invalid regardless of stored data, or `None` if it is valid. Every replica can
+/// store and read back the writes of a valid command.
 fn defect(command: &Command, is_control: bool, time_limit: u64) -> Option<&'static str> {
     if is_control != is_for_control(command) {
         return Some("this region does not accept this kind of command");
@@ -122,14 +123,16 @@ fn defect(command: &Command, is_control: bool, time_limit: u64) -> Option<&'stat
     }
 }
 
-/// Whether the mutations add data, and so are refused on full disks. A delete may come with small bookkeeping puts.
+/// Whether the mutations add data, and so are refused on full disks. Small puts that accompany a delete count as
+/// bookkeeping, not as added data.
 pub(super) fn adds_data(list: &[v1::Mutation]) -> bool {
     let deletes = list.iter().any(|m| m.kind() == v1::MutationKind::Delete);
     let len = |value: &[u8]| nokv_proto::attached::split_home(value).map_or(value, |(_, plain)| plain).len();
     list.iter().any(|m| m.kind() == v1::MutationKind::Put && (!deletes || len(&m.value) > limits::ROW_BYTES))
 }
 
-/// The highest timestamp that the command claims the oracle has issued.
+/// Returns the highest timestamp that the command carries or implies. The client claims, without proof, that the
+/// timestamp oracle (TSO) has issued it.
 pub(super) fn timestamp_of(command: &Command) -> u64 {
     match command {
         Command::Get(get) => get.at,

@@ -46,12 +46,12 @@ struct Stored {
     bytes: usize,
 }
 
-/// Collects the oldest versions at or after `from` that fit in `room` bytes.
+/// A change feed page being built: the oldest versions at or after position `from` that fit in `room` bytes.
 struct Page {
     from: CommitKey,
-    /// Versions at or after this position are left for later pages.
+    /// Versions at or after this (commit timestamp, key) position are left for later change feed pages.
     next: CommitKey,
-    /// All versions left for later change feed pages have an engine sequence number above this one.
+    /// A lower bound (exclusive) on the engine sequence numbers of the versions left for later change feed pages.
     seq: u64,
     versions: BTreeMap<CommitKey, Stored>,
     bytes: usize,
@@ -149,7 +149,7 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
             room: limits::CHANGES_BYTES_MAX.min(asked.bytes as usize),
             with_attached: asked.with_attached(),
         };
-        // The view keeps value log segments alive until the values have been read.
+        // Holding this engine view keeps value log segments from being deleted until the values have been read.
         let view = self.db.engine().view();
         let mut end = end.cloned().unwrap_or_default();
         if rows::applied_seq_at(self.db, self.snapshot, peer)? > seen {

@@ -1,11 +1,13 @@
-//! Detects timestamps and feed positions that do not belong to this cluster's history.
+//! Detects read timestamps and change feed positions that come from another cluster or precede a restore.
 //!
-//! A restore writes old data at new timestamps. An earlier timestamp may come from the cluster that was backed up, and would see
-//! nothing here.
+//! A restore writes the backup's data at new timestamps. A timestamp from before the restore may come from the cluster
+//! that was backed up, and a read at it would find no data here.
 //!
-//! 1. The newest version of [`RESTORE_MARK`] is the start of a running restore, or the end of a finished one.
+//! 1. A restore writes the marker key [`RESTORE_MARK`] when it starts and deletes it when it finishes, so the key's
+//!    newest version gives the timestamp of that start or finish.
 //! 2. Garbage collection removes that version only below the safe point, where reads are refused anyway.
-//! 3. Only stores with a replica of the last region have the mark. The Rust client also reads it when it opens a feed.
+//! 3. Only stores with a replica of the last region have the marker key. The Rust client also reads the key when it
+//!    opens a change feed.
 
 use nokv_db::core::formats::KeyRef;
 use nokv_db::{CfId, Entry, MemIndex, Result, Version, Vfs};
@@ -17,7 +19,7 @@ use crate::group::Read;
 use crate::rows;
 
 impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
-    /// Returns whether the read's timestamp or position belongs to another cluster, or precedes a restore.
+    /// Returns whether the read's timestamp or change feed position belongs to another cluster, or precedes a restore.
     pub(super) fn is_foreign(&self, read: &Read) -> Result<bool> {
         Ok(match read {
             Read::Get(Get { at, .. }) | Read::Scan(Scan { at, .. }) => {

@@ -87,7 +87,7 @@ impl ResponseFilter {
                 if require_keys(&self.caller, Write, [&lock.key, &lock.primary]).is_err() =>
             {
                 if let Some(resolver) = &self.resolver {
-                    // If the queue is full, drop the lock: the client's retry will find it again.
+                    // If the lock resolver's queue is full, skip this lock: the client's retry will report it again.
                     let _ = resolver.try_send(lock);
                 }
                 refused(Why::Busy(RESOLVE_MS))

@@ -41,13 +41,15 @@ struct PeerHealth {
 pub(super) struct Health {
     state: Sickness,
     free_bytes: Option<u64>,
-    /// The last detected slowness or stall, and the time until which the store stays degraded.
+    /// The last detected disk fault (slow or stalled), and the time in milliseconds until which the store stays
+    /// degraded.
     recovering: Option<(Sickness, u64)>,
     /// The start time of the sync in progress.
     pub syncing_ms: Option<u64>,
-    /// The times of the first and the latest rejected write in the current stall.
+    /// The times, in milliseconds, of the first and the latest write that the engine rejected in the current stall.
     refusing: Option<(u64, u64)>,
-    /// The current window: its start time, number of syncs and total sync time.
+    /// The current window for averaging disk sync latency: its start time (ms), number of syncs and total sync time
+    /// (ms).
     window: (u64, u64, u64),
     sync_ms: u64,
     slow_windows: u32,
@@ -101,7 +103,8 @@ impl Health {
     pub fn heartbeat(&self, options: &StoreOptions) -> Beat {
         Beat {
             sick: self.state.into(),
-            // A store without data regions writes so little that every other store would look slow in comparison.
+            // A store without data regions reports no sync latency: it writes so little that every other store would
+            // look slow in comparison.
             sync_ms: if options.no_data { 0 } else { self.sync_ms.max(1) },
             free_bytes: self.free_bytes.map_or(0, |free| free.max(1)),
             reserve_bytes: options.reserve_bytes,

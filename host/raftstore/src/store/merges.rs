@@ -24,13 +24,14 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.groups.get(&wanted.region).filter(|group| is_here && epoch(group.region()) == wanted)
     }
 
-    /// Returns whether this replica is frozen for a merge and its local left neighbour is ready, in a way that survives
-    /// a crash.
+    /// Returns whether the merge source `right` is frozen, this store's replica of the merge target is at the expected
+    /// epoch, and both facts would survive a crash.
     pub(super) fn is_ready_to_merge(&self, right: &Group) -> bool {
         let Some(left) = right.borders().frozen_for.and_then(|left| self.at_epoch(left)) else {
             return false;
         };
-        // ORDER: wait until the log durably records that both replicas' last admin commands are committed.
+        // ORDER: the merge must wait until the Raft log durably records that the last admin command of each of the two
+        // replicas is committed.
         self.records.iter().all(|record| ![left.peer(), right.peer()].contains(&record.peer))
     }
 
@@ -41,8 +42,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
     }
 
-    /// Returns the source replica that a merge removes; `None` if, after a crash, it has not yet reapplied its log up
-    /// to the freeze.
+    /// Returns the source replica that a merge removes. Returns `None` if that replica is still replaying its log after
+    /// a crash, and has not reached the entry that froze it for the merge.
     pub(super) fn merged(&self, right: Epoch) -> Option<RemovedPeer> {
         let group = if planted::is(Bug::MergesDoNotWait) {
             self.groups.get(&right.region)
@@ -52,7 +53,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         group.map(|group| RemovedPeer { region: right.region, peer: group.peer() })
     }
 
-    /// Returns whether a local replica may still apply a merge that absorbs `right`.
+    /// Returns whether a replica on this store may still apply a merge whose source is the replica `right`.
     pub(super) fn is_awaited(&self, right: &Group) -> bool {
         let Some(wanted) = right.borders().frozen_for else { return false };
         let mut all = self.groups.values().map(Group::region);
@@ -62,7 +63,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         })
     }
 
-    /// Returns whether a snapshot of `range` may replace this replica, because its region was merged into `range`.
+    /// Returns whether a snapshot of the region `range` may replace the local replica `group`, because the replica's
+    /// region was merged into `range`.
     pub(super) fn gives_way(&self, group: &Group, range: &Region) -> bool {
         let old = group.region();
         replaces(range, old)

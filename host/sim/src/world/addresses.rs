@@ -41,7 +41,8 @@ impl World {
         known.is_some_and(|(_, address)| self.is_at(to, address))
     }
 
-    /// Delivers the discovery probes that are addressed correctly. A real server would reject the others.
+    /// Delivers the discovery probes whose target store is really at the probed address. A real server would reject a
+    /// probe meant for another store.
     pub(super) fn send_probes(&mut self, from: u64, probes: Vec<(String, RaftBatch)>) {
         for (address, batch) in probes {
             if self.is_at(batch.to_store, &address) && !self.nodes.get(&from).is_some_and(Node::has_crashed) {

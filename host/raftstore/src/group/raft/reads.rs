@@ -17,7 +17,7 @@ pub(super) struct Reads {
     asked: u64,
     confirmed: u64,
     contexts: u64,
-    /// For each outstanding request context, the last round that it covers.
+    /// Maps the context id of each unanswered raft-rs ReadIndex request to the last ReadIndex round that it confirms.
     open: BTreeMap<u64, u64>,
 }
 

@@ -54,7 +54,8 @@ impl<V: Vfs, I: MemIndex> Parts<V, I> {
             return Err(Status::failed_precondition("this store belongs to another cluster"));
         }
         self.budget.spend(piece.bytes.len(), &self.budget.counters.received).await;
-        // Take the lock asynchronously: waiting then occupies no thread, and is cancelled if the sender disconnects.
+        // Lock the partial files asynchronously, so that the wait occupies no thread and is cancelled if the snapshot's
+        // sender disconnects.
         let mut parts = self.by_peer.clone().lock_owned().await;
         let written = spawn_blocking(move || self.write(&mut parts, &piece).map(|()| piece.last)).await;
         written.unwrap_or(Err(Error::Closed)).map_err(|error| Status::failed_precondition(error.to_string()))
@@ -76,7 +77,8 @@ impl<V: Vfs, I: MemIndex> Parts<V, I> {
                 return Err(Error::Busy("too many snapshots are being received"));
             }
         }
-        // After an error the entry is not reinserted, so dropping it deletes the partial file.
+        // Take the partial snapshot file out of the map. After an error it is not put back, and dropping it deletes the
+        // file.
         let mut receive = match parts.remove(&peer) {
             Some(part) => part.receive,
             None => Receive::new(&self.db, peer, file)?,

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 use super::{Anomaly, End, Txn};
 
-/// The maximum number of a cycle's nodes from which the search for a simpler cycle starts.
+/// After finding a dependency cycle, the checker searches for a simpler one from at most this many of its nodes.
 const STARTS_MAX: usize = 32;
 
 /// The kind of a dependency edge. The cycle search adds the kinds in this order, so that it reports the simplest

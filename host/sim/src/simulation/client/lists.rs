@@ -12,7 +12,7 @@ use crate::history::lists::{End, Step, Txn};
 pub(super) const LISTS: u64 = 10;
 const TURN: u64 = 25;
 
-/// The key of a list. A new list sorts next to the list that it replaces.
+/// Returns the key of a list in the list-append workload. A new list's key sorts next to that of the list it replaces.
 fn key_of(list: u64) -> Bytes {
     [&key('l', list % LISTS)[..], &list.to_be_bytes()].concat().into()
 }
