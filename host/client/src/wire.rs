@@ -122,7 +122,7 @@ async fn run(mut answers: Streaming<Response>, stream: &Stream) -> String {
     }
 }
 
-/// Opens the request stream. The flag in the error is true if a request may have been sent.
+/// Opens the request stream. The `bool` returned with an error is true if a request may have been sent.
 async fn connect(
     credentials: &Credentials,
     address: &str,
@@ -148,7 +148,7 @@ impl Net for Wire {
             Some(waiting) => waiting.insert(id, sender),
             None => return Err(closed()),
         };
-        // Removes the pending entry if this future is dropped.
+        // The guard unregisters this request's response channel if the caller drops the future.
         let _guard = PendingGuard { stream: &stream, id };
         if stream.requests.send(request).await.is_err() {
             return receiver.await.unwrap_or_else(|_| Err(closed()));

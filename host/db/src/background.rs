@@ -29,9 +29,9 @@ const HOT_STEP_PAUSE: Duration = Duration::from_millis(100);
 /// The kinds of background work that a thread accepts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Takes {
-    /// Only preallocation of the next WAL segment, which must not queue behind a flush.
+    /// The thread only preallocates the next WAL segment, so that this work never queues behind a flush.
     Log,
-    /// Everything except compactions.
+    /// The thread accepts all background work except compactions.
     Short,
     All,
 }
@@ -39,8 +39,8 @@ enum Takes {
 /// The background threads of one database.
 pub(crate) struct Workers {
     stop: Arc<AtomicBool>,
-    /// For each thread, the value of the event counter (epoch) when the thread last found no work; `None` while it is
-    /// busy.
+    /// For each thread, the number of wake-up events signalled (the epoch) when it last found no work; `None` while the
+    /// thread is busy.
     idle_at: Arc<Vec<Mutex<Option<u64>>>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
@@ -156,7 +156,7 @@ fn work_loop<V: Vfs, I: MemIndex>(
     takes: Takes,
     listener: Option<&dyn EventListener>,
 ) {
-    // A panic in a step makes the database read-only, because no other thread would finish that step.
+    // If a background step panics, the guard makes the database read-only: no other thread would finish that step.
     let _guard = OnPanic { engine, signals };
     while let Some(epoch) = signals.epoch_unless(stop) {
         let work = match takes {

@@ -42,9 +42,9 @@ pub struct Iter<V: Vfs, I: MemIndex> {
     scan: Scan<V, I>,
     key_only: bool,
     reverse: bool,
-    /// `Iterator::next` has yet to position the scan on the first key.
+    /// True until the iterator is first positioned. While true, `Iterator::next` starts by seeking to the first key.
     fresh: bool,
-    /// The number of steps taken, used to sample step latency.
+    /// The number of times the iterator has advanced, used to choose which advances are timed.
     steps: u64,
     _pin: Pin<V, I>,
 }
@@ -160,8 +160,8 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
         self.engine.value_of(key, &entry).map(Some)
     }
 
-    /// Calls `look` with the current value, without copying it unless it is in the value log. Returns false if the
-    /// iterator is not valid.
+    /// Passes the current value to the callback `look`. The value is copied only if it is in the value log. Returns
+    /// false if the iterator is not valid.
     ///
     /// # Errors
     /// As [`Iter::value`].
@@ -235,7 +235,7 @@ pub struct InternalEntry {
     pub meta: u8,
     /// Expiry time in Unix milliseconds; 0 if the entry never expires.
     pub expires_at: u64,
-    /// The value, or the encoded pointer of [`Kind::Pointer`].
+    /// The value, or its encoded value-log pointer if the entry's kind is [`Kind::Pointer`].
     pub value: Vec<u8>,
 }
 

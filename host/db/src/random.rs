@@ -12,7 +12,7 @@ pub(crate) struct Ids {
 }
 
 impl Ids {
-    /// With a seed, the sequence of ids is deterministic.
+    /// Creates an id generator. With a seed, its sequence of ids is deterministic.
     pub(crate) const fn new(seed: Option<u64>) -> Self {
         Self { seed }
     }
@@ -29,7 +29,7 @@ impl Ids {
 /// Derives an id from the standard library's random hash keys, the process id and the time.
 fn from_entropy() -> u64 {
     if cfg!(shuttle) {
-        // The model checker must see the same ids when it replays a schedule.
+        // Return a constant: the Shuttle model checker must see the same ids when it replays a thread schedule.
         return 1;
     }
     let mut hasher = std::hash::RandomState::new().build_hasher();

@@ -194,7 +194,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     }
 }
 
-/// The length of a value, whether `stored` is the value itself or a value-log pointer.
+/// Returns a value's length in bytes. `stored` holds the value itself or a value-log pointer to it, depending on
+/// `kind`.
 pub(crate) fn value_len(kind: Kind, stored: &[u8]) -> Result<u64> {
     if kind == Kind::Pointer {
         let ptr = ValuePtr::decode(stored).map_err(|m| Error::malformed("value pointer", 0, m))?;

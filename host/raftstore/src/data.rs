@@ -16,7 +16,7 @@ use crate::planted::{self, Bug};
 
 /// The applied state that a replica reads when it evaluates commands and collects garbage.
 pub trait Data {
-    /// Returns an owned handle to the same rows, for a coprocessor request.
+    /// Returns an owned handle to the replica's applied state, for a coprocessor request to read.
     fn applied(&self) -> Arc<dyn Applied>;
 
     /// Returns the lock on `key`, if any.
@@ -40,7 +40,8 @@ pub trait Data {
     /// Scans one page of `start..end` for garbage. Returns, for each key, the newest version that no reader at or above
     /// the safe point `from` can see; all older versions are garbage too.
     ///
-    /// Skips keys without a version at or above `since`. Lowers `expires_at` to the earliest future expiry found.
+    /// Skips keys that have no version at or above the timestamp `since`. Lowers `expires_at` to the earliest future
+    /// expiry time found.
     ///
     /// # Errors
     /// See [`Data::lock`].
@@ -52,7 +53,8 @@ pub trait Data {
         expires_at: &mut u64,
     ) -> Result<Page<(Vec<u8>, u64)>>;
 
-    /// Scans one page of `start..end` for status records. Returns each key's highest start timestamp below `from`.
+    /// Scans one page of `start..end` for transaction status records. Returns, for each primary key, the highest start
+    /// timestamp that is less than `from`.
     ///
     /// # Errors
     /// See [`Data::lock`].
@@ -94,9 +96,9 @@ pub trait Data {
 pub struct Page<T> {
     /// The results, in key order.
     pub found: Vec<T>,
-    /// The cost of the scan, in rows. A large row counts as several.
+    /// The cost of the scan, as a number of rows read. A large row counts as several rows.
     pub work: usize,
-    /// The key at which to resume; `None` at the end of the range.
+    /// The key at which the scan's next page starts; `None` at the end of the range.
     pub next: Option<Vec<u8>>,
 }
 
@@ -138,8 +140,8 @@ impl<V: Vfs, I: MemIndex> Data for Db<V, I> {
             let is_over = match found {
                 cluster::Version::Deleted => true,
                 cluster::Version::Value { expires_at: 0, .. } => {
-                    // GC leaves the expiry rows of Redis collections to the Redis server, which must also delete the
-                    // key's elements and emit an event.
+                    // MVCC GC does not delete the row that holds a Redis collection's expiry time. The Redis server
+                    // does, because it must also delete the collection's elements and emit an event.
                     if let Some(at) = attached::expiry(&key) {
                         let is_overdue =
                             at <= nokv_percolator::unix_ms(from) && self.newest(&key)? == entry.version.0;
@@ -203,14 +205,14 @@ impl<V: Vfs, I: MemIndex> Data for Db<V, I> {
     }
 }
 
-/// A GC scan ends its page after `PAGE_ROWS` rows. Its initial seek counts as `SEEK_ROWS` rows, and every
-/// `ROW_BYTES` bytes count as one more.
+/// A GC scan ends its page once it has read `PAGE_ROWS` rows. The initial seek counts as `SEEK_ROWS` rows, and every
+/// `ROW_BYTES` bytes of a key or value count as one extra row.
 const PAGE_ROWS: usize = 500;
 const SEEK_ROWS: usize = 5;
 const ROW_BYTES: usize = 4 << 10;
 
-/// Visits one page of a range. For each key with a version at or above `since`, calls `look` with its newest version at
-/// or below `at`.
+/// Scans one page of a key range. For each key that has a version at or above the timestamp `since`, passes the key's
+/// newest version at or below the timestamp `at` to the callback `look`.
 fn page<V: Vfs, I: MemIndex, T>(
     db: &Db<V, I>,
     cf: CfId,
@@ -218,8 +220,8 @@ fn page<V: Vfs, I: MemIndex, T>(
     (since, at): (u64, u64),
     mut look: impl FnMut(Vec<u8>, Entry) -> Result<Option<T>>,
 ) -> Result<Page<T>> {
-    // Iterate over the latest versions: an iterator at version `at` could skip an unbounded number of newer keys in one
-    // step.
+    // Iterate over the latest versions to bound the work per page: an iterator at the older timestamp `at` could skip
+    // any number of newer keys in one step.
     let (lower, upper) = (Some(start.to_vec()), end.map(<[u8]>::to_vec));
     let mut iter = db.iter(IterOptions { cf, lower, upper, key_only: true, ..Default::default() })?;
     let (mut found, mut work) = (Vec::new(), SEEK_ROWS);

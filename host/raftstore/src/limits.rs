@@ -14,11 +14,11 @@ pub const ROW_BYTES: usize = 64;
 pub const ENTRY_BYTES: usize = 256 << 10;
 /// Returns the size limit of one apply batch of committed entries. A batch always has at least one entry.
 pub const fn apply_bytes(mem_table_bytes: usize) -> usize {
-    // Small rows need several times their encoded size in a memtable.
+    // Use at most an eighth of a memtable, where small rows take several times their encoded size.
     if mem_table_bytes < 4 << 20 { mem_table_bytes / 8 } else { 512 << 10 }
 }
-/// Returns the size limit of one log record, which always has at least one entry. The engine rejects a record larger
-/// than a memtable.
+/// Returns the size limit in bytes of one WAL record of Raft entries; a record always holds at least one entry. The
+/// limit is a fraction of the memtable size, because the engine rejects a record larger than a memtable.
 pub const fn record_bytes(mem_table_bytes: usize) -> usize {
     if mem_table_bytes < 16 << 20 { mem_table_bytes / 4 } else { 4 << 20 }
 }
@@ -55,11 +55,11 @@ const _: () = assert!(
 pub const MESSAGE_BYTES_MAX: usize = 32 << 20;
 /// Target size of a batch of Raft messages, in bytes. A batch always has room for one message.
 pub const BATCH_BYTES: usize = 4 << 20;
-/// Maximum decoded size in bytes of a request's repeated fields. [`ROWS_BYTES_MAX`] allows 262,144 mutations, at 160
-/// bytes each.
+/// Maximum memory in bytes for a request's decoded protobuf repeated fields. It fits the 262,144 mutations that
+/// [`ROWS_BYTES_MAX`] allows in one command, at 160 bytes each.
 pub const REQUEST_LISTS_BYTES_MAX: usize = 40 << 20;
-/// Maximum decoded size in bytes of a Raft batch's repeated fields: [`BATCH_BYTES`] of Raft heartbeats plus a store
-/// heartbeat with [`REGIONS_MAX`] regions.
+/// Maximum memory in bytes for a Raft batch's decoded protobuf repeated fields. It fits [`BATCH_BYTES`] of Raft
+/// heartbeats plus a store heartbeat that reports [`REGIONS_MAX`] regions.
 pub const BATCH_LISTS_BYTES_MAX: usize = 224 << 20;
 /// Default limit on client connections.
 pub const CLIENTS: usize = 4096;
@@ -68,10 +68,10 @@ pub const CLIENTS: usize = 4096;
 pub const CLIENT_BYTES: usize = 1 << 30;
 /// Minimum client memory limit in bytes, which fits the largest request and the largest response.
 pub const CLIENT_BYTES_MIN: usize = 128 << 20;
-/// One concurrent coprocessor request is allowed per this many bytes of the client memory limit, which is twice the
-/// largest reply.
+/// The client memory limit divided by this many bytes is the maximum number of concurrent coprocessor requests. The
+/// value is twice the size of the largest reply.
 pub const CLIENT_BYTES_PER_COPROCESSOR: usize = 8 << 20;
-/// One concurrent large read is allowed per this many bytes of the client memory limit.
+/// The client memory limit divided by this many bytes is the maximum number of concurrent large reads.
 pub const CLIENT_BYTES_PER_READ: usize = 32 << 20;
 /// File descriptors reserved in addition to those for SSTables: logs, compactions, snapshots, metrics and outgoing
 /// connections.
@@ -99,8 +99,8 @@ pub const SPLIT_LOAD: u64 = 3000;
 /// Default free space, in bytes, below which a disk counts as full. The reserve is kept for deletes, flushes and
 /// compactions.
 pub const RESERVE_BYTES: u64 = 512 << 20;
-/// Maximum length of a region's start key, in bytes. It leaves room for the prefix of the region's row in the control
-/// region.
+/// Maximum length of a region's start key, in bytes. It is below the engine's key size limit, because the control
+/// region adds a prefix to the start key to form the key of the region's metadata row.
 pub const BOUNDARY_BYTES_MAX: usize = nokv_db::core::formats::key::KEY_BYTES_MAX - 16;
 /// Maximum number of regions in a cluster. At the limit, regions grow instead of splitting.
 pub const REGIONS_MAX: usize = 20_000;

@@ -14,7 +14,7 @@ use super::snapshot::RingSnapshot;
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct EngineSnapshot {
-    /// Whether this snapshot was computed from files alone, in which case all counters are 0.
+    /// Whether these statistics were computed from the database files alone, in which case all counters are 0.
     pub offline: bool,
     /// Event counters since the database was opened, by name:
     ///
@@ -183,8 +183,8 @@ pub struct SpaceSnapshot {
     pub space_amplification: f64,
 }
 
-/// The write stall state. Rates compare this snapshot with the oldest of up to 16 earlier ones, taken at least a second
-/// apart; they are 0 in the first snapshot.
+/// The write stall state. Growth rates compare the current statistics with the oldest of up to 16 earlier samples,
+/// taken at least a second apart. The rates are 0 the first time statistics are read.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StallSnapshot {
@@ -313,8 +313,9 @@ pub struct PinSnapshot {
     pub seq: u64,
     /// How long the snapshot or iterator has been open, in milliseconds.
     pub age_ms: u64,
-    /// For an iterator: the size of the obsolete SSTables, memtables and value-log segments that it holds, possibly
-    /// shared with other readers. For a snapshot: an upper bound on the overwritten entries retained for it.
+    /// Bytes that the reader retains. For an iterator: the obsolete SSTables, memtables and value-log segments that it
+    /// holds, possibly shared with other readers. For a snapshot: an upper bound on the overwritten entries kept for
+    /// it.
     pub bytes: u64,
 }
 

@@ -8,11 +8,11 @@ use tonic::Status;
 /// A permission level on a key. Each level includes the lower ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// Read the key.
+    /// Permission to read a key.
     Read,
-    /// Write and lock the key.
+    /// Permission to write and lock a key.
     Write,
-    /// Administer the key's region, for example split or move it.
+    /// Permission to administer a key's region, for example to split or move it.
     Admin,
 }
 
@@ -72,8 +72,8 @@ impl Caller {
         }
     }
 
-    /// Returns the end of the contiguous range from `start` on which the caller has `level`; `None` if it lacks `level`
-    /// on `start`.
+    /// Returns the end key of the contiguous range, beginning at `start`, on which the caller has the permission
+    /// `level`; `None` if the caller lacks that permission on `start`.
     pub fn reach(&self, level: Level, start: &[u8]) -> Option<&[u8]> {
         let Self::Token(grant) = self else { return Some(&[]) };
         let end_after = |key: &[u8]| {

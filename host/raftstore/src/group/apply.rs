@@ -22,17 +22,18 @@ pub struct Applying {
     pub last: LogPosition,
     /// Whether the batch changes the region's metadata or membership.
     pub changes_region: bool,
-    /// The region that a split creates or a merge removes. The store must add that region's rows to the same batch.
+    /// The region that a split creates or a merge removes. The store must add the changes to that region's metadata to
+    /// the same write batch.
     pub neighbour: Option<Neighbour>,
 }
 
-/// The effect of a split or merge entry on the region to the right.
+/// The effect of a split or merge on the right-hand region, which a split creates and a merge removes.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Neighbour {
-    /// A split creates the right region with this state.
+    /// A split creates the right-hand region. Holds the initial state of its local replica.
     Born(Box<PeerState>),
-    /// A merge removes the right region. The batch must wait until the local replica of that region has reached this
-    /// epoch.
+    /// A merge removes the right-hand region. The write batch that applies the merge must wait until the local replica
+    /// of that region has reached the given region epoch.
     Merged(Epoch),
 }
 

@@ -48,8 +48,8 @@ impl Group {
                     Ok(list) => list,
                     Err(what) => return invalid(what),
                 };
-                // A new leader's first write carries a fresh timestamp, which is above all reads that earlier leaders
-                // served.
+                // A new leader does not know which reads earlier leaders served. Its first write carries a fresh start
+                // timestamp, which is above all of them, so raise `max_read_ts` to that timestamp.
                 self.max_read_ts = if self.fresh_token == token {
                     self.max_read_ts
                 } else {
@@ -140,8 +140,8 @@ pub(super) fn mutations(list: &[v1::Mutation]) -> std::result::Result<Vec<Mutati
     Ok(out)
 }
 
-/// Raises `max_read_ts` so that later writes commit above `commit`. A key that was only checked gets no new version to
-/// enforce that.
+/// Treats a commit as a read: raises `max_read_ts` so that later writes commit above the timestamp `commit`. A key that
+/// the transaction only checked for conflicts gets no new version that would enforce this order.
 pub(super) fn count_as_read(max_read_ts: &mut u64, commit: u64) {
     if !planted::is(Bug::CommitsAreNoReads) {
         *max_read_ts = commit.max(*max_read_ts);
@@ -158,7 +158,8 @@ fn expire(
     Err(rules::Refusal::RolledBack)
 }
 
-/// Total size of the locked values that a commit of `keys` would write. Stops counting above the command size limit.
+/// Returns the total size in bytes of the prewritten values in the locks on `keys`, which a commit would write. Stops
+/// counting once the total exceeds the command size limit.
 fn locked_bytes(rows: &Evaluation<'_>, keys: &[&[u8]]) -> Result<usize> {
     let mut sum = 0;
     for key in keys {

@@ -15,9 +15,9 @@ const ADMIN_COOLDOWN_MS: u64 = 10_000;
 /// The progress of an administrator's command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AdminStatus {
-    /// The requested state is reached.
+    /// The administrator's command is complete: the region is in the requested state.
     Done,
-    /// The command is in progress or cannot start yet. The client should repeat it.
+    /// The administrator's command is in progress or cannot start yet. The client should send it again.
     Pending,
     /// The command is invalid, for the given reason.
     Invalid(&'static str),
@@ -91,7 +91,7 @@ impl Scheduler {
                 None if members.voters.len() == 1 => Action::Members(vec![to], Vec::new()),
                 None => return AdminStatus::Pending,
             },
-            // Automatic scheduling has already promoted the new peer.
+            // Automatic scheduling has already promoted the target peer to voter, so only remove the source peer.
             (Some(from), Some(to)) if is_voter(&to) && members.voters.len().is_multiple_of(2) => {
                 Action::Members(Vec::new(), vec![from])
             }

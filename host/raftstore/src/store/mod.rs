@@ -177,7 +177,7 @@ impl<V: Vfs, I: MemIndex> Default for Outbox<V, I> {
     }
 }
 
-/// A log record to be written in the current iteration.
+/// A Raft record to be written to the WAL in the current iteration of the event loop.
 struct Record {
     kind: RecordKind,
     peer: u64,
@@ -192,35 +192,38 @@ pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     options: StoreOptions,
     identity: Option<StoreIdentity>,
     groups: BTreeMap<u64, Group>,
-    /// The replayed logs of peers without a state row: they voted before receiving any data, or the split that created
-    /// them has not been reapplied yet.
+    /// Raft logs recovered from the WAL for peers that have no persisted region state. Such a peer voted before it
+    /// received any data, or the split that created it has not been reapplied yet.
     uninitialized: BTreeMap<u64, ReplayedLog>,
     /// For each region, the highest peer id that was removed from this store.
     removed: BTreeMap<u64, u64>,
-    /// Removed peers, each with the engine sequence number of its removal. A peer's log records are needed until that
-    /// write is flushed.
+    /// Removed peers, each with the engine sequence number of the write that removed it. The peer's WAL records must be
+    /// kept until that write is flushed.
     tombstoned: Vec<(Seq, u64)>,
     /// The last known leader store of the control region.
     control_store: Option<u64>,
-    /// True if the control region's leader has a report for every region, so that brief heartbeats suffice.
+    /// True if the control region's leader has a status report for every region, so that store heartbeats can be sent
+    /// in their brief form.
     control_knows_all_regions: bool,
     /// The store id of each known peer, and the address of each store.
     peer_stores: BTreeMap<u64, u64>,
     addresses: BTreeMap<u64, String>,
     book: AddressBook,
-    /// The disk id of each other store, and its last wall clock reading with the local time of arrival.
+    /// By store id: `disks` has the id of each other store's disk, and `clocks` has that store's last reported wall
+    /// clock time, with the local monotonic time at which the report arrived.
     disks: BTreeMap<u64, u64>,
     clocks: BTreeMap<u64, Now>,
     clock: Clock,
     sync_counters: SyncCounters,
-    /// The regions that tick, each with the tick of its last work; the hibernating regions; and those due to wake.
+    /// Region hibernation: `running` maps each region that is not hibernating to the tick of its last activity, `idle`
+    /// holds the hibernating regions, and `needed` lists those that are due to be woken.
     running: BTreeMap<u64, u64>,
     idle: BTreeMap<u64, IdleGroup>,
     needed: Vec<u64>,
     health: Health,
     /// True if a store heartbeat should be sent at the next tick, ahead of schedule.
     heartbeat_is_due: bool,
-    /// The tick at which to seal and flush the memtable.
+    /// The store's tick count at which the active memtable is to be flushed; `None` if no flush is scheduled.
     flush_at: Option<u64>,
     /// The id of the last ReadIndex request sent by a follower on this store.
     read_index_id: u64,
@@ -228,7 +231,7 @@ pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     awake: BTreeSet<u64>,
     /// Regions whose Ready is being persisted.
     storing: BTreeSet<u64>,
-    /// Regions handled in this iteration, which may have entries to apply or replies to send.
+    /// Regions handled in the current iteration of the event loop, which may have entries to apply or replies to send.
     active: BTreeSet<u64>,
     /// Regions that are installing a snapshot, with the Ready that waits for the installation.
     installing: BTreeMap<u64, Work>,
@@ -236,12 +239,12 @@ pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     coming: BTreeMap<u64, Region>,
     /// Newly split regions that campaign at the next tick. The delay lets the other stores create their replicas.
     campaigns: Vec<u64>,
-    /// The cached size in bytes and split key of each region that this store leads, and the id of the last region whose
-    /// size was refreshed.
+    /// `sizes` caches the size in bytes and the split key of each region that this store leads. `sized` is the id of
+    /// the region whose size was refreshed last.
     sizes: BTreeMap<u64, (u64, Bytes)>,
     sized: u64,
     records: Vec<Record>,
-    /// Exported snapshots that wait for their Raft message, by region and receiving peer.
+    /// Exported region snapshots for which Raft has not yet emitted the snapshot message, by region and receiving peer.
     exports: BTreeMap<(u64, u64), Export<V, I>>,
     next_file: u64,
     /// Snapshot files that were unused at the last cleanup, and are removed if still unused at the next.
@@ -299,8 +302,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         !self.awake.is_empty() || !self.records.is_empty()
     }
 
-    /// Wraps `messages` in a Raft batch for `store`, with this store's identity, clocks and counts of log syncs (which
-    /// detect a disk that lost writes).
+    /// Wraps `messages` in a Raft batch addressed to `store`. The batch also carries the sender's cluster, store and
+    /// disk ids, its clock readings, and the WAL sync counts that detect a disk that has lost writes.
     pub fn batch_to(&self, store: u64, messages: Vec<GroupMessage>, now: Now) -> RaftBatch {
         RaftBatch {
             cluster: self.cluster(),

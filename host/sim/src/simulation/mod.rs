@@ -43,8 +43,8 @@ pub use self::workload::{Workload, WorkloadContext};
 
 /// A cluster without faults must answer a request within this many simulated milliseconds.
 const PROGRESS_MS: u64 = 15_000;
-/// All injected faults are repaired when no operation has succeeded for this many milliseconds. Messages are still
-/// dropped and delayed, so the run fails only after `STALL_MS_MAX` without progress.
+/// The simulator repairs all injected faults when no operation has succeeded for this many simulated milliseconds.
+/// Message loss and delay continue, so a run fails only after the longer `STALL_MS_MAX` without progress.
 const REPAIR_AFTER_MS: u64 = 3_500;
 const STALL_MS_MAX: u64 = 60_000;
 

@@ -20,7 +20,7 @@ pub enum BadMessage {
     Misdirected {
         /// The sender's id.
         from: u64,
-        /// The id that the message is addressed to.
+        /// The id of the member that the message is addressed to.
         to: u64,
         /// The id of the member that received the message.
         at: u64,
@@ -33,14 +33,14 @@ pub enum BadMessage {
     Malformed {
         /// The sender's id.
         from: u64,
-        /// A description of the defect.
+        /// A description of what is wrong with the Raft message.
         what: &'static str,
     },
     /// This member once acknowledged more entries than its log now holds. It has lost data and must not vote or
     /// acknowledge again: replace it with a new member.
     #[error("entries up to {commit} were acknowledged here, but the log ends at {last}")]
     LostLog {
-        /// The index that this member had acknowledged.
+        /// The log index up to which this member had acknowledged entries.
         commit: u64,
         /// The last index of the local log.
         last: u64,
@@ -55,7 +55,7 @@ pub(super) fn check(at: &raft::Raft<Log>, m: &RaftMessage) -> Result<Option<Mess
     let kind = convert::kind_in(m.kind).ok_or(BadMessage::Kind(m.kind))?;
     let bad = |what| Err(BadMessage::Malformed { from: m.from, what });
     let last = at.raft_log.last_index();
-    // raft-rs treats term 0 as a local message.
+    // Reject term 0: raft-rs treats a message with that term as locally generated.
     if m.term == 0 || m.term > NUMBER_MAX || m.index > NUMBER_MAX {
         return bad("the term or index is out of range");
     }
@@ -89,14 +89,15 @@ pub(super) fn check(at: &raft::Raft<Log>, m: &RaftMessage) -> Result<Option<Mess
             if leads && m.index > last {
                 return bad("the response acknowledges entries that were never sent");
             }
-            // A rejection at or below the matched index is stale. raft-rs would move the follower's progress back.
+            // Ignore a rejected append at or below the follower's matched index. The rejection is stale, and raft-rs
+            // would move the follower's progress back.
             let matched = at.prs().get(m.from).map_or(0, |progress| progress.matched);
             if leads && m.reject && m.index <= matched {
                 return Ok(None);
             }
         }
-        // Ignore a stale MsgTimeoutNow: the leader sends it to a fully persisted follower, so unpersisted entries must
-        // have arrived since.
+        // Ignore MsgTimeoutNow while entries are unpersisted. The leader sends it only to a follower that has persisted
+        // its whole log, so the message is older than those entries.
         MessageType::MsgTimeoutNow if at.raft_log.persisted != last => return Ok(None),
         _ => {}
     }

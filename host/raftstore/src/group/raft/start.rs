@@ -27,7 +27,7 @@ pub struct RaftOptions {
 }
 
 impl RaftOptions {
-    /// The options that a node uses, for ticks of 50 ms.
+    /// Returns the Raft options of a cluster node, which ticks every 50 ms.
     #[must_use]
     pub fn of_node() -> Self {
         Self { election_ticks: 8, heartbeat_ticks: 2, ..Self::default() }
@@ -52,7 +52,7 @@ impl Default for RaftOptions {
 pub struct Start {
     /// The member's id. It must never be reused, not even by this member after it has lost its log.
     pub id: u64,
-    /// The membership as of `applied`. If empty, the member waits for a snapshot.
+    /// The group's membership as of the last applied entry. If it is empty, the member waits for a snapshot.
     pub members: RaftMembers,
     /// The persisted term, vote and commit index.
     pub hard: HardState,
@@ -62,7 +62,7 @@ pub struct Start {
     pub before: LogPosition,
     /// The persisted log entries.
     pub entries: Vec<RaftEntry>,
-    /// The group's options.
+    /// The Raft group's timeouts and size limits.
     pub options: RaftOptions,
     /// Seed of the randomized election timeouts. Members may share a seed.
     pub seed: u64,
@@ -144,7 +144,8 @@ impl Start {
             check_quorum: true,
             pre_vote: true,
             max_uncommitted_size: self.options.uncommitted_bytes_max,
-            // The wrapper reads committed entries from the log itself, in batches. raft-rs only tracks their index.
+            // No limit is needed: NoKV reads committed entries from the log itself, in batches, and raft-rs only tracks
+            // their index.
             max_committed_size_per_ready: NO_LIMIT,
             ..Config::default()
         }
@@ -157,6 +158,6 @@ impl Start {
 pub struct BadLog {
     /// The member's id.
     pub id: u64,
-    /// A description of the defect.
+    /// A description of what is wrong with the member's log or options.
     pub what: &'static str,
 }

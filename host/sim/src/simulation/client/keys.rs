@@ -67,8 +67,8 @@ impl Client {
         Ok(first)
     }
 
-    /// Consumes the change feed after `timestamp`. At random times it opens a new feed at the position of the previous
-    /// one.
+    /// Consumes the change feed, starting after `timestamp`. At random times, the client closes the feed and opens a
+    /// new one that resumes at the same position.
     pub async fn follow(mut self, timestamp: u64) {
         let mut position = Position::after(timestamp);
         while !self.has_followed() {
