@@ -57,7 +57,7 @@ enum Reply<I> {
 struct Request<I> {
     batch: WriteBatch,
     disable_wal: bool,
-    /// The batch needs its own WAL record, so its writer must log it as the leader.
+    /// True if the batch needs its own WAL record. Its writer must then become the group-commit leader and log it.
     is_alone: bool,
     params: CommitParams,
     mailbox: Mailbox<Reply<I>>,
@@ -81,7 +81,7 @@ struct State<I> {
     led: bool,
     /// The leader is waiting for followers (`write_batch_wait`).
     is_awaiting: bool,
-    /// The leader is stalled on background work.
+    /// True while the group-commit leader waits for a flush or compaction.
     is_stalled: bool,
     waiting: VecDeque<Arc<Request<I>>>,
     counts: LeaderCounts,
@@ -100,12 +100,12 @@ pub(crate) struct QueueOptions {
     pub(crate) record_batches_max: usize,
     /// No more batches join a WAL record once it has this many bytes.
     pub(crate) record_bytes_max: usize,
-    /// How long a leader without followers waits for some.
+    /// How long a group-commit leader with an empty queue waits for other writers to join its group.
     pub(crate) wait: Duration,
 }
 
 impl QueueOptions {
-    /// The maximum batch count and byte size of one WAL record, each multiplied by `scale`.
+    /// Returns the maximum number of batches and of bytes in one WAL record, each multiplied by `scale`.
     pub(crate) fn limits(&self, scale: u32) -> (usize, usize) {
         let scale = scale.max(1) as usize;
         (self.record_batches_max.saturating_mul(scale), self.record_bytes_max.saturating_mul(scale))
@@ -348,7 +348,8 @@ impl<I: MemIndex> CommitQueue<I> {
         let mut followers = Vec::new();
         let (mut scale, mut bytes) = (scale, own.bytes());
         while let Some(next) = state.waiting.front() {
-            // One write to a hot key raises the limits for the whole group.
+            // A commit group uses the largest size-limit multiplier of its writes, so one write to a hot key raises the
+            // batch and byte limits of the whole group.
             scale = scale.max(next.params.scale);
             let (batches_max, bytes_max) = self.options.limits(scale);
             if next.is_alone || followers.len() + 1 >= batches_max || bytes >= bytes_max {
@@ -432,7 +433,8 @@ impl<I: MemIndex> CommitQueue<I> {
         ticket
     }
 
-    /// Retries logging the leader's batch with `again` while the engine is busy, waiting for an event between attempts.
+    /// Calls `again` to retry the WAL append of the group-commit leader's batch for as long as the engine returns
+    /// `Busy`. Between attempts, waits for the engine to make progress.
     #[inline]
     fn retry_while_busy<V: Vfs, T>(
         &self,
@@ -508,7 +510,7 @@ impl<I: MemIndex> CommitQueue<I> {
         outcome.unwrap_or(Err(NOT_TAKEN))
     }
 
-    /// Waits until it is worth retrying the leader's batch, which the engine rejected as busy.
+    /// Blocks the group-commit leader, whose batch the engine rejected with `Busy`, until a retry may succeed.
     #[cold]
     fn wait_while_busy<V: Vfs>(
         &self,

@@ -105,7 +105,8 @@ impl<V: Vfs, I: MemIndex> Wal<V, I> {
         let inner = &*self.db.inner;
         inner.queue.check(batch)?;
         let sync = options.sync.unwrap_or(inner.options.sync_writes);
-        // Bypass hot-key throttling: the write has already been committed by Raft and must be applied.
+        // Do not apply the per-key write rate limit for hot keys: Raft has already committed this batch, so it must be
+        // applied.
         let params = CommitParams { sync, scale: 1, no_wait: false };
         inner.queue.commit_with_sections(&self.db.target(), batch, sections, options.deadline, params)
     }
@@ -193,7 +194,8 @@ impl<V: Vfs, I: MemIndex> Wal<V, I> {
         self.when_flushed(|engine| engine.remove_raft_group(group))
     }
 
-    /// Runs `change`, which may need a flush, and retries it while another thread is flushing.
+    /// Runs the engine operation `change`, which may need a memtable flush. Retries it for as long as it returns `Busy`
+    /// because another thread is flushing.
     fn when_flushed(&self, change: impl Fn(&Engine<V, I>) -> Result<()>) -> Result<()> {
         let _entered = self.db.enter()?;
         loop {

@@ -3,12 +3,13 @@
 use crate::two_phase::writes;
 use crate::types::Lock;
 
-/// The snapshot of a read request.
+/// The MVCC snapshot that a read request sees: its read timestamp and the transactions whose locks it ignores.
 #[derive(Debug, Clone, Copy)]
 pub struct Reader<'a> {
     /// The read timestamp; `None` reads the latest value.
     pub at: Option<u64>,
-    /// Start timestamps of transactions that can no longer commit at or below `at`. Their locks are ignored.
+    /// Start timestamps of transactions that can no longer commit at or below the read timestamp. The read ignores
+    /// their locks.
     pub pushed: &'a [u64],
 }
 

@@ -14,9 +14,9 @@ pub enum MutationKind {
 /// A transaction's operation on one key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mutation<'a> {
-    /// The operation.
+    /// The operation that the mutation performs on its key.
     pub kind: MutationKind,
-    /// The key.
+    /// The key that the mutation applies to.
     pub key: &'a [u8],
     /// The new value; empty unless `kind` is `Put`.
     pub value: &'a [u8],
@@ -61,7 +61,7 @@ pub enum FinalStatus {
 pub enum Change<'a> {
     /// Writes an MVCC version of a key.
     Version {
-        /// The key.
+        /// The key whose MVCC version is written.
         key: &'a [u8],
         /// The commit timestamp.
         commit: u64,
@@ -103,7 +103,7 @@ pub trait Rows {
     /// Returns the storage error if the read fails.
     fn outcome(&self, primary: &[u8], start: u64) -> Result<Option<FinalStatus>, Self::Error>;
 
-    /// Applies a row update. Later reads through `self` see it.
+    /// Applies an update to a region's transactional rows. Later reads through `self` see the update.
     fn change(&mut self, change: Change<'_>);
 }
 
@@ -114,7 +114,7 @@ pub enum Refusal<E> {
     Locked {
         /// The locked key.
         key: Vec<u8>,
-        /// The other transaction's lock.
+        /// The lock that another transaction holds on the key.
         lock: Box<Lock>,
     },
     /// Write conflict: a key has a version newer than the start timestamp.
@@ -130,7 +130,7 @@ pub enum Refusal<E> {
     Committed(u64),
     /// The requested commit timestamp is too low. Holds the transaction's minimum commit timestamp.
     CommitTooLow(u64),
-    /// The command is malformed.
+    /// The transaction command is malformed. The string gives the reason.
     Invalid(&'static str),
     /// A storage read failed.
     Store(E),

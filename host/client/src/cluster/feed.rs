@@ -27,9 +27,11 @@ use crate::space::{FIRST_KEY, RESTORE_MARK};
 
 /// Size limit in bytes of the first page that a polling round fetches from each subrange of the feed.
 const FIRST_PAGE_BYTES: usize = 64 << 10;
-/// Size limit in bytes of each later page from a subrange of the feed.
+/// Size limit in bytes of a page of changes, for each page after the first that a polling round fetches from a subrange
+/// of the change feed.
 const PAGE_BYTES_MAX: usize = 4 << 20;
-/// Budget in bytes that all subranges of the feed share for their pages after the first.
+/// Total size budget in bytes for pages of changes, divided evenly among the change feed's subranges. The first page of
+/// a subrange in each polling round has its own limit.
 const PAGES_BYTES: usize = 64 << 20;
 
 /// A subrange of the feed that is fetched with one request.
@@ -40,17 +42,18 @@ struct Part {
     /// All changes of this subrange before this position have been read.
     next: Position,
     hint: FeedHint,
-    /// True once a page has been received in the current polling round.
+    /// True once a store has returned a page of changes for this subrange in the feed's current polling round.
     has_answered: bool,
     with_attached: bool,
-    /// The cluster of the position that the feed was opened with; 0 if unknown.
+    /// The cluster id of the change feed's starting position; 0 if unknown.
     origin: u64,
-    /// How often the attempt timeout was doubled in the current polling round.
+    /// How many times the request timeout for this subrange has been doubled in the feed's current polling round.
     timeout_doublings: u32,
 }
 
 impl Part {
-    /// Validates a response and returns the part's next position; `None` if the response does not match the request.
+    /// Validates a store's page of changes for this subrange of the feed. Returns the position at which the subrange
+    /// continues, or `None` if the page does not match the request.
     fn next_after(&self, list: &ChangeList, at: u64) -> Option<Position> {
         let next =
             list.next.clone().map(|FeedPosition { after, key, cluster }| Position { after, key, cluster })?;
@@ -71,9 +74,9 @@ pub struct Feed<N: Net> {
     position: Position,
     /// The timestamp up to which the current polling round reads.
     at: u64,
-    /// Contiguous subranges, in key order.
+    /// The contiguous subranges into which the change feed's key range is divided, in key order.
     parts: Vec<Part>,
-    /// Changes that were fetched but cannot be emitted until the slower parts catch up.
+    /// Changes that were fetched but cannot be emitted until the feed's slower subranges have been read up to them.
     buffered: BTreeMap<Position, Change>,
     pin: SnapshotPin<N>,
 }
@@ -109,17 +112,18 @@ impl<N: Net> Cluster<N> {
         Ok(Feed { cluster: self.clone(), position: from, at, parts, buffered: BTreeMap::new(), pin })
     }
 
-    /// Checks that a position can belong to this cluster. Returns the cluster id if it certainly does, otherwise 0.
+    /// Rejects a change feed position that comes from another cluster. Returns this cluster's id if the position is
+    /// certainly valid here, or 0 if its origin is unknown.
     async fn origin_of(&self, position: &Position) -> Result<u64> {
         let is_foreign = match position.cluster() {
             Some(cluster) => cluster != self.id(),
-            // A consumer that starts from the beginning of the feed has no state, so its position is valid in any
-            // cluster.
+            // The position at the very beginning of the change feed is valid in any cluster, because a consumer that
+            // starts there has no state yet.
             None if *position == Position::after(0) => return Ok(self.id()),
             None => match self.stored(0, &[RESTORE_MARK]).await {
                 Ok(marks) => marks.iter().any(|mark| position.after < mark.version),
-                // A token restricted to a key range cannot read the key that marks a restore. Accept the position here:
-                // the stores repeat this check.
+                // An access token restricted to a key range cannot read the marker key that records a restore from
+                // backup. Accept the feed position anyway: the stores also check it against that marker.
                 Err(ClusterError::Denied { .. }) => false,
                 Err(error) => return Err(error),
             },
@@ -127,11 +131,13 @@ impl<N: Net> Cluster<N> {
         if is_foreign { Err(ClusterError::HistoryGone(position.after)) } else { Ok(position.cluster) }
     }
 
-    /// Fetches one page of a part. Returns the changes, and the part with its new end key and position.
+    /// Fetches one page of changes for `part`, a subrange of the change feed. Returns the changes, and the subrange
+    /// with its new end key and feed position.
     async fn changes_of(&self, part: &Part, at: u64, mut bytes: usize) -> Result<(Vec<Change>, Part)> {
         let (mut backoff, mut reader) = (self.backoff(), Reader::at(at));
-        // Keep the longer timeout from earlier pages. Every page scans all keys of its part, so if each page had to
-        // time out and shrink again, reading a backlog would take quadratic time.
+        // Reuse the doubled request timeout that this subrange's earlier pages needed. Fetching any page scans all keys
+        // of the subrange. If every page started with the short timeout, it would time out and be halved again, and
+        // reading a backlog of changes would take quadratic time.
         let mut timeout_doublings = part.timeout_doublings;
         (0..timeout_doublings).for_each(|_| backoff.double_timeout());
         loop {
@@ -212,8 +218,9 @@ impl<N: Net> Feed<N> {
     /// [`ClusterError::HistoryGone`] if the changes have been garbage-collected. After any other error, the call can be
     /// retried.
     pub async fn next(&mut self) -> Result<Vec<Change>> {
-        // Advance the GC pin only when the next batch is requested. Until then, the consumer might fail to store the
-        // previous batch and reopen the feed at the earlier position.
+        // Advance the feed's snapshot pin, which holds back GC, only when the consumer requests the next batch of
+        // changes. Until then, the consumer might fail to store the previous batch and reopen the feed at the earlier
+        // position.
         self.pin = self.cluster.pin_snapshot(self.position.after);
         if self.is_caught_up() {
             self.at = self.cluster.timestamps(1).await?;

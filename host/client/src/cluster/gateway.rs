@@ -59,7 +59,8 @@ impl<N: Net> Cluster<N> {
                 .await
             {
                 Ok(answer) => {
-                    // The request has been applied, so any later error must be reported as an unknown outcome.
+                    // The store has executed the coprocessor request. If the request writes, report any later error as
+                    // an unknown outcome, since the write may have taken effect.
                     run.repeated = run.writes;
                     let Answer::Ran(ran) = answer else {
                         return Err(protocol(&route.address, "expected a coprocessor reply"));

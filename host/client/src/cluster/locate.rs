@@ -73,7 +73,8 @@ impl<N: Net> Cluster<N> {
             let id = region.id;
             let mut region_cache = self.inner.region_cache.lock();
             region_cache.learn_stores(&location.stores);
-            // Reject a descriptor that is older than the cached one. The next store may have a newer one.
+            // Reject a region descriptor that is older than the one in the region cache. The next store to be asked may
+            // have a newer one.
             if region_cache.learn(region, location.leader) { Ok(()) } else { Err(ClusterError::NoLeader(id)) }
         })
         .await

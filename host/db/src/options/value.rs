@@ -20,19 +20,19 @@ use crate::index::MemTableEngine;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OptionKind {
-    /// `true` or `false`.
+    /// A boolean option: `true` or `false`.
     Bool,
-    /// A whole number.
+    /// An option whose value is a whole number.
     Count,
-    /// A size: a whole number, or one with a unit such as `"64MiB"`.
+    /// A size option: a whole number of bytes, or a number with a unit such as `"64MiB"`.
     Bytes,
-    /// A number with a fraction.
+    /// An option whose value is a floating-point number.
     Ratio,
-    /// A duration with its unit, such as `"30s"`.
+    /// A duration option, written with a unit, such as `"30s"`.
     Duration,
-    /// A path.
+    /// An option whose value is a file system path.
     Path,
-    /// One of a fixed set of strings.
+    /// An option whose value is one of a fixed set of strings.
     Word,
 }
 
@@ -76,7 +76,8 @@ type Parsed<T> = Result<T, String>;
 
 /// A Rust type that an option can have.
 pub(crate) trait Setting: Sized {
-    /// The option kind of this type, before [`OptionKind::named`] refines it.
+    /// The kind of an option of this Rust type. [`OptionKind::named`] may still turn a count into a byte size, based on
+    /// the option's name.
     const KIND: OptionKind;
 
     /// Parses a TOML value. The error text says what the value must be.

@@ -43,8 +43,8 @@ pub trait RegionMetrics: Send + Sync {
     /// The current number of regions in each state. Called for each statistics snapshot.
     fn counts(&self) -> RegionStatsSnapshot;
 
-    /// How many WAL group ids the store uses for its own records rather than for replicas. `raft.group_count` excludes
-    /// them.
+    /// The number of Raft group ids in the WAL under which the store logs its own records rather than a replica's. The
+    /// `raft.group_count` statistic excludes them.
     fn own_log_groups(&self) -> u64 {
         0
     }

@@ -26,11 +26,12 @@ pub struct FileTail<V: Vfs> {
     fs: V,
     dir: String,
     ext: String,
-    /// The position of the next frame. The segment number is 0 until the first segment is found.
+    /// The log position (segment and offset) of the next frame to read. The segment number is 0 until the reader has
+    /// found the first segment file.
     at: Position,
-    /// The number of records before `at` in the current segment.
+    /// The number of records in the current log segment that precede the read position.
     ordinal: u64,
-    /// The log index of the current segment's first record; known once a record has been read from it.
+    /// The log index of the current segment's first record; `None` until a record has been read from that segment.
     first_index: Option<u64>,
     open: Option<Open<V::File>>,
     buf: Vec<u8>,
@@ -47,7 +48,8 @@ enum Look {
     Record(Range<usize>),
     /// No record starts at this offset: the file holds zeros or ends here.
     End,
-    /// The bytes are not a valid record: they are corrupt or still being written. The text says what was expected.
+    /// The bytes at this log offset are not a valid record: they are corrupt or still being written. The string
+    /// describes what the reader expected to find.
     Other(&'static str),
 }
 
@@ -76,7 +78,7 @@ impl<V: Vfs> FileTail<V> {
         Ok(tail)
     }
 
-    /// The position of the next record, which may not have been written yet.
+    /// Returns the log position of the next record to read. That record may not have been written yet.
     pub const fn position(&self) -> Position {
         self.at
     }
@@ -151,7 +153,7 @@ impl<V: Vfs> FileTail<V> {
         self.ordinal = self.ordinal.saturating_add(1);
     }
 
-    /// Opens the segment that contains `at`. Returns false if it does not exist yet.
+    /// Opens the log segment that contains the read position. Returns false if that segment does not exist yet.
     fn open_segment(&mut self) -> Result<bool> {
         if self.at.segment == 0 {
             let Some(first) = self.numbers()?.into_iter().min() else { return Ok(false) };
@@ -222,8 +224,8 @@ impl<V: Vfs> FileTail<V> {
         let path = join(&self.dir, &segment_file_name(next, &self.ext));
         let file = match self.fs.open(&path, OpenMode::Read) {
             Ok(file) => file,
-            // The next segment is missing. If a later one exists, the current and the next segment were removed, so the
-            // open file is complete: read it to its end.
+            // The next segment's file is missing. If a later segment exists, the writer has moved on and has deleted
+            // both the current and the next segment. The file that is still open is then complete: read it to its end.
             Err(e) if e.kind == IoErrorKind::NotFound => {
                 let later = self.numbers()?.into_iter().any(|n| n > next);
                 return Ok(if later { Progress::Done { sealed_end: None } } else { Progress::Growing });

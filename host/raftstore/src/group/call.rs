@@ -14,7 +14,8 @@ use crate::limits;
 use crate::planted::{self, Bug};
 use crate::refusal::refused;
 
-/// The commit deadline and the clock offset that a client request carries.
+/// The time fields of a client request: the transaction's commit deadline, and the offset between wall time and cluster
+/// time (the TSO's clock).
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct RequestTime {
     /// The transaction's commit deadline, in milliseconds of cluster time (the TSO's clock). 0 means no deadline.
@@ -37,7 +38,8 @@ impl Group {
         let Some(command) = &request.command else { return Ok(()) };
         self.max_request_ts = self.max_request_ts.max(timestamp_of(command));
         self.max_issued_ts = self.max_issued_ts.max(self.max_request_ts.min(self.cluster_time_ts));
-        // A coprocessor request is counted as load after it has run, when its keys are known.
+        // Record the command's keys in the region's load statistics. A coprocessor request is recorded later, because
+        // its keys are known only after it has run.
         if !matches!(command, Command::Run(_)) {
             self.load.count(&keys_of(command).collect::<Vec<_>>());
         }
@@ -67,8 +69,8 @@ impl Group {
                 self.read_queue.push(ticket, 0, AfterReadIndex::Time(time.count, time.above))
             }
             Command::Write(write) if self.fresh_token != self.time_token() && token != self.time_token() => {
-                // Earlier leaders may have served reads above the write's timestamp, so the client must fetch a new
-                // one.
+                // Earlier leaders of this region may have served reads above the write's timestamp. Reject the write,
+                // so that the client fetches a new timestamp.
                 let why = Why::StaleTime(self.time_token());
                 debug_assert!(write.start <= ctx.time_limit);
                 self.replies.push((ticket, Reply::Answer(refused(why))));
@@ -102,7 +104,8 @@ impl Group {
             FeedsAreNoReaders | ReadsWithoutRound | ReadsPassProposals,
             self.wrong_leader_read(ticket, at, read)
         );
-        // Later writes commit above `at`. Earlier proposals may commit at or below it, so the read waits for them.
+        // Raising `max_read_ts` makes later writes commit above the read timestamp. Writes that are already proposed
+        // may commit at or below it, so the read waits until they are applied.
         self.max_read_ts = self.max_read_ts.max(at);
         let need = if at == 0 { 0 } else { self.last_proposed() };
         let version = self.region().version;

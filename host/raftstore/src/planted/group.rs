@@ -15,7 +15,8 @@ use super::{AfterReadIndex, Group, Permit, Read, Reply, StoreContext, Ticket};
 use crate::planted::{Bug, is};
 
 impl Group {
-    /// Injected bug: dispatches a request without one of its timestamp safeguards.
+    /// Injected bug: dispatches a request without one of these safeguards: the commit deadline, a new leader's check
+    /// for stale timestamps, pushing a lock's minimum commit timestamp, or ReadIndex before issuing timestamps.
     pub(super) fn wrong_dispatch(
         &mut self,
         ticket: Ticket,

@@ -44,7 +44,8 @@ pub(super) struct Calls<V: Vfs, I: MemIndex> {
 struct Share {
     id: u64,
     held: MemoryCharge,
-    /// Counts the bytes of the stream's unsent large responses; `None` if this response is not counted.
+    /// The client stream's counter of bytes in large responses not yet sent; `None` if this command's response does not
+    /// count towards it.
     backlog: Option<watch::Sender<usize>>,
     _quota: Quota,
 }
@@ -169,7 +170,8 @@ impl<V: Vfs, I: MemIndex> Calls<V, I> {
         mut share: Share,
     ) -> impl Future<Output = Option<(Reply, Share)>> + use<V, I> {
         let (db, readers) = (self.db.clone(), self.readers.clone());
-        // Charge the response before it exists, so that under memory pressure the streams stop starting reads in time.
+        // Reserve memory quota for the response before the read runs, so that under memory pressure client streams stop
+        // starting reads before their responses exceed the limit.
         share.held.set(share.held.bytes() + limits::ANSWER_BYTES);
         async move {
             let reader = readers.take(1).await;

@@ -82,8 +82,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let commit = work.hard.filter(|_| work.entries.iter().any(changes_region)).map(|hard| hard.commit);
         self.log_entries(peer, generation, work.entries);
         if let Some(commit) = commit {
-            // ORDER: persist the commit index with a membership change, so that a replica which has one change always
-            // knows that the previous one is committed.
+            // ORDER: persist the commit index together with a membership change entry. A replica that has such an entry
+            // in its log then always knows that the previous membership change is committed.
             let bytes = RaftVote { commit, ..vote }.encode_to_vec();
             self.records.push(Record { kind: RecordKind::RaftState, peer, bytes, last: None });
         }
@@ -107,8 +107,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
     }
 
-    /// Starts installing a received snapshot. The group is paused until that finishes, and then the rest of its Ready
-    /// is persisted.
+    /// Starts installing a received Raft snapshot. The Raft group is paused until the installation finishes; the rest
+    /// of the group's Ready is persisted after that.
     fn install(&mut self, region: u64, work: Work, out: &mut Outbox<V, I>) {
         let (Some(group), Some(snapshot)) = (self.groups.get(&region), &work.snapshot) else { return };
         let install = Install::new(self.db.clone(), group.state().clone(), snapshot.file, group.vote());
@@ -122,7 +122,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         region: u64,
         (state, applied): (PeerState, AppliedState),
     ) -> Result<()> {
-        // The group stays paused until its Ready is persisted: see `finish`.
+        // The snapshot is installed, but the Raft group stays paused until the rest of its Ready is persisted.
+        // `Store::finish` resumes it.
         if let Some(range) = self.coming.remove(&region) {
             self.tombstone_replaced(&range);
         }
@@ -133,7 +134,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if region == control::REGION {
             self.time_limit = self.time_limit.max(control::time_limit(&self.db)?);
         }
-        // The replica's old log records belong to an earlier generation, and its hard state is in a flushed row.
+        // Release the replica's WAL records. The installed snapshot supersedes its old Raft log entries, and its hard
+        // state has been flushed to the engine.
         self.log.forget(group.peer());
         let vote = group.vote();
         self.store(region, vote, work);
@@ -245,9 +247,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 self.heartbeat_is_due = true;
             }
             if changes_region {
-                // ORDER: persist the commit index before the next membership change and before any record of a newly
-                // split region. A replica that forgot this change in a crash could elect a leader with an outdated
-                // membership.
+                // ORDER: after applying a change to the region's membership or range, persist the commit index before
+                // the next membership change and before any WAL record of a newly split region. Otherwise a replica
+                // could forget in a crash that the change is committed, and elect a leader with an outdated membership.
                 let bytes = RaftVote { commit: last.index, ..group.vote() }.encode_to_vec();
                 self.records.push(Record { kind: RecordKind::RaftState, peer, bytes, last: None });
             }
@@ -310,7 +312,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             let is_snapshot = message.snapshot.is_some();
             let export: Option<Export<V, I>> =
                 if is_snapshot { self.exports.remove(&(region, message.to)) } else { None };
-            // Describe a snapshot by the range it was exported with, since the region may have changed since.
+            // A Raft snapshot message carries the key range that the region had when the snapshot was exported, because
+            // the region's range may have changed since.
             let exported = export.as_ref().and_then(|export| export.head().state.as_ref()?.region.as_ref());
             let range = exported.unwrap_or(own);
             let range = Some(Region {
@@ -322,7 +325,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             let message = GroupMessage { region, from, to, message: Some(message), range, note: None };
             match export {
                 Some(export) => out.snapshots.push((message, export)),
-                // The export no longer exists. Let the group treat the snapshot as sent and lost in transit.
+                // The exported data for this snapshot message no longer exists. Let the Raft group treat the snapshot
+                // as sent and lost in transit.
                 None if is_snapshot => lost.push(message.to.unwrap_or_default().id),
                 None => out.messages.push(message),
             }

@@ -13,7 +13,7 @@ use crate::world::World;
 #[derive(Default)]
 pub(super) struct ColdStart {
     down: Vec<u64>,
-    /// The store that keeps its address.
+    /// The id of the one store that is guaranteed to restart at its old address after the cluster-wide power failure.
     anchor: Option<u64>,
 }
 
@@ -38,7 +38,8 @@ impl ColdStart {
             return;
         }
         let id = self.down.swap_remove(rng.below(self.down.len() as u64) as usize);
-        // A store on an older disk copy may have been rejected. It restarts when its current disk is restored.
+        // Skip a store whose disk the simulator has rolled back to an older copy, because the cluster may have rejected
+        // it as stale. That store restarts when the simulator restores its current disk.
         if !world.is_on_older_disk(id) {
             let hints = hints(&world.stores(), rng);
             world.start_with_hints(id, hints);

@@ -16,12 +16,14 @@ pub(super) struct ControlWatch {
     outages: Outages,
     /// The simulated time in milliseconds at which a control region leader last ran an event loop iteration.
     led_ms: u64,
-    /// The value of [`super::Counts::deaths`] at the last check.
+    /// The number of store process terminations ([`super::Counts::deaths`]) when the simulator last checked the control
+    /// region for a lost majority.
     deaths: u64,
 }
 
 impl ControlWatch {
-    /// Records that the leader of the control region runs an event loop iteration at `time`.
+    /// Records that the control region has an active leader at `time`, in simulated milliseconds. A long gap since the
+    /// previous call is recorded as an outage.
     pub fn led(&mut self, time: u64) {
         if time - self.led_ms > GAP_MS {
             self.outages.leaderless.push(self.led_ms..time);
@@ -48,8 +50,8 @@ impl World {
         &self.control.outages
     }
 
-    /// Records an outage if a store's death has left the control region without a running majority. A restarted store
-    /// counts as down until it has learned the cluster time.
+    /// Records an outage if the termination of a store has left the control region without a majority of running
+    /// replicas. A restarted store counts as down until it has learned the cluster time (the TSO's clock).
     pub(super) fn watch_full_stop(&mut self) {
         if std::mem::replace(&mut self.control.deaths, self.counts.deaths) == self.counts.deaths {
             return;

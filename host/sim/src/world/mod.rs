@@ -51,7 +51,7 @@ pub struct WorldOptions {
     pub zones: Vec<String>,
     /// Stores that run an older build, until [`World::upgrade`].
     pub old_builds: Vec<u64>,
-    /// The highest cluster version that the stores in `old_builds` support.
+    /// The highest cluster version supported by the simulated stores that run an older build.
     pub old_level: u32,
     /// The duration in milliseconds of one event loop iteration of a store, including its disk sync. Longer iterations
     /// produce larger batches.
@@ -118,7 +118,8 @@ pub struct Counts {
     /// Terminations of a store caused by a power failure in the middle of its disk operations, rather than between two
     /// events.
     pub torn_steps: u64,
-    /// Stores that detected a stale disk and exited after [`World::roll_back_disk`].
+    /// How many times a store exited on detecting that its disk was stale, after [`World::roll_back_disk`] had replaced
+    /// the disk with an older copy.
     pub refused_disks: u64,
 }
 
@@ -172,7 +173,8 @@ pub struct World {
     options: WorldOptions,
     rng: Rng,
     time: u64,
-    /// The event queue, by time and then in insertion order. Each entry is (store id, incarnation, event).
+    /// The simulator's event queue, ordered by simulated time and then by insertion. Each entry is (store id, the
+    /// store's incarnation number, event).
     due: BTreeMap<u64, VecDeque<(u64, u64, Scheduled)>>,
     nodes: BTreeMap<u64, Node>,
     /// Blocked network links, as (sender, receiver).
@@ -190,7 +192,8 @@ pub struct World {
     counts: Counts,
     /// The newest descriptor of each region seen at any leader.
     regions: BTreeMap<u64, Region>,
-    /// The latest phase worth targeting with a fault (such as a split), and the store that entered it.
+    /// The name of the most recent operation during which a fault is worth injecting (such as a region split), and the
+    /// id of the store that began it.
     phase: Option<(&'static str, u64)>,
     control: clocks::ControlWatch,
 }
@@ -207,8 +210,8 @@ impl World {
             stores.truncate(world.options.founders as usize);
         }
         if stores.len() * 2 <= world.nodes.len() {
-            // A minority of the stores can bootstrap a cluster only after a vote for the founder, the store that
-            // creates it.
+            // The bootstrapping stores are not a majority of all stores. Bootstrap then requires a prior vote for the
+            // store that creates the cluster (the founder), so cast that vote for store 1.
             let vote = Command::Form(Form { founder: 1, previous: 0 });
             let call = world.call(1, Request { command: Some(vote), ..Request::default() });
             world.wait(call, 60_000).expect("the first store answers");
@@ -292,7 +295,8 @@ impl World {
         self.nodes.get(&id).filter(|node| node.store.is_some()).map(|node| node.incarnation)
     }
 
-    /// Returns whether another event is due in this millisecond while no response is waiting for a client.
+    /// Returns true if the simulator has another event due in the current millisecond and the clients have collected
+    /// all responses.
     pub(crate) fn has_internal_event(&self) -> bool {
         self.answers.is_empty() && self.due.first_key_value().is_some_and(|(time, _)| *time == self.time)
     }

@@ -49,7 +49,7 @@ impl World {
             })?;
             let to = message.to.unwrap_or_default().store;
             let (region, peer) = (message.region, message.to.unwrap_or_default().id);
-            // Some transfers take much longer, as those of large snapshots do.
+            // Delay some snapshot transfers much longer than others, to simulate large snapshots.
             let late =
                 if self.rng.chance(self.options.faults.late) { 10 * self.options.faults.late_ms } else { 20 };
             let after = 2 + self.rng.below(late);

@@ -92,7 +92,8 @@ pub fn states(data: &dyn Data) -> Result<BTreeMap<u64, StoreState>> {
     set.collect()
 }
 
-/// Appends the operation that stores an administrator's state for a store to `ops`.
+/// Appends to `ops` the cluster map update that records the state which an administrator has set for a store, such as
+/// draining or removed.
 pub fn set_state(set: &SetStore, ops: &mut Vec<u8>) {
     let key = [STATES, &set.store.to_be_bytes()].concat();
     if set.state() == StoreState::Good {
@@ -159,7 +160,8 @@ fn update_region(region: &Region, data: &dyn Data, ops: &mut Vec<u8>) -> Result<
         return Ok(());
     }
     if let Some(known) = before {
-        // The region in the cluster map was split. Shorten its range until its own leader reports the new range.
+        // The cluster map has an older region that starts before the reported region and overlaps it, so the older one
+        // was split. Cut its range off at the reported region's start until its own leader reports the new range.
         let key = region_key(&known.start);
         put(ops, &key, &Region { end: region.start.clone(), ..known }.encode_to_vec());
     }
@@ -170,7 +172,7 @@ fn update_region(region: &Region, data: &dyn Data, ops: &mut Vec<u8>) -> Result<
     Ok(())
 }
 
-/// Exclusive upper bound of the map keys of all regions that may overlap `region`.
+/// Returns the exclusive end key for scanning the cluster map's rows for all regions that may overlap `region`.
 fn end_key(region: &Region) -> Vec<u8> {
     if region.end.is_empty() { [&REGIONS[..1], &[REGIONS[1] + 1]].concat() } else { region_key(&region.end) }
 }

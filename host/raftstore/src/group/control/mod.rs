@@ -49,8 +49,8 @@ pub struct Control {
     next_id: u64,
     /// Tracks store and region reports and creates operators.
     scheduler: Scheduler,
-    /// For each store, the last brief and the last full heartbeat that matched the cluster map. (A brief one omits
-    /// hibernating regions.) An identical heartbeat needs no map lookup.
+    /// For each store, the last full heartbeat and the last brief one (without hibernating regions) that agreed with
+    /// the cluster map. A heartbeat identical to the cached one need not be compared with the cluster map again.
     mapped: BTreeMap<(u64, bool), (StoreInfo, Vec<v1::Region>)>,
 }
 
@@ -87,8 +87,9 @@ impl Control {
         })
     }
 
-    /// Serves a request `(count, above)` for `count` timestamps higher than `above`. ReadIndex must have confirmed the
-    /// leader. `None` means that the request has to wait: repeat the call later with the same ticket.
+    /// Serves a TSO request `(count, above)` for `count` timestamps higher than `above`. The caller must have confirmed
+    /// its leadership with ReadIndex. `None` means that the request has to wait: repeat the call later with the same
+    /// request id (`ticket`).
     ///
     /// # Errors
     /// If `above` is too far in the future, returns the highest value that is allowed.
@@ -101,18 +102,20 @@ impl Control {
         self.oracle.request_timestamps(now, ticket, request)
     }
 
-    /// Whether timestamp requests wait for a new timestamp window that is not yet proposed.
+    /// Returns whether TSO requests are waiting for a new timestamp window (the persisted upper bound of issued
+    /// timestamps) that has not been proposed to Raft yet.
     pub const fn has_waiters(&self) -> bool {
         self.oracle.is_due()
     }
 
-    /// Appends the next timestamp window to `ops` if one is due. `now.unix_ms` is the wall time of the majority of
-    /// stores.
+    /// Appends to `ops` a write that extends the TSO's timestamp window (the persisted upper bound of issued
+    /// timestamps), if an extension is due. `now.unix_ms` is the wall time of the majority of stores.
     pub fn renew_window(&mut self, now: Now, ops: &mut Vec<u8>) {
         self.oracle.renew_window(now, ops);
     }
 
-    /// Call after entries are applied. Returns the waiting timestamp requests to retry, as `(ticket, count, above)`.
+    /// Updates the TSO and the scheduler after the control region has applied Raft entries. Returns the waiting
+    /// timestamp requests to retry, each as (request id, number of timestamps, timestamp that they must exceed).
     ///
     /// # Errors
     /// Returns the engine's error if a read fails or a row is corrupt.
@@ -124,7 +127,8 @@ impl Control {
         Ok(self.oracle.waiters())
     }
 
-    /// Call after a proposal is dropped, so that its timestamp window and id allocation are proposed again.
+    /// Call after Raft drops a proposal of the control region. Any extension of the TSO's timestamp window and any id
+    /// allocation in that proposal is then proposed again.
     pub fn dropped(&mut self) {
         self.oracle.dropped();
         self.scheduler.drop_pending_ids();
@@ -135,7 +139,8 @@ impl Control {
         self.oracle.waiters().into_iter().map(|(ticket, ..)| ticket).collect()
     }
 
-    /// Allocates a range of ids. They may be used once the entry that holds `ops` is applied.
+    /// Allocates a range of cluster-wide unique ids and appends the allocator's update to `ops`. The ids may be used
+    /// once the Raft entry that holds `ops` is applied.
     pub fn ids(&mut self, count: u32, ops: &mut Vec<u8>) -> v1::IdRange {
         let first = self.next_id;
         let count = count.clamp(1, COUNT_MAX);
@@ -248,7 +253,8 @@ impl Control {
         }))
     }
 
-    /// Whether the region reports covered the whole key space at the last scheduling pass.
+    /// Returns whether the regions reported in store heartbeats covered the whole key space when the scheduler last
+    /// ran.
     pub const fn knows_all_regions(&self) -> bool {
         self.scheduler.knew_all_regions
     }

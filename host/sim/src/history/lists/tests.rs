@@ -55,7 +55,7 @@ const WRONG: &[(&str, &str)] = &[
 ];
 
 const RIGHT: &[&str] = &[
-    // Serial transactions.
+    // Valid histories in which transactions run one after another.
     "",
     "x=",
     "x+1 ; x=1",
@@ -64,7 +64,7 @@ const RIGHT: &[&str] = &[
     "x+1 y+1 ; x=1 y=1",
     "x= x+1 ; x=1 x+2 ; x=12 x+3",
     "x+1 ; x=1 ; x+2 ; x+3",
-    // Concurrent transactions.
+    // Valid histories with concurrent transactions.
     "x+1 | x=",
     "x+1 | x=1",
     "x+1 | x= x= ; x=1",
@@ -75,17 +75,17 @@ const RIGHT: &[&str] = &[
     "x+1 | y+1 | x=1 y= | x=1 y=1",
     "x=1 x+2 | x= x+1",
     "x= x+1 | x+2 ; x=12",
-    // Write skew, and a reader that sees it.
+    // Histories with write skew, which snapshot isolation allows. The last adds a reader that observes the anomaly.
     "x= y+1 | y= x+1 ; x=1 y=1",
     "x= y= x+1 | x= y= y+1",
     "x= y+1 | y= z+1 | z= x+1",
     "x= y= x+1 | y= y+1 | x= y=1 ; x=1",
-    // Aborted transactions.
+    // Valid histories with aborted transactions.
     "x+1 ! ; x=",
     "x+1 x=1 ! ; x+2 ; x=2",
     "x= x+1 | x= x+2 ! ; x=1",
     "x+1 ; x=1 y+1 ! ; y=",
-    // Transactions with an unknown outcome.
+    // Valid histories with transactions whose outcome is unknown.
     "x+1 ? ; x=",
     "x+1 ? ; x=1",
     "x+1 ? ; x= ; x=1",
@@ -134,7 +134,8 @@ fn right_histories_are_accepted() {
 
 type Lists = BTreeMap<u64, Vec<u64>>;
 
-/// Executes the steps on `lists`, and returns the steps with the results of the reads filled in.
+/// Executes a transaction's reads and appends on the model database `lists`. Returns the same operations with the
+/// results of the reads filled in.
 fn run(steps: &[Step], lists: &mut Lists) -> Vec<Step> {
     let step = |step: &Step| match *step {
         Step::Read { key, .. } => Step::Read { key, list: lists.get(&key).cloned().unwrap_or_default() },
@@ -146,8 +147,9 @@ fn run(steps: &[Step], lists: &mut Lists) -> Vec<Step> {
     steps.iter().map(step).collect()
 }
 
-/// Reference checker: tries every commit order and every snapshot. `done` holds each placed transaction's outcome and
-/// the resulting lists.
+/// Brute-force reference checker for snapshot isolation: tries every commit order and every snapshot for the
+/// transactions in `left`. `done` holds, for each transaction already ordered, its outcome and the database state after
+/// it.
 fn brute_force(left: &[&Txn], done: &mut Vec<(End, Lists)>) -> bool {
     let fits = |at: usize| {
         let (txn, rest) = (left[at], [&left[..at], &left[at + 1..]].concat());

@@ -8,7 +8,7 @@ use super::lists::LISTS;
 use super::{Client, Part, key};
 use crate::simulation::plan::ADMIN_OPERATIONS;
 
-/// The administrator stops splitting at this number of regions.
+/// The simulated administrator stops splitting regions once the cluster has this many.
 const REGIONS_MAX: usize = 7;
 
 impl Client {
@@ -23,8 +23,8 @@ impl Client {
                 continue;
             };
             let (from, to) = (rng.pick(&region.peers).map_or(0, |peer| peer.store), 1 + rng.below(stores));
-            // Ignore the result: the final checks require consistent regions and replicas, whether or not the operation
-            // succeeded.
+            // Ignore the result of the admin operation: whether or not it succeeds, the checks at the end of the
+            // simulation require consistent regions and replicas.
             let _ = match operation {
                 Part::Splits if overview.regions.len() >= REGIONS_MAX => continue,
                 Part::Splits => {
