@@ -23,7 +23,8 @@ const DELAY_MAX: Duration = Duration::from_millis(1);
 /// Caps the backoff: after `n` consecutive timeouts, the next `2^min(n, TIMEOUTS_MAX)` syncs are not delayed.
 const TIMEOUTS_MAX: u32 = 6;
 
-/// Why a waiting writer is woken: its data was synced, or it is now the timekeeper.
+/// Why a waiting writer is woken: its data was synced, or it is now the timekeeper (the waiter that runs the WAL sync
+/// when the delay expires).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Wakeup {
     Synced,
@@ -40,14 +41,14 @@ struct State {
     expected_writers: usize,
     /// How long the last sync took.
     took: Duration,
-    /// The number of consecutive times that the timekeeper timed out waiting for more writers.
+    /// The number of consecutive WAL syncs whose delay expired before the expected number of writers arrived.
     timeouts: u32,
     /// The number of upcoming syncs that will start without delay.
     undelayed_syncs: u32,
 }
 
 impl State {
-    /// Whether a WAL sync should start now, given that the number of waiting writers is `there`.
+    /// Whether a WAL sync should start now. `there` is the number of waiting writers.
     fn is_time(&self, there: usize) -> bool {
         !self.is_syncing && (self.undelayed_syncs > 0 || there >= self.expected_writers)
     }
@@ -103,7 +104,7 @@ impl GroupSync {
                 continue;
             };
             if is_done() {
-                // The sync that was running when this writer arrived already covered it.
+                // The WAL sync that was running when this writer arrived has already made the writer's data durable.
                 state.waiting.remove(at);
                 return state.appoint_timekeeper();
             }
@@ -165,7 +166,8 @@ struct Log {
 
 #[cfg(any(test, shuttle))]
 impl Log {
-    /// Appends and takes part in a group sync. If this thread runs the sync, `meanwhile` is called in the middle of it.
+    /// Simulates one writer: appends to the fake log and waits for a shared sync. If this thread runs that sync, it
+    /// calls `meanwhile` during the sync.
     fn write(&self, group: &GroupSync, meanwhile: impl FnOnce()) {
         let own = {
             let mut end = self.end.lock();

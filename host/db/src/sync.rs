@@ -20,7 +20,8 @@ pub(crate) use {
     nokv_core::sync::model::{Mutex, MutexGuard, RwLock, spin_loop, thread},
 };
 
-/// Held shared by in-flight calls and exclusively by `close`.
+/// The lock that makes closing the database wait for in-flight calls: each call holds it shared, and `close`
+/// exclusively.
 #[cfg(not(shuttle))]
 pub(crate) type CloseLock = RwLock<()>;
 

@@ -198,7 +198,8 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
                 && let Some(entry) = iter.entry()?
             {
                 let mut value = value_of(&entry.value, entry.version.0, entry.meta)?;
-                // Count values omitted because of `values_above` too, since reading them had the same cost.
+                // Count a value towards the page size even if it is omitted below for being too old (version at most
+                // `values_above`), because reading it cost the same.
                 bytes += if scan.keys_only { 0 } else { value.value.len() };
                 if scan.keys_only || value.version <= scan.values_above {
                     value.value = Default::default();

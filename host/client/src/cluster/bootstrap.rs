@@ -41,7 +41,8 @@ struct Voter {
     info: StoreInfo,
     /// The address at which the store was reached.
     address: String,
-    /// The id of the store it votes for, or 0; `None` for a store of an older release.
+    /// The id of the store that this store votes for as cluster founder, or 0 if it has not voted. `None` if this store
+    /// runs an older release without bootstrap votes.
     vote: Option<u64>,
 }
 
@@ -76,22 +77,22 @@ impl Discovery {
         }
     }
 
-    /// Returns the number of distinct listed stores that did not respond.
+    /// Returns the number of distinct stores, among the discovered peers with a known id, that did not respond.
     fn missing_count(&self) -> usize {
         self.missing.keys().map(|(id, _)| *id).filter(|id| *id != 0).collect::<BTreeSet<_>>().len()
     }
 
     /// Returns an unreachable address whose store id is unknown, if there is one.
     fn unidentified(&self) -> Option<&String> {
-        // An address that is also listed with a store id does not count as unidentified.
+        // Skip an unreachable address if another peer list gives its store id.
         let is_counted = |address: &String| self.missing.keys().any(|(id, at)| *id != 0 && at == address);
         self.missing.keys().find(|(id, address)| *id == 0 && !is_counted(address)).map(|(_, address)| address)
     }
 
     /// Chooses the founder, the store that will create the cluster.
     fn founder(&self) -> Result<&Voter> {
-        // Fail if an unreachable store's id is unknown: the cluster could not make that store join later, so the store
-        // could found a second cluster.
+        // Fail if an unreachable store's id is unknown. Without the id, the new cluster cannot make that store join
+        // later, and the store might bootstrap a second cluster.
         if let Some(address) = self.unidentified() {
             let why = "no answer; another node lists it in --join, so it must be running for init".to_owned();
             return Err(ClusterError::Unreachable { address: address.clone(), why });
@@ -147,7 +148,8 @@ impl<N: Net> Cluster<N> {
         replicas: u32,
     ) -> Result<()> {
         let members = |_: &Discovery, founder: &Voter| {
-            // Add the founder to the members if this caller did not list it: a concurrent `init` may have chosen it.
+            // Add the founder (the store that creates the cluster) to the initial stores even if the caller did not
+            // list it, because a concurrent `init` may have chosen it.
             let is_listed =
                 stores.iter().any(|store| store.id == founder.info.id || store.address == founder.address);
             stores.iter().chain((!is_listed).then_some(&founder.info)).cloned().collect()
@@ -205,8 +207,8 @@ impl<N: Net> Cluster<N> {
     /// Makes all discovered stores vote for store `id`.
     async fn vote(&self, discovery: &Discovery, id: u64, backoff: &Backoff) -> Result<()> {
         let mut order: Vec<&Voter> = discovery.voters.iter().collect();
-        // ORDER: the founder (the store that will create the cluster) votes for itself first. Rival candidates then
-        // withdraw, before the stores that voted for them change their votes.
+        // ORDER: first the chosen founder (the store that will create the cluster) votes for itself. Next, other stores
+        // that voted for themselves switch to the founder. Only then do the remaining stores switch.
         order.sort_by_key(|voter| (voter.info.id != id, voter.vote != Some(voter.info.id), voter.info.id));
         for voter in order {
             let Some(previous) = voter.vote.filter(|vote| *vote != id) else { continue };
@@ -223,7 +225,7 @@ impl<N: Net> Cluster<N> {
         match self.ask(address, Command::Form(form), backoff).await {
             Ok(Answer::FormAnswer(answer)) => Ok(Some(answer)),
             Ok(_) => Err(protocol(address, "expected a bootstrap vote")),
-            // Older releases reject unknown commands with a cluster id mismatch.
+            // A store of an older release does not know the vote command, and rejects it with a cluster id mismatch.
             Err(ClusterError::OtherCluster { found: 0, .. }) => Ok(None),
             Err(error) => Err(error),
         }
@@ -279,7 +281,8 @@ impl<N: Net> Cluster<N> {
                     }
                     Err(error @ ClusterError::OtherCluster { .. }) => return Err(error),
                     Err(error) if are_seeds && at < required => return Err(error),
-                    // An unreachable optional seed counts as missing only if another store lists it.
+                    // An unreachable seed address that is not required is ignored, unless another store lists it as a
+                    // peer.
                     Err(_) if are_seeds => {}
                     Err(error) => drop(discovery.missing.insert(target, error)),
                 }

@@ -268,8 +268,9 @@ impl<N: Net> Cluster<N> {
         retry.wait(&self.inner.net, backoff).await
     }
 
-    /// Sends a fresh timestamp to a new leader in a no-op write. The original command usually cannot carry it, because
-    /// its timestamp is fixed: it identifies a snapshot or a write that was already sent.
+    /// Sends a new leader the fresh timestamp that it asked for, in a no-op write. The command being retried usually
+    /// cannot carry a fresh timestamp, because its own timestamp identifies a snapshot or a write that was already
+    /// sent.
     async fn answer_challenge(&self, challenge: &TimestampChallenge, backoff: &mut Backoff) -> Result<()> {
         let start = self.get_timestamps(2, 0, backoff).await?;
         let nothing =

@@ -130,7 +130,7 @@ impl<N: Net> Txn<N> {
     pub async fn scan(&mut self, span: &Span, limit: u32) -> Result<Page> {
         let mut page = self.cluster.scan_page(&mut self.reader, span, limit).await?;
         page.pairs.iter().for_each(|pair| self.note_expiry(&pair.key, pair.value.as_ref()));
-        // The part of the range that this page covers.
+        // Compute the key range that this scan page covers.
         let boundary = page.rest.as_ref().map(|rest| if span.reverse { &rest.end } else { &rest.start });
         let (start, end) = match (boundary, span.reverse) {
             (Some(boundary), true) => (boundary, &span.end),

@@ -31,7 +31,7 @@ pub(super) struct PendingWrite {
     pub(super) start: u64,
     /// The monotonic time ([`Net::now_ms`]) at which the start timestamp was requested. Lock TTLs count from this time.
     pub(super) begun_ms: u64,
-    /// Sorted by key, without duplicates. Never empty.
+    /// The write's mutations, sorted by key and without duplicate keys. Never empty.
     pub(super) mutations: Vec<Mutation>,
     bytes: usize,
     /// The write must commit before this cluster time, in milliseconds; 0 = no deadline.
@@ -198,8 +198,8 @@ impl<N: Net> Cluster<N> {
             Err(AttemptError::Fatal(error)) => Err(error),
             Err(AttemptError::Retry(mut retry)) => {
                 if let Some(challenge) = &mut retry.challenge {
-                    // Send the fresh timestamp that the new leader asked for in a request on the primary key: the
-                    // client's access token may not cover the region's start key.
+                    // A new leader asked for a fresh timestamp. Address that request to the write's primary key,
+                    // because the client's access token may not cover the region's start key.
                     challenge.key = pending.primary().clone();
                 }
                 pending.lost |= retry.lost;
@@ -219,7 +219,8 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    /// Handles a commit by an earlier attempt: advances the TSO past the commit timestamp before reporting success.
+    /// Finishes a write that an earlier attempt already committed: advances the TSO past the commit timestamp, then
+    /// reports success.
     async fn committed(&self, pending: &mut PendingWrite, commit: u64, backoff: &Backoff) -> Result<Step> {
         pending.lost = true;
         self.advance_tso(commit, backoff).await?;

@@ -9,7 +9,7 @@ use nokv_core::{Error, Result};
 use super::Options;
 use crate::hot::{HotOptions, RotatingOptions};
 
-/// The window slot duration used when the option is zero.
+/// The length of one slot of a hot-key tracker's sliding window, if the configured length is zero.
 const WINDOW_SLOT_DEFAULT: Duration = Duration::from_millis(250);
 
 fn ns(duration: Duration) -> u64 {

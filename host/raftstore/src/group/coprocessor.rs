@@ -70,8 +70,8 @@ impl Contended {
         }
     }
 
-    /// Whether `writes` must yield to a transaction that is expected to retry. The priority ends once the key has a
-    /// newer version.
+    /// Whether a coprocessor request's `writes` must yield to a transaction that hit a write conflict on one of those
+    /// keys and is expected to retry. The transaction loses this priority once the key has a newer version.
     fn holds_up(&self, writes: &[Mutation], rows: &Evaluation<'_>, now_ms: u64) -> Result<bool> {
         for write in writes {
             if let Some((version, until)) = self.0.get(&write.key[..])
@@ -85,8 +85,8 @@ impl Contended {
     }
 }
 
-/// Hides all locks while a coprocessor request commits. The written keys are known to be unlocked, and a lock on the
-/// key of the status record is irrelevant.
+/// A view of the rows that hides all locks, used to commit a coprocessor request. The request has already checked that
+/// its written keys are unlocked, and a lock on the key of its transaction status record does not matter.
 struct Admitted<'a, R>(&'a mut R);
 
 impl<R: Rows<Error = nokv_db::Error>> Rows for Admitted<'_, R> {
@@ -132,11 +132,13 @@ impl Group {
             return declined();
         };
         let is_full = self.is_full(ctx);
-        // Subtract 1 to leave the timestamp after the newest start timestamp free for that command's commit.
+        // Mark timestamps as read only up to one below the newest issued timestamp. The write that started at the
+        // newest one can then still commit at its start timestamp + 1.
         let known = self.max_issued_ts.saturating_sub(1).max(run.start);
         count_as_read(&mut self.max_read_ts, known);
         let at = self.max_read_ts.max(known);
-        // The evaluator takes ownership of its rows, so the overlay is moved out for the duration of the call.
+        // The coprocessor takes ownership of its view of the rows, so move the overlay (the proposed but unapplied
+        // writes) out of `self` during the call.
         let overlay = Arc::new(std::mem::take(&mut self.overlay));
         let rows = CoprocessorRows::new(
             ctx.data.applied(),
@@ -161,7 +163,8 @@ impl Group {
         self.commit_coprocessor(run, effects, reply, ctx)
     }
 
-    /// The stored answer, if this request is a retry of one that already committed or was rolled back.
+    /// Returns the stored response if this coprocessor request is a retry of one that already committed or was rolled
+    /// back.
     fn earlier_answer(&mut self, run: &Run, ctx: &StoreContext<'_>) -> Result<Option<Answer>> {
         if !run.writes {
             return Ok(None);
@@ -225,8 +228,8 @@ impl Group {
         }
     }
 
-    /// Wraps a reply that exposes versions up to `newest`. If the oracle may not have reached `newest`, the client is
-    /// told to wait.
+    /// Builds the response for a coprocessor reply that exposes versions up to `newest`. If the TSO may not have
+    /// reached `newest` yet, the response tells the client to wait until it has.
     fn coprocessor_answer(&self, reply: Bytes, newest: u64) -> Answer {
         Answer::Ran(Ran { reply, pass: if newest > self.max_issued_ts { newest } else { 0 } })
     }

@@ -67,15 +67,17 @@ struct RegionStatus {
     leader: u64,
     region: Region,
     report: RegionReport,
-    /// Automatic scheduling skips the region until this time.
+    /// Automatic scheduling skips the region until this time, in monotonic milliseconds.
     cooldown_until: u64,
-    /// The target store of a leader transfer that was requested at the start of the cooldown.
+    /// The target store of the leader transfer that the scheduler last requested for this region. Cleared when the
+    /// region's scheduling cooldown ends.
     transferee: Option<u64>,
-    /// Administrators' commands for the region wait until this time.
+    /// The scheduler delays administrators' commands for this region until this time, in monotonic milliseconds.
     admin_cooldown_until: u64,
-    /// An administrator's merge request is valid until this time.
+    /// An administrator's request to merge this region is valid until this time, in monotonic milliseconds.
     merge_until: u64,
-    /// When the region got its current epoch, and since when its load has been low, both in milliseconds.
+    /// The time at which the region got its current epoch. The next field is the time since which its load has been
+    /// low. Both are monotonic milliseconds.
     version_ms: u64,
     low_load_ms: u64,
 }
@@ -109,18 +111,20 @@ fn new_operator(region: &Region, what: What) -> Order {
 pub struct Scheduler {
     stores: BTreeMap<u64, StoreStatus>,
     regions: BTreeMap<u64, RegionStatus>,
-    /// Time of the first store heartbeat that this scheduler received.
+    /// The time, in monotonic milliseconds, of the first store heartbeat that this scheduler received.
     since_ms: Option<u64>,
-    /// Ids whose allocation is applied, and the range whose allocation is still pending.
+    /// The unused ids for new peers and regions. The next field is an id range whose allocation is proposed but not yet
+    /// applied.
     ids: std::ops::Range<u64>,
     pending_ids: Option<IdRange>,
     operators: Vec<(u64, Order)>,
     /// The highest cluster version that all stores support, ignoring those that an administrator has removed, or
     /// drained before they stopped.
     cluster_version: u32,
-    /// The earliest time of the next safe point update.
+    /// The earliest time of the next GC safe point update, in monotonic milliseconds.
     next_safe_point_ms: u64,
-    /// After a change in the cluster, brief heartbeats also trigger scheduling until this time.
+    /// Until this time (monotonic milliseconds), every store heartbeat triggers scheduling, not only those with full
+    /// region reports. It is set after a change in the cluster.
     changed_until: u64,
     /// The replication factor. 0 means that each region keeps its current replica count.
     replicas: u64,
@@ -162,8 +166,8 @@ impl Scheduler {
             }
         }
         self.route_old_locks(heartbeat);
-        // A heartbeat's list of leaderless replicas (`lost`) also includes those frozen for a merge, so advance the
-        // merges.
+        // Replicas that are frozen for a region merge appear in the heartbeat's list of leaderless replicas (`lost`).
+        // If that list is not empty, a merge may be waiting for its next step.
         if !heartbeat.lost.is_empty() {
             self.end_merges(now_ms);
         }
@@ -185,8 +189,8 @@ impl Scheduler {
 
         let is_new = known.is_none_or(|(version, _)| version < region.version);
         if known > Some((region.version, region.members_version)) || is_new && self.was_merged(region) {
-            // An idle leader may have missed its own removal. An empty operator wakes it, and it then finds that it has
-            // no followers.
+            // The report is stale: its sender may be a hibernating leader that missed its own removal from the region.
+            // An empty operator wakes that leader, which then finds that it has no followers.
             return self.operators.push((leader, Order { region: region.id, ..Order::default() }));
         }
         if is_new {
@@ -241,7 +245,7 @@ impl Scheduler {
     fn was_removed(&self, lost: &LostPeer) -> Option<Order> {
         let region = lost.region.as_ref()?;
         let is_out = match self.regions.get(&region.id).map(|status| &status.region) {
-            // The epochs are equal if the replica has applied its own removal.
+            // Accept an equal region epoch too: a replica that has applied its own removal reports the current epoch.
             Some(known) => {
                 (known.version, known.members_version) >= (region.version, region.members_version)
                     && known.peers.iter().all(|peer| peer.id != lost.peer)
@@ -261,7 +265,8 @@ impl Scheduler {
         self.pending_ids.is_some()
     }
 
-    /// Makes the pending ids usable if the applied allocator state, `below`, covers them.
+    /// Makes the proposed range of peer and region ids usable once its allocation is applied. `below` is the applied
+    /// allocator state: all lower ids are allocated.
     pub fn confirm_ids(&mut self, below: u64) {
         if let Some(ids) = self.pending_ids.take_if(|ids| ids.first + u64::from(ids.count) <= below) {
             self.ids = ids.first..ids.first + u64::from(ids.count);
@@ -410,8 +415,8 @@ impl Scheduler {
         {
             return;
         }
-        // Count a store's silence from before this term. Otherwise frequent leader changes would keep a dead store from
-        // being declared gone.
+        // Start from the time at which each store was last heard, even if that was before this leader's term. Otherwise
+        // frequent leader changes would keep a dead store from being declared gone.
         for (store, last) in ctx.heard {
             self.stores
                 .entry(*store)

@@ -83,7 +83,7 @@ impl Traffic {
         }
     }
 
-    /// Returns the current values.
+    /// Returns the current values of the Raft transport counters.
     pub fn snapshot(&self) -> TransportSnapshot {
         let counts = self.counts();
         let blocked = counts.peers.iter().filter(|(_, peer)| peer.failures >= FAILURES);

@@ -56,7 +56,8 @@ impl ReplayedLog {
             }
             let keep = self.entries.partition_point(|entry| entry.index < first.index);
             self.entries.truncate(keep);
-            // A gap means that the log was truncated here, so the entries before it are no longer needed.
+            // A gap in the entry indexes means that the Raft log was compacted up to this record, so the entries before
+            // the gap are no longer needed.
             if self.entries.last().is_some_and(|last| last.index + 1 != first.index) {
                 self.entries.clear();
             }
@@ -208,7 +209,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             let of_peer = logged.remove(&peer_of(&state)).unwrap_or_default();
             store.restart_group(state, &applied, of_peer)?;
         }
-        // These replicas were removed, but a crash came before their final log record was written.
+        // Discard the Raft logs of removed replicas. Such a log remains if the store crashed before it logged the
+        // removal.
         for peer in store.removed.values() {
             if logged.remove(peer).is_some() {
                 store.log.forget(*peer);
@@ -223,7 +225,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let (peer, applied) = (peer_of(&state), LogPosition { term: row.term, index: row.index });
         let stored = row.vote.unwrap_or_default();
         let vote = newer(stored, logged.vote);
-        // The row was read from an SSTable, since memtables do not survive a restart, so it counts as flushed.
+        // The replica's applied state was read from an SSTable, since memtables do not survive a restart, so report it
+        // to the Raft log as already flushed.
         self.log.applied(peer, Seq(0), applied.index, vote == stored);
         let commit = logged.commit.max(applied.index);
         let (before, entries) = logged.log_of(applied);
@@ -277,7 +280,8 @@ mod tests {
         let old: &[(u64, u64)] = &[(1, 4), (1, 5), (2, 6), (2, 7)];
         assert_eq!(replayed(&[old, &old[..2]]), old);
         assert_eq!(replayed(&[old, &old[..2], &old[2..]]), old);
-        // Replay also restores the log if the first entries' original WAL segment has been deleted.
+        // The first entries exist only in a rewritten record, because their original WAL segment was deleted. Replay
+        // still restores the whole log.
         assert_eq!(replayed(&[&old[2..], &old[..3]]), old);
     }
 }

@@ -24,14 +24,15 @@ use nokv_proto::v1::{Mark, RaftBatch, StoredMarks};
 
 use crate::planted::{self, Bug};
 
-/// The peer id under which the stores' counts of log syncs are written to the shared Raft log. No replica has this id.
+/// The reserved peer id of the Raft log records that hold each store's count of log syncs (used to detect a stale
+/// disk). No replica has this id.
 pub(super) const PEER: u64 = 0;
 
 pub(super) struct SyncCounters {
     /// This store's count of log syncs. `syncs` is 0 until the first sync after startup, because the count that
     /// recovery read may not be durable.
     own: Mark,
-    /// This store's count of log syncs as last written to the log, where it may not be durable yet.
+    /// The number of log syncs that this store last recorded in its Raft log. That record may not be durable yet.
     written: u64,
     others: BTreeMap<u64, Mark>,
     is_confirmed: bool,
@@ -65,8 +66,8 @@ impl SyncCounters {
         batch.to_mark.map_or(0, |known| lost(&self.own, &known))
     }
 
-    /// Records the count of log syncs of another store, which has accepted this store's own count. Returns false if the
-    /// other store's disk has lost synced writes.
+    /// Records the count of log syncs that another store reports. Call it only if that store did not find this store's
+    /// disk stale. Returns false if the count shows that the other store's disk has lost synced writes.
     pub fn on_peer_mark(&mut self, store: u64, mark: Option<Mark>) -> bool {
         // Older releases send no count of log syncs.
         let Some(mark) = mark else { return true };
@@ -92,7 +93,8 @@ impl SyncCounters {
         }
     }
 
-    /// Marks this store's last written count of log syncs as durable, so that it may be sent to other stores.
+    /// Call it after a log sync. The sync count that this store last wrote to its log is now durable, and may be sent
+    /// to other stores.
     pub const fn synced(&mut self) {
         self.own.syncs = self.written;
     }

@@ -47,15 +47,15 @@ pub(crate) struct Read {
 pub(crate) struct Write {
     pub owner: u64,
     pub sent: u64,
-    /// The simulated time in milliseconds by which the client had obtained the timestamp from which the key's expiry is
-    /// computed.
+    /// The simulated time, in milliseconds, by which the client had obtained this write's timestamp. The key's TTL
+    /// counts from that timestamp.
     pub stamped: u64,
     /// The pair (simulated time of the acknowledgement in milliseconds, commit timestamp). `None` if the write's
     /// outcome is unknown.
     pub committed: Option<(u64, u64)>,
 }
 
-/// The history of one lease key.
+/// The recorded reads and writes of one key that serves as a lease (a lock with a TTL).
 #[derive(Debug, Default)]
 pub(crate) struct Lease {
     pub ttl_ms: u64,

@@ -51,7 +51,8 @@ pub enum End {
 pub struct Txn {
     /// The transaction's operations, in order.
     pub steps: Vec<Step>,
-    /// The transaction's start time: any reading of the history's clock from before the transaction took its snapshot.
+    /// The transaction's start time on the history's logical clock. Any time before the transaction took its snapshot
+    /// is valid.
     pub begun: u64,
     /// The outcome reported to the client.
     pub end: End,
@@ -112,7 +113,7 @@ struct List<'a> {
     writers: BTreeMap<u64, usize>,
     /// The values that each transaction appended.
     appends: BTreeMap<usize, Vec<u64>>,
-    /// Each read, without the reader's own appends.
+    /// Each read of the list, as (reading transaction, elements), without the elements that the reader itself appended.
     reads: Vec<(usize, &'a [u64])>,
     longest: (usize, &'a [u64]),
     /// The position of each value in the longest read.
@@ -171,7 +172,7 @@ impl<'a> List<'a> {
         Ok(())
     }
 
-    /// The writer of a value that `reader` found in its snapshot.
+    /// Returns the transaction that appended `value`, which transaction `reader` found in its snapshot.
     fn writer_of(&self, value: u64, reader: usize) -> Result<usize, Anomaly> {
         match self.writers.get(&value) {
             None => self.refuse("invented element", &format!("nobody appended {value}"), &[reader])?,
@@ -235,8 +236,8 @@ impl<'a> List<'a> {
         for pair in self.order.windows(2).filter(|pair| pair[0] != pair[1]) {
             graph.add(Graph::commit(pair[0]), Edge::WriteWrite, Graph::snapshot(pair[1]));
         }
-        // An auxiliary graph node: after all snapshots that read this key, and before the commit of every unread
-        // append.
+        // Add a helper node to the dependency graph. It orders every snapshot that read this key before the commit of
+        // every append that no read returned.
         let beyond = graph.moment();
         for (_, &writer) in self.unread().filter(|(_, writer)| committed[**writer]) {
             graph.add(beyond, Edge::Then, Graph::commit(writer));

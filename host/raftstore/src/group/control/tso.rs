@@ -39,12 +39,13 @@ const RENEW_MS: u64 = 150;
 /// An idle TSO still persists a timestamp window at this interval, in milliseconds. The downtime of the whole cluster
 /// is measured from the last window.
 const IDLE_MS: u64 = 1000;
-/// How many milliseconds the stored upper bound of timestamps is ahead of cluster time. Earlier releases reserved this
-/// much at a time. A new bound reaches all stores well within this time.
+/// The TSO persists an upper bound on timestamps this many milliseconds ahead of cluster time; stores refuse higher
+/// timestamps. A new bound reaches all stores well within this time. Earlier releases used the same value as their
+/// timestamp window.
 const BOUND_MS: u64 = 3002;
-/// The clock offset (wall time minus cluster time) is corrected after it has been off by `OFFSET_ERROR_MS` for
-/// `OFFSET_DELAY_MS`. Remote clock readings have varying delays, and an absolute expiry time should read back as it was
-/// set.
+/// The clock offset (wall time minus cluster time) is corrected only after it has been off by `OFFSET_ERROR_MS` for
+/// `OFFSET_DELAY_MS`. This ignores the jitter in remote clock readings: every correction shifts the absolute expiry
+/// times that clients read back.
 const OFFSET_ERROR_MS: u64 = 250;
 const OFFSET_DELAY_MS: u64 = 1500;
 /// The lowest cluster version at which the clock offset may be non-zero.
@@ -71,7 +72,8 @@ pub(crate) fn last_window(data: &dyn Data) -> Result<TimeWindow> {
 struct Waiter {
     count: u32,
     above: u64,
-    /// Cluster time when the request arrived. The next window covers that time, however long it takes to commit.
+    /// The cluster time, as a timestamp, at which the request arrived. The next timestamp window can serve the request
+    /// from this timestamp, however long that window takes to commit.
     arrived: u64,
 }
 
@@ -132,13 +134,14 @@ impl Oracle {
         self.time_ms(now).saturating_add_signed(self.window.clock_offset_ms)
     }
 
-    /// The timestamp at which the last window was reserved, at most [`IDLE_MS`] ago. No later leader's cluster time can
-    /// fall below it.
+    /// The cluster time, as a timestamp, at which the last timestamp window was reserved, at most [`IDLE_MS`] ago. It
+    /// is persisted, so cluster time under a later leader cannot fall below it.
     pub const fn durable_time(&self) -> u64 {
         self.window.time_ms << COUNTER_BITS
     }
 
-    /// See [`super::Control::request_timestamps`].
+    /// Issues `count` timestamps higher than `above`, or returns `None` if the request has to wait. See
+    /// [`super::Control::request_timestamps`].
     pub fn request_timestamps(
         &mut self,
         now: Now,
@@ -166,7 +169,7 @@ impl Oracle {
         Ok(Some(TimeRange { first, count, clock_offset_ms: self.window.clock_offset_ms }))
     }
 
-    /// The waiting timestamp requests, as `(ticket, count, above)`.
+    /// Returns the waiting timestamp requests, as (request ticket, number of timestamps, value that they must exceed).
     pub fn waiters(&self) -> Vec<(Ticket, u32, u64)> {
         self.waiting.iter().map(|(ticket, waiter)| (*ticket, waiter.count, waiter.above)).collect()
     }
@@ -180,8 +183,8 @@ impl Oracle {
         self.is_exhausted && self.proposed.is_none()
     }
 
-    /// Appends the next timestamp window to `ops` if one is due. `now.unix_ms` is the wall time of the majority of
-    /// stores.
+    /// Appends the writes that reserve the next timestamp window to `ops`, if a renewal is due. The caller must pass
+    /// the wall time of the majority of stores in `now.unix_ms`.
     pub fn renew_window(&mut self, now: Now, ops: &mut Vec<u8>) {
         let (time_ms, old) = (self.time_ms(now), self.window);
         let clock_offset_ms = self.offset(time_ms, now.unix_ms);

@@ -33,7 +33,8 @@ impl From<nokv_db::Error> for NeedsTransaction {
     }
 }
 
-/// A cause of [`NeedsTransaction`] that would also block a write transaction.
+/// A reason for a failed coprocessor access ([`NeedsTransaction`]) that falling back to a write transaction would not
+/// avoid.
 #[derive(Debug)]
 pub enum Obstacle {
     /// A row is locked by another transaction.
@@ -116,14 +117,14 @@ impl CoprocessorRows {
         Effects { writes, newest: self.newest, deadline_ms, touched: self.touched }
     }
 
-    /// Takes the lock or full-disk condition that failed an access since the last call.
+    /// Returns and clears the obstacle (a lock or full disks) that made a row access fail since the last call, if any.
     pub const fn take_obstacle(&mut self) -> Option<Obstacle> {
         self.obstacle.take()
     }
 
     fn touch(&mut self, key: &[u8]) {
-        // Leave expiry index entries out of the accessed key range: a region split in front of one costs the request
-        // nothing.
+        // The accessed key range feeds load-based region splitting. Leave expiry index entries out of it, because a
+        // split that separates them from the request's other keys does not slow the request.
         if attached::is_hint(key) {
             return;
         }
@@ -135,7 +136,8 @@ impl CoprocessorRows {
         }
     }
 
-    /// The cluster time at which the request evaluates expiry: that of the newest timestamp that the leader has seen.
+    /// The cluster time, in milliseconds, against which this request checks key expiry. It comes from the newest
+    /// timestamp that the leader has seen.
     pub const fn unix_ms(&self) -> u64 {
         self.unix_ms
     }
@@ -154,7 +156,8 @@ impl CoprocessorRows {
         }
     }
 
-    /// Whether at least half of the budget is left. If not, further commands should go into another request.
+    /// Whether at least half of this coprocessor request's byte budget is left. If not, the caller should put further
+    /// commands into another request.
     pub const fn has_budget(&self) -> bool {
         self.spent <= BUDGET_BYTES / 2
     }
@@ -227,7 +230,8 @@ impl CoprocessorRows {
             last = (found.len() >= limit || bytes > BUDGET_BYTES).then_some(key);
             last.is_none()
         })?;
-        // Narrow the range so that the page ends at the last applied row that was read.
+        // If the scan stopped early, end this page at the last row read from the engine, and return the rest of the
+        // range for the next page.
         let rest = last.map(|last| {
             if reverse {
                 (std::mem::replace(&mut start, last.clone()), last)
@@ -236,7 +240,8 @@ impl CoprocessorRows {
                 (behind.clone(), std::mem::replace(&mut end, behind))
             }
         });
-        // Capping the number of locks read is safe: more would exhaust the request's byte budget anyway.
+        // Reading a limited number of locks cannot miss one: a range with more locks exceeds the request's byte budget,
+        // and the scan fails anyway.
         for key in self.applied.locked((&start, &end), BUDGET_BYTES / ROW_BYTES)? {
             self.spend(key.len())?;
             self.admit(&key)?;

@@ -146,7 +146,8 @@ impl raft::Storage for Log {
         Ok(self.last())
     }
 
-    /// If no snapshot is on offer, raft-rs asks again after that member's next heartbeat response.
+    /// Returns the snapshot prepared for member `to`. If there is none yet, raft-rs asks again after that member's next
+    /// heartbeat response.
     fn snapshot(&self, _: u64, to: u64) -> raft::Result<Snapshot> {
         let offer = self.offers.get(&to).cloned();
         offer.ok_or(Error::Store(StorageError::SnapshotTemporarilyUnavailable))

@@ -18,11 +18,11 @@ pub struct Raft {
     pub(super) node: RawNode<Log>,
     /// The membership as of the applied index.
     pub(super) members: RaftMembers,
-    /// The commit index that the last `stored` call returned. Entries up to it may be applied.
+    /// The commit index as of the last persisted raft-rs `Ready`. Entries up to this index may be applied.
     pub(super) committed: u64,
     /// The persisted term and vote.
     pub(super) durable: (u64, u64),
-    /// The `Ready` that `work` returned and `stored` has not yet confirmed.
+    /// The raft-rs `Ready` that was handed out for persisting and is not yet confirmed as durable.
     pub(super) pending_ready: Option<PendingReady>,
     pub(super) reads: Reads,
     pub(super) sent: Sent,
@@ -219,8 +219,8 @@ impl Raft {
         }
     }
 
-    /// Discards applied entries until the in-memory log holds at most `bytes`. With `waits`, keeps the entries that
-    /// active followers still need.
+    /// Discards applied entries until the in-memory Raft log holds at most `bytes`. If `waits` is true, keeps the
+    /// entries that active followers still need.
     pub fn trim(&mut self, bytes: usize, waits: bool) {
         let needed = if waits { self.first_needed() } else { u64::MAX }.min(self.applied_index());
         self.node().mut_store().keep(bytes, needed);
@@ -364,7 +364,7 @@ impl Raft {
             **id == self.id() || has(progress) && (progress.recent_active || self.active.contains(id))
         });
         let mut ready: Vec<u64> = others.map(|(id, _)| *id).collect();
-        // raft-rs iterates in hash map order.
+        // Sort for determinism: raft-rs yields the members in hash map order.
         ready.sort_unstable();
         ready
     }

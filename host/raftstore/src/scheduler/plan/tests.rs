@@ -46,8 +46,8 @@ impl Case {
         self.plan_for(stores, 3)
     }
 
-    /// Plans the region's next action. The first store in service is the one that should hold the voter of single-voter
-    /// regions.
+    /// Plans the region's next scheduling action. If the region is to have only one voter, the first healthy store is
+    /// the preferred store for it.
     fn plan_for(&self, stores: &Stores, replicas: usize) -> Option<Action> {
         let primary = stores.iter().find(|(_, store)| store.state == StoreState::Good).map(|(id, _)| *id);
         let Self { region, members, ready, split_key } = self;
@@ -101,7 +101,7 @@ fn there_are_as_many_replicas_as_wanted() {
     assert_eq!(Case::new(&[1], &[3]).plan(&stores(&[1, 2, 1])), Some(Action::Add(2)));
     let both = Action::Members(vec![22, 23], Vec::new());
     assert_eq!(Case::new(&[1], &[2, 3]).plan(&stores(&[1, 2, 1])), Some(both));
-    // In a cluster of two stores, one can be drained: its replica moves to the other.
+    // Draining one of two stores moves its replica to the other store.
     let mut two = stores(&[1, 1]);
     two.entry(1).and_modify(|store| store.state = StoreState::Leaving);
     assert_eq!(Case::new(&[1], &[]).plan(&two), Some(Action::Add(2)));

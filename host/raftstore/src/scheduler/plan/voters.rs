@@ -62,8 +62,8 @@ impl<'a> Roles<'a> {
             || !self.voters.iter().all(|peer| self.is_good(peer))
     }
 
-    /// The next action towards more voters, or towards replacing a voter with a learner. `to` is a store that can
-    /// accept a new replica.
+    /// Returns the next scheduling action that adds voters to the region, or replaces a voter with a promoted learner.
+    /// `to` is a store that can accept a new replica.
     pub fn promote(&self, to: Option<u64>) -> Option<Action> {
         let ready: Vec<&Peer> = self.learners.iter().filter(|peer| self.is_ready(peer)).collect();
         if let Some(step) = self.step() {
@@ -88,7 +88,8 @@ impl<'a> Roles<'a> {
         if worst.id != self.leader.id {
             return Some(Action::Members(vec![new.id], vec![worst.id]));
         }
-        // The leader cannot be removed. If no voter can take over, promote the new peer first.
+        // The voter to replace is the leader, which cannot be removed. Transfer leadership, or if no voter can take
+        // over, promote the new peer first.
         Some(self.transfer_leader().unwrap_or_else(|| Action::Members(vec![new.id], Vec::new())))
     }
 
@@ -96,7 +97,8 @@ impl<'a> Roles<'a> {
         transferee(self.voters, self.view.ready, &self.leader, self.stores).map(Action::Leader)
     }
 
-    /// The next action towards fewer voters. `to` is a store that can accept a new replica.
+    /// Returns the next scheduling action that reduces the region's number of voters. `to` is a store that can accept a
+    /// new replica.
     pub fn demote(&self, to: Option<u64>) -> Option<Action> {
         let count = self.voters.len();
         let has_replacement = to.is_some() && (self.step().is_some() || self.lacks_replica() && count > 2);
@@ -121,7 +123,8 @@ impl<'a> Roles<'a> {
                 peer.store,
             )
         };
-        // With two voters the leader is a candidate too, because it matters which store keeps the only vote.
+        // When going from two voters to one, the leader may be chosen for removal too, because the remaining voter must
+        // be on the preferred store.
         let extra =
             self.voters.iter().filter(|peer| peer.id != self.leader.id || count == 2).max_by_key(badness)?;
         if extra.id == self.leader.id {
@@ -129,15 +132,15 @@ impl<'a> Roles<'a> {
         }
         let left = self.voters.iter().filter(|peer| peer.id != extra.id && self.is_ready(peer)).count();
         if left * 2 < count {
-            // The remaining caught-up voters would not be a majority.
+            // Keep the voter: without it, the caught-up voters would not be a majority.
             return None;
         }
         let stays = self.is_good(extra) && count + self.learners.len() <= self.copies;
         Some(if stays { Action::Demote(*extra) } else { Action::Members(Vec::new(), vec![extra.id]) })
     }
 
-    /// Whether the region should keep two voters until a full disk has space for the third. Each write then still
-    /// reaches two disks.
+    /// Whether the region should keep two voters while a full disk has no space for the third, instead of dropping to
+    /// one voter. With two voters, each write still reaches two disks.
     fn waits_for_space(&self) -> bool {
         let is_control = self.view.region.id == control::REGION;
         let present = || {
