@@ -58,8 +58,9 @@ impl State {
         now() + (self.took / 2).min(DELAY_MAX)
     }
 
-    /// Makes the oldest waiter the timekeeper, which runs the WAL sync if the delay expires. The message is sent under
-    /// the lock; sent later, it could overwrite that waiter's `Synced` message.
+    /// Tells the writer that has waited longest for a group sync to run that WAL sync itself when the batching delay
+    /// ends. A waiter has one message slot, so this happens under the lock: later, it could overwrite a `Synced`
+    /// message.
     fn appoint_timekeeper(&self) {
         if let Some(timekeeper) = self.waiting.first() {
             timekeeper.send(Wakeup::BecomeTimekeeper);

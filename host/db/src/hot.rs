@@ -188,7 +188,7 @@ impl HotRings {
         interval
     }
 
-    /// The maintenance step: applies due rotation and decay, and prefetches the hottest keys' blocks into the cache.
+    /// Periodic maintenance: rotates and decays the hot-key counters, and prefetches the hottest keys' blocks.
     pub(crate) fn step<V: Vfs, I: MemIndex>(&self, engine: &Engine<V, I>) {
         let (now, unix_s) = (self.clock.monotonic_ns(), self.clock.unix_ms() / 1000);
         for ring in [&self.read, &self.write, &self.value_log].into_iter().flatten() {

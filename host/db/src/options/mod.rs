@@ -262,7 +262,7 @@ options! {
     ingest_compact_batch_size: usize = 4, "IngestCompactBatchSize";
     /// Compaction score at which an ingest set that cannot be drained is compacted in place; 0 = default.
     ingest_backlog_merge_score: f64 = 2.0, "IngestBacklogMergeScore";
-    /// Concurrent compactions per ingest set; 0 = 1.
+    /// Concurrent compactions of a level's unmerged SSTables (its ingest set); 0 = 1.
     ingest_shard_parallelism: usize = 2, "IngestShardParallelism";
     /// Weight of a level's referenced value-log bytes in its compaction score.
     compaction_value_weight: f64 = 0.5, "CompactionValueWeight";

@@ -133,7 +133,7 @@ pub struct CompactionStatsSnapshot {
     pub merge_ms: f64,
     /// Ingest-set SSTables consumed by the `ingest_runs` compactions.
     pub ingest_tables: i64,
-    /// SSTables consumed by the compactions within ingest sets.
+    /// SSTables consumed by compactions within ingest sets (the levels' buffers of overlapping, unmerged SSTables).
     #[serde(rename = "ingest_merge_tables")]
     pub merge_tables: i64,
     /// The configured `Options::compaction_value_weight`.

@@ -43,7 +43,11 @@ impl Probe {
     /// When a case fails.
     pub fn run(self) -> u64 {
         match self {
-            Self::Crash(workload) => run_named(workload, Scale::Slice),
+            Self::Crash(workload) => {
+                // A sample is part of the slice, and finds most bugs in a fraction of the time.
+                run_named(workload, Scale::Sample(17));
+                run_named(workload, Scale::Slice)
+            }
             Self::Model(seed, ops) => {
                 run::<_, BuiltinIndex>(Setup {
                     name: "planted",
