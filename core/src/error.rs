@@ -178,6 +178,10 @@ pub enum Error {
     /// No value-log segment has enough dead bytes.
     #[error("no value-log segment has enough dead bytes")]
     NothingToCollect,
+    /// The operation would wait, or exceed its work limit, and was asked not to. Nothing failed and nothing was changed:
+    /// repeat it in its blocking form.
+    #[error("the operation would wait, or exceed its work limit, and was asked not to")]
+    WouldBlock,
 }
 
 impl Error {
