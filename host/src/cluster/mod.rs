@@ -11,7 +11,6 @@ mod node;
 pub(crate) mod overwrite;
 #[cfg(feature = "redis")]
 pub mod redis;
-mod redis_rows;
 mod resolver;
 pub(crate) mod tinykv;
 pub mod tokens;

@@ -24,10 +24,11 @@ pub(crate) const PACKAGES: &[(&str, &str, u8)] = &[
     ("host/client", "nokv-client", 5),
     ("host/redis", "nokv-redis", 5),
     ("host/sim", "nokv-sim", 6),
-    ("host", "nokv", 7),
-    ("tests/harness", "nokv-harness", 8),
-    ("tests", "nokv-tests", 9),
-    ("tests/pages", "nokv-pages", 9),
+    ("host/redis/cluster", "nokv-redis-cluster", 7),
+    ("host", "nokv", 8),
+    ("tests/harness", "nokv-harness", 9),
+    ("tests", "nokv-tests", 10),
+    ("tests/pages", "nokv-pages", 10),
 ];
 
 /// Packages of the workspace that stand in for those of others below the Raft crate: see `[patch.crates-io]`.

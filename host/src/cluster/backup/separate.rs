@@ -7,7 +7,7 @@ use nokv_core::formats::redis::{self, SYSTEM_BUILDING};
 use nokv_proto::attached;
 
 use crate::Result;
-use crate::cluster::redis_rows::{
+use nokv_redis_cluster::rows::{
     COLOCATED, CollectionRef, Expiry, elements_of, homed_kind, name_of, number_of_row,
 };
 

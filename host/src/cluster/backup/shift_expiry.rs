@@ -27,7 +27,7 @@ pub(super) fn shift_expiry(key: Bytes, value: Value, shift: ClockOffset) -> (Byt
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::redis_rows::Expiry;
+    use nokv_redis_cluster::rows::Expiry;
 
     #[test]
     fn all_rows_of_an_expiry_move_together() {

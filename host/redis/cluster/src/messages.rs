@@ -20,7 +20,7 @@ fn space(number: u32) -> Option<u8> {
     u8::try_from(number).ok().filter(|number| usize::from(*number) < SPACES)
 }
 
-pub(super) fn write_batch(batch: Batch) -> RedisBatch {
+pub(crate) fn write_batch(batch: Batch) -> RedisBatch {
     RedisBatch {
         commands: batch.commands.into_iter().map(|args| RedisCommand { args: each(args) }).collect(),
         db: batch.db.into(),
@@ -32,7 +32,7 @@ pub(super) fn write_batch(batch: Batch) -> RedisBatch {
     }
 }
 
-pub(super) fn read_batch(batch: RedisBatch) -> Option<Batch> {
+pub(crate) fn read_batch(batch: RedisBatch) -> Option<Batch> {
     Some(Batch {
         commands: batch.commands.into_iter().map(|command| each(command.args)).collect(),
         db: space(batch.db)?,
@@ -44,7 +44,7 @@ pub(super) fn read_batch(batch: RedisBatch) -> Option<Batch> {
     })
 }
 
-pub(super) fn write_report(report: Report) -> RedisReport {
+pub(crate) fn write_report(report: Report) -> RedisReport {
     let Report { replies, is_declined, events, first_expiry, hits, misses, expired } = report;
     let events = events.into_iter().map(|(name, key)| RedisEvent { name, key: key.into() }).collect();
     RedisReport {
@@ -59,13 +59,13 @@ pub(super) fn write_report(report: Report) -> RedisReport {
     }
 }
 
-pub(super) fn read_report(report: RedisReport) -> Report {
+pub(crate) fn read_report(report: RedisReport) -> Report {
     let RedisReport { replies, declined, events, first_expiry, hits, misses, expired, .. } = report;
     let events = events.into_iter().map(|event| (event.name, event.key.into())).collect();
     Report { replies: each(replies), is_declined: declined, events, first_expiry, hits, misses, expired }
 }
 
-pub(super) fn write_member_info(card: &Card) -> Bytes {
+pub(crate) fn write_member_info(card: &Card) -> Bytes {
     let Card { run_id, host, port, tls_port, events, blocks } = card.clone();
     RedisCard {
         run_id,
@@ -81,14 +81,14 @@ pub(super) fn write_member_info(card: &Card) -> Bytes {
 }
 
 /// Decodes a gateway's member info. The flag says whether that gateway can read co-located rows.
-pub(super) fn read_member_info(bytes: Bytes) -> Option<(Card, bool)> {
+pub(crate) fn read_member_info(bytes: Bytes) -> Option<(Card, bool)> {
     let RedisCard { run_id, host, port, tls_port, events, blocks, knows_attached } =
         RedisCard::decode(bytes).ok()?;
     let (port, tls_port) = (port.try_into().ok()?, tls_port.try_into().ok()?);
     Some((Card { run_id, host, port, tls_port, events: Class(events), blocks }, knows_attached))
 }
 
-pub(super) fn write_event(news: News) -> Bytes {
+pub(crate) fn write_event(news: News) -> Bytes {
     let news = match news {
         News::Message(to, channel, message) => {
             let sharded = to == Listeners::Shards;
@@ -105,7 +105,7 @@ pub(super) fn write_event(news: News) -> Bytes {
 }
 
 /// Decodes an event. Returns `None` if it is malformed or of a kind that this release does not know.
-pub(super) fn read_event(bytes: Bytes) -> Option<News> {
+pub(crate) fn read_event(bytes: Bytes) -> Option<News> {
     Some(match RedisNews::decode(bytes).ok()?.news? {
         redis_news::News::Message(RedisMessage { channel, message, sharded }) => {
             let to = if sharded { Listeners::Shards } else { Listeners::Channels };

@@ -11,11 +11,11 @@ const PAUSE_MS: u64 = 200;
 
 /// The circuit breaker's state: the latest error while the cluster is unreachable, otherwise `None`.
 #[derive(Clone, Default)]
-pub(super) struct Outage(Arc<Mutex<Option<ClusterError>>>);
+pub(crate) struct Outage(Arc<Mutex<Option<ClusterError>>>);
 
 impl Outage {
     /// Blocks on a cluster operation. Fails at once during a known outage.
-    pub(super) fn wait<T>(
+    pub(crate) fn wait<T>(
         &self,
         client: &Client<impl BlockingNet>,
         operation: impl Future<Output = Result<T, ClusterError>>,
@@ -25,13 +25,13 @@ impl Outage {
     }
 
     /// Returns the latest error if the cluster is known to be unreachable.
-    pub(super) fn check(&self) -> Result<(), ClusterError> {
+    pub(crate) fn check(&self) -> Result<(), ClusterError> {
         self.0.lock().clone().map_or(Ok(()), Err)
     }
 
     /// Inspects an operation's error. If the cluster did not respond, opens the breaker and spawns a task that probes
     /// until it does.
-    pub(super) fn note(&self, error: &ClusterError, cluster: &Cluster<impl Net>) {
+    pub(crate) fn note(&self, error: &ClusterError, cluster: &Cluster<impl Net>) {
         let is_silent = match error {
             // Store the underlying cause: commands rejected by the breaker are never sent, so their outcome is not
             // unknown.

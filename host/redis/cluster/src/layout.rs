@@ -5,7 +5,7 @@
 //! 1. A transaction reads a value that refers to a collection before it accesses the collection's rows, and so learns
 //!    the home.
 //! 2. An expiry has exactly one row, written together with its key. If that row is co-located, the time-ordered expiry
-//!    table holds only an index entry: see [`super::expiry_index`].
+//!    table holds only an index entry: see [`crate::expiry_index`].
 //! 3. A collection that is not co-located has no co-located expiry either. Gateways of earlier releases can modify such
 //!    a collection, and must find its expiry row.
 
@@ -22,7 +22,7 @@ use nokv_redis::store::backend::{Stored, Table};
 use nokv_redis::store::changes::{Changes, Put};
 use parking_lot::Mutex;
 
-use crate::cluster::redis_rows::{COLOCATED, CollectionRef, Expiry, HOMED_KIND, homed_kind, number_of_row};
+use crate::rows::{COLOCATED, CollectionRef, Expiry, HOMED_KIND, homed_kind, number_of_row};
 
 /// The longest element or score key that still fits the engine's key limit when prefixed with the longest home key.
 const ROW_BYTES_MAX: usize = 65_000;
@@ -30,7 +30,7 @@ const ROW_BYTES_MAX: usize = 65_000;
 const _: () = assert!(HOME_BYTES_MAX + MARK.len() + ROW_BYTES_MAX + 4 <= KEY_BYTES_MAX);
 
 /// A callback that reads cluster keys, including expired values.
-pub(super) type Read<'a> = &'a mut dyn FnMut(&[Bytes]) -> Result<Vec<Option<Value>>>;
+pub(crate) type Read<'a> = &'a mut dyn FnMut(&[Bytes]) -> Result<Vec<Option<Value>>>;
 
 /// Returns a table's key space, and the prefix byte of its keys if it shares that space with other tables.
 fn space_of(table: Table) -> Result<(Space, Option<u8>)> {
@@ -45,7 +45,7 @@ fn space_of(table: Table) -> Result<(Space, Option<u8>)> {
 }
 
 /// Returns the cluster key of a row that is not co-located.
-pub(super) fn key_of(table: Table, key: &[u8]) -> Result<Bytes> {
+pub(crate) fn key_of(table: Table, key: &[u8]) -> Result<Bytes> {
     let (space, shared) = space_of(table)?;
     Ok(match shared {
         Some(byte) => space.key(&[&[byte], key].concat())?,
@@ -54,7 +54,7 @@ pub(super) fn key_of(table: Table, key: &[u8]) -> Result<Bytes> {
 }
 
 /// Returns whether an element or score key is short enough to be stored. The limit applies only to co-located rows.
-pub(super) fn fits(row: &[u8]) -> bool {
+pub(crate) fn fits(row: &[u8]) -> bool {
     row.len() <= ROW_BYTES_MAX || number_of_row(row).is_none()
 }
 
@@ -69,7 +69,7 @@ const fn collection_ref(table: Table, key: &[u8]) -> Option<CollectionRef<'_>> {
 
 /// A backend's state for translating Redis rows to cluster keys.
 #[derive(Default)]
-pub(super) struct Layout {
+pub(crate) struct Layout {
     /// Whether new collections and expiries are co-located with their keys.
     colocates: AtomicBool,
     /// The home key of each co-located collection that this transaction has accessed, by collection number.
@@ -77,16 +77,16 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    pub(super) fn colocates(&self) -> bool {
+    pub(crate) fn colocates(&self) -> bool {
         self.colocates.load(Ordering::Relaxed)
     }
 
-    pub(super) fn set_colocates(&self, colocates: bool) {
+    pub(crate) fn set_colocates(&self, colocates: bool) {
         self.colocates.store(colocates, Ordering::Relaxed);
     }
 
     /// Clears the cached home keys at the start of a transaction.
-    pub(super) fn begin(&self) {
+    pub(crate) fn begin(&self) {
         *self.homes.lock() = HashMap::new();
     }
 
@@ -95,7 +95,7 @@ impl Layout {
     }
 
     /// Returns the number for a new collection at `key`, with the `COLOCATED` bit set if its rows will be co-located.
-    pub(super) fn assign_number(&self, number: u64, key: &[u8]) -> u64 {
+    pub(crate) fn assign_number(&self, number: u64, key: &[u8]) -> u64 {
         if !self.colocates_with(key) {
             return number;
         }
@@ -104,7 +104,7 @@ impl Layout {
     }
 
     /// Returns whether a collection's rows could be co-located with `key` but are stored elsewhere.
-    pub(super) fn is_away(&self, number: u64, key: &[u8]) -> bool {
+    pub(crate) fn is_away(&self, number: u64, key: &[u8]) -> bool {
         self.colocates_with(key) && self.homes.lock().get(&number).is_none_or(|home| home != key)
     }
 
@@ -124,13 +124,13 @@ impl Layout {
     }
 
     /// Returns the cluster key of a row. Not for expiry rows, which have two possible locations.
-    pub(super) fn key(&self, table: Table, key: &[u8]) -> Result<Bytes> {
+    pub(crate) fn key(&self, table: Table, key: &[u8]) -> Result<Bytes> {
         self.prefix(table, key)?.map_or_else(|| key_of(table, key), |prefix| Ok(join(&prefix, key)))
     }
 
     /// Translates a range of a table to a cluster key range. Also returns the length of the prefix before the table's
     /// own keys. A range that starts in a co-located collection ends with that collection.
-    pub(super) fn span(&self, table: Table, lower: &[u8], upper: Option<&[u8]>) -> Result<(Span, usize)> {
+    pub(crate) fn span(&self, table: Table, lower: &[u8], upper: Option<&[u8]>) -> Result<(Span, usize)> {
         let span =
             Span { with_expired: true, with_attached: !matches!(table, Table::Keys(_)), ..Span::default() };
         if let Some(upper) = upper.filter(|upper| lower < *upper)
@@ -150,7 +150,7 @@ impl Layout {
 
     /// Decodes a stored value for the command code. With `learns`, caches the collection's home key, so that its rows
     /// can be accessed afterwards.
-    pub(super) fn open(&self, table: Table, key: &[u8], value: Value, learns: bool) -> Stored {
+    pub(crate) fn open(&self, table: Table, key: &[u8], value: Value, learns: bool) -> Stored {
         let plain = collection_ref(table, key).and_then(|reference| reference.homed(&value)).map(
             |(number, home, plain)| {
                 if learns {
@@ -167,7 +167,7 @@ impl Layout {
         Stored { value: nokv_db::Value::owned(plain.unwrap_or(value).into()), kind, expires_at }
     }
 
-    pub(super) fn get(&self, table: Table, key: &[u8], read: Read<'_>) -> Result<Option<Stored>> {
+    pub(crate) fn get(&self, table: Table, key: &[u8], read: Read<'_>) -> Result<Option<Stored>> {
         let mut one = |key| read(&[key]).map(|mut found| found.pop().flatten());
         let mut found = if table == Table::Expiries { one(Expiry::of(key)?.colocated)? } else { None };
         if found.is_none() {
@@ -195,7 +195,7 @@ impl Layout {
     }
 
     /// Builds the mutations for all single-row puts and deletes in `changes`, including expiry index entries.
-    pub(super) fn writes(&self, changes: &Changes, read: Read<'_>) -> Result<Vec<Mutation>> {
+    pub(crate) fn writes(&self, changes: &Changes, read: Read<'_>) -> Result<Vec<Mutation>> {
         let mut mutations = self.expiry_writes(changes, read)?;
         for (table, writes) in changes.tables().filter(|(table, _)| *table != Table::Expiries) {
             for (key, put) in writes.iter() {

@@ -23,8 +23,8 @@ use nokv_db::core::formats::redis::split_expiry_key;
 use nokv_proto::attached;
 use parking_lot::Mutex;
 
-use super::layout::Read;
-use crate::cluster::redis_rows::Expiry;
+use crate::layout::Read;
+use crate::rows::Expiry;
 
 /// The memory limit for queued index updates. Each update counts as its key plus `ENTRY_BYTES`.
 const QUEUE_BYTES_MAX: usize = 32 << 20;
@@ -82,7 +82,7 @@ impl Queue {
 }
 
 /// The gateway's asynchronous writer of expiry index entries.
-pub(super) struct ExpiryIndex<N: Net> {
+pub(crate) struct ExpiryIndex<N: Net> {
     cluster: Cluster<N>,
     queue: Arc<Mutex<Queue>>,
 }
@@ -94,12 +94,12 @@ impl<N: Net> Clone for ExpiryIndex<N> {
 }
 
 impl<N: Net> ExpiryIndex<N> {
-    pub(super) fn new(cluster: Cluster<N>) -> Self {
+    pub(crate) fn new(cluster: Cluster<N>) -> Self {
         Self { cluster, queue: Arc::default() }
     }
 
     /// Queues a write (`exists`) or delete of an index entry. The update is dropped if the queue is full.
-    pub(super) fn want(&self, key: &[u8], exists: bool) {
+    pub(crate) fn want(&self, key: &[u8], exists: bool) {
         let queue = &mut *self.queue.lock();
         if let Some(wanted) = queue.wanted.get_mut(key) {
             *wanted = exists;
@@ -114,19 +114,19 @@ impl<N: Net> ExpiryIndex<N> {
 
     /// Returns a transaction's index updates whose keys also have an older queued update. The older update may be
     /// applied later, so the caller must queue these again after the commit.
-    pub(super) fn waiting(&self, mutations: &[Mutation]) -> Vec<(Bytes, bool)> {
+    pub(crate) fn waiting(&self, mutations: &[Mutation]) -> Vec<(Bytes, bool)> {
         let wanted = &self.queue.lock().wanted;
         let entries = mutations.iter().filter(|entry| wanted.contains_key(&entry.key));
         entries.map(|entry| (entry.key.clone(), entry.kind() == MutationKind::Put)).collect()
     }
 
     /// Returns the Redis spaces that got index entries since the last call, each with its earliest expiry.
-    pub(super) fn take_written(&self) -> Vec<(u8, u64)> {
+    pub(crate) fn take_written(&self) -> Vec<(u8, u64)> {
         std::mem::take(&mut self.queue.lock().written).into_iter().collect()
     }
 
     /// Waits up to [`DRAIN_MS`] for all queued updates to be written.
-    pub(super) async fn drain(&self) {
+    pub(crate) async fn drain(&self) {
         let net = self.cluster.net();
         let end_ms = net.now_ms() + DRAIN_MS;
         while !self.queue.lock().wanted.is_empty() && net.now_ms() < end_ms {
@@ -154,7 +154,7 @@ impl<N: Net> ExpiryIndex<N> {
 
     /// Replaces the value of each index entry in a scanned page with the value of its expiry row. Entries without a row
     /// are removed from the page and queued for deletion.
-    pub(super) fn resolve(&self, pairs: &mut Vec<Pair>, read: Read<'_>) -> Result<()> {
+    pub(crate) fn resolve(&self, pairs: &mut Vec<Pair>, read: Read<'_>) -> Result<()> {
         let entries: Vec<&mut Pair> = pairs.iter_mut().filter(|pair| attached::is_hint(&pair.key)).collect();
         let rows = entries.iter().map(|entry| Ok(Expiry::of(&attached::owner(&entry.key)[1..])?.colocated));
         let rows = read(&rows.collect::<Result<Vec<_>>>()?)?;
@@ -170,7 +170,7 @@ impl<N: Net> ExpiryIndex<N> {
     }
 
     /// Starts a background scan of the regions that report overdue expiries, and writes the missing index entries.
-    pub(super) fn find_lost(&self) {
+    pub(crate) fn find_lost(&self) {
         if std::mem::replace(&mut self.queue.lock().is_searching, true) {
             return;
         }

@@ -1,87 +1,24 @@
-//! The Redis coprocessor: executes Redis commands at a region's leader, with the region's rows as the storage backend.
+//! The storage backend of the Redis coprocessor: the rows of one region, during one request.
 //!
 //! The table `System` is not accessible here. Commands that need it schedule deferred work, which only a gateway can
 //! do.
 
-use std::cell::RefCell;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use nokv_client::{Bytes, ClusterError, MutationKind, Value};
+use nokv_client::{Bytes, MutationKind, Value};
 use nokv_db::{Error, Result};
-use nokv_proto::v1::{RedisHint, RedisProgram, RedisReport, RedisReports};
-use nokv_proto::{Message, attached};
-use nokv_raftstore::group::coprocessor::{CoprocessorRows, Evaluator, NeedsTransaction, Obstacle};
-use nokv_redis::cluster::leader::Runner;
+use nokv_proto::attached;
+use nokv_proto::v1::RedisHint;
+use nokv_raftstore::group::coprocessor::{CoprocessorRows, NeedsTransaction, Obstacle};
 use nokv_redis::store::backend::{Backend, CommitError, Conditions, Cursor, Stored, Table, Unchanged};
 use nokv_redis::store::changes::Changes;
 use parking_lot::Mutex;
 
-use super::batcher::{COMMANDS_MAX, PROGRAM_BYTES_MAX};
-use super::cursor::PageCursor;
-use super::layout::Layout;
-use super::messages;
+use crate::cursor::PageCursor;
+use crate::layout::Layout;
 
 /// The number of rows in the first page of a scan. Each further page is twice as large.
 const FIRST_PAGE: usize = 4;
-
-thread_local! {
-    /// The command executor, cached between requests only because it is expensive to create.
-    static RUNNER: RefCell<Option<Runner>> = const { RefCell::new(None) };
-}
-
-/// The coprocessor that executes batches of Redis commands sent by gateways.
-#[derive(Debug)]
-pub struct Commands;
-
-impl Evaluator for Commands {
-    fn run(&self, program: &Bytes, start: u64, rows: CoprocessorRows) -> Option<(CoprocessorRows, Bytes)> {
-        if program.len() > PROGRAM_BYTES_MAX {
-            return None;
-        }
-        let program = RedisProgram::decode(program.clone()).ok()?;
-        if program.batches.iter().map(|batch| batch.commands.len().max(1)).sum::<usize>() > COMMANDS_MAX {
-            return None;
-        }
-        let mut runner = RUNNER.take().or_else(|| Runner::new().ok())?;
-        // Catch panics: a bug in one command must not crash this store, and then every store at which the request is
-        // retried.
-        let ran = catch_unwind(AssertUnwindSafe(|| run_batches(&mut runner, program, start, rows))).ok()?;
-        RUNNER.set(Some(runner));
-        ran
-    }
-}
-
-fn run_batches(
-    runner: &mut Runner,
-    program: RedisProgram,
-    start: u64,
-    rows: CoprocessorRows,
-) -> Option<(CoprocessorRows, Bytes)> {
-    let now = rows.unix_ms();
-    let state = ProgramState { rows: Some(rows), has_missed: false, hints: Vec::new() };
-    let region = Region { state: Arc::new(Mutex::new(state)), layout: Arc::default() };
-    region.layout.set_colocates(program.attaches);
-    let has_room = || region.state.lock().rows.as_ref().is_some_and(CoprocessorRows::has_budget);
-    let (mut reports, mut number) = (Vec::new(), start.checked_add(2)?);
-    for batch in program.batches {
-        let batch = messages::read_batch(batch)?;
-        let numbers = number..number.checked_add(batch.commands.len() as u64)?;
-        number = numbers.end;
-        let mut report = runner.run(&batch, Arc::new(region.clone()), (now, numbers), has_room);
-        let obstacle = region.state.lock().rows.as_mut()?.take_obstacle();
-        let mut lock = Bytes::new();
-        match obstacle.filter(|_| report.is_declined) {
-            Some(Obstacle::Locked(met)) => lock = met.encode_to_vec().into(),
-            Some(Obstacle::DisksFull(id)) => report.fail_next(ClusterError::DisksFull(id).into()),
-            None => {}
-        }
-        reports.push(RedisReport { lock, ..messages::write_report(report) });
-    }
-    let rows = region.state.lock().rows.take()?;
-    let hints = std::mem::take(&mut region.state.lock().hints);
-    Some((rows, RedisReports { reports, hints }.encode_to_vec().into()))
-}
 
 struct ProgramState {
     rows: Option<CoprocessorRows>,
@@ -94,12 +31,37 @@ struct ProgramState {
 /// A Redis storage backend over one region's rows. There are no concurrent writes during a coprocessor request, so
 /// conflict checks always pass.
 #[derive(Clone)]
-struct Region {
+pub(crate) struct Region {
     state: Arc<Mutex<ProgramState>>,
     layout: Arc<Layout>,
 }
 
 impl Region {
+    /// Creates the backend of one request. `colocates` says whether new rows are stored next to their Redis key.
+    pub(crate) fn new(rows: CoprocessorRows, colocates: bool) -> Self {
+        let state = ProgramState { rows: Some(rows), has_missed: false, hints: Vec::new() };
+        let layout = Arc::<Layout>::default();
+        layout.set_colocates(colocates);
+        Self { state: Arc::new(Mutex::new(state)), layout }
+    }
+
+    /// Returns whether the request may start another unit. If not, the remaining units must be sent again.
+    pub(crate) fn has_budget(&self) -> bool {
+        self.state.lock().rows.as_ref().is_some_and(CoprocessorRows::has_budget)
+    }
+
+    /// Returns and clears the reason why an access failed, if it is one that a transaction would meet too.
+    pub(crate) fn take_obstacle(&self) -> Option<Obstacle> {
+        self.state.lock().rows.as_mut()?.take_obstacle()
+    }
+
+    /// Ends the request. Returns its rows and the expiry index entries that the gateway must write, or `None` if it has
+    /// ended before.
+    pub(crate) fn finish(&self) -> Option<(CoprocessorRows, Vec<RedisHint>)> {
+        let mut state = self.state.lock();
+        Some((state.rows.take()?, std::mem::take(&mut state.hints)))
+    }
+
     fn with<T>(
         &self,
         work: impl FnOnce(&mut CoprocessorRows) -> std::result::Result<T, NeedsTransaction>,

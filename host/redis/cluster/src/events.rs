@@ -22,8 +22,8 @@ use nokv_redis::cluster::{Card, Heard, Later, News};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 
-use super::layout::Layout;
-use super::messages;
+use crate::layout::Layout;
+use crate::messages;
 
 /// An event that has been on a live bus for this long is assumed to have reached all receivers.
 const REPOST_MS: u64 = 3000;
@@ -102,13 +102,13 @@ struct Shared<N: Net> {
 }
 
 /// A gateway's connection to the cluster's message bus.
-pub(super) struct EventBus<N: Net> {
+pub(crate) struct EventBus<N: Net> {
     shared: Arc<Shared<N>>,
     answers: Arc<tokio::sync::Mutex<mpsc::Receiver<Heard>>>,
 }
 
 impl<N: Net> EventBus<N> {
-    pub(super) fn new(cluster: Cluster<N>, layout: Arc<Layout>) -> Self {
+    pub(crate) fn new(cluster: Cluster<N>, layout: Arc<Layout>) -> Self {
         let (id, (answers, receiver)) = (cluster.net().random(), mpsc::channel(ANSWERS_MAX));
         let (outbox, member_info, member_info_changed) = Default::default();
         let shared =
@@ -117,7 +117,7 @@ impl<N: Net> EventBus<N> {
     }
 
     /// Sets this gateway's member info. The first call starts the task that receives events.
-    pub(super) fn register(&self, card: &Card) {
+    pub(crate) fn register(&self, card: &Card) {
         let old = std::mem::replace(&mut *self.shared.member_info.lock(), messages::write_member_info(card));
         if old.is_empty() {
             self.shared.cluster.net().spawn(Box::pin(self.shared.clone().listen()));
@@ -126,7 +126,7 @@ impl<N: Net> EventBus<N> {
         }
     }
 
-    pub(super) fn publish(&self, news: News) {
+    pub(crate) fn publish(&self, news: News) {
         let body = messages::write_event(news);
         let (bytes, outbox) = (NOTICE_BYTES + body.len(), &mut *self.shared.outbox.lock());
         while body.len() <= BODY_BYTES_MAX
@@ -152,7 +152,7 @@ impl<N: Net> EventBus<N> {
         self.shared.start_posting(outbox);
     }
 
-    pub(super) fn receive(&self) -> Later<Heard> {
+    pub(crate) fn receive(&self) -> Later<Heard> {
         let answers = self.answers.clone();
         Box::pin(async move {
             match answers.lock().await.recv().await {

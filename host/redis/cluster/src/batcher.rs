@@ -17,14 +17,14 @@ use nokv_redis::cluster::{Batch, Later, Report};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use super::expiry_index::ExpiryIndex;
-use super::layout::Layout;
-use super::messages;
-use super::outage::Outage;
+use crate::expiry_index::ExpiryIndex;
+use crate::layout::Layout;
+use crate::messages;
+use crate::outage::Outage;
 
 /// The maximum number of commands in one coprocessor request. `PROGRAM_BYTES_MAX` limits its size.
-pub(super) const COMMANDS_MAX: usize = 1024;
-pub(super) const PROGRAM_BYTES_MAX: usize = 512 << 10;
+pub(crate) const COMMANDS_MAX: usize = 1024;
+pub(crate) const PROGRAM_BYTES_MAX: usize = 512 << 10;
 /// The framing overhead of one batch in a coprocessor request.
 const FRAME_BYTES: usize = 8;
 /// Concurrent requests per queue: one can fetch its timestamp while the other is being replicated.
@@ -49,7 +49,7 @@ struct Queue {
 }
 
 /// Queues command batches per region, and sends them to the leaders as coprocessor requests.
-pub(super) struct Batcher<N: Net> {
+pub(crate) struct Batcher<N: Net> {
     client: Client<N>,
     outage: Outage,
     layout: Arc<Layout>,
@@ -59,7 +59,7 @@ pub(super) struct Batcher<N: Net> {
 }
 
 impl<N: BlockingNet> Batcher<N> {
-    pub(super) fn new(
+    pub(crate) fn new(
         client: Client<N>,
         outage: Outage,
         layout: Arc<Layout>,
@@ -76,12 +76,12 @@ impl<N: BlockingNet> Batcher<N> {
     }
 
     /// Returns false while forwarding is disabled because a store recently declined a request.
-    pub(super) fn is_enabled(&self) -> bool {
+    pub(crate) fn is_enabled(&self) -> bool {
         self.paused_until_ms.load(Ordering::Relaxed) <= self.client.cluster().net().now_ms()
     }
 
     /// Queues a batch and returns a future for its result. `key` is the cluster key by which the request is routed.
-    pub(super) fn send(
+    pub(crate) fn send(
         self: &Arc<Self>,
         queue_id: QueueId,
         key: Bytes,

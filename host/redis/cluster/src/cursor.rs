@@ -7,13 +7,13 @@ use nokv_db::{Error, Result};
 use nokv_proto::attached;
 use nokv_redis::store::backend::{Cursor, Stored, Table};
 
-use super::layout::Layout;
+use crate::layout::Layout;
 
 /// One page of a scan: cluster keys with their values, without tombstones.
 type Page = Vec<(Bytes, Value)>;
 
 /// A cursor over one Redis table that fetches pages on demand.
-pub(super) struct PageCursor<F> {
+pub(crate) struct PageCursor<F> {
     next_page: F,
     layout: Arc<Layout>,
     table: Table,
@@ -25,7 +25,7 @@ pub(super) struct PageCursor<F> {
 
 impl<F: FnMut() -> Result<Option<Page>> + Send + 'static> PageCursor<F> {
     /// Creates a cursor that calls `next_page` until it returns `None`.
-    pub(super) fn over(layout: Arc<Layout>, table: Table, skip: usize, next_page: F) -> Box<dyn Cursor> {
+    pub(crate) fn over(layout: Arc<Layout>, table: Table, skip: usize, next_page: F) -> Box<dyn Cursor> {
         Box::new(Self { next_page, layout, table, skip, page: Vec::new().into_iter(), current: None })
     }
 }
