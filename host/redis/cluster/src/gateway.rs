@@ -36,7 +36,7 @@ use crate::batcher::Batcher;
 use crate::cursor::PageCursor;
 use crate::events::EventBus;
 use crate::expiry_index::ExpiryIndex;
-use crate::layout::{Layout, key_of};
+use crate::layout::{self, Layout, key_of};
 use crate::outage::Outage;
 
 /// The batch size that commands plan for when they build a collection in pieces. A transaction may be twice as large.
