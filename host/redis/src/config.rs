@@ -6,6 +6,9 @@ use std::path::PathBuf;
 use super::eviction::Eviction;
 use super::store::effects::Class;
 
+#[doc(inline)]
+pub use nokv_redis_data::encodings::{Encodings, Small};
+
 /// When what was acknowledged is synced: `appendfsync`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum SyncPolicy {
@@ -72,37 +75,6 @@ pub enum Supervised {
     Systemd,
     /// systemd, if it is there.
     Auto,
-}
-
-/// Up to where a collection is small: `*-max-listpack-entries`, `*-max-listpack-value`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Small {
-    /// Elements.
-    pub count: u64,
-    /// Bytes of each of them.
-    pub bytes: u64,
-}
-
-/// What `OBJECT ENCODING` goes by. All collections are stored alike.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Encodings {
-    /// Small hashes.
-    pub hash: Small,
-    /// Small sets.
-    pub set: Small,
-    /// Small sorted sets.
-    pub zset: Small,
-    /// Members of a set of whole numbers.
-    pub intset: u64,
-    /// Elements of a small list; negative: its bytes, by a step from 4 KiB (-1) to 64 KiB (-5).
-    pub list: i64,
-}
-
-impl Default for Encodings {
-    fn default() -> Self {
-        let small = |count| Small { count, bytes: 64 };
-        Self { hash: small(512), set: small(128), zset: small(128), intset: 512, list: -2 }
-    }
 }
 
 /// How much may wait for a client that does not read: `client-output-buffer-limit`. 0 is no limit.

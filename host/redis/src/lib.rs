@@ -2,9 +2,8 @@
 //!
 //! ```text
 //! server     sockets, clients, limits: bytes in, bytes out
-//!   commands   what each command means: arguments in, a reply out
-//!     types      lists, sets, sorted sets, hashes
-//!       store      keys with types and expiry, transactions, the database
+//!   commands   the command table, and the commands that need the server's state
+//!     nokv-redis-data   the data commands, their types, and the store: re-exported here
 //! cluster    what is different on a cluster: commands at leaders, other servers
 //! resp       the protocol's bytes
 //! ```
@@ -19,7 +18,6 @@
 
 #[doc(hidden)]
 pub mod acl;
-mod budget;
 #[doc(hidden)]
 pub mod cluster;
 #[doc(hidden)]
@@ -28,13 +26,6 @@ pub mod commands;
 pub mod conf_file;
 pub mod config;
 mod deprecated;
-pub mod eviction;
-#[doc(hidden)]
-pub mod fail;
-#[doc(hidden)]
-pub mod glob;
-#[doc(hidden)]
-pub mod long_double;
 #[doc(hidden)]
 pub mod notify;
 #[doc(hidden)]
@@ -48,11 +39,16 @@ pub mod scripts;
 pub mod server;
 #[doc(hidden)]
 pub mod settings;
-pub mod store;
 #[cfg(test)]
 mod testing;
+#[cfg(test)]
+mod tests;
+
+use nokv_redis_data::budget;
+#[doc(inline)]
+pub use nokv_redis_data::{eviction, store};
 #[doc(hidden)]
-pub mod types;
+pub use nokv_redis_data::{fail, glob, long_double, types};
 
 pub use config::{Config, SyncPolicy, TlsClients, TlsConfig};
 pub use server::listen::{Bound, ServeError};

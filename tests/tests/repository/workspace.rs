@@ -21,6 +21,7 @@ pub(crate) const PACKAGES: &[(&str, &str, u8)] = &[
     ("host/proto", "nokv-proto", 3),
     ("host/percolator", "nokv-percolator", 3),
     ("host/raftstore", "nokv-raftstore", 4),
+    ("host/redis/data", "nokv-redis-data", 4),
     ("host/client", "nokv-client", 5),
     ("host/redis", "nokv-redis", 5),
     ("host/sim", "nokv-sim", 6),
@@ -50,7 +51,8 @@ const SET_DEPENDENCIES: &[(&str, &str, &str)] = &[
     ("hashbrown", "core", "tables that nothing iterates"),
     ("hashbrown", "host/lua", "tables of scripts, found by the hash of a value"),
     ("crc", "formats", "CRC-32C where no hardware does it, and the oracle of its tests"),
-    ("crc", "host/redis", "the slots of Redis Cluster, and the checksum of RDB files"),
+    ("crc", "host/redis", "the slots of Redis Cluster"),
+    ("crc", "host/redis/data", "the checksum of RDB files and DUMP payloads"),
     ("bytemuck", "formats", "words of a filter's lines"),
     ("zerocopy", "formats", "views of fixed records"),
     ("memmap2", "vfs-std", "writable maps of log segments (feature mmap)"),
@@ -60,7 +62,8 @@ const SET_DEPENDENCIES: &[(&str, &str, &str)] = &[
     ("proptest", "formats", "round trips of every format"),
     ("proptest", "core", "readers against models"),
     ("proptest", "host", "round trips of the text formats"),
-    ("proptest", "host/redis", "packed values, scores, patterns"),
+    ("proptest", "host/redis", "pipelines and configuration files"),
+    ("proptest", "host/redis/data", "packed values, scores, patterns"),
     ("proptest", "tests", "laws and models"),
 ];
 

@@ -1,6 +1,6 @@
 //! Numbers of keys in a cluster. Many programs write there, so no server can keep them: it counts at a snapshot when it is asked.
 //!
-//! A few keys are counted at once, more by a thread. `DBSIZE` waits for that; `INFO` shows the last result.
+//! A few keys are counted at once, more by a thread. `INFO` shows the last result.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,7 +11,6 @@ use parking_lot::Mutex;
 
 use crate::commands::Call;
 use crate::fail::{Answer, Fail};
-use crate::resp::reply::Reply;
 use crate::store::backend::{Cursor, Table};
 
 /// Keys that are counted while all clients wait.
@@ -84,19 +83,6 @@ impl Count {
         *self.last.lock() = Some((self.keys, Instant::now() + EVERY.max(started.elapsed() * TIMES)));
         Ok(self.keys)
     }
-}
-
-/// `DBSIZE`.
-pub(crate) fn exact(call: &mut Call<'_>) -> Answer<Reply> {
-    let mut count = Count::begin(call, call.db)?;
-    if count.advance(if call.in_exec { u64::MAX } else { AT_ONCE })? {
-        *count.last.lock() = None;
-        return Ok(Reply::count(count.keys));
-    }
-    call.work_in_turn(move || {
-        let keys = count.finish();
-        Box::new(move |_| Ok(Reply::count(keys?)))
-    })
 }
 
 /// The keys of a database: exact if they are few, else as last counted; `None` before the first count has ended.

@@ -6,7 +6,7 @@ use crate::acl::categories::{Categories, NAMES};
 use crate::acl::user::hex;
 use crate::acl::{DEFAULT, Denied, Selector};
 
-const USUAL: Flags = Flags::NO_SCRIPT.and(Flags::LOADING).and(Flags::STALE);
+const USUAL: Flags = Flags::NO_SCRIPT.and(Flags::LOADING).and(Flags::STALE).and(Flags::KEYLESS);
 const ADMIN: Flags = USUAL.and(Flags::ADMIN);
 const SUB: Command = Command { group: "server", flags: ADMIN, since: "6.0.0", ..Command::NEW };
 const NO_FILE: Fail = Fail::of(
@@ -19,6 +19,7 @@ const NO_FILE: Fail = Fail::of(
 pub const COMMANDS: &[Command] = &[Command {
     name: "acl",
     arity: -2,
+    flags: Flags::KEYLESS,
     group: "server",
     since: "6.0.0",
     summary: "A container for Access List Control commands.",

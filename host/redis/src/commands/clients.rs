@@ -11,7 +11,7 @@ use crate::server::client::{Blocked, Client, Close, ReplyMode};
 use crate::server::state::Pause;
 use crate::server::tracking::Mode;
 
-const USUAL: Flags = Flags::NO_SCRIPT.and(Flags::LOADING).and(Flags::STALE);
+const USUAL: Flags = Flags::NO_SCRIPT.and(Flags::LOADING).and(Flags::STALE).and(Flags::KEYLESS);
 const ADMIN: Flags = USUAL.and(Flags::ADMIN);
 const SUB: Command = Command { group: "connection", flags: USUAL, ..Command::NEW };
 
@@ -19,6 +19,7 @@ const SUB: Command = Command { group: "connection", flags: USUAL, ..Command::NEW
 pub const COMMANDS: &[Command] = &[Command {
     name: "client",
     arity: -2,
+    flags: Flags::KEYLESS,
     group: "connection",
     since: "2.4.0",
     summary: "A container for client connection commands.",

@@ -9,13 +9,15 @@ use crate::server::{descriptors, oom, room};
 use crate::settings::noted::HIDDEN;
 use crate::settings::{self, Setting};
 
-const ADMIN: Flags = Flags::ADMIN.and(Flags::NO_SCRIPT).and(Flags::LOADING).and(Flags::STALE);
+const ADMIN: Flags =
+    Flags::ADMIN.and(Flags::NO_SCRIPT).and(Flags::LOADING).and(Flags::STALE).and(Flags::KEYLESS);
 const SUB: Command = Command { group: "server", flags: ADMIN, since: "2.0.0", ..Command::NEW };
 
 /// The commands.
 pub const COMMANDS: &[Command] = &[Command {
     name: "config",
     arity: -2,
+    flags: Flags::KEYLESS,
     group: "server",
     since: "2.0.0",
     summary: "A container for server configuration commands.",

@@ -1,4 +1,4 @@
-//! Commands of the connection: who, which database, is it there.
+//! Commands of the connection: who the client is, and how it speaks.
 
 use super::args::{integer, is};
 use super::clients;
@@ -6,50 +6,23 @@ use super::{Answer, Call, Command, Fail, Flags, Reply};
 use crate::acl::{self, Refusal};
 use crate::resp::reply::Protocol;
 use crate::server::client::{Close, ReplyMode};
-use nokv_core::formats::redis::SPACES;
+
+pub use nokv_redis_data::commands::connection::database;
 
 /// The version of Redis whose commands and texts these are.
 pub const REDIS_VERSION: &str = "7.2.4";
 
-const ALWAYS: Flags = Flags::FAST.and(Flags::LOADING).and(Flags::STALE).and(Flags::NO_SCRIPT);
+const ALWAYS: Flags =
+    Flags::FAST.and(Flags::LOADING).and(Flags::STALE).and(Flags::NO_SCRIPT).and(Flags::KEYLESS);
 
 /// The commands.
 pub const COMMANDS: &[Command] = &[
-    Command {
-        name: "ping",
-        flags: Flags::FAST,
-        handler: ping,
-        group: "connection",
-        summary: "Returns the server's liveliness response.",
-        usage: "[message]",
-        ..Command::NEW
-    },
-    Command {
-        name: "echo",
-        arity: 2,
-        flags: Flags::FAST.and(Flags::LOADING).and(Flags::STALE),
-        handler: echo,
-        group: "connection",
-        summary: "Returns the given string.",
-        usage: "message",
-        ..Command::NEW
-    },
     Command {
         name: "quit",
         flags: ALWAYS.and(Flags::NO_AUTH).and(Flags::ALLOW_BUSY),
         handler: quit,
         group: "connection",
         summary: "Closes the connection.",
-        ..Command::NEW
-    },
-    Command {
-        name: "select",
-        arity: 2,
-        flags: Flags::FAST.and(Flags::LOADING).and(Flags::STALE),
-        handler: select,
-        group: "connection",
-        summary: "Changes the selected database.",
-        usage: "index",
         ..Command::NEW
     },
     Command {
@@ -84,45 +57,8 @@ pub const COMMANDS: &[Command] = &[
     },
 ];
 
-fn ping(call: &mut Call<'_>) -> Answer<Reply> {
-    if call.args.len() > 2 {
-        return Err(Fail::arity("ping"));
-    }
-    let message = call.args.get(1);
-    let client = call.client.borrow();
-    if client.protocol == Protocol::V2 && client.subscriptions() > 0 {
-        return Ok(Reply::Array(vec![
-            Reply::Text("pong"),
-            Reply::bulk(message.copied().unwrap_or_default()),
-        ]));
-    }
-    Ok(message.map_or(Reply::Status("PONG".into()), Reply::bulk))
-}
-
-fn echo(call: &mut Call<'_>) -> Answer<Reply> {
-    Ok(Reply::bulk(call.args[1]))
-}
-
 fn quit(call: &mut Call<'_>) -> Answer<Reply> {
     call.client.borrow_mut().end(Close::AfterReplies);
-    Ok(Reply::Ok)
-}
-
-/// The number of a database.
-///
-/// # Errors
-/// What Redis says.
-pub fn database(arg: &[u8]) -> Answer<u8> {
-    let number = integer(arg)?;
-    u8::try_from(number)
-        .ok()
-        .filter(|db| usize::from(*db) < SPACES)
-        .ok_or(Fail::of("ERR DB index is out of range"))
-}
-
-fn select(call: &mut Call<'_>) -> Answer<Reply> {
-    let db = database(call.args[1])?;
-    call.client.borrow_mut().db = db;
     Ok(Reply::Ok)
 }
 

@@ -4,18 +4,10 @@ use super::args::{is, parse_integer};
 use super::{Answer, Call, Command, Fail, Flags, Reply};
 use crate::cluster::census;
 use nokv_core::formats::redis::SPACES;
+use nokv_redis_data::commands::databases::counted;
 
 /// The commands.
 pub const COMMANDS: &[Command] = &[
-    Command {
-        name: "dbsize",
-        arity: 1,
-        flags: Flags::READ.and(Flags::FAST),
-        handler: dbsize,
-        group: "server",
-        summary: "Returns the number of keys in the database.",
-        ..Command::NEW
-    },
     Command {
         name: "flushdb",
         flags: Flags::WRITE,
@@ -55,23 +47,7 @@ pub(super) fn size(call: &mut Call<'_>, db: u8) -> Answer<Option<u64>> {
     if call.state.others.is_some() {
         return census::recent(call, db);
     }
-    let space = call.keys.space(db);
-    let pending = call.keys.effects().counts[usize::from(space)];
-    let is_zeroed = call.keys.effects().counts.zeroed[usize::from(space)];
-    let committed = if is_zeroed { Some(0) } else { call.keys.counts().of(space)? };
-    let Some(committed) = committed else { return Ok(None) };
-    let wrong = |_| Fail::text(format!("ERR storage: the count of keys is wrong: {committed} and {pending}"));
-    u64::try_from(committed + pending).map(Some).map_err(wrong)
-}
-
-fn dbsize(call: &mut Call<'_>) -> Answer<Reply> {
-    if call.state.others.is_some() {
-        return census::exact(call);
-    }
-    match size(call, call.db)? {
-        Some(keys) => Ok(Reply::count(keys)),
-        None => call.wait_for_count(),
-    }
+    counted(call.keys, db)
 }
 
 /// Both ways are the same here: nothing is freed key by key.

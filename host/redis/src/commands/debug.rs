@@ -15,12 +15,13 @@ pub const COMMANDS: &[Command] = &[Command {
     name: "debug",
     arity: -2,
     group: "server",
-    flags: ADMIN,
+    flags: ADMIN.and(Flags::KEYLESS),
     summary: "A container for debugging commands.",
     subcommands: &[
         Command {
             name: "object",
             arity: 3,
+            flags: SUB.flags.and(Flags::NO_TOUCH),
             handler: object,
             summary: "Shows how a key is stored.",
             usage: "key",
@@ -29,6 +30,7 @@ pub const COMMANDS: &[Command] = &[Command {
         Command {
             name: "protocol",
             arity: 3,
+            flags: SUB.flags.and(Flags::KEYLESS),
             handler: protocol,
             summary: "Replies with an example of a type of the protocol.",
             usage: "type",
@@ -37,6 +39,7 @@ pub const COMMANDS: &[Command] = &[Command {
         Command {
             name: "set-active-expire",
             arity: 3,
+            flags: SUB.flags.and(Flags::KEYLESS),
             handler: |call| {
                 allow(call)?;
                 call.state.config.active_expire = call.args[2] != b"0";
@@ -49,6 +52,7 @@ pub const COMMANDS: &[Command] = &[Command {
         Command {
             name: "set-disable-deny-scripts",
             arity: 3,
+            flags: SUB.flags.and(Flags::KEYLESS),
             handler: |call| {
                 allow(call)?;
                 call.state.scripts.may_run_all = call.args[2] != b"0";
@@ -61,6 +65,7 @@ pub const COMMANDS: &[Command] = &[Command {
         Command {
             name: "sleep",
             arity: 3,
+            flags: SUB.flags.and(Flags::KEYLESS),
             handler: |call| {
                 allow(call)?;
                 let seconds = float(call.args[2]).unwrap_or(0.0);

@@ -9,7 +9,7 @@ use crate::scripts::Request;
 use crate::scripts::libraries::{Library, row_of};
 use crate::store::backend::{Table, Unchanged};
 
-const RUN: Flags = Flags::NO_SCRIPT.and(Flags::STALE).and(Flags::MOVABLE_KEYS);
+const RUN: Flags = Flags::NO_SCRIPT.and(Flags::STALE).and(Flags::MOVABLE_KEYS).and(Flags::SCRIPT);
 const FCALL: Command = Command {
     arity: -3,
     flags: RUN,
@@ -36,6 +36,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "function",
         arity: -2,
+        flags: FUNCTION.flags.and(Flags::KEYLESS),
         summary: "A container for function commands.",
         subcommands: &[
             Command {
@@ -50,6 +51,7 @@ pub const COMMANDS: &[Command] = &[
             Command {
                 name: "dump",
                 arity: 2,
+                flags: FUNCTION.flags.and(Flags::KEYLESS),
                 handler: |call| {
                     let libraries = call.state.scripts.libraries.all().values();
                     Ok(Reply::Bulk(rdb::functions::write(libraries.map(|library| &library.code[..]))))
@@ -70,7 +72,7 @@ pub const COMMANDS: &[Command] = &[
             Command {
                 name: "kill",
                 arity: 2,
-                flags: Flags::NO_SCRIPT.and(Flags::ALLOW_BUSY),
+                flags: Flags::NO_SCRIPT.and(Flags::ALLOW_BUSY).and(Flags::KEYLESS),
                 handler: |call| kill(call, true),
                 summary: "Terminates a function during execution.",
                 ..FUNCTION
@@ -78,6 +80,7 @@ pub const COMMANDS: &[Command] = &[
             Command {
                 name: "list",
                 arity: -2,
+                flags: FUNCTION.flags.and(Flags::KEYLESS),
                 handler: list,
                 summary: "Returns information about all libraries.",
                 usage: "[LIBRARYNAME library-name-pattern] [WITHCODE]",
@@ -104,7 +107,7 @@ pub const COMMANDS: &[Command] = &[
             Command {
                 name: "stats",
                 arity: 2,
-                flags: Flags::NO_SCRIPT.and(Flags::ALLOW_BUSY),
+                flags: Flags::NO_SCRIPT.and(Flags::ALLOW_BUSY).and(Flags::KEYLESS),
                 handler: stats,
                 summary: "Returns information about a function during execution.",
                 ..FUNCTION

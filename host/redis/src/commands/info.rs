@@ -10,7 +10,7 @@ use crate::replication::LinkState;
 /// The commands.
 pub const COMMANDS: &[Command] = &[Command {
     name: "info",
-    flags: Flags::LOADING.and(Flags::STALE),
+    flags: Flags::LOADING.and(Flags::STALE).and(Flags::KEYLESS),
     handler: info,
     group: "server",
     summary: "Returns information and statistics about the server.",

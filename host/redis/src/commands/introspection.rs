@@ -7,7 +7,7 @@ use super::{tips, usage};
 use crate::acl::categories::Categories;
 use crate::glob::Matcher;
 
-const FLAGS: Flags = Flags::LOADING.and(Flags::STALE);
+const FLAGS: Flags = Flags::LOADING.and(Flags::STALE).and(Flags::KEYLESS);
 const SUB: Command = Command { group: "server", flags: FLAGS, since: "2.8.13", ..Command::NEW };
 
 /// The commands.

@@ -4,7 +4,7 @@ use super::args::parse_integer;
 use super::{Answer, Call, Command, Fail, Flags, HELP, Reply};
 use crate::server::diagnosis::Spikes;
 
-const ADMIN: Flags = Flags::ADMIN.and(Flags::LOADING).and(Flags::STALE);
+const ADMIN: Flags = Flags::ADMIN.and(Flags::LOADING).and(Flags::STALE).and(Flags::KEYLESS);
 const LATENCY: Command =
     Command { group: "server", flags: ADMIN.and(Flags::NO_SCRIPT), since: "2.8.13", ..Command::NEW };
 const SLOWLOG: Command = Command { group: "server", flags: ADMIN, since: "2.2.12", ..Command::NEW };
@@ -43,7 +43,7 @@ pub const COMMANDS: &[Command] = &[
             },
             HELP,
         ],
-        flags: Flags(0),
+        flags: Flags::KEYLESS,
         ..SLOWLOG
     },
     Command {
@@ -92,7 +92,7 @@ pub const COMMANDS: &[Command] = &[
             },
             HELP,
         ],
-        flags: Flags(0),
+        flags: Flags::KEYLESS,
         ..LATENCY
     },
 ];

@@ -15,6 +15,7 @@ const SAMPLES: u64 = 5;
 pub const COMMANDS: &[Command] = &[Command {
     name: "memory",
     arity: -2,
+    flags: Flags::KEYLESS,
     since: "4.0.0",
     group: "server",
     summary: "A container for memory diagnostics commands.",
@@ -22,6 +23,7 @@ pub const COMMANDS: &[Command] = &[Command {
         Command {
             name: "doctor",
             arity: 2,
+            flags: SUB.flags.and(Flags::KEYLESS),
             handler: |_| {
                 Ok(Reply::Verbatim(
                     "txt",
@@ -35,6 +37,7 @@ pub const COMMANDS: &[Command] = &[Command {
         Command {
             name: "malloc-stats",
             arity: 2,
+            flags: SUB.flags.and(Flags::KEYLESS),
             handler: |_| {
                 Ok(Reply::Verbatim("txt", "Stats not supported for the current allocator".to_owned()))
             },
@@ -44,6 +47,7 @@ pub const COMMANDS: &[Command] = &[Command {
         Command {
             name: "purge",
             arity: 2,
+            flags: SUB.flags.and(Flags::KEYLESS),
             handler: |_| Ok(Reply::Ok),
             summary: "Asks the allocator to release memory: it does so by itself.",
             ..SUB
@@ -51,6 +55,7 @@ pub const COMMANDS: &[Command] = &[Command {
         Command {
             name: "stats",
             arity: 2,
+            flags: SUB.flags.and(Flags::KEYLESS),
             handler: stats,
             summary: "Returns details about memory usage.",
             ..SUB
@@ -58,7 +63,7 @@ pub const COMMANDS: &[Command] = &[Command {
         Command {
             name: "usage",
             arity: -3,
-            flags: Flags::READ,
+            flags: Flags::READ.and(Flags::NO_TOUCH),
             keys: Keys::Range { first: 2, last: 2, step: 1 },
             handler: usage,
             summary: "Estimates the bytes that a key takes in the store.",

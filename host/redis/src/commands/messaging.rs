@@ -1,20 +1,19 @@
-//! Messages: SUBSCRIBE and its kin, PUBLISH, PUBSUB.
+//! Messages: SUBSCRIBE and its kin, PUBSUB.
 //!
 //! Each name of a subscription is answered by a push of its own (an array in version 2 of the protocol), with the number of
 //! subscriptions after it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Answer, Call, Command, Fail, Flags, HELP, Reply};
+use super::{Answer, Call, Command, Flags, HELP, Reply};
 use crate::glob::Matcher;
 use crate::server::client::Client;
 use crate::server::held::Names;
 use crate::server::pubsub::{self, PubSub};
-use crate::store::effects::Listeners;
 
-const LISTEN: Flags = Flags::PUBSUB.and(Flags::NO_SCRIPT).and(Flags::LOADING).and(Flags::STALE);
-const PUBLISH: Flags = Flags::PUBSUB.and(Flags::LOADING).and(Flags::STALE).and(Flags::FAST);
-const ASK: Flags = Flags::PUBSUB.and(Flags::LOADING).and(Flags::STALE);
+const LISTEN: Flags =
+    Flags::PUBSUB.and(Flags::NO_SCRIPT).and(Flags::LOADING).and(Flags::STALE).and(Flags::KEYLESS);
+const ASK: Flags = Flags::PUBSUB.and(Flags::LOADING).and(Flags::STALE).and(Flags::KEYLESS);
 
 const PUBSUB: Command = Command { group: "pubsub", since: "2.0.0", ..Command::NEW };
 
@@ -71,25 +70,6 @@ pub const COMMANDS: &[Command] = &[
         since: "7.0.0",
         summary: "Stops listening to messages posted to shard channels.",
         usage: "[shardchannel [shardchannel ...]]",
-        ..PUBSUB
-    },
-    Command {
-        name: "publish",
-        arity: 3,
-        flags: PUBLISH,
-        handler: |call| publish(call, Listeners::Channels),
-        summary: "Posts a message to a channel.",
-        usage: "channel message",
-        ..PUBSUB
-    },
-    Command {
-        name: "spublish",
-        arity: 3,
-        flags: PUBLISH,
-        handler: |call| publish(call, Listeners::Shards),
-        since: "7.0.0",
-        summary: "Posts a message to a shard channel.",
-        usage: "shardchannel message",
         ..PUBSUB
     },
     Command {
@@ -222,41 +202,6 @@ fn unsubscribe(call: &mut Call<'_>, side: &Side) -> Answer<Reply> {
         replies.push(push(side.unsubscribe, Reply::Bulk(name), (side.count)(&client)));
     }
     Ok(Reply::Many(replies))
-}
-
-/// A message of a transaction is one of its effects: told in its place among the events when it is committed.
-fn publish(call: &mut Call<'_>, to: Listeners) -> Answer<Reply> {
-    let (channel, message) = (call.args[1], call.args[2]);
-    check_fan_out(call, to, channel, message)?;
-    if !call.in_exec {
-        return Ok(Reply::count(call.state.publish(to, channel, message)));
-    }
-    let count = call.state.pubsub.count(to, channel);
-    if count > 0 || call.state.others.is_some() {
-        call.keys.effects().message(to, channel, message);
-    }
-    Ok(Reply::count(count))
-}
-
-/// Refuses a message, before anybody gets it, if its copies take too much memory or a pattern is too expensive for its channel.
-fn check_fan_out(call: &Call<'_>, to: Listeners, channel: &[u8], message: &[u8]) -> Answer<()> {
-    /// Only an absurd pattern is too expensive for a channel of this length, and then its subscriber gets the error.
-    const SHORT_CHANNEL_BYTES: usize = 256;
-    let (state, bytes) = (&*call.state, channel.len() + message.len());
-    let most = state.request_bytes_max().max(bytes);
-    let fits = |copies: usize| bytes.saturating_mul(copies) <= most;
-    if (channel.len() <= SHORT_CHANNEL_BYTES && fits(state.clients.len())) || call.client.borrow().is_master {
-        return Ok(());
-    }
-    // A client with many matching patterns is bounded by its own output limit.
-    let copies = state.pubsub.checked_count(to, channel)?.min(state.clients.len());
-    if fits(copies) {
-        return Ok(());
-    }
-    Err(Fail::text(format!(
-        "ERR {copies} copies of the message would exceed the memory limit of one request ({} bytes); it was not sent",
-        state.request_bytes_max()
-    )))
 }
 
 fn channels(call: &mut Call<'_>, of: fn(&PubSub) -> &ByName) -> Answer<Reply> {

@@ -105,7 +105,7 @@ fn migrate(call: &mut Call<'_>) -> Answer<Reply> {
     };
     let now = call.keys.now();
     for key in positions.iter().map(|at| args[*at]) {
-        let Some(payload) = dump::payload(call, key)? else { continue };
+        let Some(payload) = call.with_data(|call| dump::payload(call, key))? else { continue };
         call.keys.budget().work_item(payload.len())?;
         let expires_at = call.keys.expiry_of(call.db, key)?.unwrap_or(0);
         let left = if expires_at == 0 { 0 } else { expires_at.saturating_sub(now).max(1) };

@@ -16,7 +16,7 @@ const ADMIN: Flags = Flags::ADMIN.and(Flags::NO_SCRIPT);
 pub const COMMANDS: &[Command] = &[
     Command {
         name: "failover",
-        flags: ADMIN.and(Flags::STALE),
+        flags: ADMIN.and(Flags::STALE).and(Flags::KEYLESS),
         handler: |_| Err(Fail::of("ERR FAILOVER is not supported: use REPLICAOF NO ONE on the replica")),
         since: "6.2.0",
         summary: "Starts a coordinated failover from a server to one of its replicas.",
@@ -35,7 +35,7 @@ pub const COMMANDS: &[Command] = &[
     },
     Command {
         name: "replconf",
-        flags: ADMIN.and(Flags::LOADING).and(Flags::STALE).and(Flags::ALLOW_BUSY),
+        flags: ADMIN.and(Flags::LOADING).and(Flags::STALE).and(Flags::ALLOW_BUSY).and(Flags::KEYLESS),
         handler: master::replconf,
         since: "3.0.0",
         summary: "An internal command for configuring the replication stream.",
@@ -54,7 +54,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "role",
         arity: 1,
-        flags: Flags::NO_SCRIPT.and(Flags::LOADING).and(Flags::STALE).and(Flags::FAST),
+        flags: Flags::NO_SCRIPT.and(Flags::LOADING).and(Flags::STALE).and(Flags::FAST).and(Flags::KEYLESS),
         handler: role,
         since: "2.8.12",
         summary: "Returns the replication role.",
@@ -80,7 +80,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "wait",
         arity: 3,
-        flags: Flags::BLOCKING,
+        flags: Flags::BLOCKING.and(Flags::KEYLESS),
         handler: wait,
         group: "generic",
         since: "3.0.0",
@@ -92,7 +92,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "waitaof",
         arity: 4,
-        flags: Flags::BLOCKING,
+        flags: Flags::BLOCKING.and(Flags::KEYLESS),
         handler: waitaof,
         group: "generic",
         since: "7.2.0",

@@ -4,7 +4,7 @@ use super::args::{is, parse_integer};
 use super::{Answer, Call, Command, Fail, Flags, HELP, Keys, Reply};
 use crate::scripts::Request;
 
-const RUN: Flags = Flags::NO_SCRIPT.and(Flags::STALE).and(Flags::MOVABLE_KEYS);
+const RUN: Flags = Flags::NO_SCRIPT.and(Flags::STALE).and(Flags::MOVABLE_KEYS).and(Flags::SCRIPT);
 const EVAL: Command = Command {
     arity: -3,
     flags: RUN,
@@ -52,11 +52,13 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "script",
         arity: -2,
+        flags: SCRIPT.flags.and(Flags::KEYLESS),
         summary: "A container for Lua scripts management commands.",
         subcommands: &[
             Command {
                 name: "debug",
                 arity: 3,
+                flags: SCRIPT.flags.and(Flags::KEYLESS),
                 handler: debug,
                 since: "3.2.0",
                 summary: "Sets the debug mode of server-side Lua scripts.",
@@ -66,6 +68,7 @@ pub const COMMANDS: &[Command] = &[
             Command {
                 name: "exists",
                 arity: -3,
+                flags: SCRIPT.flags.and(Flags::KEYLESS),
                 handler: exists,
                 summary: "Determines whether server-side Lua scripts exist in the script cache.",
                 usage: "sha1 [sha1 ...]",
@@ -74,6 +77,7 @@ pub const COMMANDS: &[Command] = &[
             Command {
                 name: "flush",
                 arity: -2,
+                flags: SCRIPT.flags.and(Flags::KEYLESS),
                 handler: flush,
                 summary: "Removes all server-side Lua scripts from the script cache.",
                 usage: "[ASYNC | SYNC]",
@@ -83,7 +87,7 @@ pub const COMMANDS: &[Command] = &[
             Command {
                 name: "kill",
                 arity: 2,
-                flags: Flags::NO_SCRIPT.and(Flags::ALLOW_BUSY),
+                flags: Flags::NO_SCRIPT.and(Flags::ALLOW_BUSY).and(Flags::KEYLESS),
                 handler: |call| kill(call, false),
                 summary: "Terminates a server-side Lua script during execution.",
                 ..SCRIPT
@@ -91,7 +95,7 @@ pub const COMMANDS: &[Command] = &[
             Command {
                 name: "load",
                 arity: 3,
-                flags: Flags::NO_SCRIPT.and(Flags::STALE),
+                flags: Flags::NO_SCRIPT.and(Flags::STALE).and(Flags::KEYLESS),
                 handler: |call| {
                     let name = call.state.scripts.load(call.args[2])?;
                     Ok(Reply::bulk(name))

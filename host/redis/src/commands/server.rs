@@ -3,20 +3,19 @@
 //! Everything that was acknowledged is in the log; SAVE and its kin make it durable (sync), whatever `appendfsync` says, and write a
 //! file for others.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use super::args::is;
 use super::{Answer, Call, Command, Fail, Flags, HELP, Reply, connection};
 use crate::rdb::save;
 
 const SERVER: Command = Command { group: "server", ..Command::NEW };
 const ADMIN: Flags = Flags::ADMIN.and(Flags::NO_SCRIPT);
+const SCANS_SLOT: Flags = Flags::LOADING.and(Flags::STALE).and(Flags::SCANS_KEYS);
 
 const fn cluster(name: &'static str, arity: i32, summary: &'static str, usage: &'static str) -> Command {
     Command {
         name,
         arity,
-        flags: Flags::LOADING.and(Flags::STALE),
+        flags: Flags::LOADING.and(Flags::STALE).and(Flags::KEYLESS),
         handler: crate::cluster::topology::command,
         group: "cluster",
         since: "3.0.0",
@@ -28,15 +27,6 @@ const fn cluster(name: &'static str, arity: i32, summary: &'static str, usage: &
 
 /// The commands.
 pub const COMMANDS: &[Command] = &[
-    Command {
-        name: "time",
-        arity: 1,
-        flags: Flags::LOADING.and(Flags::STALE).and(Flags::FAST),
-        handler: time,
-        since: "2.6.0",
-        summary: "Returns the server time.",
-        ..SERVER
-    },
     Command {
         name: "save",
         arity: 1,
@@ -56,7 +46,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "bgrewriteaof",
         arity: 1,
-        flags: ADMIN,
+        flags: ADMIN.and(Flags::KEYLESS),
         handler: |call| {
             save::sync(call);
             // In a transaction it comes behind what that writes.
@@ -69,14 +59,19 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "lastsave",
         arity: 1,
-        flags: Flags::LOADING.and(Flags::STALE).and(Flags::FAST),
+        flags: Flags::LOADING.and(Flags::STALE).and(Flags::FAST).and(Flags::KEYLESS),
         handler: lastsave,
         summary: "Returns the Unix timestamp of the last successful save.",
         ..SERVER
     },
     Command {
         name: "shutdown",
-        flags: ADMIN.and(Flags::NO_MULTI).and(Flags::LOADING).and(Flags::STALE).and(Flags::ALLOW_BUSY),
+        flags: ADMIN
+            .and(Flags::NO_MULTI)
+            .and(Flags::LOADING)
+            .and(Flags::STALE)
+            .and(Flags::ALLOW_BUSY)
+            .and(Flags::KEYLESS),
         handler: shutdown,
         summary: "Makes everything durable and shuts down the server.",
         usage: "[NOSAVE | SAVE] [NOW] [FORCE] [ABORT]",
@@ -85,14 +80,14 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "monitor",
         arity: 1,
-        flags: ADMIN.and(Flags::LOADING).and(Flags::STALE),
+        flags: ADMIN.and(Flags::LOADING).and(Flags::STALE).and(Flags::KEYLESS),
         handler: monitor,
         summary: "Listens for all requests received by the server in real-time.",
         ..SERVER
     },
     Command {
         name: "lolwut",
-        flags: Flags::READ.and(Flags::FAST),
+        flags: Flags::READ.and(Flags::FAST).and(Flags::KEYLESS),
         handler: |_| {
             Ok(Reply::Verbatim(
                 "txt",
@@ -111,13 +106,14 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "module",
         arity: -2,
+        flags: SERVER.flags.and(Flags::KEYLESS),
         since: "4.0.0",
         summary: "A container for module commands.",
         subcommands: &[
             Command {
                 name: "list",
                 arity: 2,
-                flags: ADMIN,
+                flags: ADMIN.and(Flags::KEYLESS),
                 handler: |_| Ok(Reply::Array(Vec::new())),
                 since: "4.0.0",
                 summary: "Returns all loaded modules.",
@@ -136,14 +132,21 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "cluster",
         arity: -2,
+        flags: Flags::KEYLESS,
         group: "cluster",
         since: "3.0.0",
         summary: "A container for cluster commands.",
         subcommands: &[
             cluster("addslots", -3, "Assigns new hash slots to a node.", "slot [slot ...]"),
-            cluster("countkeysinslot", 3, "Returns the number of keys in a hash slot.", "slot"),
+            Command {
+                flags: SCANS_SLOT,
+                ..cluster("countkeysinslot", 3, "Returns the number of keys in a hash slot.", "slot")
+            },
             cluster("forget", 3, "Removes a node from the nodes table.", "node-id"),
-            cluster("getkeysinslot", 4, "Returns the key names in a hash slot.", "slot count"),
+            Command {
+                flags: SCANS_SLOT,
+                ..cluster("getkeysinslot", 4, "Returns the key names in a hash slot.", "slot count")
+            },
             cluster("info", 2, "Returns information about the state of a node.", ""),
             cluster("keyslot", 3, "Returns the hash slot for a key.", "key"),
             cluster("links", 2, "Returns a list of all TCP links to and from peer nodes.", ""),
@@ -157,7 +160,10 @@ pub const COMMANDS: &[Command] = &[
             cluster("myshardid", 2, "Returns the shard ID of a node.", ""),
             cluster("nodes", 2, "Returns the cluster configuration for a node.", ""),
             cluster("replicas", 3, "Lists the replica nodes of a master node.", "node-id"),
-            Command { flags: ADMIN, ..cluster("reset", -2, "Resets a node.", "[HARD | SOFT]") },
+            Command {
+                flags: ADMIN.and(Flags::KEYLESS),
+                ..cluster("reset", -2, "Resets a node.", "[HARD | SOFT]")
+            },
             cluster("shards", 2, "Returns the mapping of cluster slots to shards.", ""),
             cluster("slots", 2, "Returns the mapping of cluster slots to nodes.", ""),
             HELP,
@@ -165,15 +171,6 @@ pub const COMMANDS: &[Command] = &[
         ..Command::NEW
     },
 ];
-
-fn time(call: &mut Call<'_>) -> Answer<Reply> {
-    let of_store = call.keys.txn().backend().wall_us().map(std::time::Duration::from_micros);
-    let since = of_store.unwrap_or_else(|| SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
-    Ok(Reply::Array(vec![
-        Reply::bulk(since.as_secs().to_string()),
-        Reply::bulk(since.subsec_micros().to_string()),
-    ]))
-}
 
 fn lastsave(call: &mut Call<'_>) -> Answer<Reply> {
     let saved = call.state.saver.at_unix;

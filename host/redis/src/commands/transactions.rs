@@ -18,7 +18,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "multi",
         arity: 1,
-        flags: CONTROL,
+        flags: CONTROL.and(Flags::KEYLESS),
         handler: multi,
         group: "transactions",
         since: "1.2.0",
@@ -38,7 +38,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "discard",
         arity: 1,
-        flags: CONTROL,
+        flags: CONTROL.and(Flags::KEYLESS),
         handler: discard,
         group: "transactions",
         since: "2.0.0",
@@ -60,7 +60,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "unwatch",
         arity: 1,
-        flags: CONTROL,
+        flags: CONTROL.and(Flags::KEYLESS),
         handler: unwatch,
         group: "transactions",
         since: "2.2.0",

@@ -14,9 +14,10 @@
 //! What is looked up here is as the command left it, within its transaction.
 
 use crate::commands::args::{is, parse_integer};
-use crate::commands::{Call, Flags};
+use crate::commands::{Call, Entry, Flags};
 use crate::fail::Answer;
 use crate::resp::reply::{Reply, push_integer};
+use crate::store::keyspace::Keyspace;
 
 mod streams;
 
@@ -49,7 +50,11 @@ pub fn run(call: &mut Call<'_>) -> Answer<Reply> {
     let is_told = has_written || ALWAYS.contains(&call.command.name);
     let told = match &result {
         // Whoever runs others, as EXEC does, writes nothing itself.
-        Ok(reply) if is_told => told(call, reply),
+        Ok(reply) if is_told => call
+            .state
+            .table
+            .resolve(call.args)
+            .and_then(|entry| rewrite(call.keys, entry, call.db, call.args, reply)),
         _ => Ok(Vec::new()),
     };
     let db = call.db;
@@ -90,15 +95,30 @@ fn items(reply: &Reply) -> &[Reply] {
     }
 }
 
-/// What a command that ran is told as.
-fn told(call: &mut Call<'_>, reply: &Reply) -> Answer<Vec<Args>> {
-    let args = call.args;
+/// A command that ran, and the keys as it left them.
+struct Ran<'r> {
+    keys: &'r mut Keyspace,
+    name: &'static str,
+    db: u8,
+    args: &'r [&'r [u8]],
+}
+
+/// The commands that replicas run in place of one that wrote and gave `reply`. Call it before the next command changes `keys`.
+pub(crate) fn rewrite(
+    keys: &mut Keyspace,
+    entry: &Entry,
+    db: u8,
+    args: &[&[u8]],
+    reply: &Reply,
+) -> Answer<Vec<Vec<Vec<u8>>>> {
+    // A subcommand may have the name of a command.
+    if entry.parent.is_some() {
+        return Ok(vec![words(args)]);
+    }
+    let call = &mut Ran { keys, name: entry.command.name, db, args };
     let key = args.get(1).copied().unwrap_or_default();
     let del = |key: &[u8]| vec![words(&[b"DEL", key])];
-    // A subcommand may have the name of a command, and `rename-command` may have given a command another one.
-    let name = call.command.name;
-    let is_command = is(args[0], name) || call.state.table.resolve(args)?.parent.is_none();
-    Ok(match if is_command { name } else { "" } {
+    Ok(match call.name {
         "set" | "setex" | "psetex" => return set(call),
         "expire" | "pexpire" | "expireat" | "pexpireat" => match call.keys.expiry_of(call.db, key)? {
             Some(unix_ms) => vec![words(&[b"PEXPIREAT", key, &number(unix_ms)])],
@@ -150,9 +170,9 @@ fn told(call: &mut Call<'_>, reply: &Reply) -> Answer<Vec<Args>> {
 }
 
 /// SET and its kin: what they say of time becomes the absolute time.
-fn set(call: &mut Call<'_>) -> Answer<Vec<Args>> {
+fn set(call: &mut Ran<'_>) -> Answer<Vec<Args>> {
     let (args, key) = (call.args, call.args[1]);
-    let is_plain = call.command.name == "set";
+    let is_plain = call.name == "set";
     let options = if is_plain { &args[3..] } else { &[] };
     let has_time =
         !is_plain || options.iter().any(|word| ["ex", "px", "exat", "pxat"].iter().any(|w| is(word, w)));

@@ -1,4 +1,5 @@
 //! The protocol: requests in, replies out, in its versions 2 and 3.
 
-pub mod reply;
 pub mod request;
+
+pub use nokv_redis_data::resp::reply;

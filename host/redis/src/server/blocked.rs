@@ -1,14 +1,14 @@
 //! Commands that wait: for keys, or until the keys are counted.
 
 use std::rc::Rc;
-use std::time::Instant;
 
 use nokv_core::formats::redis::Kind;
+use nokv_redis_data::commands as data;
 
 use super::client::{Blocked, ClientRef};
 use super::exec::Server;
 use crate::commands::{Call, Command};
-use crate::fail::{Answer, Fail};
+use crate::fail::Answer;
 use crate::resp::reply::Reply;
 
 impl Server {
@@ -99,9 +99,7 @@ impl Server {
 impl Call<'_> {
     /// Which of the keys that a command takes from it is to try: all, or the one that it was woken for.
     pub fn candidates<'k>(&self, keys: &'k [&'k [u8]]) -> &'k [&'k [u8]] {
-        let Some(ready) = self.ready else { return keys };
-        let at = keys.iter().position(|key| *key == ready);
-        at.and_then(|at| keys.get(at..=at)).unwrap_or_default()
+        data::candidates(self.ready, keys)
     }
 
     /// Lets the client wait until one of `keys` is written; the command runs again then. After `seconds` (0: never) it is
@@ -112,19 +110,9 @@ impl Call<'_> {
 
     /// As [`Call::wait_for`], with other arguments when the command runs again.
     pub fn wait_as(&mut self, args: &[&[u8]], keys: &[&[u8]], seconds: f64, otherwise: Reply) -> Reply {
-        let mut client = self.client.borrow_mut();
-        if self.in_exec || client.close.is_some() {
-            return otherwise;
-        }
-        let since = Instant::now();
-        let until = (seconds > 0.0)
-            .then(|| std::time::Duration::try_from_secs_f64(seconds).ok())
-            .flatten()
-            .and_then(|wait| since.checked_add(wait));
-        let blocked = Blocked::new(args, self.db, keys, (since, until), otherwise);
-        self.state.common.waiting.add(client.id, &blocked);
-        client.blocked = Some(blocked);
-        Reply::None
+        let (reply, wait) =
+            self.in_session(&data::Command::NEW, |call| call.wait_as(args, keys, seconds, otherwise));
+        self.reply_or_block(reply, wait)
     }
 
     /// Lets the client wait until the keys are counted; the command runs again then.
@@ -132,16 +120,8 @@ impl Call<'_> {
     /// # Errors
     /// Within a transaction, which cannot wait.
     pub fn wait_for_count(&mut self) -> Answer<Reply> {
-        const LOADING: &str = "LOADING The keys are being counted; try again";
-        if self.in_exec {
-            return Err(Fail::of(LOADING));
-        }
-        let reply = self.wait_for(&[], 0.0, Reply::Error(LOADING.into()));
-        let client = self.client.borrow();
-        if client.blocked.is_some() {
-            self.state.common.waiting.add_for_count(client.id);
-        }
-        Ok(reply)
+        let (answer, wait) = self.in_session(&data::Command::NEW, |call| call.wait_for_count());
+        answer.map(|reply| self.reply_or_block(reply, wait))
     }
 }
 

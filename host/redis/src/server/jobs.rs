@@ -1,7 +1,7 @@
 //! Work of a command that takes long and needs no keys: a thread does it, and only the client that asked waits.
 
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, channel, sync_channel};
+use std::sync::mpsc::{Receiver, TryRecvError, channel};
 
 use tokio::sync::Notify;
 
@@ -14,9 +14,6 @@ use crate::resp::reply::Reply;
 pub type End = Box<dyn FnOnce(&mut Server) -> Answer<Reply> + Send>;
 
 type Task = Box<dyn FnOnce() + Send>;
-
-/// Tasks that wait for their turn.
-const QUEUE_MAX: usize = 1024;
 
 fn spawn(task: Task) -> Answer<()> {
     let thread = std::thread::Builder::new().name("nokv-redis-job".to_owned()).spawn(task);
@@ -32,8 +29,6 @@ struct Job {
 #[derive(Default)]
 pub struct Jobs {
     running: Vec<Job>,
-    /// To the thread that does tasks in turn, once there is one.
-    queue: Option<SyncSender<Task>>,
     /// One is done, or another thread that the server looks at.
     pub done: Arc<Notify>,
 }
@@ -44,28 +39,6 @@ impl Call<'_> {
     /// # Errors
     /// The system has no thread.
     pub fn work(&mut self, work: impl FnOnce() -> End + Send + 'static) -> Answer<Reply> {
-        self.start_job(work, spawn)
-    }
-
-    /// As [`Call::work`], but all such work shares one thread.
-    pub(crate) fn work_in_turn(&mut self, work: impl FnOnce() -> End + Send + 'static) -> Answer<Reply> {
-        let queue = if let Some(queue) = &self.state.jobs.queue {
-            queue.clone()
-        } else {
-            let (queue, tasks) = sync_channel::<Task>(QUEUE_MAX);
-            spawn(Box::new(move || tasks.into_iter().for_each(|task| task())))?;
-            self.state.jobs.queue.insert(queue).clone()
-        };
-        self.start_job(work, |task| {
-            queue.try_send(task).map_err(|_| Fail::of("ERR too many such commands wait: try again later"))
-        })
-    }
-
-    fn start_job(
-        &mut self,
-        work: impl FnOnce() -> End + Send + 'static,
-        start: impl FnOnce(Task) -> Answer<()>,
-    ) -> Answer<Reply> {
         let (sender, end) = channel();
         let done = self.state.jobs.done.clone();
         let run = move || {
@@ -73,7 +46,7 @@ impl Call<'_> {
             let _ = sender.send(work());
             done.notify_one();
         };
-        start(Box::new(run))?;
+        spawn(Box::new(run))?;
         let reply = self.wait_for(&[], 0.0, Reply::Nil);
         let client = self.client.borrow().id;
         self.state.jobs.running.push(Job { client, end });

@@ -17,7 +17,6 @@ pub mod busy;
 pub mod client;
 mod clock;
 pub(crate) mod connection;
-pub mod cursors;
 pub mod descriptors;
 pub mod diagnosis;
 #[doc(hidden)]
@@ -49,3 +48,6 @@ pub mod watching;
 
 #[cfg(test)]
 mod tests;
+
+#[doc(hidden)]
+pub use nokv_redis_data::cursors;

@@ -11,7 +11,7 @@
 //!    failure concerns one command alone, and its rules are those of [`Server::request`]. Where it is not known whether the batch
 //!    was written, all of them are told so: run again, they might count twice.
 //! 3. Only those join that touch nothing but keys, give the same when they run again, and find what they need by its name
-//!    or at an end of a collection ([`is_plain`]). SPOP stays out: for each member it would go through all changes so far.
+//!    or at an end of a collection ([`Flags::CHEAP`]). SPOP stays out: for each member it would go through all changes so far.
 //! 4. None joins while somebody would be told, or served, between two commands: who waits for keys, MONITOR, a client that
 //!    listens itself, a SLOWLOG of all commands; nor while keys are due to expire.
 
@@ -23,7 +23,7 @@ use super::client::{ClientRef, ReplyMode};
 use super::exec::Server;
 use super::room;
 use super::tracking;
-use crate::commands::{Call, Entry, Flags};
+use crate::commands::{Call, Entry, Flags, Table};
 use crate::fail::Fail;
 use crate::replication::effects;
 use crate::store::backend::CommitError;
@@ -33,62 +33,11 @@ const COMMANDS_MAX: usize = 32;
 /// A transaction takes no more commands behind this many bytes of changes.
 const BYTES_MAX: usize = 64 << 10;
 
-/// Commands that may join, in order.
-const PLAIN: &[&str] = &[
-    "append",
-    "decr",
-    "decrby",
-    "del",
-    "exists",
-    "get",
-    "getdel",
-    "getset",
-    "hdel",
-    "hexists",
-    "hget",
-    "hincrby",
-    "hlen",
-    "hmget",
-    "hmset",
-    "hset",
-    "hsetnx",
-    "hstrlen",
-    "incr",
-    "incrby",
-    "llen",
-    "lpop",
-    "lpush",
-    "lpushx",
-    "mget",
-    "mset",
-    "psetex",
-    "rpop",
-    "rpush",
-    "rpushx",
-    "sadd",
-    "scard",
-    "set",
-    "setex",
-    "setnx",
-    "sismember",
-    "smismember",
-    "srem",
-    "strlen",
-    "type",
-    "unlink",
-    "zadd",
-    "zcard",
-    "zincrby",
-    "zmscore",
-    "zpopmax",
-    "zpopmin",
-    "zrem",
-    "zscore",
-];
-
 /// May a command of this name join?
 pub fn is_plain(name: &str) -> bool {
-    PLAIN.binary_search(&name).is_ok()
+    Table::shared()
+        .find(name.as_bytes())
+        .is_some_and(|command| command.name == name && command.flags.has(Flags::CHEAP))
 }
 
 /// The commands of a transaction that did not commit yet.

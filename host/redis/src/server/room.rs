@@ -21,22 +21,6 @@ const AT_ONCE: usize = 16;
 const SLACK_PARTS: u64 = 256;
 const SLACK_BYTES_MAX: u64 = 1 << 20;
 
-/// Commands and subcommands that ask about a key, not for what it holds.
-const ASKING: &[&str] = &[
-    "encoding",
-    "exists",
-    "expiretime",
-    "freq",
-    "idletime",
-    "object",
-    "pexpiretime",
-    "pttl",
-    "refcount",
-    "ttl",
-    "type",
-    "usage",
-];
-
 /// No room, and none to be had.
 pub(crate) const NO_ROOM: Fail = Fail::of("OOM command not allowed when used memory > 'maxmemory'.");
 /// The same for a transaction that would add data.
@@ -210,7 +194,7 @@ pub fn look_at_uses(keys: &mut Keyspace, command: &Command, client: &ClientRef) 
 /// Does a command count as a use of its keys?
 pub(crate) fn is_use(command: &Command, client: &ClientRef) -> bool {
     let is_spared = client.borrow().no_touch && command.name != "touch";
-    !is_spared && !ASKING.contains(&command.name)
+    !is_spared && !command.flags.has(Flags::NO_TOUCH)
 }
 
 #[cfg(test)]

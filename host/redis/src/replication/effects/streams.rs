@@ -9,8 +9,7 @@
 
 use nokv_core::formats::redis::Kind;
 
-use super::{Args, items, number, text, words};
-use crate::commands::Call;
+use super::{Args, Ran, items, number, text, words};
 use crate::commands::args::{is, parse_integer};
 use crate::commands::stream_ids;
 use crate::fail::Answer;
@@ -18,9 +17,9 @@ use crate::resp::reply::Reply;
 use crate::types::stream;
 
 /// What a command of streams that wrote something is told as.
-pub(super) fn told(call: &mut Call<'_>, reply: &Reply) -> Answer<Vec<Args>> {
+pub(super) fn told(call: &mut Ran<'_>, reply: &Reply) -> Answer<Vec<Args>> {
     let args = call.args;
-    Ok(match call.command.name {
+    Ok(match call.name {
         "xadd" => {
             let (trims, id) = trimming(args);
             let mut out = words(&args[..2]);
@@ -78,7 +77,7 @@ fn trimming(args: &[&[u8]]) -> (bool, usize) {
 }
 
 /// The length that a stream was left with, as an option that trims to it.
-fn trimmed(call: &mut Call<'_>, trims: bool) -> Answer<Args> {
+fn trimmed(call: &mut Ran<'_>, trims: bool) -> Answer<Args> {
     if !trims {
         return Ok(Vec::new());
     }
@@ -101,7 +100,7 @@ fn claim(key: &[u8], group: &[u8], consumer: &[u8], ids: impl Iterator<Item = Ve
 }
 
 /// XREADGROUP [COUNT n] [BLOCK ms] [NOACK] GROUP group consumer STREAMS keys ids, with the options in any order
-fn read(call: &Call<'_>, reply: &Reply) -> Vec<Args> {
+fn read(call: &Ran<'_>, reply: &Reply) -> Vec<Args> {
     let args = call.args;
     let (mut at, mut who, mut is_owned) = (1, None, true);
     while let Some(word) = args.get(at).filter(|word| !is(word, "streams")) {
@@ -148,7 +147,7 @@ fn read(call: &Call<'_>, reply: &Reply) -> Vec<Args> {
 }
 
 /// XCLAIM key group consumer idle ids [IDLE ms | TIME ms] [RETRYCOUNT n] [FORCE] [JUSTID] [LASTID id]
-fn claimed(call: &mut Call<'_>, reply: &Reply) -> Answer<Vec<Args>> {
+fn claimed(call: &mut Ran<'_>, reply: &Reply) -> Answer<Vec<Args>> {
     let args = call.args;
     let (key, group) = (args[1], args[2]);
     // What was deleted from the stream is pending no more.

@@ -85,7 +85,10 @@ fn a_step_of_large_elements_is_short() {
     bench.run("eval \"for i = 1, 4096 do redis.call('rpush', 'l', ('x'):rep(4096)) end\" 0");
     let client = bench.client.clone();
     bench.server.request(&client, &[b"lrange", b"l", b"0", b"-1"]);
-    assert!(client.borrow().rest.is_some() && client.borrow().out.len() < super::STEP_BYTES + 8192);
+    assert!(
+        client.borrow().rest.is_some()
+            && client.borrow().out.len() < nokv_redis_data::steps::STEP_BYTES + 8192
+    );
 }
 
 #[test]

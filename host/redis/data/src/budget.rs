@@ -1,0 +1,262 @@
+//! The memory budget of one request: a command, a script, or a whole transaction.
+//!
+//! Code that builds something whose size does not follow from the size of the request charges it here, piece by piece.
+//!
+//! 1. Replies, working data, pending writes and the values of a script share one limit. Replies for the client count against its
+//!    output limits as well.
+//! 2. A refusal is final: every later charge fails, and the request does not commit, even if a script or a handler drops the error.
+//! 3. The limit grows by the arguments of a script or transaction, and is never below the largest single value: whatever can be
+//!    stored can be read and written.
+
+use std::collections::BTreeSet;
+
+use crate::commands::args::STRING_BYTES_MAX;
+use crate::fail::{Answer, Fail};
+use crate::resp::reply::Reply;
+
+/// The memory limit of a request, unless `maxmemory-clients` raises it. A reply is copied into the client's buffer and pending
+/// writes into a batch, so a request just below the limit takes twice as much for a moment: still less than 1 GiB.
+pub const REQUEST_BYTES: usize = 384 << 20;
+/// What an element of a reply takes in memory beside its bytes.
+pub const ITEM_BYTES: usize = 64;
+/// What it takes in the client's buffer beside its bytes, at least: `:1\r\n` has no bytes of its own, `_\r\n` is shorter still.
+const ITEM_OUTPUT_BYTES: usize = 3;
+/// A reply of up to this size is always built. If it is above an output limit, the connection ends after the command, as in Redis.
+const OUTPUT_BYTES_MIN: usize = 1 << 20;
+/// Values from this size on cost more to read than their key costs to send.
+const LARGE_VALUE_BYTES: usize = 4 << 10;
+
+/// A setting that limits what waits for a client.
+#[derive(Debug, Clone, Copy)]
+pub struct OutputBound {
+    pub setting: &'static str,
+    pub bytes: usize,
+}
+
+/// What the commands of a request have charged.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Usage {
+    memory: usize,
+    output: usize,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub struct Budget {
+    memory_max: usize,
+    output_max: Option<OutputBound>,
+    used: Usage,
+    /// Bytes of arguments by which the limit has grown.
+    input: usize,
+    largest_value: usize,
+    pending_writes: usize,
+    script_values: usize,
+    /// Bytes of large values that the running command has read, and has read again.
+    read: usize,
+    reread: usize,
+    read_keys: BTreeSet<Vec<u8>>,
+    refusal: Option<Fail>,
+}
+
+impl Budget {
+    pub const fn new(memory_max: usize, output_max: Option<OutputBound>) -> Self {
+        Self {
+            memory_max,
+            output_max,
+            used: Usage { memory: 0, output: 0 },
+            input: 0,
+            largest_value: 0,
+            pending_writes: 0,
+            script_values: 0,
+            read: 0,
+            reread: 0,
+            read_keys: BTreeSet::new(),
+            refusal: None,
+        }
+    }
+
+    /// For work that must not be refused, such as the commands of a master.
+    pub const fn unlimited() -> Self {
+        Self::new(usize::MAX / 8, None)
+    }
+
+    /// Fails if anything was refused.
+    pub fn check(&self) -> Answer<()> {
+        self.refusal.clone().map_or(Ok(()), Err)
+    }
+
+    /// Refuses the request. The first reason is the one that the client reads.
+    #[cold]
+    pub fn refuse(&mut self, why: &str) -> Fail {
+        self.refusal.get_or_insert_with(|| Fail::text(format!("ERR {why}; no key was changed"))).clone()
+    }
+
+    /// Refuses the request because of the memory for `what`.
+    #[cold]
+    pub fn refuse_memory(&mut self, what: &str) -> Fail {
+        let bytes = self.memory_max;
+        let way_out =
+            if bytes == REQUEST_BYTES { ", or an eighth of maxmemory-clients if that is more" } else { "" };
+        self.refuse(&format!("{what} would exceed the memory limit of one request ({bytes} bytes{way_out})"))
+    }
+
+    fn limit(&self) -> usize {
+        self.memory_max.max(self.largest_value + self.memory_max / 16) + self.input
+    }
+
+    fn total(&self) -> usize {
+        self.used.memory.saturating_add(self.pending_writes + self.script_values)
+    }
+
+    /// Bytes that can still be charged.
+    pub fn room(&self) -> usize {
+        self.limit().saturating_sub(self.total())
+    }
+
+    fn check_memory(&mut self, what: &str) -> Answer<()> {
+        if self.total() > self.limit() { Err(self.refuse_memory(what)) } else { self.check() }
+    }
+
+    /// Raises the limit by the arguments of a script or a transaction, which the client had to send.
+    pub const fn allow(&mut self, bytes: usize) {
+        self.input += bytes;
+    }
+
+    /// The request handles a value of this size.
+    pub fn note_value(&mut self, bytes: usize) {
+        self.largest_value = self.largest_value.max(bytes.min(STRING_BYTES_MAX));
+    }
+
+    /// Charges memory that is not part of the reply.
+    pub fn work(&mut self, bytes: usize) -> Answer<()> {
+        self.used.memory = self.used.memory.saturating_add(bytes);
+        self.check_memory("the command's working data")
+    }
+
+    /// Charges one value that is not part of the reply.
+    pub fn work_item(&mut self, bytes: usize) -> Answer<()> {
+        self.note_value(bytes);
+        self.work(bytes + ITEM_BYTES)
+    }
+
+    /// Charges one element of the reply.
+    pub fn reply_item(&mut self, bytes: usize) -> Answer<()> {
+        self.note_value(bytes);
+        self.reply_bytes(bytes + ITEM_BYTES, bytes + ITEM_OUTPUT_BYTES)
+    }
+
+    /// Charges one element of the reply that is kept in its written form.
+    pub fn reply_packed(&mut self, bytes: usize) -> Answer<()> {
+        self.note_value(bytes);
+        self.reply_bytes(bytes + 2 * ITEM_OUTPUT_BYTES, bytes + ITEM_OUTPUT_BYTES)
+    }
+
+    /// Charges a part of the reply by its size in memory and in the client's buffer.
+    pub fn reply_bytes(&mut self, memory: usize, output: usize) -> Answer<()> {
+        self.used.memory += memory;
+        self.used.output += output;
+        if let Some(OutputBound { setting, bytes }) = self.output_max
+            && self.used.output > bytes.max(OUTPUT_BYTES_MIN)
+        {
+            return Err(self.refuse(&format!("the reply would exceed {setting} ({bytes} bytes)")));
+        }
+        self.check_memory("the reply")
+    }
+
+    /// Charges a finished part of the reply, and returns it.
+    pub fn reply(&mut self, reply: Reply) -> Answer<Reply> {
+        self.measure(&reply).map(|()| reply)
+    }
+
+    fn measure(&mut self, reply: &Reply) -> Answer<()> {
+        let mut pairs = |pairs: &[(Reply, Reply)]| {
+            pairs.iter().try_for_each(|(key, value)| self.measure(key).and_then(|()| self.measure(value)))
+        };
+        let bytes = match reply {
+            Reply::Bulk(bytes) | Reply::VerbatimBytes(_, bytes) => bytes.len(),
+            Reply::Value(value) => value.len(),
+            Reply::Bulks(bulks) => bulks.bytes(),
+            Reply::Status(text) | Reply::Error(text) => text.len(),
+            Reply::Decimal(text) | Reply::BigNumber(text) | Reply::Verbatim(_, text) => text.len(),
+            Reply::Text(text) => text.len(),
+            Reply::Array(items) | Reply::Set(items) | Reply::Push(items) | Reply::Many(items) => {
+                items.iter().try_for_each(|item| self.measure(item)).map(|()| 0)?
+            }
+            Reply::Map(all) => pairs(all).map(|()| 0)?,
+            Reply::Attributed(all, reply) => pairs(all).and_then(|()| self.measure(reply)).map(|()| 0)?,
+            Reply::Ok
+            | Reply::Int(_)
+            | Reply::Double(_)
+            | Reply::Bool(_)
+            | Reply::Nil
+            | Reply::NilArray
+            | Reply::None => 0,
+        };
+        self.reply_item(bytes)
+    }
+
+    /// What has been charged so far, for [`Budget::release`].
+    pub const fn usage(&self) -> Usage {
+        self.used
+    }
+
+    /// What was charged since [`Budget::usage`] has been freed.
+    pub const fn release(&mut self, to: Usage) {
+        self.used = to;
+    }
+
+    /// Bytes that were charged by [`Budget::work`] have been freed.
+    pub const fn release_work(&mut self, bytes: usize) {
+        self.used.memory = self.used.memory.saturating_sub(bytes);
+    }
+
+    /// Sets the output limit and returns the previous one. The replies that a script gets have none.
+    pub const fn replace_output_bound(&mut self, bound: Option<OutputBound>) -> Option<OutputBound> {
+        std::mem::replace(&mut self.output_max, bound)
+    }
+
+    /// The transaction holds this much until it commits.
+    pub fn set_pending_writes(&mut self, bytes: usize) -> Answer<()> {
+        self.pending_writes = bytes;
+        self.check_memory("the pending reads and writes")
+    }
+
+    /// The running script holds this much. The interpreter enforces its share.
+    pub const fn set_script_values(&mut self, bytes: usize) {
+        self.script_values = bytes;
+    }
+
+    /// A command starts within the request.
+    pub fn start_command(&mut self) {
+        if self.read > 0 || self.reread > 0 {
+            (self.read, self.reread) = (0, 0);
+            self.read_keys.clear();
+        }
+    }
+
+    /// The command has read a value. Naming a large one again and again is work that no reply accounts for.
+    #[inline]
+    pub fn note_read(&mut self, key: &[u8], bytes: usize) -> Answer<()> {
+        if bytes < LARGE_VALUE_BYTES {
+            return Ok(());
+        }
+        self.read = self.read.saturating_add(bytes);
+        if self.read <= self.memory_max / 16 || self.read_keys.insert(key.to_vec()) {
+            return Ok(());
+        }
+        self.read_again(bytes)
+    }
+
+    /// Charges bytes that the command reads for the second time or more.
+    pub fn read_again(&mut self, bytes: usize) -> Answer<()> {
+        // Twice the memory limit: a command that keeps what it reads meets that one first.
+        let most = 2 * self.memory_max;
+        self.reread = self.reread.saturating_add(bytes);
+        if self.reread > most {
+            return Err(self.refuse(&format!(
+                "reading the same keys repeatedly would exceed the limit of one command ({most} bytes)"
+            )));
+        }
+        Ok(())
+    }
+}

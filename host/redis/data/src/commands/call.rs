@@ -1,0 +1,143 @@
+//! The context of a running data command.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use nokv_core::formats::redis::Kind;
+use nokv_core::read::point::Value;
+
+use super::{Answer, Command, Fail, Host, Reply, Session, Wait, args};
+use crate::store::effects::Class;
+use crate::store::keyspace::{Found, Keyspace};
+
+/// What it takes to run a command.
+pub struct Call<'c> {
+    /// All arguments, the command's name first.
+    pub args: &'c [&'c [u8]],
+    /// The command.
+    pub command: &'static Command,
+    /// The database of the client.
+    pub db: u8,
+    /// The keys, within the transaction that is under way.
+    pub keys: &'c mut Keyspace,
+    /// What it knows of its client and the settings, and what it leaves for them.
+    pub session: &'c mut Session,
+    /// Whoever runs it.
+    pub host: &'c dyn Host,
+    /// It runs in a transaction (`EXEC`): it must not wait.
+    pub in_exec: bool,
+    /// It waited, and this key was written; see [`Call::candidates`].
+    pub ready: Option<&'c [u8]>,
+}
+
+impl Call<'_> {
+    /// The time that is noted with what is stored. Keys are seen as of [`Keyspace::now`], which is before all times where a
+    /// master's commands run.
+    pub fn wall_ms(&self) -> u64 {
+        if self.session.is_master { since_epoch().as_millis() as u64 } else { self.keys.now() }
+    }
+
+    /// What a key holds, for a command that only reads; counts as a hit or a miss.
+    ///
+    /// # Errors
+    /// What the store met.
+    pub fn read(&mut self, key: &[u8]) -> Answer<Option<Found>> {
+        let found = self.keys.find(self.db, key)?;
+        self.note_read(key, found.is_some());
+        if let Some(found) = &found {
+            self.keys.budget().note_read(key, found.value.len())?;
+        }
+        Ok(found)
+    }
+
+    /// The string of a key, for a command that only reads; counts as a hit or a miss.
+    ///
+    /// # Errors
+    /// As [`Call::read`]; [`Fail::WRONG_TYPE`].
+    pub fn read_string(&mut self, key: &[u8]) -> Answer<Option<Value>> {
+        match self.read(key)? {
+            Some(found) if found.kind != Kind::String => Err(Fail::WRONG_TYPE),
+            found => Ok(found.map(|found| found.value)),
+        }
+    }
+
+    /// Refuses to make a string grow to this length, before any memory is taken for it.
+    pub(crate) fn check_string_length(&self, bytes: usize) -> Answer<()> {
+        let client_max = if self.session.is_master {
+            args::STRING_BYTES_MAX
+        } else {
+            self.session.settings.bulk_bytes_max
+        };
+        match self.keys.txn_ref().backend().value_bytes_max() {
+            Some(most) if bytes > most && most < client_max => Err(Fail::text(format!(
+                "ERR string exceeds maximum allowed size (the cluster's limit of {most} bytes)"
+            ))),
+            _ if bytes > client_max => Err(Fail::STRING_TOO_LONG),
+            _ => Ok(()),
+        }
+    }
+
+    /// A command that gives what a key held has looked it up: a hit or a miss.
+    pub fn note_read(&mut self, key: &[u8], is_hit: bool) {
+        if is_hit {
+            self.session.hits += 1;
+        } else {
+            self.session.misses += 1;
+            self.event(Class::KEY_MISS, "keymiss", key);
+        }
+    }
+
+    /// Notes an event for those who listen.
+    pub fn event(&mut self, class: Class, name: &'static str, key: &[u8]) {
+        self.keys.event(class, name, self.db, key);
+    }
+
+    /// Which of the keys that a command takes from it is to try: all, or the one that it was woken for.
+    pub fn candidates<'k>(&self, keys: &'k [&'k [u8]]) -> &'k [&'k [u8]] {
+        candidates(self.ready, keys)
+    }
+
+    /// Lets the client wait until one of `keys` is written; the command runs again then. After `seconds` (0: never) it is
+    /// answered `otherwise`; at once within a transaction.
+    pub fn wait_for(&mut self, keys: &[&[u8]], seconds: f64, otherwise: Reply) -> Reply {
+        self.wait_as(self.args, keys, seconds, otherwise)
+    }
+
+    /// As [`Call::wait_for`], with other arguments when the command runs again.
+    pub fn wait_as(&mut self, args: &[&[u8]], keys: &[&[u8]], seconds: f64, otherwise: Reply) -> Reply {
+        if self.in_exec {
+            return otherwise;
+        }
+        let owned = |words: &[&[u8]]| words.iter().map(|word| word.to_vec()).collect();
+        self.session.wait =
+            Some(Wait { args: owned(args), keys: owned(keys), seconds, otherwise, is_for_count: false });
+        Reply::None
+    }
+
+    /// Lets the client wait until the keys are counted; the command runs again then.
+    ///
+    /// # Errors
+    /// Within a transaction, which cannot wait.
+    pub fn wait_for_count(&mut self) -> Answer<Reply> {
+        const LOADING: &str = "LOADING The keys are being counted; try again";
+        if self.in_exec {
+            return Err(Fail::of(LOADING));
+        }
+        let reply = self.wait_for(&[], 0.0, Reply::Error(LOADING.into()));
+        if let Some(wait) = &mut self.session.wait {
+            wait.is_for_count = true;
+        }
+        Ok(reply)
+    }
+}
+
+/// All of `keys`, or only `ready` if the command was woken for that key.
+pub fn candidates<'k>(ready: Option<&[u8]>, keys: &'k [&'k [u8]]) -> &'k [&'k [u8]] {
+    let Some(ready) = ready else { return keys };
+    let at = keys.iter().position(|key| *key == ready);
+    at.and_then(|at| keys.get(at..=at)).unwrap_or_default()
+}
+
+/// The time of the system's clock.
+pub(super) fn since_epoch() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}

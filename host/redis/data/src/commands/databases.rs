@@ -1,0 +1,56 @@
+//! The number of keys in a database.
+
+use super::{Answer, Call, Command, Fail, Flags, Reply};
+use crate::store::backend::Table;
+use crate::store::keyspace::Keyspace;
+
+/// The commands.
+pub const COMMANDS: &[Command] = &[Command {
+    name: "dbsize",
+    arity: 1,
+    flags: Flags::READ.and(Flags::FAST).and(Flags::SCANS_KEYS),
+    handler: dbsize,
+    group: "server",
+    summary: "Returns the number of keys in the database.",
+    ..Command::NEW
+}];
+
+/// The number of keys that a store with a single writer keeps, with the changes of the transaction; `None` until it is known.
+///
+/// # Errors
+/// What the store met while it counted.
+pub fn counted(keys: &mut Keyspace, db: u8) -> Answer<Option<u64>> {
+    let space = keys.space(db);
+    let pending = keys.effects().counts[usize::from(space)];
+    let is_zeroed = keys.effects().counts.zeroed[usize::from(space)];
+    let committed = if is_zeroed { Some(0) } else { keys.counts().of(space)? };
+    let Some(committed) = committed else { return Ok(None) };
+    let wrong = |_| Fail::text(format!("ERR storage: the count of keys is wrong: {committed} and {pending}"));
+    u64::try_from(committed + pending).map(Some).map_err(wrong)
+}
+
+/// How many keys a database has, if that is known by now. Nobody keeps the number of a shared store, so its keys are scanned, and
+/// the count stops at `enough`.
+pub(super) fn size(keys: &mut Keyspace, db: u8, enough: u64) -> Answer<Option<u64>> {
+    if !keys.txn_ref().backend().is_shared() {
+        return counted(keys, db);
+    }
+    let (table, now, txn) = (Table::Keys(keys.space(db)), keys.now(), keys.txn_ref());
+    let mut cursor = if txn.changes().concern(table) {
+        txn.scan(table, &[], None, false)?
+    } else {
+        txn.backend().scan_keys(table, &[], None)?
+    };
+    let mut count = 0;
+    while count < enough && cursor.advance()? {
+        count += u64::from(!(1..=now).contains(&cursor.expires_at()?));
+    }
+    Ok(Some(count))
+}
+
+fn dbsize(call: &mut Call<'_>) -> Answer<Reply> {
+    match size(call.keys, call.db, u64::MAX)? {
+        Some(keys) => Ok(Reply::count(keys)),
+        None => call.wait_for_count(),
+    }
+}

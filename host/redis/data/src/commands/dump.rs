@@ -1,0 +1,187 @@
+//! DUMP and RESTORE: values as bytes that Redis 7 gives and takes.
+
+use super::args::{STRING_BYTES_MAX, check_name, integer, is};
+use super::transfer::{Filling, score};
+use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
+use crate::budget::Budget;
+use crate::rdb::{self, Element, Writer};
+use crate::store::backend::Table;
+use crate::store::effects::Class;
+use crate::store::keyspace::part_of;
+use nokv_core::formats::redis::Kind;
+
+/// The commands.
+pub const COMMANDS: &[Command] = &[
+    Command {
+        name: "dump",
+        arity: 2,
+        flags: Flags::READ,
+        keys: Keys::ONE,
+        handler: dump,
+        since: "2.6.0",
+        summary: "Returns a serialized representation of the value stored at a key.",
+        usage: "key",
+        ..Command::NEW
+    },
+    Command {
+        name: "restore",
+        arity: -4,
+        flags: Flags::WRITE.and(Flags::GROWS),
+        keys: Keys::ONE,
+        handler: restore,
+        since: "2.6.0",
+        summary: "Creates a key from the serialized representation of a value.",
+        usage: "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]",
+        ..Command::NEW
+    },
+];
+
+fn dump(call: &mut Call<'_>) -> Answer<Reply> {
+    Ok(Reply::bulk_or_nil(payload(call, call.args[1])?))
+}
+
+/// What a key holds, as RESTORE takes it.
+///
+/// # Errors
+/// What the store met; it is too long.
+pub fn payload(call: &mut Call<'_>, key: &[u8]) -> Answer<Option<Vec<u8>>> {
+    let Some(found) = call.read(key)? else { return Ok(None) };
+    match found.kind {
+        Kind::Bloom => return Err(Fail::of("ERR DUMP has no form for this type: use BF.SCANDUMP")),
+        Kind::Json => return Err(Fail::of("ERR DUMP has no form for this type: use JSON.GET")),
+        _ => {}
+    }
+    // The payload is one value. Only that of DUMP goes to the client.
+    let is_reply = call.command.name == "dump";
+    let grown = |budget: &mut Budget, total: usize, more: usize| {
+        if total > STRING_BYTES_MAX {
+            return Err(Fail::text(format!(
+                "ERR string exceeds maximum allowed size (a payload has at most {STRING_BYTES_MAX} bytes)"
+            )));
+        }
+        budget.note_value(total);
+        if is_reply { budget.reply_bytes(more, more) } else { Ok(()) }
+    };
+    let mut payload = Writer::new(found.kind);
+    if found.kind == Kind::String {
+        payload.single(&found.value);
+        return Ok(Some(payload.finish()));
+    }
+    let collection = call.keys.collection_of(call.db, key, &found)?;
+    if found.kind == Kind::Stream {
+        let mut value = vec![rdb::TYPE_OF_STREAMS];
+        let (txn, budget) = call.keys.txn_and_budget();
+        let mut scan = |lower: &[u8], upper: &[u8]| {
+            let (lower, upper) = (collection.element(lower), collection.element(upper));
+            txn.scan(Table::Elements, &lower, Some(&upper), false)
+        };
+        rdb::write_stream(&collection.head, &collection.stream, &mut scan, &mut |bytes| {
+            value.extend_from_slice(bytes);
+            grown(budget, value.len(), bytes.len())
+        })?;
+        return Ok(Some(rdb::payload(value)));
+    }
+    let lower = collection.element(b"");
+    let mut cursor = call.keys.txn().scan(Table::Elements, &lower, Some(&collection.end()), false)?;
+    while cursor.advance()? {
+        let before = payload.bytes();
+        match found.kind {
+            Kind::Set => payload.single(part_of(cursor.key())),
+            Kind::Hash => payload.pair(part_of(cursor.key()), &cursor.entry()?.value),
+            Kind::SortedSet => payload.scored(part_of(cursor.key()), score(&cursor.entry()?.value)?),
+            _ => payload.single(&cursor.entry()?.value),
+        }
+        grown(call.keys.budget(), payload.bytes(), payload.bytes() - before)?;
+    }
+    Ok(Some(payload.finish()))
+}
+
+#[derive(Default)]
+struct Options {
+    replaces: bool,
+    is_absolute: bool,
+    idle_seconds: Option<u64>,
+    frequency: Option<u8>,
+}
+
+impl Options {
+    fn parse(mut rest: &[&[u8]]) -> Answer<Self> {
+        let mut of = Self::default();
+        loop {
+            rest = match rest {
+                [] => return Ok(of),
+                [word, after @ ..] if is(word, "replace") => {
+                    of.replaces = true;
+                    after
+                }
+                [word, after @ ..] if is(word, "absttl") => {
+                    of.is_absolute = true;
+                    after
+                }
+                [word, seconds, after @ ..] if is(word, "idletime") && of.frequency.is_none() => {
+                    let seconds = u64::try_from(integer(seconds)?);
+                    of.idle_seconds =
+                        Some(seconds.map_err(|_| Fail::of("ERR Invalid IDLETIME value, must be >= 0"))?);
+                    after
+                }
+                [word, frequency, after @ ..] if is(word, "freq") && of.idle_seconds.is_none() => {
+                    let frequency = u8::try_from(integer(frequency)?);
+                    of.frequency = Some(
+                        frequency.map_err(|_| Fail::of("ERR Invalid FREQ value, must be >= 0 and <= 255"))?,
+                    );
+                    after
+                }
+                _ => return Err(Fail::SYNTAX),
+            }
+        }
+    }
+}
+
+fn restore(call: &mut Call<'_>) -> Answer<Reply> {
+    let (key, payload) = (call.args[1], call.args[3]);
+    let options = Options::parse(&call.args[4..])?;
+    let slot = call.keys.slot(call.db, key)?;
+    if slot.found.is_some() && !options.replaces {
+        return Err(Fail::of("BUSYKEY Target key name already exists."));
+    }
+    let time =
+        u64::try_from(integer(call.args[2])?).map_err(|_| Fail::of("ERR Invalid TTL value, must be >= 0"))?;
+    let body = rdb::body(payload).ok_or(Fail::of("ERR DUMP payload version or checksum are wrong"))?;
+    // All of it is looked at before anything changes.
+    let kind = rdb::check(body, check_name)?;
+    let now = call.keys.now();
+    let expires_at =
+        if time == 0 || options.is_absolute { call.keys.store_time(time) } else { time.saturating_add(now) };
+    let was_there = call.keys.remove(&slot)?;
+    if expires_at != 0 && expires_at <= now {
+        if was_there {
+            call.event(Class::GENERIC, "del", key);
+        }
+        return Ok(Reply::Ok);
+    }
+    store(call, key, (kind, body), expires_at)?;
+    let space = call.keys.space(call.db);
+    if let Some(seconds) = options.idle_seconds {
+        call.keys.uses().set_idle(space, key, seconds, now);
+    }
+    if let Some(frequency) = options.frequency {
+        call.keys.uses().set_counter(space, key, frequency, now);
+    }
+    call.event(Class::GENERIC, "restore", key);
+    Ok(Reply::Ok)
+}
+
+/// Gives a key that holds nothing (any more) its value: the elements go from the payload to the store one by one.
+fn store(call: &mut Call<'_>, key: &[u8], (kind, body): (Kind, &[u8]), expires_at: u64) -> Answer<()> {
+    let (keys, db) = (&mut *call.keys, call.db);
+    if kind == Kind::String {
+        return rdb::each(body, |element| {
+            let Element::Single(value) = element else { return Ok(()) };
+            let slot = keys.slot(db, key)?;
+            keys.put(slot, value.to_vec(), expires_at)
+        });
+    }
+    let mut filling = Filling::new(keys, db, key, kind);
+    rdb::each(body, |element| filling.add(keys, element))?;
+    filling.finish(keys, expires_at)
+}

@@ -1,0 +1,85 @@
+//! The properties of a command.
+
+/// What a command is like: bits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Flags(pub u32);
+
+macro_rules! flags {
+    ($($(#[$doc:meta])* $name:ident = $bit:literal, $text:literal;)*) => {
+        impl Flags {
+            $($(#[$doc])* pub const $name: Self = Self(1 << $bit);)*
+
+            /// Their names in `COMMAND INFO`.
+            pub fn names(self) -> impl Iterator<Item = &'static str> {
+                [$((1u32 << $bit, $text)),*].into_iter().filter(move |(bit, _)| self.0 & bit != 0).map(|(_, text)| text)
+            }
+        }
+    };
+}
+
+flags! {
+    /// Writes keys.
+    WRITE = 0, "write";
+    /// Reads keys.
+    READ = 1, "readonly";
+    /// Takes memory or space.
+    GROWS = 2, "denyoom";
+    /// For whoever runs the server.
+    ADMIN = 3, "admin";
+    /// Messages.
+    PUBSUB = 4, "pubsub";
+    /// Not in scripts.
+    NO_SCRIPT = 5, "noscript";
+    /// May wait for keys.
+    BLOCKING = 6, "blocking";
+    /// While data is loaded, too.
+    LOADING = 7, "loading";
+    /// On stale replicas, too.
+    STALE = 8, "stale";
+    /// Does little.
+    FAST = 9, "fast";
+    /// Before AUTH, too.
+    NO_AUTH = 10, "no_auth";
+    /// Not in a transaction.
+    NO_MULTI = 11, "no_multi";
+    /// Its keys are found by its own rules.
+    MOVABLE_KEYS = 12, "movablekeys";
+    /// MONITOR does not show it.
+    SKIP_MONITOR = 13, "skip_monitor";
+    /// SLOWLOG does not show it.
+    SKIP_SLOWLOG = 14, "skip_slowlog";
+    /// While the server is busy, too.
+    ALLOW_BUSY = 15, "allow_busy";
+}
+
+/// Properties that `COMMAND INFO` does not show.
+impl Flags {
+    /// Touches nothing but its keys, finds what it needs by name or at an end of a collection, and gives the same result when it
+    /// runs again. Such commands of a pipeline may share a commit.
+    pub const CHEAP: Self = Self(1 << 16);
+    /// Asks about a key, not for what it holds: eviction does not count that as a use.
+    pub const NO_TOUCH: Self = Self(1 << 17);
+    /// Runs a script.
+    pub const SCRIPT: Self = Self(1 << 18);
+    /// Lists or counts the keys of a database, so its result depends on keys that it does not name.
+    pub const SCANS_KEYS: Self = Self(1 << 19);
+    /// Needs no transaction: it neither reads nor writes keys.
+    pub const KEYLESS: Self = Self(1 << 20);
+}
+
+impl Flags {
+    /// These and those.
+    pub const fn and(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+
+    /// These without those.
+    pub const fn without(self, other: Self) -> Self {
+        Self(self.0 & !other.0)
+    }
+
+    /// All of these bits?
+    pub const fn has(self, other: Self) -> bool {
+        self.0 & other.0 == other.0
+    }
+}

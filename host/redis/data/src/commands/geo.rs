@@ -1,0 +1,156 @@
+//! Commands of places: members of sorted sets whose scores are cells of a grid on the earth.
+
+use super::args::{check_name, is};
+use super::collections::read;
+use super::zsets::{self, number, put_scored};
+use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
+use crate::store::keyspace::Collection;
+use crate::types::geo::{GeoPoint, hash_text};
+use crate::types::zset;
+use nokv_core::formats::redis::Kind;
+
+/// A command of places.
+pub(super) const GEO: Command = Command { keys: Keys::ONE, group: "geo", since: "3.2.0", ..Command::NEW };
+
+/// The commands.
+pub const COMMANDS: &[Command] = &[
+    Command {
+        name: "geoadd",
+        arity: -5,
+        flags: Flags::WRITE.and(Flags::GROWS),
+        handler: geoadd,
+        summary: "Adds one or more members to a geospatial index. The key is created if it doesn't exist.",
+        usage: "key [NX | XX] [CH] longitude latitude member [longitude latitude member ...]",
+        ..GEO
+    },
+    Command {
+        name: "geodist",
+        arity: -4,
+        flags: Flags::READ,
+        handler: geodist,
+        summary: "Returns the distance between two members of a geospatial index.",
+        usage: "key member1 member2 [M | KM | FT | MI]",
+        ..GEO
+    },
+    Command {
+        name: "geohash",
+        arity: -2,
+        flags: Flags::READ,
+        handler: geohash,
+        summary: "Returns members from a geospatial index as geohash strings.",
+        usage: "key [member [member ...]]",
+        ..GEO
+    },
+    Command {
+        name: "geopos",
+        arity: -2,
+        flags: Flags::READ,
+        handler: geopos,
+        summary: "Returns the longitude and latitude of members from a geospatial index.",
+        usage: "key [member [member ...]]",
+        ..GEO
+    },
+];
+
+/// Meters of a unit.
+///
+/// # Errors
+/// What Redis says.
+pub(super) fn unit(arg: &[u8]) -> Answer<f64> {
+    let units = [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("mi", 1609.34)];
+    let found = units.into_iter().find(|(name, _)| is(arg, name));
+    found.map(|(_, meters)| meters).ok_or(Fail::of("ERR unsupported unit provided. please use M, KM, FT, MI"))
+}
+
+/// Longitude and latitude.
+///
+/// # Errors
+/// What Redis says.
+pub(super) fn place(longitude: &[u8], latitude: &[u8]) -> Answer<GeoPoint> {
+    let coordinate = |arg| number(arg).ok_or(Fail::NOT_A_FLOAT);
+    let place = GeoPoint { longitude: coordinate(longitude)?, latitude: coordinate(latitude)? };
+    if place.is_on_grid() {
+        return Ok(place);
+    }
+    Err(Fail::text(format!(
+        "ERR invalid longitude,latitude pair {:.6},{:.6}",
+        place.longitude, place.latitude
+    )))
+}
+
+/// A distance in a unit: four digits behind the point.
+pub(super) fn distance(of: f64) -> Reply {
+    let parts = (of * 10_000.0).round_ties_even() as u64;
+    Reply::Bulk(format!("{}.{:04}", parts / 10_000, parts % 10_000).into_bytes())
+}
+
+/// Longitude and latitude, with all digits that count.
+pub(super) fn coordinates(of: GeoPoint) -> Reply {
+    let digits = |degrees: f64| {
+        let text = format!("{degrees:.17}");
+        let text = text.trim_end_matches('0').trim_end_matches('.');
+        Reply::Decimal(if text == "-0" { "0" } else { text }.to_owned())
+    };
+    Reply::Array(vec![digits(of.longitude), digits(of.latitude)])
+}
+
+/// Where a member is.
+pub(super) fn place_of(
+    call: &mut Call<'_>,
+    of: Option<&Collection<'_>>,
+    member: &[u8],
+) -> Answer<Option<GeoPoint>> {
+    check_name(member)?;
+    let Some(of) = of else { return Ok(None) };
+    Ok(zset::score(call.keys, of, member)?.map(GeoPoint::from_score))
+}
+
+fn geoadd(call: &mut Call<'_>) -> Answer<Reply> {
+    let mut options = zsets::Options::default();
+    let mut rest = &call.args[2..];
+    while let [word, after @ ..] = rest {
+        match *word {
+            word if is(word, "nx") => options.nx = true,
+            word if is(word, "xx") => options.xx = true,
+            word if is(word, "ch") => options.ch = true,
+            _ => break,
+        }
+        rest = after;
+    }
+    if rest.is_empty() || !rest.len().is_multiple_of(3) || (options.nx && options.xx) {
+        return Err(Fail::SYNTAX);
+    }
+    let mut members = Vec::with_capacity(rest.len() / 3);
+    for place_and_name in rest.chunks_exact(3) {
+        members.push((place(place_and_name[0], place_and_name[1])?.to_score(), place_and_name[2]));
+    }
+    put_scored(call, options, members)
+}
+
+fn geodist(call: &mut Call<'_>) -> Answer<Reply> {
+    let meters = match call.args[4..] {
+        [] => 1.0,
+        [name] => unit(name)?,
+        _ => return Err(Fail::SYNTAX),
+    };
+    let of = read(call, call.args[1], Kind::SortedSet)?;
+    let from = place_of(call, of.as_ref(), call.args[2])?;
+    let to = place_of(call, of.as_ref(), call.args[3])?;
+    Ok(from.zip(to).map_or(Reply::Nil, |(from, to)| distance(from.distance(to) / meters)))
+}
+
+/// Tells something of each member that is asked for.
+fn each(call: &mut Call<'_>, tell: impl Fn(Option<GeoPoint>) -> Reply) -> Answer<Reply> {
+    let of = read(call, call.args[1], Kind::SortedSet)?;
+    let members = call.args[2..].iter();
+    let replies = members.map(|member| place_of(call, of.as_ref(), member).map(&tell));
+    replies.collect::<Answer<_>>().map(Reply::Array)
+}
+
+fn geohash(call: &mut Call<'_>) -> Answer<Reply> {
+    each(call, |place| place.map_or(Reply::Nil, |place| Reply::Bulk(hash_text(place).into_bytes())))
+}
+
+fn geopos(call: &mut Call<'_>) -> Answer<Reply> {
+    each(call, |place| place.map_or(Reply::NilArray, coordinates))
+}

@@ -1,0 +1,397 @@
+//! GEOSEARCH, GEORADIUS and their like: members of a sorted set in an area.
+
+use super::args::{check_name, integer, is};
+use super::collections::read;
+use super::geo::{GEO, coordinates, distance, place, place_of, unit};
+use super::zsets::number;
+use super::zsets_ranges::store;
+use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
+use crate::store::keyspace::Collection;
+use crate::types::geo::{Area, GeoPoint, Shape};
+use crate::types::zset::{Members, ScoreBound, Which};
+use nokv_core::formats::redis::Kind;
+
+const STORES: Flags = Flags::WRITE.and(Flags::GROWS);
+
+/// The commands.
+pub const COMMANDS: &[Command] = &[
+    Command {
+        name: "georadius",
+        arity: -6,
+        flags: STORES.and(Flags::MOVABLE_KEYS),
+        keys: Keys::FirstAndStores(6),
+        handler: georadius,
+        summary: "Queries a geospatial index for members within a distance from a coordinate, optionally stores the \
+                  result.",
+        usage: "key longitude latitude radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count \
+                [ANY]] [ASC | DESC] [STORE key | STOREDIST key]",
+        ..GEO
+    },
+    Command {
+        name: "georadius_ro",
+        arity: -6,
+        flags: Flags::READ,
+        handler: georadius,
+        since: "3.2.10",
+        summary: "Returns members from a geospatial index that are within a distance from a coordinate.",
+        usage: "key longitude latitude radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count \
+                [ANY]] [ASC | DESC]",
+        ..GEO
+    },
+    Command {
+        name: "georadiusbymember",
+        arity: -5,
+        flags: STORES.and(Flags::MOVABLE_KEYS),
+        keys: Keys::FirstAndStores(5),
+        handler: georadiusbymember,
+        summary: "Queries a geospatial index for members within a distance from a member, optionally stores the result.",
+        usage: "key member radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | \
+                DESC] [STORE key | STOREDIST key]",
+        ..GEO
+    },
+    Command {
+        name: "georadiusbymember_ro",
+        arity: -5,
+        flags: Flags::READ,
+        handler: georadiusbymember,
+        since: "3.2.10",
+        summary: "Returns members from a geospatial index that are within a distance from a member.",
+        usage: "key member radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | \
+                DESC]",
+        ..GEO
+    },
+    Command {
+        name: "geosearch",
+        arity: -7,
+        flags: Flags::READ,
+        handler: geosearch,
+        since: "6.2.0",
+        summary: "Queries a geospatial index for members inside an area of a box or a circle.",
+        usage: "key <FROMMEMBER member | FROMLONLAT longitude latitude> <BYRADIUS radius <M | KM | FT | MI> | BYBOX \
+                width height <M | KM | FT | MI>> [ASC | DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]",
+        ..GEO
+    },
+    Command {
+        name: "geosearchstore",
+        arity: -8,
+        flags: STORES,
+        keys: Keys::TWO,
+        handler: geosearchstore,
+        since: "6.2.0",
+        summary: "Queries a geospatial index for members inside an area of a box or a circle, optionally stores the \
+                  result.",
+        usage: "destination source <FROMMEMBER member | FROMLONLAT longitude latitude> <BYRADIUS radius <M | KM | FT \
+                | MI> | BYBOX width height <M | KM | FT | MI>> [ASC | DESC] [COUNT count [ANY]] [STOREDIST]",
+        ..GEO
+    },
+];
+
+/// What a command takes beside an area.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Form {
+    /// GEORADIUS: `STORE key` and `STOREDIST key`, unless it is one that only reads.
+    Radius { stores: bool },
+    /// GEOSEARCH: the area is an option, too.
+    Search,
+    /// GEOSEARCHSTORE: also `STOREDIST`.
+    SearchStore,
+}
+
+/// A query, as far as it was read.
+struct Query<'c> {
+    middle: Option<GeoPoint>,
+    shape: Option<Shape>,
+    /// Meters of the unit of its distances.
+    unit: f64,
+    with_distance: bool,
+    with_hash: bool,
+    with_coordinates: bool,
+    /// Nearest first, or farthest first.
+    is_ascending: Option<bool>,
+    /// 0 for all.
+    count: usize,
+    /// Any so many, not the nearest ones.
+    is_any: bool,
+    store: Option<&'c [u8]>,
+    stores_distance: bool,
+}
+
+/// The middle of an area around a member of a key that holds nothing: nobody looks at it.
+const NOWHERE: GeoPoint = GeoPoint { longitude: 0.0, latitude: 0.0 };
+
+fn length(arg: &[u8], what: &'static str) -> Answer<f64> {
+    number(arg).ok_or(Fail::of(what))
+}
+
+impl<'c> Query<'c> {
+    const fn new() -> Self {
+        Self {
+            middle: None,
+            shape: None,
+            unit: 1.0,
+            with_distance: false,
+            with_hash: false,
+            with_coordinates: false,
+            is_ascending: None,
+            count: 0,
+            is_any: false,
+            store: None,
+            stores_distance: false,
+        }
+    }
+
+    fn circle(&mut self, radius: &[u8], of: &[u8]) -> Answer<()> {
+        let radius = length(radius, "ERR need numeric radius")?;
+        if radius < 0.0 {
+            return Err(Fail::of("ERR radius cannot be negative"));
+        }
+        self.unit = unit(of)?;
+        self.shape = Some(Shape::Circle(radius * self.unit));
+        Ok(())
+    }
+
+    fn rectangle(&mut self, width: &[u8], height: &[u8], of: &[u8]) -> Answer<()> {
+        let width = length(width, "ERR need numeric width")?;
+        let height = length(height, "ERR need numeric height")?;
+        if width < 0.0 || height < 0.0 {
+            return Err(Fail::of("ERR height or width cannot be negative"));
+        }
+        self.unit = unit(of)?;
+        self.shape = Some(Shape::Box { width: width * self.unit, height: height * self.unit });
+        Ok(())
+    }
+
+    /// Reads the options.
+    fn read(
+        &mut self,
+        call: &mut Call<'_>,
+        mut rest: &[&'c [u8]],
+        (form, of): (Form, Option<&Collection<'_>>),
+    ) -> Answer<()> {
+        let searches = !matches!(form, Form::Radius { .. });
+        let (mut from_member, mut from_place) = (false, false);
+        while !rest.is_empty() {
+            rest = match rest {
+                [word, after @ ..] if is(word, "withdist") => {
+                    self.with_distance = true;
+                    after
+                }
+                [word, after @ ..] if is(word, "withhash") => {
+                    self.with_hash = true;
+                    after
+                }
+                [word, after @ ..] if is(word, "withcoord") => {
+                    self.with_coordinates = true;
+                    after
+                }
+                [word, after @ ..] if is(word, "any") => {
+                    self.is_any = true;
+                    after
+                }
+                [word, after @ ..] if is(word, "asc") || is(word, "desc") => {
+                    self.is_ascending = Some(is(word, "asc"));
+                    after
+                }
+                [word, count, after @ ..] if is(word, "count") => {
+                    let count = usize::try_from(integer(count)?).ok().filter(|count| *count > 0);
+                    self.count = count.ok_or(Fail::of("ERR COUNT must be > 0"))?;
+                    after
+                }
+                [word, key, after @ ..]
+                    if form == (Form::Radius { stores: true })
+                        && (is(word, "store") || is(word, "storedist")) =>
+                {
+                    check_name(key)?;
+                    self.store = Some(key);
+                    self.stores_distance = is(word, "storedist");
+                    after
+                }
+                [word, after @ ..] if form == Form::SearchStore && is(word, "storedist") => {
+                    self.stores_distance = true;
+                    after
+                }
+                [word, member, after @ ..] if searches && !from_place && is(word, "frommember") => {
+                    from_member = true;
+                    self.around(call, of, member)?;
+                    after
+                }
+                [word, longitude, latitude, after @ ..]
+                    if searches && !from_member && is(word, "fromlonlat") =>
+                {
+                    from_place = true;
+                    self.middle = Some(place(longitude, latitude)?);
+                    after
+                }
+                [word, radius, of, after @ ..]
+                    if searches && !matches!(self.shape, Some(Shape::Box { .. })) && is(word, "byradius") =>
+                {
+                    self.circle(radius, of)?;
+                    after
+                }
+                [word, width, height, of, after @ ..]
+                    if searches && !matches!(self.shape, Some(Shape::Circle(_))) && is(word, "bybox") =>
+                {
+                    self.rectangle(width, height, of)?;
+                    after
+                }
+                _ => return Err(Fail::SYNTAX),
+            };
+        }
+        Ok(())
+    }
+
+    /// The middle is where a member is.
+    fn around(&mut self, call: &mut Call<'_>, of: Option<&Collection<'_>>, member: &[u8]) -> Answer<()> {
+        let found = place_of(call, of, member)?;
+        let found = if of.is_none() { Some(NOWHERE) } else { found };
+        self.middle = Some(found.ok_or(Fail::of("ERR could not decode requested zset member"))?);
+        Ok(())
+    }
+
+    /// The area, if the options make sense together.
+    fn area(&self, call: &Call<'_>, form: Form) -> Answer<Area> {
+        if self.store.is_some() && (self.with_distance || self.with_hash || self.with_coordinates) {
+            let what = if form == Form::SearchStore { "GEOSEARCHSTORE" } else { "STORE option in GEORADIUS" };
+            return Err(Fail::text(format!(
+                "ERR {what} is not compatible with WITHDIST, WITHHASH and WITHCOORD options"
+            )));
+        }
+        let missing = |what: &str| {
+            let name = String::from_utf8_lossy(call.args[0]);
+            Fail::text(format!("ERR exactly one of {what} can be specified for {name}"))
+        };
+        let middle = self.middle.ok_or_else(|| missing("FROMMEMBER or FROMLONLAT"))?;
+        let shape = self.shape.ok_or_else(|| missing("BYRADIUS and BYBOX"))?;
+        if self.is_any && self.count == 0 {
+            return Err(Fail::of("ERR the ANY argument requires COUNT argument"));
+        }
+        Ok(Area { middle, shape })
+    }
+}
+
+/// A member in the area.
+struct Hit {
+    member: Vec<u8>,
+    score: f64,
+    place: GeoPoint,
+    /// In meters.
+    distance: f64,
+}
+
+fn georadius(call: &mut Call<'_>) -> Answer<Reply> {
+    let args = call.args;
+    let of = read(call, args[1], Kind::SortedSet)?;
+    let mut query = Query::new();
+    query.middle = Some(place(args[2], args[3])?);
+    query.circle(args[4], args[5])?;
+    radius(call, of, query, &args[6..])
+}
+
+fn georadiusbymember(call: &mut Call<'_>) -> Answer<Reply> {
+    let args = call.args;
+    let of = read(call, args[1], Kind::SortedSet)?;
+    let mut query = Query::new();
+    query.around(call, of.as_ref(), args[2])?;
+    query.circle(args[3], args[4])?;
+    radius(call, of, query, &args[5..])
+}
+
+fn radius<'c>(
+    call: &mut Call<'c>,
+    of: Option<Collection<'_>>,
+    mut query: Query<'c>,
+    options: &[&'c [u8]],
+) -> Answer<Reply> {
+    let form = Form::Radius { stores: call.command.flags.has(Flags::WRITE) };
+    query.read(call, options, (form, of.as_ref()))?;
+    answer(call, of, &query, form)
+}
+
+fn geosearch(call: &mut Call<'_>) -> Answer<Reply> {
+    search(call, 1, Form::Search)
+}
+
+fn geosearchstore(call: &mut Call<'_>) -> Answer<Reply> {
+    search(call, 2, Form::SearchStore)
+}
+
+fn search(call: &mut Call<'_>, source: usize, form: Form) -> Answer<Reply> {
+    let args = call.args;
+    let of = read(call, args[source], Kind::SortedSet)?;
+    let mut query = Query::new();
+    if form == Form::SearchStore {
+        check_name(args[1])?;
+        query.store = Some(args[1]);
+    }
+    query.read(call, &args[source + 1..], (form, of.as_ref()))?;
+    answer(call, of, &query, form)
+}
+
+fn answer(call: &mut Call<'_>, of: Option<Collection<'_>>, query: &Query<'_>, form: Form) -> Answer<Reply> {
+    let area = query.area(call, form)?;
+    let before = call.keys.budget().usage();
+    let mut hits = match &of {
+        Some(of) => find(call, of, &area, if query.is_any { query.count } else { usize::MAX })?,
+        None => Vec::new(),
+    };
+    // The first ones are the nearest ones.
+    let is_ascending = query.is_ascending.or((query.count > 0 && !query.is_any).then_some(true));
+    match is_ascending {
+        Some(true) => hits.sort_by(|a, b| a.distance.total_cmp(&b.distance)),
+        Some(false) => hits.sort_by(|a, b| b.distance.total_cmp(&a.distance)),
+        None => {}
+    }
+    if query.count > 0 {
+        hits.truncate(query.count);
+    }
+    let Some(to) = query.store else {
+        // The hits move into the reply.
+        call.keys.budget().release(before);
+        let shown = hits.into_iter().map(|hit| call.keys.budget().reply(shown(hit, query)));
+        return shown.collect::<Answer<_>>().map(Reply::Array);
+    };
+    let mut build = call.keys.build(call.db, to, Kind::SortedSet);
+    for hit in hits {
+        let score = if query.stores_distance { hit.distance / query.unit } else { hit.score };
+        build.scored(call.keys, &hit.member, score)?;
+    }
+    store(call, to, build, if form == Form::SearchStore { "geosearchstore" } else { "georadiusstore" })
+}
+
+fn shown(hit: Hit, query: &Query<'_>) -> Reply {
+    let member = Reply::Bulk(hit.member);
+    if !(query.with_distance || query.with_hash || query.with_coordinates) {
+        return member;
+    }
+    let mut shown = vec![member];
+    if query.with_distance {
+        shown.push(distance(hit.distance / query.unit));
+    }
+    if query.with_hash {
+        shown.push(Reply::Int(hit.score as i64));
+    }
+    if query.with_coordinates {
+        shown.push(coordinates(hit.place));
+    }
+    Reply::Array(shown)
+}
+
+/// The members in an area, as they stand in its cells; no more than `limit`.
+fn find(call: &mut Call<'_>, of: &Collection<'_>, area: &Area, limit: usize) -> Answer<Vec<Hit>> {
+    let mut hits = Vec::new();
+    for cell in area.cells() {
+        let (first, behind) = cell.scores();
+        let min = ScoreBound { score: first, is_open: false };
+        let max = ScoreBound { score: behind, is_open: true };
+        let mut walk = Members::of(call.keys, of, Which::Scores(min, max), false, (0, u64::MAX))?;
+        while hits.len() < limit && walk.advance()? {
+            let (member, score) = walk.member()?;
+            let place = GeoPoint::from_score(score);
+            if let Some(distance) = area.distance(place) {
+                call.keys.budget().work_item(member.len())?;
+                hits.push(Hit { member: member.to_vec(), score, place, distance });
+            }
+        }
+    }
+    Ok(hits)
+}

@@ -1,0 +1,169 @@
+//! Commands of HyperLogLogs: strings that estimate how many different elements were added.
+
+use super::strings::take_string;
+use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
+use crate::store::effects::Class;
+use crate::store::keyspace::Slot;
+use crate::types::hll::{Hll, REGISTERS, estimate, selftest};
+use nokv_core::formats::redis::Kind;
+
+const GROWS: Flags = Flags::WRITE.and(Flags::GROWS);
+const HLL: Command = Command { group: "hyperloglog", since: "2.8.9", keys: Keys::ALL, ..Command::NEW };
+
+/// The commands.
+pub const COMMANDS: &[Command] = &[
+    Command {
+        name: "pfadd",
+        arity: -2,
+        flags: GROWS.and(Flags::FAST),
+        keys: Keys::ONE,
+        handler: pfadd,
+        summary: "Adds elements to a HyperLogLog key. Creates the key if it doesn't exist.",
+        usage: "key [element [element ...]]",
+        ..HLL
+    },
+    Command {
+        name: "pfcount",
+        arity: -2,
+        flags: Flags::READ,
+        handler: pfcount,
+        summary: "Returns the approximated cardinality of the set(s) observed by the HyperLogLog key(s).",
+        usage: "key [key ...]",
+        ..HLL
+    },
+    Command {
+        name: "pfdebug",
+        arity: 3,
+        flags: GROWS.and(Flags::ADMIN),
+        keys: Keys::Range { first: 2, last: 2, step: 1 },
+        handler: pfdebug,
+        summary: "Internal commands for debugging HyperLogLog values.",
+        usage: "subcommand key",
+        ..HLL
+    },
+    Command {
+        name: "pfmerge",
+        arity: -2,
+        flags: GROWS,
+        handler: pfmerge,
+        summary: "Merges one or more HyperLogLog values into a single key.",
+        usage: "destkey [sourcekey [sourcekey ...]]",
+        ..HLL
+    },
+    Command {
+        name: "pfselftest",
+        arity: 1,
+        flags: Flags::ADMIN.and(Flags::KEYLESS),
+        keys: Keys::None,
+        handler: pfselftest,
+        summary: "An internal command for testing HyperLogLog values.",
+        ..HLL
+    },
+];
+
+/// What a looked up key is, if it holds anything.
+fn taken(slot: &mut Slot<'_>) -> Answer<Option<Hll>> {
+    slot.found.is_some().then(|| Hll::from_bytes(take_string(slot))).transpose()
+}
+
+fn put(call: &mut Call<'_>, slot: Slot<'_>, hll: Hll) -> Answer<()> {
+    let expires_at = slot.expires_at();
+    call.keys.put(slot, hll.into_bytes(), expires_at)
+}
+
+fn pfadd(call: &mut Call<'_>) -> Answer<Reply> {
+    let key = call.args[1];
+    let mut slot = call.keys.string(call.db, key)?;
+    let found = taken(&mut slot)?;
+    let mut has_changed = found.is_none();
+    let mut hll = found.unwrap_or_default();
+    for element in &call.args[2..] {
+        has_changed |= hll.add(element, call.session.settings.hll_sparse_bytes_max)?;
+    }
+    if has_changed {
+        hll.set_stale();
+        put(call, slot, hll)?;
+        call.event(Class::STRING, "pfadd", key);
+    }
+    Ok(Reply::flag(has_changed))
+}
+
+fn pfcount(call: &mut Call<'_>) -> Answer<Reply> {
+    if let [_, key] = call.args {
+        let found = call.read(key)?;
+        if found.as_ref().is_some_and(|found| found.kind != Kind::String) {
+            return Err(Fail::WRONG_TYPE);
+        }
+        let mut slot = Slot { db: call.db, key, found };
+        let Some(mut hll) = taken(&mut slot)? else { return Ok(Reply::Int(0)) };
+        if let Some(count) = hll.stored_count() {
+            return Ok(Reply::count(count));
+        }
+        let count = hll.count()?;
+        // The next one need not count again. A database that takes no writes is read all the same.
+        if call.keys.txn().backend().failure().is_none() {
+            put(call, slot, hll)?;
+        }
+        return Ok(Reply::count(count));
+    }
+    let mut all = [0; REGISTERS];
+    for key in &call.args[1..] {
+        if let Some(value) = call.read_string(key)? {
+            Hll::from_bytes(value.into_vec())?.merge_into(&mut all)?;
+        }
+    }
+    Ok(Reply::count(estimate(&all)))
+}
+
+fn pfmerge(call: &mut Call<'_>) -> Answer<Reply> {
+    let (to, from) = (call.args[1], &call.args[2..]);
+    let mut slot = call.keys.string(call.db, to)?;
+    let mut hll = taken(&mut slot)?.unwrap_or_default();
+    let mut all = [0; REGISTERS];
+    hll.merge_into(&mut all)?;
+    let mut is_sparse = hll.is_sparse();
+    for key in from {
+        if let Some(value) = call.read_string(key)? {
+            let source = Hll::from_bytes(value.into_vec())?;
+            source.merge_into(&mut all)?;
+            is_sparse &= source.is_sparse();
+        }
+    }
+    if !is_sparse {
+        hll.make_dense()?;
+    }
+    hll.take_over(&all, call.session.settings.hll_sparse_bytes_max)?;
+    put(call, slot, hll)?;
+    call.event(Class::STRING, "pfadd", to);
+    Ok(Reply::Ok)
+}
+
+fn pfdebug(call: &mut Call<'_>) -> Answer<Reply> {
+    let mut slot = call.keys.string(call.db, call.args[2])?;
+    let Some(mut hll) = taken(&mut slot)? else {
+        return Err(Fail::of("ERR The specified key does not exist"));
+    };
+    let what = call.args[1].to_ascii_lowercase();
+    match what.as_slice() {
+        b"getreg" => {
+            let mut all = [0; REGISTERS];
+            hll.merge_into(&mut all)?;
+            Ok(Reply::Array(all.iter().map(|value| Reply::Int(i64::from(*value))).collect()))
+        }
+        b"decode" => Ok(Reply::Bulk(hll.shown()?.into_bytes())),
+        b"encoding" => Ok(Reply::Status(if hll.is_sparse() { "sparse" } else { "dense" }.into())),
+        b"todense" => {
+            let was_sparse = hll.make_dense()?;
+            if was_sparse {
+                put(call, slot, hll)?;
+            }
+            Ok(Reply::flag(was_sparse))
+        }
+        _ => Err(Fail::text(format!("ERR Unknown PFDEBUG subcommand '{}'", String::from_utf8_lossy(&what)))),
+    }
+}
+
+fn pfselftest(call: &mut Call<'_>) -> Answer<Reply> {
+    selftest(call.keys.now(), call.session.settings.hll_sparse_bytes_max)?;
+    Ok(Reply::Ok)
+}

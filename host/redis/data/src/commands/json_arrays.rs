@@ -1,0 +1,192 @@
+//! Commands of the arrays within JSON documents.
+
+use super::args::integer;
+use super::json::{GROWS, JSON, path, value};
+use super::json_values::{each, look};
+use super::{Answer, Call, Command, Fail, Flags, Reply};
+use crate::types::json::{self, Value, Work};
+
+/// The commands.
+pub const COMMANDS: &[Command] = &[
+    Command {
+        name: "json.arrappend",
+        arity: -4,
+        flags: GROWS,
+        handler: arrappend,
+        summary: "Appends values to arrays.",
+        usage: "key path value [value ...]",
+        ..JSON
+    },
+    Command {
+        name: "json.arrindex",
+        arity: -4,
+        flags: Flags::READ,
+        handler: arrindex,
+        summary: "Returns the index of a value in arrays.",
+        usage: "key path value [start [stop]]",
+        ..JSON
+    },
+    Command {
+        name: "json.arrinsert",
+        arity: -5,
+        flags: GROWS,
+        handler: arrinsert,
+        summary: "Inserts values into arrays.",
+        usage: "key path index value [value ...]",
+        ..JSON
+    },
+    Command {
+        name: "json.arrlen",
+        arity: -2,
+        flags: Flags::READ,
+        handler: arrlen,
+        summary: "Returns the length of arrays.",
+        usage: "key [path]",
+        ..JSON
+    },
+    Command {
+        name: "json.arrpop",
+        arity: -2,
+        flags: Flags::WRITE,
+        handler: arrpop,
+        summary: "Removes an element of arrays and returns it.",
+        usage: "key [path [index]]",
+        ..JSON
+    },
+    Command {
+        name: "json.arrtrim",
+        arity: 5,
+        flags: Flags::WRITE,
+        handler: arrtrim,
+        summary: "Keeps a part of arrays.",
+        usage: "key path start stop",
+        ..JSON
+    },
+];
+
+const ARRAY: &str = "an array";
+
+/// Values that a command adds to each array.
+struct Added {
+    values: Vec<Value>,
+    /// What a copy of them takes. The first copy was charged when they were parsed.
+    bytes: usize,
+    has_copy: bool,
+}
+
+impl Added {
+    fn parse(call: &mut Call<'_>, args: &[&[u8]]) -> Answer<Self> {
+        let mut added = Self { values: Vec::new(), bytes: 0, has_copy: false };
+        for arg in args {
+            let given = value(call, arg)?;
+            added.values.push(given.value);
+            added.bytes += given.bytes;
+        }
+        Ok(added)
+    }
+
+    fn copy(&mut self, work: &mut Work<'_>) -> Answer<Vec<Value>> {
+        if std::mem::replace(&mut self.has_copy, true) {
+            work.budget.work(self.bytes)?;
+        }
+        Ok(self.values.clone())
+    }
+}
+
+/// Spends the steps of moving the elements from an index on.
+fn spend_on_shift(items: &[Value], from: usize, work: &mut Work<'_>) -> Answer<()> {
+    work.spend_on_bytes(size_of_val(&items[from..]))
+}
+
+/// From the end if it is negative; within `0..=len`.
+fn place(index: i64, len: usize) -> usize {
+    let far = usize::try_from(index.unsigned_abs()).unwrap_or(usize::MAX);
+    if index < 0 { len.saturating_sub(far) } else { far.min(len) }
+}
+
+fn arrappend(call: &mut Call<'_>) -> Answer<Reply> {
+    let (path, mut more) = (path(call.args.get(2))?, Added::parse(call, &call.args[3..])?);
+    each(call, &path, (ARRAY, "json.arrappend"), |value, work| {
+        let Value::Array(items) = value else { return Ok(None) };
+        items.extend(more.copy(work)?);
+        Ok(Some((Reply::count(items.len()), true)))
+    })
+}
+
+fn arrinsert(call: &mut Call<'_>) -> Answer<Reply> {
+    let (path, index, mut more) =
+        (path(call.args.get(2))?, integer(call.args[3])?, Added::parse(call, &call.args[4..])?);
+    each(call, &path, (ARRAY, "json.arrinsert"), |value, work| {
+        let Value::Array(items) = value else { return Ok(None) };
+        if index.unsigned_abs() > items.len() as u64 {
+            return Err(Fail::of("ERR index out of bounds"));
+        }
+        let at = place(index, items.len());
+        spend_on_shift(items, at, work)?;
+        items.splice(at..at, more.copy(work)?);
+        Ok(Some((Reply::count(items.len()), true)))
+    })
+}
+
+fn arrindex(call: &mut Call<'_>) -> Answer<Reply> {
+    let (path, wanted) = (path(call.args.get(2))?, value(call, call.args[3])?.value);
+    let (start, stop) = match call.args[4..] {
+        [] => (0, 0),
+        [start] => (integer(start)?, 0),
+        [start, stop] => (integer(start)?, integer(stop)?),
+        _ => return Err(Fail::arity(call.command.name)),
+    };
+    look(call, (call.args[1], &path), ARRAY, |value, work| {
+        let Some(items) = value.as_array() else { return Ok(None) };
+        let start = place(start, items.len());
+        // 0 is the end, as it always was.
+        let stop = if stop == 0 { items.len() } else { place(stop, items.len()) };
+        for (at, item) in items.iter().enumerate().take(stop).skip(start) {
+            work.spend_on(item)?;
+            if *item == wanted {
+                return Ok(Some(Reply::count(at)));
+            }
+        }
+        Ok(Some(Reply::Int(-1)))
+    })
+}
+
+fn arrlen(call: &mut Call<'_>) -> Answer<Reply> {
+    let path = path(call.args.get(2))?;
+    look(call, (call.args[1], &path), ARRAY, |value, _| {
+        Ok(value.as_array().map(|items| Reply::count(items.len())))
+    })
+}
+
+fn arrpop(call: &mut Call<'_>) -> Answer<Reply> {
+    let path = path(call.args.get(2))?;
+    let index = match call.args.get(3..).unwrap_or_default() {
+        [] => -1,
+        [index] => integer(index)?,
+        _ => return Err(Fail::arity(call.command.name)),
+    };
+    each(call, &path, (ARRAY, "json.arrpop"), |value, work| {
+        let Value::Array(items) = value else { return Ok(None) };
+        let Some(last) = items.len().checked_sub(1) else { return Ok(Some((Reply::Nil, false))) };
+        let (at, mut text) = (place(index, items.len()).min(last), Vec::new());
+        spend_on_shift(items, at, work)?;
+        json::print(&items.remove(at), &json::Style::default(), &mut text);
+        Ok(Some((Reply::Bulk(text), true)))
+    })
+}
+
+fn arrtrim(call: &mut Call<'_>) -> Answer<Reply> {
+    let (path, start, stop) = (path(call.args.get(2))?, integer(call.args[3])?, integer(call.args[4])?);
+    each(call, &path, (ARRAY, "json.arrtrim"), |value, work| {
+        let Value::Array(items) = value else { return Ok(None) };
+        let len = items.len();
+        let behind = if stop < 0 && stop.unsigned_abs() > len as u64 { 0 } else { place(stop, len) + 1 };
+        items.truncate(behind);
+        let dropped = place(start, len).min(items.len());
+        if dropped > 0 {
+            spend_on_shift(items, dropped, work)?;
+        }
+        items.drain(..dropped);
+        Ok(Some((Reply::count(items.len()), items.len() != len)))
+    })
+}

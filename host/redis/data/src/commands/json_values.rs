@@ -1,0 +1,322 @@
+//! Commands of the values within JSON documents: numbers, strings, truths, objects.
+
+use super::json::{GROWS, JSON, NO_KEY, document, missing, path, save, to_change, value, work_on};
+use super::{Answer, Call, Command, Fail, Flags, HELP, Keys, Reply, help_of};
+use crate::types::json::{self, Number, Path, Style, Value, Work, at_mut, type_name};
+
+/// The commands.
+pub const COMMANDS: &[Command] = &[
+    Command {
+        name: "json.clear",
+        arity: -2,
+        flags: Flags::WRITE,
+        handler: clear,
+        summary: "Empties arrays and objects, and sets numbers to 0.",
+        usage: "key [path]",
+        ..JSON
+    },
+    Command {
+        name: "json.debug",
+        arity: -2,
+        flags: JSON.flags.and(Flags::KEYLESS),
+        summary: "A container for debugging commands.",
+        subcommands: &[
+            Command {
+                name: "memory",
+                arity: -3,
+                flags: Flags::READ,
+                keys: Keys::Range { first: 2, last: 2, step: 1 },
+                handler: memory,
+                summary: "Returns the bytes of values.",
+                usage: "key [path]",
+                ..JSON
+            },
+            Command { handler: |_| Ok(help_of("json.debug")), ..HELP },
+        ],
+        keys: Keys::None,
+        ..JSON
+    },
+    Command {
+        name: "json.numincrby",
+        arity: 4,
+        flags: GROWS,
+        handler: |call| calculate(call, i64::checked_add, |a, b| a + b),
+        summary: "Adds to numbers.",
+        usage: "key path value",
+        ..JSON
+    },
+    Command {
+        name: "json.nummultby",
+        arity: 4,
+        flags: GROWS,
+        handler: |call| calculate(call, i64::checked_mul, |a, b| a * b),
+        summary: "Multiplies numbers.",
+        usage: "key path value",
+        ..JSON
+    },
+    Command {
+        name: "json.objkeys",
+        arity: -2,
+        flags: Flags::READ,
+        handler: objkeys,
+        summary: "Returns the names of the members of objects.",
+        usage: "key [path]",
+        ..JSON
+    },
+    Command {
+        name: "json.objlen",
+        arity: -2,
+        flags: Flags::READ,
+        handler: objlen,
+        summary: "Returns the number of members of objects.",
+        usage: "key [path]",
+        ..JSON
+    },
+    Command {
+        name: "json.resp",
+        arity: -2,
+        flags: Flags::READ,
+        handler: resp,
+        summary: "Returns values in the types of the protocol.",
+        usage: "key [path]",
+        ..JSON
+    },
+    Command {
+        name: "json.strappend",
+        arity: -3,
+        flags: GROWS,
+        handler: strappend,
+        summary: "Appends to strings.",
+        usage: "key [path] value",
+        ..JSON
+    },
+    Command {
+        name: "json.strlen",
+        arity: -2,
+        flags: Flags::READ,
+        handler: strlen,
+        summary: "Returns the length of strings.",
+        usage: "key [path]",
+        ..JSON
+    },
+    Command {
+        name: "json.toggle",
+        arity: 3,
+        flags: Flags::WRITE,
+        handler: toggle,
+        summary: "Turns truths around.",
+        usage: "key path",
+        ..JSON
+    },
+];
+
+/// Values of another type than the command is for.
+fn unexpected(path: &Path, found: Option<&Value>, expected: &str) -> Fail {
+    match found {
+        None => Fail::text(format!("{} or not {expected}", missing(path).line())),
+        Some(found) => Fail::text(format!(
+            "WRONGTYPE wrong type of path value - expected {expected} but found {}",
+            type_name(found)
+        )),
+    }
+}
+
+/// Changes each value that a path selects; `change` gives nothing for one of another type than `expected`, and a truth: was it
+/// changed. An old path has one answer.
+///
+/// # Errors
+/// What the store met; an old path selects nothing of this type.
+pub(super) fn each(
+    call: &mut Call<'_>,
+    path: &Path,
+    (expected, event): (&str, &'static str),
+    mut change: impl FnMut(&mut Value, &mut Work<'_>) -> Answer<Option<(Reply, bool)>>,
+) -> Answer<Reply> {
+    let (slot, root) = to_change(call, call.args[1])?;
+    let mut root = root.ok_or(NO_KEY)?;
+    let mut work = work_on(call, &slot);
+    let places = path.places_within(&root, &mut work)?;
+    let (mut replies, mut has_changed) = (Vec::with_capacity(places.len()), false);
+    for place in &places {
+        let changed = at_mut(&mut root, place).map(|value| change(value, &mut work)).transpose()?.flatten();
+        has_changed |= changed.as_ref().is_some_and(|(_, changed)| *changed);
+        replies.push(changed.map(|(reply, _)| work.budget.reply(reply)).transpose()?);
+    }
+    let reply = if path.is_old {
+        let found = places.first().and_then(|place| at_mut(&mut root, place));
+        replies
+            .into_iter()
+            .flatten()
+            .next_back()
+            .ok_or_else(|| unexpected(path, found.as_deref(), expected))?
+    } else {
+        Reply::Array(replies.into_iter().map(|reply| reply.unwrap_or(Reply::Nil)).collect())
+    };
+    if has_changed {
+        save(call, slot, &root, event)?;
+    }
+    Ok(reply)
+}
+
+/// Looks at each value that a path selects; `look` gives nothing for one of another type than `expected`.
+///
+/// # Errors
+/// As [`each`].
+pub(super) fn look(
+    call: &mut Call<'_>,
+    (key, path): (&[u8], &Path),
+    expected: &str,
+    look: impl Fn(&Value, &mut Work<'_>) -> Answer<Option<Reply>>,
+) -> Answer<Reply> {
+    let Some((root, len)) = document(call, key)? else {
+        return if path.is_old { Ok(Reply::Nil) } else { Err(NO_KEY) };
+    };
+    let mut work = Work::new(call.keys.budget(), len);
+    let found = path.select_within(&root, &mut work)?;
+    if path.is_old {
+        let found = found.values().next();
+        let reply = found.map(|value| look(value, &mut work)).transpose()?.flatten();
+        return reply.ok_or_else(|| unexpected(path, found, expected));
+    }
+    let replies = found.values().map(|value| {
+        let reply = look(value, &mut work)?.unwrap_or(Reply::Nil);
+        work.budget.reply(reply)
+    });
+    replies.collect::<Answer<_>>().map(Reply::Array)
+}
+
+fn calculate(
+    call: &mut Call<'_>,
+    whole: fn(i64, i64) -> Option<i64>,
+    other: fn(f64, f64) -> f64,
+) -> Answer<Reply> {
+    let path = path(call.args.get(2))?;
+    let Value::Number(by) = value(call, call.args[3])?.value else {
+        return Err(Fail::of("ERR expected a number"));
+    };
+    let event = if call.command.name == "json.numincrby" { "json.numincrby" } else { "json.nummultby" };
+    let mut results = Vec::new();
+    let reply = each(call, &path, ("a number", event), |value, work| {
+        work.budget.work(size_of::<Value>())?;
+        let Value::Number(number) = value else {
+            results.push(Value::Null);
+            return Ok(None);
+        };
+        let result = number.as_i64().zip(by.as_i64()).and_then(|(a, b)| whole(a, b));
+        let result = match result {
+            Some(result) => Some(Number::from(result)),
+            None => number.as_f64().zip(by.as_f64()).and_then(|(a, b)| Number::from_f64(other(a, b))),
+        };
+        *number = result.ok_or(Fail::of("ERR result is not a finite number"))?;
+        results.push(Value::Number(number.clone()));
+        Ok(Some((Reply::bulk(number.to_string()), true)))
+    })?;
+    // They come as JSON, not as an array of the protocol.
+    Ok(if path.is_old { reply } else { Reply::bulk(Value::Array(results).to_string()) })
+}
+
+fn strappend(call: &mut Call<'_>) -> Answer<Reply> {
+    let (path, more) = match call.args[2..] {
+        [more] => (path(None)?, more),
+        [path, more] => (json::parse(path)?, more),
+        _ => return Err(Fail::arity(call.command.name)),
+    };
+    // Stored, each copy is as long as the argument with its escapes.
+    let copy_bytes = more.len();
+    let Value::String(more) = value(call, more)?.value else { return Err(Fail::of("ERR expected a string")) };
+    each(call, &path, ("a string", "json.strappend"), |value, work| {
+        let Value::String(text) = value else { return Ok(None) };
+        work.budget.work_item(copy_bytes)?;
+        text.push_str(&more);
+        Ok(Some((Reply::count(text.len()), true)))
+    })
+}
+
+fn strlen(call: &mut Call<'_>) -> Answer<Reply> {
+    let path = path(call.args.get(2))?;
+    look(call, (call.args[1], &path), "a string", |value, _| {
+        Ok(value.as_str().map(|text| Reply::count(text.len())))
+    })
+}
+
+fn toggle(call: &mut Call<'_>) -> Answer<Reply> {
+    let path = path(call.args.get(2))?;
+    each(call, &path, ("a boolean", "json.toggle"), |value, _| {
+        let Value::Bool(truth) = value else { return Ok(None) };
+        *truth = !*truth;
+        let reply = match (path.is_old, *truth) {
+            (true, true) => Reply::Text("true"),
+            (true, false) => Reply::Text("false"),
+            (false, truth) => Reply::flag(truth),
+        };
+        Ok(Some((reply, true)))
+    })
+}
+
+fn clear(call: &mut Call<'_>) -> Answer<Reply> {
+    let mut path = path(call.args.get(2))?;
+    path.is_old = false;
+    let mut cleared = 0;
+    each(call, &path, ("a container", "json.clear"), |value, _| {
+        let has_changed = match value {
+            Value::Array(items) => !std::mem::take(items).is_empty(),
+            Value::Object(members) => !std::mem::take(members).is_empty(),
+            Value::Number(number) => {
+                let is_zero = number.as_f64() == Some(0.0);
+                *number = Number::from(0);
+                !is_zero
+            }
+            _ => false,
+        };
+        cleared += i64::from(has_changed);
+        Ok(Some((Reply::Nil, has_changed)))
+    })?;
+    Ok(Reply::Int(cleared))
+}
+
+fn objkeys(call: &mut Call<'_>) -> Answer<Reply> {
+    let path = path(call.args.get(2))?;
+    look(call, (call.args[1], &path), "an object", |value, _| {
+        Ok(value.as_object().map(|members| Reply::Array(members.keys().map(Reply::bulk).collect())))
+    })
+}
+
+fn objlen(call: &mut Call<'_>) -> Answer<Reply> {
+    let path = path(call.args.get(2))?;
+    look(call, (call.args[1], &path), "an object", |value, _| {
+        Ok(value.as_object().map(|members| Reply::count(members.len())))
+    })
+}
+
+fn as_reply(value: &Value) -> Reply {
+    let mark = |mark: &'static str| Reply::Status(mark.into());
+    match value {
+        Value::Null => Reply::Nil,
+        Value::Bool(truth) => mark(if *truth { "true" } else { "false" }),
+        Value::Number(number) => number.as_i64().map_or_else(|| Reply::bulk(number.to_string()), Reply::Int),
+        Value::String(text) => Reply::bulk(text),
+        Value::Array(items) => {
+            Reply::Array(std::iter::once(mark("[")).chain(items.iter().map(as_reply)).collect())
+        }
+        Value::Object(members) => {
+            let members = members.iter().flat_map(|(name, value)| [Reply::bulk(name), as_reply(value)]);
+            Reply::Array(std::iter::once(mark("{")).chain(members).collect())
+        }
+    }
+}
+
+fn resp(call: &mut Call<'_>) -> Answer<Reply> {
+    let path = path(call.args.get(2))?;
+    look(call, (call.args[1], &path), "a value", |value, _| Ok(Some(as_reply(value))))
+}
+
+fn memory(call: &mut Call<'_>) -> Answer<Reply> {
+    let path = path(call.args.get(3))?;
+    look(call, (call.args[2], &path), "a value", |value, work| {
+        work.spend_on(value)?;
+        let mut text = Vec::new();
+        json::print(value, &Style::default(), &mut text);
+        work.spend(text.len() / 8)?;
+        Ok(Some(Reply::count(text.len())))
+    })
+}

@@ -1,0 +1,129 @@
+//! Where the keys of a command are among its arguments.
+
+/// Which arguments are keys.
+#[derive(Debug, Clone, Copy)]
+pub enum Keys {
+    /// None.
+    None,
+    /// From the first to the last (negative: from the end), every `step`th.
+    Range {
+        /// Position of the first; the command's name is 0.
+        first: i32,
+        /// Position of the last.
+        last: i32,
+        /// Distance.
+        step: i32,
+    },
+    /// So many as the argument at `count` says, behind it; and the one at `before`, unless that is 0.
+    Counted {
+        /// Position of a single key before, or 0.
+        before: usize,
+        /// Position of the count.
+        count: usize,
+    },
+    /// So many as the argument at `count` says, behind it; there may be none.
+    Stated {
+        /// Position of the count.
+        count: usize,
+    },
+    /// The first argument, and the one behind the last `STORE`.
+    FirstAndStore,
+    /// The third argument, or those behind `KEYS` if it is empty.
+    Migrated,
+    /// The first argument, and those behind `STORE` and `STOREDIST` among the options, which begin here.
+    FirstAndStores(usize),
+    /// The first half of what stands behind `STREAMS`.
+    Streams,
+}
+
+impl Keys {
+    /// One key behind the name.
+    pub const ONE: Self = Self::Range { first: 1, last: 1, step: 1 };
+    /// Two keys behind the name.
+    pub const TWO: Self = Self::Range { first: 1, last: 2, step: 1 };
+    /// All arguments.
+    pub const ALL: Self = Self::Range { first: 1, last: -1, step: 1 };
+
+    /// Positions of the keys among `args`; `None` if the arguments make no sense.
+    pub fn positions(&self, args: &[&[u8]]) -> Option<Vec<usize>> {
+        match *self {
+            Self::None => Some(Vec::new()),
+            Self::Range { first, last, step } => {
+                let len = i32::try_from(args.len()).ok()?;
+                let last = if last < 0 { len + last } else { last };
+                (last < len)
+                    .then(|| (first..=last).step_by(step.max(1) as usize).map(|i| i as usize).collect())
+            }
+            Self::Counted { before, count } => {
+                let keys: usize = std::str::from_utf8(args.get(count)?).ok()?.parse().ok()?;
+                if keys == 0 || keys > args.len().checked_sub(count + 1)? {
+                    return None;
+                }
+                let one = (before != 0).then_some(before);
+                Some(one.into_iter().chain(count + 1..count + 1 + keys).collect())
+            }
+            Self::Migrated => {
+                let mut at = 6;
+                while args.get(at).is_some_and(|word| !word.eq_ignore_ascii_case(b"keys")) {
+                    at += match args[at].to_ascii_lowercase().as_slice() {
+                        b"auth" => 2,
+                        b"auth2" => 3,
+                        _ => 1,
+                    };
+                }
+                let is_one = !args.get(3)?.is_empty();
+                match args.len().checked_sub(at + 1) {
+                    None => Some(vec![3]),
+                    Some(0) => None,
+                    Some(_) => (!is_one).then(|| (at + 1..args.len()).collect()),
+                }
+            }
+            Self::Stated { count } => {
+                let keys: usize = std::str::from_utf8(args.get(count)?).ok()?.parse().ok()?;
+                (keys < args.len() - count).then(|| (count + 1..count + 1 + keys).collect())
+            }
+            Self::FirstAndStores(options) => {
+                let (mut at, mut keys) = (options, vec![1]);
+                while let Some(word) = args.get(at) {
+                    if at + 1 < args.len()
+                        && (word.eq_ignore_ascii_case(b"store") || word.eq_ignore_ascii_case(b"storedist"))
+                    {
+                        at += 1;
+                        keys.push(at);
+                    }
+                    at += 1;
+                }
+                Some(keys)
+            }
+            Self::FirstAndStore => {
+                let (mut at, mut store) = (2, None);
+                while let Some(word) = args.get(at) {
+                    at += match word.to_ascii_lowercase().as_slice() {
+                        b"store" => {
+                            store = Some(at + 1).filter(|key| *key < args.len());
+                            2
+                        }
+                        b"limit" => 3,
+                        b"by" | b"get" => 2,
+                        _ => 1,
+                    };
+                }
+                Some(std::iter::once(1).chain(store).collect())
+            }
+            Self::Streams => {
+                let mut at = 1;
+                loop {
+                    at += match args.get(at)?.to_ascii_lowercase().as_slice() {
+                        b"streams" => break,
+                        b"group" => 3,
+                        b"block" | b"count" => 2,
+                        b"noack" => 1,
+                        _ => return None,
+                    };
+                }
+                let rest = args.len() - at - 1;
+                (rest > 0 && rest.is_multiple_of(2)).then(|| (at + 1..at + 1 + rest / 2).collect())
+            }
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! PUBLISH and SPUBLISH.
+
+use super::{Answer, Call, Command, Flags, Reply};
+use crate::store::effects::Listeners;
+
+const PUBLISH: Flags =
+    Flags::PUBSUB.and(Flags::LOADING).and(Flags::STALE).and(Flags::FAST).and(Flags::KEYLESS);
+const PUBSUB: Command = Command { group: "pubsub", since: "2.0.0", ..Command::NEW };
+
+/// The commands.
+pub const COMMANDS: &[Command] = &[
+    Command {
+        name: "publish",
+        arity: 3,
+        flags: PUBLISH,
+        handler: |call| publish(call, Listeners::Channels),
+        summary: "Posts a message to a channel.",
+        usage: "channel message",
+        ..PUBSUB
+    },
+    Command {
+        name: "spublish",
+        arity: 3,
+        flags: PUBLISH,
+        handler: |call| publish(call, Listeners::Shards),
+        since: "7.0.0",
+        summary: "Posts a message to a shard channel.",
+        usage: "shardchannel message",
+        ..PUBSUB
+    },
+];
+
+/// A message is an effect of its transaction: it is sent after the commit, in its place among the events.
+fn publish(call: &mut Call<'_>, to: Listeners) -> Answer<Reply> {
+    let (channel, message) = (call.args[1], call.args[2]);
+    let count = call.host.subscribers(to, channel, message.len())?;
+    // The count leaves out the subscribers of other servers, and those whose pattern is too expensive and who get an error for it.
+    // Only a transaction or script, which may publish without end, drops what nobody is known to receive.
+    if count > 0 || !call.in_exec || call.keys.txn_ref().backend().is_shared() {
+        call.keys.effects().message(to, channel, message);
+    }
+    Ok(Reply::count(count))
+}

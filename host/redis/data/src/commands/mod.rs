@@ -1,0 +1,65 @@
+//! The data commands: those that need nothing but keys, a [`Session`] and a [`Host`].
+//!
+//! A group of commands is a file with a table `COMMANDS` and their functions. A function reads its arguments from a
+//! [`Call`], works on the keyspace within the transaction that is under way, and gives a reply. It checks everything
+//! before it changes anything: what an earlier command of a transaction did stays when a later one fails.
+
+pub mod args;
+pub mod bitfield;
+pub mod bits;
+pub mod blocking_lists;
+pub mod bloom;
+pub mod collections;
+pub mod connection;
+pub mod databases;
+pub mod dump;
+pub mod expiry;
+pub mod geo;
+pub mod geo_search;
+pub mod hashes;
+pub mod hyperloglog;
+pub mod json;
+pub mod json_arrays;
+pub mod json_values;
+pub mod keys;
+pub mod lcs;
+pub mod lists;
+pub mod messaging;
+pub mod numbers;
+pub mod object;
+pub mod scan;
+pub mod scans;
+pub mod sets;
+pub mod sort;
+pub mod stream_claims;
+pub mod stream_groups;
+pub mod stream_ids;
+pub mod stream_info;
+pub mod stream_reads;
+pub mod streams;
+pub mod strings;
+pub mod transfer;
+pub mod zsets;
+pub mod zsets_combine;
+pub mod zsets_pops;
+pub mod zsets_ranges;
+
+mod call;
+mod command;
+mod flags;
+mod help;
+mod key_positions;
+mod session;
+mod table;
+
+pub use call::{Call, candidates};
+pub use command::{Command, Handler};
+pub use flags::Flags;
+pub use help::{help_text, no_such_subcommand, unknown_subcommand};
+pub use key_positions::Keys;
+pub use session::{Host, Session, Settings, Wait};
+pub use table::all;
+
+use crate::fail::{Answer, Fail};
+use crate::resp::reply::Reply;
+use help::{HELP, help_of};

@@ -1,0 +1,199 @@
+//! OBJECT: how Redis would hold a value, by its settings. Here all collections are stored alike.
+
+use super::args::parse_integer;
+use super::{Answer, Call, Command, Fail, Flags, Keys, Reply, unknown_subcommand};
+use crate::encodings::{Encodings, Small};
+use crate::store::keyspace::Found;
+use crate::store::uses::Noted;
+use nokv_core::formats::redis::{Head, Kind};
+
+const ONE_KEY: Keys = Keys::Range { first: 2, last: 2, step: 1 };
+
+/// The command.
+pub const COMMANDS: &[Command] = &[Command {
+    name: "object",
+    arity: -2,
+    flags: Flags::NO_TOUCH.and(Flags::KEYLESS),
+    handler: unknown_subcommand,
+    since: "2.2.3",
+    summary: "A container for object introspection commands.",
+    subcommands: &[
+        Command {
+            name: "encoding",
+            arity: 3,
+            flags: Flags::READ.and(Flags::NO_TOUCH),
+            keys: ONE_KEY,
+            handler: encoding,
+            since: "2.2.3",
+            summary: "Returns the internal encoding of a Redis object.",
+            usage: "key",
+            ..Command::NEW
+        },
+        Command {
+            name: "freq",
+            arity: 3,
+            flags: Flags::READ.and(Flags::NO_TOUCH),
+            keys: ONE_KEY,
+            handler: freq,
+            since: "4.0.0",
+            summary: "Returns the logarithmic access frequency counter of a Redis object.",
+            usage: "key",
+            ..Command::NEW
+        },
+        Command {
+            name: "help",
+            arity: 2,
+            flags: Flags::LOADING.and(Flags::STALE).and(Flags::KEYLESS),
+            handler: help,
+            since: "6.2.0",
+            summary: "Returns helpful text about the different subcommands.",
+            ..Command::NEW
+        },
+        Command {
+            name: "idletime",
+            arity: 3,
+            flags: Flags::READ.and(Flags::NO_TOUCH),
+            keys: ONE_KEY,
+            handler: idletime,
+            since: "2.2.3",
+            summary: "Returns the time since the last access to a Redis object.",
+            usage: "key",
+            ..Command::NEW
+        },
+        Command {
+            name: "refcount",
+            arity: 3,
+            flags: Flags::READ.and(Flags::NO_TOUCH),
+            keys: ONE_KEY,
+            handler: refcount,
+            since: "2.2.3",
+            summary: "Returns the reference count of a value of a key.",
+            usage: "key",
+            ..Command::NEW
+        },
+    ],
+    ..Command::NEW
+}];
+
+/// Strings up to here stand beside their header.
+const EMBEDDED_BYTES_MAX: usize = 44;
+/// What an element of a small list takes beside its bytes, about.
+const LIST_ELEMENT_BYTES: u64 = 3;
+/// Integers below it are shared by all keys.
+const SHARED_INTEGERS: i64 = 10_000;
+
+/// The encoding that Redis would have chosen for a value, by its settings.
+///
+/// # Errors
+/// The stored head is damaged.
+pub fn encoding_of(found: &Found, limits: &Encodings) -> Answer<&'static str> {
+    if found.kind == Kind::String {
+        return Ok(if parse_integer(&found.value).is_some() {
+            "int"
+        } else if found.value.len() <= EMBEDDED_BYTES_MAX {
+            "embstr"
+        } else {
+            "raw"
+        });
+    }
+    if matches!(found.kind, Kind::Bloom | Kind::Json) {
+        return Ok("raw");
+    }
+    let head = Head::decode(&found.value)?;
+    let is = |small: &Small| head.count <= small.count && u64::from(head.longest) <= small.bytes;
+    Ok(match found.kind {
+        Kind::Set if !head.has(Head::NOT_INTEGERS) && head.count <= limits.intset => "intset",
+        Kind::Set if !is(&limits.set) => "hashtable",
+        Kind::Hash if !is(&limits.hash) => "hashtable",
+        Kind::SortedSet if !is(&limits.zset) => "skiplist",
+        Kind::List if !is_small_list(&head, limits.list) => "quicklist",
+        Kind::Stream => "stream",
+        _ => "listpack",
+    })
+}
+
+/// Elements up to which a list is small, or (negative) bytes by steps: -1 is 4 KiB, -5 is 64 KiB.
+fn is_small_list(head: &Head, limit: i64) -> bool {
+    let bytes = head.count.saturating_mul(u64::from(head.longest) + LIST_ELEMENT_BYTES);
+    match u64::try_from(limit) {
+        Ok(count) => head.count <= count.max(1) && bytes <= 8 << 10,
+        Err(_) => bytes <= 4096 << (limit.unsigned_abs().clamp(1, 5) - 1),
+    }
+}
+
+/// The value; no hit and no miss, as it is about the key and not about what it holds.
+fn found(call: &mut Call<'_>) -> Answer<Option<Found>> {
+    call.keys.find(call.db, call.args[2])
+}
+
+/// Is it a string that a command changed in place? Redis packs it no more.
+fn is_in_place(call: &Call<'_>, found: &Found) -> bool {
+    found.kind == Kind::String && call.keys.is_in_place(call.db, call.args[2], &found.value)
+}
+
+fn encoding(call: &mut Call<'_>) -> Answer<Reply> {
+    Ok(match found(call)? {
+        Some(found) if is_in_place(call, &found) => Reply::Text("raw"),
+        Some(found) => Reply::Text(encoding_of(&found, &call.session.settings.small)?),
+        None => Reply::Nil,
+    })
+}
+
+fn refcount(call: &mut Call<'_>) -> Answer<Reply> {
+    Ok(found(call)?.map_or(Reply::Nil, |found| {
+        let is_packed = found.kind == Kind::String && !is_in_place(call, &found);
+        let number = if is_packed { parse_integer(&found.value) } else { None };
+        // Each key has times of its own then.
+        let eviction = &call.session.settings.eviction;
+        let is_apart = eviction.bytes_max != 0 && eviction.noted() != Noted::Nothing;
+        let is_shared = !is_apart && number.is_some_and(|number| (0..SHARED_INTEGERS).contains(&number));
+        Reply::Int(if is_shared { i64::from(i32::MAX) } else { 1 })
+    }))
+}
+
+fn idletime(call: &mut Call<'_>) -> Answer<Reply> {
+    if found(call)?.is_none() {
+        return Ok(Reply::Nil);
+    }
+    if call.session.settings.eviction.policy.is_lfu() {
+        return Err(Fail::of(
+            "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when switching between \
+             policies at runtime LRU and LFU data will take some time to adjust.",
+        ));
+    }
+    let (space, now) = (call.keys.space(call.db), call.keys.now());
+    Ok(Reply::count(call.keys.uses().idle_seconds(space, call.args[2], now)))
+}
+
+fn freq(call: &mut Call<'_>) -> Answer<Reply> {
+    if found(call)?.is_none() {
+        return Ok(Reply::Nil);
+    }
+    let (space, now) = (call.keys.space(call.db), call.keys.now());
+    let counter = call.keys.uses().counter_of(space, call.args[2], now);
+    counter.map(|counter| Reply::Int(i64::from(counter))).ok_or(Fail::of(
+        "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when switching \
+         between policies at runtime LRU and LFU data will take some time to adjust.",
+    ))
+}
+
+fn help(_: &mut Call<'_>) -> Answer<Reply> {
+    let lines = [
+        "OBJECT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+        "ENCODING <key>",
+        "    Return the kind of internal representation used in order to store the value",
+        "    associated with a <key>.",
+        "FREQ <key>",
+        "    Return the access frequency index of the <key>. The returned integer is",
+        "    proportional to the logarithm of the recent access frequency of the key.",
+        "IDLETIME <key>",
+        "    Return the idle time of the <key>, that is the approximated number of",
+        "    seconds elapsed since the last access to the key.",
+        "REFCOUNT <key>",
+        "    Return the number of references of the value associated with the specified",
+        "    <key>.",
+        "HELP",
+        "    Prints this help.",
+    ];
+    Ok(Reply::Array(lines.iter().map(|line| Reply::Status((*line).into())).collect()))
+}

@@ -1,0 +1,111 @@
+//! What passes between a data command and whoever runs it, beside arguments, keys and the reply.
+
+use super::{Answer, Reply};
+use crate::cursors::Cursors;
+use crate::encodings::Encodings;
+use crate::eviction::Eviction;
+use crate::resp::reply::Protocol;
+use crate::steps::Rest;
+use crate::store::effects::Listeners;
+
+/// The settings that data commands depend on.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Settings {
+    /// `proto-max-bulk-len`.
+    pub bulk_bytes_max: usize,
+    /// The memory limit of one request.
+    pub request_bytes_max: usize,
+    /// `hll-sparse-max-bytes`.
+    pub hll_sparse_bytes_max: usize,
+    /// `stream-node-max-entries`.
+    pub stream_node_entries: u64,
+    /// What `OBJECT ENCODING` goes by.
+    pub small: Encodings,
+    /// `maxmemory` and its policy.
+    pub eviction: Eviction,
+}
+
+/// What commands know of their client, and what they leave for it.
+#[derive(Debug)]
+pub struct Session {
+    /// The settings.
+    pub settings: Settings,
+    /// The client's version of the protocol.
+    pub protocol: Protocol,
+    /// The client is this server's master: limits do not apply to it.
+    pub is_master: bool,
+    /// A script calls the command.
+    pub in_script: bool,
+    /// The client has subscriptions, which changes the reply to `PING`.
+    pub is_subscribed: bool,
+    /// A long reply may be left in `rest`.
+    pub may_stream: bool,
+    /// Reads that found their key.
+    pub hits: u64,
+    /// Reads that did not.
+    pub misses: u64,
+    /// The database that `SELECT` chose.
+    pub selected: Option<u8>,
+    /// The command has no reply yet and is to run again. Never set within a transaction.
+    pub wait: Option<Wait>,
+    /// The reply is to be written in steps.
+    pub rest: Option<Box<Rest>>,
+}
+
+// Commands run on worker threads, and their session comes back to the connection's thread.
+const _: () = {
+    const fn is_send<T: Send>() {}
+    is_send::<Session>();
+};
+
+impl Session {
+    /// The session of an ordinary client that takes its replies in one piece.
+    pub const fn new(settings: Settings, protocol: Protocol) -> Self {
+        Self {
+            settings,
+            protocol,
+            is_master: false,
+            in_script: false,
+            is_subscribed: false,
+            may_stream: false,
+            hits: 0,
+            misses: 0,
+            selected: None,
+            wait: None,
+            rest: None,
+        }
+    }
+}
+
+/// What a blocked command waits for.
+#[derive(Debug)]
+pub struct Wait {
+    /// The arguments with which it runs again.
+    pub args: Vec<Vec<u8>>,
+    /// It runs again when one of these keys is written.
+    pub keys: Vec<Vec<u8>>,
+    /// The timeout; 0 for none.
+    pub seconds: f64,
+    /// The reply after the timeout.
+    pub otherwise: Reply,
+    /// It waits until the keys are counted, not for a write.
+    pub is_for_count: bool,
+}
+
+/// What a data command asks of whoever runs it.
+pub trait Host {
+    /// The positions of `SCAN` and its like. Asked only when a cursor has to be stored, ended or resumed.
+    ///
+    /// # Errors
+    /// The host keeps no cursors.
+    fn cursors(&self) -> Answer<&Cursors>;
+
+    /// How many subscribers would get a message of `message_bytes` on this channel.
+    ///
+    /// # Errors
+    /// The message must not be sent: its copies take too much memory, or a pattern is too expensive for its channel.
+    fn subscribers(&self, to: Listeners, channel: &[u8], message_bytes: usize) -> Answer<usize>;
+
+    /// May the user who calls the command `args` read keys of any name? `SORT` with `BY` or `GET` does.
+    fn may_read_any_key(&self, args: &[&[u8]]) -> bool;
+}

@@ -1,0 +1,215 @@
+//! XCLAIM and XAUTOCLAIM: pending entries go from one consumer to another.
+
+use super::args::{integer, is};
+use super::collections::at_least;
+use super::stream_ids::{self as ids, no_group, option, with_group};
+use super::stream_reads::{consumer_of, save};
+use super::streams::STREAM;
+use super::{Answer, Call, Command, Fail, Flags, Reply};
+use crate::types::stream::groups::{self, Walk};
+use crate::types::stream::{self, Id};
+
+/// The commands.
+pub const COMMANDS: &[Command] = &[
+    Command {
+        name: "xautoclaim",
+        arity: -6,
+        flags: Flags::WRITE.and(Flags::FAST),
+        handler: xautoclaim,
+        since: "6.2.0",
+        summary: "Changes, or acquires, ownership of messages in a consumer group, as if the messages were delivered \
+                  to as consumer group member.",
+        usage: "key group consumer min-idle-time start [COUNT count] [JUSTID]",
+        ..STREAM
+    },
+    Command {
+        name: "xclaim",
+        arity: -6,
+        flags: Flags::WRITE.and(Flags::FAST),
+        handler: xclaim,
+        summary: "Changes, or acquires, ownership of a message in a consumer group, as if the message was delivered a \
+                  consumer group member.",
+        usage: "key group consumer min-idle-time id [id ...] [IDLE ms] [TIME unix-time-milliseconds] [RETRYCOUNT \
+                count] [FORCE] [JUSTID] [LASTID lastid]",
+        ..STREAM
+    },
+];
+
+/// Pending entries that XAUTOCLAIM looks at for each that it may give.
+const LOOKS: u64 = 10;
+/// Entries that it gives if nothing else is said.
+const COUNT: u64 = 100;
+
+/// A number with an error of its own.
+fn number(arg: &[u8], otherwise: &'static str) -> Answer<i64> {
+    integer(arg).map_err(|_| Fail::of(otherwise))
+}
+
+fn least_idle(arg: &[u8], otherwise: &'static str) -> Answer<u64> {
+    Ok(u64::try_from(number(arg, otherwise)?).unwrap_or(0))
+}
+
+/// Options of XCLAIM.
+#[derive(Default)]
+struct Options {
+    /// When the entries count as given; now if it says nothing.
+    delivered: Option<u64>,
+    deliveries: Option<u64>,
+    /// Also entries that nobody has.
+    forces: bool,
+    only_ids: bool,
+    last: Id,
+}
+
+impl Options {
+    /// `last` is the latest time that is taken as it is.
+    fn read(mut args: &[&[u8]], (now, offset_ms): (u64, i64), last: u64) -> Answer<Self> {
+        let mut of = Self::default();
+        // What lies ahead, or before all time, is now.
+        let time = |ms: i64| u64::try_from(ms).ok().filter(|ms| *ms <= last);
+        while let [word, rest @ ..] = args {
+            args = if is(word, "force") {
+                of.forces = true;
+                rest
+            } else if is(word, "justid") {
+                of.only_ids = true;
+                rest
+            } else if let Some((idle, rest)) = option(args, "idle") {
+                let idle = number(idle, "ERR Invalid IDLE option argument for XCLAIM")?;
+                of.delivered = i64::try_from(now).ok().and_then(|now| now.checked_sub(idle)).and_then(time);
+                rest
+            } else if let Some((ms, rest)) = option(args, "time") {
+                of.delivered = time(
+                    number(ms, "ERR Invalid TIME option argument for XCLAIM")?.saturating_sub(offset_ms),
+                );
+                rest
+            } else if let Some((count, rest)) = option(args, "retrycount") {
+                let count = number(count, "ERR Invalid RETRYCOUNT option argument for XCLAIM")?;
+                of.deliveries = u64::try_from(count).ok();
+                rest
+            } else if let Some((last, rest)) = option(args, "lastid") {
+                of.last = ids::id(last)?;
+                rest
+            } else {
+                let word = String::from_utf8_lossy(word);
+                return Err(Fail::text(format!("ERR Unrecognized XCLAIM option '{word}'")));
+            };
+        }
+        Ok(of)
+    }
+}
+
+fn xclaim(call: &mut Call<'_>) -> Answer<Reply> {
+    let args = call.args;
+    let (key, name) = (args[1], args[2]);
+    let (of, mut group) = with_group(call, key, name)?.ok_or_else(|| no_group(key, name, ""))?;
+    let idle = least_idle(args[4], "ERR Invalid min-idle-time argument for XCLAIM")?;
+    let wanted: Vec<Id> = args[5..].iter().map_while(|arg| ids::id(arg).ok()).collect();
+    let now = call.wall_ms();
+    // A master says it by its own clock.
+    let last = if call.session.is_master { u64::MAX } else { now };
+    let offset_ms = call.keys.txn().backend().clock_offset_ms();
+    let options = Options::read(&args[5 + wanted.len()..], (now, offset_ms), last)?;
+    super::args::check_name(args[3])?;
+    group.row.last = group.row.last.max(options.last);
+    let mut consumer = consumer_of(call, &of, &mut group, args[3])?;
+    let mut claimed = Vec::new();
+    for id in wanted {
+        let before = groups::pending(call.keys, &of, &group, id)?;
+        if !stream::has(call.keys, &of, id)? {
+            // It was deleted: nobody can do anything with it.
+            if let Some(before) = before {
+                groups::forget(call.keys, &of, &mut group, &mut consumer, &before)?;
+            }
+            continue;
+        }
+        let deliveries = match &before {
+            Some(before) if now.saturating_sub(before.delivered) < idle => continue,
+            Some(before) => before.deliveries,
+            None if options.forces => 1,
+            None => continue,
+        };
+        let deliveries = options.deliveries.unwrap_or(deliveries + u64::from(!options.only_ids));
+        let delivered = options.delivered.unwrap_or(now);
+        groups::give(
+            call.keys,
+            &of,
+            &mut group,
+            (before.as_ref(), &mut consumer),
+            (id, delivered, deliveries),
+        )?;
+        consumer.row.active = Some(now);
+        claimed.push(shown(call, &of, id, options.only_ids)?);
+    }
+    save(call, &of, &mut group, &consumer)?;
+    Ok(Reply::Array(claimed))
+}
+
+fn shown(
+    call: &mut Call<'_>,
+    of: &crate::store::keyspace::Collection<'_>,
+    id: Id,
+    only_id: bool,
+) -> Answer<Reply> {
+    // Each claimed entry repeats the name of its consumer.
+    call.keys.charge_pending()?;
+    let reply = if only_id {
+        ids::shown(id)
+    } else {
+        stream::get(call.keys, of, id)?.map_or(Reply::Nil, |fields| ids::entry(id, fields))
+    };
+    call.keys.budget().reply(reply)
+}
+
+fn xautoclaim(call: &mut Call<'_>) -> Answer<Reply> {
+    let args = call.args;
+    let (key, name) = (args[1], args[2]);
+    let idle = least_idle(args[4], "ERR Invalid min-idle-time argument for XAUTOCLAIM")?;
+    let first = ids::range_start(args[5])?;
+    let (mut count, mut only_ids) = (COUNT, false);
+    let mut rest = &args[6..];
+    while let [word, after @ ..] = rest {
+        rest = if is(word, "justid") {
+            only_ids = true;
+            after
+        } else {
+            const WRONG: &str = "ERR COUNT must be > 0";
+            let (number, after) = option(rest, "count").ok_or(Fail::SYNTAX)?;
+            count = at_least(number, 1, WRONG)?;
+            if count > i64::MAX as u64 / 16 {
+                return Err(Fail::of(WRONG));
+            }
+            after
+        };
+    }
+    let (of, mut group) = with_group(call, key, name)?.ok_or_else(|| no_group(key, name, ""))?;
+    super::args::check_name(args[3])?;
+    let now = call.keys.now();
+    let mut consumer = consumer_of(call, &of, &mut group, args[3])?;
+    let (mut claimed, mut deleted) = (Vec::new(), Vec::new());
+    let mut looks = count * LOOKS;
+    let mut walk = Walk::all(call.keys, &of, &group, first)?;
+    let mut next = walk.next()?;
+    while looks > 0
+        && (claimed.len() + deleted.len()) < usize::try_from(count).unwrap_or(usize::MAX)
+        && let Some(before) = next.take()
+    {
+        looks -= 1;
+        next = walk.next()?;
+        if !stream::has(call.keys, &of, before.id)? {
+            groups::forget(call.keys, &of, &mut group, &mut consumer, &before)?;
+            deleted.push(ids::shown(before.id));
+            continue;
+        }
+        if now.saturating_sub(before.delivered) < idle {
+            continue;
+        }
+        let given = (before.id, now, before.deliveries + u64::from(!only_ids));
+        groups::give(call.keys, &of, &mut group, (Some(&before), &mut consumer), given)?;
+        consumer.row.active = Some(now);
+        claimed.push(shown(call, &of, before.id, only_ids)?);
+    }
+    save(call, &of, &mut group, &consumer)?;
+    let next = next.map_or(Id::MIN, |next| next.id);
+    Ok(Reply::Array(vec![ids::shown(next), Reply::Array(claimed), Reply::Array(deleted)]))
+}

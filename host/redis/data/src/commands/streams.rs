@@ -1,0 +1,321 @@
+//! Commands of streams' entries: XADD, XRANGE, XDEL, XTRIM, ...
+
+use super::args::{integer, is};
+use super::collections::read;
+use super::stream_ids::{self as ids, NewId, option};
+use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
+use crate::store::effects::Class;
+use crate::types::stream::{self, Entries, Id, Leave, Trim};
+use nokv_core::formats::redis::Kind;
+
+/// A command of streams with one key.
+pub(super) const STREAM: Command =
+    Command { keys: Keys::ONE, group: "stream", since: "5.0.0", ..Command::NEW };
+
+/// The commands.
+pub const COMMANDS: &[Command] = &[
+    Command {
+        name: "xadd",
+        arity: -5,
+        flags: Flags::WRITE.and(Flags::GROWS).and(Flags::FAST),
+        handler: xadd,
+        summary: "Appends a new message to a stream. Creates the key if it doesn't exist.",
+        usage: "key [NOMKSTREAM] [<MAXLEN | MINID> [= | ~] threshold [LIMIT count]] <* | id> field value [field value \
+                ...]",
+        ..STREAM
+    },
+    Command {
+        name: "xdel",
+        arity: -3,
+        flags: Flags::WRITE.and(Flags::FAST),
+        handler: xdel,
+        summary: "Returns the number of messages after removing them from a stream.",
+        usage: "key id [id ...]",
+        ..STREAM
+    },
+    Command {
+        name: "xlen",
+        arity: 2,
+        flags: Flags::READ.and(Flags::FAST),
+        handler: xlen,
+        summary: "Return the number of messages in a stream.",
+        usage: "key",
+        ..STREAM
+    },
+    Command {
+        name: "xrange",
+        arity: -4,
+        flags: Flags::READ,
+        handler: xrange,
+        summary: "Returns the messages from a stream within a range of IDs.",
+        usage: "key start end [COUNT count]",
+        ..STREAM
+    },
+    Command {
+        name: "xrevrange",
+        arity: -4,
+        flags: Flags::READ,
+        handler: xrevrange,
+        summary: "Returns the messages from a stream within a range of IDs in reverse order.",
+        usage: "key end start [COUNT count]",
+        ..STREAM
+    },
+    Command {
+        name: "xsetid",
+        arity: -3,
+        flags: Flags::WRITE.and(Flags::GROWS).and(Flags::FAST),
+        handler: xsetid,
+        summary: "An internal command for replicating stream values.",
+        usage: "key last-id [ENTRIESADDED entries-added] [MAXDELETEDID max-deleted-id]",
+        ..STREAM
+    },
+    Command {
+        name: "xtrim",
+        arity: -4,
+        flags: Flags::WRITE,
+        handler: xtrim,
+        summary: "Deletes messages from the beginning of a stream.",
+        usage: "key <MAXLEN | MINID> [= | ~] threshold [LIMIT count]",
+        ..STREAM
+    },
+];
+
+/// Nodes that an approximate trim removes at most, if nothing else is said.
+const NODES_MAX: u64 = 100;
+/// Entries that it removes at most then, whatever a node holds.
+const TRIMMED_MAX: u64 = 1_000_000;
+/// Entries of a node whose number has no limit.
+const NODE_USUAL: u64 = 100;
+
+const LIMIT_ALONE: Fail =
+    Fail::of("ERR syntax error, LIMIT cannot be used without specifying a trimming strategy");
+const LIMIT_EXACT: Fail = Fail::of("ERR syntax error, LIMIT cannot be used without the special ~ option");
+const NO_STRATEGY: Fail = Fail::of("ERR syntax error, XTRIM must be called with a trimming strategy");
+const TWO_STRATEGIES: Fail =
+    Fail::of("ERR syntax error, MAXLEN and MINID options at the same time are not compatible");
+
+/// Options of XADD and XTRIM.
+#[derive(Default)]
+struct Options {
+    must_exist: bool,
+    leave: Option<Leave>,
+    is_approximate: bool,
+    limit: Option<u64>,
+}
+
+impl Options {
+    /// Reads options up to the first argument that is none.
+    fn read<'a, 'b>(mut args: &'b [&'a [u8]], adds: bool) -> Answer<(Self, &'b [&'a [u8]])> {
+        let mut of = Self::default();
+        loop {
+            args = if let Some((value, rest)) = option(args, "maxlen").or_else(|| option(args, "minid")) {
+                if of.leave.is_some() {
+                    return Err(TWO_STRATEGIES);
+                }
+                let (value, rest) = match (value, rest) {
+                    (b"~" | b"=", [threshold, rest @ ..]) => {
+                        of.is_approximate = value == b"~";
+                        (*threshold, rest)
+                    }
+                    _ => (value, rest),
+                };
+                of.leave = Some(if is(args[0], "minid") {
+                    Leave::From(ids::id(value)?)
+                } else {
+                    let left = u64::try_from(integer(value)?);
+                    Leave::Last(left.map_err(|_| Fail::of("ERR The MAXLEN argument must be >= 0."))?)
+                });
+                rest
+            } else if let Some((limit, rest)) = option(args, "limit") {
+                let limit = u64::try_from(integer(limit)?);
+                of.limit = Some(limit.map_err(|_| Fail::of("ERR The LIMIT argument must be >= 0."))?);
+                rest
+            } else if let [word, rest @ ..] = args
+                && adds
+                && is(word, "nomkstream")
+            {
+                of.must_exist = true;
+                rest
+            } else {
+                break;
+            };
+        }
+        Ok((of, args))
+    }
+
+    /// The trim that they ask for.
+    fn trim(&self, call: &Call<'_>, adds: bool) -> Answer<Option<Trim>> {
+        let Some(leave) = self.leave else {
+            return match self.limit {
+                Some(1..) => Err(LIMIT_ALONE),
+                _ if !adds => Err(NO_STRATEGY),
+                Some(0) => Err(LIMIT_EXACT),
+                None => Ok(None),
+            };
+        };
+        if !self.is_approximate {
+            let trim = Trim { leave, nodes: None, limit: 0 };
+            // A master rewrites `~` to the exact threshold that it reached, and leaves LIMIT in the command.
+            let is_wrong = self.limit.is_some() && !call.session.is_master;
+            return if is_wrong { Err(LIMIT_EXACT) } else { Ok(Some(trim)) };
+        }
+        let node = call.session.settings.stream_node_entries;
+        let node = if node == 0 { NODE_USUAL } else { node };
+        let limit = self.limit.unwrap_or(node.saturating_mul(NODES_MAX).min(TRIMMED_MAX));
+        Ok(Some(Trim { leave, nodes: Some(node), limit }))
+    }
+}
+
+const EXHAUSTED: Fail =
+    Fail::of("ERR The stream has exhausted the last possible ID, unable to add more items");
+const NOT_HIGHER: Fail =
+    Fail::of("ERR The ID specified in XADD is equal or smaller than the target stream top item");
+
+/// The id of the next entry behind `last`.
+fn next_id(asked: NewId, last: Id, now: u64) -> Answer<Id> {
+    if last == Id::MAX {
+        return Err(EXHAUSTED);
+    }
+    let id = match asked {
+        NewId::Auto if now > last.ms => Some(Id { ms: now, seq: 0 }),
+        NewId::Auto => last.next(),
+        NewId::At(ms) if ms == last.ms => last.seq.checked_add(1).map(|seq| Id { ms, seq }),
+        NewId::At(ms) => Some(Id { ms, seq: 0 }),
+        NewId::Exact(id) => Some(id),
+    };
+    id.filter(|id| *id > last).ok_or(NOT_HIGHER)
+}
+
+fn xadd(call: &mut Call<'_>) -> Answer<Reply> {
+    let key = call.args[1];
+    let (options, rest) = Options::read(&call.args[2..], true)?;
+    let [id, fields @ ..] = rest else { return Err(Fail::arity("xadd")) };
+    let asked = ids::new_id(id)?;
+    let trim = options.trim(call, true)?;
+    if fields.is_empty() || fields.len() % 2 == 1 {
+        return Err(Fail::arity("xadd"));
+    }
+    if asked == NewId::Exact(Id::MIN) {
+        return Err(Fail::of("ERR The ID specified in XADD must be greater than 0-0"));
+    }
+    let mut of = match call.keys.collection(call.db, key, Kind::Stream)? {
+        Some(of) => of,
+        None if options.must_exist => return Ok(Reply::Nil),
+        None => call.keys.new_collection(call.db, key, Kind::Stream),
+    };
+    let id = next_id(asked, of.stream.last, call.keys.wall_time(call.keys.now()))?;
+    stream::add(call.keys, &mut of, id, fields);
+    let trimmed = match trim {
+        Some(trim) => stream::trim(call.keys, &mut of, trim)?,
+        None => 0,
+    };
+    call.keys.save(&of)?;
+    call.event(Class::STREAM, "xadd", key);
+    if trimmed > 0 {
+        call.event(Class::STREAM, "xtrim", key);
+    }
+    Ok(ids::shown(id))
+}
+
+fn xtrim(call: &mut Call<'_>) -> Answer<Reply> {
+    let key = call.args[1];
+    let (options, rest) = Options::read(&call.args[2..], false)?;
+    if !rest.is_empty() {
+        return Err(Fail::SYNTAX);
+    }
+    let trim = options.trim(call, false)?.ok_or(NO_STRATEGY)?;
+    let Some(mut of) = call.keys.collection(call.db, key, Kind::Stream)? else { return Ok(Reply::Int(0)) };
+    let trimmed = stream::trim(call.keys, &mut of, trim)?;
+    if trimmed > 0 {
+        call.keys.save_unseen(&of)?;
+        call.event(Class::STREAM, "xtrim", key);
+    }
+    Ok(Reply::count(trimmed))
+}
+
+fn xdel(call: &mut Call<'_>) -> Answer<Reply> {
+    let key = call.args[1];
+    let of = call.keys.collection(call.db, key, Kind::Stream)?;
+    let Some(mut of) = of else { return Ok(Reply::Int(0)) };
+    let deleted = stream::delete(call.keys, &mut of, &ids::ids(&call.args[2..])?)?;
+    if deleted > 0 {
+        call.keys.save_unseen(&of)?;
+        call.event(Class::STREAM, "xdel", key);
+    }
+    Ok(Reply::count(deleted))
+}
+
+fn xlen(call: &mut Call<'_>) -> Answer<Reply> {
+    Ok(Reply::count(read(call, call.args[1], Kind::Stream)?.map_or(0, |of| of.head.count)))
+}
+
+fn xrange(call: &mut Call<'_>) -> Answer<Reply> {
+    range(call, (call.args[2], call.args[3]), false)
+}
+
+fn xrevrange(call: &mut Call<'_>) -> Answer<Reply> {
+    range(call, (call.args[3], call.args[2]), true)
+}
+
+fn range(call: &mut Call<'_>, (first, last): (&[u8], &[u8]), reverse: bool) -> Answer<Reply> {
+    let range = (ids::range_start(first)?, ids::range_end(last)?);
+    let mut count = None;
+    let mut rest = &call.args[4..];
+    while !rest.is_empty() {
+        let (value, after) = option(rest, "count").ok_or(Fail::SYNTAX)?;
+        count = Some(ids::count(value)?);
+        rest = after;
+    }
+    let Some(of) = read(call, call.args[1], Kind::Stream)? else { return Ok(Reply::Array(Vec::new())) };
+    if count == Some(0) {
+        return Ok(Reply::NilArray);
+    }
+    let mut walk = Entries::of(call.keys, &of, range, reverse)?;
+    Ok(Reply::Array(ids::entries_within(&mut walk, count.unwrap_or(0), call.keys.budget())?))
+}
+
+fn xsetid(call: &mut Call<'_>) -> Answer<Reply> {
+    let key = call.args[1];
+    let id = ids::id(call.args[2])?;
+    let (mut added, mut deleted) = (None, Id::MIN);
+    let mut rest = &call.args[3..];
+    while !rest.is_empty() {
+        rest = if let Some((value, after)) = option(rest, "entriesadded") {
+            let number = u64::try_from(integer(value)?);
+            added = Some(number.map_err(|_| Fail::of("ERR entries_added must be positive"))?);
+            after
+        } else if let Some((value, after)) = option(rest, "maxdeletedid") {
+            deleted = ids::id(value)?;
+            if id < deleted {
+                return Err(Fail::of(
+                    "ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id",
+                ));
+            }
+            after
+        } else {
+            return Err(Fail::SYNTAX);
+        };
+    }
+    let mut of = call.keys.collection(call.db, key, Kind::Stream)?.ok_or(Fail::NO_SUCH_KEY)?;
+    if of.head.count > 0 {
+        let top = Entries::of(call.keys, &of, (Id::MIN, Id::MAX), true)?.next()?;
+        if top.is_some_and(|top| id < top) {
+            return Err(Fail::of(
+                "ERR The ID specified in XSETID is smaller than the target stream top item",
+            ));
+        }
+        if added.is_some_and(|added| added < of.head.count) {
+            return Err(Fail::of(
+                "ERR The entries_added specified in XSETID is smaller than the target stream length",
+            ));
+        }
+    }
+    of.stream.last = id;
+    of.stream.added = added.unwrap_or(of.stream.added);
+    if deleted != Id::MIN {
+        of.stream.highest_deleted = deleted;
+    }
+    call.keys.save_unseen(&of)?;
+    call.event(Class::STREAM, "xsetid", key);
+    Ok(Reply::Ok)
+}

@@ -1,0 +1,39 @@
+//! The data of a Redis server: keys, types, and the commands that read and write them. Programs use it through `nokv::redis`.
+//!
+//! ```text
+//! commands   what each command means: arguments in, a reply out
+//!   types      lists, sets, sorted sets, hashes, streams, JSON, Bloom filters
+//!     store      keys with types and expiry, transactions, the database
+//! rdb        the encoding of values for DUMP and RESTORE
+//! cluster    what a store that is a cluster offers beside its tables
+//! ```
+//!
+//! Nothing here knows sockets, an async runtime or the state of a server, so a command can run on any thread and inside a
+//! storage node. What it needs from whoever runs it comes through [`commands::Session`] and [`commands::Host`].
+#![forbid(unsafe_code)]
+
+#[doc(hidden)]
+pub mod budget;
+#[doc(hidden)]
+pub mod cluster;
+#[doc(hidden)]
+pub mod commands;
+#[doc(hidden)]
+pub mod cursors;
+pub mod encodings;
+pub mod eviction;
+#[doc(hidden)]
+pub mod fail;
+#[doc(hidden)]
+pub mod glob;
+#[doc(hidden)]
+pub mod long_double;
+#[doc(hidden)]
+pub mod rdb;
+#[doc(hidden)]
+pub mod resp;
+#[doc(hidden)]
+pub mod steps;
+pub mod store;
+#[doc(hidden)]
+pub mod types;

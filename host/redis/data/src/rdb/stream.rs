@@ -1,0 +1,301 @@
+//! Streams in payloads.
+//!
+//! ```text
+//! stream   := length, { string: first id, string: node }, entries length, last id
+//!             [from type 19 on: first id, highest deleted id, added length]
+//!             length, { group }
+//! group    := string: name, last id, [from type 19 on: entries read length, -1 if unknown]
+//!             length, { id 16 bytes, delivered u64, deliveries length }
+//!             length, { consumer }
+//! consumer := string: name, seen u64, [type 21: active i64, -1 if never], length, { id 16 bytes }
+//! id       := milliseconds length, sequence length; where it has 16 bytes or is a string: both big-endian
+//!
+//! node     := listpack: entries, deleted entries, n, n fields, 0, { entry }
+//! entry    := flags, milliseconds and sequence above the first id, then 2: n values of the node's fields
+//!             | 0: number of fields, fields and values in turn; then how many items it has
+//! ```
+//! A deleted entry has the flag 1 besides. Times are little-endian Unix milliseconds.
+//!
+//! 1. Parts come in the order of the payload, as they are stored: entries, the state, then each group with its consumers and
+//!    what they have not acknowledged. Numbers of groups and consumers count from 0.
+//! 2. Ids ascend, names come once, and each pending entry of a group belongs to one of its consumers.
+
+use std::collections::BTreeMap;
+
+use nokv_core::formats::redis::stream::{
+    Consumer, Group, Id, Pending, State, consumer_part, entry_part, group_part, owned_part, pending_part,
+    push_field,
+};
+
+use super::packed::{Form, Item, Packed};
+use super::reader::{Reader, UNPACKED_BYTES_MAX};
+use super::value::{DAMAGED, Element, Names, string};
+use super::{TYPE_STREAM, TYPE_STREAM_3};
+use crate::fail::{Answer, Fail};
+
+/// An entry was deleted.
+pub const DELETED: i64 = 1;
+/// It has the fields of its node.
+pub const SAME_FIELDS: i64 = 2;
+
+/// Bytes of entries for each byte of the payload, beside those that any may have: names of fields are there once for all.
+const BYTES_PER_BYTE: usize = 64;
+const TOO_LARGE: Fail =
+    Fail::of("ERR Bad data format: a stream expands to more than 512 MiB plus 64 times its size");
+
+/// Fields of an entry, and bytes of the names that the entries of a node share.
+const FIELDS_MAX: i64 = 1 << 20;
+const NAMES_BYTES_MAX: usize = 64 << 20;
+const TOO_WIDE: Fail =
+    Fail::of("ERR Bad data format: a stream entry has more than 1048576 fields, or 64 MiB of field names");
+
+/// Reads a stream; gives its parts to `take`.
+pub fn read(reader: &mut Reader<'_>, of: u8, take: &mut impl FnMut(Element<'_>) -> Answer<()>) -> Answer<()> {
+    let mut pieces = Pieces::new(of);
+    for _ in 0..length(reader)? {
+        pieces.node(reader, take)?;
+    }
+    for _ in 0..pieces.state(reader, take)? {
+        pieces.group(reader, take)?;
+    }
+    Ok(())
+}
+
+/// Reads a stream in pieces that may come one by one: its nodes, what stands behind them up to the number of groups, and each
+/// group.
+pub struct Pieces {
+    of: u8,
+    first: Id,
+    last: Id,
+    /// Entries so far, their bytes, and how many they may have.
+    count: u64,
+    bytes: usize,
+    bytes_max: usize,
+    state: State,
+    groups: Names,
+    next_group: u64,
+}
+
+impl Pieces {
+    /// Of a stream of this type.
+    pub fn new(of: u8) -> Self {
+        Self {
+            of,
+            first: Id::MIN,
+            last: Id::MIN,
+            count: 0,
+            bytes: 0,
+            bytes_max: UNPACKED_BYTES_MAX,
+            state: State::default(),
+            groups: Names::default(),
+            next_group: 0,
+        }
+    }
+
+    /// The first id of a node, and the node.
+    pub fn node(
+        &mut self,
+        reader: &mut Reader<'_>,
+        take: &mut impl FnMut(Element<'_>) -> Answer<()>,
+    ) -> Answer<()> {
+        let left = reader.left();
+        let master = string(reader)?.as_ref().try_into().map(Id::from_sorted).map_err(|_| DAMAGED)?;
+        let node = string(reader)?;
+        let bytes = left - reader.left();
+        self.bytes_max = self.bytes_max.saturating_add(bytes.saturating_mul(BYTES_PER_BYTE));
+        let mut packed = Packed::new(&node, Form::Listpack).ok_or(DAMAGED)?;
+        read_node(&mut packed, master, &mut |id, entry| {
+            if id <= self.last {
+                return Err(DAMAGED);
+            }
+            self.bytes += entry.len();
+            if self.bytes > self.bytes_max {
+                return Err(TOO_LARGE);
+            }
+            if self.count == 0 {
+                self.first = id;
+            }
+            self.last = id;
+            self.count += 1;
+            take(Element::Part(&entry_part(id), entry))
+        })?;
+        reader.renew();
+        Ok(())
+    }
+
+    /// What stands behind the nodes. Gives the number of groups.
+    pub fn state(
+        &mut self,
+        reader: &mut Reader<'_>,
+        take: &mut impl FnMut(Element<'_>) -> Answer<()>,
+    ) -> Answer<u64> {
+        let count = length(reader)?;
+        let last = id(reader)?;
+        if count != self.count || last < self.last {
+            return Err(DAMAGED);
+        }
+        self.state = State { last, first: self.first, added: count, ..State::default() };
+        if self.of != TYPE_STREAM {
+            let _first = id(reader)?;
+            self.state.highest_deleted = id(reader)?;
+            self.state.added = length(reader)?;
+        }
+        let groups = length(reader)?;
+        (self.state.groups, self.state.next_group) = (groups, groups);
+        take(Element::State(self.state))?;
+        Ok(groups)
+    }
+
+    /// The next group.
+    pub fn group(
+        &mut self,
+        reader: &mut Reader<'_>,
+        take: &mut impl FnMut(Element<'_>) -> Answer<()>,
+    ) -> Answer<()> {
+        let name = string(reader)?;
+        if !self.groups.is_new(&name) {
+            return Err(DAMAGED);
+        }
+        let last = id(reader)?;
+        let read = if self.of == TYPE_STREAM {
+            self.state.read_up_to(self.count, last)
+        } else {
+            Some(length(reader)?)
+        };
+        let number = self.next_group;
+        self.next_group += 1;
+        read_group(reader, self.of, (&name, Group { number, last, read, ..Group::default() }), take)
+    }
+}
+
+fn length(reader: &mut Reader<'_>) -> Answer<u64> {
+    reader.length().ok_or(DAMAGED)
+}
+
+fn id(reader: &mut Reader<'_>) -> Answer<Id> {
+    Ok(Id { ms: length(reader)?, seq: length(reader)? })
+}
+
+fn time(reader: &mut Reader<'_>) -> Answer<u64> {
+    reader.array().map(u64::from_le_bytes).ok_or(DAMAGED)
+}
+
+fn sorted_id(reader: &mut Reader<'_>) -> Answer<Id> {
+    reader.array().map(Id::from_sorted).ok_or(DAMAGED)
+}
+
+fn read_group(
+    reader: &mut Reader<'_>,
+    of: u8,
+    (name, mut group): (&[u8], Group),
+    take: &mut impl FnMut(Element<'_>) -> Answer<()>,
+) -> Answer<()> {
+    let mut pending = BTreeMap::new();
+    group.pending = length(reader)?;
+    for _ in 0..group.pending {
+        let entry = (sorted_id(reader)?, (time(reader)?, length(reader)?));
+        if pending.insert(entry.0, entry.1).is_some() {
+            return Err(DAMAGED);
+        }
+    }
+    group.lowest = pending.first_key_value().map_or(Id::MIN, |(id, _)| *id);
+    group.consumers = length(reader)?;
+    group.next_consumer = group.consumers;
+    take(Element::Part(&group_part(name), &group.to_bytes()))?;
+    let mut names = Names::default();
+    for number in 0..group.consumers {
+        let name = string(reader)?;
+        if !names.is_new(&name) {
+            return Err(DAMAGED);
+        }
+        let seen = time(reader)?;
+        let active = if of == TYPE_STREAM_3 { time(reader)? } else { seen };
+        let owned = length(reader)?;
+        let active = Some(active).filter(|active| i64::try_from(*active).is_ok());
+        let consumer = Consumer { number, seen, active, pending: owned };
+        take(Element::Part(&consumer_part(group.number, &name), &consumer.to_bytes()))?;
+        for _ in 0..owned {
+            let id = sorted_id(reader)?;
+            let (delivered, deliveries) = pending.remove(&id).ok_or(DAMAGED)?;
+            let row = Pending { delivered, deliveries, consumer: &name };
+            take(Element::Part(&pending_part(group.number, id), &row.to_bytes()))?;
+            take(Element::Part(&owned_part(group.number, number, id), &[]))?;
+        }
+    }
+    if pending.is_empty() { Ok(()) } else { Err(DAMAGED) }
+}
+
+fn next<'p>(packed: &mut Packed<'p>) -> Answer<Item<'p>> {
+    packed.next().flatten().ok_or(DAMAGED)
+}
+
+fn number(packed: &mut Packed<'_>) -> Answer<i64> {
+    match next(packed)? {
+        Item::Number(number) => Ok(number),
+        Item::Bytes(_) => Err(DAMAGED),
+    }
+}
+
+fn field_count(packed: &mut Packed<'_>) -> Answer<i64> {
+    Some(number(packed)?).filter(|count| *count <= FIELDS_MAX).ok_or(TOO_WIDE)
+}
+
+/// Gives the entries of a node that were not deleted, in their stored form.
+fn read_node(
+    packed: &mut Packed<'_>,
+    master: Id,
+    take: &mut impl FnMut(Id, &[u8]) -> Answer<()>,
+) -> Answer<()> {
+    let (there, deleted) = (number(packed)?, number(packed)?);
+    let mut text = Vec::new();
+    let mut fields = Vec::new();
+    let mut names_left = NAMES_BYTES_MAX;
+    for _ in 0..field_count(packed)? {
+        let name = next(packed)?.text(&mut text);
+        names_left = names_left.checked_sub(name.len()).ok_or(TOO_WIDE)?;
+        let mut field = Vec::new();
+        push_field(&mut field, name);
+        fields.push(field);
+    }
+    if number(packed)? != 0 || there < 1 || deleted < 0 {
+        return Err(DAMAGED);
+    }
+    let mut left = there;
+    let mut entry = Vec::new();
+    for _ in 0..there.checked_add(deleted).ok_or(DAMAGED)? {
+        let flags = number(packed)?;
+        let (ms, seq) = (number(packed)? as u64, number(packed)? as u64);
+        let id = Id { ms: master.ms.wrapping_add(ms), seq: master.seq.wrapping_add(seq) };
+        let is_there = flags & DELETED == 0;
+        entry.clear();
+        let items = if flags & SAME_FIELDS != 0 {
+            for field in &fields {
+                let value = next(packed)?;
+                if is_there {
+                    entry.extend_from_slice(field);
+                    push_field(&mut entry, value.text(&mut text));
+                }
+            }
+            fields.len() as i64 + 3
+        } else {
+            let count = field_count(packed)?;
+            let both = count.checked_mul(2).filter(|both| *both >= 0).ok_or(DAMAGED)?;
+            for _ in 0..both {
+                push_field(&mut entry, next(packed)?.text(&mut text));
+            }
+            both.checked_add(4).ok_or(DAMAGED)?
+        };
+        if number(packed)? != items {
+            return Err(DAMAGED);
+        }
+        if is_there {
+            left -= 1;
+            take(id, &entry)?;
+        }
+    }
+    let is_at_end = packed.next().ok_or(DAMAGED)?.is_none();
+    if is_at_end && left == 0 { Ok(()) } else { Err(DAMAGED) }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,3 @@
+//! The protocol: replies, in its versions 2 and 3.
+
+pub mod reply;

@@ -1,0 +1,845 @@
+//! Keys with types, expiry and counts, on a transaction.
+//!
+//! 1. Every change of a key goes through [`Keyspace::put`], [`Keyspace::save`], [`Keyspace::remove`] or the flushes:
+//!    they keep `redis.expiries`, the counts and the effects right.
+//! 2. Whoever changes a collection saves its head, also when the head stays the same.
+//! 3. Effects hold what is to be told once the transaction has committed; a transaction that fails has none.
+//! 4. What a transaction reads is of one time, [`Keyspace::now`]: a key that expired by then is not there. What becomes of
+//!    it is in `keyspace/expiry.rs`.
+
+use std::sync::Arc;
+
+use nokv_core::formats::redis::stream::State;
+use nokv_core::formats::redis::{self, Head, Kind, NAME_BYTES_MAX, SPACES};
+use nokv_core::read::point::Value;
+use nokv_core::{Error, Result};
+
+use self::charges::Counted;
+use self::expiry::{Due, Own};
+use self::held::collection_end;
+use self::room::Hand;
+use super::backend::{Backend, CommitError, Cursor, Stored, Table, Unchanged};
+use super::build::{Builds, record_name};
+use super::changes::Put;
+use super::counts::Counts;
+use super::effects::{Class, CountChanges, Effects};
+use super::in_place::InPlace;
+use super::numbers::Numbers;
+use super::ranks::Ranks;
+use super::sizes::{self, Sizes};
+use super::txn::Txn;
+use super::uses::Uses;
+use crate::budget::Budget;
+use crate::fail::{Answer, Fail};
+
+mod charges;
+mod expiry;
+mod held;
+mod room;
+
+pub use held::{Collection, Found, Slot, part_of};
+pub(in crate::store) use held::{Elements, state_of, weight_of_head};
+
+/// Elements that are deleted one by one when their collection goes; more are a range.
+const SINGLE_DELETES_MAX: usize = 32;
+
+fn shifted(ms: u64, by_ms: i64) -> u64 {
+    if ms == 0 { 0 } else { ms.saturating_add_signed(by_ms).max(1) }
+}
+
+/// The keys of all databases, and the transaction on them that is under way.
+pub struct Keyspace {
+    txn: Txn,
+    now: u64,
+    effects: Effects,
+    /// Which space each database has, as committed and in the transaction.
+    spaces: [u8; SPACES],
+    spaces_now: [u8; SPACES],
+    numbers: Numbers,
+    counts: Counts,
+    sizes: Sizes,
+    uses: Uses,
+    /// Strings that commands changed in place.
+    in_place: InPlace,
+    /// Finding keys does not count as a use of them.
+    spares_uses: bool,
+    /// Whom eviction looks at next.
+    hand: Hand,
+    /// Which rows of `redis.expiries` are next.
+    due: Due,
+    /// A write command runs: keys that expired and that it looks up are taken out.
+    takes_expired: bool,
+    /// Keys that expired and that reads met, with their spaces.
+    met: Vec<(u8, Vec<u8>)>,
+    /// Expiries that a replica's own clients gave, by time, if it is one.
+    own: Option<Own>,
+    /// A key that was removed to be stored anew: it is no new one then.
+    replaced: Option<(u8, Vec<u8>)>,
+    /// What was written ahead of a head.
+    builds: Builds,
+    /// Ranks in large collections.
+    ranks: Ranks,
+    /// Where in a master's history the next change is: it is written with it.
+    followed: Option<Vec<u8>>,
+    /// What the request under way may take, and how much of `effects` it has been charged for.
+    budget: Budget,
+    counted: Counted,
+}
+
+impl Keyspace {
+    /// Reads what the front noted for itself and starts to count the keys, if it has to.
+    ///
+    /// # Errors
+    /// What the store met; what is noted makes no sense.
+    pub fn open(backend: Arc<dyn Backend>, now: u64) -> Answer<Self> {
+        // ORDER: before anything is looked at. What expires from now on stays until it is taken out.
+        backend.keep_expired_from(0);
+        let mut txn = Txn::new(backend);
+        let spaces = match txn.get(Table::System, redis::SYSTEM_SPACES)? {
+            Some(stored) => redis::decode_spaces(&stored.value)?,
+            None => std::array::from_fn(|i| i as u8),
+        };
+        let sizes = Sizes::open(&mut txn)?;
+        let counts = Counts::open(&mut txn)?;
+        let mut keyspace = Self { now, sizes, counts, ..Self::new(txn, spaces) };
+        keyspace.remove_unfinished()?;
+        Ok(keyspace)
+    }
+
+    /// For a few commands: it reads nothing ahead and builds no caches. [`Keyspace::next_due`] tells of its own expiries only.
+    #[doc(hidden)]
+    pub fn transient(backend: Arc<dyn Backend>, spaces: [u8; SPACES], numbers: std::ops::Range<u64>) -> Self {
+        let (numbers, due, ranks) = (Numbers::reserved(numbers), Due::from(u64::MAX), Ranks::none());
+        Self { numbers, due, ranks, ..Self::new(Txn::new(backend), spaces) }
+    }
+
+    fn new(txn: Txn, spaces: [u8; SPACES]) -> Self {
+        let builds = Builds::new(txn.backend().batch_limit());
+        Self {
+            txn,
+            now: 0,
+            effects: Effects::default(),
+            spaces,
+            spaces_now: spaces,
+            numbers: Numbers::default(),
+            counts: Counts::unkept(),
+            sizes: Sizes::UNKNOWN,
+            uses: Uses::default(),
+            in_place: InPlace::default(),
+            spares_uses: false,
+            hand: Hand::default(),
+            due: Due::from(0),
+            takes_expired: false,
+            met: Vec::new(),
+            own: None,
+            replaced: None,
+            builds,
+            ranks: Ranks::new(),
+            followed: None,
+            budget: Budget::unlimited(),
+            counted: Counted::default(),
+        }
+    }
+
+    /// Does a key have an index of ranks?
+    #[doc(hidden)]
+    pub fn has_ranks(&self, space: u8, key: &[u8]) -> bool {
+        self.ranks.has(space, key)
+    }
+
+    /// A forwarded command named a key. `used_at` is its time, if it counts as a use.
+    #[doc(hidden)]
+    pub fn used_elsewhere(&mut self, space: u8, key: &[u8], used_at: Option<u64>, writes: bool) {
+        if let Some(now) = used_at {
+            self.uses.touch(space, key, now);
+        }
+        if writes {
+            self.in_place.forget(space, key);
+        }
+    }
+
+    /// The time of this transaction, in milliseconds of the store's clock. That is Unix time, but for the offset of a cluster.
+    pub const fn now(&self) -> u64 {
+        self.now
+    }
+
+    /// A Unix time that a client gave, by the store's clock. 0 stays 0, and no other time becomes 0.
+    #[doc(hidden)]
+    pub fn store_time(&self, unix_ms: u64) -> u64 {
+        shifted(unix_ms, self.txn.backend().clock_offset_ms().saturating_neg())
+    }
+
+    /// The Unix time of a time of the store's clock, to show it to a client.
+    #[doc(hidden)]
+    pub fn wall_time(&self, store_ms: u64) -> u64 {
+        shifted(store_ms, self.txn.backend().clock_offset_ms())
+    }
+
+    /// The transaction.
+    pub const fn txn(&mut self) -> &mut Txn {
+        &mut self.txn
+    }
+
+    /// The transaction, to look at.
+    pub const fn txn_ref(&self) -> &Txn {
+        &self.txn
+    }
+
+    /// What is to be told.
+    pub const fn effects(&mut self) -> &mut Effects {
+        &mut self.effects
+    }
+
+    /// Collections that are written ahead.
+    pub(super) const fn builds(&mut self) -> &mut Builds {
+        &mut self.builds
+    }
+
+    /// Ranks in large collections, and the transaction.
+    pub(super) const fn ranks_and_txn(&mut self) -> (&mut Ranks, &mut Txn) {
+        (&mut self.ranks, &mut self.txn)
+    }
+
+    /// The collection number that is handed out next, or a lower one.
+    pub(super) const fn next_number(&self) -> u64 {
+        self.numbers.next()
+    }
+
+    /// Exact numbers of keys, and who waits for them.
+    pub const fn counts(&mut self) -> &mut Counts {
+        &mut self.counts
+    }
+
+    /// The space of each database, as committed.
+    pub const fn spaces(&self) -> [u8; SPACES] {
+        self.spaces
+    }
+
+    /// Notes the numbers of keys, for whoever opens the store next, and lets it drop what expires, unless a master says when that
+    /// is. Nothing may be written after.
+    ///
+    /// # Errors
+    /// What the store met: the next one counts them.
+    pub fn close(&mut self, now: u64) -> std::result::Result<(), CommitError> {
+        let seq = self.txn.backend().seq();
+        let mut result = Ok(());
+        if let Some(counts) = self.counts.to_store(seq) {
+            self.begin(now);
+            self.txn.set(Table::System, redis::SYSTEM_COUNTS, counts);
+            result = self.commit().map(drop);
+        }
+        let has_master = self.txn.backend().get(Table::System, redis::SYSTEM_MASTER);
+        if matches!(has_master, Ok(None)) {
+            self.txn.backend().keep_expired_from(u64::MAX);
+        }
+        result
+    }
+
+    /// The space of a database.
+    pub fn space(&self, db: u8) -> u8 {
+        self.spaces_now[usize::from(db) % SPACES]
+    }
+
+    /// The database that has a space.
+    pub(super) fn db_of(&self, space: u8) -> u8 {
+        self.spaces_now.iter().position(|s| *s == space).unwrap_or(0) as u8
+    }
+
+    /// Starts a transaction at `now`, unless the store has a clock. What another one left uncommitted is forgotten.
+    pub fn begin(&mut self, now: u64) {
+        self.effects.clear();
+        self.spaces_now = self.spaces;
+        self.starts(false);
+        self.met.clear();
+        self.due.not_committed();
+        self.builds.abandoned();
+        // What cannot be removed now is tried again by the next transaction.
+        let _ = self.builds.sweep(self.txn.backend().as_ref());
+        self.ranks.begin();
+        self.txn.begin();
+        self.now = self.txn.backend().snapshot_ms().unwrap_or(now);
+        // Nothing was written under a number that is none.
+        let _ = self.numbers.check();
+    }
+
+    /// The next commit that changes something notes this place in a master's history, too; `None`: it does not.
+    pub fn follow(&mut self, place: Option<Vec<u8>>) {
+        self.followed = place;
+    }
+
+    /// A command starts within the transaction.
+    pub fn starts(&mut self, writes: bool) {
+        self.takes_expired = writes;
+        self.budget.start_command();
+        self.replaced = None;
+        self.spares_uses = false;
+    }
+
+    /// As [`Keyspace::starts`], of a command that sees the keys as of another time than those before it.
+    pub fn starts_at(&mut self, now: u64, writes: bool) {
+        self.now = now;
+        self.starts(writes);
+    }
+
+    /// Commits. The effects are to be told then.
+    ///
+    /// # Errors
+    /// [`CommitError`]: nothing was written, and nothing is to be told.
+    pub fn commit(&mut self) -> std::result::Result<u64, CommitError> {
+        self.commit_by(Self::commit_rebuilt)
+    }
+
+    /// As [`Keyspace::commit`], but refuses what does not fit a batch: for changes that can be taken apart instead.
+    ///
+    /// # Errors
+    /// As [`Keyspace::commit`].
+    pub fn commit_as_is(&mut self) -> std::result::Result<u64, CommitError> {
+        self.commit_by(|keys| keys.txn.commit())
+    }
+
+    fn commit_by(
+        &mut self,
+        commit: fn(&mut Self) -> std::result::Result<u64, CommitError>,
+    ) -> std::result::Result<u64, CommitError> {
+        if let Some(place) = self.followed.as_ref().filter(|_| !self.txn.changes().is_empty()) {
+            self.txn.set(Table::System, redis::SYSTEM_MASTER, place.clone());
+        }
+        let checked = self.numbers.check().and_then(|()| self.bring_home()).map_err(CommitError::Store);
+        let ranked = self.ranks.prepare(&mut self.txn);
+        match checked.and_then(|()| commit(self)) {
+            Ok(seq) => {
+                self.ranks.committed(&ranked, self.txn.changes(), seq);
+                self.spaces = self.spaces_now;
+                self.counts.apply(&self.effects.counts);
+                self.sizes.apply(&self.effects.counts);
+                self.effects.counts = CountChanges::default();
+                self.builds.committed();
+                if let Some(unix_ms) = self.due.committed() {
+                    self.txn.backend().keep_expired_from(unix_ms);
+                }
+                Ok(seq)
+            }
+            Err(error) => {
+                self.builds.abandoned();
+                self.ranks.not_committed(&ranked);
+                self.effects.clear();
+                self.spaces_now = self.spaces;
+                self.due.not_committed();
+                Err(error)
+            }
+        }
+    }
+
+    /// Looks a key up.
+    ///
+    /// # Errors
+    /// What the store met; a key that is too long.
+    pub fn slot<'k>(&mut self, db: u8, key: &'k [u8]) -> Answer<Slot<'k>> {
+        Ok(Slot { db, key, found: self.find(db, key)? })
+    }
+
+    /// What a key holds.
+    ///
+    /// # Errors
+    /// As [`Keyspace::slot`].
+    pub fn find(&mut self, db: u8, key: &[u8]) -> Answer<Option<Found>> {
+        if key.len() > NAME_BYTES_MAX {
+            return Err(Error::KeyTooLarge(key.len()).into());
+        }
+        let table = Table::Keys(self.space(db));
+        let Some(stored) = self.txn.get(table, key)? else { return Ok(None) };
+        if self.is_over(stored.expires_at) {
+            if self.takes_expired {
+                self.take_expired(self.space(db), key, stored.expires_at)?;
+            } else {
+                self.meet(db, key);
+            }
+            return Ok(None);
+        }
+        let found = found(stored)?;
+        self.used(self.space(db), key);
+        Ok(Some(found))
+    }
+
+    /// What is stored of a key, though its time may have come: for DEBUG.
+    ///
+    /// # Errors
+    /// As [`Keyspace::find`].
+    pub fn stored(&mut self, db: u8, key: &[u8]) -> Answer<Option<Found>> {
+        if key.len() > NAME_BYTES_MAX {
+            return Err(Error::KeyTooLarge(key.len()).into());
+        }
+        self.txn.get(Table::Keys(self.space(db)), key)?.map(found).transpose()
+    }
+
+    /// Has this time come? 0 never does.
+    const fn is_over(&self, expires_at: u64) -> bool {
+        expires_at != 0 && expires_at <= self.now
+    }
+
+    /// Does a key hold anything? Looks at no value, and takes nothing out.
+    ///
+    /// # Errors
+    /// What the store met.
+    pub fn holds(&mut self, db: u8, key: &[u8]) -> Answer<bool> {
+        Ok(self.expiry_of(db, key)?.is_some())
+    }
+
+    /// A key that holds a string, or nothing.
+    ///
+    /// # Errors
+    /// As [`Keyspace::slot`]; [`Fail::WRONG_TYPE`].
+    pub fn string<'k>(&mut self, db: u8, key: &'k [u8]) -> Answer<Slot<'k>> {
+        let slot = self.slot(db, key)?;
+        match &slot.found {
+            Some(found) if found.kind != Kind::String => Err(Fail::WRONG_TYPE),
+            _ => Ok(slot),
+        }
+    }
+
+    /// Sets a key to a string. `expires_at` is in Unix milliseconds, 0 for never.
+    ///
+    /// # Errors
+    /// What the store met.
+    pub fn put(&mut self, slot: Slot<'_>, value: Vec<u8>, expires_at: u64) -> Answer<()> {
+        self.put_as(slot, Kind::String, value, expires_at)
+    }
+
+    /// As [`Keyspace::put`], of a string that is not set anew but changed in place: see [`Keyspace::is_in_place`].
+    ///
+    /// # Errors
+    /// What the store met.
+    pub fn put_in_place(&mut self, slot: Slot<'_>, value: Vec<u8>, expires_at: u64) -> Answer<()> {
+        let (space, key) = (self.space(slot.db), slot.key);
+        let tag = self.in_place.tag(space, key, &value);
+        self.put(slot, value, expires_at)?;
+        self.in_place.note(space, key, tag);
+        Ok(())
+    }
+
+    /// Was this string of a key changed in place by the last command that wrote it? It is known of short ones that were
+    /// written lately.
+    pub fn is_in_place(&self, db: u8, key: &[u8], value: &[u8]) -> bool {
+        self.in_place.has(self.space(db), key, value)
+    }
+
+    /// As [`Keyspace::put`], of another type without elements.
+    ///
+    /// # Errors
+    /// What the store met.
+    pub fn put_as(&mut self, slot: Slot<'_>, kind: Kind, value: Vec<u8>, expires_at: u64) -> Answer<()> {
+        let space = self.space(slot.db);
+        self.in_place.forget(space, slot.key);
+        if let Some(found) = &slot.found {
+            self.leave(space, slot.key, found, true)?;
+            self.effects.counts.weigh(space, value.len() as u64, found.weight);
+        } else {
+            self.added(slot.db, slot.key, value.len() as u64);
+        }
+        self.write(slot.db, slot.key, (kind, 0), value, expires_at);
+        Ok(())
+    }
+
+    /// The collection of a key; `None` if the key holds nothing.
+    ///
+    /// # Errors
+    /// As [`Keyspace::slot`]; [`Fail::WRONG_TYPE`].
+    pub fn collection<'k>(&mut self, db: u8, key: &'k [u8], kind: Kind) -> Answer<Option<Collection<'k>>> {
+        let Some(found) = self.find(db, key)? else { return Ok(None) };
+        if found.kind != kind {
+            return Err(Fail::WRONG_TYPE);
+        }
+        self.collection_of(db, key, &found).map(Some)
+    }
+
+    /// The collection that was found under a key.
+    ///
+    /// # Errors
+    /// The stored head is damaged.
+    pub fn collection_of<'k>(&self, db: u8, key: &'k [u8], found: &Found) -> Answer<Collection<'k>> {
+        let head = Head::decode(&found.value)?;
+        Ok(Collection {
+            db,
+            key,
+            kind: found.kind,
+            expires_at: found.expires_at,
+            head,
+            stream: state_of(found.kind, &found.value)?,
+            exists: true,
+            space: self.space(db),
+            elements: Elements::of(&head),
+        })
+    }
+
+    /// The collection of a key, a new one if the key holds nothing.
+    ///
+    /// # Errors
+    /// As [`Keyspace::collection`].
+    pub fn collection_or_new<'k>(&mut self, db: u8, key: &'k [u8], kind: Kind) -> Answer<Collection<'k>> {
+        match self.collection(db, key, kind)? {
+            Some(collection) => Ok(collection),
+            None => Ok(self.new_collection(db, key, kind)),
+        }
+    }
+
+    /// A collection that is not there yet. What the key holds is replaced when it is saved, if whoever asks has
+    /// removed it; see [`Keyspace::remove`].
+    pub fn new_collection<'k>(&mut self, db: u8, key: &'k [u8], kind: Kind) -> Collection<'k> {
+        let number = self.take_number();
+        let number = self.txn.backend().place_collection(number, key);
+        let head = Head { collection: number, count: 0, longest: 0, flags: 0, ends: None, bytes: Some(0) };
+        let (stream, elements, space) = (State::default(), Elements::default(), self.space(db));
+        Collection { db, key, kind, expires_at: 0, head, stream, exists: false, space, elements }
+    }
+
+    /// Stores the head; an empty collection goes away with its key, unless it is a stream.
+    ///
+    /// # Errors
+    /// What the store met.
+    pub fn save(&mut self, collection: &Collection<'_>) -> Answer<()> {
+        self.save_unseen(collection)?;
+        self.effects.touch(collection.db, collection.key);
+        Ok(())
+    }
+
+    /// As [`Keyspace::save`], of a change that nobody waits for.
+    ///
+    /// # Errors
+    /// As [`Keyspace::save`].
+    pub fn save_unseen(&mut self, collection: &Collection<'_>) -> Answer<()> {
+        // Replicas are told of it all the same.
+        self.effects.stream.writes += 1;
+        let Collection { db, key, kind, expires_at, exists, space, elements, .. } = collection;
+        let head = collection.stored_head();
+        let weight = weight_of_head(&head);
+        let before = elements.weight.replace(weight);
+        if head.count == 0 && *kind != Kind::Stream {
+            if *exists {
+                let value = Value::owned(collection.to_value());
+                let found = Found { kind: *kind, expires_at: *expires_at, value, weight: before };
+                self.remove_found(*db, key, &found)?;
+            }
+            return Ok(());
+        }
+        if *exists {
+            self.effects.counts.weigh(*space, weight, before);
+        } else {
+            self.added(*db, key, weight);
+        }
+        let value = collection.to_value();
+        let table = Table::Keys(*space);
+        if !*exists && *expires_at != 0 {
+            self.add_row(*space, key, (*kind, head.collection), *expires_at);
+        }
+        self.txn.put(table, key, Put { value, kind: *kind as u8, expires_at: *expires_at });
+        Ok(())
+    }
+
+    /// Removes a key with all that it holds; false if it holds nothing.
+    ///
+    /// # Errors
+    /// What the store met.
+    pub fn remove(&mut self, slot: &Slot<'_>) -> Answer<bool> {
+        let Some(found) = &slot.found else { return Ok(false) };
+        self.remove_found(slot.db, slot.key, found)?;
+        Ok(true)
+    }
+
+    /// As [`Keyspace::remove`], of a key that is stored anew by the same command.
+    ///
+    /// # Errors
+    /// What the store met.
+    pub fn replace(&mut self, slot: &Slot<'_>) -> Answer<bool> {
+        let was_there = self.remove(slot)?;
+        self.replaced = was_there.then(|| (slot.db, slot.key.to_vec()));
+        Ok(was_there)
+    }
+
+    /// A key is there that was not, with a value of this weight.
+    fn added(&mut self, db: u8, key: &[u8], weight: u64) {
+        let space = self.space(db);
+        self.used(space, key);
+        self.effects.counts[usize::from(space)] += 1;
+        self.effects.counts.weigh(space, sizes::of_key(key) + weight, 0);
+        if self.replaced.take().is_none_or(|(of, name)| (of, &name[..]) != (db, key)) {
+            self.effects.event(Class::NEW, "new", db, key);
+        }
+    }
+
+    fn remove_found(&mut self, db: u8, key: &[u8], found: &Found) -> Answer<()> {
+        let space = self.space(db);
+        self.leave(space, key, found, true)?;
+        self.effects.counts[usize::from(space)] -= 1;
+        self.effects.counts.weigh(space, 0, sizes::of_key(key) + found.weight);
+        self.txn.delete(Table::Keys(space), key);
+        self.effects.touch(db, key);
+        Ok(())
+    }
+
+    /// Gives a key another expiry (0: none), which is in the future.
+    ///
+    /// # Errors
+    /// What the store met.
+    pub fn set_expiry(&mut self, slot: Slot<'_>, expires_at: u64) -> Answer<()> {
+        let Some(found) = slot.found else { return Ok(()) };
+        let space = self.space(slot.db);
+        self.leave(space, slot.key, &found, false)?;
+        let collection = collection_number(&found)?;
+        self.write(slot.db, slot.key, (found.kind, collection), found.value.into_vec(), expires_at);
+        Ok(())
+    }
+
+    /// Moves what `from` holds to the key `to` of the same database, which holds nothing (any more).
+    ///
+    /// # Errors
+    /// What the store met.
+    pub fn rename(&mut self, from: Slot<'_>, to: &[u8]) -> Answer<()> {
+        let Some(found) = from.found else { return Ok(()) };
+        let space = self.space(from.db);
+        self.leave(space, from.key, &found, false)?;
+        self.txn.delete(Table::Keys(space), from.key);
+        self.effects.counts.weigh(space, to.len() as u64, from.key.len() as u64);
+        self.used(space, to);
+        self.effects.touch(from.db, from.key);
+        self.effects.event(Class::NEW, "new", from.db, to);
+        let collection = collection_number(&found)?;
+        self.write(from.db, to, (found.kind, collection), found.value.into_vec(), found.expires_at);
+        Ok(())
+    }
+
+    /// Writes the entry of a key and that of its expiry.
+    fn write(&mut self, db: u8, key: &[u8], of: (Kind, u64), value: Vec<u8>, expires_at: u64) {
+        let space = self.space(db);
+        if expires_at != 0 {
+            self.add_row(space, key, of, expires_at);
+        }
+        self.txn.put(Table::Keys(space), key, Put { value, kind: of.0 as u8, expires_at });
+        self.effects.touch(db, key);
+    }
+
+    /// What a key held goes: its expiry, and its elements if `with_elements`.
+    fn leave(&mut self, space: u8, key: &[u8], found: &Found, with_elements: bool) -> Answer<()> {
+        if found.expires_at != 0 {
+            self.delete_row(space, key, found.expires_at)?;
+        }
+        if with_elements && !found.kind.is_single() {
+            self.drop_elements(space, found.kind, collection_number(found)?)?;
+        }
+        Ok(())
+    }
+
+    /// Removes all elements of a collection.
+    fn drop_elements(&mut self, space: u8, kind: Kind, collection: u64) -> Result<()> {
+        let lower = redis::collection_prefix(space, collection);
+        let upper = collection_end(space, collection);
+        let tables: &[Table] =
+            if kind == Kind::SortedSet { &[Table::Elements, Table::Scores] } else { &[Table::Elements] };
+        let mut is_large = false;
+        for table in tables {
+            let mut cursor = self.txn.scan(*table, &lower, Some(&upper), false)?;
+            let mut keys = Vec::new();
+            while keys.len() <= SINGLE_DELETES_MAX && cursor.advance()? {
+                keys.push(cursor.key().to_vec());
+            }
+            drop(cursor);
+            if keys.len() > SINGLE_DELETES_MAX && !std::mem::replace(&mut is_large, true) {
+                self.effects.freed_lazily += 1;
+            }
+            if keys.len() > SINGLE_DELETES_MAX && !self.txn.backend().has_range_deletes() {
+                self.txn.set(Table::System, &record_name(collection), vec![space]);
+                self.builds.dropped(space, collection);
+                return Ok(());
+            }
+            if keys.len() > SINGLE_DELETES_MAX {
+                self.txn.delete_range(*table, &lower, Some(&upper));
+            } else {
+                keys.iter().for_each(|key| self.txn.delete(*table, key));
+            }
+        }
+        Ok(())
+    }
+
+    /// A number that no collection has had. What is written under it has to be checked before: see [`Numbers`].
+    pub(super) fn take_number(&mut self) -> u64 {
+        self.numbers.take(self.txn.backend().as_ref())
+    }
+
+    /// May be written what stands under the last numbers?
+    ///
+    /// # Errors
+    /// What the store met.
+    pub(super) fn check_numbers(&mut self) -> Result<()> {
+        self.numbers.check()
+    }
+
+    /// Removes all keys of a database.
+    ///
+    /// # Errors
+    /// What the store met.
+    pub fn flush(&mut self, db: u8) -> Answer<()> {
+        let space = self.space(db);
+        self.txn.delete_range(Table::Keys(space), &[], None);
+        for table in [Table::Elements, Table::Scores, Table::Expiries] {
+            self.txn.delete_range(table, &[space], Some(&[space + 1]));
+        }
+        self.effects.counts.zero(space);
+        self.effects.is_flushed = true;
+        self.effects.swapped.push((db, db));
+        Ok(())
+    }
+
+    /// Removes all keys of all databases.
+    pub fn flush_all(&mut self) {
+        self.effects.is_flushed = true;
+        for space in 0..SPACES as u8 {
+            self.txn.delete_range(Table::Keys(space), &[], None);
+            self.effects.counts.zero(space);
+            self.effects.swapped.push((space, space));
+        }
+        for table in [Table::Elements, Table::Scores, Table::Expiries] {
+            self.txn.delete_range(table, &[], None);
+        }
+    }
+
+    /// Two databases change places.
+    pub fn swap(&mut self, a: u8, b: u8) {
+        self.spaces_now.swap(usize::from(a), usize::from(b));
+        self.txn.set(Table::System, redis::SYSTEM_SPACES, self.spaces_now.to_vec());
+        self.effects.swapped.push((a, b));
+    }
+
+    /// Removes elements that a process which ended left without a head.
+    fn remove_unfinished(&mut self) -> Answer<()> {
+        let mut cursor = self.txn.scan(Table::System, redis::SYSTEM_BUILDING, None, false)?;
+        let mut left = Vec::new();
+        while cursor.advance()? && cursor.key().starts_with(redis::SYSTEM_BUILDING) {
+            left.push((cursor.key().to_vec(), cursor.entry()?.value));
+        }
+        drop(cursor);
+        let since = self.txn.since();
+        for (name, value) in left {
+            let (space, collection) = redis::split_building(&name, &value)?;
+            if self.txn.backend().has_range_deletes() {
+                self.drop_elements(space, Kind::SortedSet, collection)?;
+                self.txn.delete(Table::System, &name);
+            } else {
+                // Another server may be at it: it begins again if the record was written anew.
+                self.txn.require(Unchanged { table: Table::System, key: name.clone(), since });
+                self.txn.set(Table::System, &name, vec![space]);
+                self.builds.found(space, collection);
+            }
+        }
+        match self.txn.commit() {
+            Ok(_) => self.txn.begin(),
+            Err(CommitError::Store(error)) => return Err(error.into()),
+            // The other server was faster, and needs no help.
+            Err(CommitError::Conflict) if self.txn.backend().is_shared() => {
+                self.builds.forget_found();
+                self.txn.begin();
+            }
+            Err(CommitError::Conflict) => return Err(Error::Conflict.into()),
+        }
+        Ok(())
+    }
+
+    /// Takes over what another server of the same store changed for all.
+    ///
+    /// # Errors
+    /// What the store met; what is noted makes no sense.
+    pub fn refresh(&mut self) -> Answer<()> {
+        self.txn.begin();
+        if let Some(stored) = self.txn.get(Table::System, redis::SYSTEM_SPACES)? {
+            self.spaces = redis::decode_spaces(&stored.value)?;
+            self.spaces_now = self.spaces;
+        }
+        Ok(())
+    }
+
+    /// Moves a cursor over the keys of a database to the next one that did not expire; notes those that did.
+    ///
+    /// # Errors
+    /// What the store met.
+    pub fn next_live(&mut self, db: u8, cursor: &mut dyn Cursor) -> Result<bool> {
+        while cursor.advance()? {
+            if !self.is_over(cursor.expires_at()?) {
+                return Ok(true);
+            }
+            self.meet(db, cursor.key());
+        }
+        Ok(false)
+    }
+
+    /// A cursor over the keys of a database from `from` on, with those that expired: for [`Keyspace::next_live`].
+    ///
+    /// # Errors
+    /// What the store met.
+    pub fn all_keys(&self, db: u8, from: &[u8]) -> Result<Box<dyn Cursor>> {
+        self.txn.scan(Table::Keys(self.space(db)), from, None, false)
+    }
+
+    /// A cursor over the keys of a database from `from` on.
+    ///
+    /// # Errors
+    /// What the store met.
+    pub fn keys(&self, db: u8, from: &[u8]) -> Result<Box<dyn Cursor>> {
+        let all = self.txn.scan(Table::Keys(self.space(db)), from, None, false)?;
+        Ok(Box::new(Live { all, now: self.now }))
+    }
+
+    /// Notes an event for those who listen.
+    pub fn event(&mut self, class: Class, event: &'static str, db: u8, key: &[u8]) {
+        self.effects.event(class, event, db, key);
+    }
+}
+
+fn collection_number(found: &Found) -> Answer<u64> {
+    if found.kind.is_single() {
+        return Ok(0);
+    }
+    Ok(Head::decode(&found.value)?.collection)
+}
+
+/// Keys that have not expired.
+struct Live {
+    all: Box<dyn Cursor>,
+    now: u64,
+}
+
+impl Cursor for Live {
+    fn advance(&mut self) -> Result<bool> {
+        while self.all.advance()? {
+            let expires_at = self.all.expires_at()?;
+            if expires_at == 0 || expires_at > self.now {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn key(&self) -> &[u8] {
+        self.all.key()
+    }
+
+    fn entry(&self) -> Result<Stored> {
+        self.all.entry()
+    }
+
+    fn expires_at(&self) -> Result<u64> {
+        self.all.expires_at()
+    }
+}
+
+/// What an entry of the store holds.
+fn found(stored: Stored) -> Answer<Found> {
+    let kind = Kind::from_byte(stored.kind)
+        .ok_or_else(|| Fail::text(format!("ERR storage: a key of unknown type {}", stored.kind)))?;
+    let weight = match kind {
+        kind if kind.is_single() => stored.value.len() as u64,
+        // A head that makes no sense is told where it is needed.
+        _ => Head::decode(&stored.value).map_or(0, |head| weight_of_head(&head)),
+    };
+    Ok(Found { kind, expires_at: stored.expires_at, value: stored.value, weight })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,92 @@
+//! Charges what a transaction holds to the [`Budget`] of its request.
+
+use std::collections::BTreeSet;
+
+use super::{Collection, Keyspace};
+use crate::budget::{Budget, ITEM_BYTES};
+use crate::fail::Answer;
+use crate::store::backend::Table;
+use crate::store::effects::{Effects, Notice};
+use crate::store::txn::Txn;
+
+/// What an open cursor takes, about.
+const CURSOR_BYTES: usize = 4 << 10;
+
+/// How many entries of each list of [`Effects`] have been counted, and their bytes. The lists only grow until the commit.
+#[derive(Default)]
+pub(super) struct Counted {
+    notices: usize,
+    said: usize,
+    touched: usize,
+    read: usize,
+    bytes: usize,
+}
+
+/// Bytes of the entries from `counted` on, which then count as seen.
+fn new_bytes<T>(list: &[T], counted: &mut usize, bytes: impl Fn(&T) -> usize) -> usize {
+    let new = list.get(std::mem::replace(counted, list.len())..).unwrap_or_default();
+    new.iter().map(|entry| ITEM_BYTES + bytes(entry)).sum()
+}
+
+impl Counted {
+    fn update(&mut self, effects: &Effects) -> usize {
+        self.bytes += new_bytes(&effects.notices, &mut self.notices, |notice| match notice {
+            Notice::Event(event) => event.key.len(),
+            Notice::Message { channel, message, .. } => channel.len() + message.len(),
+        });
+        self.bytes += new_bytes(&effects.stream.said, &mut self.said, |said| {
+            said.args.iter().map(|arg| ITEM_BYTES + arg.len()).sum()
+        });
+        self.bytes += new_bytes(&effects.touched, &mut self.touched, |(_, key)| key.len());
+        self.bytes += new_bytes(&effects.read, &mut self.read, |(_, key)| key.len());
+        self.bytes
+    }
+}
+
+impl Keyspace {
+    /// A request starts.
+    #[doc(hidden)]
+    pub fn set_budget(&mut self, budget: Budget) {
+        (self.budget, self.counted) = (budget, Counted::default());
+    }
+
+    #[doc(hidden)]
+    pub const fn budget(&mut self) -> &mut Budget {
+        &mut self.budget
+    }
+
+    #[doc(hidden)]
+    pub const fn txn_and_budget(&mut self) -> (&Txn, &mut Budget) {
+        (&self.txn, &mut self.budget)
+    }
+
+    /// Charges all that waits for the commit: writes, preconditions, messages, and commands for replicas. Scripts and `EXEC` call
+    /// it after each command.
+    #[doc(hidden)]
+    pub fn charge_pending(&mut self) -> Answer<()> {
+        self.budget.note_value(self.txn.changes().largest_value());
+        self.budget.set_pending_writes(self.txn.memory() + self.counted.update(&self.effects))
+    }
+
+    /// Charges a walk over several collections at once, before it starts. A command may name the same one many times.
+    #[doc(hidden)]
+    pub fn charge_walks<'a>(&mut self, all: impl Iterator<Item = &'a Collection<'a>>) -> Answer<()> {
+        let mut seen = BTreeSet::new();
+        for of in all {
+            // A cursor has its own copy of the pending writes in its range.
+            let (lower, upper) = (of.element(&[]), of.end());
+            let own = self.txn.changes().range(Table::Elements, &lower, Some(&upper));
+            let own: usize = own.map(|(key, _)| 2 * ITEM_BYTES + key.len()).sum();
+            self.budget.work(CURSOR_BYTES + own)?;
+            if !seen.insert(of.key) {
+                let count = usize::try_from(of.head.count).unwrap_or(usize::MAX);
+                self.budget.read_again(
+                    count
+                        .saturating_mul(ITEM_BYTES)
+                        .saturating_add(usize::try_from(of.head.bytes.unwrap_or(0)).unwrap_or(usize::MAX)),
+                )?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,38 @@
+//! Tells the store which keys and members come next. No transaction notes any of it.
+
+use nokv_core::formats::redis::{self, Head, Kind};
+
+use super::backend::Table;
+use super::keyspace::Keyspace;
+
+impl Keyspace {
+    /// Commands are about to look these keys up.
+    #[doc(hidden)]
+    pub fn prefetch(&self, db: u8, keys: &[&[u8]]) {
+        self.txn_ref().backend().prefetch(Table::Keys(self.space(db)), keys);
+    }
+
+    /// The same for members of the set, hash or sorted set at `key`, if there is one.
+    #[doc(hidden)]
+    pub fn prefetch_members(&self, db: u8, key: &[u8], members: &[&[u8]]) {
+        let (backend, space) = (self.txn_ref().backend(), self.space(db));
+        // The type first: a string may be huge, and nobody has asked yet whether the client may read it.
+        if let Ok(Some(found)) = backend.measure(Table::Keys(space), key)
+            && [Kind::Set, Kind::Hash, Kind::SortedSet].map(|kind| kind as u8).contains(&found.kind)
+            && let Ok(Some(stored)) = backend.get(Table::Keys(space), key)
+            && let Ok(head) = Head::decode(&stored.value)
+        {
+            let prefix = redis::collection_prefix(space, head.collection);
+            with_prefix(&prefix, members, |elements| backend.prefetch(Table::Elements, elements));
+        }
+    }
+}
+
+/// Shows `look` the `names`, each behind `prefix`.
+pub(super) fn with_prefix(prefix: &[u8], names: &[&[u8]], look: impl FnOnce(&[&[u8]])) {
+    let mut all = Vec::with_capacity(names.iter().map(|name| prefix.len() + name.len()).sum());
+    names.iter().flat_map(|name| [prefix, name]).for_each(|part| all.extend_from_slice(part));
+    let mut rest = &all[..];
+    let keys: Vec<_> = names.iter().filter_map(|name| rest.split_off(..prefix.len() + name.len())).collect();
+    look(&keys);
+}

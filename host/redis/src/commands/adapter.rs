@@ -1,0 +1,193 @@
+//! Runs data commands from the server's state: builds their session and host, and applies what they leave.
+
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
+
+use nokv_redis_data::commands::{self as data, Host, Session, Settings, Wait};
+use nokv_redis_data::cursors::Cursors;
+
+use super::{Answer, Call, Command, Fail, Reply};
+use crate::server::client::{Blocked, ClientRef};
+use crate::server::state::State;
+use crate::store::effects::Listeners;
+
+/// Data commands, and at the same positions the commands that stand for them in the table.
+struct Adapted {
+    data: Vec<&'static data::Command>,
+    commands: Vec<Command>,
+}
+
+/// The subcommands of all data commands, in the order of their parents.
+static SUBCOMMANDS: LazyLock<Adapted> = LazyLock::new(|| {
+    let data: Vec<_> = data::all().flat_map(|command| command.subcommands).collect();
+    Adapted { commands: data.iter().map(|command| adapt(command, &[])).collect(), data }
+});
+
+static COMMANDS: LazyLock<Adapted> = LazyLock::new(|| {
+    let mut left = &SUBCOMMANDS.commands[..];
+    let commands = data::all().map(|command| {
+        let own;
+        (own, left) = left.split_at(command.subcommands.len());
+        adapt(command, own)
+    });
+    Adapted { commands: commands.collect(), data: data::all().collect() }
+});
+
+impl Adapted {
+    /// A handler gets only its `Command`, which has no field for a link. Its address gives its position without a search.
+    fn data_of(&self, command: &Command) -> Option<&'static data::Command> {
+        let offset = std::ptr::from_ref(command).addr().checked_sub(self.commands.as_ptr().addr())?;
+        self.data.get(offset / size_of::<Command>()).copied()
+    }
+}
+
+fn adapt(command: &data::Command, subcommands: &'static [Command]) -> Command {
+    let data::Command { name, arity, flags, keys, group, since, summary, usage, .. } = *command;
+    Command { name, arity, flags, keys, handler: run, group, since, summary, usage, subcommands }
+}
+
+/// The commands that stand for the data commands.
+pub(super) fn commands() -> &'static [Command] {
+    &COMMANDS.commands
+}
+
+/// The data command that one of [`commands`], or one of their subcommands, stands for.
+pub(super) fn data_of(command: &Command) -> Option<&'static data::Command> {
+    COMMANDS.data_of(command).or_else(|| SUBCOMMANDS.data_of(command))
+}
+
+/// The handler of all data commands.
+fn run(call: &mut Call<'_>) -> Answer<Reply> {
+    // A copy of a command has another address, but the same name.
+    let by_name = || call.state.table.data(call.state.table.named(call.args)?);
+    let command = data_of(call.command).or_else(by_name).ok_or(Fail::of("ERR not a data command"))?;
+    let (answer, wait) = call.in_session(command, command.handler);
+    answer.map(|reply| call.reply_or_block(reply, wait))
+}
+
+impl Call<'_> {
+    /// Runs code of the data commands that does not block, on behalf of a server command.
+    pub(crate) fn with_data<T>(&mut self, work: impl FnOnce(&mut data::Call<'_>) -> T) -> T {
+        self.in_session(&data::Command::NEW, work).0
+    }
+
+    /// Runs `work` as `command`, and applies all that it leaves in its session except the wait, which is returned.
+    pub(crate) fn in_session<T>(
+        &mut self,
+        command: &'static data::Command,
+        work: impl FnOnce(&mut data::Call<'_>) -> T,
+    ) -> (T, Option<Wait>) {
+        let mut session = {
+            let client = self.client.borrow();
+            Session {
+                is_master: client.is_master,
+                in_script: self.state.scripts.is_client(self.client),
+                is_subscribed: client.subscriptions() > 0,
+                may_stream: self.may_stream(),
+                ..Session::new(self.state.data_settings(), client.protocol)
+            }
+        };
+        let result = work(&mut data::Call {
+            args: self.args,
+            command,
+            db: self.db,
+            keys: self.keys,
+            session: &mut session,
+            host: &ServerHost { state: self.state, client: self.client },
+            in_exec: self.in_exec,
+            ready: self.ready,
+        });
+        self.state.counters.hits += session.hits;
+        self.state.counters.misses += session.misses;
+        if let Some(db) = session.selected {
+            self.client.borrow_mut().db = db;
+        }
+        if let Some(rest) = session.rest {
+            self.client.borrow_mut().rest = Some(rest);
+        }
+        (result, session.wait)
+    }
+
+    /// Blocks the client if the command left a wait. A client that is closing gets the reply of the timeout at once.
+    pub(crate) fn reply_or_block(&self, reply: Reply, wait: Option<Wait>) -> Reply {
+        let Some(wait) = wait else { return reply };
+        if self.client.borrow().close.is_some() {
+            return wait.otherwise;
+        }
+        self.state.block(self.client, self.db, wait);
+        reply
+    }
+}
+
+impl State {
+    /// The settings that data commands depend on.
+    pub(crate) fn data_settings(&self) -> Settings {
+        Settings {
+            bulk_bytes_max: self.config.bulk_bytes_max,
+            request_bytes_max: self.request_bytes_max(),
+            hll_sparse_bytes_max: self.config.hll_sparse_bytes_max,
+            stream_node_entries: self.config.stream_node_entries,
+            small: self.config.small,
+            eviction: self.config.eviction,
+        }
+    }
+
+    /// Registers a client as waiting for keys of `db`, or for their count. The timeout starts now.
+    pub(crate) fn block(&self, client: &ClientRef, db: u8, wait: Wait) {
+        let since = Instant::now();
+        let until = (wait.seconds > 0.0)
+            .then(|| Duration::try_from_secs_f64(wait.seconds).ok())
+            .flatten()
+            .and_then(|timeout| since.checked_add(timeout));
+        let args: Vec<&[u8]> = wait.args.iter().map(Vec::as_slice).collect();
+        let keys: Vec<&[u8]> = wait.keys.iter().map(Vec::as_slice).collect();
+        let blocked = Blocked::new(&args, db, &keys, (since, until), wait.otherwise);
+        let mut client = client.borrow_mut();
+        self.common.waiting.add(client.id, &blocked);
+        if wait.is_for_count {
+            self.common.waiting.add_for_count(client.id);
+        }
+        client.blocked = Some(blocked);
+    }
+}
+
+/// The server as the host of a client's data commands. The client must not be borrowed mutably while they run.
+pub(crate) struct ServerHost<'a> {
+    pub(crate) state: &'a State,
+    pub(crate) client: &'a ClientRef,
+}
+
+impl Host for ServerHost<'_> {
+    fn cursors(&self) -> Answer<&Cursors> {
+        Ok(&self.state.cursors)
+    }
+
+    fn subscribers(&self, to: Listeners, channel: &[u8], message_bytes: usize) -> Answer<usize> {
+        /// Only an absurd pattern is too expensive for a channel of this length, and then its subscriber gets the error.
+        const SHORT_CHANNEL_BYTES: usize = 256;
+        let (state, bytes) = (self.state, channel.len() + message_bytes);
+        let most = state.request_bytes_max().max(bytes);
+        let fits = |copies: usize| bytes.saturating_mul(copies) <= most;
+        if (channel.len() <= SHORT_CHANNEL_BYTES && fits(state.clients.len()))
+            || self.client.borrow().is_master
+        {
+            return Ok(state.pubsub.count(to, channel));
+        }
+        let count = state.pubsub.checked_count(to, channel)?;
+        // A client with many matching patterns is bounded by its own output limit.
+        let copies = count.min(state.clients.len());
+        if fits(copies) {
+            return Ok(count);
+        }
+        Err(Fail::text(format!(
+            "ERR {copies} copies of the message would exceed the memory limit of one request ({} bytes); it was not sent",
+            state.request_bytes_max()
+        )))
+    }
+
+    fn may_read_any_key(&self, args: &[&[u8]]) -> bool {
+        let client = self.client.borrow();
+        let Ok(entry) = self.state.table.resolve(args) else { return false };
+        client.user.as_ref().is_none_or(|user| user.may_read_all(entry, args))
+    }
+}

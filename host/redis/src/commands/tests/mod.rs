@@ -1,0 +1,30 @@
+//! Tests of the data commands that need a server: clients, transactions, events and waiting.
+
+mod bitfield;
+mod bits;
+mod blocking_lists;
+mod bloom;
+mod collections;
+mod dump;
+mod expiry;
+mod geo;
+mod geo_search;
+mod hashes;
+mod hyperloglog;
+mod json;
+mod json_arrays;
+mod json_values;
+mod keys;
+mod lcs;
+mod lists;
+mod numbers;
+mod object;
+mod scan;
+mod scans;
+mod sets;
+mod sort;
+mod stream_groups;
+mod stream_reads;
+mod streams;
+mod strings;
+mod zsets;

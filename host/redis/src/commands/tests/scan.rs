@@ -1,0 +1,77 @@
+use crate::testing::Bench;
+
+#[test]
+fn options_of_scan() {
+    Bench::new().script(
+        r#"
+        > SCAN 0
+        [0 []]
+        > RANDOMKEY
+        nil
+        > SET key:1 x
+        +OK
+        > SCAN 0 COUNT 0
+        -ERR syntax error
+        > SCAN 0 COUNT a
+        -ERR value is not an integer or out of range
+        > SCAN 0 FOO
+        -ERR syntax error
+        > SCAN x
+        -ERR invalid cursor
+        > SCAN 0 MATCH key:* TYPE string
+        [0 [key:1]]
+        > SCAN 0 TYPE list
+        [0 []]
+        > KEYS k*
+        [key:1]
+        > KEYS key:[2]
+        []
+        > RANDOMKEY
+        key:1
+        "#,
+    );
+}
+
+#[test]
+fn what_stays_is_given_once_whatever_is_written_meanwhile() {
+    let mut bench = Bench::new();
+    (0..50).for_each(|i| drop(bench.run(&format!("SET stays:{i} x"))));
+    let (mut cursor, mut given, mut step) = ("0".to_owned(), Vec::new(), 0);
+    loop {
+        let reply = bench.run(&format!("SCAN {cursor} COUNT 7"));
+        // A call that is repeated gives the same, only that each start is an iteration of its own: others may have
+        // begun at the same place, and go at their own pace.
+        let again = bench.run(&format!("SCAN {cursor} COUNT 7"));
+        let keys = |reply: &str| reply.split_once(' ').map(|(_, keys)| keys.to_owned());
+        assert_eq!(keys(&again), keys(&reply));
+        assert_eq!(again == reply, cursor != "0");
+        let reply = reply.replace(['[', ']'], "");
+        let mut words = reply.split_whitespace().map(str::to_owned);
+        cursor = words.next().expect("a cursor");
+        given.extend(words.filter(|key| key.starts_with("stays:")));
+        if cursor == "0" {
+            break;
+        }
+        for i in 0..5 {
+            bench.run(&format!("SET s{step} x"));
+            bench.run(&format!("SET t{i}:{step} x"));
+            bench.run(&format!("DEL s{}", step - 3));
+        }
+        step += 1;
+    }
+    let mut wanted: Vec<String> = (0..50).map(|i| format!("stays:{i}")).collect();
+    wanted.sort();
+    assert_eq!(given, wanted);
+}
+
+#[test]
+fn a_cursor_goes_with_its_database() {
+    let mut bench = Bench::new();
+    (0..20).for_each(|i| drop(bench.run(&format!("SET k{i} x"))));
+    let reply = bench.run("SCAN 0");
+    let cursor = reply.trim_start_matches('[').split(' ').next().expect("a cursor").to_owned();
+    bench.run("SWAPDB 0 1");
+    assert_eq!(bench.run(&format!("SCAN {cursor}")), "-ERR invalid cursor");
+    bench.run("SELECT 1");
+    assert!(bench.run(&format!("SCAN {cursor}")).starts_with("[0 ["));
+}

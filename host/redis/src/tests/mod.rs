@@ -1,0 +1,3 @@
+//! Tests of the store and the memory budget that need a server.
+
+mod budget;
