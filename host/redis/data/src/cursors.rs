@@ -73,6 +73,10 @@ type EvictionRank = (bool, u64);
 #[derive(Debug, Clone, Default)]
 pub struct Cursors(Arc<Mutex<Positions>>);
 
+// The lock is not poisoned by a panic, which leaves the positions as it would through `&mut`: some may be unknown afterwards.
+impl std::panic::UnwindSafe for Cursors {}
+impl std::panic::RefUnwindSafe for Cursors {}
+
 impl Cursors {
     /// Keeps a position to which a call with the number `from` came; gives its number. 0 begins an iteration.
     pub fn hold(&self, scope: Scope, from: u64, position: Vec<u8>) -> u64 {

@@ -35,5 +35,7 @@ pub mod resp;
 #[doc(hidden)]
 pub mod steps;
 pub mod store;
+#[cfg(test)]
+mod testing;
 #[doc(hidden)]
 pub mod types;

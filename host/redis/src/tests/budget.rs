@@ -342,8 +342,9 @@ fn one_write_that_answers_many_blocked_clients_is_bounded() {
 
 #[test]
 fn the_default_limit_names_the_setting_that_raises_it() {
-    let refusal = |bytes| super::Budget::new(bytes, None).refuse_memory("the reply").line().into_owned();
-    let error = refusal(super::REQUEST_BYTES);
+    let refusal =
+        |bytes| crate::budget::Budget::new(bytes, None).refuse_memory("the reply").line().into_owned();
+    let error = refusal(crate::budget::REQUEST_BYTES);
     assert!(
         error.contains("(402653184 bytes, or an eighth of maxmemory-clients if that is more)"),
         "{error}"

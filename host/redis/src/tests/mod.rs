@@ -1,3 +1,8 @@
 //! Tests of the store and the memory budget that need a server.
 
 mod budget;
+mod eviction;
+mod keyspace;
+mod ranks;
+mod rebuild;
+mod sizes;

@@ -63,3 +63,6 @@ pub use table::all;
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
 use help::{HELP, help_of};
+
+#[cfg(test)]
+mod tests;

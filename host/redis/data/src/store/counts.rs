@@ -112,7 +112,7 @@ impl Counts {
     }
 
     /// Counts that are known when the test says so.
-    #[cfg(test)]
+    #[doc(hidden)]
     pub fn known_later() -> (Self, std::sync::mpsc::Sender<Answer<Counted>>) {
         let (sender, counting) = channel();
         (Self::counting(counting), sender)

@@ -346,6 +346,18 @@ impl Index {
 }
 
 impl Keyspace {
+    /// For tests: from now on, every rank is found by a walk.
+    #[doc(hidden)]
+    pub fn disable_rank_indexes(&mut self) {
+        *self.ranks_and_txn().0 = Ranks::none();
+    }
+
+    /// For tests: how often an index of ranks was used.
+    #[doc(hidden)]
+    pub fn rank_index_uses(&mut self) -> u64 {
+        self.ranks_and_txn().0.uses
+    }
+
     /// Sets an entry of a collection, for whoever knows whether it stands there already.
     pub fn put_entry(&mut self, table: Table, key: &[u8], value: Vec<u8>, stands: bool) {
         let (ranks, txn) = self.ranks_and_txn();

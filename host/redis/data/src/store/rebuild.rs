@@ -200,6 +200,3 @@ fn changed(changes: &Changes) -> impl Iterator<Item = Changed> {
         })
     })
 }
-
-#[cfg(test)]
-mod tests;

@@ -176,6 +176,3 @@ fn measure(spaces: Vec<Box<dyn Cursor>>) -> Answer<[i64; SPACES]> {
     }
     Ok(bytes)
 }
-
-#[cfg(test)]
-mod tests;

@@ -27,4 +27,5 @@ mod stream_groups;
 mod stream_reads;
 mod streams;
 mod strings;
+mod table;
 mod zsets;

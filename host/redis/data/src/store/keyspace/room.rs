@@ -256,6 +256,3 @@ impl Keyspace {
         Ok(!self.hand.found.is_empty())
     }
 }
-
-#[cfg(test)]
-mod tests;

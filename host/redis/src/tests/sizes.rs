@@ -1,5 +1,6 @@
 use nokv_vfs_mem::MemFs;
 
+use crate::store::sizes::Sizes;
 use crate::testing::{Bench, database, keyspace_with};
 
 /// Bytes as they were added up, and as they are measured anew.
@@ -7,7 +8,7 @@ fn both(bench: &mut Bench) -> (u64, u64) {
     let keys = &mut bench.server.keys;
     keys.begin(1_000);
     let backend = keys.txn().backend().clone();
-    let mut again = super::Sizes::open(keys.txn()).expect("sums");
+    let mut again = Sizes::open(keys.txn()).expect("sums");
     again.need(&backend).expect("a thread");
     let measured = loop {
         match again.total() {

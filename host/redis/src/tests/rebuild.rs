@@ -1,7 +1,9 @@
 use std::sync::{Arc, Mutex};
 
-use super::*;
+use crate::store::backend::Table;
+use crate::store::keyspace::Keyspace;
 use crate::testing::{Bench, database_with, keyspace_with};
+use nokv_core::formats::redis::{self, Kind};
 use nokv_db::{Db, Options};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 

@@ -1,0 +1,34 @@
+//! For tests: keys on a file system in memory.
+
+use std::sync::Arc;
+
+use nokv_db::{Db, Options};
+use nokv_vfs_mem::MemFs;
+
+use crate::store::embedded::Embedded;
+use crate::store::keyspace::Keyspace;
+
+/// The database on `fs`.
+pub fn database(fs: &MemFs) -> Db<MemFs> {
+    database_with(fs, Options::new("db"))
+}
+
+/// The database on `fs`, with these options.
+pub fn database_with(fs: &MemFs, options: Options) -> Db<MemFs> {
+    Db::open_on(fs.clone(), options).expect("a database in memory")
+}
+
+/// The keys of a database on `fs`.
+pub fn keyspace(fs: &MemFs) -> Keyspace {
+    keyspace_with(database(fs))
+}
+
+/// The keys of a database.
+pub fn keyspace_with(db: Db<MemFs>) -> Keyspace {
+    let backend = Embedded::new(db).expect("the families");
+    let mut keys = Keyspace::open(Arc::new(backend), 1_000).expect("the keys");
+    while !keys.counts().are_known().expect("a count") {
+        std::thread::yield_now();
+    }
+    keys
+}
