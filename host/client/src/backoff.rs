@@ -30,6 +30,11 @@ impl Backoff {
         }
     }
 
+    /// Moves the deadline forward to the time `deadline_ms` of [`Net::now_ms`], if that is earlier.
+    pub(crate) fn until(self, deadline_ms: u64) -> Self {
+        Self { deadline_ms: self.deadline_ms.min(deadline_ms), ..self }
+    }
+
     pub(crate) fn left_ms<N: Net>(&self, net: &N) -> u64 {
         self.deadline_ms.saturating_sub(net.now_ms())
     }

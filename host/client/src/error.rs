@@ -105,6 +105,13 @@ pub enum ClusterError {
         /// A description of the unexpected response.
         what: &'static str,
     },
+    /// The operation depends on an outdated version of the state that gateways share, and had no effect. Holds the
+    /// newer version. Reload that state, then restart the transaction.
+    #[error("the shared state has changed: version {0} is in use")]
+    StaleState(u64),
+    /// The caller's deadline had passed before the write was sent. Nothing was written.
+    #[error("the deadline has passed")]
+    DeadlinePassed,
     /// The client is closed.
     #[error("the client is closed")]
     Closed,
@@ -129,6 +136,12 @@ impl ClusterError {
         matches!(self, Self::Conflict { .. } | Self::RolledBack | Self::Locked { .. })
     }
 
+    /// Returns whether the operation failed, without effect, because its shared-state version is outdated.
+    #[doc(hidden)]
+    pub const fn is_stale_state(&self) -> bool {
+        matches!(self, Self::StaleState(_))
+    }
+
     /// Returns how the caller should react to this error.
     pub const fn next_step(&self) -> NextStep {
         match self {
@@ -138,8 +151,9 @@ impl ClusterError {
             | Self::Busy(_)
             | Self::DisksFull(_)
             | Self::Failed { .. }
+            | Self::DeadlinePassed
             | Self::Locked { .. } => NextStep::TryAgain,
-            Self::Conflict { .. } | Self::RolledBack => NextStep::BeginAgain,
+            Self::Conflict { .. } | Self::RolledBack | Self::StaleState(_) => NextStep::BeginAgain,
             Self::OutcomeUnknown { .. } => NextStep::Look,
             Self::NoCluster(_)
             | Self::OtherCluster { .. }

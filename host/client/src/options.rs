@@ -94,4 +94,11 @@ pub(crate) const HEDGE_MS: u64 = 200;
 /// before it aborts.
 pub(crate) const DEADLOCK_WAIT_MS: u64 = 100;
 
+/// Number of finished transactions whose status the client remembers. When the cache is full, the oldest entry goes.
+pub(crate) const FINISHED_TXNS_MAX: usize = 1024;
+
+/// After meeting this many locks of a finished transaction, the client resolves its locks by region, not by key. Listing
+/// a region's locks costs a round trip and a scan, which a small transaction does not repay.
+pub(crate) const LOCKS_RESOLVED_BY_KEY: usize = 3;
+
 const _: () = assert!(REQUEST_BYTES <= ONE_PHASE_BYTES && ONE_PHASE_BYTES <= WRITE_BYTES_MAX);

@@ -154,6 +154,25 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
         Ok(None)
     }
 
+    /// Returns keys in `range` that the transaction `scan.locks_of` has locked, as many as one command can commit.
+    fn locked_keys(&self, scan: &v1::Scan, range: IterOptions) -> Result<Answer> {
+        let (mut pairs, mut bytes) = (Vec::new(), 0);
+        let locks = self.db.iter_at(self.snapshot, IterOptions { cf: CfId::LOCK, ..range })?;
+        for row in locks.take(limits::SCAN_STEPS_MAX) {
+            let (key, row) = row?;
+            let lock = decode_lock(&row)?;
+            if lock.start != scan.locks_of || is_hidden(&key, scan.with_attached()) {
+                continue;
+            }
+            bytes += key.len() + lock.value.len();
+            if bytes > limits::ANSWER_BYTES || pairs.len() == limits::ANSWER_PAIRS_MAX {
+                break;
+            }
+            pairs.push(Pair { key: key.into(), value: None });
+        }
+        Ok(Answer::Pairs(Pairs { pairs, ..Pairs::default() }))
+    }
+
     fn scan(&self, scan: &v1::Scan, region: &Region) -> Result<Answer> {
         let lower = scan.start.clone().max(region.start.clone());
         let end = [&scan.end, &region.end].into_iter().filter(|end| !end.is_empty()).min().cloned();
@@ -166,6 +185,9 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
         let reader = Reader { at: (scan.at != 0).then_some(scan.at), pushed: &scan.pushed };
         if let Some(refusal) = self.fence(scan.with_attached, &options)? {
             return Ok(refusal);
+        }
+        if scan.locks_of != 0 {
+            return self.locked_keys(scan, options);
         }
         let lock = self.first_lock(&reader, &options, scan.with_attached())?;
         match &lock {

@@ -3,12 +3,22 @@
 
 use nokv_db::core::formats::cluster::{Change, decode_change};
 use nokv_proto::Message;
+use nokv_proto::v1::group_message::Note;
 use nokv_proto::v1::order::What;
 use nokv_proto::v1::region_step::Step;
-use nokv_proto::v1::{Beat, RaftBatch, RaftEntry, RegionReport, RegionStep};
+use nokv_proto::v1::request::Command;
+use nokv_proto::v1::{Beat, RaftBatch, RaftEntry, RegionReport, RegionStep, Request};
 
 /// Clears the fields of a Raft batch that a build of cluster version `level` does not know.
 pub(crate) fn strip(batch: &mut RaftBatch, level: u32) {
+    for message in &mut batch.messages {
+        if let Some(Note::ReadQuestion(question)) = &mut message.note {
+            question.shared_version = 0;
+        }
+    }
+    if level >= 4 {
+        return;
+    }
     batch.clock = None;
     if level >= 3 {
         return;
@@ -38,6 +48,18 @@ pub(crate) fn strip(batch: &mut RaftBatch, level: u32) {
             ..Beat::default()
         }
     });
+}
+
+/// Clears the fields and commands of a client request that builds below cluster version 5 do not know.
+pub(crate) fn strip_request(request: &mut Request) {
+    (request.shared_version, request.under_version, request.lease) = (None, None, 0);
+    match &mut request.command {
+        Some(Command::Scan(scan)) => scan.locks_of = 0,
+        Some(Command::Announce(_) | Command::LeaseRanges(_) | Command::DeferPushes(_)) => {
+            request.command = None
+        }
+        _ => {}
+    }
 }
 
 /// Returns whether a Raft batch holds data that a build of cluster version `level` would fail on or misinterpret.

@@ -183,7 +183,7 @@ impl<N: Net> Cluster<N> {
                     self.prepare_retry(retry, &mut backoff).await?;
                 }
                 Err(AttemptError::Refused(TxnRefusal::Locked(lock))) => {
-                    self.resolve_for_read(lock, &mut reader, &mut backoff).await?;
+                    self.resolve_for_read(vec![lock], &mut reader, &backoff).await?;
                 }
                 Err(AttemptError::Refused(TxnRefusal::RolledBack)) => {
                     return Err(ClusterError::HistoryGone(part.next.after));

@@ -12,7 +12,7 @@ use nokv_proto::{Bytes, attached};
 
 use super::Cluster;
 use super::locate::CONTROL;
-use super::lock_resolver::StatusQuery;
+use super::lock_resolver::{StatusQuery, locked};
 use super::send::{AttemptError, TxnRefusal, protocol};
 use crate::backoff::Backoff;
 use crate::error::{ClusterError, Result};
@@ -39,9 +39,12 @@ impl<N: Net> Cluster<N> {
         timestamps: u32,
     ) -> Result<Option<Bytes>> {
         let mut backoff = self.backoff();
-        let start = self.get_timestamps(timestamps.saturating_add(2), 0, &backoff).await?;
+        let count = timestamps.saturating_add(2);
+        let start = self.checked_timestamps(count, &backoff).await?;
         let mut run = Run { start, key, program: request, writes, repeated: false };
-        match self.retry_coprocessor(&mut run, &mut backoff).await {
+        match self.retry_coprocessor(&mut run, count, &mut backoff).await {
+            // The leader has rolled the request back, so no earlier attempt can take effect.
+            Err(why) if why.is_stale_state() => Err(why),
             Err(why) if run.repeated => Err(ClusterError::OutcomeUnknown { start, why: Box::new(why) }),
             // Report a denial as a declined request. A coprocessor request needs access to all keys, but the caller can
             // fall back to a transaction, which needs access only to the keys that it uses.
@@ -50,12 +53,22 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    async fn retry_coprocessor(&self, run: &mut Run, backoff: &mut Backoff) -> Result<Option<Bytes>> {
+    async fn retry_coprocessor(
+        &self,
+        run: &mut Run,
+        timestamps: u32,
+        backoff: &mut Backoff,
+    ) -> Result<Option<Bytes>> {
+        let mut time_token = 0;
         loop {
             let route = self.locate(&run.key, backoff).await?;
             let (command, clock_offset_ms) = (Some(Command::Run(run.clone())), self.clock_offset().0);
             match self
-                .try_request(&route, Request { command, clock_offset_ms, ..Request::default() }, backoff)
+                .try_request(
+                    &route,
+                    Request { command, clock_offset_ms, time_token, ..Request::default() },
+                    backoff,
+                )
                 .await
             {
                 Ok(answer) => {
@@ -68,10 +81,18 @@ impl<N: Net> Cluster<N> {
                     self.advance_tso(ran.pass, backoff).await?;
                     return Ok(Some(ran.reply));
                 }
-                Err(AttemptError::Retry(retry)) => {
+                Err(AttemptError::Retry(mut retry)) => {
                     run.repeated |= retry.lost && run.writes;
+                    // A request that only reads can bring the fresh timestamp itself. That needs no write access.
+                    if !run.writes
+                        && let Some(challenge) = retry.challenges.pop()
+                    {
+                        run.start = self.checked_timestamps(timestamps, backoff).await?;
+                        time_token = challenge.token;
+                    }
                     self.prepare_retry(retry, backoff).await?;
                 }
+                Err(AttemptError::Fatal(error)) if error.is_stale_state() => return Err(error),
                 Err(AttemptError::Refused(_) | AttemptError::Fatal(_)) if !run.repeated => return Ok(None),
                 Err(AttemptError::Refused(refused)) => return Err(refused.into_error()),
                 Err(AttemptError::Fatal(error)) => {
@@ -95,8 +116,8 @@ impl<N: Net> Cluster<N> {
     /// unavailable.
     pub async fn wait_for_lock(&self, lock: Lock) -> Result<()> {
         let mut backoff = self.backoff();
-        while let Some(locked) = self.resolve_if_finished(lock.clone(), &mut backoff).await? {
-            backoff.wait(&self.inner.net, 0, locked).await?;
+        while let Some(alive) = self.resolve_finished(vec![lock.clone()], &backoff).await?.pop() {
+            backoff.wait(&self.inner.net, 0, locked(alive)).await?;
         }
         Ok(())
     }

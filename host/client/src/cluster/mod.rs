@@ -6,7 +6,11 @@
 //! read, scan, txn    point reads, range scans and transactions
 //! feed, position     the change feed
 //! write, two_phase   one-phase commit within a region, two-phase commit otherwise
+//! range_check        validates the key ranges that a transaction has read
+//! leases             advisory leases that keep such a transaction from starving
 //! lock_resolver      resolves other transactions' locks
+//! finished           cached statuses of finished transactions
+//! shared_version     the version of the state that gateways cache
 //! primary            primary-key operations for callers that run two-phase commit themselves
 //! gateway            coprocessor requests and the message bus
 //! admin, bootstrap   administrative operations; cluster initialisation
@@ -35,17 +39,21 @@ mod admin;
 mod background;
 mod bootstrap;
 mod feed;
+mod finished;
 mod gateway;
 mod group;
+mod leases;
 mod locate;
 mod lock_resolver;
 mod position;
 mod primary;
+mod range_check;
 mod read;
 mod region_cache;
 mod replica_read;
 mod scan;
 mod send;
+mod shared_version;
 mod snapshot_pins;
 mod tso;
 mod two_phase;
@@ -61,6 +69,7 @@ pub use tso::ClockOffset;
 pub use txn::Txn;
 
 use background::Background;
+use finished::FinishedTxns;
 use region_cache::RegionCache;
 use snapshot_pins::SnapshotPins;
 use tso::TsoClient;
@@ -74,6 +83,9 @@ struct Inner<N> {
     id: AtomicU64,
     region_cache: Mutex<RegionCache>,
     tso: TsoClient,
+    /// The highest shared-state version that has come with a timestamp.
+    shared_version: AtomicU64,
+    finished: FinishedTxns,
     pins: SnapshotPins,
     background: Background,
 }
@@ -81,11 +93,15 @@ struct Inner<N> {
 /// An asynchronous cluster client. Clones share the region cache and the TSO client.
 pub struct Cluster<N: Net> {
     inner: Arc<Inner<N>>,
+    /// The time of [`Net::now_ms`] at which operations give up at the latest. See [`Cluster::until`].
+    until_ms: u64,
+    /// The shared-state version that operations depend on. See [`Cluster::under`].
+    under: Option<u64>,
 }
 
 impl<N: Net> Clone for Cluster<N> {
     fn clone(&self) -> Self {
-        Self { inner: self.inner.clone() }
+        Self { inner: self.inner.clone(), ..*self }
     }
 }
 
@@ -105,10 +121,31 @@ impl<N: Net> Cluster<N> {
             options,
             region_cache: Mutex::new(RegionCache::default()),
             tso: TsoClient::default(),
+            shared_version: AtomicU64::new(0),
+            finished: FinishedTxns::default(),
             pins: SnapshotPins::default(),
             background: Background::default(),
         };
-        Self { inner: Arc::new(inner) }
+        Self { inner: Arc::new(inner), until_ms: u64::MAX, under: None }
+    }
+
+    /// Returns a clone whose operations give up at the time `deadline_ms` of [`Net::now_ms`], if that is before their
+    /// usual deadline. Background work, such as committing secondary keys, keeps the usual one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn until(&self, deadline_ms: u64) -> Self {
+        Self { until_ms: self.until_ms.min(deadline_ms), ..self.clone() }
+    }
+
+    /// Returns the usual deadline of an operation: [`ClusterOptions::deadline_ms`].
+    #[doc(hidden)]
+    pub fn deadline_ms(&self) -> u64 {
+        self.inner.options.deadline_ms
+    }
+
+    /// Returns a clone without the limits of [`Cluster::until`] and [`Cluster::under`], for background work.
+    fn detached(&self) -> Self {
+        Self { inner: self.inner.clone(), until_ms: u64::MAX, under: None }
     }
 
     /// Returns the [`Net`] that this client runs on.
@@ -132,10 +169,10 @@ impl<N: Net> Cluster<N> {
     /// # Errors
     /// [`ClusterError::NoTime`](crate::ClusterError::NoTime) if the timestamp oracle is unavailable.
     pub async fn timestamps(&self, count: u32) -> Result<u64> {
-        self.get_timestamps(count, 0, &self.backoff()).await
+        self.checked_timestamps(count, &self.backoff()).await
     }
 
     fn backoff(&self) -> Backoff {
-        Backoff::new(&self.inner.net, self.inner.options.deadline_ms)
+        Backoff::new(&self.inner.net, self.inner.options.deadline_ms).until(self.until_ms)
     }
 }

@@ -77,7 +77,7 @@ impl<N: Net> Cluster<N> {
     #[doc(hidden)]
     pub async fn push_lock(&self, lock: Lock, at: u64) -> Result<bool> {
         let mut reader = Reader::at(at);
-        self.resolve_for_read(lock, &mut reader, &mut self.backoff()).await?;
+        self.resolve_for_read(vec![lock], &mut reader, &self.backoff()).await?;
         Ok(!reader.bypassed().is_empty())
     }
 }

@@ -93,6 +93,11 @@ impl<N: Net> Cluster<N> {
 
     async fn find(&self, keys: &[Bytes], reader: &mut Reader, backoff: &mut Backoff) -> Result<Found> {
         let mut found = Found { values: vec![Value::default(); keys.len()], pass: 0 };
+        if self.under.is_some() {
+            // The latest values may have been written under a higher shared-state version. Those of a snapshot cannot.
+            self.ensure_timestamp(reader, backoff).await?;
+            self.check_shared_version()?;
+        }
         let all = || -> Vec<IndexedKey> { keys.iter().cloned().zip(0..).collect() };
         let mut remaining = all();
         while !remaining.is_empty() {
@@ -151,8 +156,8 @@ impl<N: Net> Cluster<N> {
             }
             remaining.extend(group);
         }
-        for lock in locks {
-            self.resolve_for_read(lock, reader, backoff).await?;
+        if !locks.is_empty() {
+            self.resolve_for_read(locks, reader, backoff).await?;
         }
         if let Some(retry) = retry {
             self.prepare_retry(retry, backoff).await?;

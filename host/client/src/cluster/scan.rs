@@ -55,7 +55,7 @@ impl Span {
         self.with_attached || self.end.is_empty()
     }
 
-    fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         !self.end.is_empty() && self.end <= self.start
     }
 
@@ -72,7 +72,7 @@ impl Span {
     }
 
     /// Returns the intersection of this range with the route's region.
-    fn within(&self, route: &Route) -> Self {
+    pub(super) fn within(&self, route: &Route) -> Self {
         let start = self.start.clone().max(route.region.start.clone());
         let end = match (&self.end, &route.region.end) {
             (end, other) if end.is_empty() => other.clone(),
@@ -99,6 +99,7 @@ impl<N: Net> Cluster<N> {
             return Ok(Page { at: reader.at, pairs: Vec::new(), rest: None });
         }
         check_key(&span.start)?;
+        self.check_shared_version()?;
         let mut backoff = self.backoff();
         loop {
             let route = if span.reverse {
@@ -117,6 +118,7 @@ impl<N: Net> Cluster<N> {
                 values_above: span.values_above,
                 with_attached: Some(span.shows_attached()),
                 pushed: reader.bypassed(),
+                locks_of: 0,
             });
             match self.try_command(&route, scan, 0, &backoff).await {
                 Ok(Answer::Pairs(pairs)) => {
@@ -135,7 +137,7 @@ impl<N: Net> Cluster<N> {
                 Err(AttemptError::Fatal(error)) => return Err(error),
                 Err(AttemptError::Retry(retry)) => self.prepare_retry(retry, &mut backoff).await?,
                 Err(AttemptError::Refused(TxnRefusal::Locked(lock))) => {
-                    self.resolve_for_read(lock, reader, &mut backoff).await?;
+                    self.resolve_for_read(vec![lock], reader, &backoff).await?;
                 }
                 Err(AttemptError::Refused(refused)) => return Err(refused.into_error()),
             }

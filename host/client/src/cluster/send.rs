@@ -41,14 +41,14 @@ pub(super) struct Retry {
     after_ms: Option<u64>,
     /// True if the failed attempt may have been executed.
     pub(super) lost: bool,
-    /// Set if a new leader must be sent a fresh timestamp before it can serve the command.
-    pub(super) challenge: Option<TimestampChallenge>,
+    /// The new leaders that must be sent a fresh timestamp before they can serve the command.
+    pub(super) challenges: Vec<TimestampChallenge>,
     /// Set if the command's timestamp was too high: the highest timestamp that the store accepts.
     pub(super) time_limit: Option<u64>,
 }
 
 /// A new leader's request for a fresh timestamp. It needs one to initialise `max_read_ts`, because it does not know at
-/// which timestamps earlier leaders served reads.
+/// which timestamps earlier leaders served reads, and to learn the shared-state version.
 #[derive(Debug)]
 pub(super) struct TimestampChallenge {
     /// A token that the client returns with the fresh timestamp, to prove that it obtained the timestamp after the
@@ -97,7 +97,7 @@ impl TxnRefusal {
 
 impl Retry {
     const fn at_once(cause: ClusterError) -> Self {
-        Self { cause, after_ms: None, lost: false, challenge: None, time_limit: None }
+        Self { cause, after_ms: None, lost: false, challenges: Vec::new(), time_limit: None }
     }
 
     pub(super) fn soon(cause: ClusterError) -> Self {
@@ -112,18 +112,20 @@ impl Retry {
         }
     }
 
-    /// Merges the retry instructions of two concurrent failures. Prefers the one in which a new leader asks for a fresh
-    /// timestamp, and otherwise the one with the longer delay.
+    /// Addresses the answer to a new leader's challenge to `key`, because the client's access token may not cover the
+    /// region's start key.
+    pub(super) fn challenged_at(mut self, key: &Bytes) -> Self {
+        self.challenges.iter_mut().for_each(|challenge| challenge.key = key.clone());
+        self
+    }
+
+    /// Merges the retry instructions of two concurrent failures: the longer delay, and the challenges of both.
     pub(super) fn max_delay(self, other: Option<Self>) -> Self {
-        match other {
-            Some(other)
-                if (other.challenge.is_some(), other.after_ms)
-                    > (self.challenge.is_some(), self.after_ms) =>
-            {
-                other
-            }
-            _ => self,
-        }
+        let Some(other) = other else { return self };
+        let (mut longer, shorter) =
+            if other.after_ms > self.after_ms { (other, self) } else { (self, other) };
+        longer.challenges.extend(shorter.challenges);
+        longer
     }
 }
 
@@ -147,7 +149,10 @@ impl<N: Net> Cluster<N> {
         request: Request,
         backoff: &Backoff,
     ) -> std::result::Result<Answer, AttemptError> {
+        let reads = matches!(request.command, Some(Command::Get(_) | Command::Scan(_) | Command::Run(_)));
         let request = Request {
+            shared_version: Some(self.shared_version()),
+            under_version: if reads { self.under } else { request.under_version },
             cluster: self.inner.id.load(Ordering::Relaxed),
             region: route.region.id,
             region_version: route.region.version,
@@ -241,8 +246,8 @@ impl<N: Net> Cluster<N> {
                 Retry { lost: true, ..Retry::soon(ClusterError::Failed { address: address(), why }) }
             }
             Some(Why::StaleTime(token)) => {
-                let challenge = Some(TimestampChallenge { token, key: route.region.start.clone() });
-                Retry { challenge, ..Retry::at_once(ClusterError::Busy(address())) }
+                let challenges = vec![TimestampChallenge { token, key: route.region.start.clone() }];
+                Retry { challenges, ..Retry::at_once(ClusterError::Busy(address())) }
             }
             Some(Why::Locked(lock)) => return AttemptError::Refused(TxnRefusal::Locked(lock)),
             Some(Why::Conflict(conflict)) => return AttemptError::Refused(TxnRefusal::Conflict(conflict)),
@@ -250,6 +255,7 @@ impl<N: Net> Cluster<N> {
             Some(Why::Committed(at)) => return AttemptError::Refused(TxnRefusal::Committed(at)),
             Some(Why::CommitTooLow(least)) => return AttemptError::Refused(TxnRefusal::CommitTooLow(least)),
             Some(Why::Forgotten(start)) => return AttemptError::Refused(TxnRefusal::Forgotten(start)),
+            Some(Why::StaleState(version)) => return AttemptError::Fatal(ClusterError::StaleState(version)),
             Some(Why::DisksFull(_)) => return AttemptError::Fatal(ClusterError::DisksFull(route.region.id)),
             Some(Why::TooLarge(bytes)) => return AttemptError::Fatal(ClusterError::TooLarge(bytes)),
             Some(Why::Invalid(why)) => return AttemptError::Fatal(ClusterError::Invalid(why)),
@@ -260,23 +266,22 @@ impl<N: Net> Cluster<N> {
         AttemptError::Retry(retry)
     }
 
-    /// Answers a new leader's timestamp challenge, if there is one, and backs off.
+    /// Answers the timestamp challenges of new leaders, if there are any, and backs off.
     pub(super) async fn prepare_retry(&self, retry: Retry, backoff: &mut Backoff) -> Result<()> {
-        if let Some(challenge) = &retry.challenge {
-            self.answer_challenge(challenge, backoff).await?;
-        }
+        let answers = retry.challenges.iter().map(|challenge| self.answer_challenge(challenge, backoff));
+        run_all(answers.collect()).await.into_iter().collect::<Result<()>>()?;
         retry.wait(&self.inner.net, backoff).await
     }
 
     /// Sends a new leader the fresh timestamp that it asked for, in a no-op write. The command being retried usually
     /// cannot carry a fresh timestamp, because its own timestamp identifies a snapshot or a write that was already
     /// sent.
-    async fn answer_challenge(&self, challenge: &TimestampChallenge, backoff: &mut Backoff) -> Result<()> {
+    async fn answer_challenge(&self, challenge: &TimestampChallenge, backoff: &Backoff) -> Result<()> {
         let start = self.get_timestamps(2, 0, backoff).await?;
         let nothing =
             Mutation { kind: MutationKind::Check.into(), key: challenge.key.clone(), ..Mutation::default() };
         let write = Command::Write(Write { start, mutations: vec![nothing], blind: true });
-        let route = self.locate(&challenge.key, backoff).await?;
+        let route = self.locate(&challenge.key, &mut backoff.clone()).await?;
         // Ignore the result. If this no-op write is lost, the leader asks for a timestamp again when the original
         // command is retried.
         let _ = self.try_command(&route, write, challenge.token, backoff).await;
@@ -306,6 +311,13 @@ impl<N: Net> Cluster<N> {
 pub(super) async fn run_all<T, F: Future<Output = T>>(tries: Vec<F>) -> Vec<T> {
     let mut results = Vec::with_capacity(tries.len());
     let mut waiting = tries.into_iter();
+    // A single future needs no task set, which costs allocations and an extra wake-up.
+    if waiting.len() <= 1 {
+        if let Some(only) = waiting.next() {
+            results.push(only.await);
+        }
+        return results;
+    }
     let mut running: FuturesUnordered<F> = waiting.by_ref().take(CONCURRENT_REQUESTS_MAX).collect();
     while let Some(result) = running.next().await {
         results.push(result);

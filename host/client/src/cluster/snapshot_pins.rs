@@ -56,7 +56,7 @@ impl<N: Net> Cluster<N> {
             mem::replace(&mut state.is_reporting, true)
         };
         if !is_reporting {
-            let cluster = self.clone();
+            let cluster = self.detached();
             self.inner.net.spawn(Box::pin(async move { cluster.report_pins().await }));
         }
         SnapshotPin { cluster: self.clone(), at }

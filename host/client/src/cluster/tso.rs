@@ -8,6 +8,7 @@
 //! 3. Timestamps strictly increase. A response that would go backwards is rejected.
 
 use std::mem;
+use std::sync::atomic::Ordering;
 
 use futures_channel::oneshot;
 use nokv_proto::v1::request::Command;
@@ -87,7 +88,7 @@ impl<N: Net> Cluster<N> {
             !mem::replace(&mut state.in_flight, true)
         };
         if is_first {
-            let cluster = self.clone();
+            let cluster = self.detached();
             self.inner.net.spawn(Box::pin(async move { cluster.run_tso_batches().await }));
         }
         match within(&self.inner.net, backoff.left_ms(&self.inner.net), receiver).await {
@@ -106,10 +107,15 @@ impl<N: Net> Cluster<N> {
         ClockOffset(self.inner.tso.0.lock().clock_offset_ms)
     }
 
+    /// Returns the highest timestamp that this client has received.
+    pub(super) fn last_timestamp(&self) -> u64 {
+        self.inner.tso.0.lock().last
+    }
+
     /// Ensures that all future timestamps are greater than `passed`. Must be called before a commit at that timestamp
     /// is exposed, because a leader can choose a commit timestamp that the TSO has not issued yet.
     pub(super) async fn advance_tso(&self, passed: u64, backoff: &Backoff) -> Result<()> {
-        if passed <= self.inner.tso.0.lock().last {
+        if passed <= self.last_timestamp() {
             return Ok(());
         }
         self.get_timestamps(1, passed, backoff).await.map(|_| ())
@@ -126,6 +132,8 @@ impl<N: Net> Cluster<N> {
             }
             match self.request_batch(&batch).await {
                 Ok(TsoReply::Range(range)) => {
+                    // ORDER: a caller that has its timestamp must find the version that came with it.
+                    self.inner.shared_version.fetch_max(range.shared_version, Ordering::AcqRel);
                     tso.distribute(batch, range);
                     backoff = Backoff::new(&self.inner.net, u64::MAX);
                 }

@@ -5,7 +5,7 @@
 //! b. commit        commit the primary key: this is the commit point
 //! c. secondaries   commit the other keys in the background; until then, readers check the primary
 //! ```
-//! 1. The commit timestamp is requested after the last prewrite has succeeded.
+//! 1. The commit timestamp is requested after the last prewrite has succeeded. Key ranges are validated at it.
 //! 2. After a failed prewrite, nothing ever commits with this start timestamp, and the locks are rolled back in the
 //!    background.
 //! 3. If two transactions wait for each other's locks, the younger one aborts.
@@ -14,25 +14,18 @@ use nokv_proto::Bytes;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::txn_status::Status;
-use nokv_proto::v1::{Commit, Lock, Mutation, Prewrite, Rollback, TxnStatus};
+use nokv_proto::v1::{Commit, Mutation, Prewrite, TxnStatus};
 
 use super::Cluster;
+use super::finished::Resolution;
 use super::group::{Group, Item};
+use super::lock_resolver::locked;
 use super::send::{AttemptError, TxnRefusal, protocol, run_all};
 use super::write::PendingWrite;
 use crate::backoff::Backoff;
 use crate::error::{ClusterError, Result};
-use crate::net::Net;
+use crate::net::{Net, within};
 use crate::options::{DEADLOCK_WAIT_MS, ONE_PHASE_BYTES, REQUEST_KEYS_MAX};
-
-/// The final status of a transaction, to be applied to its remaining locks.
-#[derive(Debug, Clone)]
-struct Resolution {
-    start: u64,
-    primary: Bytes,
-    /// The commit timestamp; `None` for a rollback.
-    commit: Option<u64>,
-}
 
 /// A key that the transaction has locked, with the size in bytes of the write that commits it.
 #[derive(Debug, Clone)]
@@ -57,15 +50,21 @@ impl Item for LockedKey {
     }
 }
 
-impl Resolution {
-    fn command(&self, keys: Vec<Bytes>) -> Command {
-        let Self { start, ref primary, commit } = *self;
-        let primary = primary.clone();
-        match commit {
-            Some(commit) => Command::Commit(Commit { start, primary, keys, commit, at_least: false }),
-            None => Command::Rollback(Rollback { start, primary, keys }),
-        }
-    }
+/// The progress of committing the primary key.
+struct Attempt {
+    /// The commit timestamp to ask for.
+    commit: u64,
+    /// True if a response was lost, so the transaction may have committed.
+    lost: bool,
+}
+
+/// The result of one attempt to commit the primary key.
+enum Step {
+    /// The commit timestamp, and the keys that are still locked.
+    Committed(u64, Vec<LockedKey>),
+    /// A reader has raised the minimum commit timestamp to this value.
+    Pushed(u64),
+    Retry,
 }
 
 impl<N: Net> Cluster<N> {
@@ -82,15 +81,17 @@ impl<N: Net> Cluster<N> {
         let (start, primary) = (pending.start, pending.primary().clone());
         match decided {
             Ok((commit, rest)) => {
-                self.finish(Resolution { start, primary, commit: Some(commit) }, rest).await;
+                self.finish(Resolution { start, primary, commit: Some(commit), is_own: true }, rest, backoff)
+                    .await;
                 Ok(commit)
             }
             // The transaction may have committed, so do not roll back. Other clients will resolve the locks.
             Err(error @ ClusterError::OutcomeUnknown { .. }) => Err(error),
             Err(error) => {
                 self.finish(
-                    Resolution { start, primary, commit: None },
+                    Resolution { start, primary, commit: None, is_own: true },
                     pending.mutations.iter().map(LockedKey::of).collect(),
+                    backoff,
                 )
                 .await;
                 Err(error)
@@ -101,7 +102,13 @@ impl<N: Net> Cluster<N> {
     async fn prewrite(&self, pending: &PendingWrite, backoff: &mut Backoff) -> Result<()> {
         let net = &self.inner.net;
         let age_ms = net.now_ms().saturating_sub(pending.begun_ms);
-        let ttl_ms = age_ms.saturating_add(self.inner.options.lock_ms);
+        // Validation scans the ranges twice, and reading them once took at most the transaction's age.
+        let validation_ms = if pending.conditions.ranges.is_empty() {
+            0
+        } else {
+            age_ms.saturating_mul(2).min(backoff.left_ms(net))
+        };
+        let ttl_ms = age_ms.saturating_add(validation_ms).saturating_add(self.inner.options.lock_ms);
         let mut remaining = pending.mutations.clone();
         let mut yield_at = None;
         while !remaining.is_empty() {
@@ -114,7 +121,9 @@ impl<N: Net> Cluster<N> {
             for (group, answer) in self.send_prewrites(pending, groups, ttl_ms, backoff).await {
                 match answer {
                     Ok(_) => continue,
-                    Err(AttemptError::Retry(other)) => retry = Some(other.max_delay(retry)),
+                    Err(AttemptError::Retry(other)) => {
+                        retry = Some(other.challenged_at(&group[0].key).max_delay(retry))
+                    }
                     Err(AttemptError::Refused(TxnRefusal::Locked(lock))) => locks.push(lock),
                     Err(AttemptError::Refused(refused)) => failure = Some(refused.into_error()),
                     Err(AttemptError::Fatal(error)) => failure = Some(error),
@@ -125,12 +134,15 @@ impl<N: Net> Cluster<N> {
                 return Err(failure);
             }
             let holds_any = remaining.len() < pending.mutations.len();
-            for lock in locks {
-                if holds_any {
-                    self.wait_or_yield(pending, lock, &mut yield_at, backoff).await?;
-                } else {
-                    self.resolve_for_write(lock, backoff).await?;
+            let alive = self.resolve_finished(locks, backoff).await?;
+            if let Some(oldest) = alive.into_iter().min_by_key(|lock| lock.start) {
+                // To break deadlocks, a transaction that holds locks waits for an older one only briefly.
+                let now_ms = net.now_ms();
+                let may_deadlock = holds_any && oldest.start < pending.start;
+                if may_deadlock && now_ms >= *yield_at.get_or_insert(now_ms + DEADLOCK_WAIT_MS) {
+                    return Err(locked(oldest));
                 }
+                backoff.wait(net, 0, locked(oldest)).await?;
             }
             if let Some(retry) = retry {
                 self.prepare_retry(retry, backoff).await?;
@@ -148,28 +160,10 @@ impl<N: Net> Cluster<N> {
     ) -> Vec<(Vec<Mutation>, std::result::Result<Answer, AttemptError>)> {
         let tries = groups.into_iter().map(|Group { route, items }| async move {
             let (start, primary) = (pending.start, pending.primary().clone());
-            let prewrite = Prewrite { start, primary, mutations: items.clone(), ttl_ms };
-            (items, self.try_command(&route, Command::Prewrite(prewrite), 0, backoff).await)
+            let prewrite = Command::Prewrite(Prewrite { start, primary, mutations: items.clone(), ttl_ms });
+            (items, self.try_request(&route, pending.request(prewrite, self.under), backoff).await)
         });
         run_all(tries.collect()).await
-    }
-
-    /// Waits for a lock while this transaction holds other locks. To break deadlocks, it waits for an older transaction
-    /// only for [`DEADLOCK_WAIT_MS`], and then aborts.
-    async fn wait_or_yield(
-        &self,
-        pending: &PendingWrite,
-        lock: Lock,
-        yield_at: &mut Option<u64>,
-        backoff: &mut Backoff,
-    ) -> Result<()> {
-        let is_older = lock.start < pending.start;
-        let Some(locked) = self.resolve_if_finished(lock, backoff).await? else { return Ok(()) };
-        let now_ms = self.inner.net.now_ms();
-        if is_older && now_ms >= *yield_at.get_or_insert(now_ms + DEADLOCK_WAIT_MS) {
-            return Err(locked);
-        }
-        backoff.wait(&self.inner.net, 0, locked).await
     }
 
     /// Commits the primary key together with other keys in its region. Returns the commit timestamp and the keys that
@@ -179,32 +173,52 @@ impl<N: Net> Cluster<N> {
         pending: &PendingWrite,
         backoff: &mut Backoff,
     ) -> Result<(u64, Vec<LockedKey>)> {
-        let mut commit = self.get_timestamps(1, 0, backoff).await?;
-        let mut lost = false;
-        let result = loop {
-            match self.try_commit_primary_batch(pending, &mut commit, &mut lost, backoff).await {
-                Ok(None) => {}
-                Ok(Some(decided)) => break Ok(decided),
-                Err(error) => break Err(error),
-            }
-        };
-        match result {
-            // After a lost commit response, only a rollback proves that the transaction did not commit. Report any
-            // other error as an unknown outcome.
-            Err(why) if lost && why != ClusterError::RolledBack => {
+        let mut attempt = Attempt { commit: self.checked_timestamps(1, backoff).await?, lost: false };
+        match self.retry_primary_batch(pending, &mut attempt, backoff).await {
+            // After a lost commit response, only a rollback proves that the transaction did not commit. The leader also
+            // rolls back a stale transaction. Report any other error as an unknown outcome.
+            Err(why) if attempt.lost && why != ClusterError::RolledBack && !why.is_stale_state() => {
                 Err(ClusterError::OutcomeUnknown { start: pending.start, why: Box::new(why) })
             }
             result => result,
         }
     }
 
+    async fn retry_primary_batch(
+        &self,
+        pending: &PendingWrite,
+        attempt: &mut Attempt,
+        backoff: &mut Backoff,
+    ) -> Result<(u64, Vec<LockedKey>)> {
+        let net = &self.inner.net;
+        loop {
+            let began_ms = net.now_ms();
+            if !pending.conditions.ranges.is_empty() {
+                self.validate(pending, attempt.commit, backoff).await?;
+            }
+            let least = loop {
+                match self.try_commit_primary_batch(pending, attempt, backoff).await? {
+                    Step::Committed(commit, rest) => return Ok((commit, rest)),
+                    Step::Pushed(least) => break least,
+                    Step::Retry => {}
+                }
+            };
+            // The minimum never falls, so no earlier attempt can commit either.
+            attempt.lost = false;
+            let took_ms = net.now_ms().saturating_sub(began_ms);
+            backoff.redirect(net, ClusterError::Conflict { key: pending.primary().clone() }).await?;
+            self.defer_pushes(pending, took_ms, backoff).await?;
+            attempt.commit = self.get_timestamps(1, least.saturating_sub(1), backoff).await?;
+            self.check_shared_version()?;
+        }
+    }
+
     async fn try_commit_primary_batch(
         &self,
         pending: &PendingWrite,
-        commit: &mut u64,
-        lost: &mut bool,
+        Attempt { commit, lost }: &mut Attempt,
         backoff: &mut Backoff,
-    ) -> Result<Option<(u64, Vec<LockedKey>)>> {
+    ) -> Result<Step> {
         let (start, primary) = (pending.start, pending.primary().clone());
         let route = self.locate(&primary, backoff).await?;
         // Commit other keys of the region along with the primary, as many as fit in one Raft entry.
@@ -219,8 +233,10 @@ impl<N: Net> Cluster<N> {
                 rest.push(LockedKey::of(mutation));
             }
         }
-        let command = Command::Commit(Commit { start, primary, keys, commit: *commit, at_least: true });
-        let at = match self.try_request(&route, pending.commit_request(command), backoff).await {
+        // Ranges were validated for exactly this timestamp, so the leader must not raise it.
+        let at_least = pending.conditions.ranges.is_empty();
+        let command = Command::Commit(Commit { start, primary, keys, commit: *commit, at_least });
+        let at = match self.try_request(&route, pending.request(command, self.under), backoff).await {
             Ok(Answer::Done(_)) => *commit,
             Ok(Answer::TxnStatus(TxnStatus { status: Some(Status::Committed(at)) })) => at,
             Ok(_) => {
@@ -232,41 +248,38 @@ impl<N: Net> Cluster<N> {
             Err(AttemptError::Refused(TxnRefusal::Forgotten(_))) if !*lost => {
                 return Err(ClusterError::RolledBack);
             }
-            Err(AttemptError::Refused(TxnRefusal::CommitTooLow(least))) => {
-                *commit = self.get_timestamps(1, least.saturating_sub(1), backoff).await?;
-                return Ok(None);
+            Err(AttemptError::Refused(TxnRefusal::CommitTooLow(least))) if !at_least => {
+                return Ok(Step::Pushed(least));
             }
             Err(AttemptError::Refused(refused)) => return Err(refused.into_error()),
             Err(AttemptError::Fatal(error)) => return Err(error),
             Err(AttemptError::Retry(retry)) => {
                 *lost |= retry.lost;
-                self.prepare_retry(retry, backoff).await?;
-                return Ok(None);
+                self.prepare_retry(retry.challenged_at(pending.primary()), backoff).await?;
+                return Ok(Step::Retry);
             }
         };
         if at > *commit {
             *lost = true;
             self.advance_tso(at, backoff).await?;
         }
-        Ok(Some((at, rest)))
+        Ok(Step::Committed(at, rest))
     }
 
-    /// Commits or rolls back `keys`, the primary first. Runs in the background unless too many tasks are running. Locks
-    /// that remain after a failure are resolved by the clients that find them.
-    async fn finish(&self, resolution: Resolution, keys: Vec<LockedKey>) {
+    /// Commits or rolls back `keys`, in all regions in parallel: a rollback need not start at the primary key, because
+    /// only this client could commit it. Runs in the background unless too many tasks are running. Locks that remain
+    /// after a failure are resolved by the clients that find them.
+    async fn finish(&self, resolution: Resolution, keys: Vec<LockedKey>, backoff: &Backoff) {
         if keys.is_empty() {
             return;
         }
-        let cluster = self.clone();
+        self.inner.finished.insert(&resolution);
+        let cluster = self.detached();
         let job = async move {
-            let mut backoff = cluster.backoff();
-            let (first, rest) = keys.into_iter().partition(|locked| locked.key == resolution.primary);
-            if cluster.resolve_keys(&resolution, first, &mut backoff).await.is_ok() {
-                let _ = cluster.resolve_keys(&resolution, rest, &mut backoff).await;
-            }
+            let _ = cluster.resolve_keys(&resolution, keys, &mut cluster.backoff()).await;
         };
         if let Err(job) = self.try_spawn(job) {
-            job.await;
+            within(&self.inner.net, backoff.left_ms(&self.inner.net), job).await;
         }
     }
 

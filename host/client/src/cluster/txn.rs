@@ -2,7 +2,7 @@
 //!
 //! 1. A transaction sees all writes acknowledged before [`Cluster::begin`] was called, and no later commits.
 //! 2. Of two concurrent transactions that write the same key, the second to commit fails. Keys that were only read are
-//!    not validated unless requested: see [`Txn::check`] and [`Txn::check_reads`].
+//!    not validated unless requested: see [`Txn::check`], [`Txn::check_reads`] and [`Txn::check_range`].
 //! 3. Writes are buffered until the commit, so dropping a transaction writes nothing.
 //! 4. If a transaction reads a value with a TTL and writes or checks that key, it must commit before the value expires.
 //!    Other clients may already have seen the key as expired.
@@ -15,7 +15,9 @@ use nokv_proto::Bytes;
 use nokv_proto::v1::{Mutation, MutationKind, Pair, Value};
 
 use super::lock_resolver::Reader;
+use super::range_check::RangeCheck;
 use super::read::is_visible;
+use super::write::Conditions;
 use super::{Cluster, Page, SnapshotPin, Span};
 use crate::error::Result;
 use crate::net::Net;
@@ -33,6 +35,9 @@ pub struct Txn<N: Net> {
     writes: BTreeMap<Bytes, Mutation>,
     checks: BTreeSet<Bytes>,
     checks_reads: bool,
+    ranges: Vec<RangeCheck>,
+    /// See [`Txn::use_lease`]; 0 if none.
+    lease: u64,
     /// Expiry times of the values that the transaction has read, by key.
     expiring: BTreeMap<Bytes, u64>,
     /// The commit deadline in milliseconds of cluster time, if any. See [`Txn::commit_before`].
@@ -46,18 +51,26 @@ impl<N: Net> Cluster<N> {
     /// [`ClusterError::NoTime`](crate::ClusterError::NoTime) if the timestamp oracle is unavailable.
     pub async fn begin(&self) -> Result<Txn<N>> {
         let begun_ms = self.inner.net.now_ms();
-        let at = self.get_timestamps(2, 0, &self.backoff()).await?;
-        Ok(Txn {
+        Ok(self.txn_at(self.timestamps(2).await?, begun_ms))
+    }
+
+    /// Like [`Cluster::begin`], with a start timestamp that the caller has allocated. The transaction owns `start` and
+    /// `start` + 1. `begun_ms` is the time of [`Net::now_ms`] before they were requested.
+    #[doc(hidden)]
+    pub fn txn_at(&self, start: u64, begun_ms: u64) -> Txn<N> {
+        Txn {
             cluster: self.clone(),
-            reader: Reader::at(at),
-            _pin: self.pin_snapshot(at),
+            reader: Reader::at(start),
+            _pin: self.pin_snapshot(start),
             begun_ms,
             writes: BTreeMap::new(),
             checks: BTreeSet::new(),
             checks_reads: false,
+            ranges: Vec::new(),
+            lease: 0,
             expiring: BTreeMap::new(),
             deadline_ms: None,
-        })
+        }
     }
 }
 
@@ -75,6 +88,32 @@ impl<N: Net> Txn<N> {
     /// Makes the commit fail if another transaction has written `key` since this one began.
     pub fn check(&mut self, key: Bytes) {
         self.checks.insert(key);
+    }
+
+    /// Makes the commit fail with a conflict if another transaction has changed `span` since this one began, also by
+    /// adding a key. With [`Span::keys_only`], a new value counts only if it changes the key's expiry time or meta byte.
+    /// Co-located rows count only with [`Span::with_attached`].
+    ///
+    /// The commit then always has two phases, and scans the keys of the range twice while it holds its locks.
+    pub fn check_range(&mut self, span: Span) {
+        self.check_range_at(span, self.start());
+    }
+
+    /// Like [`Txn::check_range`], for a range that the caller read at the timestamp `read_at`. That must have been
+    /// issued before the commit begins, and must not be below the start timestamp.
+    #[doc(hidden)]
+    pub fn check_range_at(&mut self, span: Span, read_at: u64) {
+        let check = RangeCheck { span, read_at };
+        if !check.span.is_empty() && !self.ranges.contains(&check) {
+            self.ranges.push(check);
+        }
+    }
+
+    /// Makes this transaction the owner of the lease `id`, which then does not delay its writes. See
+    /// [`Cluster::lease_ranges`].
+    #[doc(hidden)]
+    pub const fn use_lease(&mut self, id: u64) {
+        self.lease = id;
     }
 
     /// Makes the commit fail unless its timestamp is before `deadline_ms`, in cluster time. Use it for the expiry of a
@@ -190,7 +229,9 @@ impl<N: Net> Txn<N> {
     /// After an error whose [next step](crate::NextStep) is `TryAgain` or `BeginAgain`, nothing was written: begin a
     /// new transaction and repeat the reads.
     pub async fn commit(self) -> Result<u64> {
-        let Self { cluster, reader, begun_ms, writes, mut checks, expiring, deadline_ms, .. } = self;
+        let Self {
+            cluster, reader, begun_ms, writes, mut checks, ranges, lease, expiring, deadline_ms, ..
+        } = self;
         if writes.is_empty() {
             return Ok(reader.at);
         }
@@ -205,7 +246,7 @@ impl<N: Net> Txn<N> {
             ..Mutation::default()
         });
         let mutations = writes.into_values().chain(checks).collect();
-        cluster.commit_txn((reader.at, begun_ms), mutations, deadline_ms).await
+        cluster.commit_txn((reader.at, begun_ms), mutations, Conditions { deadline_ms, ranges, lease }).await
     }
 }
 

@@ -17,13 +17,25 @@ use nokv_proto::v1::{Mutation, MutationKind, Request, Write};
 
 use super::Cluster;
 use super::group::{Item, check_key};
-use super::lock_resolver::StatusQuery;
+use super::lock_resolver::{StatusQuery, locked};
+use super::range_check::RangeCheck;
 use super::region_cache::Route;
 use super::send::{AttemptError, TxnRefusal, protocol};
 use crate::backoff::Backoff;
 use crate::error::{ClusterError, NextStep, Result};
 use crate::net::Net;
 use crate::options::{ONE_PHASE_BYTES, PAIR_BYTES_MAX, WRITE_BYTES_MAX};
+
+/// What a transaction's commit depends on, besides the keys of its mutations.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Conditions {
+    /// The write must commit before this cluster time, in milliseconds; 0 = no deadline.
+    pub(super) deadline_ms: u64,
+    /// Ranges that must not change before the commit. They require two-phase commit.
+    pub(super) ranges: Vec<RangeCheck>,
+    /// The id of the range lease that the transaction owns; 0 = none.
+    pub(super) lease: u64,
+}
 
 /// The state of a write across its retries.
 #[derive(Debug, Clone)]
@@ -34,8 +46,7 @@ pub(super) struct PendingWrite {
     /// The write's mutations, sorted by key and without duplicate keys. Never empty.
     pub(super) mutations: Vec<Mutation>,
     bytes: usize,
-    /// The write must commit before this cluster time, in milliseconds; 0 = no deadline.
-    deadline_ms: u64,
+    pub(super) conditions: Conditions,
     /// True if the write skips the check for write conflicts.
     blind: bool,
     /// True if a response was lost, so the write may have committed or may still commit.
@@ -70,7 +81,7 @@ impl PendingWrite {
         if bytes > WRITE_BYTES_MAX {
             return Err(ClusterError::TooLarge(WRITE_BYTES_MAX as u64));
         }
-        Ok(Self { start, begun_ms, mutations, bytes, deadline_ms: 0, blind, lost: false })
+        Ok(Self { start, begun_ms, mutations, bytes, conditions: Conditions::default(), blind, lost: false })
     }
 
     /// Returns the primary key, which is the smallest key.
@@ -78,14 +89,16 @@ impl PendingWrite {
         &self.mutations[0].key
     }
 
-    /// Wraps a committing command in a request that carries the commit deadline.
-    pub(super) fn commit_request(&self, command: Command) -> Request {
-        Request { command: Some(command), commit_before_ms: self.deadline_ms, ..Request::default() }
+    /// Wraps a prewrite or a committing command in a request that carries the write's conditions.
+    pub(super) fn request(&self, command: Command, under_version: Option<u64>) -> Request {
+        let Conditions { deadline_ms: commit_before_ms, lease, .. } = self.conditions;
+        Request { command: Some(command), commit_before_ms, lease, under_version, ..Request::default() }
     }
 
     fn fits_one_phase(&self, route: &Route) -> bool {
         let last = self.mutations.last().is_some_and(|mutation| route.covers(&mutation.key));
-        last && (self.bytes <= ONE_PHASE_BYTES || self.mutations.len() == 1)
+        last && self.conditions.ranges.is_empty()
+            && (self.bytes <= ONE_PHASE_BYTES || self.mutations.len() == 1)
     }
 }
 
@@ -108,7 +121,7 @@ impl<N: Net> Cluster<N> {
     pub async fn write_with(&self, make: impl FnOnce(u64) -> Vec<Mutation> + Send) -> Result<u64> {
         let mut backoff = self.backoff();
         let begun_ms = self.inner.net.now_ms();
-        let start = self.get_timestamps(2, 0, &backoff).await?;
+        let start = self.checked_timestamps(2, &backoff).await?;
         let mutations = make(nokv_percolator::unix_ms(start));
         if mutations.iter().any(|mutation| mutation.kind() == MutationKind::Check) {
             return Err(ClusterError::Invalid(
@@ -126,17 +139,21 @@ impl<N: Net> Cluster<N> {
         &self,
         (start, begun_ms): (u64, u64),
         mutations: Vec<Mutation>,
-        deadline_ms: u64,
+        conditions: Conditions,
     ) -> Result<u64> {
-        let pending = PendingWrite { deadline_ms, ..PendingWrite::new((start, begun_ms), mutations, false)? };
+        self.check_shared_version()?;
+        if self.inner.net.now_ms() >= self.until_ms {
+            return Err(ClusterError::DeadlinePassed);
+        }
+        let pending = PendingWrite { conditions, ..PendingWrite::new((start, begun_ms), mutations, false)? };
         self.execute_write(pending, &mut self.backoff()).await
     }
 
     /// Runs the write with retries. Reports a failure after a lost response as an unknown outcome.
     async fn execute_write(&self, mut pending: PendingWrite, backoff: &mut Backoff) -> Result<u64> {
         match self.retry_write(&mut pending, backoff).await {
-            // After a lost response, only a conflict or rollback proves that the write did not commit. Report any other
-            // error as an unknown outcome.
+            // After a lost response, only a conflict, a rollback or a stale version proves that the write did not
+            // commit. Report any other error as an unknown outcome.
             Err(why) if pending.lost && why.next_step() != NextStep::BeginAgain => {
                 Err(ClusterError::OutcomeUnknown { start: pending.start, why: Box::new(why) })
             }
@@ -167,7 +184,7 @@ impl<N: Net> Cluster<N> {
                 Step::Aborted if pending.blind => {
                     pending.lost = false;
                     pending.begun_ms = self.inner.net.now_ms();
-                    pending.start = self.get_timestamps(2, 0, backoff).await?;
+                    pending.start = self.checked_timestamps(2, backoff).await?;
                 }
                 Step::Aborted => return Err(ClusterError::RolledBack),
                 Step::Retry => {}
@@ -183,7 +200,7 @@ impl<N: Net> Cluster<N> {
     ) -> Result<Step> {
         let &mut PendingWrite { start, blind, .. } = pending;
         let write = Command::Write(Write { start, mutations: pending.mutations.clone(), blind });
-        match self.try_request(route, pending.commit_request(write), backoff).await {
+        match self.try_request(route, pending.request(write, self.under), backoff).await {
             Ok(Answer::Written(written)) => {
                 // The write has committed, but may be acknowledged only after the TSO has passed its timestamp. If that
                 // fails, the outcome is unknown.
@@ -196,18 +213,16 @@ impl<N: Net> Cluster<N> {
                 Err(protocol(&route.address, "expected a commit timestamp"))
             }
             Err(AttemptError::Fatal(error)) => Err(error),
-            Err(AttemptError::Retry(mut retry)) => {
-                if let Some(challenge) = &mut retry.challenge {
-                    // A new leader asked for a fresh timestamp. Address that request to the write's primary key,
-                    // because the client's access token may not cover the region's start key.
-                    challenge.key = pending.primary().clone();
-                }
+            Err(AttemptError::Retry(retry)) => {
+                let retry = retry.challenged_at(pending.primary());
                 pending.lost |= retry.lost;
                 // Retry with the same start timestamp, because the previous attempt may still be in flight.
                 self.prepare_retry(retry, backoff).await.map(|()| Step::Retry)
             }
             Err(AttemptError::Refused(TxnRefusal::Locked(lock))) => {
-                self.resolve_for_write(lock, backoff).await?;
+                if let Some(alive) = self.resolve_finished(vec![lock], backoff).await?.pop() {
+                    backoff.wait(&self.inner.net, 0, locked(alive)).await?;
+                }
                 Ok(Step::Retry)
             }
             Err(AttemptError::Refused(TxnRefusal::RolledBack)) => Ok(Step::Aborted),

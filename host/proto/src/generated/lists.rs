@@ -60,7 +60,9 @@ fn fields_of(path: &str) -> Option<&'static [(u32, Field)]> {
             (41, Field::Items(0, &[
                 (2, Field::Items(size_of::<crate::v1::Notice>(), &[])),])),
             (50, Field::Items(0, &[
-                (5, Field::Numbers),])),] },
+                (5, Field::Numbers),])),
+            (73, Field::Items(0, &[
+                (2, Field::Items(size_of::<crate::v1::KeyRange>(), &[])),])),] },
         "/pb.TinyKv/KvGet" => const { &[] },
         "/pb.TinyKv/KvBatchGet" => const { &[
             (2, Field::Items(0, &[

@@ -66,6 +66,7 @@ pub struct StoreInfo {
     /// 1. Elements and expiries of Redis keys are co-located with their keys.
     /// 1. Cluster time may differ from wall time by the clock offset; commit timestamps of NoKV 0.7 clients are lower
     ///    bounds.
+    /// 1. Timestamps carry the shared-state version, and regions refuse commands that depend on an older one.
     #[prost(uint32, tag = "4")]
     pub level: u32,
     /// True if the store holds no data regions, only a replica of the control region.
@@ -200,6 +201,9 @@ pub struct ReadQuestion {
     /// The highest read timestamp among the follower's waiting reads.
     #[prost(uint64, tag = "2")]
     pub at: u64,
+    /// The highest shared-state version that the follower has seen in a request.
+    #[prost(uint64, tag = "3")]
+    pub shared_version: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadPermission {
@@ -855,6 +859,13 @@ pub struct Heard {
     #[prost(uint32, tag = "80")]
     pub level: u32,
 }
+/// Raises the version of the state that gateways cache, which every later TimeRange carries. It is rejected as invalid
+/// below cluster version 5.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Announce {
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+}
 /// Asks a region's leader for the next changes in a key range, ordered by commit timestamp and then by key.
 /// It is rejected with `rolled_back` if `from` is below the region's GC safe point, belongs to another cluster, or has
 /// no cluster id and precedes a restore.
@@ -966,9 +977,18 @@ pub struct Request {
     /// For Run: the clock offset that the TSO returned with the start timestamp.
     #[prost(sint64, tag = "9")]
     pub clock_offset_ms: i64,
+    /// The highest `TimeRange.shared_version` that the client has received. Unset if the client does not track it.
+    #[prost(uint64, optional, tag = "70")]
+    pub shared_version: ::core::option::Option<u64>,
+    /// The shared-state version that the command depends on. A region that has seen a higher one answers `stale_state`.
+    #[prost(uint64, optional, tag = "71")]
+    pub under_version: ::core::option::Option<u64>,
+    /// For Write and Prewrite: the id of the range lease that the transaction owns; 0 = none.
+    #[prost(uint64, tag = "72")]
+    pub lease: u64,
     #[prost(
         oneof = "request::Command",
-        tags = "10, 11, 50, 12, 13, 14, 15, 16, 40, 20, 21, 41, 42, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 45"
+        tags = "10, 11, 50, 12, 13, 14, 15, 16, 40, 73, 74, 20, 21, 41, 42, 22, 75, 23, 24, 25, 26, 27, 28, 29, 30, 31, 45"
     )]
     pub command: ::core::option::Option<request::Command>,
 }
@@ -995,6 +1015,10 @@ pub mod request {
         CheckTxn(super::CheckTxn),
         #[prost(message, tag = "40")]
         Run(super::Run),
+        #[prost(message, tag = "73")]
+        LeaseRanges(super::LeaseRanges),
+        #[prost(message, tag = "74")]
+        DeferPushes(super::DeferPushes),
         /// Commands for the control region's leader.
         #[prost(message, tag = "20")]
         Time(super::Time),
@@ -1006,6 +1030,8 @@ pub mod request {
         Listen(super::Listen),
         #[prost(message, tag = "22")]
         Hold(super::Hold),
+        #[prost(message, tag = "75")]
+        Announce(super::Announce),
         /// A command for any replica of the control region.
         #[prost(message, tag = "23")]
         Locate(super::Locate),
@@ -1088,7 +1114,7 @@ pub struct Done {}
 pub struct Refusal {
     #[prost(
         oneof = "refusal::Why",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 60, 18, 19"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 60, 18, 19, 70"
     )]
     pub why: ::core::option::Option<refusal::Why>,
 }
@@ -1156,6 +1182,9 @@ pub mod refusal {
         /// Too many of the region's stores are out of disk space. Deletes are still accepted.
         #[prost(bool, tag = "19")]
         DisksFull(bool),
+        /// The region has seen this shared-state version, which is above `under_version`. No copy of the command can commit.
+        #[prost(uint64, tag = "70")]
+        StaleState(u64),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1253,6 +1282,10 @@ pub struct Scan {
     /// rows rejects a range that includes the key 0xcd, so that an older client cannot take an incomplete backup.
     #[prost(bool, optional, tag = "80")]
     pub with_attached: ::core::option::Option<bool>,
+    /// If non-zero, return the keys that the transaction with this start timestamp has locked, without values: as many as
+    /// one Commit can resolve, whatever the `limit`. Older stores ignore this field.
+    #[prost(uint64, tag = "70")]
+    pub locks_of: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Pair {
@@ -1381,6 +1414,40 @@ pub mod txn_status {
         NotLockedYet(bool),
     }
 }
+/// Takes, renews or releases an advisory lease on key ranges, which the leader keeps in memory. While it lasts, younger
+/// writes into the ranges get `busy`, and so do overlapping leases with a higher id.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LeaseRanges {
+    /// A timestamp that identifies the lease and gives its age.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// Replaces the ranges that the lease has in this region. Each must start in the region.
+    #[prost(message, repeated, tag = "2")]
+    pub ranges: ::prost::alloc::vec::Vec<KeyRange>,
+    /// The duration in milliseconds, which the leader limits to one second; 0 releases the lease.
+    #[prost(uint64, tag = "3")]
+    pub ms: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeyRange {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub start: ::prost::bytes::Bytes,
+    /// Exclusive end key; empty = the end of the key space.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub end: ::prost::bytes::Bytes,
+}
+/// Makes a CheckTxn that would push this transaction get `busy`, so that the transaction can commit at a timestamp that
+/// it has validated. Advisory, like a lease.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeferPushes {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub primary: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub start: u64,
+    /// The duration in milliseconds, which the leader limits to one second.
+    #[prost(uint64, tag = "3")]
+    pub ms: u64,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Time {
     #[prost(uint32, tag = "1")]
@@ -1400,6 +1467,9 @@ pub struct TimeRange {
     /// adjusted.
     #[prost(sint64, tag = "3")]
     pub clock_offset_ms: i64,
+    /// The highest version that an Announce had stored when these timestamps were issued.
+    #[prost(uint64, tag = "70")]
+    pub shared_version: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Ids {

@@ -14,14 +14,17 @@ use crate::limits;
 use crate::planted::{self, Bug};
 use crate::refusal::refused;
 
-/// The time fields of a client request: the transaction's commit deadline, and the offset between wall time and cluster
-/// time (the TSO's clock).
+/// The fields of a client request that affect how its command is evaluated.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct RequestTime {
+pub(super) struct RequestOptions {
     /// The transaction's commit deadline, in milliseconds of cluster time (the TSO's clock). 0 means no deadline.
     pub deadline_ms: u64,
     /// The clock offset in milliseconds: wall time minus cluster time (the TSO's clock).
     pub clock_offset_ms: i64,
+    /// The id of the range lease that the transaction owns; 0 if none.
+    pub lease: u64,
+    /// The highest shared-state version, if the command depends on a lower one.
+    pub superseded_by: Option<u64>,
 }
 
 impl Group {
@@ -44,7 +47,11 @@ impl Group {
             self.load.count(&keys_of(command).collect::<Vec<_>>());
         }
         planted::instead!(
-            ExpiredKeysAreRenewed | NewLeadersTrustThemselves | PushesAreForgotten | TimeWithoutRound,
+            ExpiredKeysAreRenewed
+                | NewLeadersTrustThemselves
+                | PushesAreForgotten
+                | TimeWithoutRound
+                | ValidatedCommitsMove,
             self.wrong_dispatch(ticket, request, ctx)
         );
         self.dispatch(ticket, request, ctx)
@@ -58,10 +65,21 @@ impl Group {
         ctx: &StoreContext<'_>,
     ) -> Result<()> {
         let token = request.time_token;
-        let times =
-            RequestTime { deadline_ms: request.commit_before_ms, clock_offset_ms: request.clock_offset_ms };
+        let options = RequestOptions {
+            deadline_ms: request.commit_before_ms,
+            clock_offset_ms: request.clock_offset_ms,
+            lease: request.lease,
+            superseded_by: self.check_shared_version(&request, ctx),
+        };
+        if self.lacks_shared_version(&request) {
+            self.replies.push((ticket, Reply::Answer(refused(Why::StaleTime(self.time_token())))));
+            return Ok(());
+        }
         let Some(command) = request.command else { return Ok(()) };
         match command {
+            Command::Get(_) | Command::Scan(_) if options.superseded_by.is_some() => {
+                self.replies.push((ticket, Reply::Answer(refused(Why::StaleState(self.shared.highest)))));
+            }
             Command::Get(get) => self.read(ticket, get.at, Read::Get(get)),
             Command::Scan(scan) => self.read(ticket, scan.at, Read::Scan(scan)),
             Command::Changes(changes) => self.read(ticket, changes.at, Read::Changes(changes)),
@@ -78,6 +96,12 @@ impl Group {
             Command::Run(run) if run.writes && self.fresh_token != self.time_token() => {
                 self.replies.push((ticket, Reply::Answer(refused(Why::StaleTime(self.time_token())))));
             }
+            Command::LeaseRanges(lease) => {
+                self.replies.push((ticket, Reply::Answer(self.leases.lease(&lease, ctx.now.mono_ms))));
+            }
+            Command::DeferPushes(defer) => {
+                self.replies.push((ticket, Reply::Answer(self.leases.defer_pushes(&defer, ctx.now.mono_ms))));
+            }
             Command::Post(post) => {
                 self.message_bus.set_cluster_version(ctx.level);
                 let answer = self.message_bus.post(post, self.leadership.1, ctx.now.mono_ms);
@@ -88,7 +112,7 @@ impl Group {
                 let refusal = self.message_bus.listen(ticket, listen, self.leadership.1, ctx.now.mono_ms);
                 self.replies.extend(refusal.map(|answer| (ticket, Reply::Answer(answer))));
             }
-            command => self.evaluate(ticket, &command, times, ctx)?,
+            command => self.evaluate(ticket, &command, options, ctx)?,
         }
         Ok(())
     }
@@ -101,7 +125,7 @@ impl Group {
             return self.read_as_follower(ticket, at, read);
         }
         planted::instead!(
-            FeedsAreNoReaders | ReadsWithoutRound | ReadsPassProposals,
+            FeedsAreNoReaders | ScansAreNoReaders | ReadsWithoutRound | ReadsPassProposals,
             self.wrong_leader_read(ticket, at, read)
         );
         // Raising `max_read_ts` makes later writes commit above the read timestamp. Writes that are already proposed
@@ -116,14 +140,14 @@ impl Group {
         &mut self,
         ticket: Ticket,
         command: &Command,
-        times: RequestTime,
+        options: RequestOptions,
         ctx: &StoreContext<'_>,
     ) -> Result<()> {
         self.begin();
         let before = self.change.len();
         let answer = match self.control_command(command, ctx)? {
             Some(answer) => answer,
-            None => self.data_command(command, times, ctx)?,
+            None => self.data_command(command, options, ctx)?,
         };
         if self.change.len() > before {
             self.staged.push((ticket, answer));
@@ -148,6 +172,9 @@ impl Group {
         let Some(control) = &mut self.control else { return Ok(Some(refused(Why::Busy(2)))) };
         if let Command::Ids(ids) = command {
             return Ok(Some(Answer::IdRange(control.ids(ids.count, &mut self.change))));
+        }
+        if let Command::Announce(announce) = command {
+            return Ok(Some(control.announce(announce.version, ctx, &mut self.change)));
         }
         control.admin_command(command, ctx, &mut self.change)
     }

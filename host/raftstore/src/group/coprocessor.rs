@@ -186,6 +186,9 @@ impl Group {
         reply: Bytes,
         ctx: &StoreContext<'_>,
     ) -> Result<Answer> {
+        if self.is_leased(&writes, run.start, 0, ctx.now.mono_ms) {
+            return Ok(refused(Why::Busy(super::leases::RETRY_MS)));
+        }
         let (index, data) = (self.next_index(), ctx.data);
         let rows = &mut Evaluation {
             overlay: &mut self.overlay,

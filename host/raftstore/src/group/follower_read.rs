@@ -39,9 +39,10 @@ impl Group {
     /// never used, even before a restart.
     pub fn request_read_index(&mut self, id: impl FnOnce() -> u64) {
         let at = if planted::is(Bug::FollowersKeepTheirTimestamps) { 0 } else { self.readers.at };
+        let shared_version = self.shared.highest;
         self.readers.read_queue.start(|| {
             let (leader, id) = (self.raft.leader()?, id());
-            self.notes.push((leader, Note::ReadQuestion(ReadQuestion { id, at })));
+            self.notes.push((leader, Note::ReadQuestion(ReadQuestion { id, at, shared_version })));
             Some(id)
         });
     }
@@ -51,6 +52,7 @@ impl Group {
         self.check_leadership();
         if self.serves() && !self.is_overloaded() && question.at <= ctx.time_limit {
             self.max_read_ts = self.max_read_ts.max(question.at);
+            self.raise_shared_version(question.shared_version, ctx);
             let need = if question.at == 0 { 0 } else { self.last_proposed() };
             self.read_queue.push(INTERNAL_TICKET, need, AfterReadIndex::Follower(from, question.id));
         }

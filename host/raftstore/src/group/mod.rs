@@ -47,6 +47,7 @@ mod evaluate;
 mod follower_read;
 mod gc;
 mod idle;
+mod leases;
 pub(crate) mod load;
 mod merge;
 mod message_bus;
@@ -56,6 +57,7 @@ mod propose;
 pub mod raft;
 mod read_index;
 mod resolve_locks;
+mod shared_version;
 mod txn;
 mod validate;
 #[cfg(feature = "planted")]
@@ -152,6 +154,8 @@ pub struct Group {
     raft: Raft,
     overlay: Overlay,
     contended: coprocessor::Contended,
+    leases: leases::Leases,
+    shared: shared_version::SharedVersion,
     message_bus: message_bus::MessageBus,
     /// The pending Raft entry, and the answers to send once it is applied.
     change: Vec<u8>,
@@ -203,6 +207,8 @@ impl Group {
             raft,
             overlay: Overlay::default(),
             contended: coprocessor::Contended::default(),
+            leases: leases::Leases::default(),
+            shared: shared_version::SharedVersion::default(),
             message_bus: message_bus::MessageBus::default(),
             change: Vec::new(),
             staged: Vec::new(),
@@ -398,6 +404,7 @@ impl Group {
         self.barrier = None;
         // Reset GC progress and load statistics: a new leader does not know how far earlier leaders got.
         (self.gc, self.load, self.map_index) = Default::default();
+        self.leases = leases::Leases::default();
         self.overlay.clear();
         self.change.clear();
         for (_, ticket, _) in std::mem::take(&mut self.proposed) {

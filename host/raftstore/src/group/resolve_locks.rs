@@ -12,7 +12,7 @@ use nokv_percolator::FinalStatus;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::{CheckTxn, Commit, OldLock, Rollback, Verdict};
 
-use super::call::RequestTime;
+use super::call::RequestOptions;
 use super::{Group, INTERNAL_TICKET, StoreContext};
 use crate::planted::{self, Bug};
 use crate::region::{covers, upper};
@@ -37,7 +37,7 @@ impl Group {
                 return self.evaluate(
                     INTERNAL_TICKET,
                     &Command::CheckTxn(check),
-                    RequestTime::default(),
+                    RequestOptions::default(),
                     ctx,
                 );
             }
@@ -60,7 +60,7 @@ impl Group {
                         Command::Commit(Commit { start, primary, keys: vec![key], commit, at_least: false })
                     }
                 };
-                self.evaluate(INTERNAL_TICKET, &command, RequestTime::default(), ctx)?;
+                self.evaluate(INTERNAL_TICKET, &command, RequestOptions::default(), ctx)?;
             }
         }
         self.gc.locks.extend(page.next.map(|next| OldLock { key: next.into(), ..lock }));

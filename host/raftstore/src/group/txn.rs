@@ -10,10 +10,10 @@ use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{self, Prewritten, TxnStatus, txn_status};
 
-use super::call::RequestTime;
+use super::call::RequestOptions;
 use super::evaluate::Evaluation;
 use super::validate::timestamp_of;
-use super::{Group, StoreContext};
+use super::{Group, StoreContext, leases};
 use crate::limits;
 use crate::planted::{self, Bug};
 use crate::refusal::{refusal_of, refused};
@@ -22,14 +22,25 @@ impl Group {
     pub(super) fn data_command(
         &mut self,
         command: &Command,
-        times: RequestTime,
+        options: RequestOptions,
         ctx: &StoreContext<'_>,
     ) -> Result<Answer> {
+        if let Some(highest) = options.superseded_by
+            && let Some(answer) = self.refuse_stale(command, highest, ctx)?
+        {
+            return Ok(answer);
+        }
         if let Command::Run(run) = command {
-            return self.run_coprocessor(run, times.clock_offset_ms, ctx);
+            return self.run_coprocessor(run, options.clock_offset_ms, ctx);
         }
         if let Some(why) = self.too_old(command, ctx)? {
             return Ok(refused(why));
+        }
+        if let Command::Write(v1::Write { start, mutations, .. })
+        | Command::Prewrite(v1::Prewrite { start, mutations, .. }) = command
+            && self.is_leased(mutations, *start, options.lease, ctx.now.mono_ms)
+        {
+            return Ok(refused(Why::Busy(leases::RETRY_MS)));
         }
         self.gc.written = self.gc.written.max(Some(ctx.time_limit));
         let token = self.time_token();
@@ -58,7 +69,7 @@ impl Group {
                 self.fresh_token = token;
                 let max_read_ts = if planted::is(Bug::CommitsBelowReads) { 0 } else { self.max_read_ts };
                 let blind = write.blind || planted::is(Bug::ConflictsAreIgnored);
-                rules::write_before(rows, write.start, &list, blind, (max_read_ts, times.deadline_ms))
+                rules::write_before(rows, write.start, &list, blind, (max_read_ts, options.deadline_ms))
                     .and_then(|written| {
                         let Some(rules::Written { commit, .. }) = written else {
                             return expire(rows, write.start, list[0].key);
@@ -85,7 +96,7 @@ impl Group {
                 }
                 let (start, primary) = (commit.start, &commit.primary[..]);
                 if commit.at_least {
-                    let bounds = (commit.commit, times.deadline_ms);
+                    let bounds = (commit.commit, options.deadline_ms);
                     rules::commit_primary_before(rows, start, primary, &keys, bounds).and_then(|at| {
                         let Some(at) = at else { return expire(rows, start, primary) };
                         count_as_read(&mut self.max_read_ts, at);
@@ -102,6 +113,12 @@ impl Group {
                 rules::rollback(rows, rollback.start, &keys).map(|()| Answer::Done(v1::Done {}))
             }
             Command::CheckTxn(check) => {
+                if self.leases.defers_pushes(check.start, ctx.now.mono_ms)
+                    && rules::Rows::lock(rows, &check.primary)?
+                        .is_some_and(|lock| lock.start == check.start && check.push >= lock.commit_min)
+                {
+                    return Ok(refused(Why::Busy(leases::RETRY_MS)));
+                }
                 let txn = (check.start, check.ttl_ms);
                 rules::check_lock(rows, &check.primary, txn, check.now, check.push).map(|status| {
                     txn_answer(match status {

@@ -74,9 +74,12 @@ pub(super) fn keys_of(command: &Command) -> impl Iterator<Item = &[u8]> {
         Command::Rollback(rollback) => (&rollback.keys, &[]),
         Command::CheckTxn(check) => (one(&check.primary), &[]),
         Command::Run(run) => (one(&run.key), &[]),
+        Command::DeferPushes(defer) => (one(&defer.primary), &[]),
         _ => (&[], &[]),
     };
-    keys.iter().chain(mutations.iter().map(|m| &m.key)).map(|key| &key[..])
+    let ranges = if let Command::LeaseRanges(lease) = command { &lease.ranges[..] } else { &[] };
+    let starts = ranges.iter().map(|range| &range.start);
+    keys.iter().chain(mutations.iter().map(|m| &m.key)).chain(starts).map(|key| &key[..])
 }
 
 pub(super) const fn is_for_control(command: &Command) -> bool {
@@ -93,6 +96,7 @@ pub(super) const fn is_for_control(command: &Command) -> bool {
             | Command::SetStore(_)
             | Command::Merge(_)
             | Command::Hold(_)
+            | Command::Announce(_)
     )
 }
 

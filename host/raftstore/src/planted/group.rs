@@ -16,7 +16,8 @@ use crate::planted::{Bug, is};
 
 impl Group {
     /// Injected bug: dispatches a request without one of these safeguards: the commit deadline, a new leader's check
-    /// for stale timestamps, pushing a lock's minimum commit timestamp, or ReadIndex before issuing timestamps.
+    /// for stale timestamps, pushing a lock's minimum commit timestamp, ReadIndex before issuing timestamps, or an
+    /// exact commit timestamp.
     pub(super) fn wrong_dispatch(
         &mut self,
         ticket: Ticket,
@@ -31,6 +32,9 @@ impl Group {
         }
         match &mut request.command {
             Some(Command::CheckTxn(check)) if is(Bug::PushesAreForgotten) => check.push = 0,
+            Some(Command::Commit(commit)) if is(Bug::ValidatedCommitsMove) => {
+                commit.at_least = commit.keys.contains(&commit.primary);
+            }
             Some(Command::Time(time)) if is(Bug::TimeWithoutRound) => {
                 self.issue_timestamps(ticket, (time.count, time.above), ctx.now);
                 return Ok(());
@@ -43,7 +47,12 @@ impl Group {
     /// Injected bug: a leader read that skips one step: raising `max_read_ts`, ReadIndex, or waiting for earlier
     /// proposals.
     pub(super) fn wrong_leader_read(&mut self, ticket: Ticket, at: u64, read: Read) {
-        if !(matches!(read, Read::Changes(_)) && is(Bug::FeedsAreNoReaders)) {
+        let is_unrecorded = match read {
+            Read::Changes(_) => is(Bug::FeedsAreNoReaders),
+            Read::Scan(_) => is(Bug::ScansAreNoReaders),
+            Read::Get(_) => false,
+        };
+        if !is_unrecorded {
             self.max_read_ts = self.max_read_ts.max(at);
         }
         let (id, version) = (self.region().id, self.region().version);

@@ -150,6 +150,17 @@ bugs! {
     /// Injected bug: committing a transaction does not raise `max_read_ts`, so a delayed write to a key that the
     /// transaction only checked for conflicts can commit below the transaction's commit timestamp.
     CommitsAreNoReads,
+    /// Injected bug: a region accepts a write that depends on a lower shared-state version than a reader has brought.
+    StaleStateIsAccepted,
+    /// Injected bug: a new leader accepts writes before a fresh timestamp has brought it the shared-state version.
+    NewLeadersForgetSharedVersion,
+    /// Injected bug: the retry of a committed write is refused for its shared-state version, so the client repeats it.
+    StaleRetriesLoseTheirOutcome,
+    /// Injected bug: a commit at an exact timestamp moves above the readers that pushed it, so it lands after changes
+    /// that its range validation did not see.
+    ValidatedCommitsMove,
+    /// Injected bug: scans do not raise `max_read_ts`, so a key can appear in a range below a commit that validated it.
+    ScansAreNoReaders,
 }
 
 #[cfg(feature = "planted")]

@@ -46,6 +46,12 @@ pub(super) fn check(caller: &Caller, command: &Command) -> Result<(), String> {
         // A coprocessor request can access any key in its region, and bus messages can mention any key.
         Command::Run(run) => caller.require_all(if run.writes { Write } else { Read }),
         Command::Post(_) | Command::Listen(_) => caller.require_all(Write),
+        // The shared-state version affects the commands of every gateway, whichever keys they use.
+        Command::Announce(_) => caller.require_all(Write),
+        Command::LeaseRanges(lease) => {
+            lease.ranges.iter().try_for_each(|range| caller.require_range(Write, &range.start, &range.end))
+        }
+        Command::DeferPushes(defer) => require_keys(caller, Write, [&defer.primary]),
         Command::SplitAt(split) => require_keys(caller, Admin, [&split.key]),
         Command::Merge(_)
         | Command::MoveReplica(_)

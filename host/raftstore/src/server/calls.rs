@@ -27,6 +27,8 @@ use crate::{limits, read};
 
 /// Small responses are coalesced into one write, up to this many bytes.
 const PARCEL_BYTES: usize = 32 << 10;
+/// A point read of at most this many keys costs less than handing it to a blocking thread.
+const INLINE_KEYS_MAX: usize = 64;
 
 /// State shared by all client streams of a store.
 pub(super) struct Calls<V: Vfs, I: MemIndex> {
@@ -146,7 +148,8 @@ impl<V: Vfs, I: MemIndex> Calls<V, I> {
                 match reply {
                     Reply::Answer(answer) => give(share.id, answer),
                     // Small point reads usually hit memory, so run them on this thread.
-                    Reply::Read(permit) if matches!(&permit.read, Read::Get(get) if get.keys.len() <= 8) => {
+                    Reply::Read(permit) if matches!(&permit.read, Read::Get(get) if get.keys.len() <= INLINE_KEYS_MAX) =>
+                    {
                         give(share.id, find(&self.db, &permit));
                     }
                     Reply::Read(permit) => {

@@ -353,6 +353,9 @@ impl World {
     pub fn call(&mut self, to: u64, mut request: Request) -> Call {
         self.calls += 1;
         request.id = self.calls;
+        if self.nodes.get(&to).is_some_and(|node| node.level < 5) {
+            crate::old_build::strip_request(&mut request);
+        }
         let [first, double] = self.arrivals(self.options.faults.calls_lost);
         let double = double.map(|late| (late, request.clone()));
         for (late, request) in first.map(|late| (late, request)).into_iter().chain(double) {

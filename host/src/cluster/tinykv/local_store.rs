@@ -372,7 +372,9 @@ impl RequestContext<'_> {
                 }
                 Some(Why::TimeAhead(_) | Why::Deadline(_) | Why::StaleTime(_)) => {}
                 Some(Why::UnknownOutcome(_)) => why_not = "the region has no majority",
-                None => return Err(Status::internal("unexpected response from the store").into()),
+                Some(Why::StaleState(_)) | None => {
+                    return Err(Status::internal("unexpected response from the store").into());
+                }
             }
             net.sleep(pause_ms.min(left_ms)).await;
         }

@@ -6,6 +6,7 @@
 //!
 //! ```text
 //! 00 "i"               -> u64         the lowest id that has not been allocated
+//! 00 "g"               -> u64         the shared-state version: that of the state which gateways cache
 //! ```
 //! The other rows belong to [`map`], the timestamp oracle and the snapshot pins.
 
@@ -34,6 +35,9 @@ pub const REGION: u64 = 1;
 /// The first byte of all keys of the control region.
 pub const CONTROL_BYTE: u8 = 0;
 const IDS: &[u8] = &[CONTROL_BYTE, b'i'];
+const SHARED_VERSION: &[u8] = &[CONTROL_BYTE, b'g'];
+/// The lowest cluster version at which every possible leader returns the shared-state version with its timestamps.
+const ANNOUNCE_CLUSTER_VERSION: u32 = 5;
 
 /// The first id that the allocator issues. Lower ids are reserved for the regions and peers that `init` creates.
 pub const FIRST_ID: u64 = 1000;
@@ -47,6 +51,9 @@ const COUNT_MAX: u32 = 1 << 17;
 pub struct Control {
     pub(super) oracle: Oracle,
     next_id: u64,
+    /// The applied shared-state version, and the highest one that has been proposed.
+    shared_version: u64,
+    proposed_shared_version: u64,
     /// Tracks store and region reports and creates operators.
     scheduler: Scheduler,
     /// For each store, the last full heartbeat and the last brief one (without hibernating regions) that agreed with
@@ -82,6 +89,8 @@ impl Control {
         Ok(Self {
             oracle: Oracle::new(data, now)?,
             next_id: number(data, IDS)?.max(FIRST_ID),
+            shared_version: number(data, SHARED_VERSION)?,
+            proposed_shared_version: 0,
             scheduler: Scheduler::default(),
             mapped: BTreeMap::new(),
         })
@@ -99,7 +108,22 @@ impl Control {
         ticket: Ticket,
         request: (u32, u64),
     ) -> std::result::Result<Option<TimeRange>, u64> {
-        self.oracle.request_timestamps(now, ticket, request)
+        let range = self.oracle.request_timestamps(now, ticket, request)?;
+        Ok(range.map(|range| TimeRange { shared_version: self.shared_version, ..range }))
+    }
+
+    /// Appends to `ops` a write that raises the shared-state version, unless it has already reached `version`.
+    pub(super) fn announce(&mut self, version: u64, ctx: &StoreContext<'_>, ops: &mut Vec<u8>) -> Answer {
+        if ctx.level < ANNOUNCE_CLUSTER_VERSION {
+            let why =
+                format!("this command needs cluster version {ANNOUNCE_CLUSTER_VERSION}: upgrade all nodes");
+            return refused(Why::Invalid(why));
+        }
+        if version > self.shared_version {
+            self.proposed_shared_version = self.proposed_shared_version.max(version);
+            put(ops, SHARED_VERSION, &self.proposed_shared_version.to_le_bytes());
+        }
+        Answer::Done(v1::Done {})
     }
 
     /// Returns whether TSO requests are waiting for a new timestamp window (the persisted upper bound of issued
@@ -121,6 +145,9 @@ impl Control {
     /// Returns the engine's error if a read fails or a row is corrupt.
     pub fn applied(&mut self, data: &dyn Data) -> Result<Vec<(Ticket, u32, u64)>> {
         self.oracle.applied(data)?;
+        if self.proposed_shared_version > self.shared_version {
+            self.shared_version = number(data, SHARED_VERSION)?;
+        }
         if self.scheduler.waits_for_ids() {
             self.scheduler.confirm_ids(number(data, IDS)?);
         }

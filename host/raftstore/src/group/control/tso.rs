@@ -166,7 +166,7 @@ impl Oracle {
             return Ok(None);
         }
         self.last = last;
-        Ok(Some(TimeRange { first, count, clock_offset_ms: self.window.clock_offset_ms }))
+        Ok(Some(TimeRange { first, count, clock_offset_ms: self.window.clock_offset_ms, shared_version: 0 }))
     }
 
     /// Returns the waiting timestamp requests, as (request ticket, number of timestamps, value that they must exceed).

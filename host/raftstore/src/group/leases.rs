@@ -1,0 +1,112 @@
+//! Advisory leases, which keep a transaction that validates key ranges from starving.
+//!
+//! A range lease delays younger writes into its ranges. A push deferral delays readers that would raise the
+//! transaction's minimum commit timestamp.
+//!
+//! 1. Both live in the leader's memory and may be lost at any time. Validation, not the lease, decides a commit.
+//! 2. A lease never delays an older lease or write, so waits cannot form a cycle.
+//! 3. Renewals cannot starve a write: one that started more than [`LEASE_MS_MAX`] ago passes.
+
+use nokv_percolator::unix_ms;
+use nokv_proto::Bytes;
+use nokv_proto::v1::refusal::Why;
+use nokv_proto::v1::response::Answer;
+use nokv_proto::v1::{DeferPushes, Done, KeyRange, LeaseRanges, Mutation, MutationKind};
+
+use super::Group;
+use crate::refusal::refused;
+
+/// Maximum duration of a lease or a push deferral, in milliseconds.
+const LEASE_MS_MAX: u64 = 1000;
+/// Maximum number of leases per region, and of push deferrals. Further ones get `busy`.
+const LEASES_MAX: usize = 64;
+/// Maximum number of ranges of one lease in one region, and the total size of their keys in bytes.
+const RANGES_MAX: usize = 64;
+const RANGE_BYTES_MAX: usize = 16 << 10;
+/// The retry delay in milliseconds for a command that a lease delays.
+pub(super) const RETRY_MS: u32 = 2;
+
+#[derive(Debug)]
+struct Lease {
+    id: u64,
+    ranges: Vec<KeyRange>,
+    until_ms: u64,
+}
+
+/// The leases and push deferrals of one leader.
+#[derive(Debug, Default)]
+pub(super) struct Leases {
+    leases: Vec<Lease>,
+    /// The start timestamp of each transaction whose pushes are deferred, and the monotonic time at which that ends.
+    deferrals: Vec<(u64, u64)>,
+}
+
+fn is_before_end(key: &[u8], range: &KeyRange) -> bool {
+    range.end.is_empty() || *key < *range.end
+}
+
+impl Leases {
+    /// Takes, renews or releases a lease.
+    pub(super) fn lease(&mut self, wanted: &LeaseRanges, now_ms: u64) -> Answer {
+        let bytes: usize = wanted.ranges.iter().map(|range| range.start.len() + range.end.len()).sum();
+        if wanted.ranges.len() > RANGES_MAX || bytes > RANGE_BYTES_MAX {
+            return refused(Why::Invalid(
+                "the lease has too many ranges, or their keys are too long".to_owned(),
+            ));
+        }
+        self.leases.retain(|lease| lease.until_ms > now_ms && lease.id != wanted.id);
+        if wanted.ms == 0 {
+            return Answer::Done(Done {});
+        }
+        let overlaps = |held: &KeyRange| {
+            wanted
+                .ranges
+                .iter()
+                .any(|range| is_before_end(&range.start, held) && is_before_end(&held.start, range))
+        };
+        if self.leases.len() >= LEASES_MAX || self.older_ranges(wanted.id, now_ms).any(overlaps) {
+            return refused(Why::Busy(RETRY_MS));
+        }
+        // Copy the keys, so that they do not keep the request's buffer alive.
+        let copy = |range: &KeyRange| KeyRange {
+            start: Bytes::copy_from_slice(&range.start),
+            end: Bytes::copy_from_slice(&range.end),
+        };
+        let ranges = wanted.ranges.iter().map(copy).collect();
+        self.leases.push(Lease { id: wanted.id, ranges, until_ms: now_ms + wanted.ms.min(LEASE_MS_MAX) });
+        Answer::Done(Done {})
+    }
+
+    /// Starts or renews a push deferral.
+    pub(super) fn defer_pushes(&mut self, wanted: &DeferPushes, now_ms: u64) -> Answer {
+        self.deferrals.retain(|(start, until_ms)| *until_ms > now_ms && *start != wanted.start);
+        if self.deferrals.len() >= LEASES_MAX {
+            return refused(Why::Busy(RETRY_MS));
+        }
+        self.deferrals.push((wanted.start, now_ms + wanted.ms.min(LEASE_MS_MAX)));
+        Answer::Done(Done {})
+    }
+
+    /// Whether pushes of the transaction with this start timestamp are deferred.
+    pub(super) fn defers_pushes(&self, start: u64, now_ms: u64) -> bool {
+        self.deferrals.iter().any(|(deferred, until_ms)| *deferred == start && *until_ms > now_ms)
+    }
+
+    fn older_ranges(&self, age: u64, now_ms: u64) -> impl Iterator<Item = &KeyRange> {
+        let older = self.leases.iter().filter(move |lease| lease.id < age && lease.until_ms > now_ms);
+        older.flat_map(|lease| &lease.ranges)
+    }
+}
+
+impl Group {
+    /// Whether a range lease delays the `writes` of the transaction that started at `start` and owns `lease` (0: none).
+    pub(super) fn is_leased(&self, writes: &[Mutation], start: u64, lease: u64, now_ms: u64) -> bool {
+        let has_waited = unix_ms(self.max_issued_ts.saturating_sub(start)) > LEASE_MS_MAX;
+        let is_written = |range: &KeyRange| {
+            let mut writes = writes.iter().filter(|write| write.kind() != MutationKind::Check);
+            writes.any(|write| write.key >= range.start && is_before_end(&write.key, range))
+        };
+        !has_waited
+            && self.leases.older_ranges(if lease == 0 { start } else { lease }, now_ms).any(is_written)
+    }
+}
