@@ -111,8 +111,9 @@ impl Group {
     pub fn applied(&mut self, last: LogPosition, ctx: &StoreContext<'_>) -> Result<()> {
         if let Some(state) = self.next_state.take() {
             if state.region.as_ref().is_some_and(|next| next.end != self.region().end) {
-                // The key range changed, so GC progress and load statistics no longer apply.
+                // The key range changed, so GC progress, load statistics and the cache no longer apply.
                 (self.gc, self.load) = Default::default();
+                self.overlay.cache.clear();
             }
             self.state = state;
         }

@@ -33,9 +33,13 @@ use super::{Group, StoreContext, control};
 use crate::refusal::{refusal_of, refused};
 
 mod applied;
+mod cache;
+mod range_index;
 mod rows;
+mod sorted_rows;
 
 pub use self::applied::Applied;
+pub(crate) use self::cache::{CacheMemory, LeaderCache};
 pub use self::rows::{CoprocessorRows, NeedsTransaction, Obstacle, Page};
 
 /// The lowest cluster version at which all stores can decode a transaction status record that includes a reply.
@@ -85,8 +89,9 @@ impl Contended {
     }
 }
 
-/// A view of the rows that hides all locks, used to commit a coprocessor request. The request has already checked that
-/// its written keys are unlocked, and a lock on the key of its transaction status record does not matter.
+/// A view of the rows that reads nothing, used to commit a coprocessor request. The request has already checked that
+/// its written keys are unlocked and that it has no status record, and it knows their newest version. Locks and
+/// versions of the key of its transaction status record do not matter.
 struct Admitted<'a, R>(&'a mut R);
 
 impl<R: Rows<Error = nokv_db::Error>> Rows for Admitted<'_, R> {
@@ -96,12 +101,12 @@ impl<R: Rows<Error = nokv_db::Error>> Rows for Admitted<'_, R> {
         Ok(None)
     }
 
-    fn newest(&self, key: &[u8]) -> Result<u64> {
-        self.0.newest(key)
+    fn newest(&self, _: &[u8]) -> Result<u64> {
+        Ok(0)
     }
 
-    fn outcome(&self, first_key: &[u8], start: u64) -> Result<Option<FinalStatus>> {
-        self.0.outcome(first_key, start)
+    fn outcome(&self, _: &[u8], _: u64) -> Result<Option<FinalStatus>> {
+        Ok(None)
     }
 
     fn change(&mut self, change: rules::Change<'_>) {
@@ -110,6 +115,11 @@ impl<R: Rows<Error = nokv_db::Error>> Rows for Admitted<'_, R> {
 }
 
 impl Group {
+    /// What this replica keeps between coprocessor requests while it is the leader.
+    pub(crate) const fn cache(&mut self) -> &mut LeaderCache {
+        &mut self.overlay.cache
+    }
+
     /// Runs a coprocessor request and adds its writes to the pending Raft entry.
     pub(super) fn run_coprocessor(
         &mut self,
@@ -138,21 +148,17 @@ impl Group {
         count_as_read(&mut self.max_read_ts, known);
         let at = self.max_read_ts.max(known);
         // The coprocessor takes ownership of its view of the rows, so move the overlay (the proposed but unapplied
-        // writes) out of `self` during the call.
+        // writes) and the cache out of `self` during the call. The cache is lost if the view is not returned.
+        let mut cache = std::mem::take(&mut self.overlay.cache);
+        cache.prepare(self.region(), ctx.data, &self.overlay, ctx.now.mono_ms)?;
         let overlay = Arc::new(std::mem::take(&mut self.overlay));
-        let rows = CoprocessorRows::new(
-            ctx.data.applied(),
-            overlay.clone(),
-            self.region(),
-            (unix_ms(at), clock_offset_ms),
-            is_full,
-        );
+        let proposed = (overlay.clone(), cache);
+        let rows = CoprocessorRows::new(ctx.data.applied(), proposed, &self.state, (at, clock_offset_ms), is_full);
         let result = evaluator.run(&run.program, run.start, rows).map(|(rows, reply)| (rows.finish(), reply));
-        self.overlay = Arc::unwrap_or_clone(overlay);
-        let Some((effects, reply)) = result else { return declined() };
-        if let Some((lowest, highest)) = &effects.touched {
-            self.load.count(&[lowest, highest]);
-        }
+        self.overlay = Arc::try_unwrap(overlay).unwrap_or_else(|shared| shared.without_cache());
+        let Some(((effects, cache), reply)) = result else { return declined() };
+        self.overlay.cache = cache;
+        self.load.count_units(&effects.touched);
         if reply.len() > REPLY_BYTES_MAX || !(run.writes || effects.writes.is_empty()) {
             return declined();
         }
@@ -182,7 +188,7 @@ impl Group {
     fn commit_coprocessor(
         &mut self,
         run: &Run,
-        Effects { mut writes, newest, deadline_ms, .. }: Effects,
+        Effects { mut writes, unread, mut newest, deadline_ms, .. }: Effects,
         reply: Bytes,
         ctx: &StoreContext<'_>,
     ) -> Result<Answer> {
@@ -200,6 +206,9 @@ impl Group {
         let has_waited = unix_ms(self.max_issued_ts.saturating_sub(run.start)) > YIELD_MS_MAX;
         if !has_waited && self.contended.holds_up(&writes, rows, ctx.now.mono_ms)? {
             return Ok(refused(Why::Busy(2)));
+        }
+        for key in &unread {
+            newest = newest.max(rows.newest(key)?);
         }
         self.gc.written = self.gc.written.max(Some(ctx.time_limit));
         // The status record is stored under the first mutation's key, so put the request's key first.

@@ -2,6 +2,10 @@
 //!
 //! The candidate split key is taken from a recent command. It must divide the commands in several consecutive windows.
 //! So a single hot key, a sequential load, and commands that span the candidate cause no split.
+//!
+//! A unit of a coprocessor request needs all its keys in one region, so a single unit that spans the candidate rules it
+//! out. A unit with several keys is taken to use every key with their common prefix: a job queue's script uses
+//! `q:id`, `q:wait` and `q:17` now, and `q:100` later.
 
 use nokv_proto::{Bytes, attached};
 
@@ -15,11 +19,15 @@ const LOW_LOAD_DIVISOR: u64 = 8;
 #[derive(Debug, Default)]
 pub struct Load {
     since_ms: u64,
-    /// Raft commands in the current measurement window: the total, and those whose keys all lie left, or all right, of
-    /// the candidate split key.
+    /// Requests in the current measurement window.
+    requests: u64,
+    /// Their commands and coprocessor units: the total, and those whose keys all lie left, or all right, of the
+    /// candidate split key.
     all: u64,
     left: u64,
     right: u64,
+    /// The candidate split key separates keys that a coprocessor unit uses together.
+    cuts_unit: bool,
     split_key: Option<Bytes>,
     good_windows: u32,
     is_busy: bool,
@@ -31,16 +39,35 @@ impl Load {
         let Some(first) = keys.first() else { return };
         let split_key =
             &self.split_key.get_or_insert_with(|| Bytes::copy_from_slice(attached::owner(first)))[..];
+        self.requests += 1;
         self.all += 1;
         self.left += u64::from(keys.iter().all(|key| *key < split_key));
         self.right += u64::from(keys.iter().all(|key| *key >= split_key));
     }
 
-    /// Ends a measurement window. `limit` is the split threshold in commands per second; 0 disables load-based
+    /// Counts one coprocessor request, given the lowest and highest key of each of its units.
+    pub(super) fn count_units(&mut self, units: &[(Vec<u8>, Vec<u8>)]) {
+        self.requests += u64::from(!units.is_empty());
+        for (lowest, highest) in units {
+            let (lowest, highest) = (attached::owner(lowest), attached::owner(highest));
+            let prefix = &lowest[..lowest.iter().zip(highest).take_while(|(a, b)| a == b).count()];
+            let split_key = &self.split_key.get_or_insert_with(|| Bytes::copy_from_slice(prefix))[..];
+            self.all += 1;
+            if prefix >= split_key {
+                self.right += 1;
+            } else if lowest != highest && split_key.starts_with(prefix) {
+                self.cuts_unit = true;
+            } else {
+                self.left += 1;
+            }
+        }
+    }
+
+    /// Ends a measurement window. `limit` is the split threshold in requests per second; 0 disables load-based
     /// splitting.
     pub fn end_window(&mut self, now_ms: u64, limit: u64) {
-        let rate = self.all * 1000 / now_ms.saturating_sub(self.since_ms).max(1);
-        let is_good = limit > 0 && rate >= limit && self.left.min(self.right) * 4 >= self.all;
+        let rate = self.requests * 1000 / now_ms.saturating_sub(self.since_ms).max(1);
+        let is_good = limit > 0 && rate >= limit && !self.cuts_unit && self.left.min(self.right) * 4 >= self.all;
         *self = Self {
             since_ms: now_ms,
             split_key: self.split_key.take().filter(|_| is_good),
@@ -85,5 +112,29 @@ mod tests {
         assert_eq!(split_key_of(100, |_| [7; 2]), None, "one hot key");
         assert_eq!(split_key_of(100, |n| [n; 2]), None, "keys in order");
         assert_eq!(split_key_of(100, |n| [n * 7 % 100, 1000]), None, "commands that span it");
+    }
+
+    /// The same for coprocessor requests. `units` gives the lowest and highest key of each unit of a request.
+    fn split_key_of_units(units: impl Fn(u32) -> Vec<[String; 2]>) -> Bytes {
+        let mut load = Load::default();
+        for second in 0..30 {
+            for request in (second * 101..).take(101).map(&units) {
+                let request: Vec<_> = request.into_iter().map(|[a, b]| (a.into(), b.into())).collect();
+                load.count_units(&request);
+            }
+            load.end_window(u64::from(second + 1) * 1000, 100);
+        }
+        load.split_key()
+    }
+
+    #[test]
+    fn a_split_separates_queues_but_never_the_keys_of_one_queue() {
+        let script = |queue: u32, job: u32| [format!("bull:{queue}:{job}"), format!("bull:{queue}:wait")];
+        assert_eq!(split_key_of_units(|n| vec![script(n % 2, n), script(1 - n % 2, n)]), "bull:1:");
+        assert_eq!(split_key_of_units(|n| vec![script(0, n)]), "");
+        let job = |n: u32| [0; 2].map(|_| format!("bull:0:{}", 100 + n * 7 % 100));
+        assert_ne!(split_key_of_units(|n| vec![job(n)]), "", "single keys can be separated");
+        let rare_script = |n: u32| if n % 500 == 250 { script(0, 999) } else { job(n) };
+        assert_eq!(split_key_of_units(|n| vec![rare_script(n)]), "");
     }
 }

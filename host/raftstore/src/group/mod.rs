@@ -288,6 +288,7 @@ impl Group {
 
     /// Adopts the state of a snapshot that has been installed.
     pub fn installed(&mut self, state: PeerState, applied: LogPosition) {
+        self.overlay.cache.clear();
         self.state = state;
         self.next_state = None;
         self.applied = applied;
@@ -406,6 +407,7 @@ impl Group {
         (self.gc, self.load, self.map_index) = Default::default();
         self.leases = leases::Leases::default();
         self.overlay.clear();
+        self.overlay.cache.clear();
         self.change.clear();
         for (_, ticket, _) in std::mem::take(&mut self.proposed) {
             // The outcome is unknown: the Raft entry was proposed, so a later leader may still commit it.

@@ -3,12 +3,16 @@
 //!
 //! 1. A key is in the overlay from the proposal that writes it until that entry is applied.
 //! 2. The overlay is cleared when the term or the leader changes, or when a proposal is dropped.
+//! 3. Every proposed version and lock also updates the leader's cache, which outlives the entry.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound::{Excluded, Included};
 
 use nokv_percolator::{FinalStatus, Lock};
 use nokv_proto::Bytes;
 use nokv_proto::v1::Value;
+
+use super::coprocessor::LeaderCache;
 
 /// The unapplied writes to one key. For an unset field, the engine has the current value.
 #[derive(Debug, Clone, Default)]
@@ -24,22 +28,39 @@ pub struct Pending {
 }
 
 /// Proposed but unapplied writes, by key.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Default)]
 pub struct Overlay {
     keys: BTreeMap<Bytes, Pending>,
     /// The log index and key of each write, in log order.
     order: VecDeque<(u64, Bytes)>,
+    pub(super) cache: LeaderCache,
 }
 
 impl Overlay {
+    /// Copies the pending writes. The copy's cache is empty.
+    pub fn without_cache(&self) -> Self {
+        Self { keys: self.keys.clone(), order: self.order.clone(), cache: LeaderCache::default() }
+    }
+
     /// The newest pending version of a key.
     pub fn newest(&self, key: &[u8]) -> Option<&Value> {
         self.keys.get(key)?.newest.as_ref()
     }
 
     /// The keys in `start..end` that have unapplied writes.
-    pub fn keys(&self, start: &Bytes, end: &Bytes) -> impl Iterator<Item = &Bytes> + use<'_> {
-        self.keys.range::<Bytes, _>(start..end).map(|(key, _)| key)
+    pub fn keys(&self, start: &[u8], end: &[u8]) -> impl Iterator<Item = &Bytes> + use<'_> {
+        self.keys.range::<[u8], _>((Included(start), Excluded(end))).map(|(key, _)| key)
+    }
+
+    /// The newest pending version of each key in `start..end`.
+    pub fn versions(&self, start: &[u8], end: &[u8]) -> impl Iterator<Item = (&Bytes, &Value)> + use<'_> {
+        let keys = self.keys.range::<[u8], _>((Included(start), Excluded(end)));
+        keys.filter_map(|(key, pending)| Some((key, pending.newest.as_ref()?)))
+    }
+
+    /// The keys whose lock is being set (true) or removed (false).
+    pub fn locks(&self) -> impl Iterator<Item = (&Bytes, bool)> {
+        self.keys.iter().filter_map(|(key, pending)| Some((key, pending.lock.as_ref()?.is_some())))
     }
 
     /// The pending lock of a key. `Some(None)` means that the lock is being removed.
@@ -70,11 +91,13 @@ impl Overlay {
 
     /// Records that the entry at `index` writes a new version of `key`.
     pub fn set_newest(&mut self, key: &[u8], index: u64, version: Value) {
+        self.cache.write(key, &version);
         self.pending(key, index).newest = Some(version);
     }
 
     /// Records that the entry at `index` sets or removes the lock of `key`.
     pub fn set_lock(&mut self, key: &[u8], index: u64, lock: Option<Lock>) {
+        self.cache.set_lock(key, lock.is_some());
         self.pending(key, index).lock = Some(lock);
     }
 
@@ -104,7 +127,7 @@ impl Overlay {
         }
     }
 
-    /// Discards all pending writes.
+    /// Discards all pending writes. If some of them will never be applied, the caller must clear the cache too.
     pub fn clear(&mut self) {
         self.keys.clear();
         self.order.clear();

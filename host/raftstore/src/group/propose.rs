@@ -94,6 +94,7 @@ impl Group {
                 self.barrier = Some(self.raft.last_index());
                 // Restart MVCC garbage collection, because the dropped proposal may have contained its deletes.
                 self.gc = GcState::default();
+                self.overlay.cache.clear();
                 if let Some(control) = &mut self.control {
                     control.dropped();
                 }

@@ -100,6 +100,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
             self.awake.insert(*region);
         }
+        // Hibernating groups keep their caches, so this covers all groups.
+        if self.ticks.is_multiple_of(HEARTBEAT_TICKS) && self.cache_memory.used() > 0 {
+            self.groups.values_mut().for_each(|group| group.cache().evict(now.mono_ms));
+        }
         let (mut rows, first) = (0, self.ticks as usize % collecting.len().max(1));
         collecting.rotate_left(first);
         for region in collecting {

@@ -34,6 +34,7 @@ use self::health::Health;
 use self::idle::IdleGroup;
 use self::open::ReplayedLog;
 use self::sync_counters::SyncCounters;
+use crate::group::coprocessor::CacheMemory;
 use crate::group::raft::Work;
 use crate::group::{Group, Now, Reply, Ticket, control};
 use crate::log_retention::LogRetention;
@@ -214,6 +215,7 @@ pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     disks: BTreeMap<u64, u64>,
     clocks: BTreeMap<u64, Now>,
     clock: Clock,
+    cache_memory: CacheMemory,
     sync_counters: SyncCounters,
     /// Region hibernation: `running` maps each region that is not hibernating to the tick of its last activity, `idle`
     /// holds the hibernating regions, and `needed` lists those that are due to be woken.
@@ -392,6 +394,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if let Some(estimate) = self.clock.reading(now.mono_ms) {
             group.set_time_ms(estimate.time_ms);
         }
+        group.cache().share(&self.cache_memory);
         group.call(ticket, request, &ctx)
     }
 

@@ -169,6 +169,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             disks: disks.iter().map(|known| (known.store, known.disk)).collect(),
             clocks: BTreeMap::new(),
             clock: Default::default(),
+            cache_memory: Default::default(),
             sync_counters: SyncCounters::new(options.id, options.seed, sync_counters),
             unused_files: Vec::new(),
             groups: BTreeMap::new(),

@@ -2,25 +2,34 @@
 //!
 //! 1. A request may read and write only unlocked rows of its region.
 //! 2. Every read and write is charged to a byte budget, because the request blocks the store's thread.
+//! 3. A request consists of *units*, such as commands or scripts. Each has the whole budget, whatever ran before it.
 
 use std::collections::BTreeMap;
-use std::ops::Bound::{Excluded, Included};
 use std::sync::Arc;
 
 use nokv_db::core::formats::key::KEY_BYTES_MAX;
-use nokv_proto::v1::{self, Mutation, MutationKind, Region, Value};
+use nokv_percolator::unix_ms;
+use nokv_proto::v1::{self, Mutation, MutationKind, PeerState, Value};
 use nokv_proto::{Bytes, attached};
 
 use super::applied::Applied;
+use super::cache::LeaderCache;
+use crate::group::NO_REGION;
 use crate::group::overlay::Overlay;
 use crate::group::validate::adds_data;
 use crate::refusal::lock_of;
 
-/// The budget of one coprocessor request, in bytes of keys and values.
+mod ranges;
+
+/// The budget of one unit, in bytes of keys and values. A request starts no further unit once it has spent half of
+/// this, so it spends at most one and a half budgets.
 const BUDGET_BYTES: usize = 2 << 20;
-/// Bytes charged to a coprocessor request's budget for each row, on top of its size. This limits a request to 4,096
-/// rows.
-const ROW_BYTES: usize = 512;
+/// Bytes charged for each row, on top of its size. This limits a unit to 4,096 rows.
+pub(super) const ROW_BYTES: usize = 512;
+/// The same charge for a point read of a row that the request has read or written before.
+const KNOWN_ROW_BYTES: usize = 128;
+/// What one request may spend on building range indexes, in addition to its budget.
+const BUILD_BYTES: usize = 2 << 20;
 
 /// The command cannot run in the coprocessor: a row is in another region, locked or unreadable, or the budget is spent.
 /// The caller falls back to a transaction, which also reports any read error.
@@ -55,27 +64,56 @@ pub struct Page {
 /// The writes of a finished coprocessor request, and a summary of its reads.
 pub(super) struct Effects {
     pub(super) writes: Vec<Mutation>,
+    /// The written keys whose newest version may be above `newest`, because the request did not read them.
+    pub(super) unread: Vec<Bytes>,
     /// The newest version that the request read.
     pub(super) newest: u64,
     /// The earliest expiry time of the live values that the request read; 0 if none expires.
     pub(super) deadline_ms: u64,
-    /// The lowest and highest key that the request accessed.
-    pub(super) touched: Option<(Vec<u8>, Vec<u8>)>,
+    /// The lowest and highest key that each unit accessed.
+    pub(super) touched: Vec<(Vec<u8>, Vec<u8>)>,
+}
+
+/// One of a request's writes.
+struct Write {
+    mutation: Mutation,
+    /// The key's rank in its range index, and whether it has a row there. `None` until a lookup by rank needs it.
+    indexed: Option<(u64, bool)>,
+}
+
+/// The state of the running unit.
+#[derive(Default)]
+struct Unit {
+    /// The lowest and highest key that it accessed.
+    touched: Option<(Vec<u8>, Vec<u8>)>,
+    /// The last range index that it asked for is still being built.
+    awaits_index: bool,
+    /// It failed for lack of that index.
+    is_postponed: bool,
 }
 
 /// The rows of one region, as a coprocessor request reads and writes them.
 pub struct CoprocessorRows {
     applied: Arc<dyn Applied>,
     overlay: Arc<Overlay>,
+    cache: LeaderCache,
     start: Bytes,
     end: Bytes,
-    unix_ms: u64,
+    safe_point: u64,
+    timestamp: u64,
     clock_offset_ms: i64,
     deadline_ms: Option<u64>,
-    writes: BTreeMap<Bytes, Mutation>,
+    /// The newest version, from before the request, of each key of a point read.
+    reads: BTreeMap<Bytes, Option<Value>>,
+    writes: BTreeMap<Bytes, Write>,
+    /// The bytes that the request has spent, and the total at which the running unit fails.
     spent: usize,
+    spent_max: usize,
+    build_bytes_left: usize,
     newest: u64,
-    touched: Option<(Vec<u8>, Vec<u8>)>,
+    unit: Unit,
+    /// The key ranges of the finished units.
+    touched: Vec<(Vec<u8>, Vec<u8>)>,
     /// The region's id if the disks of its replicas are full, so that it accepts only deletes.
     full: Option<u64>,
     obstacle: Option<Obstacle>,
@@ -89,32 +127,61 @@ fn value_of(write: &Mutation) -> Value {
 impl CoprocessorRows {
     pub(super) fn new(
         applied: Arc<dyn Applied>,
-        overlay: Arc<Overlay>,
-        region: &Region,
-        (unix_ms, clock_offset_ms): (u64, i64),
+        (overlay, cache): (Arc<Overlay>, LeaderCache),
+        state: &PeerState,
+        (timestamp, clock_offset_ms): (u64, i64),
         is_full: bool,
     ) -> Self {
-        let (start, end) = (region.start.clone(), region.end.clone());
+        let region = state.region.as_ref().unwrap_or(&NO_REGION);
         Self {
             applied,
             overlay,
-            start,
-            end,
-            unix_ms,
+            cache,
+            start: region.start.clone(),
+            end: region.end.clone(),
+            safe_point: state.readable_from,
+            timestamp,
             clock_offset_ms,
             deadline_ms: None,
+            reads: BTreeMap::new(),
             writes: BTreeMap::new(),
             spent: 0,
+            spent_max: BUDGET_BYTES,
+            build_bytes_left: BUILD_BYTES,
             newest: 0,
-            touched: None,
+            unit: Unit::default(),
+            touched: Vec::new(),
             full: is_full.then_some(region.id),
             obstacle: None,
         }
     }
 
-    pub(super) fn finish(self) -> Effects {
-        let (writes, deadline_ms) = (self.writes.into_values().collect(), self.deadline_ms.unwrap_or(0));
-        Effects { writes, newest: self.newest, deadline_ms, touched: self.touched }
+    pub(super) fn finish(mut self) -> (Effects, LeaderCache) {
+        self.begin_unit();
+        let Self { mut cache, reads, writes, mut newest, deadline_ms, touched, .. } = self;
+        let mut unread = Vec::new();
+        for key in writes.keys().filter(|key| !reads.contains_key(*key)) {
+            match cache.newest(key) {
+                Some(version) => newest = newest.max(version),
+                None => unread.push(key.clone()),
+            }
+        }
+        let writes = writes.into_values().map(|write| write.mutation).collect();
+        (Effects { writes, unread, newest, deadline_ms: deadline_ms.unwrap_or(0), touched }, cache)
+    }
+
+    /// Starts a unit: a group of accesses that needs all its keys in one region. It gets a budget of its own.
+    #[doc(hidden)]
+    pub fn begin_unit(&mut self) {
+        self.touched.extend(std::mem::take(&mut self.unit).touched);
+        self.spent_max = self.spent.min(BUDGET_BYTES / 2) + BUDGET_BYTES;
+    }
+
+    /// Whether the running unit failed only because a range index is incomplete. Every request advances that index, so
+    /// the unit should be sent again instead of falling back to a transaction.
+    #[doc(hidden)]
+    pub const fn is_postponed(&self) -> bool {
+        self.unit.is_postponed
     }
 
     /// Returns and clears the obstacle (a lock or full disks) that made a row access fail since the last call, if any.
@@ -128,7 +195,7 @@ impl CoprocessorRows {
         if attached::is_hint(key) {
             return;
         }
-        let (lowest, highest) = self.touched.get_or_insert_with(|| (key.to_vec(), key.to_vec()));
+        let (lowest, highest) = self.unit.touched.get_or_insert_with(|| (key.to_vec(), key.to_vec()));
         if key < lowest.as_slice() {
             key.clone_into(lowest);
         } else if key > highest.as_slice() {
@@ -139,7 +206,13 @@ impl CoprocessorRows {
     /// The cluster time, in milliseconds, against which this request checks key expiry. It comes from the newest
     /// timestamp that the leader has seen.
     pub const fn unix_ms(&self) -> u64 {
-        self.unix_ms
+        unix_ms(self.timestamp)
+    }
+
+    /// The timestamp that [`CoprocessorRows::unix_ms`] comes from.
+    #[doc(hidden)]
+    pub const fn timestamp(&self) -> u64 {
+        self.timestamp
     }
 
     /// The clock offset in milliseconds: wall time minus cluster time ([`CoprocessorRows::unix_ms`]).
@@ -151,20 +224,28 @@ impl CoprocessorRows {
     fn see(&mut self, value: &Value) {
         self.newest = self.newest.max(value.version);
         // Version 0 marks the request's own uncommitted writes.
-        if value.version != 0 && value.expires_at > self.unix_ms {
+        if value.version != 0 && value.expires_at > self.unix_ms() {
             self.deadline_ms = Some(self.deadline_ms.unwrap_or(u64::MAX).min(value.expires_at));
         }
     }
 
-    /// Whether at least half of this coprocessor request's byte budget is left. If not, the caller should put further
-    /// commands into another request.
+    /// Whether the request may start another unit. If not, the caller should put further units into another request.
     pub const fn has_budget(&self) -> bool {
         self.spent <= BUDGET_BYTES / 2
     }
 
+    /// Charges for one row of `bytes`.
     const fn spend(&mut self, bytes: usize) -> Result<(), NeedsTransaction> {
-        self.spent += ROW_BYTES + bytes;
-        if self.spent <= BUDGET_BYTES { Ok(()) } else { Err(NeedsTransaction) }
+        self.charge(ROW_BYTES + bytes)
+    }
+
+    const fn charge(&mut self, bytes: usize) -> Result<(), NeedsTransaction> {
+        self.spent += bytes;
+        if self.spent <= self.spent_max {
+            return Ok(());
+        }
+        self.unit.is_postponed = self.unit.awaits_index;
+        Err(NeedsTransaction)
     }
 
     /// Whether `key` is in the region's range.
@@ -178,9 +259,14 @@ impl CoprocessorRows {
             return Err(NeedsTransaction);
         }
         self.touch(key);
-        if self.writes.contains_key(key) {
-            return Ok(());
-        }
+        let is_unlocked = match self.cache.locked() {
+            Some(locked) => !locked.contains(key),
+            None => self.reads.contains_key(key) || self.writes.contains_key(key),
+        };
+        if is_unlocked { Ok(()) } else { self.check_lock(key) }
+    }
+
+    fn check_lock(&mut self, key: &[u8]) -> Result<(), NeedsTransaction> {
         let lock = self.overlay.lock(key).map_or_else(|| self.applied.lock(key), |lock| Ok(lock.clone()))?;
         let Some(lock) = lock else { return Ok(()) };
         self.obstacle = Some(Obstacle::Locked(lock_of(key, &lock)));
@@ -194,76 +280,40 @@ impl CoprocessorRows {
     /// # Errors
     /// Returns [`NeedsTransaction`] if the key is outside the region, locked or unreadable, or the budget is spent.
     pub fn get(&mut self, key: &[u8]) -> Result<Option<Value>, NeedsTransaction> {
-        self.admit(key)?;
-        let value = match self.writes.get(key).map(value_of).or_else(|| self.overlay.newest(key).cloned()) {
-            None => self.applied.value(key)?,
-            pending => pending,
-        };
-        self.spend(key.len() + value.as_ref().map_or(0, |value| value.value.len()))?;
-        value.iter().for_each(|value| self.see(value));
-        Ok(value.filter(|value| !value.deleted))
+        Ok(self.newest_version(key)?.filter(|value| !value.deleted))
     }
 
-    /// Scans about `limit` rows from the start of `start..end`, or from its end if `reverse`.
+    /// Reads the newest version of a key, which may be a tombstone. The request's own writes have version 0.
+    fn newest_version(&mut self, key: &[u8]) -> Result<Option<Value>, NeedsTransaction> {
+        self.admit(key)?;
+        let own = self.writes.get(key).map(|write| Some(value_of(&write.mutation)));
+        let (value, row_bytes) = match own.or_else(|| self.reads.get(key).cloned()) {
+            Some(known) => (known, KNOWN_ROW_BYTES),
+            None => {
+                let value = match self.overlay.newest(key) {
+                    Some(proposed) => Some(proposed.clone()),
+                    None => self.applied.value(key)?,
+                };
+                value.iter().for_each(|value| self.see(value));
+                self.reads.insert(Bytes::copy_from_slice(key), value.clone());
+                (value, ROW_BYTES)
+            }
+        };
+        self.charge(row_bytes + key.len() + value.as_ref().map_or(0, |value| value.value.len()))?;
+        Ok(value)
+    }
+
+    /// Whether `key` is known not to have been written after the timestamp `since`, not even by this request.
     ///
     /// # Errors
-    /// Returns [`NeedsTransaction`] if the range leaves the region, a row is locked or unreadable, or the budget is
-    /// spent.
-    pub fn scan(
-        &mut self,
-        (mut start, mut end): (Bytes, Bytes),
-        reverse: bool,
-        limit: usize,
-    ) -> Result<Page, NeedsTransaction> {
-        if start >= end {
-            return Ok(Page::default());
-        }
-        if start < self.start || (!self.end.is_empty() && end > self.end) {
-            return Err(NeedsTransaction);
-        }
-        self.spend(0)?;
-        self.touch(&start);
-        let (mut found, mut bytes, mut last) = (BTreeMap::new(), self.spent, None);
-        self.applied.values((&start, &end), reverse, &mut |key, value| {
-            bytes += ROW_BYTES + key.len() + value.value.len();
-            found.insert(key.clone(), value);
-            last = (found.len() >= limit || bytes > BUDGET_BYTES).then_some(key);
-            last.is_none()
-        })?;
-        // If the scan stopped early, end this page at the last row read from the engine, and return the rest of the
-        // range for the next page.
-        let rest = last.map(|last| {
-            if reverse {
-                (std::mem::replace(&mut start, last.clone()), last)
-            } else {
-                let behind = Bytes::from([&last[..], &[0]].concat());
-                (behind.clone(), std::mem::replace(&mut end, behind))
-            }
-        });
-        // Reading a limited number of locks cannot miss one: a range with more locks exceeds the request's byte budget,
-        // and the scan fails anyway.
-        for key in self.applied.locked((&start, &end), BUDGET_BYTES / ROW_BYTES)? {
-            self.spend(key.len())?;
-            self.admit(&key)?;
-        }
-        let overlay = self.overlay.clone();
-        for key in overlay.keys(&start, &end) {
-            self.spend(0)?;
-            self.admit(key)?;
-            found.extend(overlay.newest(key).map(|value| (key.clone(), value.clone())));
-        }
-        let own = self.writes.range::<[u8], _>((Included(&start[..]), Excluded(&end[..])));
-        found.extend(own.map(|(key, write)| (key.clone(), value_of(write))));
-        for (key, value) in &found {
-            self.touch(key);
-            self.spend(key.len() + value.value.len())?;
-            self.see(value);
-        }
-        let mut rows: Vec<_> = found.into_iter().filter(|(_, value)| !value.deleted).collect();
-        if reverse {
-            rows.reverse();
-        }
-        Ok(Page { rows, rest })
+    /// As [`CoprocessorRows::get`].
+    #[doc(hidden)]
+    pub fn is_unchanged(&mut self, key: &[u8], since: u64) -> Result<bool, NeedsTransaction> {
+        Ok(match self.newest_version(key)? {
+            Some(value) => value.version <= since && !self.writes.contains_key(key),
+            // Garbage collection may have removed a version that is newer than `since`.
+            None => since >= self.safe_point,
+        })
     }
 
     /// Adds puts and deletes to the request's writes: all of them or none.
@@ -282,7 +332,7 @@ impl CoprocessorRows {
             self.admit(&write.key)?;
             self.spend(write.key.len() + write.value.len())?;
         }
-        self.writes.extend(writes.into_iter().map(|write| (write.key.clone(), write)));
+        self.writes.extend(writes.into_iter().map(|mutation| (mutation.key.clone(), Write { mutation, indexed: None })));
         Ok(())
     }
 }

@@ -1,0 +1,239 @@
+//! What a leader keeps in memory between coprocessor requests: the region's locked keys, and range indexes.
+//!
+//! 1. The cache shows the newest proposed state. The overlay passes every proposed version and lock on to it, whichever
+//!    command wrote it.
+//! 2. The cache is dropped when the leadership or the region's range changes, and when a proposal is dropped.
+//! 3. The caches of a store share [`STORE_BYTES_MAX`]. An index in use is never evicted for another one, so indexes
+//!    that do not fit together cannot keep each other from completing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use nokv_db::Result;
+use nokv_proto::Bytes;
+use nokv_proto::v1::{Region, Value};
+
+use super::range_index::{Progress, RangeIndex};
+use crate::data::Data;
+use crate::group::overlay::Overlay;
+use crate::region::upper;
+
+/// The memory of all caches of one store.
+const STORE_BYTES_MAX: usize = 128 << 20;
+/// An index is dropped when it has not been used for this long.
+const IDLE_MS: u64 = 300_000;
+/// The same limit while three quarters of the store's cache memory are in use.
+const IDLE_MS_WHEN_FULL: u64 = 10_000;
+/// The memory of one region's locked keys, and that of each key beside its bytes.
+const LOCKS_BYTES_MAX: usize = 256 << 10;
+const LOCK_BYTES: usize = 64;
+/// How long a region with too many locks waits before it reads them again.
+const LOCKS_RETRY_MS: u64 = 100;
+
+/// The bytes that the caches of one store use.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct CacheMemory(Arc<AtomicUsize>);
+
+impl CacheMemory {
+    pub(crate) fn used(&self) -> usize {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    fn reservation(&self) -> Reservation {
+        Reservation { memory: self.clone(), bytes: 0 }
+    }
+}
+
+/// A share of [`CacheMemory`], which is released on drop.
+#[derive(Debug)]
+pub(super) struct Reservation {
+    memory: CacheMemory,
+    bytes: usize,
+}
+
+impl Reservation {
+    /// Changes the size. Returns false, and changes nothing, if the store's limit does not allow it.
+    pub(super) fn resize(&mut self, bytes: usize) -> bool {
+        // Only the store's thread changes the total.
+        let total = self.memory.used() - self.bytes + bytes;
+        if total > STORE_BYTES_MAX {
+            return false;
+        }
+        self.memory.0.store(total, Ordering::Relaxed);
+        self.bytes = bytes;
+        true
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
+}
+
+/// All locked keys of a region.
+#[derive(Debug)]
+struct Locks {
+    keys: BTreeSet<Bytes>,
+    reservation: Reservation,
+}
+
+impl Locks {
+    /// Records whether `key` is locked. Returns false if the set has become too large.
+    fn set(&mut self, key: &[u8], is_locked: bool) -> bool {
+        let (mut bytes, size) = (self.reservation.bytes, LOCK_BYTES + key.len());
+        if is_locked && self.keys.insert(Bytes::copy_from_slice(key)) {
+            bytes += size;
+        } else if !is_locked && self.keys.remove(key) {
+            bytes -= size;
+        }
+        bytes <= LOCKS_BYTES_MAX && self.reservation.resize(bytes)
+    }
+}
+
+/// The cache of one region's leader.
+#[derive(Debug, Default)]
+pub(crate) struct LeaderCache {
+    memory: CacheMemory,
+    /// The monotonic time of the last coprocessor request.
+    now_ms: u64,
+    /// `None` if the locks are not known.
+    locks: Option<Locks>,
+    locks_retry_ms: u64,
+    /// Indexes of disjoint ranges, by start key.
+    indexes: BTreeMap<Bytes, RangeIndex>,
+}
+
+impl LeaderCache {
+    /// Makes this cache count towards `memory`.
+    pub(crate) fn share(&mut self, memory: &CacheMemory) {
+        if !Arc::ptr_eq(&self.memory.0, &memory.0) {
+            *self = Self { memory: memory.clone(), ..Self::default() };
+        }
+    }
+
+    /// Forgets everything.
+    pub(crate) fn clear(&mut self) {
+        self.locks = None;
+        self.indexes.clear();
+    }
+
+    /// Drops the indexes that have not been used lately.
+    pub(crate) fn evict(&mut self, now_ms: u64) {
+        let idle_ms = if self.memory.used() > STORE_BYTES_MAX / 4 * 3 { IDLE_MS_WHEN_FULL } else { IDLE_MS };
+        self.indexes.retain(|_, index| now_ms < index.used_ms + idle_ms);
+    }
+
+    /// Records a proposed version.
+    pub(crate) fn write(&mut self, key: &[u8], version: &Value) {
+        if let Some(index) = self.index_of(key) {
+            index.write(key, version);
+        }
+    }
+
+    /// Records that a lock is proposed, or its removal.
+    pub(crate) fn set_lock(&mut self, key: &[u8], is_locked: bool) {
+        self.locks.take_if(|locks| !locks.set(key, is_locked));
+    }
+
+    /// Prepares for a coprocessor request: reads the region's locks, unless they are known or were too many just now.
+    ///
+    /// # Errors
+    /// Returns the engine's error if a read fails or a row is corrupt.
+    pub(super) fn prepare(&mut self, region: &Region, data: &dyn Data, overlay: &Overlay, now_ms: u64) -> Result<()> {
+        self.now_ms = now_ms;
+        if self.locks.is_some() || now_ms < self.locks_retry_ms {
+            return Ok(());
+        }
+        let page = data.locks(&region.start, upper(region))?;
+        let mut locks = Locks { keys: BTreeSet::new(), reservation: self.memory.reservation() };
+        let mut all = page.found.iter().map(|lock| (&lock.key, true)).chain(overlay.locks());
+        if page.next.is_none() && all.all(|(key, is_locked)| locks.set(key, is_locked)) {
+            self.locks = Some(locks);
+        } else {
+            self.locks_retry_ms = now_ms + LOCKS_RETRY_MS;
+        }
+        Ok(())
+    }
+
+    /// The region's locked keys, if they are known.
+    pub(super) fn locked(&self) -> Option<&BTreeSet<Bytes>> {
+        self.locks.as_ref().map(|locks| &locks.keys)
+    }
+
+    fn index_of(&mut self, key: &[u8]) -> Option<&mut RangeIndex> {
+        let (_, index) = self.indexes.range_mut::<[u8], _>((Unbounded, Included(key))).next_back()?;
+        (*key < *index.end).then_some(index)
+    }
+
+    /// An upper bound of the versions of `key`, if an index knows one.
+    pub(super) fn newest(&mut self, key: &[u8]) -> Option<u64> {
+        self.index_of(key).filter(|index| index.progress == Progress::Complete).map(|index| index.newest)
+    }
+
+    /// The complete index that covers `start..end`, if any.
+    pub(super) fn complete(&mut self, (start, end): (&[u8], &[u8])) -> Option<&RangeIndex> {
+        let now_ms = self.now_ms;
+        let index = self.index_of(start).filter(|index| index.progress == Progress::Complete && *end <= *index.end)?;
+        index.used_ms = now_ms;
+        Some(index)
+    }
+
+    /// The index of exactly this range, which is created if there is none. Returns `None` if the range overlaps another
+    /// index, or cannot be indexed.
+    pub(super) fn open(&mut self, (start, end): (&[u8], &[u8])) -> Option<&mut RangeIndex> {
+        let last = self.indexes.range::<[u8], _>((Unbounded, Excluded(end))).next_back();
+        if last.is_none_or(|(_, last)| *last.end <= *start) {
+            let range = (Bytes::copy_from_slice(start), Bytes::copy_from_slice(end));
+            let index = RangeIndex::new(range, self.memory.reservation(), self.now_ms)?;
+            self.indexes.insert(index.start.clone(), index);
+        }
+        let index = self.indexes.get_mut(start)?;
+        if *index.end != *end || index.progress == Progress::Abandoned {
+            return None;
+        }
+        index.used_ms = self.now_ms;
+        Some(index)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn version(expires_at: u64) -> Value {
+        Value { version: 7, expires_at, ..Value::default() }
+    }
+
+    #[test]
+    fn indexes_do_not_overlap_and_release_their_memory_when_idle() {
+        let (mut cache, memory) = (LeaderCache::default(), CacheMemory::default());
+        cache.share(&memory);
+        assert!(cache.open((b"c", b"e")).is_some() && cache.open((b"e", b"f")).is_some());
+        for (start, end) in [(b"a", b"d"), (b"c", b"d"), (b"d", b"e"), (b"a", b"z")] {
+            assert!(cache.open((start, end)).is_none());
+        }
+        cache.write(b"d", &version(0));
+        cache.evict(IDLE_MS - 1);
+        assert_eq!(cache.open((b"c", b"e")).map(|index| index.rank(b"d")), Some((0, true)));
+        cache.evict(IDLE_MS);
+        assert_eq!(memory.used(), 0);
+    }
+
+    #[test]
+    fn an_index_is_abandoned_when_memory_runs_out_or_a_row_expires() {
+        let mut cache = LeaderCache::default();
+        assert!(cache.open((b"a", b"b")).is_some() && cache.open((b"b", b"c")).is_some());
+        cache.write(b"a", &version(1));
+        assert!(cache.open((b"a", b"b")).is_none());
+        let mut others = cache.memory.reservation();
+        assert!(others.resize(STORE_BYTES_MAX - cache.memory.used()));
+        cache.write(b"b", &version(0));
+        assert!(cache.open((b"b", b"c")).is_none() && cache.open((b"c", b"d")).is_none());
+        assert_eq!(cache.memory.used(), STORE_BYTES_MAX);
+        cache.evict(IDLE_MS_WHEN_FULL);
+        assert!(cache.open((b"b", b"c")).is_some());
+    }
+}
