@@ -153,7 +153,8 @@ impl Group {
         cache.prepare(self.region(), ctx.data, &self.overlay, ctx.now.mono_ms)?;
         let overlay = Arc::new(std::mem::take(&mut self.overlay));
         let proposed = (overlay.clone(), cache);
-        let rows = CoprocessorRows::new(ctx.data.applied(), proposed, &self.state, (at, clock_offset_ms), is_full);
+        let rows =
+            CoprocessorRows::new(ctx.data.applied(), proposed, &self.state, (at, clock_offset_ms), is_full);
         let result = evaluator.run(&run.program, run.start, rows).map(|(rows, reply)| (rows.finish(), reply));
         self.overlay = Arc::try_unwrap(overlay).unwrap_or_else(|shared| shared.without_cache());
         let Some(((effects, cache), reply)) = result else { return declined() };

@@ -67,7 +67,8 @@ impl Load {
     /// splitting.
     pub fn end_window(&mut self, now_ms: u64, limit: u64) {
         let rate = self.requests * 1000 / now_ms.saturating_sub(self.since_ms).max(1);
-        let is_good = limit > 0 && rate >= limit && !self.cuts_unit && self.left.min(self.right) * 4 >= self.all;
+        let is_good =
+            limit > 0 && rate >= limit && !self.cuts_unit && self.left.min(self.right) * 4 >= self.all;
         *self = Self {
             since_ms: now_ms,
             split_key: self.split_key.take().filter(|_| is_good),

@@ -61,7 +61,7 @@ fn run_batches(
         match obstacle.filter(|_| report.is_declined) {
             Some(Obstacle::Locked(met)) => lock = met.encode_to_vec().into(),
             Some(Obstacle::DisksFull(id)) => report.fail_next(ClusterError::DisksFull(id).into()),
-            None => {}
+            None => report.is_declined &= !region.is_postponed(),
         }
         reports.push(RedisReport { lock, ..messages::write_report(report) });
     }

@@ -39,8 +39,6 @@ use crate::expiry_index::ExpiryIndex;
 use crate::layout::{self, Layout, key_of};
 use crate::outage::Outage;
 
-/// The batch size that commands plan for when they build a collection in pieces. A transaction may be twice as large.
-const COMMIT_BYTES_MAX: u64 = 32 << 20;
 /// `FLUSHDB` and `FLUSHALL` delete about this many bytes of keys in their first, atomic commit.
 const PIECE_BYTES: usize = 4 << 20;
 /// The number of pairs in the first page of a scan. It is small because most scans end early.
@@ -49,9 +47,6 @@ const FIRST_PAGE: u32 = 32;
 const PAGE_GROWTH: u32 = 8;
 /// After a commit fails because disks are full, collections are not relocated next to their keys for this long.
 const FULL_MS: u64 = 60_000;
-
-/// The logical counter of a timestamp: the bits below its milliseconds.
-const COUNTER_MASK: u64 = (1 << 18) - 1;
 
 /// The storage backend of a Redis server that keeps its data in a cluster.
 pub struct Gateway<N: Net = Wire> {
@@ -386,11 +381,8 @@ impl<N: BlockingNet> Backend for Gateway<N> {
     }
 
     fn wall_us(&self) -> Option<u64> {
-        // Cluster time has millisecond resolution. The timestamp's logical counter orders the calls within a
-        // millisecond.
-        let at = self.at().ok()?;
-        let counter = (at & COUNTER_MASK).min(999);
-        Some(self.client.cluster().clock_offset().to_wall(self.estimate_ms()) * 1000 + counter)
+        let wall_ms = self.client.cluster().clock_offset().to_wall(self.estimate_ms());
+        Some(layout::wall_us(wall_ms, self.at().ok()?))
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
@@ -475,7 +467,7 @@ impl<N: BlockingNet> Backend for Gateway<N> {
     }
 
     fn batch_limit(&self) -> BatchLimit {
-        BatchLimit { bytes: COMMIT_BYTES_MAX, writes: u64::MAX }
+        layout::BATCH_LIMIT
     }
 }
 

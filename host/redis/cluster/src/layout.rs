@@ -9,7 +9,7 @@
 //! 3. A collection that is not co-located has no co-located expiry either. Gateways of earlier releases can modify such
 //!    a collection, and must find its expiry row.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use nokv_client::space::{Space, front};
@@ -18,7 +18,7 @@ use nokv_db::core::formats::key::KEY_BYTES_MAX;
 use nokv_db::core::formats::redis;
 use nokv_db::{Error, Result};
 use nokv_proto::attached::{self, HOME_BYTES_MAX, MARK};
-use nokv_redis::store::backend::{Stored, Table};
+use nokv_redis::store::backend::{BatchLimit, Stored, Table};
 use nokv_redis::store::changes::{Changes, Put};
 use parking_lot::Mutex;
 
@@ -28,6 +28,17 @@ use crate::rows::{COLOCATED, CollectionRef, Expiry, HOMED_KIND, homed_kind, numb
 const ROW_BYTES_MAX: usize = 65_000;
 // The 4 extra bytes are two key space prefixes, the row tag, and one byte for a range bound.
 const _: () = assert!(HOME_BYTES_MAX + MARK.len() + ROW_BYTES_MAX + 4 <= KEY_BYTES_MAX);
+
+/// The batch size that commands plan for when they build a collection in pieces. A transaction may be twice as large.
+pub(crate) const BATCH_LIMIT: BatchLimit = BatchLimit { bytes: 32 << 20, writes: u64::MAX };
+/// The logical counter of a timestamp: the bits below its milliseconds.
+const COUNTER_MASK: u64 = (1 << 18) - 1;
+
+/// Converts wall time to microseconds. Cluster time has millisecond resolution, so the logical counter of `timestamp`
+/// orders the calls within a millisecond.
+pub(crate) fn wall_us(wall_ms: u64, timestamp: u64) -> u64 {
+    wall_ms.saturating_mul(1000).saturating_add((timestamp & COUNTER_MASK).min(999))
+}
 
 /// A callback that reads cluster keys, including expired values.
 pub(crate) type Read<'a> = &'a mut dyn FnMut(&[Bytes]) -> Result<Vec<Option<Value>>>;
@@ -73,7 +84,7 @@ pub(crate) struct Layout {
     /// Whether new collections and expiries are co-located with their keys.
     colocates: AtomicBool,
     /// The home key of each co-located collection that this transaction has accessed, by collection number.
-    homes: Mutex<HashMap<u64, Vec<u8>>>,
+    homes: Mutex<BTreeMap<u64, Vec<u8>>>,
 }
 
 impl Layout {
@@ -87,7 +98,7 @@ impl Layout {
 
     /// Clears the cached home keys at the start of a transaction.
     pub(crate) fn begin(&self) {
-        *self.homes.lock() = HashMap::new();
+        self.homes.lock().clear();
     }
 
     fn colocates_with(&self, key: &[u8]) -> bool {
@@ -108,24 +119,25 @@ impl Layout {
         self.colocates_with(key) && self.homes.lock().get(&number).is_none_or(|home| home != key)
     }
 
-    fn home(&self, number: u64) -> Result<Vec<u8>> {
+    fn with_home<T>(&self, number: u64, look: impl FnOnce(&[u8]) -> Result<T>) -> Result<T> {
         let unknown = || Error::corrupt("a Redis collection", 0, "the home key of its co-located elements");
-        self.homes.lock().get(&number).cloned().ok_or_else(unknown)
+        look(self.homes.lock().get(&number).ok_or_else(unknown)?)
     }
 
-    /// Returns the cluster key prefix of a co-located element or score, or `None` for any other row.
-    fn prefix(&self, table: Table, row: &[u8]) -> Result<Option<Vec<u8>>> {
+    /// Returns the cluster key of the home of a co-located element or score, and the row's tag. Returns `None` for any
+    /// other row.
+    fn owner(&self, table: Table, row: &[u8]) -> Result<Option<(Bytes, u8)>> {
         let (tag, number) = match (table, number_of_row(row)) {
             (Table::Elements, Some(number)) => (attached::ELEMENT, number),
             (Table::Scores, Some(number)) => (attached::SCORE, number),
             _ => return Ok(None),
         };
-        Ok(Some(attached::key(&key_of(Table::Keys(row[0]), &self.home(number)?)?, tag, &[])))
+        Ok(Some((self.with_home(number, |home| key_of(Table::Keys(row[0]), home))?, tag)))
     }
 
     /// Returns the cluster key of a row. Not for expiry rows, which have two possible locations.
     pub(crate) fn key(&self, table: Table, key: &[u8]) -> Result<Bytes> {
-        self.prefix(table, key)?.map_or_else(|| key_of(table, key), |prefix| Ok(join(&prefix, key)))
+        self.owner(table, key)?.map_or_else(|| key_of(table, key), |owner| Ok(join(&owner, key)))
     }
 
     /// Translates a range of a table to a cluster key range. Also returns the length of the prefix before the table's
@@ -134,12 +146,10 @@ impl Layout {
         let span =
             Span { with_expired: true, with_attached: !matches!(table, Table::Keys(_)), ..Span::default() };
         if let Some(upper) = upper.filter(|upper| lower < *upper)
-            && let Some(prefix) = self.prefix(table, lower)?
+            && let Some(owner) = self.owner(table, lower)?
         {
-            return Ok((
-                Span { start: join(&prefix, lower), end: join(&prefix, upper), ..span },
-                prefix.len(),
-            ));
+            let skip = owner.0.len() + MARK.len() + 1;
+            return Ok((Span { start: join(&owner, lower), end: join(&owner, upper), ..span }, skip));
         }
         let (space, shared) = space_of(table)?;
         let shared = shared.as_slice();
@@ -154,7 +164,7 @@ impl Layout {
         let plain = collection_ref(table, key).and_then(|reference| reference.homed(&value)).map(
             |(number, home, plain)| {
                 if learns {
-                    self.homes.lock().insert(number, home.to_vec());
+                    home.clone_into(self.homes.lock().entry(number).or_default());
                 }
                 plain
             },
@@ -184,10 +194,15 @@ impl Layout {
         let (kind, value) = if let Some(reference) = collection_ref(table, key)
             && let Some(number) = reference.number(put.kind, &put.value)
         {
-            let home = Some(self.home(number)?).filter(|home| reference.own_key() != Some(home));
+            let value = self.with_home(number, |home| {
+                Ok(attached::with_home(
+                    Some(home).filter(|home| reference.own_key() != Some(home)),
+                    &put.value,
+                ))
+            })?;
             let kind =
                 if matches!(reference, CollectionRef::Head(_)) { put.kind | HOMED_KIND } else { put.kind };
-            (kind, attached::with_home(home.as_deref(), &put.value))
+            (kind, value)
         } else {
             (put.kind, put.value.clone())
         };
@@ -211,6 +226,9 @@ impl Layout {
 
     fn expiry_writes(&self, changes: &Changes, read: Read<'_>) -> Result<Vec<Mutation>> {
         let rows: Vec<_> = changes.range(Table::Expiries, &[], None).collect();
+        if rows.is_empty() {
+            return Ok(Vec::new());
+        }
         let locations = rows.iter().map(|(row, _)| Expiry::of(row)).collect::<Result<Vec<_>>>()?;
         let stored = read(&locations.iter().map(|at| at.colocated.clone()).collect::<Vec<_>>())?;
         let (mut mutations, mut added) = (Vec::new(), Vec::new());
@@ -258,8 +276,8 @@ impl Layout {
     }
 }
 
-/// Concatenates a prefix and a row key. An oversized key is truncated to one byte above the limit: no such row exists,
+/// Builds the key of a co-located row. An oversized row key is truncated to one byte above the limit: no such row exists,
 /// so it is equivalent as a range bound.
-fn join(prefix: &[u8], row: &[u8]) -> Bytes {
-    [prefix, &row[..row.len().min(ROW_BYTES_MAX + 1)]].concat().into()
+fn join((owner, tag): &(Bytes, u8), row: &[u8]) -> Bytes {
+    attached::key(owner, *tag, &row[..row.len().min(ROW_BYTES_MAX + 1)]).into()
 }

@@ -1,53 +1,75 @@
 //! The storage backend of the Redis coprocessor: the rows of one region, during one request.
 //!
-//! The table `System` is not accessible here. Commands that need it schedule deferred work, which only a gateway can
-//! do.
+//! 1. Each [`Backend::begin`] starts a unit. After one failed access, every later access of that unit fails too,
+//!    including its commit, so a script that catches the error still leaves nothing.
+//! 2. The table `System` is not accessible. Commands that need it schedule deferred work, which only a gateway can do.
+//!    That includes writing a collection ahead of its head, whose first piece has a record in `System`.
+//! 3. No clock is read: the time comes with the request.
 
 use std::sync::Arc;
 
-use nokv_client::{Bytes, MutationKind, Value};
+use nokv_client::{Bytes, Mutation, MutationKind, Value};
+use nokv_db::core::formats::redis::{COLLECTION_PREFIX_BYTES, collection_prefix};
 use nokv_db::{Error, Result};
 use nokv_proto::attached;
 use nokv_proto::v1::RedisHint;
 use nokv_raftstore::group::coprocessor::{CoprocessorRows, NeedsTransaction, Obstacle};
-use nokv_redis::store::backend::{Backend, CommitError, Conditions, Cursor, Stored, Table, Unchanged};
+use nokv_redis::store::backend::{
+    Backend, BatchLimit, CommitError, Conditions, Cursor, Stored, Table, Unchanged,
+};
 use nokv_redis::store::changes::Changes;
+use nokv_redis::store::ranks::RankIndex;
 use parking_lot::Mutex;
 
 use crate::cursor::PageCursor;
-use crate::layout::Layout;
+use crate::layout::{self, Layout, key_of};
 
 /// The number of rows in the first page of a scan. Each further page is twice as large.
 const FIRST_PAGE: usize = 4;
+/// A collection gets a range index when a page of at least this many rows is half tombstones.
+const SPARSE_PAGE: usize = 16;
+
+/// The result of an access to the region's rows.
+type Access<T> = std::result::Result<T, NeedsTransaction>;
 
 struct ProgramState {
     rows: Option<CoprocessorRows>,
-    /// The current command needed data that is not available here, so it must be rerun as a transaction.
+    /// An access of the current unit has failed.
     has_missed: bool,
     /// Changes to expiry index entries in other regions. They are returned to the gateway, which writes them.
     hints: Vec<RedisHint>,
 }
 
-/// A Redis storage backend over one region's rows. There are no concurrent writes during a coprocessor request, so
-/// conflict checks always pass.
+/// A Redis storage backend over one region's rows. There are no concurrent writes during a coprocessor request, so a
+/// unit never conflicts on what it has read here.
 #[derive(Clone)]
 pub(crate) struct Region {
     state: Arc<Mutex<ProgramState>>,
     layout: Arc<Layout>,
+    /// The request's time, as a timestamp, and wall time minus cluster time.
+    timestamp: u64,
+    clock_offset_ms: i64,
 }
 
 impl Region {
     /// Creates the backend of one request. `colocates` says whether new rows are stored next to their Redis key.
     pub(crate) fn new(rows: CoprocessorRows, colocates: bool) -> Self {
+        let (timestamp, clock_offset_ms) = (rows.timestamp(), rows.clock_offset_ms());
         let state = ProgramState { rows: Some(rows), has_missed: false, hints: Vec::new() };
         let layout = Arc::<Layout>::default();
         layout.set_colocates(colocates);
-        Self { state: Arc::new(Mutex::new(state)), layout }
+        Self { state: Arc::new(Mutex::new(state)), layout, timestamp, clock_offset_ms }
     }
 
     /// Returns whether the request may start another unit. If not, the remaining units must be sent again.
     pub(crate) fn has_budget(&self) -> bool {
         self.state.lock().rows.as_ref().is_some_and(CoprocessorRows::has_budget)
+    }
+
+    /// Returns whether the current unit failed only because the leader is still building an index for it. Such a unit
+    /// must be sent again at once, like one that did not run: every request advances the index.
+    pub(crate) fn is_postponed(&self) -> bool {
+        self.state.lock().rows.as_ref().is_some_and(CoprocessorRows::is_postponed)
     }
 
     /// Returns and clears the reason why an access failed, if it is one that a transaction would meet too.
@@ -62,14 +84,29 @@ impl Region {
         Some((state.rows.take()?, std::mem::take(&mut state.hints)))
     }
 
-    fn with<T>(
-        &self,
-        work: impl FnOnce(&mut CoprocessorRows) -> std::result::Result<T, NeedsTransaction>,
-    ) -> Result<T> {
-        let mut state = self.state.lock();
-        let result = state.rows.as_mut().ok_or(NeedsTransaction).and_then(work);
-        state.has_missed |= result.is_err();
+    fn with<T>(&self, work: impl FnOnce(&mut CoprocessorRows) -> Access<T>) -> Result<T> {
+        let state = &mut *self.state.lock();
+        let result = state.rows.as_mut().filter(|_| !state.has_missed).ok_or(NeedsTransaction).and_then(work);
+        state.has_missed = result.is_err();
         result.map_err(|NeedsTransaction| Error::Conflict)
+    }
+
+    /// The mutations of a commit.
+    fn mutations(&self, changes: &Changes, rows: &mut CoprocessorRows) -> Access<Vec<Mutation>> {
+        if changes.concern(Table::System) {
+            return Err(NeedsTransaction);
+        }
+        let mut mutations = Vec::new();
+        for range in changes.ranges() {
+            let mut scan =
+                Scan::new(&self.layout, range.table, (&range.lower, range.upper.as_deref()), false)?;
+            scan.limit = SPARSE_PAGE;
+            while let Some(page) = scan.next_page(&self.layout, rows)? {
+                mutations.extend(page.into_iter().map(|(key, _)| nokv_client::delete(key)));
+            }
+        }
+        mutations.extend(self.layout.writes(changes, &mut |keys| read(rows, keys))?);
+        Ok(mutations)
     }
 }
 
@@ -77,40 +114,137 @@ fn read(rows: &mut CoprocessorRows, keys: &[Bytes]) -> Result<Vec<Option<Value>>
     keys.iter().map(|key| rows.get(key).map_err(|NeedsTransaction| Error::Conflict)).collect()
 }
 
-const fn reach(table: Table) -> std::result::Result<Table, NeedsTransaction> {
+const fn reach(table: Table) -> Access<Table> {
     if matches!(table, Table::System) { Err(NeedsTransaction) } else { Ok(table) }
 }
 
-/// Allows range access only to elements and scores. Ranges of the other tables are interleaved with co-located rows or
-/// expiry index entries.
-const fn reach_range(table: Table) -> std::result::Result<Table, NeedsTransaction> {
-    if matches!(table, Table::Elements | Table::Scores) { Ok(table) } else { Err(NeedsTransaction) }
+/// Returns the range of cluster keys of the collection that `row` belongs to, and the length of their prefix before
+/// the table's own keys.
+fn collection_range(layout: &Layout, table: Table, row: &[u8]) -> Access<(Bytes, Bytes, usize)> {
+    let prefix = row.first_chunk::<COLLECTION_PREFIX_BYTES>().ok_or(NeedsTransaction)?;
+    let [space, number @ ..] = *prefix;
+    let end = collection_prefix(space, u64::from_be_bytes(number).saturating_add(1));
+    let (span, skip) = layout.span(table, prefix, Some(&end))?;
+    Ok((span.start, span.end, skip))
+}
+
+/// A scan of elements or scores. Ranges of the other tables are not accessible: they are interleaved with co-located
+/// rows or expiry index entries.
+struct Scan {
+    table: Table,
+    rest: Option<(Bytes, Bytes)>,
+    /// The length of the prefix of a cluster key before the table's own key.
+    skip: usize,
+    reverse: bool,
+    limit: usize,
+    /// The last page was mostly tombstones.
+    is_sparse: bool,
+}
+
+impl Scan {
+    fn new(
+        layout: &Layout,
+        table: Table,
+        (lower, upper): (&[u8], Option<&[u8]>),
+        reverse: bool,
+    ) -> Access<Self> {
+        if !matches!(table, Table::Elements | Table::Scores) {
+            return Err(NeedsTransaction);
+        }
+        let (span, skip) = layout.span(table, lower, upper)?;
+        Ok(Self {
+            table,
+            rest: Some((span.start, span.end)),
+            skip,
+            reverse,
+            limit: FIRST_PAGE,
+            is_sparse: false,
+        })
+    }
+
+    fn next_page(
+        &mut self,
+        layout: &Layout,
+        rows: &mut CoprocessorRows,
+    ) -> Access<Option<Vec<(Bytes, Value)>>> {
+        let Some(range) = self.rest.clone() else { return Ok(None) };
+        // Queues and leaderboards delete far more rows within the GC lifetime than a scan may step over.
+        if self.is_sparse {
+            let (start, end, _) = collection_range(layout, self.table, &range.0[self.skip..])?;
+            rows.index((&start, &end))?;
+        }
+        let page = rows.scan(range, self.reverse, self.limit)?;
+        self.is_sparse = self.limit >= SPARSE_PAGE && page.rows.len() <= self.limit / 2;
+        (self.rest, self.limit) = (page.rest, self.limit.saturating_mul(2));
+        Ok(Some(page.rows))
+    }
+}
+
+impl RankIndex for Region {
+    fn rank(&self, table: Table, prefix: &[u8], key: &[u8]) -> Result<Option<u64>> {
+        self.with(|rows| {
+            let (start, end, skip) = collection_range(&self.layout, table, prefix)?;
+            rows.rank((&start, &end), &[&start[..skip], key].concat())
+        })
+    }
+
+    fn key_at(&self, table: Table, prefix: &[u8], rank: u64) -> Result<Option<Vec<u8>>> {
+        self.with(|rows| {
+            let (start, end, skip) = collection_range(&self.layout, table, prefix)?;
+            Ok(rows.key_at((&start, &end), rank)?.map(|key| key[skip..].to_vec()))
+        })
+    }
 }
 
 impl Backend for Region {
+    /// Always 0, which marks the conditions that come from reads in this request.
     fn seq(&self) -> u64 {
         0
     }
 
     fn begin(&self) -> u64 {
-        self.state.lock().has_missed = false;
+        let mut state = self.state.lock();
+        state.has_missed = false;
+        state.rows.iter_mut().for_each(CoprocessorRows::begin_unit);
         self.seq()
     }
 
+    /// Does nothing: reads always see the newest rows, and the unit continues.
+    fn catch_up(&self) {}
+
     fn place_collection(&self, number: u64, key: &[u8]) -> u64 {
         self.layout.assign_number(number, key)
+    }
+
+    fn fits(&self, row: &[u8]) -> bool {
+        layout::fits(row)
     }
 
     fn is_shared(&self) -> bool {
         true
     }
 
-    fn clock_offset_ms(&self) -> i64 {
-        self.state.lock().rows.as_ref().map_or(0, CoprocessorRows::clock_offset_ms)
+    /// True, so that a collection is deleted within its unit. If that exceeds the budget, the unit fails, and the
+    /// gateway deletes the collection in steps.
+    fn has_range_deletes(&self) -> bool {
+        true
     }
 
-    fn has_range_deletes(&self) -> bool {
-        false
+    fn rank_index(&self) -> Option<&dyn RankIndex> {
+        Some(self)
+    }
+
+    fn unix_ms(&self) -> Option<u64> {
+        Some(nokv_client::unix_ms(self.timestamp))
+    }
+
+    fn clock_offset_ms(&self) -> i64 {
+        self.clock_offset_ms
+    }
+
+    fn wall_us(&self) -> Option<u64> {
+        let wall_ms = self.unix_ms()?.saturating_add_signed(self.clock_offset_ms);
+        Some(layout::wall_us(wall_ms, self.timestamp))
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
@@ -128,38 +262,26 @@ impl Backend for Region {
         upper: Option<&[u8]>,
         reverse: bool,
     ) -> Result<Box<dyn Cursor>> {
-        let (span, skip) = self.with(|_| Ok(self.layout.span(reach_range(table)?, lower, upper)?))?;
-        let (region, mut rest, mut limit) = (self.clone(), Some((span.start, span.end)), FIRST_PAGE);
-        Ok(PageCursor::over(self.layout.clone(), table, skip, move || {
-            let Some(range) = rest.clone() else { return Ok(None) };
-            let page = region.with(|rows| rows.scan(range, reverse, limit))?;
-            (rest, limit) = (page.rest, limit.saturating_mul(2));
-            Ok(Some(page.rows))
+        let mut scan = self.with(|_| Scan::new(&self.layout, table, (lower, upper), reverse))?;
+        let region = self.clone();
+        Ok(PageCursor::over(self.layout.clone(), table, scan.skip, move || {
+            region.with(|rows| scan.next_page(&region.layout, rows))
         }))
     }
 
-    fn commit(&self, changes: &Changes, _: &Conditions) -> std::result::Result<u64, CommitError> {
+    fn commit(&self, changes: &Changes, unchanged: &Conditions) -> std::result::Result<u64, CommitError> {
         let written = self.with(|rows| {
-            let mut mutations = Vec::new();
-            for range in changes.ranges() {
-                let (span, _) =
-                    self.layout.span(reach_range(range.table)?, &range.lower, range.upper.as_deref())?;
-                // Without a row limit, a partial page means that the range exceeds the request's budget.
-                let page = rows.scan((span.start, span.end), false, usize::MAX)?;
-                if page.rest.is_some() {
-                    return Err(NeedsTransaction);
+            for (table, key, since) in unchanged.iter().filter(|(.., since)| *since != self.seq()) {
+                if !rows.is_unchanged(&key_of(reach(table)?, key)?, since)? {
+                    return Ok(None);
                 }
-                mutations.extend(page.rows.into_iter().map(|(key, _)| nokv_client::delete(key)));
             }
-            if changes.concern(Table::System) {
-                return Err(NeedsTransaction);
-            }
-            mutations.extend(self.layout.writes(changes, &mut |keys| read(rows, keys))?);
-            let (hints, here): (Vec<_>, _) =
-                mutations.into_iter().partition(|m| attached::is_hint(&m.key) && !rows.covers(&m.key));
-            rows.write(here).map(|()| hints)
+            let mut mutations = self.mutations(changes, rows)?;
+            let is_elsewhere = |m: &mut Mutation| attached::is_hint(&m.key) && !rows.covers(&m.key);
+            let hints: Vec<_> = mutations.extract_if(.., is_elsewhere).collect();
+            rows.write(mutations).map(|()| Some(hints))
         });
-        let hints = written.map_err(CommitError::Store)?.into_iter();
+        let hints = written.map_err(CommitError::Store)?.ok_or(CommitError::Conflict)?.into_iter();
         self.state
             .lock()
             .hints
@@ -167,8 +289,10 @@ impl Backend for Region {
         Ok(self.seq())
     }
 
-    fn is_unchanged(&self, _: &Unchanged) -> Result<bool> {
-        Ok(true)
+    fn is_unchanged(&self, condition: &Unchanged) -> Result<bool> {
+        self.with(|rows| {
+            rows.is_unchanged(&key_of(reach(condition.table)?, &condition.key)?, condition.since)
+        })
     }
 
     fn sync(&self) -> Result<u64> {
@@ -180,4 +304,15 @@ impl Backend for Region {
     fn failure(&self) -> Option<String> {
         self.state.lock().has_missed.then(|| "the command needs a transaction".to_owned())
     }
+
+    fn value_bytes_max(&self) -> Option<usize> {
+        Some(nokv_client::PAIR_BYTES_MAX)
+    }
+
+    fn batch_limit(&self) -> BatchLimit {
+        layout::BATCH_LIMIT
+    }
 }
+
+#[cfg(test)]
+mod tests;

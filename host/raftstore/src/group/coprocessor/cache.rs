@@ -142,7 +142,13 @@ impl LeaderCache {
     ///
     /// # Errors
     /// Returns the engine's error if a read fails or a row is corrupt.
-    pub(super) fn prepare(&mut self, region: &Region, data: &dyn Data, overlay: &Overlay, now_ms: u64) -> Result<()> {
+    pub(super) fn prepare(
+        &mut self,
+        region: &Region,
+        data: &dyn Data,
+        overlay: &Overlay,
+        now_ms: u64,
+    ) -> Result<()> {
         self.now_ms = now_ms;
         if self.locks.is_some() || now_ms < self.locks_retry_ms {
             return Ok(());
@@ -176,7 +182,9 @@ impl LeaderCache {
     /// The complete index that covers `start..end`, if any.
     pub(super) fn complete(&mut self, (start, end): (&[u8], &[u8])) -> Option<&RangeIndex> {
         let now_ms = self.now_ms;
-        let index = self.index_of(start).filter(|index| index.progress == Progress::Complete && *end <= *index.end)?;
+        let index = self
+            .index_of(start)
+            .filter(|index| index.progress == Progress::Complete && *end <= *index.end)?;
         index.used_ms = now_ms;
         Some(index)
     }

@@ -332,7 +332,9 @@ impl CoprocessorRows {
             self.admit(&write.key)?;
             self.spend(write.key.len() + write.value.len())?;
         }
-        self.writes.extend(writes.into_iter().map(|mutation| (mutation.key.clone(), Write { mutation, indexed: None })));
+        self.writes.extend(
+            writes.into_iter().map(|mutation| (mutation.key.clone(), Write { mutation, indexed: None })),
+        );
         Ok(())
     }
 }

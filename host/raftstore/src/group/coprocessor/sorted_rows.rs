@@ -173,7 +173,8 @@ impl SortedRows {
         let ((first, from, _), (last, to, _)) = (self.search(range.start), self.search(range.end));
         (first..self.blocks.len().min(last + 1)).flat_map(move |at| {
             let block = &self.blocks[at];
-            let entries = if at == first { from } else { 0 }..if at == last { to } else { block.starts.len() };
+            let entries =
+                if at == first { from } else { 0 }..if at == last { to } else { block.starts.len() };
             entries.map(|entry| block.row(entry))
         })
     }
@@ -209,7 +210,8 @@ mod tests {
             let rank = model.range(..start.to_vec()).count();
             assert_eq!(rows.rank(start), (rank as u64, model.contains_key(start)));
             assert_eq!(rows.key_at(rank as u64), model.keys().nth(rank).map(Vec::as_slice));
-            let wanted = model.range(start.to_vec()..end.to_vec()).map(|(key, value)| (&key[..], value.as_deref()));
+            let wanted =
+                model.range(start.to_vec()..end.to_vec()).map(|(key, value)| (&key[..], value.as_deref()));
             assert!(rows.range(start..end).eq(wanted.clone()));
             assert!(rows.range(start..end).rev().eq(wanted.rev()));
         }

@@ -9,6 +9,7 @@ use nokv_core::read::point::Value;
 use nokv_core::{Error, Result};
 
 use super::changes::Changes;
+use super::ranks::RankIndex;
 use crate::cluster::Cluster;
 use nokv_db::stats::RedisMetrics;
 
@@ -163,6 +164,12 @@ pub trait Backend: Send + Sync {
     /// Does a range delete cost the same whatever is in the range? Where it does not, large collections go in steps.
     fn has_range_deletes(&self) -> bool {
         true
+    }
+
+    /// Its own index of ranks in collections, if it keeps one.
+    #[doc(hidden)]
+    fn rank_index(&self) -> Option<&dyn RankIndex> {
+        None
     }
 
     /// The time in milliseconds, if it has a clock of its own. Expiries are stored by that clock.

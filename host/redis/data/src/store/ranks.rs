@@ -18,10 +18,12 @@
 //! 3. An index counts what is stored. A transaction that changes the collection adds its own changes to these counts
 //!    (`own.rs`). It walks if it has deleted a range of the collection, or changed a large share of it.
 //! 4. All of them together take `Sizes::bytes_max`; the one that was used longest ago goes first.
+//! 5. A backend may keep an index of its own (`stored.rs`), which is then used instead.
 
 mod fences;
 mod lookup;
 mod own;
+mod stored;
 
 use std::collections::{HashMap, HashSet};
 
@@ -30,6 +32,8 @@ use nokv_core::formats::redis::{self, COLLECTION_PREFIX_BYTES, Head};
 
 use self::fences::{Fences, RunPosition, SIZES, Sizes, runs_of};
 use self::own::Own;
+#[doc(hidden)]
+pub use self::stored::RankIndex;
 use super::backend::{Backend, Table, Unchanged};
 use super::changes::Changes;
 use super::keyspace::{Collection, Keyspace, part_of};

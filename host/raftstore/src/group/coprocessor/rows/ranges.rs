@@ -120,7 +120,8 @@ impl CoprocessorRows {
     /// Returns [`NeedsTransaction`] if a row is unreadable.
     #[doc(hidden)]
     pub fn index(&mut self, range: (&[u8], &[u8])) -> Result<bool, NeedsTransaction> {
-        let is_here = range.0 < range.1 && self.covers(range.0) && (self.end.is_empty() || *range.1 <= *self.end);
+        let is_here =
+            range.0 < range.1 && self.covers(range.0) && (self.end.is_empty() || *range.1 <= *self.end);
         let Some(index) = is_here.then(|| self.cache.open(range)).flatten() else { return Ok(false) };
         index.build(&*self.applied, &self.overlay, &mut self.build_bytes_left)?;
         self.unit.awaits_index = matches!(index.progress, Progress::Building(_));

@@ -12,8 +12,8 @@ use crate::store::txn::Txn;
 
 /// Where the entry at some rank is found: in a walk from the first or the last key of a range, so many entries further.
 pub(super) struct Walk {
-    lower: Vec<u8>,
-    upper: Vec<u8>,
+    pub(super) lower: Vec<u8>,
+    pub(super) upper: Vec<u8>,
     pub(super) skip: u64,
 }
 
@@ -36,6 +36,9 @@ impl Ranks {
         rank: u64,
         reverse: bool,
     ) -> Result<Option<Walk>> {
+        if let Some(walk) = self.stored_walk_to(txn, table, of, rank, reverse)? {
+            return Ok(Some(walk));
+        }
         let Some((name, own)) = self.of(txn, table, of)? else { return Ok(None) };
         // A stored entry that the walk meets no later than the wanted one, wherever the own changes lie.
         let start = if reverse { rank + own.removed() } else { rank.saturating_sub(own.added()) };
@@ -61,6 +64,9 @@ impl Keyspace {
         let prefix = redis::collection_prefix(of.space(), of.head.collection);
         let key = [&prefix[..], part].concat();
         let (ranks, txn) = self.ranks_and_txn();
+        if let Some(rank) = ranks.stored_rank(txn, table, of, &key)? {
+            return Ok(rank);
+        }
         // To use an index, all changes are gone through. Where they are many, a walk to a low rank is shorter.
         let writes =
             txn.changes().tables().find(|(of, _)| *of == table).map_or(0, |(_, writes)| writes.len() as u64);
