@@ -186,6 +186,15 @@ pub trait VfsFile: Send + Sync + 'static {
         }
     }
 
+    /// Fills `buf` if that needs no wait, for example from the page cache. Otherwise returns false at once and leaves
+    /// any bytes in `buf`. A failure or a short file is also false: the caller then uses [`VfsFile::read_exact_at`] on a
+    /// thread that may wait, and gets the error there.
+    ///
+    /// The default always declines. A wrapper that adds no delay should forward the call.
+    fn try_read_exact_at(&self, _buf: &mut [u8], _offset: u64) -> bool {
+        false
+    }
+
     /// Several reads at once; all are filled, or it is an error.
     fn read_many(&self, requests: &mut [ReadRequest<'_>]) -> IoResult<()> {
         requests.iter_mut().try_for_each(|r| self.read_exact_at(r.buf, r.offset))

@@ -360,7 +360,7 @@ impl<V: Vfs> Vfs for FaultFs<V> {
     }
 }
 
-/// An open file of a [`FaultFs`].
+/// An open file of a [`FaultFs`]. It declines [`VfsFile::try_read_exact_at`], so that rules and the observer see every read.
 pub struct FaultFile<F> {
     inner: F,
     path: Arc<str>,

@@ -74,6 +74,10 @@ impl VfsFile for MemFile {
         Ok(self.handle.fs.shared.disk.read().file(self.handle.id).current.read(buf, offset))
     }
 
+    fn try_read_exact_at(&self, buf: &mut [u8], offset: u64) -> bool {
+        self.read_exact_at(buf, offset).is_ok()
+    }
+
     fn write_at(&self, bytes: &[u8], offset: u64) -> IoResult<()> {
         self.changing("write_at")?;
         let end = end_of(offset, bytes.len() as u64)?;

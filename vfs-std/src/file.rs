@@ -14,6 +14,7 @@ use nokv_core::vfs::{IoError, IoErrorKind, IoResult, VfsFile, VfsMap};
 
 use crate::error::from_io;
 use crate::fs::sync_data;
+use crate::nowait::NoWait;
 
 /// Zeros that are written at a time where the file system cannot reserve.
 const ZEROS: usize = 64 << 10;
@@ -28,6 +29,7 @@ pub struct StdFile {
     file: Arc<File>,
     writable: bool,
     maps: bool,
+    nowait: NoWait,
 }
 
 const fn fail<T>(kind: IoErrorKind) -> IoResult<T> {
@@ -36,7 +38,7 @@ const fn fail<T>(kind: IoErrorKind) -> IoResult<T> {
 
 impl StdFile {
     pub(crate) fn new(file: File, writable: bool, maps: bool) -> Self {
-        Self { file: Arc::new(file), writable, maps }
+        Self { file: Arc::new(file), writable, maps, nowait: NoWait::default() }
     }
 
     fn check_writable(&self) -> IoResult<()> {
@@ -45,6 +47,19 @@ impl StdFile {
 
     fn len(&self) -> IoResult<u64> {
         self.file.metadata().map(|meta| meta.len()).map_err(from_io)
+    }
+
+    fn read_all(&self, buf: &mut [u8], offset: u64) -> IoResult<usize> {
+        let mut done = 0;
+        while done < buf.len() {
+            match self.file.read_at(&mut buf[done..], offset + done as u64) {
+                Ok(0) => break,
+                Ok(n) => done += n,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(from_io(error)),
+            }
+        }
+        Ok(done)
     }
 
     fn write_all(&self, mut bytes: &[u8], mut offset: u64) -> IoResult<()> {
@@ -111,16 +126,17 @@ impl VfsFile for StdFile {
         if offset > MAX_LEN {
             return Ok(0);
         }
-        let mut done = 0;
-        while done < buf.len() {
-            match self.file.read_at(&mut buf[done..], offset + done as u64) {
-                Ok(0) => break,
-                Ok(n) => done += n,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(from_io(error)),
-            }
+        self.nowait.observe(&self.file, buf.len(), || self.read_all(buf, offset))
+    }
+
+    fn try_read_exact_at(&self, buf: &mut [u8], offset: u64) -> bool {
+        // `preadv2` takes the offset `u64::MAX` to mean the file position.
+        if offset > MAX_LEN {
+            return false;
         }
-        Ok(done)
+        self.nowait
+            .read(&self.file, buf, offset)
+            .unwrap_or_else(|| self.nowait.expects_fast_read() && self.read_exact_at(buf, offset).is_ok())
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> IoResult<()> {

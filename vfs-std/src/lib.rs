@@ -13,6 +13,7 @@ mod fs;
 mod lock;
 #[cfg(all(feature = "mmap", target_os = "linux"))]
 mod map;
+mod nowait;
 #[cfg(test)]
 mod tests;
 

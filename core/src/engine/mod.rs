@@ -46,6 +46,7 @@ mod ingest;
 mod open;
 mod options;
 mod raft;
+mod read_mode;
 mod reads;
 mod regions;
 mod repair;
@@ -72,6 +73,8 @@ pub use ingest::ReplacedRange;
 pub use open::{Environment, OpenReport};
 pub use options::EngineOptions;
 pub use raft::REWRITE_BYTES_MAX;
+#[doc(hidden)]
+pub use read_mode::ReadMode;
 pub use reads::{Entries, InternalScan, prefix_end};
 pub use repair::{RepairPlan, RepairStep, apply_repair, plan_repair};
 pub use snapshots::Snapshot;

@@ -6,11 +6,12 @@ use nokv_formats::key::key_hash;
 use nokv_formats::{CfId, EntryRef, KeyRef, Kind, Seq, ValuePtr, Version};
 
 use crate::cursor::Cursor;
-use crate::engine::{Engine, Snapshot};
+use crate::engine::{Engine, ReadMode, Snapshot};
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::prefetch::KEYS_MAX;
 use crate::read::ahead;
+use crate::read::budget::{ReadBudget, ReadTier, spend_value};
 use crate::read::merge::MergeCursor;
 use crate::read::point::{self, Hit, Value};
 use crate::read::resolve::Bounds;
@@ -43,13 +44,22 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
+    /// The view and the seq that a read in `mode` uses.
+    #[inline]
+    fn pin_for(&self, mode: ReadMode<'_, V, I>) -> (ArcGuard<View<V, I>>, Seq) {
+        match mode {
+            ReadMode::At(snapshot) => (self.view.load(), snapshot.seq()),
+            ReadMode::Latest | ReadMode::NonBlocking(_) => self.pin(),
+        }
+    }
+
     /// The newest visible entry of `key` with a version up to `version`.
     ///
     /// # Errors
     /// Damage of what had to be read; [`Error::Closed`].
     #[inline]
     pub fn get(&self, key: KeyRef<'_>, version: Version) -> Result<Option<Hit>> {
-        self.get_now(key, version, &|| self.now_ms())
+        self.get_sampled(ReadMode::Latest, key, version, &|| self.now_ms())
     }
 
     /// As [`Engine::get`], but as if no time had come: an entry that expired is there as long as no merge took it out. See
@@ -59,7 +69,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// As [`Engine::get`].
     #[inline]
     pub fn get_with_expired(&self, key: KeyRef<'_>, version: Version) -> Result<Option<Hit>> {
-        self.get_now(key, version, &|| 0)
+        self.get_with_expired_in(ReadMode::Latest, key, version)
     }
 
     /// When the entry expires that [`Engine::get_with_expired`] gives; 0 = never. Leaves the value log alone.
@@ -75,28 +85,72 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// As [`Engine::get`].
     pub fn get_unread(&self, key: KeyRef<'_>, version: Version) -> Result<Option<Hit>> {
+        self.get_unread_in(ReadMode::Latest, key, version)
+    }
+
+    /// As [`Engine::get_unread`], in `mode`.
+    ///
+    /// # Errors
+    /// As [`Engine::get_with_expired_in`].
+    #[doc(hidden)]
+    pub fn get_unread_in(
+        &self,
+        mode: ReadMode<'_, V, I>,
+        key: KeyRef<'_>,
+        version: Version,
+    ) -> Result<Option<Hit>> {
         self.check_open()?;
         self.counters.read(key.cf);
-        let (view, seq) = self.pin();
-        point::get(&view, key, key_hash(key), Bounds { version, seq }, &|| 0)
+        let (view, seq) = self.pin_for(mode);
+        point::get_within(&view, key, key_hash(key), Bounds { version, seq }, &|| 0, mode.budget())
+    }
+
+    /// As [`Engine::get_with_expired`], in `mode`.
+    ///
+    /// # Errors
+    /// As [`Engine::get`]; [`Error::WouldBlock`] in [`ReadMode::NonBlocking`].
+    #[doc(hidden)]
+    #[inline]
+    pub fn get_with_expired_in(
+        &self,
+        mode: ReadMode<'_, V, I>,
+        key: KeyRef<'_>,
+        version: Version,
+    ) -> Result<Option<Hit>> {
+        self.get_sampled(mode, key, version, &|| 0)
     }
 
     #[inline]
-    fn get_now(&self, key: KeyRef<'_>, version: Version, now_ms: &dyn Fn() -> u64) -> Result<Option<Hit>> {
+    fn get_sampled(
+        &self,
+        mode: ReadMode<'_, V, I>,
+        key: KeyRef<'_>,
+        version: Version,
+        now_ms: &dyn Fn() -> u64,
+    ) -> Result<Option<Hit>> {
         self.check_open()?;
         if self.counters.read(key.cf) {
-            return self.get_timed(key, version, now_ms);
+            return self.get_timed(mode, key, version, now_ms);
         }
-        let (view, seq) = self.pin();
-        self.get_in(&view, key, Bounds { version, seq }, now_ms)
+        let (view, seq) = self.pin_for(mode);
+        self.get_in(&view, key, Bounds { version, seq }, now_ms, mode.budget())
     }
 
     #[cold]
-    fn get_timed(&self, key: KeyRef<'_>, version: Version, now_ms: &dyn Fn() -> u64) -> Result<Option<Hit>> {
+    fn get_timed(
+        &self,
+        mode: ReadMode<'_, V, I>,
+        key: KeyRef<'_>,
+        version: Version,
+        now_ms: &dyn Fn() -> u64,
+    ) -> Result<Option<Hit>> {
         let started = self.clock.monotonic_ns();
-        let (view, seq) = self.pin();
-        let hit = self.get_in(&view, key, Bounds { version, seq }, now_ms);
-        self.counters.get.record(self.clock.monotonic_ns().saturating_sub(started));
+        let (view, seq) = self.pin_for(mode);
+        let hit = self.get_in(&view, key, Bounds { version, seq }, now_ms, mode.budget());
+        // An abandoned attempt would make cold reads look fast.
+        if !matches!(hit, Err(Error::WouldBlock)) {
+            self.counters.get.record(self.clock.monotonic_ns().saturating_sub(started));
+        }
         hit
     }
 
@@ -114,7 +168,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.counters.read(key.cf);
         let view = self.view.load();
         let bounds = Bounds { version, seq: snapshot.seq() };
-        self.get_in(&view, key, bounds, &|| snapshot.time_ms())
+        self.get_in(&view, key, bounds, &|| snapshot.time_ms(), None)
     }
 
     #[inline]
@@ -124,11 +178,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         key: KeyRef<'_>,
         bounds: Bounds,
         now_ms: &dyn Fn() -> u64,
+        budget: Option<&ReadBudget>,
     ) -> Result<Option<Hit>> {
         let hash = key_hash(key);
-        let Some(mut hit) = point::get(view, key, hash, bounds, now_ms)? else { return Ok(None) };
+        let Some(mut hit) = point::get_within(view, key, hash, bounds, now_ms, budget)? else {
+            return Ok(None);
+        };
         if hit.kind == Kind::Pointer {
-            hit.value = self.resolve(key, hit.version, &hit.value)?;
+            hit.value = self.resolve(key, hit.version, &hit.value, budget)?;
         }
         Ok(Some(hit))
     }
@@ -175,16 +232,23 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                     ahead::prefetch(&view, &keys[at..]);
                 }
                 self.counters.read(key.cf);
-                self.get_in(&view, *key, bounds, &now_ms)
+                self.get_in(&view, *key, bounds, &now_ms, None)
             })
             .collect()
     }
 
     /// Reads the value that an encoded pointer names.
-    fn resolve(&self, key: KeyRef<'_>, version: Version, pointer: &[u8]) -> Result<Value> {
+    fn resolve(
+        &self,
+        key: KeyRef<'_>,
+        version: Version,
+        pointer: &[u8],
+        budget: Option<&ReadBudget>,
+    ) -> Result<Value> {
         let ptr = ValuePtr::decode(pointer).map_err(|m| Error::malformed("value pointer", 0, m))?;
+        spend_value(budget, ptr.value_len as usize)?;
         let mut record = Vec::new();
-        let value_at = self.vlog.read_into(&ptr, key, version, &mut record)?;
+        let value_at = self.vlog.read_from(&ptr, key, version, &mut record, ReadTier::of(budget))?;
         Ok(Value::tail(record, value_at))
     }
 
@@ -193,10 +257,32 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// Damage of the value log.
     pub fn value_of(&self, key: KeyRef<'_>, entry: &EntryRef<'_>) -> Result<Value> {
-        match entry.kind {
-            Kind::Pointer => self.resolve(key, entry.version, entry.value),
-            _ => Ok(Value::owned(entry.value.to_vec())),
+        self.value_within(key, entry, None)
+    }
+
+    /// The value of the current entry of `scan`, read in the scan's mode; `None` if the scan is not valid.
+    ///
+    /// # Errors
+    /// Damage of the value log; [`Error::WouldBlock`] for a non-blocking scan.
+    #[doc(hidden)]
+    #[inline]
+    pub fn scan_value(&self, scan: &Scan<V, I>) -> Result<Option<Value>> {
+        let (Some(key), Some(entry)) = (scan.key(), scan.entry()) else { return Ok(None) };
+        self.value_within(key, &entry, scan.budget()).map(Some)
+    }
+
+    #[inline]
+    fn value_within(
+        &self,
+        key: KeyRef<'_>,
+        entry: &EntryRef<'_>,
+        budget: Option<&ReadBudget>,
+    ) -> Result<Value> {
+        if entry.kind == Kind::Pointer {
+            return self.resolve(key, entry.version, entry.value, budget);
         }
+        spend_value(budget, entry.value.len())?;
+        Ok(Value::owned(entry.value.to_vec()))
     }
 
     /// A scan of the keys of `cf` in `lower..upper`, now or at a snapshot.
@@ -211,6 +297,22 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         snapshot: Option<&Snapshot<V, I>>,
         options: CursorOptions,
     ) -> Result<Scan<V, I>> {
+        self.scan_in(snapshot.map_or(ReadMode::Latest, ReadMode::At), cf, lower, upper, options)
+    }
+
+    /// As [`Engine::scan`], in `mode`. The moves of a non-blocking scan are non-blocking too; a failed one leaves it invalid.
+    ///
+    /// # Errors
+    /// As [`Engine::scan`]; [`Error::WouldBlock`] in [`ReadMode::NonBlocking`].
+    #[doc(hidden)]
+    pub fn scan_in(
+        &self,
+        mode: ReadMode<'_, V, I>,
+        cf: CfId,
+        lower: &[u8],
+        upper: Option<&[u8]>,
+        options: CursorOptions,
+    ) -> Result<Scan<V, I>> {
         self.check_open()?;
         let range = ScanRange {
             lower: KeyRef::new(cf, lower).to_buf(),
@@ -219,14 +321,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 None => cf.0.checked_add(1).map(|next| KeyRef::new(CfId(next), &[]).to_buf()),
             },
         };
-        let (view, seq, now_ms) = match snapshot {
-            Some(snapshot) => (self.view.load_full(), snapshot.seq(), snapshot.time_ms()),
-            None => {
-                let (view, seq) = self.pin();
-                (Arc::clone(&view), seq, self.now_ms())
-            }
+        let (view, seq) = self.pin_for(mode);
+        let (now_ms, budget) = match mode {
+            ReadMode::Latest => (self.now_ms(), None),
+            ReadMode::NonBlocking(budget) => (self.now_ms(), Some(Arc::clone(budget))),
+            ReadMode::At(snapshot) => (snapshot.time_ms(), None),
         };
-        let scan = Scan::new(view, range, seq, now_ms, options)?;
+        let scan = Scan::within(Arc::clone(&view), range, seq, now_ms, options, budget)?;
         let reused = self.scan_buffers.try_lock().and_then(|mut kept| kept.pop());
         Ok(match reused {
             None => scan,

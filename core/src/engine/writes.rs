@@ -20,7 +20,7 @@ use nokv_formats::vlog::record_len;
 use nokv_formats::{CfId, KeyRef, Kind, Seq, Version, varint};
 
 use crate::engine::space::frees_space;
-use crate::engine::{Commit, Engine, background};
+use crate::engine::{Commit, Engine, ReadMode, background};
 use crate::error::{Error, Result};
 use crate::formats::envelope;
 use crate::index::MemIndex;
@@ -28,6 +28,7 @@ use crate::memtable::Memtable;
 use crate::planted::{self, Bug};
 use crate::prefetch::{self, KEYS_MAX};
 use crate::read::ahead::Few;
+use crate::read::budget::{ReadBudget, ReadTier, spend_rows};
 use crate::read::point;
 use crate::read::resolve::Bounds;
 use crate::read::view::View;
@@ -321,7 +322,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let view = self.view.load();
         for condition in open {
             let key = condition.key;
-            if self.may_have_changed(&view, key, condition.since)? {
+            if self.may_have_changed(&view, key, condition.since, None)? {
                 return Err(Error::Conflict);
             }
             let touched =
@@ -345,24 +346,47 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// Damage of what had to be read; [`Error::Closed`].
     pub fn changed_since(&self, key: KeyRef<'_>, since: Seq) -> Result<bool> {
-        self.check_open()?;
-        self.may_have_changed(&self.view.load(), key, since)
+        self.changed_since_in(ReadMode::Latest, key, since)
     }
 
-    fn may_have_changed(&self, view: &View<V, I>, key: KeyRef<'_>, since: Seq) -> Result<bool> {
-        Ok(view.touched_since(key, key_hash(key), since)?.is_some()
-            || self.may_have_vanished(view, key, since)?)
+    /// As [`Engine::changed_since`]. The answer is about the latest state in every mode. It is exact while a snapshot at or
+    /// before `since` has been open since that seq was published.
+    ///
+    /// # Errors
+    /// As [`Engine::changed_since`]; [`Error::WouldBlock`] in [`ReadMode::NonBlocking`].
+    #[doc(hidden)]
+    pub fn changed_since_in(&self, mode: ReadMode<'_, V, I>, key: KeyRef<'_>, since: Seq) -> Result<bool> {
+        self.check_open()?;
+        spend_rows(mode.budget(), 1)?;
+        self.may_have_changed(&self.view.load(), key, since, mode.budget())
+    }
+
+    fn may_have_changed(
+        &self,
+        view: &View<V, I>,
+        key: KeyRef<'_>,
+        since: Seq,
+        budget: Option<&ReadBudget>,
+    ) -> Result<bool> {
+        Ok(view.touched_since_from(key, key_hash(key), since, ReadTier::of(budget))?.is_some()
+            || self.may_have_vanished(view, key, since, budget)?)
     }
 
     /// May a write have touched `key` after `since` of which nothing is left? A delete goes once all that it hides
     /// is gone, unless a snapshot is older. A plain value that is still there was hidden by none.
-    fn may_have_vanished(&self, view: &View<V, I>, key: KeyRef<'_>, since: Seq) -> Result<bool> {
+    fn may_have_vanished(
+        &self,
+        view: &View<V, I>,
+        key: KeyRef<'_>,
+        since: Seq,
+        budget: Option<&ReadBudget>,
+    ) -> Result<bool> {
         // Behind the view: a merge notes what it drops before it installs.
         if self.dropped_seq.load(Ordering::SeqCst) <= since.0 {
             return Ok(false);
         }
         let bounds = Bounds { version: Version::MAX, seq: Seq::MAX };
-        let hit = point::get(view, key, key_hash(key), bounds, &|| self.now_ms())?;
+        let hit = point::get_within(view, key, key_hash(key), bounds, &|| self.now_ms(), budget)?;
         // One that came after `since` tells nothing of what was dropped before it came; it is a change itself.
         Ok(hit.is_none_or(|hit| hit.version != Version::MAX || hit.seq > since))
     }

@@ -6,6 +6,7 @@ use nokv_formats::{EntryRef, KeyRef};
 
 use crate::cursor::Cursor;
 use crate::error::Result;
+use crate::read::budget::ReadTier;
 use crate::sync::Arc;
 use crate::table::{CursorOptions, Table, TableCursor};
 use crate::vfs::Vfs;
@@ -14,6 +15,7 @@ use crate::vfs::Vfs;
 pub struct LevelCursor<V: Vfs> {
     tables: Arc<Vec<Arc<Table<V>>>>,
     options: CursorOptions,
+    tier: ReadTier,
     /// The open table and its cursor; the cursor is valid unless the whole cursor is not.
     open: Option<(usize, TableCursor<V>)>,
 }
@@ -21,7 +23,16 @@ pub struct LevelCursor<V: Vfs> {
 impl<V: Vfs> LevelCursor<V> {
     /// Over `tables`, sorted and disjoint. Not yet on a key.
     pub const fn new(tables: Arc<Vec<Arc<Table<V>>>>, options: CursorOptions) -> Self {
-        Self { tables, options, open: None }
+        Self::from_tier(tables, options, ReadTier::Disk)
+    }
+
+    /// As [`LevelCursor::new`], reading only from `tier`.
+    pub(crate) const fn from_tier(
+        tables: Arc<Vec<Arc<Table<V>>>>,
+        options: CursorOptions,
+        tier: ReadTier,
+    ) -> Self {
+        Self { tables, options, tier, open: None }
     }
 
     /// The table that it stands in.
@@ -37,7 +48,7 @@ impl<V: Vfs> LevelCursor<V> {
     fn enter(&mut self, n: usize) -> &mut TableCursor<V> {
         let cursor = match self.open.take() {
             Some((at, cursor)) if at == n => cursor,
-            _ => self.tables[n].cursor(self.options),
+            _ => self.tables[n].cursor_from(self.options, self.tier),
         };
         &mut self.open.insert((n, cursor)).1
     }

@@ -1,6 +1,7 @@
 //! Reads: which sources a view has, how they are merged, what of a key is visible.
 
 pub(crate) mod ahead;
+pub(crate) mod budget;
 pub mod level_cursor;
 pub mod merge;
 pub mod point;
@@ -8,3 +9,6 @@ pub mod range_set;
 pub mod resolve;
 pub mod scan;
 pub mod view;
+
+#[doc(hidden)]
+pub use budget::ReadBudget;

@@ -7,6 +7,7 @@ use nokv_formats::{EntryRef, KeyRef, Kind, Seq, ValuePtr, Version};
 
 use crate::error::Result;
 use crate::index::MemIndex;
+use crate::read::budget::{ReadBudget, ReadTier, spend_rows, spend_value};
 use crate::read::resolve::{Bounds, Next, Resolver};
 use crate::read::view::View;
 use crate::sync::Arc;
@@ -143,6 +144,20 @@ pub fn get<V: Vfs, I: MemIndex>(
     bounds: Bounds,
     now_ms: &dyn Fn() -> u64,
 ) -> Result<Option<Hit>> {
+    get_within(view, key, hash, bounds, now_ms, None)
+}
+
+/// As [`get`]; non-blocking if there is a budget.
+#[inline]
+pub(crate) fn get_within<V: Vfs, I: MemIndex>(
+    view: &View<V, I>,
+    key: KeyRef<'_>,
+    hash: u64,
+    bounds: Bounds,
+    now_ms: &dyn Fn() -> u64,
+    budget: Option<&ReadBudget>,
+) -> Result<Option<Hit>> {
+    spend_rows(budget, 1)?;
     view.prefetch_filters(key, hash);
     let mut resolver = Resolver::new(bounds);
     let mut hit = None;
@@ -153,6 +168,7 @@ pub fn get<V: Vfs, I: MemIndex>(
             for entry in memtable.index().entries(key) {
                 let next = resolver.push(&entry, now_ms, &mut is_best);
                 if is_best {
+                    spend_value(budget, entry.value.len())?;
                     hit = Some(Hit::of(&entry, Value::owned(entry.value.to_vec())));
                 }
                 match next {
@@ -168,18 +184,22 @@ pub fn get<V: Vfs, I: MemIndex>(
     }
     let mut counts = Lookups::default();
     let mut asked = None;
+    let tier = ReadTier::of(budget);
     let looked = view.tables_for(key, |table| {
         if !resolver.wants(table.meta().props.version_max) && table.meta().props.range_deletes == 0 {
             return Ok(true);
         }
         asked = Some(table);
-        let next = look_into(table, key, hash, bounds, now_ms, &mut resolver, &mut counts, &mut hit)?;
+        let next = look_into(table, key, hash, bounds, now_ms, tier, &mut resolver, &mut counts, &mut hit)?;
         Ok(next != Next::Done)
     });
     if let Some(table) = asked {
         table.count_lookups(&counts);
     }
-    looked.map(|()| hit)
+    looked?;
+    // A large value of a table is pinned, not copied, so it can be charged afterwards.
+    spend_value(budget, hit.as_ref().map_or(0, |hit| hit.value.len()))?;
+    Ok(hit)
 }
 
 #[inline]
@@ -193,18 +213,19 @@ fn look_into<V: Vfs>(
     hash: u64,
     bounds: Bounds,
     now_ms: &dyn Fn() -> u64,
+    tier: ReadTier,
     resolver: &mut Resolver,
     counts: &mut Lookups,
     hit: &mut Option<Hit>,
 ) -> Result<Next> {
     let range_delete = if table.meta().props.range_deletes > 0 {
-        table.range_set()?.newest_covering(key, bounds.seq)
+        table.range_set_from(tier)?.newest_covering(key, bounds.seq)
     } else {
         None
     };
     resolver.begin_source(range_delete, false);
     let mut done = false;
-    table.find_counted(key, hash, counts, &mut |entry, block| {
+    table.find_counted(key, hash, counts, tier, &mut |entry, block| {
         let mut is_best = false;
         let next = resolver.push(&entry, now_ms, &mut is_best);
         if is_best {

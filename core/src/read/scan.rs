@@ -10,6 +10,7 @@ use crate::cursor::Cursor;
 use crate::error::Result;
 use crate::index::MemIndex;
 use crate::planted::{self, Bug};
+use crate::read::budget::{ReadBudget, ReadTier, spend_rows, spend_value};
 use crate::read::level_cursor::LevelCursor;
 use crate::read::merge::{MergeBuffers, MergeCursor};
 use crate::read::range_set::RangeSet;
@@ -93,6 +94,14 @@ impl<V: Vfs, I: MemIndex> Cursor for SourceCursor<V, I> {
 
 /// Cursors over all sources of `view`, newest first.
 pub fn sources<V: Vfs, I: MemIndex>(view: &View<V, I>, options: CursorOptions) -> Vec<SourceCursor<V, I>> {
+    sources_from(view, options, ReadTier::Disk)
+}
+
+fn sources_from<V: Vfs, I: MemIndex>(
+    view: &View<V, I>,
+    options: CursorOptions,
+    tier: ReadTier,
+) -> Vec<SourceCursor<V, I>> {
     let mut sources: Vec<SourceCursor<V, I>> =
         view.memtables().map(|m| SourceCursor::Mem(m.index().cursor())).collect();
     if planted::is(Bug::IteratorSkipsSealed) {
@@ -100,9 +109,9 @@ pub fn sources<V: Vfs, I: MemIndex>(view: &View<V, I>, options: CursorOptions) -
     }
     for (n, level) in view.tables.levels().iter().enumerate() {
         let single = if n == 0 { &level.tables } else { &level.ingest };
-        sources.extend(single.iter().map(|t| SourceCursor::Table(t.cursor(options))));
+        sources.extend(single.iter().map(|t| SourceCursor::Table(t.cursor_from(options, tier))));
         if n > 0 && !level.tables.is_empty() {
-            sources.push(SourceCursor::Level(LevelCursor::new(level.tables.clone(), options)));
+            sources.push(SourceCursor::Level(LevelCursor::from_tier(level.tables.clone(), options, tier)));
         }
     }
     sources
@@ -131,6 +140,8 @@ pub struct Scan<V: Vfs, I: MemIndex> {
     stands: Option<usize>,
     /// Keys that it stepped over because it sees nothing of them.
     skipped: u64,
+    /// Set if the scan is non-blocking.
+    budget: Option<Arc<ReadBudget>>,
     view: Arc<View<V, I>>,
 }
 
@@ -146,12 +157,25 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         now_ms: u64,
         options: CursorOptions,
     ) -> Result<Self> {
+        Self::within(view, range, seq, now_ms, options, None)
+    }
+
+    /// As [`Scan::new`]; non-blocking if there is a budget.
+    pub(crate) fn within(
+        view: Arc<View<V, I>>,
+        range: ScanRange,
+        seq: Seq,
+        now_ms: u64,
+        options: CursorOptions,
+        budget: Option<Arc<ReadBudget>>,
+    ) -> Result<Self> {
+        spend_rows(budget.as_deref(), 1)?;
         let bounds = Bounds { version: Version::MAX, seq };
         let plain = view.memtables().take(64).enumerate();
         let plain = plain.fold(0, |bits, (n, memtable)| bits | u64::from(memtable.is_plain()) << n);
         Ok(Self {
-            merge: MergeCursor::new(sources(&view, options)),
-            ranges: view.ranges()?,
+            merge: MergeCursor::new(sources_from(&view, options, ReadTier::of(budget.as_deref()))),
+            ranges: view.ranges_within(budget.as_deref())?,
             range,
             bounds,
             now_ms,
@@ -159,6 +183,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
             plain,
             stands: None,
             skipped: 0,
+            budget,
             view,
         })
     }
@@ -191,6 +216,21 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
     /// The view it holds.
     pub const fn view(&self) -> &Arc<View<V, I>> {
         &self.view
+    }
+
+    #[inline]
+    pub(crate) fn budget(&self) -> Option<&ReadBudget> {
+        self.budget.as_deref()
+    }
+
+    /// Charges a value that the caller uses in place to the budget of a non-blocking scan.
+    ///
+    /// # Errors
+    /// [`crate::Error::WouldBlock`] if that exceeds the budget.
+    #[doc(hidden)]
+    #[inline]
+    pub fn spend_value(&self, bytes: usize) -> Result<()> {
+        spend_value(self.budget(), bytes)
     }
 
     /// The seq it reads at.
@@ -285,6 +325,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
             if self.range.upper.as_ref().is_some_and(|upper| self.merge.key() >= upper.as_ref()) {
                 return Ok(());
             }
+            spend_rows(self.budget(), 1)?;
             if self.resolve()? {
                 return Ok(());
             }
@@ -305,6 +346,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
             if self.merge.key() < self.range.lower.as_ref() {
                 return Ok(());
             }
+            spend_rows(self.budget(), 1)?;
             if self.resolve()? {
                 return Ok(());
             }

@@ -11,6 +11,7 @@ use crate::error::Result;
 use crate::index::MemIndex;
 use crate::level::{TableInfo, Version as TableVersion};
 use crate::memtable::Memtable;
+use crate::read::budget::{ReadBudget, ReadTier, spend_rows};
 use crate::read::range_set::RangeSet;
 use crate::sync::Arc;
 use crate::table::Table;
@@ -62,26 +63,33 @@ impl<V: Vfs, I: MemIndex> View<V, I> {
     /// The range deletes of all sources together; `None` if there are none. Entries are judged by seq alone,
     /// so they need not be kept apart. Each is a step that the reader makes in vain.
     pub fn ranges(&self) -> Result<Option<RangeSet>> {
+        self.ranges_within(None)
+    }
+
+    /// As [`View::ranges`]; non-blocking if there is a budget.
+    pub(crate) fn ranges_within(&self, budget: Option<&ReadBudget>) -> Result<Option<RangeSet>> {
         let mut all: Option<RangeSet> = None;
-        let mut add = |set: &RangeSet| {
+        let mut add = |set: &RangeSet| -> Result<()> {
+            spend_rows(budget, set.fragments().len())?;
             let all = all.get_or_insert_with(RangeSet::new);
             for f in set.fragments() {
                 for seq in &f.seqs {
                     all.insert(f.cf, &f.start, &f.end, *seq);
                 }
             }
+            Ok(())
         };
         for memtable in self.memtables() {
             if let Some(set) = memtable.ranges() {
                 memtable.add_skipped(set.fragments().len() as u64);
-                add(&set);
+                add(&set)?;
             }
         }
         for table in self.tables.tables() {
             if table.meta().props.range_deletes > 0 {
-                let set = table.range_set()?;
+                let set = table.range_set_from(ReadTier::of(budget))?;
                 table.add_skipped(set.fragments().len() as u64);
-                add(&set);
+                add(set)?;
             }
         }
         Ok(all)
@@ -136,6 +144,17 @@ impl<V: Vfs, I: MemIndex> View<V, I> {
 
     /// The newest seq of any write that touched `key` after `since`; `None` if none did.
     pub fn touched_since(&self, key: KeyRef<'_>, hash: u64, since: Seq) -> Result<Option<Seq>> {
+        self.touched_since_from(key, hash, since, ReadTier::Disk)
+    }
+
+    /// As [`View::touched_since`], reading only from `tier`.
+    pub(crate) fn touched_since_from(
+        &self,
+        key: KeyRef<'_>,
+        hash: u64,
+        since: Seq,
+        tier: ReadTier,
+    ) -> Result<Option<Seq>> {
         for memtable in self.memtables() {
             // Of one version the newest comes first.
             let looked = if memtable.is_plain() { 1 } else { usize::MAX };
@@ -153,12 +172,12 @@ impl<V: Vfs, I: MemIndex> View<V, I> {
             if table.meta().props.seq_max <= since {
                 return Ok(true);
             }
-            table.find(key, hash, &mut |entry, _| {
+            table.find_from(key, hash, tier, &mut |entry, _| {
                 newest = newest.max(Some(entry.seq));
                 core::ops::ControlFlow::Continue(())
             })?;
             if table.meta().props.range_deletes > 0 {
-                newest = newest.max(table.range_set()?.newest_covering(key, Seq::MAX));
+                newest = newest.max(table.range_set_from(tier)?.newest_covering(key, Seq::MAX));
             }
             Ok(true)
         })?;

@@ -7,10 +7,11 @@ use nokv_formats::KeyRef;
 use nokv_formats::block::Layout;
 
 use super::block::{Block, reserve_block};
-use super::open::{Loaded, Table, read};
+use super::open::{Loaded, Table};
 use super::slots::Part;
 use crate::error::{Error, Result};
 use crate::planted::{self, Bug};
+use crate::read::budget::ReadTier;
 use crate::sync::Held;
 use crate::vfs::Vfs;
 
@@ -65,26 +66,31 @@ impl<V: Vfs> Table<V> {
 
     /// Block `i`, from the cache or else from the file.
     #[inline]
-    pub(super) fn block(&self, loaded: &Loaded, i: usize) -> Result<Held<Block>> {
+    pub(super) fn block(&self, loaded: &Loaded, i: usize, tier: ReadTier) -> Result<Held<Block>> {
         match self.cached(loaded, i) {
             Some(block) => Ok(block),
-            None => self.read_block(loaded, i).map(Held::from),
+            None => self.read_block(loaded, i, tier).map(Held::from),
         }
     }
 
     #[cold]
-    fn read_block(&self, loaded: &Loaded, i: usize) -> Result<Arc<Block>> {
-        if let Some(block) = self.read_with_neighbours(loaded, i)? {
+    fn read_block(&self, loaded: &Loaded, i: usize, tier: ReadTier) -> Result<Arc<Block>> {
+        if let Some(block) = self.read_with_neighbours(loaded, i, tier)? {
             return Ok(block);
         }
         let (offset, len) = self.block_extent(loaded, i)?;
-        let block = Block::load(self.read_stored(offset, len)?, self.origin(offset))?;
+        let block = Block::load(self.read_stored(offset, len, tier)?, self.origin(offset))?;
         self.agrees(loaded, i, offset, block.layout())?;
         Ok(self.cache(loaded, i, Arc::new(block)))
     }
 
     /// Block `i`, if the cache wants its neighbours too. One of those that is damaged is left to the read that needs it.
-    pub(super) fn read_with_neighbours(&self, loaded: &Loaded, i: usize) -> Result<Option<Arc<Block>>> {
+    pub(super) fn read_with_neighbours(
+        &self,
+        loaded: &Loaded,
+        i: usize,
+        tier: ReadTier,
+    ) -> Result<Option<Arc<Block>>> {
         let numbers = self.shared.cache.worth_reading(&loaded.cached, i);
         let (from, _) = self.block_extent(loaded, numbers.start)?;
         let (last, last_len) = self.block_extent(loaded, numbers.end - 1)?;
@@ -92,8 +98,8 @@ impl<V: Vfs> Table<V> {
         if numbers.len() == 1 || bytes > TOGETHER_BYTES_MAX {
             return Ok(None);
         }
-        // The disk may fail at a neighbour alone.
-        let Ok(stored) = self.read_stored(from, bytes as usize) else { return Ok(None) };
+        // The read may fail, or have to wait, because of a neighbour alone.
+        let Ok(stored) = self.read_stored(from, bytes as usize, tier) else { return Ok(None) };
         let decode_block = |n| {
             let (offset, len) = self.block_extent(loaded, n)?;
             let at = (offset - from) as usize;
@@ -111,11 +117,12 @@ impl<V: Vfs> Table<V> {
     }
 
     /// The index was checked against the length of the file, and so is `len`.
-    fn read_stored(&self, offset: u64, len: usize) -> Result<Vec<u8>> {
+    fn read_stored(&self, offset: u64, len: usize, tier: ReadTier) -> Result<Vec<u8>> {
+        tier.check_len(len)?;
         let mut stored = Vec::new();
         reserve_block(&mut stored, len);
         crate::buffer::resize_zeroed(&mut stored, len);
-        read(&*self.file()?, self.path(), offset, &mut stored)?;
+        self.read_at(offset, &mut stored, tier)?;
         Ok(stored)
     }
 }

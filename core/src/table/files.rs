@@ -76,6 +76,11 @@ impl FileCache {
         Self { inner: Mutex::new(Inner::default()), max: max.max(1) }
     }
 
+    /// The handle of `key`, if the file is open.
+    pub(super) fn get_open(&self, key: u64) -> Option<Arc<dyn VfsFile>> {
+        self.inner.lock().get(key)
+    }
+
     /// The handle of `key`, opened by `open` if it is not there. Files are opened and closed outside the lock.
     pub(super) fn get<F: VfsFile>(
         &self,

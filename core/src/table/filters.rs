@@ -75,7 +75,7 @@ impl Slot {
     }
 
     /// Is it worth reading again now? Counts one more search without it. At most one caller at a time is told yes, and
-    /// then calls [`Slot::loaded`].
+    /// then calls [`Slot::loaded`] or [`Slot::postpone`].
     pub(super) fn is_due(&self) -> bool {
         let owed = self.owed.fetch_add(SEARCH_BYTES, Ordering::Relaxed).saturating_add(SEARCH_BYTES);
         owed >= self.bytes as u64 && !self.is_loading.swap(true, Ordering::Acquire)
@@ -84,6 +84,11 @@ impl Slot {
     /// The reading that [`Slot::is_due`] asked for is over, however it went.
     pub(super) fn loaded(&self) {
         self.owed.store(0, Ordering::Relaxed);
+        self.is_loading.store(false, Ordering::Release);
+    }
+
+    /// Leaves the read that [`Slot::is_due`] asked for to the next caller.
+    pub(super) fn postpone(&self) {
         self.is_loading.store(false, Ordering::Release);
     }
 

@@ -8,11 +8,12 @@ use nokv_formats::key::KEY_BYTES_MAX;
 use nokv_formats::{EntryRef, KeyBuf, KeyRef, Malformed};
 
 use super::block::Block;
-use super::open::{Loaded, Table, read};
+use super::open::{Loaded, Table};
 use super::slots::Part;
 use crate::cursor::Cursor;
 use crate::error::Result;
 use crate::prefetch;
+use crate::read::budget::ReadTier;
 use crate::vfs::Vfs;
 
 /// How a cursor reads.
@@ -59,6 +60,7 @@ struct Open<'t, V: Vfs> {
 /// Where a cursor stands. It is apart from the table, so that a move need not clone that: all threads would write its count.
 struct Walk {
     options: CursorOptions,
+    tier: ReadTier,
     /// The block with the number `number`; only meaningful while there is one.
     block: Option<Arc<Block>>,
     number: usize,
@@ -86,8 +88,14 @@ struct Walk {
 impl<V: Vfs> Table<V> {
     /// A cursor that is not yet on a key.
     pub fn cursor(self: &Arc<Self>, options: CursorOptions) -> TableCursor<V> {
+        self.cursor_from(options, ReadTier::Disk)
+    }
+
+    /// As [`Table::cursor`], reading only from `tier`.
+    pub(crate) fn cursor_from(self: &Arc<Self>, options: CursorOptions, tier: ReadTier) -> TableCursor<V> {
         let walk = Walk {
             options,
+            tier,
             block: None,
             number: 0,
             entry: None,
@@ -128,7 +136,7 @@ impl<V: Vfs> TableCursor<V> {
     fn moved(&mut self, step: impl FnOnce(&mut Walk, &Open<'_, V>) -> Result<()>) -> Result<()> {
         let (table, walk) = (&*self.table, &mut self.walk);
         walk.valid = false;
-        let done = table.loaded().and_then(|loaded| step(walk, &Open { table, loaded }));
+        let done = table.loaded_from(walk.tier).and_then(|loaded| step(walk, &Open { table, loaded }));
         if done.is_err() {
             walk.valid = false;
             walk.block = None;
@@ -154,7 +162,7 @@ impl Walk {
         }
         self.fetched = usize::MAX;
         if self.options.fill_cache
-            && let Some(block) = open.table.read_with_neighbours(open.loaded, i)?
+            && let Some(block) = open.table.read_with_neighbours(open.loaded, i, self.tier)?
         {
             self.block = Some(block);
             return Ok(());
@@ -181,6 +189,7 @@ impl Walk {
         if offset >= self.ahead_at && end <= self.ahead_at + self.ahead_len as u64 {
             return Ok(());
         }
+        self.tier.check_len(len)?;
         let mut want = len;
         if sequential {
             // Not behind the file: its length was checked when the index was loaded.
@@ -196,7 +205,7 @@ impl Walk {
         }
         (self.ahead_at, self.ahead_len) = (offset, 0);
         let bytes = self.ahead.get_mut(..want).unwrap_or_default();
-        table.file().and_then(|file| read(&*file, table.path(), offset, bytes))?;
+        table.read_at(offset, bytes, self.tier)?;
         self.ahead_len = want;
         Ok(())
     }

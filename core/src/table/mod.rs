@@ -8,7 +8,7 @@
 //!    when it is read; a failed load is not remembered.
 //! 3. A read that finds its block in the cache touches no file handle.
 //! 4. No lock of this module is held across a sync; a lock is held across reads only while one table's index
-//!    is loaded.
+//!    is loaded, and non-blocking reads never take that one.
 //! 5. Filters may leave the memory and be read again (`filters`); indexes stay with their table.
 
 mod block;

@@ -19,6 +19,7 @@ use super::lazy::Lazy;
 use super::lookups::Lookups;
 use super::slots::BlockSlots;
 use crate::error::{Error, IoContext, Result};
+use crate::read::budget::{ReadTier, read_from_memory};
 use crate::read::range_set::RangeSet;
 use crate::sync::{AtomicU32, AtomicU64, Ordering};
 use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
@@ -208,21 +209,28 @@ impl<V: Vfs> Table<V> {
     pub fn may_contain(&self, key_hash: u64) -> Result<bool> {
         let loaded = self.loaded()?;
         let mut counts = Lookups::default();
-        let may = self.filter_allows(loaded, key_hash, &mut counts);
+        let may = self.filter_allows(loaded, key_hash, &mut counts, ReadTier::Disk);
         self.shared.lookups.add(&counts);
         may
     }
 
     /// As [`Table::may_contain`], for merges: counts as no look-up, and what cannot be read may hold anything.
     pub(crate) fn may_hold(&self, key_hash: u64) -> bool {
-        let answer =
-            self.loaded().and_then(|loaded| self.filter_allows(loaded, key_hash, &mut Lookups::default()));
+        let answer = self
+            .loaded()
+            .and_then(|loaded| self.filter_allows(loaded, key_hash, &mut Lookups::default(), ReadTier::Disk));
         answer.unwrap_or(true)
     }
 
     /// As [`Table::may_contain`]; adds to `counts`.
     #[inline]
-    pub(super) fn filter_allows(&self, loaded: &Loaded, key_hash: u64, counts: &mut Lookups) -> Result<bool> {
+    pub(super) fn filter_allows(
+        &self,
+        loaded: &Loaded,
+        key_hash: u64,
+        counts: &mut Lookups,
+        tier: ReadTier,
+    ) -> Result<bool> {
         let answer = match &loaded.filter {
             Home::None => {
                 // Too large to be kept, or there is none.
@@ -239,7 +247,7 @@ impl<V: Vfs> Table<V> {
             Some(may) => may,
             None => {
                 counts.filter_misses += 1;
-                self.ask_again(loaded, key_hash)?
+                self.ask_again(loaded, key_hash, tier)?
             }
         };
         counts.filter_excluded += u64::from(!may);
@@ -248,12 +256,17 @@ impl<V: Vfs> Table<V> {
 
     /// The filter left the memory: reads it again if that is worth it, or does without.
     #[cold]
-    fn ask_again(&self, loaded: &Loaded, key_hash: u64) -> Result<bool> {
+    fn ask_again(&self, loaded: &Loaded, key_hash: u64, tier: ReadTier) -> Result<bool> {
         let Home::Clock(slot) = &loaded.filter else { return Ok(true) };
         if !slot.is_due() {
             return Ok(true);
         }
-        let filter = self.read_filter(slot, loaded.filter_at.clone());
+        let filter = self.read_filter(slot, loaded.filter_at.clone(), tier);
+        if matches!(filter, Err(Error::WouldBlock)) {
+            // The filter stays due, so the blocking retry loads it.
+            slot.postpone();
+            return Err(Error::WouldBlock);
+        }
         let may = filter.map(|filter| {
             let may = filter.may_contain(key_hash);
             self.shared.filters.put_back(slot, filter);
@@ -263,13 +276,14 @@ impl<V: Vfs> Table<V> {
         may
     }
 
-    fn read_filter(&self, slot: &Slot, at: Range<u64>) -> Result<Filter> {
+    fn read_filter(&self, slot: &Slot, at: Range<u64>, tier: ReadTier) -> Result<Filter> {
         let origin = self.origin(at.start);
         // The footer was checked against the length of the file.
         let len = usize::try_from(at.end - at.start)
             .map_err(|_| origin.malformed(Malformed::new(0, "length of the filter")))?;
+        tier.check_len(len)?;
         let mut stored = alloc::vec![0; len];
-        read(&*self.file()?, &self.path, at.start, &mut stored)?;
+        self.read_at(at.start, &mut stored, tier)?;
         let body = section_body(&stored, origin)?;
         let filter = Filter::decode(body).map_err(|m| self.origin(at.start).malformed(m))?;
         if filter.memory_bytes() != slot.bytes {
@@ -294,7 +308,11 @@ impl<V: Vfs> Table<V> {
     /// # Errors
     /// Those of the first load.
     pub fn range_set(&self) -> Result<Arc<RangeSet>> {
-        Ok(self.loaded()?.range_set.clone())
+        self.range_set_from(ReadTier::Disk).cloned()
+    }
+
+    pub(crate) fn range_set_from(&self, tier: ReadTier) -> Result<&Arc<RangeSet>> {
+        Ok(&self.loaded_from(tier)?.range_set)
     }
 
     /// Which share of the table's data lies in `lower..upper`, by blocks; 1 where it cannot be told.
@@ -384,6 +402,15 @@ impl<V: Vfs> Table<V> {
         })
     }
 
+    /// As [`Table::loaded`]. Only a read that may wait does the first load, which opens the file.
+    #[inline]
+    pub(super) fn loaded_from(&self, tier: ReadTier) -> Result<&Loaded> {
+        match self.loaded.get() {
+            Some(loaded) => Ok(loaded),
+            None => tier.check_may_wait().and_then(|()| self.loaded()),
+        }
+    }
+
     /// Reads and verifies everything but the data blocks. The filter has no home yet.
     pub(super) fn load(&self) -> Result<(Loaded, Option<Filter>)> {
         let path = &self.path;
@@ -450,6 +477,17 @@ impl<V: Vfs> Table<V> {
     pub(super) fn file(&self) -> Result<Arc<dyn VfsFile>> {
         let open = || self.fs.open(&self.path, OpenMode::Read);
         self.shared.files.get(self.key, open).at("open", &self.path)
+    }
+
+    /// Fills `buf` from the table's file.
+    pub(super) fn read_at(&self, offset: u64, buf: &mut [u8], tier: ReadTier) -> Result<()> {
+        match tier {
+            ReadTier::Disk => read(&*self.file()?, &self.path, offset, buf),
+            ReadTier::Memory => {
+                let file = self.shared.files.get_open(self.key).ok_or(Error::WouldBlock)?;
+                read_from_memory(&*file, buf, offset)
+            }
+        }
     }
 
     pub(super) fn origin(&self, offset: u64) -> BlockOrigin<'_> {

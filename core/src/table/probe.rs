@@ -13,6 +13,7 @@ use super::open::Table;
 use super::slots::{BlockSlot, Part};
 use crate::error::Result;
 use crate::prefetch;
+use crate::read::budget::ReadTier;
 use crate::vfs::Vfs;
 
 impl<V: Vfs> Table<V> {
@@ -53,8 +54,19 @@ impl<V: Vfs> Table<V> {
         key_hash: u64,
         visit: &mut dyn FnMut(EntryRef<'_>, &Arc<Block>) -> ControlFlow<()>,
     ) -> Result<()> {
+        self.find_from(key, key_hash, ReadTier::Disk, visit)
+    }
+
+    /// As [`Table::find`], reading only from `tier`.
+    pub(crate) fn find_from(
+        &self,
+        key: KeyRef<'_>,
+        key_hash: u64,
+        tier: ReadTier,
+        visit: &mut dyn FnMut(EntryRef<'_>, &Arc<Block>) -> ControlFlow<()>,
+    ) -> Result<()> {
         let mut counts = Lookups::default();
-        let found = self.find_counted(key, key_hash, &mut counts, visit);
+        let found = self.find_counted(key, key_hash, &mut counts, tier, visit);
         self.count_lookups(&counts);
         found
     }
@@ -66,10 +78,11 @@ impl<V: Vfs> Table<V> {
         key: KeyRef<'_>,
         key_hash: u64,
         counts: &mut Lookups,
+        tier: ReadTier,
         visit: &mut dyn FnMut(EntryRef<'_>, &Arc<Block>) -> ControlFlow<()>,
     ) -> Result<()> {
-        let loaded = self.loaded()?;
-        if !self.filter_allows(loaded, key_hash, counts)? {
+        let loaded = self.loaded_from(tier)?;
+        if !self.filter_allows(loaded, key_hash, counts, tier)? {
             return Ok(());
         }
         counts.indexes += 1;
@@ -78,7 +91,7 @@ impl<V: Vfs> Table<V> {
             return Ok(());
         }
         loaded.prefetch(i, Part::End);
-        let mut block = self.block(loaded, i)?;
+        let mut block = self.block(loaded, i, tier)?;
         let damaged = |i, m| match self.block_extent(loaded, i) {
             Ok((offset, _)) => self.origin(offset).malformed(m),
             Err(e) => e,
@@ -96,7 +109,7 @@ impl<V: Vfs> Table<V> {
                 if !loaded.index.continues(i) {
                     return Ok(());
                 }
-                block = self.block(loaded, i)?;
+                block = self.block(loaded, i, tier)?;
                 at = HEADER_BYTES;
             } else if !block.view().is_older(at) {
                 return Ok(());

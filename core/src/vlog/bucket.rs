@@ -80,11 +80,17 @@ impl<V: Vfs> Bucket<V> {
         self.entries = 0;
     }
 
-    /// Forgets a segment that is not the head.
-    pub(super) fn forget(&mut self, segment: u32) {
+    /// Forgets a segment that is not the head. Returns it if it was open, for the caller to close outside the lock.
+    pub(super) fn forget(&mut self, segment: u32) -> Option<Arc<Segment<V>>> {
         self.sealed.remove(&segment);
         self.sealed_marks.remove(&segment);
-        self.unsynced.retain(|s| s.number != segment);
+        self.take_unsynced(segment)
+    }
+
+    /// Removes a segment from the unsynced ones.
+    pub(super) fn take_unsynced(&mut self, segment: u32) -> Option<Arc<Segment<V>>> {
+        let at = self.unsynced.iter().position(|s| s.number == segment)?;
+        Some(self.unsynced.remove(at))
     }
 
     /// One of the marks of a sealed segment, by turns.

@@ -2,8 +2,8 @@
 //!
 //! Who may call it: any thread; see [`super`].
 //!
-//! Locks: the turn to sync, then a bucket's state, then the others; none that an append or a read takes is held while a
-//! file is read, written or synced. Starting a segment creates its file under the bucket's lock, once per `segment_bytes`.
+//! Locks: the turn to sync or to start a segment, then a bucket's state, then the others. Only the turns are held across
+//! I/O. Reads take neither, and an append takes the second only when its bucket needs a new segment.
 
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
@@ -18,6 +18,7 @@ use super::files::{bucket_dir, list_segments, segment_path};
 use crate::error::{Error, IoContext, Result};
 use crate::manifest::ManifestState;
 use crate::planted::{self, Bug};
+use crate::read::budget::{ReadTier, read_from_memory};
 use crate::sync::{Arc, AtomicBool, AtomicU64, Mutex, Ordering};
 use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
 
@@ -92,6 +93,8 @@ pub struct ValueLog<V: Vfs> {
     opts: ValueLogOptions,
     read_only: bool,
     pub(super) buckets: Vec<Mutex<Bucket<V>>>,
+    /// For each bucket, held while a segment is created, so that readers of the bucket do not wait for that.
+    start_turns: Vec<Mutex<()>>,
     /// Segments of buckets that the options do not have any more: readable, never appended to.
     retired: Mutex<BTreeMap<(u16, u32), u64>>,
     readers: Mutex<Readers<V>>,
@@ -178,6 +181,7 @@ impl<V: Vfs> ValueLog<V> {
             opts,
             read_only,
             buckets: buckets.into_iter().map(Mutex::new).collect(),
+            start_turns: (0..opts.buckets).map(|_| Mutex::new(())).collect(),
             retired: Mutex::new(retired),
             readers: Mutex::new(Readers { open: BTreeMap::new(), tick: 0 }),
             buffers: Mutex::new(heapless::Vec::new()),
@@ -232,7 +236,7 @@ impl<V: Vfs> ValueLog<V> {
         let bucket = self.bucket_of(key, hot);
         let Some(state) = self.buckets.get(usize::from(bucket)) else { return Err(Error::Closed) };
         let len = record_len(key.user_key.len(), value_len);
-        let (segment, offset) = self.reserve(bucket, &mut state.lock(), len)?;
+        let (segment, offset) = self.reserve(bucket, len)?;
         let mut buffer = self.buffers.lock().pop().unwrap_or_default();
         buffer.clear();
         let location = RecordLocation { bucket, segment: segment.number, offset };
@@ -265,31 +269,52 @@ impl<V: Vfs> ValueLog<V> {
     }
 
     /// Room for `len` bytes in the head of the bucket, or in a new one.
-    fn reserve(&self, bucket: u16, state: &mut Bucket<V>, len: u64) -> Result<(Arc<Segment<V>>, u64)> {
-        let counted_out = self.opts.max_entries != 0 && state.entries >= self.opts.max_entries;
-        let full = |head: &Arc<Segment<V>>| {
-            counted_out || head.end.load(Ordering::Relaxed) >= self.opts.segment_bytes
+    fn reserve(&self, bucket: u16, len: u64) -> Result<(Arc<Segment<V>>, u64)> {
+        let at = usize::from(bucket);
+        let (Some(state), Some(turn)) = (self.buckets.get(at), self.start_turns.get(at)) else {
+            return Err(Error::Closed);
         };
-        if state.head.as_ref().is_none_or(full) {
-            let left = state.head.as_ref().map(|head| (head.number, head.end.load(Ordering::Relaxed)));
-            let entries = state.entries;
-            state.seal();
-            let head = self.start_segment(bucket, state)?;
-            self.note_rotation(Rotation { bucket, segment: head.number, left, entries });
-            state.head = Some(head);
+        let reserve_in = |head: Arc<Segment<V>>, state: &mut Bucket<V>| {
+            let offset = head.end.fetch_add(len, Ordering::Relaxed);
+            state.appended(offset, self.opts.segment_bytes);
+            Ok((head, offset))
+        };
+        let mut locked = state.lock();
+        if let Some(head) = self.usable_head(&locked) {
+            return reserve_in(head, &mut locked);
         }
-        let Some(head) = state.head.clone() else { return Err(Error::Closed) };
-        let offset = head.end.fetch_add(len, Ordering::Relaxed);
-        state.appended(offset, self.opts.segment_bytes);
-        Ok((head, offset))
+        drop(locked);
+        let _turn = turn.lock();
+        let mut locked = state.lock();
+        // The previous holder of the turn may have started one.
+        if let Some(head) = self.usable_head(&locked) {
+            return reserve_in(head, &mut locked);
+        }
+        let left = locked.head.as_ref().map(|head| (head.number, head.end.load(Ordering::Relaxed)));
+        let (entries, number) = (locked.entries, locked.next_segment);
+        locked.seal();
+        drop(locked);
+        let head = self.start_segment(bucket, number, state)?;
+        self.note_rotation(Rotation { bucket, segment: number, left, entries });
+        let mut locked = state.lock();
+        locked.head = Some(head.clone());
+        locked.new_names = true;
+        reserve_in(head, &mut locked)
     }
 
-    fn start_segment(&self, bucket: u16, state: &mut Bucket<V>) -> Result<Arc<Segment<V>>> {
+    /// The head of the bucket, unless it has none or that is full.
+    fn usable_head(&self, state: &Bucket<V>) -> Option<Arc<Segment<V>>> {
+        let counted_out = self.opts.max_entries != 0 && state.entries >= self.opts.max_entries;
+        let head = state.head.as_ref()?;
+        (!counted_out && head.end.load(Ordering::Relaxed) < self.opts.segment_bytes).then(|| head.clone())
+    }
+
+    /// Creates the file of segment `number`. The caller holds the bucket's start turn.
+    fn start_segment(&self, bucket: u16, number: u32, state: &Mutex<Bucket<V>>) -> Result<Arc<Segment<V>>> {
         let dir = bucket_dir(&self.dir, bucket);
-        if state.next_segment == 1 {
+        if number == 1 {
             self.fs.create_dir_all(&dir).at("create directory", &dir)?;
         }
-        let number = state.next_segment;
         let path = segment_path(&self.dir, bucket, number);
         let file = match self.fs.create(&path) {
             // The manifest's head is known, but its directory went with its files.
@@ -300,15 +325,16 @@ impl<V: Vfs> ValueLog<V> {
             other => other.at("create", &path)?,
         };
         // Whatever comes of it, the number is used up.
-        state.next_segment = number
+        let next = number
             .checked_add(1)
             .ok_or_else(|| Error::corrupt(&path, 0, "expected a segment number below 2^32 - 1"))?;
-        state.new_names = true;
+        state.lock().next_segment = next;
         let header = SegmentHeader { db_id: self.db_id, bucket, segment: number };
         if let Err(error) = file.write_at(&header.to_bytes(), 0).at("write", &path) {
             drop(file);
             // No pointer can name it; if it cannot be removed it is a segment without records.
             let _ = self.fs.unlink(&path);
+            state.lock().new_names = true;
             return Err(error);
         }
         Ok(Arc::new(Segment {
@@ -344,7 +370,19 @@ impl<V: Vfs> ValueLog<V> {
         version: Version,
         buf: &mut Vec<u8>,
     ) -> Result<usize> {
-        let reader = self.reader(ptr.bucket, ptr.segment)?;
+        self.read_from(ptr, key, version, buf, ReadTier::Disk)
+    }
+
+    /// As [`ValueLog::read_into`], reading only from `tier`.
+    pub(crate) fn read_from(
+        &self,
+        ptr: &ValuePtr,
+        key: KeyRef<'_>,
+        version: Version,
+        buf: &mut Vec<u8>,
+        tier: ReadTier,
+    ) -> Result<usize> {
+        let reader = self.reader(ptr.bucket, ptr.segment, tier)?;
         let (file, path, size) = reader.parts();
         let len = record_len(key.user_key.len(), ptr.value_len);
         let corrupt = |what: &'static str| Error::corrupt(path, ptr.offset, what);
@@ -356,7 +394,10 @@ impl<V: Vfs> ValueLog<V> {
         }
         buf.clear();
         buf.resize(usize::try_from(len).map_err(|_| corrupt("the record does not fit in memory"))?, 0);
-        file.read_exact_at(buf, ptr.offset).at("read", path)?;
+        match tier {
+            ReadTier::Disk => file.read_exact_at(buf, ptr.offset).at("read", path)?,
+            ReadTier::Memory => read_from_memory(file, buf, ptr.offset)?,
+        }
         let location = RecordLocation { bucket: ptr.bucket, segment: ptr.segment, offset: ptr.offset };
         let record = Record::decode(buf, location).map_err(|m| Error::malformed(path, ptr.offset, m))?;
         if record.key != key || record.version != version || record.value.len() != ptr.value_len as usize {
@@ -365,7 +406,7 @@ impl<V: Vfs> ValueLog<V> {
         Ok(buf.len() - record.value.len())
     }
 
-    pub(super) fn reader(&self, bucket: u16, segment: u32) -> Result<Source<V>> {
+    pub(super) fn reader(&self, bucket: u16, segment: u32, tier: ReadTier) -> Result<Source<V>> {
         if let Some(state) = self.buckets.get(usize::from(bucket)) {
             let state = state.lock();
             let live = state.head.iter().chain(&state.unsynced).find(|s| s.number == segment);
@@ -382,6 +423,7 @@ impl<V: Vfs> ValueLog<V> {
                 return Ok(Source::Sealed(reader.clone()));
             }
         }
+        tier.check_may_wait()?;
         let path = segment_path(&self.dir, bucket, segment);
         let file = match self.fs.open(&path, OpenMode::Read) {
             Ok(file) => file,
@@ -406,12 +448,16 @@ impl<V: Vfs> ValueLog<V> {
         let mut readers = self.readers.lock();
         readers.tick += 1;
         let tick = readers.tick;
+        let mut evicted = None;
         if readers.open.len() >= self.opts.open_files.max(1)
             && let Some(coldest) = readers.open.iter().min_by_key(|(_, (used, _))| *used).map(|(at, _)| *at)
         {
-            readers.open.remove(&coldest);
+            evicted = readers.open.remove(&coldest);
         }
-        readers.open.insert((bucket, segment), (tick, reader.clone()));
+        let replaced = readers.open.insert((bucket, segment), (tick, reader.clone()));
+        // Files are closed outside the lock.
+        drop(readers);
+        drop((evicted, replaced));
         Ok(Source::Sealed(reader))
     }
 
@@ -510,13 +556,16 @@ impl<V: Vfs> ValueLog<V> {
                 if state.head.as_ref().is_some_and(|head| head.number == segment) {
                     return Err(Error::InvalidArgument("a value-log head cannot be removed".to_string()));
                 }
-                state.forget(segment);
+                let open = state.forget(segment);
+                drop(state);
+                drop(open);
             }
             None => {
                 self.retired.lock().remove(&(bucket, segment));
             }
         }
-        self.readers.lock().open.remove(&(bucket, segment));
+        let open = self.readers.lock().open.remove(&(bucket, segment));
+        drop(open);
         let path = segment_path(&self.dir, bucket, segment);
         match self.fs.unlink(&path) {
             Err(error) if error.kind != IoErrorKind::NotFound => Err(Error::io("unlink", path, error)),

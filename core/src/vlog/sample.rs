@@ -12,6 +12,7 @@ use nokv_formats::vlog::{RECORD_HEADER_BYTES, Record, RecordLocation, SEGMENT_HE
 
 use super::log::ValueLog;
 use crate::error::{IoContext, Result};
+use crate::read::budget::ReadTier;
 use crate::vfs::{Vfs, VfsFile};
 
 /// Read at once.
@@ -56,7 +57,7 @@ impl<V: Vfs> ValueLog<V> {
         limit: SampleLimit,
         visit: &mut dyn FnMut(u64, u64, &Record<'_>) -> Result<()>,
     ) -> Result<Sampled> {
-        let source = self.reader(bucket, segment)?;
+        let source = self.reader(bucket, segment, ReadTier::Disk)?;
         let (file, path, segment_bytes) = source.parts();
         let mut scan = Scan { file, path, size: segment_bytes, bucket, segment, at: 0, buf: Vec::new() };
         let from = match limit.turn {

@@ -11,7 +11,7 @@ use super::files::{bucket_dir, root_dir, segment_path};
 use super::log::ValueLog;
 use crate::error::{Error, IoContext, Result};
 use crate::rewrite::write_again;
-use crate::sync::{Arc, AtomicBool, Ordering};
+use crate::sync::{Arc, AtomicBool, Mutex, Ordering};
 use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
 
 /// Dropped with an error or a panic: what was not synced is not known any more.
@@ -75,25 +75,7 @@ impl<V: Vfs> ValueLog<V> {
                 segment.file.sync().at("sync", &segment.path)?;
                 segment.synced.store(written, Ordering::Release);
             }
-            // A segment that took its last append may still have one under way; it stays until that is synced.
-            let mut state = state.lock();
-            let Bucket { unsynced, sealed, .. } = &mut *state;
-            let mut failed = None;
-            unsynced.retain(|segment| {
-                let synced = segment.synced.load(Ordering::Acquire);
-                if Arc::strong_count(segment) > 2 || segment.written.load(Ordering::Acquire) != synced {
-                    return true;
-                }
-                // Less than what was given out, if the last write failed.
-                match segment.file.size().at("get size of", &segment.path) {
-                    Ok(size) => drop(sealed.insert(segment.number, size)),
-                    Err(error) => failed = Some(error),
-                }
-                false
-            });
-            if let Some(error) = failed {
-                return Err(error);
-            }
+            dirty.iter().try_for_each(|segment| settle(state, segment))?;
         }
         // ORDER: names after bytes; a name without bytes is a segment without records.
         if self.fs.capabilities().directory_sync && !new_names.is_empty() {
@@ -107,4 +89,27 @@ impl<V: Vfs> ValueLog<V> {
         }
         Ok(())
     }
+}
+
+/// Records the final length of a sealed segment whose appends are all synced. The caller holds one reference to it.
+fn settle<V: Vfs>(state: &Mutex<Bucket<V>>, segment: &Arc<Segment<V>>) -> Result<()> {
+    {
+        let state = state.lock();
+        let synced = segment.synced.load(Ordering::Acquire);
+        // A segment that took its last append may still have one under way; it stays until that is synced.
+        if !state.unsynced.iter().any(|s| s.number == segment.number)
+            || Arc::strong_count(segment) > 2
+            || segment.written.load(Ordering::Acquire) != synced
+        {
+            return Ok(());
+        }
+    }
+    // Less than what was given out, if the last write failed.
+    let size = segment.file.size().at("get size of", &segment.path)?;
+    let mut state = state.lock();
+    // It may have been removed meanwhile.
+    if state.take_unsynced(segment.number).is_some() {
+        state.sealed.insert(segment.number, size);
+    }
+    Ok(())
 }

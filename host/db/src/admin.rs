@@ -1,6 +1,6 @@
 //! Administrative methods of [`Db`]: column families, sync, flush, compaction, checkpoints, integrity checks and close.
 
-use nokv_core::engine::{CheckReport, GcReport, OpenReport, ReplacedRange};
+use nokv_core::engine::{CheckReport, GcReport, OpenReport, ReadMode, ReplacedRange};
 use nokv_core::formats::{CfId, KeyRef, Seq};
 use nokv_core::write::WriteBatch;
 use nokv_core::{Error, MemIndex, Result, Vfs};
@@ -238,8 +238,20 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// # Errors
     /// As [`Db::get_cf`].
     pub fn changed_since(&self, cf: CfId, key: &[u8], since: Seq) -> Result<bool> {
+        self.changed_since_in(ReadMode::Latest, cf, key, since)
+    }
+
+    /// As [`Db::changed_since`]. The answer is about the latest state; `mode` only says whether the call may wait.
+    #[doc(hidden)]
+    pub fn changed_since_in(
+        &self,
+        mode: ReadMode<'_, V, I>,
+        cf: CfId,
+        key: &[u8],
+        since: Seq,
+    ) -> Result<bool> {
         self.check(cf)?;
-        self.inner.engine.changed_since(KeyRef::new(cf, key), since)
+        self.inner.engine.changed_since_in(mode, KeyRef::new(cf, key), since)
     }
 
     /// The sequence number of the last write visible to reads.

@@ -153,11 +153,10 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
     /// # Errors
     /// `Corrupt` or `Io` if the value cannot be read from the value log.
     pub fn value(&self) -> Result<Option<Value>> {
-        let (Some(key), Some(entry)) = (self.scan.key(), self.scan.entry()) else { return Ok(None) };
         if self.key_only {
-            return Ok(Some(Value::owned(Vec::new())));
+            return Ok(self.scan.entry().map(|_| Value::owned(Vec::new())));
         }
-        self.engine.value_of(key, &entry).map(Some)
+        self.engine.scan_value(&self.scan)
     }
 
     /// Passes the current value to the callback `look`. The value is copied only if it is in the value log. Returns
@@ -167,7 +166,10 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
     /// As [`Iter::value`].
     pub fn with_value(&self, look: &mut dyn FnMut(&[u8])) -> Result<bool> {
         match self.scan.entry() {
-            Some(entry) if !self.key_only && entry.kind == nokv_core::formats::Kind::Put => look(entry.value),
+            Some(entry) if !self.key_only && entry.kind == nokv_core::formats::Kind::Put => {
+                self.scan.spend_value(entry.value.len())?;
+                look(entry.value);
+            }
             Some(_) => self.value()?.iter().for_each(|value| look(value)),
             None => return Ok(false),
         }

@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use nokv_core::engine::{Engine, Environment};
+use nokv_core::engine::{Engine, Environment, ReadMode};
 use nokv_core::heat::{Heat, Signals};
 use nokv_core::read::point::Hit;
 
@@ -137,6 +137,12 @@ impl<V: Vfs, I: MemIndex> Snapshot<V, I> {
     /// The sequence number of the last write visible to this snapshot.
     pub const fn seq(&self) -> Seq {
         self.0.seq()
+    }
+
+    /// The mode that reads at this snapshot.
+    #[doc(hidden)]
+    pub const fn read_mode(&self) -> ReadMode<'_, V, I> {
+        ReadMode::At(&self.0)
     }
 }
 

@@ -1,5 +1,6 @@
 //! The read and iterator methods of [`Db`].
 
+use nokv_core::engine::ReadMode;
 use nokv_core::formats::{CfId, KeyRef, Kind, ValuePtr, Version};
 use nokv_core::read::point::Value;
 use nokv_core::table::CursorOptions;
@@ -39,24 +40,51 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// Like [`Db::get_entry`], but also returns an expired entry that compaction has not yet removed.
     #[doc(hidden)]
     pub fn get_stored(&self, cf: CfId, key: &[u8]) -> Result<Option<Entry>> {
+        self.get_stored_in(ReadMode::Latest, cf, key)
+    }
+
+    /// As [`Db::get_stored`], in `mode`.
+    #[doc(hidden)]
+    pub fn get_stored_in(&self, mode: ReadMode<'_, V, I>, cf: CfId, key: &[u8]) -> Result<Option<Entry>> {
         self.check(cf)?;
         self.inner.hot.on_read(KeyRef::new(cf, key));
-        Ok(self.inner.engine.get_with_expired(KeyRef::new(cf, key), Version::MAX)?.map(Entry::from))
+        Ok(self.inner.engine.get_with_expired_in(mode, KeyRef::new(cf, key), Version::MAX)?.map(Entry::from))
     }
 
     /// The expiry time of `key` in Unix milliseconds (0 for none), even if it has expired but is still stored.
     #[doc(hidden)]
     pub fn expiry_of(&self, cf: CfId, key: &[u8]) -> Result<Option<u64>> {
+        self.expiry_of_in(ReadMode::Latest, cf, key)
+    }
+
+    /// As [`Db::expiry_of`], in `mode`.
+    #[doc(hidden)]
+    pub fn expiry_of_in(&self, mode: ReadMode<'_, V, I>, cf: CfId, key: &[u8]) -> Result<Option<u64>> {
         self.check(cf)?;
-        self.inner.engine.expiry_of(KeyRef::new(cf, key), Version::MAX)
+        Ok(self
+            .inner
+            .engine
+            .get_unread_in(mode, KeyRef::new(cf, key), Version::MAX)?
+            .map(|hit| hit.expires_at))
     }
 
     /// The expiry time (0 for none), metadata byte and value length of `key`, even if it has expired but is still
     /// stored. Does not read the value log.
     #[doc(hidden)]
     pub fn measure(&self, cf: CfId, key: &[u8]) -> Result<Option<(u64, u8, u64)>> {
+        self.measure_in(ReadMode::Latest, cf, key)
+    }
+
+    /// As [`Db::measure`], in `mode`.
+    #[doc(hidden)]
+    pub fn measure_in(
+        &self,
+        mode: ReadMode<'_, V, I>,
+        cf: CfId,
+        key: &[u8],
+    ) -> Result<Option<(u64, u8, u64)>> {
         self.check(cf)?;
-        let Some(hit) = self.inner.engine.get_unread(KeyRef::new(cf, key), Version::MAX)? else {
+        let Some(hit) = self.inner.engine.get_unread_in(mode, KeyRef::new(cf, key), Version::MAX)? else {
             return Ok(None);
         };
         let len = value_len(hit.kind, &hit.value)?;
@@ -127,13 +155,20 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// # }
     /// ```
     pub fn iter(&self, options: IterOptions) -> Result<Iter<V, I>> {
-        self.iter_from(None, options)
+        self.iter_from(ReadMode::Latest, options)
     }
 
     /// Like [`Db::iter`], but also returns expired entries that compaction has not yet removed.
     #[doc(hidden)]
     pub fn iter_stored(&self, options: IterOptions) -> Result<Iter<V, I>> {
-        self.iter_from(None, options).map(Iter::with_expired)
+        self.iter_stored_in(ReadMode::Latest, options)
+    }
+
+    /// As [`Db::iter_stored`], in `mode`, which also applies to the iterator's moves and value reads. The iterator may
+    /// outlive a snapshot.
+    #[doc(hidden)]
+    pub fn iter_stored_in(&self, mode: ReadMode<'_, V, I>, options: IterOptions) -> Result<Iter<V, I>> {
+        self.iter_from(mode, options).map(Iter::with_expired)
     }
 
     /// Keeps compactions from dropping expired entries whose expiry time is `unix_ms` or later. See
@@ -148,7 +183,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// # Errors
     /// As [`Db::iter`].
     pub fn iter_at(&self, snapshot: &Snapshot<V, I>, options: IterOptions) -> Result<Iter<V, I>> {
-        self.iter_from(Some(snapshot), options)
+        self.iter_from(snapshot.read_mode(), options)
     }
 
     /// Creates an iterator that returns, for each key, the newest version at or below `version`, as [`Db::get_at`]
@@ -163,10 +198,10 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         options: IterOptions,
         version: Version,
     ) -> Result<Iter<V, I>> {
-        Ok(self.iter_from(snapshot, options)?.up_to(version))
+        Ok(self.iter_from(snapshot.map_or(ReadMode::Latest, Snapshot::read_mode), options)?.up_to(version))
     }
 
-    fn iter_from(&self, snapshot: Option<&Snapshot<V, I>>, options: IterOptions) -> Result<Iter<V, I>> {
+    fn iter_from(&self, mode: ReadMode<'_, V, I>, options: IterOptions) -> Result<Iter<V, I>> {
         self.check(options.cf)?;
         let mut lower = options.lower.unwrap_or_default();
         let mut upper = options.upper;
@@ -177,8 +212,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             lower = lower.max(prefix);
         }
         let cursor = if options.no_cache { CursorOptions::COMPACTION } else { CursorOptions::default() };
-        let scan =
-            self.inner.engine.scan(options.cf, &lower, upper.as_deref(), snapshot.map(|s| &s.0), cursor)?;
+        let scan = self.inner.engine.scan_in(mode, options.cf, &lower, upper.as_deref(), cursor)?;
         Ok(Iter::new(self.inner.engine.clone(), scan, options.key_only, options.reverse))
     }
 
@@ -203,3 +237,6 @@ pub(crate) fn value_len(kind: Kind, stored: &[u8]) -> Result<u64> {
     }
     Ok(stored.len() as u64)
 }
+
+#[cfg(all(test, not(shuttle), any(feature = "skiplist", feature = "art")))]
+mod tests;

@@ -1,0 +1,103 @@
+//! Limits of non-blocking reads: where they may get bytes, and how much work they may do.
+//!
+//! A non-blocking read fails with [`Error::WouldBlock`] instead of waiting or exceeding its budget.
+//! 1. The only file-system call that it makes is [`VfsFile::try_read_exact_at`], on a file that is already open.
+//! 2. It takes no lock that any thread holds across I/O.
+//! 3. Its failure changes nothing but statistics, and the blocking read then loads what was missing.
+
+use crate::error::{Error, Result};
+use crate::sync::{AtomicU64, Ordering};
+use crate::vfs::VfsFile;
+
+/// Where a read may get bytes that the engine does not cache.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ReadTier {
+    /// Anywhere: the read may wait.
+    Disk,
+    /// Only from open files that have them in memory.
+    Memory,
+}
+
+impl ReadTier {
+    /// Copying and verifying a larger block or filter takes as long as a disk read.
+    const MEMORY_READ_BYTES_MAX: usize = 1 << 20;
+
+    /// A read is non-blocking exactly if it has a budget.
+    #[inline]
+    pub(crate) const fn of(budget: Option<&ReadBudget>) -> Self {
+        if budget.is_some() { Self::Memory } else { Self::Disk }
+    }
+
+    /// Fails unless the read may wait.
+    pub(crate) const fn check_may_wait(self) -> Result<()> {
+        match self {
+            Self::Disk => Ok(()),
+            Self::Memory => Err(Error::WouldBlock),
+        }
+    }
+
+    /// Fails unless the read may load `len` bytes of a table at once. Call it before allocating the buffer.
+    pub(crate) const fn check_len(self, len: usize) -> Result<()> {
+        if len <= Self::MEMORY_READ_BYTES_MAX { Ok(()) } else { self.check_may_wait() }
+    }
+}
+
+/// Fills `buf` if the file can do that without waiting.
+pub(crate) fn read_from_memory(file: &dyn VfsFile, buf: &mut [u8], offset: u64) -> Result<()> {
+    if file.try_read_exact_at(buf, offset) { Ok(()) } else { Err(Error::WouldBlock) }
+}
+
+/// The work that non-blocking reads may still do. After one has exceeded it, all fail until [`ReadBudget::refill`].
+///
+/// It is meant for one thread at a time and uses only plain loads and stores. Concurrent use is safe but undercounts.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct ReadBudget {
+    rows_max: u64,
+    value_bytes_max: u64,
+    rows: AtomicU64,
+    value_bytes: AtomicU64,
+}
+
+impl ReadBudget {
+    /// A full budget. A row is a point read, the creation of a scan, or a key or range tombstone that a scan visits,
+    /// whether or not it returns it.
+    pub fn new(rows: u64, value_bytes: u64) -> Self {
+        Self {
+            rows_max: rows,
+            value_bytes_max: value_bytes,
+            rows: AtomicU64::new(rows),
+            value_bytes: AtomicU64::new(value_bytes),
+        }
+    }
+
+    /// Makes the budget full again.
+    #[inline]
+    pub fn refill(&self) {
+        self.rows.store(self.rows_max, Ordering::Relaxed);
+        self.value_bytes.store(self.value_bytes_max, Ordering::Relaxed);
+    }
+
+    #[inline]
+    fn spend(&self, left: &AtomicU64, amount: u64) -> Result<()> {
+        let Some(rest) = left.load(Ordering::Relaxed).checked_sub(amount) else {
+            self.rows.store(0, Ordering::Relaxed);
+            self.value_bytes.store(0, Ordering::Relaxed);
+            return Err(Error::WouldBlock);
+        };
+        left.store(rest, Ordering::Relaxed);
+        Ok(())
+    }
+}
+
+/// Charges `rows` to the budget, if there is one.
+#[inline]
+pub(crate) fn spend_rows(budget: Option<&ReadBudget>, rows: usize) -> Result<()> {
+    budget.map_or(Ok(()), |budget| budget.spend(&budget.rows, rows as u64))
+}
+
+/// Charges a value to the budget, if there is one. Call it before copying the value.
+#[inline]
+pub(crate) fn spend_value(budget: Option<&ReadBudget>, bytes: usize) -> Result<()> {
+    budget.map_or(Ok(()), |budget| budget.spend(&budget.value_bytes, bytes as u64))
+}
