@@ -295,6 +295,23 @@ pub trait Backend: Send + Sync {
         Ok(None)
     }
 
+    /// The same live store, for one thread that must not wait. Its reads and cursors fail with [`Error::WouldBlock`] instead
+    /// of waiting for the disk, and once they have done a small amount of work since its last [`Backend::begin`].
+    /// [`Backend::commit`] is not limited. `None` where the store cannot tell whether a read would wait.
+    fn nonblocking(&self) -> Option<Arc<dyn Backend>> {
+        None
+    }
+
+    /// The store at the current seq, for one transaction that may wait. [`Backend::begin`] does not move the snapshot;
+    /// [`Backend::catch_up`] and a successful [`Backend::commit`] move it to the present. Commits and
+    /// [`Backend::is_unchanged`] use the live store. Cursors may outlive it. `None` where the store has no snapshots.
+    ///
+    /// # Errors
+    /// [`Error::Closed`] if the store is closed.
+    fn snapshot(&self) -> Result<Option<Arc<dyn Backend>>> {
+        Ok(None)
+    }
+
     /// Copies the whole store, as it is by now, into a directory that is new or empty. Writers go on.
     ///
     /// # Errors

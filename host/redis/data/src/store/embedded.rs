@@ -5,11 +5,12 @@
 
 use std::sync::Arc;
 
-use nokv_core::formats::batch::Op;
-use nokv_core::formats::{CfId, KeyRef, Kind, Seq, Version, redis};
+use nokv_core::engine::ReadMode;
+use nokv_core::formats::{KeyRef, Seq};
+use nokv_core::read::ReadBudget;
 use nokv_core::write::WriteBatch;
 use nokv_core::{Error, MemIndex, Result, Vfs};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 
 use super::backend::{
     Backend, BatchLimit, CommitError, Conditions, Cursor, Measure, Space, Stored, Table, Unchanged, View,
@@ -17,10 +18,22 @@ use super::backend::{
 use super::changes::Changes;
 use super::prefetch::with_prefix;
 use nokv_db::stats::RedisMetrics;
-use nokv_db::{Db, Iter, IterOptions, Snapshot, WriteOptions};
+use nokv_db::{Db, IterOptions, Snapshot, WriteOptions};
+
+mod cursor;
+mod layout;
+#[cfg(test)]
+mod tests;
+
+use cursor::Walk;
+use layout::{ColumnFamilies, TableLocation};
 
 /// A batch of more bytes leaves no memory for the next one.
 const KEPT_BYTES_MAX: usize = 64 << 10;
+/// The rows and the bytes of values that the non-blocking backend reads between two calls of [`Backend::begin`]. From
+/// memory, each takes under a millisecond.
+const NONBLOCKING_ROWS_MAX: u64 = 2000;
+const NONBLOCKING_VALUE_BYTES_MAX: u64 = 1 << 20;
 
 /// A database with the front's families.
 pub struct Embedded<V: Vfs, I: MemIndex> {
@@ -28,67 +41,17 @@ pub struct Embedded<V: Vfs, I: MemIndex> {
     places: ColumnFamilies,
     /// Memory for the next commit.
     batch: Mutex<WriteBatch>,
+    reads: Reads<V, I>,
 }
 
-/// The families of the front.
-#[derive(Clone, Copy)]
-struct ColumnFamilies {
-    keys: CfId,
-    elements: CfId,
-    scores: CfId,
-    expiries: CfId,
-    system: CfId,
-}
-
-/// A family, and the byte before its keys if it is shared.
-#[derive(Clone, Copy)]
-struct TableLocation {
-    cf: CfId,
-    prefix: Option<u8>,
-}
-
-impl ColumnFamilies {
-    const fn of(&self, table: Table) -> TableLocation {
-        let (cf, prefix) = match table {
-            Table::Keys(0) => (CfId::DEFAULT, None),
-            Table::Keys(space) => (self.keys, Some(space)),
-            Table::Elements => (self.elements, None),
-            Table::Scores => (self.scores, None),
-            Table::Expiries => (self.expiries, None),
-            Table::System => (self.system, None),
-        };
-        TableLocation { cf, prefix }
-    }
-}
-
-impl TableLocation {
-    /// `key` as it is stored; `scratch` holds it where it is not stored as it is.
-    fn key<'a>(&self, key: &'a [u8], scratch: &'a mut Vec<u8>) -> &'a [u8] {
-        match self.prefix {
-            None => key,
-            Some(byte) => {
-                scratch.clear();
-                scratch.push(byte);
-                scratch.extend_from_slice(key);
-                scratch
-            }
-        }
-    }
-
-    /// Options of an iterator over `lower..upper`.
-    fn range(&self, lower: &[u8], upper: Option<&[u8]>) -> IterOptions {
-        IterOptions {
-            cf: self.cf,
-            lower: Some(self.key(lower, &mut Vec::new()).to_vec()),
-            upper: upper.map(|upper| self.key(upper, &mut Vec::new()).to_vec()).or_else(|| self.end()),
-            ..IterOptions::default()
-        }
-    }
-
-    /// The end of its keys, if they are not the family's last.
-    fn end(&self) -> Option<Vec<u8>> {
-        self.prefix.map(|byte| vec![byte + 1])
-    }
+/// How a backend reads. Writes are the same for all.
+enum Reads<V: Vfs, I: MemIndex> {
+    /// The live database, waiting for the disk.
+    Blocking,
+    /// See [`Backend::nonblocking`].
+    NonBlocking(Arc<ReadBudget>),
+    /// See [`Backend::snapshot`]. One transaction uses it, so the lock has no contention.
+    At(RwLock<Snapshot<V, I>>),
 }
 
 impl<V: Vfs, I: MemIndex> Embedded<V, I> {
@@ -97,72 +60,68 @@ impl<V: Vfs, I: MemIndex> Embedded<V, I> {
     /// # Errors
     /// What the database met.
     pub fn new(db: Db<V, I>) -> Result<Self> {
-        let family = |name: &str| db.cf(name).map_or_else(|| db.create_cf(name), Ok);
-        let [keys, elements, scores, expiries, system] = [
-            family(redis::FAMILY_KEYS)?,
-            family(redis::FAMILY_ELEMENTS)?,
-            family(redis::FAMILY_SCORES)?,
-            family(redis::FAMILY_EXPIRIES)?,
-            family(redis::FAMILY_SYSTEM)?,
-        ];
-        let places = ColumnFamilies { keys, elements, scores, expiries, system };
-        Ok(Self { db, places, batch: Mutex::default() })
+        let places = ColumnFamilies::open(&db)?;
+        Ok(Self { db, places, batch: Mutex::default(), reads: Reads::Blocking })
+    }
+
+    /// Another backend over the same database.
+    fn with_reads(&self, reads: Reads<V, I>) -> Arc<dyn Backend> {
+        Arc::new(Self { db: self.db.clone(), places: self.places, batch: Mutex::default(), reads })
+    }
+
+    /// Runs `read` in this backend's mode.
+    #[inline]
+    fn read<T>(&self, read: impl FnOnce(ReadMode<'_, V, I>) -> T) -> T {
+        let snapshot;
+        read(match &self.reads {
+            Reads::Blocking => ReadMode::Latest,
+            Reads::NonBlocking(budget) => ReadMode::NonBlocking(budget),
+            Reads::At(at) => {
+                snapshot = at.read();
+                snapshot.read_mode()
+            }
+        })
+    }
+
+    /// Moves the snapshot, if there is one, to the present.
+    fn renew_snapshot(&self) {
+        // A snapshot is refused only by a closed database, and every later read reports that.
+        if let Reads::At(at) = &self.reads
+            && let Ok(now) = self.db.snapshot()
+        {
+            *at.write() = now;
+        }
     }
 
     const fn place(&self, table: Table) -> TableLocation {
         self.places.of(table)
     }
-
-    fn fill(&self, batch: &mut WriteBatch, changes: &Changes) -> Result<()> {
-        let (mut low, mut high) = (Vec::new(), Vec::new());
-        for range in changes.ranges() {
-            let place = self.place(range.table);
-            let lower = place.key(&range.lower, &mut low);
-            let end = place.end();
-            match (&range.upper, &end) {
-                (Some(upper), _) => batch.delete_range(place.cf, lower, place.key(upper, &mut high))?,
-                (None, Some(end)) => batch.delete_range(place.cf, lower, end)?,
-                // No key of the front is as long as this one.
-                (None, None) => batch.delete_range(place.cf, lower, &[0xff; redis::NAME_BYTES_MAX + 1])?,
-            }
-        }
-        for (table, writes) in changes.tables() {
-            let place = self.place(table);
-            for (key, put) in writes.iter() {
-                let key = KeyRef::new(place.cf, place.key(key, &mut low));
-                let op = match put {
-                    Some(put) => Op {
-                        kind: Kind::Put,
-                        key,
-                        version: Version::MAX,
-                        meta: put.kind,
-                        expires_at: put.expires_at,
-                        value: &put.value,
-                    },
-                    None => Op {
-                        kind: Kind::Delete,
-                        key,
-                        version: Version::MAX,
-                        meta: 0,
-                        expires_at: 0,
-                        value: &[],
-                    },
-                };
-                batch.push(&op)?;
-            }
-        }
-        Ok(())
-    }
 }
 
 impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
     fn seq(&self) -> u64 {
-        self.db.published_seq().0
+        match &self.reads {
+            Reads::At(at) => at.read().seq().0,
+            Reads::Blocking | Reads::NonBlocking(_) => self.db.published_seq().0,
+        }
+    }
+
+    fn begin(&self) -> u64 {
+        if let Reads::NonBlocking(budget) = &self.reads {
+            budget.refill();
+        }
+        self.seq()
+    }
+
+    /// The transaction goes on, so a budget is not refilled.
+    fn catch_up(&self) {
+        self.renew_snapshot();
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
         let place = self.place(table);
-        let entry = self.db.get_stored(place.cf, place.key(key, &mut Vec::new()))?;
+        let entry =
+            self.read(|mode| self.db.get_stored_in(mode, place.cf, place.key(key, &mut Vec::new())))?;
         Ok(entry.map(|entry| Stored {
             value: entry.value,
             kind: entry.meta,
@@ -184,16 +143,17 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
 
     fn expiry_of(&self, table: Table, key: &[u8]) -> Result<Option<u64>> {
         let place = self.place(table);
-        self.db.expiry_of(place.cf, place.key(key, &mut Vec::new()))
+        self.read(|mode| self.db.expiry_of_in(mode, place.cf, place.key(key, &mut Vec::new())))
     }
 
     fn lacks(&self, table: Table, key: &[u8]) -> bool {
-        matches!(self.expiry_of(table, key), Ok(None))
+        // A key that a snapshot lacks may have been written since.
+        !matches!(self.reads, Reads::At(_)) && matches!(self.expiry_of(table, key), Ok(None))
     }
 
     fn measure(&self, table: Table, key: &[u8]) -> Result<Option<Measure>> {
         let place = self.place(table);
-        let found = self.db.measure(place.cf, place.key(key, &mut Vec::new()))?;
+        let found = self.read(|mode| self.db.measure_in(mode, place.cf, place.key(key, &mut Vec::new())))?;
         Ok(found.map(|(expires_at, kind, len)| Measure { kind, expires_at, len }))
     }
 
@@ -206,13 +166,13 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
     ) -> Result<Box<dyn Cursor>> {
         let place = self.place(table);
         let options = IterOptions { reverse, ..place.range(lower, upper) };
-        let iter = self.db.iter_stored(options)?;
-        Ok(Box::new(Walk { iter, reverse, is_fresh: true, skip: usize::from(place.prefix.is_some()) }))
+        let iter = self.read(|mode| self.db.iter_stored_in(mode, options))?;
+        Ok(Walk::boxed(iter, place, reverse))
     }
 
     fn commit(&self, changes: &Changes, unchanged: &Conditions) -> std::result::Result<u64, CommitError> {
         let mut batch = std::mem::take(&mut *self.batch.lock());
-        self.fill(&mut batch, changes).map_err(CommitError::Store)?;
+        self.places.fill(&mut batch, changes).map_err(CommitError::Store)?;
         let mut scratch = Vec::new();
         for (table, key, since) in unchanged.iter() {
             let place = self.place(table);
@@ -224,6 +184,7 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
                 if changes.bytes() <= KEPT_BYTES_MAX {
                     *self.batch.lock() = batch;
                 }
+                self.renew_snapshot();
                 Ok(seq.0)
             }
             Err(Error::Conflict) => Err(CommitError::Conflict),
@@ -235,7 +196,8 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
         let place = self.place(condition.table);
         let mut scratch = Vec::new();
         let key = place.key(&condition.key, &mut scratch);
-        self.db.changed_since(place.cf, key, Seq(condition.since)).map(|changed| !changed)
+        self.read(|mode| self.db.changed_since_in(mode, place.cf, key, Seq(condition.since)))
+            .map(|changed| !changed)
     }
 
     fn sync(&self) -> Result<u64> {
@@ -260,6 +222,15 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
     fn view(&self) -> Result<Option<Box<dyn View>>> {
         let at = self.db.snapshot()?;
         Ok(Some(Box::new(Frozen { db: self.db.clone(), places: self.places, at })))
+    }
+
+    fn nonblocking(&self) -> Option<Arc<dyn Backend>> {
+        let budget = ReadBudget::new(NONBLOCKING_ROWS_MAX, NONBLOCKING_VALUE_BYTES_MAX);
+        Some(self.with_reads(Reads::NonBlocking(Arc::new(budget))))
+    }
+
+    fn snapshot(&self) -> Result<Option<Arc<dyn Backend>>> {
+        Ok(Some(self.with_reads(Reads::At(RwLock::new(self.db.snapshot()?)))))
     }
 
     fn checkpoint(&self, target: &str) -> Result<u64> {
@@ -297,55 +268,6 @@ impl<V: Vfs, I: MemIndex> View for Frozen<V, I> {
         // All of it is read once: the block cache stays as it is.
         let options = IterOptions { no_cache: true, ..place.range(lower, upper) };
         let iter = self.db.iter_at(&self.at, options)?.with_expired();
-        Ok(Box::new(Walk { iter, reverse: false, is_fresh: true, skip: usize::from(place.prefix.is_some()) }))
+        Ok(Walk::boxed(iter, place, false))
     }
-}
-
-struct Walk<V: Vfs, I: MemIndex> {
-    iter: Iter<V, I>,
-    reverse: bool,
-    is_fresh: bool,
-    /// Bytes of each stored key that are not the front's.
-    skip: usize,
-}
-
-impl<V: Vfs, I: MemIndex> Cursor for Walk<V, I> {
-    fn advance(&mut self) -> Result<bool> {
-        match (std::mem::take(&mut self.is_fresh), self.reverse) {
-            (true, _) => self.iter.rewind()?,
-            (false, false) => self.iter.next_entry()?,
-            (false, true) => self.iter.prev_entry()?,
-        }
-        Ok(self.iter.valid())
-    }
-
-    fn key(&self) -> &[u8] {
-        self.iter.key().and_then(|key| key.get(self.skip..)).unwrap_or_default()
-    }
-
-    fn entry(&self) -> Result<Stored> {
-        match self.iter.entry()? {
-            Some(entry) => {
-                Ok(Stored { value: entry.value, kind: entry.meta, expires_at: entry.expires_at.unwrap_or(0) })
-            }
-            None => Err(on_nothing()),
-        }
-    }
-
-    fn expires_at(&self) -> Result<u64> {
-        Ok(self.iter.expires_at())
-    }
-
-    fn measure(&self) -> Result<Measure> {
-        let kind = self.iter.meta().ok_or_else(on_nothing)?;
-        Ok(Measure { kind, expires_at: self.iter.expires_at(), len: self.iter.value_len()? })
-    }
-
-    fn with_value(&self, look: &mut dyn FnMut(&[u8])) -> Result<()> {
-        if self.iter.with_value(look)? { Ok(()) } else { Err(on_nothing()) }
-    }
-}
-
-fn on_nothing() -> Error {
-    Error::InvalidArgument("a cursor that stands on nothing".to_owned())
 }

@@ -1,0 +1,126 @@
+//! The mapping from tables to column families and key prefixes.
+
+use nokv_core::formats::batch::Op;
+use nokv_core::formats::{CfId, KeyRef, Kind, Version, redis};
+use nokv_core::write::WriteBatch;
+use nokv_core::{MemIndex, Result, Vfs};
+use nokv_db::{Db, IterOptions};
+
+use crate::store::backend::Table;
+use crate::store::changes::Changes;
+
+/// The families of the front.
+#[derive(Clone, Copy)]
+pub(super) struct ColumnFamilies {
+    keys: CfId,
+    elements: CfId,
+    scores: CfId,
+    expiries: CfId,
+    system: CfId,
+}
+
+/// A family, and the byte before its keys if it is shared.
+#[derive(Clone, Copy)]
+pub(super) struct TableLocation {
+    pub(super) cf: CfId,
+    pub(super) prefix: Option<u8>,
+}
+
+impl ColumnFamilies {
+    /// Looks up the column families, and creates those that are missing.
+    pub(super) fn open<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<Self> {
+        let family = |name: &str| db.cf(name).map_or_else(|| db.create_cf(name), Ok);
+        let [keys, elements, scores, expiries, system] = [
+            family(redis::FAMILY_KEYS)?,
+            family(redis::FAMILY_ELEMENTS)?,
+            family(redis::FAMILY_SCORES)?,
+            family(redis::FAMILY_EXPIRIES)?,
+            family(redis::FAMILY_SYSTEM)?,
+        ];
+        Ok(Self { keys, elements, scores, expiries, system })
+    }
+
+    pub(super) const fn of(&self, table: Table) -> TableLocation {
+        let (cf, prefix) = match table {
+            Table::Keys(0) => (CfId::DEFAULT, None),
+            Table::Keys(space) => (self.keys, Some(space)),
+            Table::Elements => (self.elements, None),
+            Table::Scores => (self.scores, None),
+            Table::Expiries => (self.expiries, None),
+            Table::System => (self.system, None),
+        };
+        TableLocation { cf, prefix }
+    }
+
+    /// Adds `changes` to `batch`.
+    pub(super) fn fill(&self, batch: &mut WriteBatch, changes: &Changes) -> Result<()> {
+        let (mut low, mut high) = (Vec::new(), Vec::new());
+        for range in changes.ranges() {
+            let place = self.of(range.table);
+            let lower = place.key(&range.lower, &mut low);
+            let end = place.end();
+            match (&range.upper, &end) {
+                (Some(upper), _) => batch.delete_range(place.cf, lower, place.key(upper, &mut high))?,
+                (None, Some(end)) => batch.delete_range(place.cf, lower, end)?,
+                // No key of the front is as long as this one.
+                (None, None) => batch.delete_range(place.cf, lower, &[0xff; redis::NAME_BYTES_MAX + 1])?,
+            }
+        }
+        for (table, writes) in changes.tables() {
+            let place = self.of(table);
+            for (key, put) in writes.iter() {
+                let key = KeyRef::new(place.cf, place.key(key, &mut low));
+                let op = match put {
+                    Some(put) => Op {
+                        kind: Kind::Put,
+                        key,
+                        version: Version::MAX,
+                        meta: put.kind,
+                        expires_at: put.expires_at,
+                        value: &put.value,
+                    },
+                    None => Op {
+                        kind: Kind::Delete,
+                        key,
+                        version: Version::MAX,
+                        meta: 0,
+                        expires_at: 0,
+                        value: &[],
+                    },
+                };
+                batch.push(&op)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl TableLocation {
+    /// `key` as it is stored; `scratch` holds it where it is not stored as it is.
+    pub(super) fn key<'a>(&self, key: &'a [u8], scratch: &'a mut Vec<u8>) -> &'a [u8] {
+        match self.prefix {
+            None => key,
+            Some(byte) => {
+                scratch.clear();
+                scratch.push(byte);
+                scratch.extend_from_slice(key);
+                scratch
+            }
+        }
+    }
+
+    /// Options of an iterator over `lower..upper`.
+    pub(super) fn range(&self, lower: &[u8], upper: Option<&[u8]>) -> IterOptions {
+        IterOptions {
+            cf: self.cf,
+            lower: Some(self.key(lower, &mut Vec::new()).to_vec()),
+            upper: upper.map(|upper| self.key(upper, &mut Vec::new()).to_vec()).or_else(|| self.end()),
+            ..IterOptions::default()
+        }
+    }
+
+    /// The end of its keys, if they are not the family's last.
+    fn end(&self) -> Option<Vec<u8>> {
+        self.prefix.map(|byte| vec![byte + 1])
+    }
+}
