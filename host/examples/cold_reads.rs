@@ -204,7 +204,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     };
     let db = Db::open_on(SlowFs(StdFs::new()), options)?;
     let backend = Arc::new(Embedded::new(db.clone()).expect("the column families are created"));
-    let bound = Bound::bind(Config { port: 0, ..Config::default() }).expect("a port is free");
+    let config = Config { port: 0, dir: dir.path().to_owned(), ..Config::default() };
+    let bound = Bound::bind(config).expect("a port is free");
     let at = bound.local_addrs()[0];
     let (stop, stopped) = tokio::sync::oneshot::channel();
     let server = thread::spawn(move || bound.run(backend, stopped).expect("the server runs"));
