@@ -47,7 +47,8 @@ impl<N: Net> Cluster<N> {
             if let Some(route) = known {
                 return Ok(route);
             }
-            if let Err(error) = self.ask_for_region(key, backoff).await {
+            // Boxed, because every operation would otherwise carry this large and rarely used future.
+            if let Err(error) = Box::pin(self.ask_for_region(key, backoff)).await {
                 backoff.wait(&self.inner.net, 0, error).await?;
             }
         }

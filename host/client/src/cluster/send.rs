@@ -311,9 +311,10 @@ impl<N: Net> Cluster<N> {
 pub(super) async fn run_all<T, F: Future<Output = T>>(tries: Vec<F>) -> Vec<T> {
     let mut results = Vec::with_capacity(tries.len());
     let mut waiting = tries.into_iter();
-    // A single future needs no task set, which costs allocations and an extra wake-up.
+    // A single future needs no task set, which costs allocations and an extra wake-up. The box keeps the
+    // futures of all callers small.
     if waiting.len() <= 1 {
-        if let Some(only) = waiting.next() {
+        if let Some(only) = waiting.next().map(Box::pin) {
             results.push(only.await);
         }
         return results;

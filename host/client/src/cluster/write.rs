@@ -169,7 +169,7 @@ impl<N: Net> Cluster<N> {
             } else if pending.lost {
                 self.check_lost_write(pending, backoff).await?
             } else {
-                match self.commit_two_phase(pending, backoff).await {
+                match Box::pin(self.commit_two_phase(pending, backoff)).await {
                     Ok(commit) => Step::Committed(commit),
                     // A blind write that loses to another transaction restarts with a new timestamp.
                     Err(error) if pending.blind && error.is_contention() => {

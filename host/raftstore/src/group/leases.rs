@@ -101,7 +101,8 @@ impl Leases {
 impl Group {
     /// Whether a range lease delays the `writes` of the transaction that started at `start` and owns `lease` (0: none).
     pub(super) fn is_leased(&self, writes: &[Mutation], start: u64, lease: u64, now_ms: u64) -> bool {
-        let has_waited = unix_ms(self.max_issued_ts.saturating_sub(start)) > LEASE_MS_MAX;
+        let now = if self.cluster_time_ts == u64::MAX { self.max_issued_ts } else { self.cluster_time_ts };
+        let has_waited = unix_ms(now.saturating_sub(start)) > LEASE_MS_MAX;
         let is_written = |range: &KeyRange| {
             let mut writes = writes.iter().filter(|write| write.kind() != MutationKind::Check);
             writes.any(|write| write.key >= range.start && is_before_end(&write.key, range))
