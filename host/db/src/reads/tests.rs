@@ -10,7 +10,7 @@ use nokv_vfs_mem::{FaultFs, MemFs, Op};
 use parking_lot::{Condvar, Mutex};
 
 use super::*;
-use crate::{Options, Seq, WriteBatch};
+use crate::{Options, Seq, WriteBatch, WriteOptions};
 
 const CF: CfId = CfId::DEFAULT;
 const KEYS: usize = 1000;
@@ -320,7 +320,10 @@ fn changes_since_an_open_snapshot_are_known_exactly() {
             let mut batch = WriteBatch::new();
             batch.put(CF, b"written", b"").unwrap();
             batch.require_unchanged(CF, key, snapshot.seq());
-            assert_eq!(db.apply(batch).err(), is_changed.then_some(Error::Conflict));
+            assert_eq!(
+                db.write(batch, &WriteOptions::default()).err(),
+                is_changed.then_some(Error::Conflict)
+            );
         }
         for key in [key(1), key(2), key(10)] {
             assert_eq!(db.get_stored_in(snapshot.read_mode(), CF, &key).unwrap().unwrap().value, key);
