@@ -54,6 +54,11 @@ const fn scenario_of(bug: Bug) -> Option<fn() -> cases::Outcome> {
         Bug::StepsHideRegions | Bug::MovingLeadersAreMiscounted => cases::leaders_come_to_rest,
         Bug::LearnersDoNotCall => cases::a_learner_wakes_an_idle_group,
         Bug::CommitsAreNoReads => cases::a_commit_counts_as_a_read,
+        Bug::StaleStateIsAccepted => cases::a_read_under_a_new_version_stops_delayed_writes,
+        Bug::NewLeadersForgetSharedVersion => cases::a_new_leader_learns_the_shared_version_before_it_writes,
+        Bug::StaleRetriesLoseTheirOutcome => cases::a_retry_under_an_old_version_finds_its_outcome,
+        Bug::ValidatedCommitsMove => cases::a_pushed_transaction_validates_again,
+        Bug::ScansAreNoReaders => cases::nothing_commits_in_a_range_below_its_validation,
         _ => return None,
     })
 }

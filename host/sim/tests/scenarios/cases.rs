@@ -17,16 +17,27 @@ use nokv_vfs_mem::MemFs;
 mod leaders;
 #[path = "old_disks.rs"]
 mod old_disks;
+#[path = "ranges.rs"]
+mod ranges;
 #[path = "regions.rs"]
 mod regions;
+#[path = "requests.rs"]
+mod requests;
+#[path = "shared_state.rs"]
+mod shared_state;
 #[path = "snapshots.rs"]
 mod snapshots;
+#[path = "tap.rs"]
+mod tap;
 #[path = "time.rs"]
 mod time;
 
 pub use self::leaders::*;
 pub use self::old_disks::*;
+pub use self::ranges::*;
 pub use self::regions::*;
+pub use self::requests::*;
+pub use self::shared_state::*;
 pub use self::snapshots::*;
 pub use self::time::*;
 

@@ -3,6 +3,7 @@
 
 mod cases;
 mod found;
+mod phantoms;
 
 use nokv_sim::simulation::{Part, Plan};
 
@@ -64,6 +65,32 @@ scenarios! {
     a_lone_voter_does_not_go_by_its_own_clock
     an_expired_key_is_not_renewed
     a_commit_counts_as_a_read
+    a_range_check_sees_the_changes_that_count
+    a_range_is_compared_with_the_snapshot_that_was_read
+    a_validated_commit_keeps_its_deadline
+    a_pushed_transaction_validates_again
+    nothing_commits_in_a_range_below_its_validation
+    the_older_of_two_validating_transactions_wins
+    readers_do_not_starve_a_validating_transaction
+    a_lease_lets_a_transaction_commit_on_a_busy_range
+    a_lease_delays_only_younger_work_in_its_ranges
+    renewing_a_lease_does_not_starve_a_write
+    old_stores_ignore_leases
+    the_shared_version_comes_with_timestamps_and_survives_restarts
+    announcing_waits_for_the_last_upgrade
+    a_read_under_a_new_version_stops_delayed_writes
+    a_new_leader_learns_the_shared_version_before_it_writes
+    a_reading_coprocessor_request_is_refused_by_a_new_leader
+    a_retry_under_an_old_version_finds_its_outcome
+    an_invented_version_spares_plain_clients_and_lapses
+    a_deadline_binds_an_operation_but_not_its_background_work
+    locks_of_a_dead_client_are_resolved_by_region
+    locks_of_an_expired_transaction_are_rolled_back_by_region
+    old_stores_have_their_locks_resolved_by_key
+    a_client_knows_the_status_of_its_own_commits
+    locks_of_different_transactions_are_checked_concurrently
+    concurrent_commits_share_timestamps_and_send_two_requests_per_region
+    a_failed_commit_rolls_back_all_regions_at_once
 }
 
 #[test]

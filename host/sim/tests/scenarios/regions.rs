@@ -6,11 +6,11 @@ use nokv_db::CfId;
 use super::*;
 
 /// The region of `KEY` where there are two, and a key of the other one.
-const RIGHT: u64 = 3;
+pub(super) const RIGHT: u64 = 3;
 const LEFT_KEY: Bytes = Bytes::from_static(b"\x01a");
 const CUT: Bytes = Bytes::from_static(b"\x01h");
 
-fn two_regions() -> WorldOptions {
+pub(super) fn two_regions() -> WorldOptions {
     WorldOptions { cuts: vec![CUT.to_vec()], ..WorldOptions::default() }
 }
 

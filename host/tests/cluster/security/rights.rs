@@ -119,6 +119,11 @@ fn a_token_works_within_its_rights_until_it_is_revoked() {
     denied(shop.wait(shop.cluster().scan(at, &rows, 9)), "whole cluster");
     denied(shop.wait(shop.cluster().split_at(key("b5"))), "\"admin\"");
     denied(shop.wait(shop.cluster().move_leader(2, 1)), "whole cluster");
+    denied(shop.wait(shop.cluster().announce(1)), "whole cluster");
+    let lease =
+        |start, end| shop.wait(shop.cluster().lease_ranges(&[Span { start, end, ..Span::default() }], at, 1));
+    lease(key("b"), key("c")).expect("a lease");
+    denied(lease(key("p"), key("q")), "\"write\"");
     shop.wait(shop.cluster().split_at(key("s5"))).expect("a split");
     denied(get(&client(&nodes[0], certs.files("ca", "client", "")), "p1"), "requires a token");
 
