@@ -13,7 +13,7 @@ use nokv_sim::simulation::Part::{self, *};
 use nokv_sim::simulation::{Failure, Plan};
 
 #[path = "scenarios/cases.rs"]
-#[allow(dead_code, reason = "some are for no single bug")]
+#[allow(dead_code, unused_imports, reason = "some are for no single bug")]
 mod cases;
 
 /// Simulation runs that a bug may live through.
