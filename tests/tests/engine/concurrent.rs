@@ -183,7 +183,14 @@ fn a_full_disk_is_told_to_writers_and_flushes_and_passes() {
     }
     let (stored, error) = refused.expect("the disk is full at some point");
     assert!(error.is_no_space(), "{error}");
-    // A small table might find room, above all where a background flush has just released a log segment.
+    // A background flush may have stored every memtable by now. So the flush below gets a write of its own to store,
+    // and no room at all.
+    let until = std::time::Instant::now() + Duration::from_secs(30);
+    fs.set_capacity(u64::MAX);
+    while db.flush().is_err() || db.set(b"before", b"1").is_err() {
+        assert!(std::time::Instant::now() < until, "writes go on without a restart");
+        std::thread::yield_now();
+    }
     fs.set_capacity(0);
     assert!(db.flush().unwrap_err().is_no_space());
     assert!(db.health().writable);
