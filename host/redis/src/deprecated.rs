@@ -1,6 +1,12 @@
 //! Methods that earlier versions had, kept so that programs still compile. They forward to their successors.
 
+use std::ops::Range;
+use std::sync::Arc;
+
 use crate::acl::User;
+use crate::cluster::leader::Runner;
+use crate::cluster::{Batch, Report};
+use crate::store::backend::Backend;
 
 /// A user's rules are now in selectors. These methods read the root selector, as `ACL GETUSER` does for its
 /// `commands`, `keys` and `channels` fields.
@@ -33,6 +39,21 @@ impl User {
     #[deprecated(note = "use `root.channel_rules()`, which returns one element for each rule")]
     pub fn channel_rules(&self) -> Vec<u8> {
         self.root.channel_rules().join(&b' ')
+    }
+}
+
+impl Runner {
+    /// Runs the commands of a batch at the time `now`, for as long as `has_room` says so.
+    #[deprecated(note = "use `run_units`, which also runs transactions and scripts")]
+    pub fn run(
+        &mut self,
+        batch: &Batch,
+        backend: Arc<dyn Backend>,
+        (now, numbers): (u64, Range<u64>),
+        has_room: impl Fn() -> bool,
+    ) -> Report {
+        self.begin_request();
+        self.run_units(&batch.clone().into(), backend, (now, numbers), has_room).into()
     }
 }
 

@@ -26,6 +26,7 @@ pub mod commands;
 pub mod conf_file;
 pub mod config;
 mod deprecated;
+mod executor;
 #[doc(hidden)]
 pub mod notify;
 #[doc(hidden)]

@@ -20,7 +20,9 @@ impl From<ClusterError> for Error {
     fn from(error: ClusterError) -> Self {
         match error {
             ClusterError::Closed => Self::Closed,
-            ClusterError::Conflict { .. } | ClusterError::RolledBack => Self::Conflict,
+            ClusterError::Conflict { .. } | ClusterError::RolledBack | ClusterError::StaleState(_) => {
+                Self::Conflict
+            }
             ClusterError::OutcomeUnknown { why, .. } => Self::OutcomeUnknown(why.to_string()),
             ClusterError::TooLarge(limit) => {
                 Self::BatchTooLarge { bytes: limit.saturating_add(1), count: 1, limit }

@@ -2241,12 +2241,15 @@ pub mod store_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
-/// The payload of `Run.program`: commands from several clients. Each command is assigned one timestamp, from `start` + 2
-/// on, to use as the id of a new collection.
+/// The payload of `Run.program`: units from several clients. The batches are assigned consecutive timestamps, from
+/// `start` + 2 on, to use as the ids of new collections.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RedisProgram {
     #[prost(message, repeated, tag = "1")]
     pub batches: ::prost::alloc::vec::Vec<RedisBatch>,
+    /// The scripts and libraries that the batches call.
+    #[prost(message, repeated, tag = "2")]
+    pub code: ::prost::alloc::vec::Vec<RedisCode>,
     /// True if new collections and expiries are stored as rows co-located with their key.
     #[prost(bool, tag = "80")]
     pub attaches: bool,
@@ -2270,11 +2273,96 @@ pub struct RedisBatch {
     pub hll_sparse_bytes_max: u64,
     #[prost(uint64, tag = "7")]
     pub stream_node_entries: u64,
+    /// Absent in the batches of gateways that send only single commands, each of which gets one timestamp.
+    #[prost(message, optional, tag = "8")]
+    pub caller: ::core::option::Option<RedisCaller>,
+}
+/// What transactions and scripts depend on, in addition to the fields of their batch.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RedisCaller {
+    /// The key space of each database. Empty if each has the space of its own number.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub spaces: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub bulk_bytes_max: u64,
+    /// The name and the ACL rules of a restricted user.
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub user: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// The number of timestamps that the batch is assigned.
+    #[prost(uint32, tag = "4")]
+    pub numbers: u32,
+    #[prost(bool, tag = "5")]
+    pub writes: bool,
+    /// Report the keys that transactions and scripts write.
+    #[prost(bool, tag = "6")]
+    pub reports_writes: bool,
+    /// The gateway's subscribers, for the reply of PUBLISH.
+    #[prost(message, repeated, tag = "7")]
+    pub channels: ::prost::alloc::vec::Vec<RedisSubscribers>,
+    #[prost(message, repeated, tag = "8")]
+    pub patterns: ::prost::alloc::vec::Vec<RedisSubscribers>,
+    /// True if the two lists have all subscriptions.
+    #[prost(bool, tag = "9")]
+    pub has_all_subscribers: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RedisSubscribers {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub name: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub count: u64,
+    #[prost(bool, tag = "3")]
+    pub sharded: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RedisCode {
+    /// The SHA-1 of a script in hexadecimal. Empty for a library of functions.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub sha1: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub text: ::prost::bytes::Bytes,
+}
+/// A unit. Nodes of earlier releases decline EXEC and scripts by their names.
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RedisCommand {
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub args: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// The transaction, if the command is EXEC.
+    #[prost(message, optional, tag = "2")]
+    pub multi: ::core::option::Option<RedisMulti>,
+    /// The key that woke the command, if it was blocked.
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub ready: ::core::option::Option<::prost::bytes::Bytes>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RedisMulti {
+    #[prost(message, repeated, tag = "1")]
+    pub commands: ::prost::alloc::vec::Vec<RedisArgs>,
+    #[prost(message, repeated, tag = "2")]
+    pub watches: ::prost::alloc::vec::Vec<RedisWatch>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RedisArgs {
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub args: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RedisWatch {
+    #[prost(uint32, tag = "1")]
+    pub db: u32,
+    /// The key space that the database had at WATCH.
+    #[prost(uint32, tag = "2")]
+    pub space: u32,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub key: ::prost::bytes::Bytes,
+    /// The timestamp of WATCH.
+    #[prost(uint64, tag = "4")]
+    pub since: u64,
+    #[prost(bool, tag = "5")]
+    pub existed: bool,
+    /// True if the key is known to have changed.
+    #[prost(bool, tag = "6")]
+    pub dirty: bool,
 }
 /// The payload of `Ran.reply`: one report for each batch.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2314,6 +2402,69 @@ pub struct RedisReport {
     /// The encoded Lock that blocked the first unexecuted command, if any.
     #[prost(bytes = "bytes", tag = "8")]
     pub lock: ::prost::bytes::Bytes,
+    /// With `declined`: the command can only run on the gateway's connection thread.
+    #[prost(bool, tag = "9")]
+    pub needs_server: bool,
+    /// With `declined`: the command is a blocking one that found nothing.
+    #[prost(message, optional, tag = "10")]
+    pub wait: ::core::option::Option<RedisWait>,
+    /// The database that a transaction has selected.
+    #[prost(uint32, optional, tag = "11")]
+    pub selected: ::core::option::Option<u32>,
+    /// Keys that transactions and scripts wrote.
+    #[prost(message, repeated, tag = "12")]
+    pub written: ::prost::alloc::vec::Vec<RedisKey>,
+    /// Expired keys that reads have found. `db` is the key space.
+    #[prost(message, repeated, tag = "13")]
+    pub met: ::prost::alloc::vec::Vec<RedisKey>,
+    /// As `first_expiry`, for the other key spaces.
+    #[prost(message, repeated, tag = "14")]
+    pub expiries: ::prost::alloc::vec::Vec<RedisExpiry>,
+    /// Commands inside transactions and scripts.
+    #[prost(message, repeated, tag = "15")]
+    pub calls: ::prost::alloc::vec::Vec<RedisCalls>,
+    /// Their errors: `name` is the code, and `calls` the count.
+    #[prost(message, repeated, tag = "16")]
+    pub errors: ::prost::alloc::vec::Vec<RedisCalls>,
+    #[prost(message, repeated, tag = "17")]
+    pub logs: ::prost::alloc::vec::Vec<RedisLog>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RedisWait {
+    /// The command that runs when a key is written.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub args: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// The timeout in microseconds; 0 for none.
+    #[prost(uint64, tag = "3")]
+    pub micros: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RedisExpiry {
+    #[prost(uint32, tag = "1")]
+    pub space: u32,
+    #[prost(uint64, tag = "2")]
+    pub time: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RedisCalls {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub calls: u64,
+    #[prost(uint64, tag = "3")]
+    pub failed: u64,
+    #[prost(uint64, tag = "4")]
+    pub rejected: u64,
+}
+/// A line of redis.log.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RedisLog {
+    #[prost(uint32, tag = "1")]
+    pub level: u32,
+    #[prost(string, tag = "2")]
+    pub text: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RedisEvent {
@@ -2321,6 +2472,12 @@ pub struct RedisEvent {
     pub name: ::prost::alloc::string::String,
     #[prost(bytes = "bytes", tag = "2")]
     pub key: ::prost::bytes::Bytes,
+    /// The database, if it is not that of the batch.
+    #[prost(uint32, optional, tag = "3")]
+    pub db: ::core::option::Option<u32>,
+    /// If set, this is no keyspace event but a message that a transaction or script has published.
+    #[prost(message, optional, tag = "4")]
+    pub message: ::core::option::Option<RedisMessage>,
 }
 /// The payload of `Member.card`: a Redis server's member info.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

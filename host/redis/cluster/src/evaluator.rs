@@ -9,13 +9,14 @@ use nokv_proto::Message;
 use nokv_proto::v1::{RedisProgram, RedisReport, RedisReports};
 use nokv_raftstore::group::coprocessor::{CoprocessorRows, Evaluator, Obstacle};
 use nokv_redis::cluster::leader::Runner;
+use nokv_redis_data::router::Stop;
 
 use crate::batcher::{COMMANDS_MAX, PROGRAM_BYTES_MAX};
-use crate::messages;
 use crate::region::Region;
+use crate::units;
 
 thread_local! {
-    /// The command executor, cached between requests only because it is expensive to create.
+    /// Kept between requests only because compiling scripts is expensive.
     static RUNNER: RefCell<Option<Runner>> = const { RefCell::new(None) };
 }
 
@@ -49,21 +50,25 @@ fn run_batches(
 ) -> Option<(CoprocessorRows, Bytes)> {
     let now = rows.unix_ms();
     let region = Region::new(rows, program.attaches);
-    let has_room = || region.has_budget();
     let (mut reports, mut number) = (Vec::new(), start.checked_add(2)?);
+    let code = units::read_code(program.code)?;
+    runner.begin_request();
     for batch in program.batches {
-        let batch = messages::read_batch(batch)?;
-        let numbers = number..number.checked_add(batch.commands.len() as u64)?;
+        let (mut batch, count) = units::read_batch(batch)?;
+        batch.caller.code.clone_from(&code);
+        let numbers = number..number.checked_add(count)?;
         number = numbers.end;
-        let mut report = runner.run(&batch, Arc::new(region.clone()), (now, numbers), has_room);
-        let obstacle = region.take_obstacle();
+        let mut report =
+            runner.run_units(&batch, Arc::new(region.clone()), (now, numbers), || region.has_budget());
         let mut lock = Bytes::new();
-        match obstacle.filter(|_| report.is_declined) {
+        match region.take_obstacle() {
+            _ if !matches!(report.stop, Stop::NeedsTransaction) => {}
             Some(Obstacle::Locked(met)) => lock = met.encode_to_vec().into(),
             Some(Obstacle::DisksFull(id)) => report.fail_next(ClusterError::DisksFull(id).into()),
-            None => report.is_declined &= !region.is_postponed(),
+            None if region.is_postponed() => report.stop = Stop::Resend,
+            None => {}
         }
-        reports.push(RedisReport { lock, ..messages::write_report(report) });
+        reports.push(RedisReport { lock, ..units::write_report(report, &batch.caller) });
     }
     let (rows, hints) = region.finish()?;
     Some((rows, RedisReports { reports, hints }.encode_to_vec().into()))

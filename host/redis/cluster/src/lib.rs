@@ -2,8 +2,22 @@
 //!
 //! [`Gateway`] is the storage backend of a Redis server whose data is in a cluster. [`Commands`] is the coprocessor that
 //! executes its commands at the leader of a region.
+//!
+//! ```text
+//! gateway        the backend; each transaction is one more value of it
+//!   snapshots    begins transactions: many share one timestamp and one read per region
+//!   reader       the reads of one transaction: a cache, blocking or not
+//!   commit       its commit, and flushes
+//!   router       the non-blocking interface that the server's dispatch chain uses
+//!   batcher      queues units per region, and sends them to the leaders
+//! evaluator      runs them there; `region` is its backend
+//! units          the wire format of units and their reports
+//! layout, rows   map Redis rows to cluster keys; `expiry_index` orders their expiries
+//! events         the message bus between gateways; `messages` is its wire format
+//! ```
 
 mod batcher;
+mod commit;
 mod cursor;
 mod evaluator;
 mod events;
@@ -11,10 +25,13 @@ mod expiry_index;
 mod gateway;
 mod layout;
 mod messages;
-mod outage;
+mod reader;
 mod region;
+mod router;
 #[doc(hidden)]
 pub mod rows;
+mod snapshots;
+mod units;
 
 pub use evaluator::Commands;
 pub use gateway::Gateway;

@@ -56,6 +56,8 @@ pub struct Budget {
     reread: usize,
     read_keys: BTreeSet<Vec<u8>>,
     refusal: Option<Fail>,
+    /// See [`Budget::tentative`].
+    is_tentative: bool,
 }
 
 impl Budget {
@@ -72,6 +74,23 @@ impl Budget {
             reread: 0,
             read_keys: BTreeSet::new(),
             refusal: None,
+            is_tentative: false,
+        }
+    }
+
+    /// Lowers the limit for an attempt that must stay short. A refusal is then [`nokv_core::Error::WouldBlock`], and the
+    /// unit runs again elsewhere, with its full budget.
+    #[must_use]
+    pub fn tentative(self, memory_max: usize) -> Self {
+        Self { memory_max: memory_max.min(self.memory_max), is_tentative: true, ..self }
+    }
+
+    /// Abandons a tentative attempt before it builds a value of this size.
+    pub(crate) const fn check_tentative(&self, bytes: usize) -> Answer<()> {
+        if self.is_tentative && bytes > self.memory_max {
+            Err(Fail::Store(nokv_core::Error::WouldBlock))
+        } else {
+            Ok(())
         }
     }
 
@@ -88,6 +107,9 @@ impl Budget {
     /// Refuses the request. The first reason is the one that the client reads.
     #[cold]
     pub fn refuse(&mut self, why: &str) -> Fail {
+        if self.is_tentative {
+            self.refusal = Some(nokv_core::Error::WouldBlock.into());
+        }
         self.refusal.get_or_insert_with(|| Fail::text(format!("ERR {why}; no key was changed"))).clone()
     }
 
@@ -124,7 +146,9 @@ impl Budget {
 
     /// The request handles a value of this size.
     pub fn note_value(&mut self, bytes: usize) {
-        self.largest_value = self.largest_value.max(bytes.min(STRING_BYTES_MAX));
+        if !self.is_tentative {
+            self.largest_value = self.largest_value.max(bytes.min(STRING_BYTES_MAX));
+        }
     }
 
     /// Charges memory that is not part of the reply.

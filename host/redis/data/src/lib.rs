@@ -5,7 +5,8 @@
 //!   types      lists, sets, sorted sets, hashes, streams, JSON, Bloom filters
 //!     store      keys with types and expiry, transactions, the database
 //! rdb        the encoding of values for DUMP and RESTORE
-//! cluster    what a store that is a cluster offers beside its tables
+//! unit       a command, transaction or script as a value, with what it needs to know of its caller
+//! cluster    what a store that is a cluster offers beside its tables; `router` is its non-blocking part
 //! ```
 //!
 //! Nothing here knows sockets, an async runtime or the state of a server, so a command can run on any thread and inside a
@@ -20,6 +21,7 @@ pub mod cluster;
 pub mod commands;
 #[doc(hidden)]
 pub mod cursors;
+mod deprecated;
 pub mod encodings;
 pub mod eviction;
 #[doc(hidden)]
@@ -33,9 +35,13 @@ pub mod rdb;
 #[doc(hidden)]
 pub mod resp;
 #[doc(hidden)]
+pub mod router;
+#[doc(hidden)]
 pub mod steps;
 pub mod store;
 #[cfg(test)]
 mod testing;
 #[doc(hidden)]
 pub mod types;
+#[doc(hidden)]
+pub mod unit;

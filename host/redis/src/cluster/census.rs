@@ -1,110 +1,95 @@
-//! Numbers of keys in a cluster. Many programs write there, so no server can keep them: it counts at a snapshot when it is asked.
-//!
-//! A few keys are counted at once, more by a thread. `INFO` shows the last result.
+//! The numbers of keys for `INFO keyspace` on a cluster. Many programs write there, so no gateway can keep them: a worker
+//! counts at a snapshot. `INFO` waits briefly for a small count, and otherwise shows the last result.
 
+use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use nokv_core::Result;
 use nokv_core::formats::redis::SPACES;
-use parking_lot::Mutex;
+use nokv_redis_data::router::{Router, Transaction};
 
-use crate::commands::Call;
+use super::refresh::Refresh;
 use crate::fail::{Answer, Fail};
-use crate::store::backend::{Cursor, Table};
+use crate::server::dispatch::Task;
+use crate::store::backend::Table;
 
-/// Keys that are counted while all clients wait.
-const AT_ONCE: u64 = 2000;
-/// `INFO` counts again after so long at the earliest, and after so many times what the last count took.
-const EVERY: Duration = Duration::from_secs(10);
-const TIMES: u32 = 20;
+/// With more keys than this, the next count is at least [`EVERY_MS`] later, and [`TIMES`] its duration.
+const SMALL: u64 = 2000;
+const EVERY_MS: u64 = 10_000;
+const TIMES: u64 = 20;
 
-/// The last count of a space, and until when it is good enough. A thread that counts holds a clone.
-type Last = Arc<Mutex<Option<(u64, Instant)>>>;
+/// The keys of one key space.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Count {
+    pub(crate) keys: u64,
+    pub(crate) expiring: u64,
+    /// The mean of the milliseconds that the expiring keys have left.
+    pub(crate) mean_ttl_ms: u64,
+}
 
 /// The last counts.
 #[derive(Default)]
-pub(crate) struct Census([Last; SPACES]);
-
-fn last_of(call: &Call<'_>, db: u8) -> Last {
-    let space = usize::from(call.keys.space(db)) % SPACES;
-    call.state.others.as_ref().map(|others| others.census.0[space].clone()).unwrap_or_default()
+pub(crate) struct Census {
+    pub(crate) counts: [Count; SPACES],
+    /// The counts are good enough until this time.
+    until_ms: u64,
+    refresh: Rc<Refresh>,
 }
 
-/// The databases that may have keys. The counts of the others are forgotten.
-pub(crate) fn used(call: &Call<'_>) -> Answer<Vec<u8>> {
-    let all = 0..SPACES as u8;
-    let Some(others) = &call.state.others else { return Ok(all.collect()) };
-    let spaces = others.cluster.used_spaces()?;
-    let (used, empty): (Vec<u8>, Vec<u8>) = all.partition(|db| {
-        let space = call.keys.space(*db);
-        spaces.contains(&space) || call.keys.txn_ref().changes().concern(Table::Keys(space))
-    });
-    for db in empty {
-        *last_of(call, db).lock() = None;
+impl Census {
+    /// Keys were flushed, so the next count may be cheap.
+    pub(crate) const fn invalidate(&mut self) {
+        self.until_ms = 0;
     }
-    Ok(used)
 }
 
-/// A count under way.
-struct Count {
-    cursor: Box<dyn Cursor>,
-    now: u64,
-    keys: u64,
-    last: Last,
-}
-
-impl Count {
-    fn begin(call: &mut Call<'_>, db: u8) -> Result<Self> {
-        let (space, now, txn) = (call.keys.space(db), call.keys.now(), call.keys.txn_ref());
-        let table = Table::Keys(space);
-        let cursor = if txn.changes().concern(table) {
-            txn.scan(table, &[], None, false)?
-        } else {
-            txn.backend().scan_keys(table, &[], None)?
-        };
-        Ok(Self { cursor, now, keys: 0, last: last_of(call, db) })
-    }
-
-    /// Looks at up to `most` keys; true if there are no more.
-    fn advance(&mut self, most: u64) -> Result<bool> {
-        for _ in 0..most {
-            if !self.cursor.advance()? {
-                return Ok(true);
-            }
-            self.keys += u64::from(!(1..=self.now).contains(&self.cursor.expires_at()?));
+fn count(transaction: &Arc<dyn Transaction>) -> Result<[Count; SPACES]> {
+    let (mut counts, now) = ([Count::default(); SPACES], transaction.snapshot_ms().unwrap_or_default());
+    let spaces = transaction.clone().cluster().map(|cluster| cluster.used_spaces()).transpose()?;
+    for space in spaces.unwrap_or_default() {
+        let (count, mut left_ms) = (&mut counts[usize::from(space) % SPACES], 0);
+        let mut cursor = transaction.scan_keys(Table::Keys(space), &[], None)?;
+        while cursor.advance()? {
+            let expires_at = cursor.expires_at()?;
+            count.keys += u64::from(expires_at == 0 || expires_at > now);
+            count.expiring += u64::from(expires_at > now);
+            left_ms += u128::from(expires_at.saturating_sub(now));
         }
-        Ok(false)
+        count.mean_ttl_ms = u64::try_from(left_ms / u128::from(count.expiring.max(1))).unwrap_or(u64::MAX);
     }
-
-    fn finish(mut self) -> Result<u64> {
-        let started = Instant::now();
-        self.advance(u64::MAX)?;
-        *self.last.lock() = Some((self.keys, Instant::now() + EVERY.max(started.elapsed() * TIMES)));
-        Ok(self.keys)
-    }
+    Ok(counts)
 }
 
-/// The keys of a database: exact if they are few, else as last counted; `None` before the first count has ended.
-pub(crate) fn recent(call: &mut Call<'_>, db: u8) -> Answer<Option<u64>> {
-    let last = *last_of(call, db).lock();
-    if let Some((keys @ AT_ONCE.., until)) = last
-        && Instant::now() < until
-    {
-        return Ok(Some(keys));
+impl Task {
+    /// Counts the keys if that is due, and waits at most `wait_ms` for the result.
+    pub(super) async fn update_census(&self, router: &dyn Router, wait_ms: u64) {
+        let refresh = self.server().state.others.as_ref().and_then(|others| {
+            (others.census.until_ms <= router.now_ms()).then(|| others.census.refresh.clone())
+        });
+        if let Some(refresh) = refresh {
+            refresh.run_briefly(self, router, wait_ms, Self::take_census).await;
+        }
     }
-    let mut count = Count::begin(call, db)?;
-    if count.advance(AT_ONCE)? {
-        return Ok(Some(count.keys));
+
+    async fn take_census(self) -> Answer<()> {
+        let Some(router) = self.scheduler.router.clone() else { return Ok(()) };
+        let started_ms = router.now_ms();
+        if self.server().state.others.as_ref().is_some_and(|others| others.census.until_ms > started_ms) {
+            return Ok(());
+        }
+        let deadline_ms = self.deadline(&*router);
+        let transaction = self.begin_transaction(&*router, Vec::new(), deadline_ms).await?;
+        self.catch_up(&*router, deadline_ms).await?;
+        transaction.allow_blocking();
+        let counted = async { self.scheduler.worker(false).await?.run(move || count(&transaction)).await };
+        let counts = counted.await.ok_or(Fail::of("ERR the count of keys ended early"))??;
+        let (now_ms, is_small) =
+            (router.now_ms(), counts.iter().map(|count| count.keys).sum::<u64>() <= SMALL);
+        if let Some(others) = &mut self.server().state.others {
+            others.census.counts = counts;
+            others.census.until_ms =
+                if is_small { 0 } else { now_ms + EVERY_MS.max((now_ms - started_ms) * TIMES) };
+        }
+        Ok(())
     }
-    let least = count.keys;
-    // The census has one clone, and this count another.
-    let is_running = Arc::strong_count(&count.last) > 2;
-    if !is_running && last.is_none_or(|(_, until)| until <= Instant::now()) {
-        std::thread::Builder::new()
-            .name("nokv-redis-count".to_owned())
-            .spawn(move || count.finish())
-            .map_err(|error| Fail::text(format!("ERR the keys cannot be counted: {error}")))?;
-    }
-    Ok(last.map(|(keys, _)| keys.max(least)))
 }

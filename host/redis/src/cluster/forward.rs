@@ -1,177 +1,161 @@
-//! Commands that a client sent in a row go to the leader of their region together. Only that client waits for them.
-//!
-//! 1. A client has at most one batch under way, and runs nothing else meanwhile: its commands keep their order.
-//! 2. A command is forwarded only if nothing stands against running it. Otherwise [`Server::request`] says why.
+//! The leader route: a batch of one client's units goes to the leader of their region in one request, and the gateway
+//! answers from the leader's report.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use nokv_core::Result;
+use nokv_core::Error;
+use nokv_redis_data::router::{Router, Stop, Target, UnitBatch, UnitReport};
+use nokv_redis_data::unit::{Args, Unit};
 
-use super::leader::Needs;
-use super::{Batch, Later, Report};
-use crate::commands::{Entry, Flags};
-use crate::server::client::{ClientRef, Close};
+use super::route::Next;
+use crate::commands::Flags;
+use crate::executor::is_use;
+use crate::resp::reply::Reply;
+use crate::server::client::ClientRef;
+use crate::server::dispatch::{Pending, Response, Task};
 use crate::server::exec::Server;
-use crate::server::room;
 
-/// Commands of a batch.
-const COMMANDS_MAX: usize = 128;
-/// Bytes of a batch, and what an argument takes beside its own.
-const BYTES_MAX: usize = 256 << 10;
-const ARG_BYTES: usize = 16;
-/// How far the removal of expired keys may fall behind before commands that set an expiry help with it.
-const EXPIRY_LAG_MS: u64 = 10_000;
-
-/// A command that can be forwarded.
-pub(crate) struct Forwarded {
-    entry: &'static Entry,
-    args: Vec<Vec<u8>>,
-    /// Which arguments are keys: at least one.
-    keys: Vec<usize>,
-    region: u64,
-    bytes: usize,
-}
-
-impl Forwarded {
-    /// Is it for the same leader as those?
-    pub(crate) fn goes_with(&self, others: &[Self]) -> bool {
-        others.first().is_none_or(|first| first.region == self.region)
-    }
-
-    /// Does their batch have room for it? One that begins with a read takes no write, so that its replies are not stored.
-    pub(crate) fn fits(&self, others: &[Self]) -> bool {
-        others.len() < COMMANDS_MAX
-            && (!self.writes() || others.first().is_none_or(Self::writes))
-            && others.iter().map(|other| other.bytes).sum::<usize>() + self.bytes <= BYTES_MAX
-    }
-
-    fn keys(&self) -> impl Iterator<Item = &[u8]> {
-        self.keys.iter().map(|at| &self.args[*at][..])
-    }
-
-    pub(crate) const fn writes(&self) -> bool {
-        self.entry.command.flags.has(Flags::WRITE)
+impl Task {
+    /// Sends the first `count` units, and removes those that have replies.
+    pub(super) async fn forward(
+        &self,
+        router: &dyn Router,
+        client: &ClientRef,
+        (units, count): (&mut Vec<Pending>, usize),
+        region: u64,
+        deadline_ms: u64,
+    ) -> Next {
+        let started = Instant::now();
+        let (target, batch) = self.server().batch(client, &units[..count], region, deadline_ms);
+        let result = router.evaluate(target, batch).await;
+        let server = &mut *self.server();
+        server.look_at_clock();
+        match result {
+            Ok(report) => {
+                let is_stuck = report.replies.is_empty() && matches!(report.stop, Stop::Resend);
+                if !is_stuck {
+                    client.borrow_mut().deadline_ms = None;
+                }
+                let next = server.take_report(client, (units, count), region, report, started.elapsed());
+                // Others may fill every request, or lock the keys again and again.
+                if is_stuck && router.now_ms() >= deadline_ms { Next::Transaction } else { next }
+            }
+            // The shared state has changed.
+            Err(Error::Conflict) if router.now_ms() < deadline_ms => Next::Any,
+            Err(error) => {
+                units.drain(..count).for_each(|unit| server.fail(client, &unit, error.clone().into()));
+                Next::Any
+            }
+        }
     }
 }
 
 impl Server {
-    /// The request as a command for a leader, if it can be one.
-    pub(crate) fn forwardable(&self, client: &ClientRef, args: &[&[u8]]) -> Option<Forwarded> {
-        let cluster = &self.state.others.as_ref()?.cluster;
-        let entry = self.state.table.resolve(args).ok()?;
-        // The options of SET that have a value are expiries.
-        let needs =
-            if entry.command.name == "set" && args.len() > 4 { Needs::Elements } else { entry.at_leader? };
-        let bytes = args.iter().map(|arg| ARG_BYTES + arg.len()).sum();
-        if bytes > BYTES_MAX || !self.is_ordinary(client, entry, args) {
-            return None;
-        }
-        // Expiries must not come faster than they go, and a transaction removes some keys first.
-        let lags = self.state.config.active_expire
-            && self.keys.next_due().saturating_add(EXPIRY_LAG_MS) < self.clock.unix_ms();
-        if lags && needs == Needs::Elements && matches!(entry.command.group, "string" | "generic") {
-            return None;
-        }
-        let db = client.borrow().db;
-        let (space, keys) = (self.keys.space(db), entry.command.keys.positions(args)?);
-        let place = cluster.place(space, args.get(*keys.first()?)?)?;
-        for (nth, at) in keys.iter().enumerate() {
-            let key = args.get(*at)?;
-            // Blocked clients are served right behind the write, and an index of ranks follows only what is written here.
-            let stays = self.state.common.waiting.is_for(db, key) || self.keys.has_ranks(space, key);
-            if stays || (nth > 0 && cluster.place(space, key)? != place) {
-                return None;
-            }
-        }
-        let args = || args.iter().map(|arg| arg.to_vec()).collect();
-        (needs == Needs::Keys || place.has_elements).then(|| Forwarded {
-            entry,
-            args: args(),
-            keys,
-            region: place.region,
-            bytes,
-        })
-    }
-
-    /// Sends commands to their leader; `None` if there are none. [`Server::take_report`] is next.
-    pub(crate) fn forward(
+    fn batch(
         &self,
         client: &ClientRef,
-        commands: &[Forwarded],
-    ) -> Option<Later<Result<Report>>> {
-        let (first, mut client) = (commands.first()?, client.borrow_mut());
-        client.active = self.clock.last();
-        let named = |command: &Forwarded| {
-            let mut args = command.args.clone();
-            // The leader does not know of `rename-command`.
-            args[0] = command.entry.command.name.into();
-            args
+        units: &[Pending],
+        region: u64,
+        deadline_ms: u64,
+    ) -> (Target, UnitBatch) {
+        let first = &units[0];
+        let (space, key) = first.space_keys(&self.keys).next().unwrap_or((self.keys.space(first.db), &[]));
+        let target = Target { region, key: (space, key.to_vec()), version: first.version, deadline_ms };
+        let batch = UnitBatch {
+            caller: self.caller(client, units),
+            units: units.iter().map(|unit| self.for_leader(&unit.unit)).collect(),
+            writes: first.writes(),
+            reports_writes: self.state.may_have_blocked(),
         };
-        let batch = Batch {
-            commands: commands.iter().map(named).collect(),
-            db: client.db,
-            space: self.keys.space(client.db),
-            protocol: client.protocol,
-            events: self.state.listened(),
-            hll_sparse_bytes_max: self.state.config.hll_sparse_bytes_max,
-            stream_node_entries: self.state.config.stream_node_entries,
-        };
-        let writes = commands.iter().any(Forwarded::writes);
-        Some(self.state.others.as_ref()?.cluster.forward(first.region, first.keys().next()?, writes, batch))
+        (target, batch)
     }
 
-    /// Answers the client and tells the others. Gives how many commands are done, and whether the next one was declined.
-    pub(crate) fn take_report(
+    /// A copy of a unit with the usual names of its commands: the leader does not know `rename-command`.
+    fn for_leader(&self, unit: &Unit) -> Unit {
+        let mut unit = unit.clone();
+        if !self.state.config.renamed.is_empty() {
+            let rename = |args: &mut Args| {
+                if let Some(command) = self.state.table.find(&args[0]) {
+                    args[0] = command.name.into();
+                }
+            };
+            rename(&mut unit.args);
+            unit.multi.iter_mut().flat_map(|multi| &mut multi.commands).for_each(rename);
+        }
+        unit
+    }
+
+    /// Publishes the effects of the units that have run, and answers them.
+    fn take_report(
         &mut self,
         client: &ClientRef,
-        commands: &[Forwarded],
-        report: Result<Report>,
+        (units, count): (&mut Vec<Pending>, usize),
+        region: u64,
+        mut report: UnitReport,
         spent: Duration,
-    ) -> (usize, bool) {
-        self.state.counters.at_leaders += report.as_ref().map_or(0, |report| report.replies.len() as u64);
-        let report = report.unwrap_or_else(|error| {
-            self.close_if_unknown(client, &error.clone().into());
-            let mut report = Report::default();
-            commands.iter().for_each(|_| report.fail_next(error.clone()));
-            report
-        });
-        self.look_at_clock();
-        let (db, done) = (client.borrow().db, report.replies.len().min(commands.len()));
-        for (command, reply) in commands.iter().zip(&report.replies) {
-            self.answer_forwarded(client, command, reply, spent / done as u32);
+    ) -> Next {
+        let done = report.replies.len().min(count);
+        let mut execution = self.state.execution(&self.keys, client, false);
+        (execution.session.hits, execution.session.misses) = (report.hits, report.misses);
+        for (name, calls) in report.calls {
+            let entry = self.state.table.by_full_name(&name);
+            execution.journal.calls.extend(entry.map(|entry| (entry, calls)));
         }
-        client.borrow_mut().hold_to_limits();
-        self.state.counters.hits += report.hits;
-        self.state.counters.misses += report.misses;
+        execution.journal.errors = report.errors;
+        report.logs.into_iter().for_each(|(level, text)| execution.journal.log(level, text));
+        self.state.counters.at_leaders += done as u64;
         self.state.counters.expired += report.expired;
-        if let Some(time) = report.first_expiry {
-            self.keys.expect_expiry(self.keys.space(db), time);
+        report.expiries.iter().for_each(|(space, time)| self.keys.expect_expiry(*space, *time));
+
+        client.borrow_mut().is_asking = done > 0;
+        report.notifications.iter().for_each(|notification| self.state.publish_notification(notification));
+        let wakes = self.state.has_blocked();
+        for (unit, reply) in units.drain(..done).zip(report.replies) {
+            if wakes && unit.writes() && !unit.is_compound() {
+                report.written.extend(unit.keys.iter().cloned());
+            }
+            self.note_leader(client, &unit, region, true);
+            execution.session.selected = report.selected.filter(|_| unit.selects);
+            self.respond(client, &unit, &mut execution, Response::Encoded(reply), spent / done as u32);
         }
-        report.events.iter().for_each(|(name, key)| self.state.notify(name, db, key));
-        if self.state.has_blocked() {
-            let writers = commands[..done].iter().filter(|command| command.writes());
-            self.state.wake(writers.flat_map(Forwarded::keys).map(|key| (db, key.to_vec())).collect());
-            self.serve_waiting();
+        self.state.wake(report.written);
+        self.delete_expired(report.met);
+        if done == count || client.borrow().close.is_some() {
+            return Next::Any;
         }
-        (done, report.is_declined)
+        match report.stop {
+            Stop::Resend => Next::Any,
+            Stop::Blocks(wait) => {
+                self.state.counters.at_leaders += u64::from(!units[0].is_retry);
+                execution.session.wait = Some(wait);
+                self.respond(
+                    client,
+                    &units.remove(0),
+                    &mut execution,
+                    Response::Answer(Ok(Reply::None)),
+                    spent,
+                );
+                Next::Any
+            }
+            Stop::NeedsTransaction | Stop::NeedsServer => {
+                self.note_leader(client, &units[0], region, false);
+                units[0].needs_server |= matches!(report.stop, Stop::NeedsServer);
+                Next::Transaction
+            }
+        }
     }
 
-    fn answer_forwarded(&mut self, client: &ClientRef, command: &Forwarded, reply: &[u8], spent: Duration) {
-        let (entry, args) = (command.entry, command.args.iter().map(Vec::as_slice).collect::<Vec<_>>());
-        let error = reply.strip_prefix(b"-");
-        if let Some(line) = error {
-            self.state.note_error(&String::from_utf8_lossy(line));
+    /// Remembers whether a leader could run a unit, and that it has used its keys.
+    fn note_leader(&mut self, client: &ClientRef, unit: &Pending, region: u64, has_run: bool) {
+        if let Some(others) = &mut self.state.others {
+            others.detours.note(unit, region, has_run);
         }
-        self.state.feed_monitors(client, entry.command, &args);
-        self.state.note_run(client, entry, &args, spent, error.is_some());
-        let (space, is_use) = (self.keys.space(client.borrow().db), room::is_use(entry.command, client));
-        for key in command.keys() {
-            self.keys.used_elsewhere(space, key, is_use.then(|| self.clock.unix_ms()), command.writes());
+        if !has_run {
+            return;
         }
-        let mut client = client.borrow_mut();
-        client.last_command = &entry.full;
-        if client.close != Some(Close::Now) {
-            client.out.extend_from_slice(reply);
+        let used_at = is_use(unit.entry.command, client.borrow().no_touch).then(|| self.clock.unix_ms());
+        for (db, key) in &unit.keys {
+            self.keys.used_elsewhere(self.keys.space(*db), key, used_at, unit.flags.has(Flags::WRITE));
         }
     }
 }

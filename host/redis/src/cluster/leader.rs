@@ -1,42 +1,41 @@
-//! Runs forwarded commands where their keys are, by the code that runs them everywhere.
+//! Runs units at the leader of their region, with the executor that runs them everywhere.
 //!
-//! Who may call it: a store of a cluster, with a [`Backend`] over the rows of one region.
+//! Only a store of a cluster calls this, with a [`Backend`] over the rows of one region.
 //!
-//! 1. Only commands run here that depend on nothing but keys, the time and the [`Batch`], and whose work is in proportion to the
-//!    rows that they use.
-//! 2. Each command commits to the backend by itself. One that the backend fails is declined and leaves nothing.
+//! 1. The store's thread runs the units, so their budgets are small and hard. The Raft log holds their results, so
+//!    scripts need not be deterministic.
+//! 2. Each unit commits to the backend by itself. One that cannot finish here leaves nothing, and ends its batch.
 
-use std::cell::RefCell;
+use std::cell::Cell;
 use std::ops::Range;
-use std::rc::Rc;
 use std::sync::Arc;
 
-use nokv_core::formats::redis::SPACES;
+use nokv_core::formats::redis::Kind;
+use nokv_redis_data::commands::Session;
+use nokv_redis_data::router::{Notification, Stop, UnitBatch, UnitReport};
+use nokv_redis_data::unit::Unit;
 
-use super::{Batch, Report};
-use crate::commands::{Call, Entry, Flags};
-use crate::config::Config;
+use crate::acl::User;
+use crate::budget::Budget;
+use crate::commands::{Command, Entry, Flags, Table};
+use crate::executor::{Detached, Executor, Journal, Request, Runtime, Site, borrowed};
 use crate::resp::reply::Reply;
-use crate::server::client::{Client, ClientRef};
-use crate::server::state::State;
-use crate::store::backend::Backend;
+use crate::store::backend::{self, Backend};
 use crate::store::effects::Notice;
 use crate::store::keyspace::Keyspace;
 
 /// The replies of a batch that writes are stored. A read with a longer reply ends it, and comes again in a batch of reads.
 const STORED_READ_BYTES_MAX: usize = 128;
-
-/// Commands that run at a leader and can do with the rows of their keys.
-const OF_KEYS: &str = "bitcount bitpos decr decrby del exists expiretime get getbit getdel getex getrange getset hlen incr \
-    incrby incrbyfloat llen mget mset msetnx pexpiretime pfadd pttl rename renamenx scard set setnx strlen substr touch ttl type \
-    unlink xlen zcard";
-/// Those that also need rows of elements or expiries.
-const OF_ELEMENTS: &str = "blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin expire expireat geoadd geodist geohash \
-    geopos hdel hexists hget hgetall hincrby hincrbyfloat hkeys hmget hmset hset hsetnx hstrlen hvals lindex linsert lmove lmpop \
-    lpop lpos lpush lpushx lrange lrem lset ltrim persist pexpire pexpireat psetex rpop rpoplpush rpush rpushx sadd setex sismember \
-    smembers smismember smove srem xack xadd xautoclaim xclaim xdel xpending xrange xread xreadgroup xrevrange xtrim zadd zcount \
-    zincrby zlexcount zmpop zmscore zpopmax zpopmin zrange zrangebylex zrangebyscore zrank zrem zremrangebylex zremrangebyrank \
-    zremrangebyscore zrevrange zrevrangebylex zrevrangebyscore zrevrank zscore";
+/// The memory of one unit, including its scripts.
+const UNIT_BYTES_MAX: usize = 4 << 20;
+/// The reply and the effects of one unit. A request takes no more units once it has reported this much.
+const REPORT_BYTES_MAX: usize = 1 << 20;
+/// Slices of [`crate::scripts::run::STEPS`] steps: for the scripts of one unit, and after which a request takes no more
+/// units.
+const UNIT_SLICES_MAX: u32 = 8;
+const REQUEST_SLICES_MAX: u32 = 16;
+/// What an item of a report takes beside its bytes, about.
+const ITEM_BYTES: usize = 16;
 
 /// What a region must hold for its leader to run a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,99 +46,201 @@ pub enum Needs {
     Elements,
 }
 
-/// What the command of this name needs at a leader; `None` if it never runs there.
-pub(crate) fn needs(name: &str) -> Option<Needs> {
-    let is_in = |list: &str| list.split(' ').any(|word| word == name);
-    is_in(OF_KEYS).then_some(Needs::Keys).or_else(|| is_in(OF_ELEMENTS).then_some(Needs::Elements))
+/// What a data command needs at a leader; `None` if it never runs there.
+pub(crate) fn needs(command: &Command) -> Option<Needs> {
+    let is_single_row = matches!(command.group, "string" | "bitmap" | "hyperloglog");
+    let runs_there = !command.flags.has(Flags::SCANS_KEYS) && !command.flags.has(Flags::LOCAL);
+    runs_there.then_some(if is_single_row { Needs::Keys } else { Needs::Elements })
 }
 
-/// What commands expect around them. No result depends on what it ran before.
+/// Runs the batches of coprocessor requests. No result depends on what it has run before.
 pub struct Runner {
-    state: State,
-    client: ClientRef,
+    runtime: Runtime,
+    /// What the current request has used.
+    slices: u32,
+    report_bytes: usize,
 }
 
 impl Runner {
-    /// A new one.
+    /// Creates a runner.
     ///
     /// # Errors
-    /// As [`State::new`].
+    /// None.
     pub fn new() -> Result<Self, String> {
-        let state = State::new(Config::default())?;
-        let client = Client::new(0, String::new(), String::new(), state.common.clone());
-        Ok(Self { state, client: Rc::new(RefCell::new(client)) })
+        Ok(Self { runtime: Runtime::new(Some(UNIT_SLICES_MAX)), slices: 0, report_bytes: 0 })
     }
 
-    /// Runs commands of a batch at the time `now`, for as long as `has_room` says so. New collections get one of `numbers`.
-    pub fn run(
+    /// A new request begins: its batches share one budget.
+    pub const fn begin_request(&mut self) {
+        (self.slices, self.report_bytes) = (0, 0);
+    }
+
+    /// Runs the units of a batch at the time `now`, for as long as `has_room` says so. New collections get one of `numbers`.
+    pub fn run_units(
         &mut self,
-        batch: &Batch,
+        batch: &UnitBatch,
         backend: Arc<dyn Backend>,
         (now, numbers): (u64, Range<u64>),
         has_room: impl Fn() -> bool,
-    ) -> Report {
-        self.state.config.hll_sparse_bytes_max = batch.hll_sparse_bytes_max;
-        self.state.config.stream_node_entries = batch.stream_node_entries;
-        self.client.borrow_mut().protocol = batch.protocol;
-        let mut spaces = std::array::from_fn(|space| space as u8);
-        spaces.swap(usize::from(batch.db) % SPACES, usize::from(batch.space) % SPACES);
-        let mut keys = Keyspace::transient(backend, spaces, numbers);
-        keys.effects().listened = batch.events;
-        let (mut report, mut is_stored) = (Report::default(), false);
-        for args in batch.commands.iter().take_while(|_| has_room()) {
-            let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
-            (self.state.counters.hits, self.state.counters.misses) = (0, 0);
-            keys.begin(now);
-            let entry = self.state.table.resolve(&args).ok().filter(|entry| entry.at_leader.is_some());
-            let Some(reply) = entry.and_then(|entry| self.command(&mut keys, entry, &args, batch.db)) else {
-                report.is_declined = true;
-                break;
-            };
-            let mut written = Vec::new();
-            reply.write(batch.protocol, &mut written);
-            if entry.is_some_and(|entry| entry.command.flags.has(Flags::WRITE)) {
-                is_stored = true;
-            } else if is_stored && written.len() > STORED_READ_BYTES_MAX {
+    ) -> UnitReport {
+        let mut report = UnitReport::default();
+        let Ok(user) = self.runtime.prepare(&batch.caller) else {
+            return UnitReport { stop: Stop::NeedsTransaction, ..report };
+        };
+        let mut keys = Keyspace::transient(backend, batch.caller.spaces, numbers);
+        keys.effects().listened = batch.caller.events;
+        keys.txn().leave_traces(true);
+        for unit in &batch.units {
+            if !has_room() || self.slices >= REQUEST_SLICES_MAX || self.report_bytes >= REPORT_BYTES_MAX {
                 break;
             }
-            report.replies.push(written);
-            report.hits += self.state.counters.hits;
-            report.misses += self.state.counters.misses;
-            report.expired += keys.effects().expired;
-            report.events.extend(keys.effects().notices.drain(..).filter_map(|notice| match notice {
-                Notice::Event(event) => Some((event.name.to_owned(), event.key)),
-                Notice::Message { .. } => None,
-            }));
+            keys.begin(now);
+            if let Err(stop) = self.run_unit(&mut keys, (batch, user.as_deref()), unit, &mut report) {
+                report.stop = stop;
+                break;
+            }
         }
-        report.first_expiry = Some(keys.next_due()).filter(|time| *time != u64::MAX);
+        report.expiries = keys.new_expiries();
         report
     }
 
-    /// Runs and commits one command; `None` if it is declined.
-    fn command(&mut self, keys: &mut Keyspace, entry: &Entry, args: &[&[u8]], db: u8) -> Option<Reply> {
-        let (command, state, client) = (entry.command, &mut self.state, &self.client);
-        keys.starts(command.flags.has(Flags::WRITE));
-        let answer = (command.handler)(&mut Call {
-            args,
-            command,
-            db,
-            keys,
-            state,
-            client,
-            in_exec: false,
-            ready: None,
+    /// Runs and commits one unit, and adds it to the report.
+    fn run_unit(
+        &mut self,
+        keys: &mut Keyspace,
+        (batch, user): (&UnitBatch, Option<&User>),
+        unit: &Unit,
+        report: &mut UnitReport,
+    ) -> Result<(), Stop> {
+        let (table, caller, args) = (Table::shared(), &batch.caller, borrowed(&unit.args));
+        let is_known = |entry: &&Entry| {
+            unit.multi.is_some() || entry.at_leader.is_some() || entry.command.flags.has(Flags::SCRIPT)
+        };
+        let entry = table.resolve(&args).ok().filter(is_known).ok_or(Stop::NeedsTransaction)?;
+        let is_script = entry.command.flags.has(Flags::SCRIPT);
+        let is_compound = is_script || unit.multi.is_some();
+        keys.effects().is_watched = is_compound && batch.reports_writes;
+        keys.set_budget(Budget::unlimited().tentative(UNIT_BYTES_MAX));
+        let (mut session, mut journal) = (Session::new(caller.settings, caller.protocol), Journal::default());
+        let needs_server = Cell::new(false);
+        let site = Site::Detached(Detached {
+            table,
+            caller,
+            scripts: &mut self.runtime.scripts,
+            user,
+            cursors: None,
+            control: None,
+            is_no_touch: false,
+            tracks_reads: false,
+            needs_server: &needs_server,
         });
-        // Waiting is the server's job, and so is removing an expired key that a read met.
-        let waits = client.borrow_mut().stop_waiting().is_some();
-        if waits || !keys.take_met().is_empty() || keys.txn().backend().failure().is_some() {
-            return None;
+        let slices_left = Some(UNIT_SLICES_MAX);
+        let mut executor =
+            Executor { keys, session: &mut session, journal: &mut journal, site, db: caller.db, slices_left };
+        let answer = executor.execute(Request {
+            entry,
+            args: &args,
+            multi: unit.multi.as_ref(),
+            ready: unit.ready.as_deref(),
+        });
+        self.slices += UNIT_SLICES_MAX - executor.slices_left.unwrap_or(0);
+        if needs_server.get() {
+            return Err(Stop::NeedsServer);
         }
-        match answer {
-            Ok(reply) => keys.commit_as_is().ok().map(|_| reply),
-            Err(fail) => {
-                keys.effects().clear();
-                fail.is_of_command().then(|| Reply::Error(fail.line().into_owned().into()))
+        // The gateway's transaction reports any error of the store.
+        let uses_local_state = journal.calls.iter().any(|(entry, _)| entry.command.flags.has(Flags::LOCAL));
+        if uses_local_state
+            || keys.txn().backend().failure().is_some()
+            || answer.as_ref().is_err_and(|fail| !fail.is_of_command())
+        {
+            return Err(Stop::NeedsTransaction);
+        }
+        if let Some(wait) = session.wait {
+            return Err(Stop::Blocks(wait));
+        }
+        let has_failed = answer.is_err();
+        let reply = answer.unwrap_or_else(|fail| {
+            keys.effects().clear();
+            if is_script {
+                journal.error(&fail.line());
             }
+            Reply::Error(fail.line().into_owned().into())
+        });
+        let mut encoded = Vec::new();
+        reply.write(caller.protocol, &mut encoded);
+        let writes = !has_failed && !keys.txn().changes().is_empty();
+        if batch.writes && !writes && !report.replies.is_empty() && encoded.len() > STORED_READ_BYTES_MAX {
+            return Err(Stop::Resend);
         }
+        let effects = effects_of(keys, journal);
+        let bytes = encoded.len() + size_of_effects(&effects);
+        if bytes > 2 * REPORT_BYTES_MAX
+            || (writes && (!batch.writes || bytes > REPORT_BYTES_MAX || keys.commit_as_is().is_err()))
+        {
+            return Err(Stop::NeedsTransaction);
+        }
+        self.report_bytes += bytes;
+        report.replies.push(encoded);
+        report.selected = session.selected.filter(|_| !has_failed).or(report.selected);
+        report.hits += session.hits;
+        report.misses += session.misses;
+        add_effects(report, effects);
+        Ok(())
+    }
+}
+
+/// The effects of the open transaction, as a report without replies.
+fn effects_of(keys: &mut Keyspace, journal: Journal) -> UnitReport {
+    let mut written = std::mem::take(&mut keys.effects().touched);
+    written.sort_unstable();
+    written.dedup();
+    written.retain(|(db, key)| {
+        let write = keys.txn_ref().changes().get(backend::Table::Keys(keys.space(*db)), key);
+        write.flatten().is_none_or(|put| {
+            [Kind::List, Kind::SortedSet, Kind::Stream].map(|kind| kind as u8).contains(&put.kind)
+        })
+    });
+    let notifications = keys.effects().notices.drain(..).map(|notice| match notice {
+        Notice::Event(event) => Notification::Event(event.name.to_owned(), event.db, event.key),
+        Notice::Message { to, channel, message } => Notification::Message(to, channel, message),
+    });
+    UnitReport {
+        notifications: notifications.collect(),
+        written,
+        met: keys.take_met(),
+        calls: journal.calls.into_iter().map(|(entry, calls)| (entry.full.clone(), calls)).collect(),
+        errors: journal.errors,
+        logs: journal.logs,
+        expired: keys.effects().expired,
+        ..UnitReport::default()
+    }
+}
+
+fn size_of_effects(effects: &UnitReport) -> usize {
+    let notifications = effects.notifications.iter().map(|notification| match notification {
+        Notification::Event(name, _, key) => name.len() + key.len(),
+        Notification::Message(_, channel, message) => channel.len() + message.len(),
+    });
+    let keys = effects.written.iter().chain(&effects.met).map(|(_, key)| key.len());
+    let names = effects.calls.iter().map(|(name, _)| name).chain(effects.errors.iter().map(|(code, _)| code));
+    let texts = names.chain(effects.logs.iter().map(|(_, text)| text)).map(String::len);
+    notifications.chain(keys).chain(texts).map(|bytes| ITEM_BYTES + bytes).sum()
+}
+
+fn add_effects(report: &mut UnitReport, mut effects: UnitReport) {
+    report.notifications.append(&mut effects.notifications);
+    report.met.append(&mut effects.met);
+    report.errors.append(&mut effects.errors);
+    report.logs.append(&mut effects.logs);
+    report.expired += effects.expired;
+    report.written.append(&mut effects.written);
+    for (name, new) in effects.calls {
+        let Some((_, calls)) = report.calls.iter_mut().find(|(known, _)| *known == name) else {
+            report.calls.push((name, new));
+            continue;
+        };
+        calls.calls += new.calls;
+        calls.failed += new.failed;
+        calls.rejected += new.rejected;
     }
 }

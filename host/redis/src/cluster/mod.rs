@@ -1,19 +1,26 @@
 //! What a server does differently when its store is a cluster with other servers on it.
 //!
 //! ```text
-//! forward    sends commands to the leader of their keys, and answers from its report
-//! leader     runs them there, by the same command code
-//! others     messages, events and wake-ups between servers
-//! census     numbers of keys
-//! topology   what clients in Redis Cluster mode are told
+//! route        chooses the route of each unit
+//!   forward      sends units to the leader of their keys, and answers from its report
+//!   transaction  runs units in the gateway, at a snapshot
+//! leader       runs units at the leader
+//! shared       the state that all gateways share
+//! others       messages, events and wake-ups between gateways
+//! census       numbers of keys
+//! topology     what clients in Redis Cluster mode are told
 //! ```
-//! The store brings a [`Cluster`], which carries all of this. A command that is not forwarded runs as a transaction.
+//! The store brings a [`Cluster`], which carries all of this; the package `nokv-redis-cluster` implements it.
 
 pub(crate) mod census;
-pub(crate) mod forward;
+mod forward;
 pub mod leader;
 pub(crate) mod others;
+mod refresh;
+mod route;
+mod shared;
 pub(crate) mod topology;
+mod transaction;
 
 #[allow(deprecated)]
 pub use nokv_redis_data::cluster::Place;

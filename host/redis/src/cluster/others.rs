@@ -13,13 +13,15 @@ use std::time::Duration;
 use nokv_core::formats::redis::SPACES;
 
 use super::census::Census;
+use super::route::Detours;
+use super::shared::SharedState;
 use super::{Card, Cluster, Heard, News, topology};
 use crate::server::connection::Shared;
 use crate::server::exec::Server;
 use crate::server::state::State;
 use crate::store::effects::{Class, Listeners};
 
-/// How often the store is asked for swaps and for the keys of blocked clients: while news arrives, and while it does not.
+/// How often the store is asked for the keys of blocked clients: while news arrives, and while it does not.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 const ASK_WITHOUT_NEWS: Duration = Duration::from_millis(90);
 /// Keys of blocked clients that are read at a time.
@@ -30,14 +32,15 @@ const EXPIRIES_EVERY: Duration = Duration::from_secs(60);
 /// What a server on a cluster knows beside its own state.
 pub(crate) struct Others {
     pub(crate) cluster: Arc<dyn Cluster>,
-    pub(super) census: Census,
+    pub(crate) census: Census,
+    pub(super) shared: SharedState,
+    pub(super) detours: Detours,
     /// The first address that it listens at.
     bound: Option<IpAddr>,
     own: Card,
     /// `None` while no news arrives.
     cards: Option<Vec<Card>>,
     /// When the store was last asked for each of these; `None`: it is due.
-    spaces_asked: Option<u64>,
     waiting_asked: Option<u64>,
     expiries_asked: Option<u64>,
 }
@@ -80,7 +83,8 @@ pub(crate) async fn join(
         bound,
         own: Card::default(),
         cards: None,
-        spaces_asked: now,
+        shared: SharedState::default(),
+        detours: Detours::default(),
         waiting_asked: now,
         expiries_asked: now,
     });
@@ -131,6 +135,21 @@ impl State {
         !self.common.waiting.is_empty() || self.others.as_ref().is_some_and(Others::block)
     }
 
+    /// May a client of any server be blocked by the time that a write which is sent now commits?
+    pub(crate) fn may_have_blocked(&self) -> bool {
+        self.has_blocked() || self.others.as_ref().is_some_and(|others| others.own.blocks)
+    }
+
+    /// Returns whether units go to a cluster without blocking this thread.
+    pub(crate) fn is_routed(&self) -> bool {
+        self.scheduler.as_ref().is_some_and(|scheduler| scheduler.router.is_some())
+    }
+
+    /// The version of the shared state that this server has loaded.
+    pub(crate) fn shared_version(&self) -> u64 {
+        self.others.as_ref().map_or(0, |others| others.shared.version)
+    }
+
     /// Sends a message to the subscribers of all servers; gives the number of those here.
     pub(crate) fn publish(&self, to: Listeners, channel: &[u8], message: &[u8]) -> usize {
         if let Some(others) = &self.others {
@@ -166,9 +185,12 @@ impl Server {
         let mut written = Vec::new();
         for news in heard.news {
             match news {
-                News::Written(db, key) if common.waiting.is_for(db, &key) => written.push((db, key)),
+                News::Written(db, key) if !common.waiting.is_empty() => written.push((db, key)),
                 News::Written(..) | News::Message(..) => {}
-                News::Swapped => (others.spaces_asked, others.waiting_asked) = (None, None),
+                News::Swapped => {
+                    (others.shared.polled_ms, others.waiting_asked) = (None, None);
+                    others.census.invalidate();
+                }
             }
         }
         if !written.is_empty() {
@@ -176,20 +198,7 @@ impl Server {
             written.dedup();
             common.waiting.note_ready(written);
             self.look_at_clock();
-            self.follow_swaps();
             self.serve_waiting();
-        }
-    }
-
-    /// Before commands run: another server may have swapped databases.
-    pub(crate) fn follow_swaps(&mut self) {
-        let is_busy = self.is_busy();
-        let Some(others) = self.state.others.as_mut().filter(|_| !is_busy) else { return };
-        let period = others.period();
-        if is_due(&mut others.spaces_asked, others.cluster.steady_ms(), period)
-            && let Err(fail) = self.keys.refresh()
-        {
-            tracing::debug!(error = %fail.line(), "nothing is heard of other servers");
         }
     }
 
@@ -214,13 +223,6 @@ impl Server {
             !waiting.is_empty() && is_due(&mut others.waiting_asked, others.cluster.steady_ms(), period);
         if asks {
             waiting.note_some_ready(WAITING_AT_ONCE);
-        }
-        if asks || self.keys.next_due() <= self.clock.unix_ms() {
-            self.follow_swaps();
-        }
-        // While all commands run at leaders, no other transaction begins.
-        if self.keys.has_leftovers() {
-            self.begin();
         }
     }
 }

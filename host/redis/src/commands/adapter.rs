@@ -7,8 +7,10 @@ use nokv_redis_data::commands::{self as data, Host, Session, Settings, Wait};
 use nokv_redis_data::cursors::Cursors;
 
 use super::{Answer, Call, Command, Fail, Reply};
+use crate::server::blocked::class_of;
 use crate::server::client::{Blocked, ClientRef};
 use crate::server::state::State;
+use crate::server::waiting::Class;
 use crate::store::effects::Listeners;
 
 /// Data commands, and at the same positions the commands that stand for them in the table.
@@ -97,6 +99,11 @@ impl Call<'_> {
             in_exec: self.in_exec,
             ready: self.ready,
         });
+        (result, self.apply_session(session))
+    }
+
+    /// Applies all that commands have left in a session, except the wait, which is returned.
+    pub(crate) fn apply_session(&mut self, session: Session) -> Option<Wait> {
         self.state.counters.hits += session.hits;
         self.state.counters.misses += session.misses;
         if let Some(db) = session.selected {
@@ -105,7 +112,7 @@ impl Call<'_> {
         if let Some(rest) = session.rest {
             self.client.borrow_mut().rest = Some(rest);
         }
-        (result, session.wait)
+        session.wait
     }
 
     /// Blocks the client if the command left a wait. A client that is closing gets the reply of the timeout at once.
@@ -143,7 +150,8 @@ impl State {
         let keys: Vec<&[u8]> = wait.keys.iter().map(Vec::as_slice).collect();
         let blocked = Blocked::new(&args, db, &keys, (since, until), wait.otherwise);
         let mut client = client.borrow_mut();
-        self.common.waiting.add(client.id, &blocked);
+        let class = self.table.named(&args).map_or(Class::Each, |entry| class_of(entry.command, &args));
+        self.common.waiting.add_in(client.id, &blocked, class);
         if wait.is_for_count {
             self.common.waiting.add_for_count(client.id);
         }

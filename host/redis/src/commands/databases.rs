@@ -2,9 +2,7 @@
 
 use super::args::{is, parse_integer};
 use super::{Answer, Call, Command, Fail, Flags, Reply};
-use crate::cluster::census;
 use nokv_core::formats::redis::SPACES;
-use nokv_redis_data::commands::databases::counted;
 
 /// The commands.
 pub const COMMANDS: &[Command] = &[
@@ -38,17 +36,6 @@ pub const COMMANDS: &[Command] = &[
         ..Command::NEW
     },
 ];
-
-/// How many keys a database has, if that is known by now.
-///
-/// # Errors
-/// What the store met while it counted.
-pub(super) fn size(call: &mut Call<'_>, db: u8) -> Answer<Option<u64>> {
-    if call.state.others.is_some() {
-        return census::recent(call, db);
-    }
-    counted(call.keys, db)
-}
 
 /// Both ways are the same here: nothing is freed key by key.
 fn check_way(call: &Call<'_>) -> Answer<()> {

@@ -1,12 +1,12 @@
 //! FUNCTION, FCALL, FCALL_RO.
 
 use super::args::is;
-use super::scripts::{kill, lists};
+use super::scripts::{kill, run};
 use super::{Answer, Call, Command, Fail, Flags, HELP, Keys, Reply};
 use crate::glob::Matcher;
 use crate::rdb;
-use crate::scripts::Request;
 use crate::scripts::libraries::{Library, row_of};
+use crate::server::busy::busy_line;
 use crate::store::backend::{Table, Unchanged};
 
 const RUN: Flags = Flags::NO_SCRIPT.and(Flags::STALE).and(Flags::MOVABLE_KEYS).and(Flags::SCRIPT);
@@ -25,11 +25,11 @@ const FUNCTION: Command =
 
 /// The commands.
 pub const COMMANDS: &[Command] = &[
-    Command { name: "fcall", handler: |call| fcall(call, false), summary: "Invokes a function.", ..FCALL },
+    Command { name: "fcall", handler: run, summary: "Invokes a function.", ..FCALL },
     Command {
         name: "fcall_ro",
         flags: RUN.and(Flags::READ),
-        handler: |call| fcall(call, true),
+        handler: run,
         summary: "Invokes a read-only function.",
         ..FCALL
     },
@@ -116,24 +116,6 @@ pub const COMMANDS: &[Command] = &[
         ..FUNCTION
     },
 ];
-
-fn fcall(call: &mut Call<'_>, is_read_only: bool) -> Answer<Reply> {
-    if let Some(run) = call.state.scripts.paused.take() {
-        return call.run_script(run);
-    }
-    let name = call.args[1];
-    let Some((function, flags)) = call.state.scripts.libraries.find(name) else {
-        return Err(Fail::of("ERR Function not found"));
-    };
-    let lists = lists(call.args).map_err(|fail| match fail {
-        Fail::Said(text) if text == Fail::NOT_AN_INTEGER.line() => {
-            Fail::of("ERR Bad number of keys provided")
-        }
-        other => other,
-    })?;
-    let name = String::from_utf8_lossy(name).into_owned();
-    call.begin_script(Request { function, flags, name, is_function: true, is_read_only, lists })
-}
 
 /// Before a change of libraries on a cluster: reads what other servers have stored, and makes this transaction conflict with
 /// their next change.
@@ -277,15 +259,18 @@ fn describe(name: &str, library: &Library, has_code: bool) -> Reply {
 
 fn stats(call: &mut Call<'_>) -> Answer<Reply> {
     let scripts = &call.state.scripts;
-    let running = match &scripts.paused {
+    let running = match call.state.slow_script() {
         None => Reply::Nil,
-        Some(run) if !run.is_function => return Err(Fail::of(run.busy())),
-        Some(run) => {
-            let args = call.state.busy.iter().flat_map(|busy| &busy.args);
+        Some((_, false, _)) => return Err(Fail::of(busy_line(false))),
+        Some((name, true, started)) => {
+            let controls = call.state.scheduler.iter().flat_map(|scheduler| scheduler.slow_scripts());
+            let of_worker = controls.map(|control| control.command.lock().clone()).next();
+            let args =
+                call.state.busy.as_ref().map(|busy| busy.args.clone()).or(of_worker).unwrap_or_default();
             Reply::Map(vec![
-                (Reply::Text("name"), Reply::bulk(&run.name)),
-                (Reply::Text("command"), Reply::Array(args.map(Reply::bulk).collect())),
-                (Reply::Text("duration_ms"), Reply::count(run.started.elapsed().as_millis())),
+                (Reply::Text("name"), Reply::bulk(name)),
+                (Reply::Text("command"), Reply::Array(args.into_iter().map(Reply::Bulk).collect())),
+                (Reply::Text("duration_ms"), Reply::count(started.elapsed().as_millis())),
             ])
         }
     };

@@ -4,7 +4,10 @@ use std::fmt::Write as _;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use super::{Answer, Call, Command, Flags, Reply, databases, expiring, figures};
+use nokv_core::formats::redis::SPACES;
+use nokv_redis_data::commands::databases::counted;
+
+use super::{Answer, Call, Command, Flags, Reply, expiring, figures};
 use crate::replication::LinkState;
 
 /// The commands.
@@ -253,12 +256,27 @@ fn latency_stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
 }
 
 fn keyspace(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
-    for db in crate::cluster::census::used(call)? {
-        // While keys are counted after a crash, nothing is said.
-        if let Some(keys @ 1..) = databases::size(call, db)? {
-            let (expires, ttl) = expiring::of(call, db)?;
+    for db in 0..SPACES as u8 {
+        let (keys, (expires, ttl)) = match &call.state.others {
+            Some(others) => {
+                let count = others.census.counts[usize::from(call.keys.space(db))];
+                (count.keys, (count.expiring, count.mean_ttl_ms))
+            }
+            // While the keys are counted after a crash, nothing is shown.
+            None => match counted(call.keys, db)? {
+                Some(keys @ 1..) => (keys, expiring::of(call, db)?),
+                _ => continue,
+            },
+        };
+        if keys > 0 {
             line(out, format_args!("db{db}:keys={keys},expires={},avg_ttl={ttl}", expires.min(keys)));
         }
     }
     Ok(())
+}
+
+/// Returns whether a call of `INFO` shows the numbers of keys.
+pub(crate) fn shows_keyspace(args: &[&[u8]]) -> bool {
+    let names = ["keyspace", "default", "all", "everything"];
+    args.len() == 1 || args[1..].iter().any(|arg| names.iter().any(|name| super::args::is(arg, name)))
 }

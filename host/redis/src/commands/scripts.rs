@@ -1,8 +1,10 @@
 //! EVAL, EVALSHA and their relatives, SCRIPT.
 
-use super::args::{is, parse_integer};
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::args::is;
 use super::{Answer, Call, Command, Fail, Flags, HELP, Keys, Reply};
-use crate::scripts::Request;
+use crate::server::busy::busy_line;
 
 const RUN: Flags = Flags::NO_SCRIPT.and(Flags::STALE).and(Flags::MOVABLE_KEYS).and(Flags::SCRIPT);
 const EVAL: Command = Command {
@@ -19,23 +21,18 @@ const SCRIPT: Command =
 
 /// The commands.
 pub const COMMANDS: &[Command] = &[
-    Command {
-        name: "eval",
-        handler: |call| eval(call, false),
-        summary: "Executes a server-side Lua script.",
-        ..EVAL
-    },
+    Command { name: "eval", handler: run, summary: "Executes a server-side Lua script.", ..EVAL },
     Command {
         name: "eval_ro",
         flags: RUN.and(Flags::READ),
-        handler: |call| eval(call, true),
+        handler: run,
         since: "7.0.0",
         summary: "Executes a read-only server-side Lua script.",
         ..EVAL
     },
     Command {
         name: "evalsha",
-        handler: |call| evalsha(call, false),
+        handler: run,
         summary: "Executes a server-side Lua script by SHA1 digest.",
         usage: "sha1 numkeys [key [key ...]] [arg [arg ...]]",
         ..EVAL
@@ -43,7 +40,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "evalsha_ro",
         flags: RUN.and(Flags::READ),
-        handler: |call| evalsha(call, true),
+        handler: run,
         since: "7.0.0",
         summary: "Executes a read-only server-side Lua script by SHA1 digest.",
         usage: "sha1 numkeys [key [key ...]] [arg [arg ...]]",
@@ -109,43 +106,10 @@ pub const COMMANDS: &[Command] = &[
     },
 ];
 
-/// Keys and other arguments behind their count.
-pub(super) fn lists<'a, 'c>(args: &'a [&'c [u8]]) -> Answer<[&'a [&'c [u8]]; 2]> {
-    let count = parse_integer(args[2]).ok_or(Fail::NOT_AN_INTEGER)?;
-    if count < 0 {
-        return Err(Fail::of("ERR Number of keys can't be negative"));
-    }
-    let given = usize::try_from(count).ok().and_then(|count| args[3..].split_at_checked(count));
-    let (keys, others) = given.ok_or(Fail::of("ERR Number of keys can't be greater than number of args"))?;
-    Ok([keys, others])
-}
-
-fn eval(call: &mut Call<'_>, is_read_only: bool) -> Answer<Reply> {
-    if let Some(run) = call.state.scripts.paused.take() {
-        return call.run_script(run);
-    }
-    let lists = lists(call.args)?;
-    let name = call.state.scripts.load(call.args[1])?;
-    run(call, &name, lists, is_read_only)
-}
-
-fn evalsha(call: &mut Call<'_>, is_read_only: bool) -> Answer<Reply> {
-    if let Some(run) = call.state.scripts.paused.take() {
-        return call.run_script(run);
-    }
-    let name = call.args[1];
-    if call.state.scripts.find(name).is_none() {
-        return Err(Fail::of("NOSCRIPT No matching script. Please use EVAL."));
-    }
-    run(call, name, lists(call.args)?, is_read_only)
-}
-
-fn run(call: &mut Call<'_>, name: &[u8], lists: [&[&[u8]]; 2], is_read_only: bool) -> Answer<Reply> {
-    let Some((function, flags)) = call.state.scripts.find(name) else {
-        return Err(Fail::of("NOSCRIPT No matching script. Please use EVAL."));
-    };
-    let name = String::from_utf8_lossy(name).to_ascii_lowercase();
-    call.begin_script(Request { function, flags, name, is_function: false, is_read_only, lists })
+/// The handler of all commands that run scripts. The executor does not call it, because it runs scripts itself.
+pub(super) fn run(call: &mut Call<'_>) -> Answer<Reply> {
+    let (command, args, in_exec) = (call.command, call.args, call.in_exec);
+    call.with_executor(|executor| executor.script(command, args, in_exec))
 }
 
 fn exists(call: &mut Call<'_>) -> Answer<Reply> {
@@ -173,20 +137,25 @@ fn debug(call: &mut Call<'_>) -> Answer<Reply> {
     }
 }
 
-/// Ends the script that takes long, if it has not written.
+/// Ends the slow scripts that have not written.
 pub(super) fn kill(call: &mut Call<'_>, is_function: bool) -> Answer<Reply> {
-    let Some(run) = &mut call.state.scripts.paused else {
-        return Err(Fail::of("NOTBUSY No scripts in execution right now."));
-    };
-    if run.context.has_written {
-        return Err(Fail::of(
+    let may_kill = |has_written: bool, of_function: bool| match (has_written, of_function == is_function) {
+        (true, _) => Err(Fail::of(
             "UNKILLABLE Sorry the script already executed write commands against the dataset. You can either wait the \
              script termination or kill the server in a hard way using the SHUTDOWN NOSAVE command.",
-        ));
+        )),
+        (false, false) => Err(Fail::of(busy_line(of_function))),
+        (false, true) => Ok(Reply::Ok),
+    };
+    if let Some(run) = &mut call.state.scripts.paused {
+        return may_kill(run.context.has_written, run.is_function).inspect(|_| run.is_killed = true);
     }
-    if run.is_function != is_function {
-        return Err(Fail::of(run.busy()));
+    let mut answer = Err(Fail::of("NOTBUSY No scripts in execution right now."));
+    for control in call.state.scheduler.iter().flat_map(|scheduler| scheduler.slow_scripts()) {
+        let Some((_, of_function, _)) = *control.slow.lock() else { continue };
+        let killed = may_kill(control.has_written.load(Relaxed), of_function);
+        control.is_killed.store(killed.is_ok(), Relaxed);
+        answer = answer.or(killed);
     }
-    run.is_killed = true;
-    Ok(Reply::Ok)
+    answer
 }

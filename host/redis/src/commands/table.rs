@@ -129,7 +129,7 @@ impl Table {
         let counted = debug.unwrap_or(index);
         let categories = Categories::of(command, parent);
         let is_plain = command.flags.has(Flags::CHEAP);
-        let at_leader = leader::needs(&full);
+        let at_leader = super::adapter::data_of(command).and_then(|_| leader::needs(command));
         self.entries.push(Entry { command, parent, full, categories, index, counted, is_plain, at_leader });
         self.data.push(adapter::data_of(command));
     }
@@ -137,6 +137,13 @@ impl Table {
     /// The data command that an entry stands for; `None` if it needs the server's state.
     pub(crate) fn data(&self, entry: &Entry) -> Option<&'static data::Command> {
         self.data.get(entry.index).copied().flatten()
+    }
+
+    /// The entry of a full name, such as `xinfo|stream`, whatever `rename-command` says.
+    pub(crate) fn by_full_name(&self, name: &str) -> Option<&Entry> {
+        let (command, subcommand) = name.split_once('|').unwrap_or((name, ""));
+        let entry = Self::shared().named(&[command.as_bytes(), subcommand.as_bytes()])?;
+        self.entries.get(entry.index)
     }
 
     /// The table that all share.

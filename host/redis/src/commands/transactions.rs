@@ -1,12 +1,10 @@
 //! MULTI, EXEC, DISCARD, WATCH, UNWATCH.
-//!
-//! What EXEC runs is one transaction of the store. A watched key is a precondition of it: that nobody wrote it since, and
-//! that it has not expired since.
 
 use std::collections::BTreeSet;
 
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
 use crate::server::client::Queue;
+use crate::server::dispatch::take_multi;
 use crate::server::held::Watched;
 use crate::store::backend::{Table, Unchanged};
 
@@ -87,37 +85,10 @@ fn discard(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Ok)
 }
 
+/// The dispatch chain takes the transaction itself, so it calls this only without one.
 fn exec(call: &mut Call<'_>) -> Answer<Reply> {
-    let (queue, watched) = {
-        // They are put back: another writer of the store may make it run again. When it is over they go.
-        let mut client = call.client.borrow_mut();
-        let watched = client.watched.clone();
-        let Some(queue) = &mut client.queue else { return Err(Fail::of("ERR EXEC without MULTI")) };
-        (std::mem::take(queue), watched)
-    };
-    let replies = call.state.scripts.replies.take();
-    if queue.is_broken {
-        return Err(Fail::of("EXECABORT Transaction discarded because of previous errors."));
-    }
-    if replies.is_none() {
-        call.keys.budget().allow(queue.bytes);
-    }
-    for watched in watched.into_iter().filter(|_| replies.is_none()) {
-        // Another space under the same number is another key.
-        let is_there = watched.condition.table == Table::Keys(call.keys.space(watched.db));
-        if watched.is_dirty
-            || !is_there
-            || !call.keys.txn().backend().is_unchanged(&watched.condition)?
-            // One that expired since may not have been taken out yet.
-            || (watched.existed && !call.keys.holds(watched.db, &watched.condition.key)?)
-        {
-            return Ok(Reply::NilArray);
-        }
-        call.keys.txn().require(watched.condition);
-    }
-    let replies = call.run_queue(&queue.commands, replies.unwrap_or_default());
-    call.client.borrow_mut().queue = Some(queue);
-    Ok(Reply::Array(replies?))
+    let multi = take_multi(call.client, call.command).ok_or(Fail::of("ERR EXEC without MULTI"))?;
+    call.with_executor(|executor| executor.multi(&multi))
 }
 
 fn watch(call: &mut Call<'_>) -> Answer<Reply> {

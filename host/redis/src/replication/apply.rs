@@ -16,7 +16,6 @@ use nokv_core::formats::redis::Followed;
 
 use super::times::absolute;
 use crate::acl::User;
-use crate::commands::Call;
 use crate::commands::args::is;
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
@@ -194,7 +193,10 @@ impl Master {
             return Ok(());
         }
         let offset = server.state.replication.offset + bytes;
-        server.keys.follow(place(&server.state.replication.id, offset, self.db_after()));
+        // A command that is only queued commits nothing, and must not cost a pass over the queue.
+        if self.client.borrow().queue.is_none() || is(name, "exec") {
+            server.keys.follow(place(&server.state.replication.id, offset, self.db_after()));
+        }
         // A script that ended at the master ends here, too, and nothing comes between.
         let busy_after_ms = std::mem::take(&mut server.state.config.busy_after_ms);
         let answer = server.admit(&self.client, args);
@@ -219,17 +221,17 @@ pub fn place(history: &str, offset: u64, db: u8) -> Option<Vec<u8>> {
     Some(Followed { offset, db, history }.to_bytes())
 }
 
-/// Runs the handler of a command that the master sent, directly or inside a transaction or script.
+/// The result of a command that the master sent, directly or inside a transaction or script.
 ///
 /// # Errors
 /// Every error of the command, including those that it reports inside its reply, except as `first_error` says.
-pub(super) fn run_strictly(call: &mut Call<'_>) -> Answer<Reply> {
-    let result = (call.command.handler)(call).and_then(|reply| match first_error(&reply) {
+pub(crate) fn strictly(result: Answer<Reply>, args: &[&[u8]], in_exec: bool) -> Answer<Reply> {
+    let result = result.and_then(|reply| match first_error(&reply) {
         Some(line) => Err(Fail::text(line.to_owned())),
         None => Ok(reply),
     });
-    result.map_err(|fail| match call.in_exec && fail.is_of_command() {
-        true => Fail::text(format!("{} (in {})", fail.line(), shown(call.args))),
+    result.map_err(|fail| match in_exec && fail.is_of_command() {
+        true => Fail::text(format!("{} (in {})", fail.line(), shown(args))),
         false => fail,
     })
 }

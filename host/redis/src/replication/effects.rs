@@ -14,7 +14,7 @@
 //! What is looked up here is as the command left it, within its transaction.
 
 use crate::commands::args::{is, parse_integer};
-use crate::commands::{Call, Entry, Flags};
+use crate::commands::{Call, Command, Entry, Flags};
 use crate::fail::Answer;
 use crate::resp::reply::{Reply, push_integer};
 use crate::store::keyspace::Keyspace;
@@ -29,39 +29,19 @@ const MEMBERS_MAX: usize = 1024;
 /// Commands that are told although they write no key.
 const ALWAYS: &[&str] = &["flushall", "flushdb", "publish", "spublish", "swapdb"];
 
-/// Runs a command, and notes what replicas are to be told of it.
+/// Runs a command, and notes what replicas are to run in its place.
 ///
 /// # Errors
 /// As the command.
 pub fn run(call: &mut Call<'_>) -> Answer<Reply> {
-    if call.client.borrow().is_master {
-        // A replica forwards its master's stream as it is.
-        return super::apply::run_strictly(call);
-    }
-    let stream = &mut call.keys.effects().stream;
-    if !stream.is_on {
-        return (call.command.handler)(call);
-    }
-    stream.enter();
-    let before = stream.writes;
-    let result = (call.command.handler)(call);
-    let stream = &mut call.keys.effects().stream;
-    let has_written = stream.writes != before && call.command.flags.has(Flags::WRITE);
-    let is_told = has_written || ALWAYS.contains(&call.command.name);
-    let told = match &result {
-        // Whoever runs others, as EXEC does, writes nothing itself.
-        Ok(reply) if is_told => call
-            .state
-            .table
-            .resolve(call.args)
-            .and_then(|entry| rewrite(call.keys, entry, call.db, call.args, reply)),
-        _ => Ok(Vec::new()),
-    };
-    let db = call.db;
-    let stream = &mut call.keys.effects().stream;
-    let told = told.map(|told| told.into_iter().for_each(|args| stream.say(db, args)));
-    stream.leave();
-    told.and(result)
+    let (entry, args, in_exec, ready) =
+        (call.state.table.resolve(call.args)?, call.args, call.in_exec, call.ready);
+    call.with_executor(|executor| executor.command(entry, args, in_exec, ready))
+}
+
+/// Returns whether replicas have to hear of a command that has run. One that runs others writes nothing itself.
+pub(crate) fn is_replicated(command: &Command, has_written: bool) -> bool {
+    (has_written && command.flags.has(Flags::WRITE)) || ALWAYS.contains(&command.name)
 }
 
 fn number(n: u64) -> Vec<u8> {

@@ -156,14 +156,14 @@ impl State {
     }
 
     /// A replica does not follow its master now, and is to say nothing until it does.
-    fn is_stale(&self) -> bool {
+    pub(crate) fn is_stale(&self) -> bool {
         self.is_replica()
             && !self.config.replicated.serves_stale
             && self.replication.link.state != LinkState::Up
     }
 
     /// Why no client may write now.
-    fn denies_writes(&self) -> Option<&'static str> {
+    pub(crate) fn denies_writes(&self) -> Option<&'static str> {
         match self.is_replica() {
             true if self.config.replicated.is_read_only => Some(READ_ONLY),
             false if !self.has_replicas() => Some(TOO_FEW),

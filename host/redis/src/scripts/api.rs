@@ -164,7 +164,7 @@ fn constants(lua: &mut Lua, redis: TableId) {
     let parts = VERSION.split('.').filter_map(|part| part.parse::<u32>().ok());
     let number = parts.fold(0, |number, part| number << 8 | part);
     lua.heap.set_field(redis, "REDIS_VERSION_NUM", Value::Number(f64::from(number)));
-    let log = lua.function("log", log);
+    let log = lua.host_function("log", LOG);
     lua.heap.set_field(redis, "log", log);
 }
 
@@ -255,7 +255,11 @@ fn sha1hex(args: &mut Args<'_>) -> Result<(), Error> {
     Ok(())
 }
 
-fn log(args: &mut Args<'_>) -> Result<(), Error> {
+/// The number of the host function `redis.log`.
+pub(super) const LOG: u32 = 100;
+
+/// The level and the text of a call of `redis.log`.
+pub(super) fn log_line(args: &mut Args<'_>) -> Result<(u8, String), Error> {
     if args.len() < 2 {
         return Err(error(args.heap, "redis.log() requires two arguments or more."));
     }
@@ -267,10 +271,16 @@ fn log(args: &mut Args<'_>) -> Result<(), Error> {
     args.has_room(parts.iter().map(|part| LINE_FACTOR * part.len()).sum())?;
     let text = String::from_utf8_lossy(&parts.join(&b' ')).into_owned();
     match level as i64 {
+        level @ 0..=3 => Ok((level as u8, text)),
+        _ => Err(error(args.heap, "Invalid debug level.")),
+    }
+}
+
+/// Writes a line of `redis.log` to the server's log.
+pub(crate) fn write_log(level: u8, text: &str) {
+    match level {
         0 => tracing::debug!("{text}"),
         1 | 2 => tracing::info!("{text}"),
-        3 => tracing::warn!("{text}"),
-        _ => return Err(error(args.heap, "Invalid debug level.")),
+        _ => tracing::warn!("{text}"),
     }
-    Ok(())
 }

@@ -1,20 +1,18 @@
 //! The way of a script to the server: it runs commands within the transaction that is under way.
 
 use std::rc::Rc;
-use std::time::Instant;
+use std::sync::atomic::Ordering::Relaxed;
 
 use nokv_lua::{Args, Error, Heap, Host, Value};
 
 use super::api::{self, Function};
 use super::convert::to_value;
-use crate::commands::args::check_name;
-use crate::commands::{Call, Entry, Flags};
+use crate::commands::{Command, Entry, Flags};
+use crate::executor::{Executor, Origin, Site};
 use crate::fail::{Answer, Fail};
-use crate::replication::effects;
 use crate::replication::times::absolute;
 use crate::resp::reply::{Protocol, Reply, push_integer};
 use crate::server::access::is_told_to_others;
-use crate::server::client::ClientRef;
 use crate::server::exec::now_ms;
 use crate::server::room::NO_ROOM;
 use crate::server::tracking;
@@ -22,8 +20,10 @@ use crate::server::tracking;
 /// What a script has done and may do.
 #[derive(Debug)]
 pub struct Context {
-    /// Who runs its commands: it has the caller's rights and a database of its own.
-    pub client: ClientRef,
+    /// The database that it has selected.
+    pub(super) db: u8,
+    /// The protocol in which it gets replies: `redis.setresp`.
+    pub(super) protocol: Protocol,
     /// It must not write.
     pub is_read_only: bool,
     /// It must not add data before it has written.
@@ -36,10 +36,11 @@ pub struct Context {
     pub failure: Option<Fail>,
 }
 
-/// A script that runs, as its functions see it.
+/// A running script's way to the executor.
 pub struct Bridge<'b, 'c> {
-    /// The command that runs the script.
-    pub call: &'b mut Call<'c>,
+    pub(super) executor: &'b mut Executor<'c>,
+    /// The command that runs the script, with its arguments.
+    pub(super) caller: (&'static Command, &'b [&'b [u8]]),
     /// The script.
     pub context: &'b mut Context,
 }
@@ -47,6 +48,9 @@ pub struct Bridge<'b, 'c> {
 impl Host for Bridge<'_, '_> {
     fn call(&mut self, function: u32, args: &mut Args<'_>) -> Result<(), Error> {
         match Function::numbered(function) {
+            None if function == api::LOG => {
+                api::log_line(args).map(|(level, text)| self.executor.journal.log(level, text))
+            }
             Some(Function::Call) => self.command(args, true),
             Some(Function::Pcall) => self.command(args, false),
             Some(Function::SetResp) => self.set_protocol(args),
@@ -113,20 +117,19 @@ impl Bridge<'_, '_> {
             Ok(3.0) => Protocol::V3,
             _ => return Err(api::error(args.heap, "RESP version must be 2 or 3.")),
         };
-        self.context.client.borrow_mut().protocol = protocol;
+        self.context.protocol = protocol;
         Ok(())
     }
 
     fn check(&mut self, args: &mut Args<'_>) -> Result<(), Error> {
         let words = words(args)?;
         let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
-        let table = self.call.state.table;
+        let table = self.executor.site.table();
         let entry = table.find(words[0]).and_then(|_| table.resolve(&words).ok());
         let Some(entry) = entry else {
             return Err(api::error(args.heap, "Invalid command passed to redis.acl_check_cmd()"));
         };
-        let client = self.context.client.borrow();
-        args.give(client.user.as_ref().is_none_or(|user| user.check(entry, &words).is_ok()));
+        args.give(self.executor.site.allows(entry, &words));
         Ok(())
     }
 
@@ -134,19 +137,19 @@ impl Bridge<'_, '_> {
         let result = words(args).and_then(|words| {
             let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
             // Masters before Redis 5 send the script, and not what it did.
-            let is_master = self.call.client.borrow().is_master;
+            let is_master = self.executor.session.is_master;
             let timed = if is_master { absolute(&words, now_ms) } else { None };
             let words = timed.as_ref().map_or(words, |timed| timed.iter().map(Vec::as_slice).collect());
-            self.call.share_budget(args.heap);
+            self.executor.share_budget(args.heap);
             let result = self.run_within_budget(&words);
-            self.call.share_budget(args.heap);
+            self.executor.share_budget(args.heap);
             match result {
                 Ok(reply) => {
-                    let protocol = self.context.client.borrow().protocol;
+                    let protocol = self.context.protocol;
                     Ok(to_value(args.heap, reply, protocol))
                 }
                 Err(fail)
-                    if !fail.is_of_command() || is_master || self.call.keys.budget().check().is_err() =>
+                    if !fail.is_of_command() || is_master || self.executor.keys.budget().check().is_err() =>
                 {
                     let line = fail.line().into_owned();
                     self.context.failure = Some(fail);
@@ -154,7 +157,7 @@ impl Bridge<'_, '_> {
                 }
                 Err(fail) => {
                     let line = fail.line().into_owned();
-                    self.call.state.note_error(&line);
+                    self.executor.journal.error(&line);
                     Err(Error::Value(noted(args.heap, line.as_bytes())))
                 }
             }
@@ -169,7 +172,7 @@ impl Bridge<'_, '_> {
 
     /// Runs a command. Its reply goes to the script, so the client's output limits do not apply to it.
     fn run_within_budget(&mut self, args: &[&[u8]]) -> Answer<Reply> {
-        let budget = self.call.keys.budget();
+        let budget = self.executor.keys.budget();
         // A script can pass one string many times, and the command may copy each.
         let lens = args.iter().map(|arg| arg.len());
         if lens.clone().sum::<usize>() - lens.max().unwrap_or(0) > budget.room() {
@@ -177,83 +180,79 @@ impl Bridge<'_, '_> {
         }
         let (before, bound) = (budget.usage(), budget.replace_output_bound(None));
         let result = self.run(args);
-        let budget = self.call.keys.budget();
+        let budget = self.executor.keys.budget();
         budget.release(before);
         if let Ok(Reply::Value(value)) = &result {
             budget.note_value(value.len());
         }
         budget.replace_output_bound(bound);
-        self.call.keys.charge_pending().and(result)
+        self.executor.keys.charge_pending().and(result)
     }
 
     fn run(&mut self, args: &[&[u8]]) -> Answer<Reply> {
         let entry = self.admit(args)?;
-        let command = entry.command;
-        let writes = command.flags.has(Flags::WRITE);
-        self.context.has_written |= writes;
-        let state = &mut *self.call.state;
-        state.feed_monitors(&self.context.client, command, args);
-        let db = self.context.client.borrow().db;
-        let keys = command.keys.positions(args).unwrap_or_default();
-        keys.iter().filter_map(|at| args.get(*at)).try_for_each(|key| check_name(key))?;
-        let started = Instant::now();
-        self.call.keys.starts(writes);
-        let result = effects::run(&mut Call {
-            args,
-            command,
-            db,
-            keys: &mut *self.call.keys,
-            state,
-            client: &self.context.client,
-            in_exec: true,
-            ready: None,
-        });
-        let state = &mut *self.call.state;
-        state.note_run(self.call.client, entry, args, started.elapsed(), result.is_err());
-        // The caller may cache what it named, whichever of it the script read.
-        if state.tracking.is_on()
-            && command.flags.has(Flags::READ)
-            && !std::mem::replace(&mut self.context.has_read, true)
+        let (executor, context, flags) = (&mut *self.executor, &mut *self.context, entry.command.flags);
+        if flags.has(Flags::WRITE) && !std::mem::replace(&mut context.has_written, true) {
+            executor.site.control().inspect(|control| control.has_written.store(true, Relaxed));
+        }
+        let caller = (executor.db, executor.session.protocol);
+        (executor.db, executor.session.protocol, executor.session.in_script) =
+            (context.db, context.protocol, true);
+        let result = executor.nested(entry, args, Origin::Script);
+        context.db = executor.db;
+        ((executor.db, executor.session.protocol), executor.session.in_script) = (caller, false);
+        // The caller may cache the keys that it has named, whichever of them the script reads.
+        if flags.has(Flags::READ)
+            && executor.site.tracks_reads()
+            && !std::mem::replace(&mut context.has_read, true)
         {
-            let (caller, call) = (self.call.client.borrow(), &mut *self.call);
-            tracking::note_keys(call.keys.effects(), &caller, call.command, call.args);
+            tracking::note_cached(executor.keys.effects(), self.caller.0, self.caller.1);
         }
         result
     }
 
-    /// May it run?
+    /// Resolves a command, if the script may run it.
     fn admit(&mut self, args: &[&[u8]]) -> Answer<&'static Entry> {
-        let state = &mut *self.call.state;
-        let command = state.table.find(args[0]);
-        let command = command.ok_or(Fail::of("ERR Unknown Redis command called from script"))?;
+        const UNKNOWN: Fail = Fail::of("ERR Unknown Redis command called from script");
+        let table = self.executor.site.table();
+        let command = table.find(args[0]).ok_or(UNKNOWN)?;
         let wrong = |_| Fail::of("ERR Wrong number of args calling Redis command from script");
-        let entry = state.table.resolve(args).map_err(wrong)?;
+        let entry = table.resolve(args).map_err(wrong)?;
         let is_unknown = args.len() > 1 && !command.subcommands.is_empty() && entry.parent.is_none();
-        let refusal = if is_unknown {
-            Some(Fail::of("ERR Unknown Redis command called from script"))
-        } else if entry.command.flags.has(Flags::NO_SCRIPT) && !state.scripts.may_run_all {
-            Some(Fail::of("ERR This Redis command is not allowed from script"))
-        } else if let Err(fail) = state.check_script_access(self.call.client, entry, args) {
-            let line = fail.line();
-            let reason = line.strip_prefix("NOPERM ").unwrap_or(&line);
-            Some(Fail::text(format!("NOPERM ACL failure in script: {reason}")))
-        } else if self.context.is_read_only && writes(entry) {
-            Some(Fail::of("ERR Write commands are not allowed from read-only scripts."))
-        } else if self.context.lacks_room
-            && !self.context.has_written
-            && entry.command.flags.has(Flags::GROWS)
-        {
-            Some(NO_ROOM)
-        } else {
-            let caller = self.call.client.borrow();
-            state.check_role_in_script(&caller, entry.command, self.context.has_written).err()
-        };
-        match refusal {
-            None => Ok(entry),
-            Some(fail) => {
-                state.note_rejected(entry);
-                Err(fail)
+        let checked = if is_unknown { Err(UNKNOWN) } else { self.check_command(entry, args) };
+        checked.inspect_err(|_| self.executor.journal.rejected(entry)).map(|()| entry)
+    }
+
+    fn check_command(&mut self, entry: &Entry, args: &[&[u8]]) -> Answer<()> {
+        let (site, context, flags) = (&mut self.executor.site, &*self.context, entry.command.flags);
+        if flags.has(Flags::NO_SCRIPT) && !site.scripts().may_run_all {
+            return Err(Fail::of("ERR This Redis command is not allowed from script"));
+        }
+        if !site.allows(entry, args) {
+            // Only the server can log the refusal.
+            let Site::Server(state, client) = site else { return Err(site.need_server()) };
+            return state.check_script_access(client, entry, args).map_err(|fail| {
+                let line = fail.line();
+                Fail::text(format!(
+                    "NOPERM ACL failure in script: {}",
+                    line.strip_prefix("NOPERM ").unwrap_or(&line)
+                ))
+            });
+        }
+        if context.is_read_only && writes(entry) {
+            return Err(Fail::of("ERR Write commands are not allowed from read-only scripts."));
+        }
+        if context.lacks_room && !context.has_written && flags.has(Flags::GROWS) {
+            return Err(NO_ROOM);
+        }
+        match site {
+            Site::Server(state, client) => {
+                state.check_role_in_script(&client.borrow(), entry.command, context.has_written)
             }
+            Site::Detached(detached) if detached.scripts.denies_writes && flags.has(Flags::WRITE) => {
+                Err(site.need_server())
+            }
+            Site::Detached(_) => Ok(()),
         }
     }
 }

@@ -4,6 +4,7 @@
 //! in memory are read anew ([`Libraries::restore`]).
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nokv_core::formats::redis::SYSTEM_FUNCTION;
@@ -46,6 +47,9 @@ pub struct Library {
 pub struct Libraries {
     lua: Option<(Option<Box<Lua>>, Globals)>,
     by_name: BTreeMap<String, Library>,
+    /// The text of each library again, in a form that units can take along.
+    texts: BTreeMap<String, Arc<[u8]>>,
+    slices_max: Option<u32>,
     /// The transaction under way has changed them.
     pub is_changed: bool,
 }
@@ -55,7 +59,70 @@ pub fn row_of(name: &str) -> Vec<u8> {
     [SYSTEM_FUNCTION, name.as_bytes()].concat()
 }
 
+/// Reads the texts of all libraries.
+pub(crate) fn stored_texts(backend: &dyn Backend) -> Answer<Vec<Arc<[u8]>>> {
+    let (mut cursor, mut texts) = (backend.scan(Table::System, SYSTEM_FUNCTION, None, false)?, Vec::new());
+    while cursor.advance()? && cursor.key().starts_with(SYSTEM_FUNCTION) {
+        texts.push(Arc::from(&cursor.entry()?.value[..]));
+    }
+    Ok(texts)
+}
+
 impl Libraries {
+    /// With `slices_max`, loading a library is limited to that many slices of steps, instead of by the clock.
+    pub(super) fn with_slices_max(slices_max: Option<u32>) -> Self {
+        Self { slices_max, ..Self::default() }
+    }
+
+    /// The texts of all libraries.
+    pub(crate) fn texts(&self) -> Vec<Arc<[u8]>> {
+        self.texts.values().cloned().collect()
+    }
+
+    /// The text of a function's library, and the function's flags.
+    pub(super) fn text_of(&self, function: &[u8]) -> Option<(Arc<[u8]>, ScriptFlags)> {
+        let function = str::from_utf8(function).ok()?.to_ascii_lowercase();
+        self.by_name.iter().find_map(|(name, library)| {
+            let flags = library.functions.get(&function)?.flags;
+            Some((self.texts.get(name)?.clone(), flags))
+        })
+    }
+
+    fn has(&self, text: &Arc<[u8]>) -> bool {
+        self.texts.values().any(|known| Arc::ptr_eq(known, text) || known == text)
+    }
+
+    /// On a worker or leader: loads the libraries that the next units call, unless they are cached.
+    pub(super) fn install(&mut self, texts: &[Arc<[u8]>], bytes_max: usize) -> Answer<()> {
+        if texts.iter().all(|text| self.has(text)) {
+            return Ok(());
+        }
+        let fits = self.usage().0 <= bytes_max;
+        if !fits || texts.iter().any(|text| !self.has(text) && self.load(text, true).is_err()) {
+            // A cached library that has been deleted since may have a function of the same name.
+            self.flush();
+            texts
+                .iter()
+                .try_for_each(|text| self.load(text, true).map(drop))
+                .inspect_err(|_| drop(self.flush()))?;
+        }
+        Ok(())
+    }
+
+    /// Makes `texts` the libraries. They have been stored, so one that does not load is only logged.
+    pub(crate) fn replace_all(&mut self, texts: &[Arc<[u8]>]) {
+        if texts.len() != self.texts.len() || !texts.iter().all(|text| self.has(text)) {
+            self.flush();
+            for text in texts {
+                if let Err(fail) = self.load(text, true) {
+                    let name = flags::of_library(text).map(|(name, _)| name).unwrap_or_default();
+                    tracing::warn!(library = %name, error = %fail.line(), "a library of functions is stored, but cannot be used");
+                }
+            }
+        }
+        self.is_changed = false;
+    }
+
     /// The libraries by name.
     pub const fn all(&self) -> &BTreeMap<String, Library> {
         &self.by_name
@@ -123,6 +190,7 @@ impl Libraries {
             self.release(functions);
             return Err(fail);
         }
+        self.texts.insert(name.clone(), code.into());
         let old = self.by_name.insert(name.clone(), Library { code: code.to_vec(), functions });
         if let Some(old) = old {
             self.release(old.functions);
@@ -140,6 +208,7 @@ impl Libraries {
     /// Takes a library out; false if there is none.
     pub fn delete(&mut self, name: &str) -> bool {
         let Some(library) = self.by_name.remove(name) else { return false };
+        self.texts.remove(name);
         self.release(library.functions);
         self.is_changed = true;
         true
@@ -148,6 +217,7 @@ impl Libraries {
     /// Takes all of them out; gives their names.
     pub fn flush(&mut self) -> Vec<String> {
         self.lua = None;
+        self.texts.clear();
         self.is_changed = true;
         std::mem::take(&mut self.by_name).into_keys().collect()
     }
@@ -157,17 +227,7 @@ impl Libraries {
     /// # Errors
     /// What the store met.
     pub fn restore(&mut self, backend: &dyn Backend) -> Answer<()> {
-        self.flush();
-        self.is_changed = false;
-        let mut cursor = backend.scan(Table::System, SYSTEM_FUNCTION, None, false)?;
-        while cursor.advance()? && cursor.key().starts_with(SYSTEM_FUNCTION) {
-            let code = cursor.entry()?.value;
-            if let Err(fail) = self.load(&code, true) {
-                let name = String::from_utf8_lossy(&cursor.key()[SYSTEM_FUNCTION.len()..]).into_owned();
-                tracing::warn!(library = %name, error = %fail.line(), "a library of functions is stored, but cannot be used");
-            }
-        }
-        self.is_changed = false;
+        self.replace_all(&stored_texts(backend)?);
         Ok(())
     }
 
@@ -184,13 +244,17 @@ impl Libraries {
         })?;
         lua.set_globals(program, globals.own);
         globals.choose(&mut lua.heap, true);
-        let started = Instant::now();
+        let (started, mut slices) =
+            (self.slices_max.is_none().then(Instant::now), 0..self.slices_max.unwrap_or(0));
         lua.start(program, &[]);
         let mut loader = Loader { functions: BTreeMap::new(), bytes: 0 };
         let result = loop {
             match lua.run(&mut loader, STEPS) {
                 Ok(Step::Done(_)) => break Ok(()),
-                Ok(Step::Paused) if started.elapsed() < LOAD_TIME => {}
+                Ok(Step::Paused)
+                    if started
+                        .map_or_else(|| slices.next().is_some(), |started| started.elapsed() < LOAD_TIME) => {
+                }
                 Ok(Step::Paused) => break Err("FUNCTION LOAD timeout".to_owned()),
                 Err(failure) if lua.was_stopped() => {
                     break Err(format!(
@@ -251,6 +315,9 @@ struct Given {
 
 impl Host for Loader {
     fn call(&mut self, function: u32, args: &mut Args<'_>) -> Result<(), Error> {
+        if function == api::LOG {
+            return api::log_line(args).map(|(level, text)| api::write_log(level, &text));
+        }
         if Api::numbered(function) != Some(Api::Register) {
             return Err(api::error(
                 args.heap,

@@ -10,19 +10,22 @@
 //! ```
 //! 1. A script is part of the transaction of the command that runs it. What it did stays when it ends with an error, but for
 //!    an error of the store or a limit of the request: then nothing of it was ever there.
-//! 2. One script runs at a time. While it takes long nothing else touches the keys.
+//! 2. A script may run more than once, so nothing of it shows before its commit: see [`crate::executor`].
 //! 3. Interpreters are kept between scripts; no script can change what the next one finds.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use nokv_lua::{Heap, Kept, Lua, Value};
+use std::sync::Arc;
 
-use crate::budget::ITEM_BYTES;
-use crate::commands::Call;
+use nokv_lua::{Kept, Lua, Value};
+use nokv_redis_data::unit::Code;
+
+use crate::commands::Command;
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::{Protocol, Reply};
 use crate::server::client::{Client, ClientRef};
+use crate::server::state::State;
 
 pub mod api;
 pub mod bridge;
@@ -32,7 +35,6 @@ pub mod libraries;
 pub mod run;
 pub mod sha1;
 
-use bridge::Context;
 use flags::ScriptFlags;
 use libraries::Libraries;
 use run::Run;
@@ -44,6 +46,8 @@ const GARBAGE_BYTES_MAX: usize = 16 << 20;
 /// Scripts that are kept: one that is sent anew each time must not fill the memory. Their text and their compiled code count. The
 /// code is in the interpreter's heap, which collects garbage all the time when it is near its limit.
 const CACHE_BYTES_MAX: usize = SCRIPT_BYTES_MAX / 3 * 2;
+/// The same for a worker or leader, of which a process has many.
+const DETACHED_CACHE_BYTES_MAX: usize = 8 << 20;
 /// What a script takes beside its text, about.
 const SCRIPT_OVERHEAD: usize = 512;
 
@@ -52,7 +56,8 @@ const SCRIPT_OVERHEAD: usize = 512;
 struct Script {
     function: Kept,
     flags: ScriptFlags,
-    bytes: usize,
+    /// Its source, for workers and leaders.
+    text: Arc<[u8]>,
 }
 
 /// What the server knows of scripts.
@@ -73,7 +78,11 @@ pub struct Scripts {
     pub may_run_all: bool,
     /// There is more data than there may be: a script that says nothing of itself must not add to it.
     pub lacks_room: bool,
-    /// Who runs the commands of scripts.
+    /// This server takes no writes now, so only its connection thread can answer a script that tries.
+    pub(crate) denies_writes: bool,
+    /// It belongs to a worker or leader, where it is only a cache of the server's scripts.
+    is_detached: bool,
+    /// Who runs the server commands of scripts.
     client: Option<ClientRef>,
     /// What the interpreter of the running script held before that started: cached code, which is not the script's to pay for.
     bytes_before: usize,
@@ -110,7 +119,7 @@ impl Scripts {
             return Ok(name);
         }
         let (flags, source) = flags::of_script(body)?;
-        if self.cache_bytes > CACHE_BYTES_MAX {
+        if self.cache_bytes > CACHE_BYTES_MAX && !self.is_detached {
             self.flush();
         }
         let lua = self.lua();
@@ -122,10 +131,46 @@ impl Scripts {
         })?;
         let function = lua.heap.keep(function);
         let compiled = lua.heap.bytes_used().saturating_sub(heap_before);
-        let bytes = body.len() + SCRIPT_OVERHEAD;
-        self.cache_bytes += bytes + compiled;
-        self.cache.insert(name, Script { function, flags, bytes });
+        self.cache_bytes += body.len() + SCRIPT_OVERHEAD + compiled;
+        self.cache.insert(name, Script { function, flags, text: body.into() });
         Ok(name)
+    }
+
+    /// For a worker or leader. See [`Libraries::with_slices_max`].
+    pub(crate) fn detached(slices_max: Option<u32>) -> Self {
+        Self { is_detached: true, libraries: Libraries::with_slices_max(slices_max), ..Self::default() }
+    }
+
+    /// On a worker or leader: compiles the code that the next units call, unless it is cached.
+    pub(crate) fn install(&mut self, code: &[Code]) -> Answer<()> {
+        if self.cache_bytes > DETACHED_CACHE_BYTES_MAX {
+            self.flush();
+        }
+        for script in code
+            .iter()
+            .filter(|code| code.sha1.is_some_and(|name| !self.cache.contains_key(&name)))
+            .collect::<Vec<_>>()
+        {
+            self.load(&script.text)?;
+        }
+        let libraries: Vec<_> =
+            code.iter().filter(|code| code.sha1.is_none()).map(|code| code.text.clone()).collect();
+        self.libraries.install(&libraries, DETACHED_CACHE_BYTES_MAX)
+    }
+
+    /// The code and the flags of the script that a command runs; `None` if it is unknown or does not compile. `EVAL`
+    /// adds its script to the cache.
+    pub(crate) fn code_of(&mut self, command: &Command, script: &[u8]) -> Option<(Code, ScriptFlags)> {
+        let name = match run::Source::of(command) {
+            run::Source::Function => {
+                let (text, flags) = self.libraries.text_of(script)?;
+                return Some((Code { sha1: None, text }, flags));
+            }
+            run::Source::Text => self.load(script).ok()?,
+            run::Source::Sha1 => script.to_ascii_lowercase().try_into().ok()?,
+        };
+        let script = self.cache.get(&name)?;
+        Some((Code { sha1: Some(name), text: script.text.clone() }, script.flags))
     }
 
     /// A script by its name.
@@ -149,7 +194,7 @@ impl Scripts {
 
     /// Scripts, their bytes, and those of the interpreter.
     pub fn usage(&mut self) -> (usize, usize, usize) {
-        let bytes: usize = self.cache.values().map(|script| script.bytes).sum();
+        let bytes: usize = self.cache.values().map(|script| script.text.len() + SCRIPT_OVERHEAD).sum();
         let lua = self.lua.as_mut().map_or(0, |lua| {
             lua.collect_now();
             lua.heap.bytes_used()
@@ -190,73 +235,17 @@ impl Scripts {
     }
 }
 
-impl Call<'_> {
-    /// Runs a function with its lists.
-    ///
-    /// # Errors
-    /// What the store met; the script may not run like this.
-    pub fn begin_script(&mut self, request: Request<'_>) -> Answer<Reply> {
-        let Request { function, flags, name, is_function, is_read_only, lists } = request;
-        if is_read_only && !flags.are_unsaid() && !flags.is_read_only() {
-            return Err(Fail::of("ERR Can not execute a script with write flag using *_ro command."));
-        }
-        let client = self.script_client();
-        let scripts = &mut self.state.scripts;
-        let lua = if is_function { scripts.libraries.take() } else { scripts.lua.take() };
-        let Some(mut lua) = lua else { return Err(Fail::of("ERR another script is running")) };
-        scripts.bytes_before = lua.heap.bytes_used();
-        // EXEC has done this for all its commands.
-        if !self.in_exec {
-            self.keys.budget().allow(self.args.iter().map(|arg| arg.len() + ITEM_BYTES).sum());
-        }
-        let lists = lists.map(|items| {
-            let list = lua.heap.table();
-            for (at, item) in items.iter().enumerate() {
-                let item = lua.heap.text(item);
-                lua.heap.set(list, Value::Number(at as f64 + 1.0), item);
-            }
-            Value::Table(list)
-        });
-        if is_function {
-            lua.start(function, &lists);
-        } else {
-            let globals = lua.globals();
-            lua.heap.set_field(globals, "KEYS", lists[0]);
-            lua.heap.set_field(globals, "ARGV", lists[1]);
-            lua.start(function, &[]);
-        }
-        let is_read_only = is_read_only || (!flags.are_unsaid() && flags.is_read_only());
-        let lacks_room = flags.are_unsaid() && self.state.scripts.lacks_room;
-        let context =
-            Context { client, is_read_only, lacks_room, has_read: false, has_written: false, failure: None };
-        let started = std::time::Instant::now();
-        self.run_script(Run { lua, context, name, is_function, started, is_killed: false })
-    }
-
-    /// Charges the values of the running script, and lets them grow by what is left of the request's budget.
-    fn share_budget(&mut self, heap: &mut Heap) {
-        let (before, budget) = (self.state.scripts.bytes_before, self.keys.budget());
-        budget.set_script_values(0);
-        heap.set_limit(before + budget.room());
-        budget.set_script_values(heap.bytes_used().saturating_sub(before));
-    }
-
-    /// Who runs the commands of a script: as the caller, but without its connection.
-    fn script_client(&mut self) -> ClientRef {
-        let state = &mut *self.state;
-        let common = &state.common;
-        let make = || {
-            let client = Client::new(0, "lua".to_owned(), String::new(), common.clone());
-            ClientRef::new(client.into())
-        };
-        let client = state.scripts.client.get_or_insert_with(make).clone();
+impl State {
+    /// The client in whose name a script runs server commands: the caller, but without its connection.
+    pub(crate) fn script_client(&mut self, caller: &ClientRef, db: u8, protocol: Protocol) -> ClientRef {
+        let common = &self.common;
+        let make = || ClientRef::new(Client::new(0, "lua".to_owned(), String::new(), common.clone()).into());
+        let client = self.scripts.client.get_or_insert_with(make).clone();
         {
-            let (caller, mut client) = (self.client.borrow(), client.borrow_mut());
+            let (caller, mut client) = (caller.borrow(), client.borrow_mut());
             client.user.clone_from(&caller.user);
-            client.db = caller.db;
-            client.is_master = caller.is_master;
             client.name.clone_from(&caller.name);
-            client.protocol = Protocol::V2;
+            (client.db, client.protocol, client.is_master) = (db, protocol, caller.is_master);
             client.out.clear();
         }
         client

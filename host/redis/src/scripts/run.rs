@@ -1,22 +1,47 @@
-//! Runs a script, in parts if it takes long.
-//!
-//! Up to `busy-reply-threshold` milliseconds nothing else runs. After that the script stops from time to time, with its
-//! transaction open, and the server answers others that it is busy; see [`crate::server::busy`].
+//! Starts and runs scripts, in slices of steps. Between two slices a script can be abandoned, killed or paused: see
+//! [`crate::server::busy`].
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use nokv_lua::{Failure, Lua, Step, Value};
+use nokv_core::Error;
+use nokv_lua::{Failure, Heap, Lua, Step, Value};
 
+use super::Request;
 use super::bridge::{Bridge, Context};
 use super::convert::{line_of, to_reply_within};
-use crate::commands::Call;
-use crate::fail::Answer;
-use crate::resp::reply::Reply;
+use crate::budget::ITEM_BYTES;
+use crate::commands::args::parse_integer;
+use crate::commands::{Call, Command, Flags};
+use crate::executor::{Executor, Site, WOULD_BLOCK};
+use crate::fail::{Answer, Fail};
+use crate::resp::reply::{Protocol, Reply};
 
-/// Steps between two looks at the clock.
-const STEPS: u32 = 20_000;
-/// How long a script that takes long runs before others have their turn.
+/// The steps of one slice.
+pub(crate) const STEPS: u32 = 20_000;
+/// How long a paused script runs before the connection thread serves others again.
 const TURN: Duration = Duration::from_millis(5);
+
+/// The command that runs a script, with its arguments.
+type Caller<'c> = (&'static Command, &'c [&'c [u8]]);
+
+/// What the first argument of a command that runs a script is.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Source {
+    Text,
+    Sha1,
+    Function,
+}
+
+impl Source {
+    pub(super) fn of(command: &Command) -> Self {
+        match command.name {
+            "eval" | "eval_ro" => Self::Text,
+            "evalsha" | "evalsha_ro" => Self::Sha1,
+            _ => Self::Function,
+        }
+    }
+}
 
 /// A script that runs.
 #[derive(Debug)]
@@ -35,52 +60,204 @@ pub struct Run {
     pub is_killed: bool,
 }
 
+/// `KEYS` and `ARGV`.
+fn lists<'a, 'c>(args: &'a [&'c [u8]], source: Source) -> Answer<[&'a [&'c [u8]]; 2]> {
+    let wrong = if source == Source::Function {
+        Fail::of("ERR Bad number of keys provided")
+    } else {
+        Fail::NOT_AN_INTEGER
+    };
+    let count = parse_integer(args[2]).ok_or(wrong)?;
+    if count < 0 {
+        return Err(Fail::of("ERR Number of keys can't be negative"));
+    }
+    let given = usize::try_from(count).ok().and_then(|count| args[3..].split_at_checked(count));
+    let (keys, others) = given.ok_or(Fail::of("ERR Number of keys can't be greater than number of args"))?;
+    Ok([keys, others])
+}
+
 impl Call<'_> {
-    /// Runs a script to its end. If that takes long, [`super::Scripts::paused`] has it, and this command runs again later.
+    /// Runs a function with its lists.
+    ///
+    /// # Errors
+    /// A storage error; the script may not run like this.
+    pub fn begin_script(&mut self, request: Request<'_>) -> Answer<Reply> {
+        let (caller, in_exec) = ((self.command, self.args), self.in_exec);
+        self.with_executor(|executor| executor.begin_script(request, caller, in_exec))
+    }
+
+    /// Runs a script to its end. If it pauses, [`super::Scripts::paused`] has it, and this command runs again later.
     ///
     /// # Errors
     /// A storage error, or an exceeded request limit.
-    pub fn run_script(&mut self, mut run: Run) -> Answer<Reply> {
-        let turn = Instant::now();
-        let threshold = self.state.config.busy_after_ms;
+    pub fn run_script(&mut self, run: Run) -> Answer<Reply> {
+        let caller = (self.command, self.args);
+        self.with_executor(|executor| executor.run_script(run, caller))
+    }
+}
+
+impl Executor<'_> {
+    /// Runs `EVAL`, `EVALSHA`, `FCALL` or one of their read-only forms, or resumes its paused script.
+    pub(crate) fn script(
+        &mut self,
+        command: &'static Command,
+        args: &[&[u8]],
+        in_exec: bool,
+    ) -> Answer<Reply> {
+        if let Some(run) = self.site.scripts().paused.take() {
+            return self.run_script(run, (command, args));
+        }
+        let (source, scripts) = (Source::of(command), self.site.scripts());
+        let (found, name) = match source {
+            Source::Text => {
+                lists(args, source)?;
+                let name = scripts.load(args[1])?;
+                (scripts.find(&name), String::from_utf8_lossy(&name).into_owned())
+            }
+            Source::Sha1 => (scripts.find(args[1]), String::from_utf8_lossy(args[1]).to_ascii_lowercase()),
+            Source::Function => {
+                (scripts.libraries.find(args[1]), String::from_utf8_lossy(args[1]).into_owned())
+            }
+        };
+        let (function, flags) = found.ok_or_else(|| match (&self.site, source) {
+            (Site::Detached(_), _) => self.site.need_server(),
+            (_, Source::Function) => Fail::of("ERR Function not found"),
+            _ => Fail::of("NOSCRIPT No matching script. Please use EVAL."),
+        })?;
+        let (is_function, is_read_only) = (source == Source::Function, command.flags.has(Flags::READ));
+        let request =
+            Request { function, flags, name, is_function, is_read_only, lists: lists(args, source)? };
+        self.begin_script(request, (command, args), in_exec)
+    }
+
+    fn begin_script(&mut self, request: Request<'_>, caller: Caller<'_>, in_exec: bool) -> Answer<Reply> {
+        let Request { function, flags, name, is_function, is_read_only, lists } = request;
+        if is_read_only && !flags.are_unsaid() && !flags.is_read_only() {
+            return Err(Fail::of("ERR Can not execute a script with write flag using *_ro command."));
+        }
+        let scripts = self.site.scripts();
+        let lua = if is_function { scripts.libraries.take() } else { scripts.lua.take() };
+        let Some(mut lua) = lua else { return Err(Fail::of("ERR another script is running")) };
+        scripts.bytes_before = lua.heap.bytes_used();
+        let lacks_room = flags.are_unsaid() && scripts.lacks_room;
+        // EXEC has done this for all its commands.
+        if !in_exec {
+            self.keys.budget().allow(caller.1.iter().map(|arg| arg.len() + ITEM_BYTES).sum());
+        }
+        let lists = lists.map(|items| {
+            let list = lua.heap.table();
+            for (at, item) in items.iter().enumerate() {
+                let item = lua.heap.text(item);
+                lua.heap.set(list, Value::Number(at as f64 + 1.0), item);
+            }
+            Value::Table(list)
+        });
+        if is_function {
+            lua.start(function, &lists);
+        } else {
+            let globals = lua.globals();
+            lua.heap.set_field(globals, "KEYS", lists[0]);
+            lua.heap.set_field(globals, "ARGV", lists[1]);
+            lua.start(function, &[]);
+        }
+        let context = Context {
+            db: self.db,
+            protocol: Protocol::V2,
+            is_read_only: is_read_only || (!flags.are_unsaid() && flags.is_read_only()),
+            lacks_room,
+            has_read: false,
+            has_written: false,
+            failure: None,
+        };
+        self.run_script(
+            Run { lua, context, name, is_function, started: Instant::now(), is_killed: false },
+            caller,
+        )
+    }
+
+    /// Charges the values of the running script, and lets them grow by what is left of the request's budget.
+    pub(super) fn share_budget(&mut self, heap: &mut Heap) {
+        let (before, budget) = (self.site.scripts().bytes_before, self.keys.budget());
+        budget.set_script_values(0);
+        heap.set_limit(before + budget.room());
+        budget.set_script_values(heap.bytes_used().saturating_sub(before));
+    }
+
+    fn run_script(&mut self, mut run: Run, caller: Caller<'_>) -> Answer<Reply> {
+        let mut turn = None;
         self.share_budget(&mut run.lua.heap);
         let result = loop {
-            if run.is_killed {
+            if run.is_killed || run.context.failure.is_some() {
                 break Err(None);
             }
-            let mut bridge = Bridge { call: self, context: &mut run.context };
-            match run.lua.run(&mut bridge, STEPS) {
+            match run.lua.run(&mut Bridge { executor: self, caller, context: &mut run.context }, STEPS) {
                 Ok(Step::Done(values)) => break Ok(values.first().copied().unwrap_or_default()),
                 Err(failure) => break Err(Some(failure)),
                 Ok(Step::Paused) => {}
             }
-            let is_long = threshold > 0 && run.started.elapsed() >= Duration::from_millis(threshold);
-            if is_long && turn.elapsed() >= TURN {
-                self.state.scripts.paused = Some(run);
+            if self.after_slice(&mut run, caller) && turn.get_or_insert_with(Instant::now).elapsed() >= TURN {
+                self.site.scripts().paused = Some(run);
                 return Ok(Reply::None);
             }
         };
+        if let Some(control) = self.site.control() {
+            control.set_slow(None);
+            control.is_killed.store(false, Relaxed);
+            control.has_written.store(false, Relaxed);
+        }
         self.keys.budget().set_script_values(0);
         let reply = match run.context.failure.take() {
             Some(fail) => Err(fail),
             None => self.reply_of(&mut run, result),
         };
         run.lua.end();
-        self.state.scripts.put_back(run);
+        self.site.scripts().put_back(run);
         reply
+    }
+
+    /// Applies the limits of the site to a script. Returns whether it has to pause from time to time.
+    fn after_slice(&mut self, run: &mut Run, caller: Caller<'_>) -> bool {
+        if let Some(slices_left) = &mut self.slices_left {
+            *slices_left = slices_left.saturating_sub(1);
+            if *slices_left == 0 {
+                run.context.failure = Some(WOULD_BLOCK);
+            }
+            return false;
+        }
+        if let Site::Server(state, _) = &self.site {
+            let threshold = state.config.busy_after_ms;
+            return threshold > 0 && run.started.elapsed() >= Duration::from_millis(threshold);
+        }
+        let Some(control) = self.site.control() else { return false };
+        // Waiting for a cluster does not make a gateway busy.
+        let calls = self.journal.calls.iter().filter(|_| self.keys.is_remote());
+        let spent = run.started.elapsed().saturating_sub(calls.map(|(_, calls)| calls.spent).sum());
+        if control.busy_after.is_some_and(|threshold| spent >= threshold) && control.slow.lock().is_none() {
+            *control.command.lock() = caller.1.iter().map(|arg| arg.to_vec()).collect();
+            control.set_slow(Some((run.name.clone(), run.is_function, run.started)));
+        }
+        run.is_killed = control.is_killed.load(Relaxed);
+        // The script may have written since SCRIPT KILL looked, and half of it must not stay.
+        if run.is_killed && run.context.has_written {
+            self.keys.budget().refuse("the script was killed by SCRIPT KILL");
+        }
+        if control.is_aborted.load(Relaxed) {
+            run.context.failure = Some(Error::Closed.into());
+        }
+        false
     }
 
     /// The reply of a script that has returned, failed, or was killed (`Err(None)`).
     fn reply_of(&mut self, run: &mut Run, result: Result<Value, Option<Failure>>) -> Answer<Reply> {
         Ok(match result {
             Ok(value) => {
-                let protocol = run.context.client.borrow().protocol;
+                let protocol = run.context.protocol;
                 let is_counted = is_counted(&mut run.lua, value);
                 let reply = to_reply_within(&mut run.lua.heap, value, protocol, self.keys.budget())?;
                 if let Reply::Error(line) = &reply
                     && !is_counted
                 {
-                    self.state.note_error(line);
+                    self.journal.error(line);
                 }
                 reply
             }
@@ -89,7 +266,7 @@ impl Call<'_> {
                     "ERR Error running script (call to {}): Script killed by user with SCRIPT KILL...",
                     run.name
                 );
-                self.state.note_error(&line);
+                self.journal.error(&line);
                 Reply::Error(line.into())
             }
             Err(Some(Failure { value: Value::Text(why), .. })) if run.lua.was_stopped() => {
@@ -121,7 +298,7 @@ impl Call<'_> {
             .map(|(source, line)| format!(" script: {}, on @{source}:{line}.", run.name));
         let line = format!("{text}{}", place.unwrap_or_default());
         if !is_counted(&mut run.lua, failure.value) {
-            self.state.note_error(&line);
+            self.journal.error(&line);
         }
         Ok(Reply::Error(line.into()))
     }

@@ -1,98 +1,176 @@
-//! Commands that wait: for keys, or until the keys are counted.
+//! Serves blocked clients: their commands run again when one of their keys is written, or when the keys are counted.
+//!
+//! A blocked command that has to leave the connection thread keeps its place in the queues. One task per key tries its
+//! clients one after another, and on a cluster other units wait for that key meanwhile.
 
 use std::rc::Rc;
 
-use nokv_core::formats::redis::Kind;
 use nokv_redis_data::commands as data;
 
-use super::client::{Blocked, ClientRef};
+use super::client::ClientRef;
+use super::dispatch::{Deferral, Flight, Mode, Pending, Task};
 use super::exec::Server;
-use crate::commands::{Call, Command};
+use super::waiting::{Class, Key, Progress};
+use crate::commands::args::is;
+use crate::commands::{Call, Command, Flags};
+use crate::executor::{Request, borrowed};
 use crate::fail::Answer;
 use crate::resp::reply::Reply;
 
-impl Server {
-    /// Answers those who wait for the number of keys, if it is known by now.
-    pub fn serve_counted(&mut self) {
-        if self.is_busy() {
-            return;
+/// The class of a blocked command.
+pub(crate) fn class_of(command: &Command, args: &[&[u8]]) -> Class {
+    match command.group {
+        "list" => Class::List,
+        "sorted-set" => Class::SortedSet,
+        "stream" if command.flags.has(Flags::WRITE) => {
+            let group = args.windows(2).find(|pair| is(pair[0], "group"));
+            group.map_or(Class::Each, |pair| Class::Group(pair[1].to_vec()))
         }
-        if !self.state.common.waiting.is_for_count() || matches!(self.keys.counts().are_known(), Ok(false)) {
+        _ => Class::Each,
+    }
+}
+
+impl Server {
+    /// Answers the clients that wait for the number of keys, if it is known by now.
+    pub fn serve_counted(&mut self) {
+        let waiting = &self.state.common.waiting;
+        if self.is_busy()
+            || self.state.is_committing()
+            || !waiting.is_for_count()
+            || matches!(self.keys.counts().are_known(), Ok(false))
+        {
             return;
         }
         for id in self.state.common.waiting.take_for_count() {
-            let Some(client) = self.state.clients.get(&id).map(Rc::clone) else { continue };
-            let blocked = client.borrow_mut().blocked.take();
-            if let Some(blocked) = blocked {
-                self.retry(&client, blocked, None, None);
+            if let Some(client) = self.state.clients.get(&id).map(Rc::clone) {
+                let _ = self.retry(&client, None, Mode::default());
             }
         }
     }
 
-    /// Runs commands again that wait for keys which were written, key by key in the order of the writes, each for that key
-    /// alone: those that wait for the type that it has now, first come first served. Who finds nothing again keeps its
-    /// place in all queues; one that is to end is not among them.
+    /// Runs the commands again that are blocked on keys which were written: key by key in the order of the writes, and for
+    /// each key in the order of arrival.
     pub fn serve_waiting(&mut self) {
         while !self.is_busy()
-            && let Some((db, key)) = self.state.common.waiting.next_ready()
+            && let Some(key) = self.state.common.waiting.next_ready()
         {
-            for id in self.state.common.waiting.of(db, &key) {
-                self.begin();
-                // A key that cannot be read now is met by the command itself, which says so.
-                let kind = self.keys.find(db, &key).ok().map(|found| found.map(|found| found.kind));
-                self.expire_met();
-                let Some(client) = self.state.clients.get(&id).map(Rc::clone) else { continue };
-                if client.borrow().close.is_some() {
-                    continue;
-                }
-                let Some(blocked) = client.borrow_mut().blocked.take() else { continue };
-                self.retry(&client, blocked, kind, Some(&key));
+            let Some(scheduler) = self.state.scheduler.clone() else {
+                self.serve_inline(&key, Mode::default());
+                continue;
+            };
+            if let Some(is_written) = scheduler.waking.borrow_mut().get_mut(&key) {
+                *is_written = true;
+                continue;
             }
+            let mode = Mode { is_tentative: true, yields: true, ticket: None };
+            if scheduler.router.is_none() && self.serve_inline(&key, mode) {
+                continue;
+            }
+            scheduler.waking.borrow_mut().insert(key.clone(), true);
+            // Before the task starts, so that no later unit overtakes it.
+            let ticket = scheduler.served.enqueue(&[(self.keys.space(key.0), key.1.clone())]);
+            scheduler.spawn(|task| async move {
+                task.serve(&key).await;
+                task.scheduler.waking.borrow_mut().remove(&key);
+                drop(ticket);
+                task.server().serve_waiting();
+            });
         }
     }
 
-    /// `kind`: what the key holds now, where that is known.
-    fn retry(
-        &mut self,
-        client: &ClientRef,
-        blocked: Blocked,
-        kind: Option<Option<Kind>>,
-        ready: Option<&[u8]>,
-    ) {
-        let args: Vec<&[u8]> = blocked.args.iter().map(Vec::as_slice).collect();
-        let entry = match self.state.table.resolve(&args) {
-            Ok(entry) if kind.is_none_or(|kind| waits_for(entry.command, kind)) => entry,
-            _ => {
-                client.borrow_mut().blocked = Some(blocked);
-                return;
+    /// Tries the clients of a key on this thread. Returns false if one of them cannot run here.
+    fn serve_inline(&mut self, key: &Key, mode: Mode<'_>) -> bool {
+        let mut progress = Progress::default();
+        while let Some(client) = self.next_blocked(key, &mut progress) {
+            if self.retry(&client, Some(&key.1), mode).is_err() {
+                return false;
             }
+            if client.borrow().blocked.is_some() {
+                progress.found_nothing();
+            }
+        }
+        true
+    }
+
+    /// The next client to try for a key. A client whose command is in flight looks at the key when it comes back.
+    fn next_blocked(&self, key: &Key, progress: &mut Progress) -> Option<ClientRef> {
+        let waiting = &self.state.common.waiting;
+        let mut clients =
+            std::iter::from_fn(|| waiting.next(key, progress)).filter_map(|id| self.state.clients.get(&id));
+        let is_free = |client: &&ClientRef| {
+            if client.borrow().in_flight {
+                waiting.note_missed(key);
+            }
+            !client.borrow().in_flight
         };
+        clients.find(is_free).cloned()
+    }
+
+    /// Runs a blocked command again, and answers it unless it stays blocked.
+    fn retry(&mut self, client: &ClientRef, ready: Option<&[u8]>, mode: Mode<'_>) -> Result<(), Deferral> {
+        let Some(owned) = client.borrow().blocked.as_ref().map(|blocked| blocked.args.clone()) else {
+            return Ok(());
+        };
+        let args = borrowed(&owned);
+        let Ok(entry) = self.state.table.resolve(&args) else { return Ok(()) };
         client.borrow_mut().is_asking = true;
         // Its user may have lost the right since.
         let answer = match self.state.check_access(client, entry, &args, false) {
-            Ok(()) => self.transaction(client, entry.command, &args, ready),
-            Err(fail) => Err(fail),
+            Ok(()) => self
+                .run_inline(client, Request { ready, ..Request::command(entry, &args) }, mode, true)
+                .inspect_err(|_| client.borrow_mut().answer_later())?,
+            Err(fail) => {
+                let spent = client.borrow_mut().stop_waiting().map(|blocked| blocked.spent);
+                self.state.note_run(client, entry, &args, spent.unwrap_or_default(), true);
+                Err(fail)
+            }
         };
-        let spent = blocked.spent + self.clock.step();
-        let id = client.borrow().id;
-        if client.borrow().blocked.is_some() {
-            // It waits on, as from the beginning.
-            let mut client = client.borrow_mut();
-            let mut blocked = blocked;
-            blocked.spent = spent;
-            client.blocked = Some(blocked);
-            return client.answer(&Reply::None);
-        }
-        self.state.common.waiting.remove(id, &blocked);
-        self.state.note_run(client, entry, &args, spent, answer.is_err());
         let reply = answer.unwrap_or_else(|fail| self.failed(client, &fail));
         let mut client = client.borrow_mut();
         client.answer(&reply);
-        client.wake.notify_one();
-        // One write can answer many clients before any of their connections runs.
-        self.state.note_bytes(&mut client);
-        drop(client);
-        self.state.shed_clients();
+        if client.blocked.is_none() {
+            client.wake.notify_one();
+            // One write can answer many clients before any of their connections runs.
+            self.state.note_bytes(&mut client);
+            drop(client);
+            self.state.shed_clients();
+        }
+        Ok(())
+    }
+
+    /// A blocked command as a unit for another route.
+    fn defer_retry(&mut self, client: &ClientRef, key: &Key) -> Option<Pending> {
+        let owned = client.borrow().blocked.as_ref()?.args.clone();
+        let args = borrowed(&owned);
+        let entry = self.state.table.resolve(&args).ok()?;
+        let mut unit = self.defer(client, entry, (&args, None), Deferral::Queued(Vec::new()));
+        unit.wake(key);
+        Some(unit)
+    }
+}
+
+impl Task {
+    /// Tries the clients of a key until it has not been written since they were last tried.
+    async fn serve(&self, key: &Key) {
+        while self.scheduler.waking.borrow_mut().get_mut(key).is_some_and(std::mem::take) {
+            let mut progress = Progress::default();
+            loop {
+                let Some(client) = self.server().next_blocked(key, &mut progress) else { break };
+                let Some(unit) = self.server().defer_retry(&client, key) else { continue };
+                client.borrow_mut().deadline_ms = None;
+                // Readers take nothing from each other, so they share their rounds.
+                if !unit.writes() {
+                    self.scheduler.dispatch(&client, vec![unit]);
+                    continue;
+                }
+                let flight = Flight::start(&client, std::slice::from_ref(&unit));
+                let outcome = self.run(&client, vec![unit]).await;
+                if client.borrow().blocked.is_some() {
+                    progress.found_nothing();
+                }
+                flight.end(self, outcome);
+            }
+        }
     }
 }
 
@@ -123,14 +201,4 @@ impl Call<'_> {
         let (answer, wait) = self.in_session(&data::Command::NEW, |call| call.wait_for_count());
         answer.map(|reply| self.reply_or_block(reply, wait))
     }
-}
-
-/// Does a command wait for a key that holds this now? A consumer is told, too, if there is no stream any more.
-fn waits_for(command: &Command, kind: Option<Kind>) -> bool {
-    let wanted = match command.group {
-        "sorted-set" => Kind::SortedSet,
-        "stream" => Kind::Stream,
-        _ => Kind::List,
-    };
-    kind == Some(wanted) || command.name == "xreadgroup"
 }

@@ -1,126 +1,159 @@
-//! A script takes long: it runs in turns, with its transaction open, and everybody else is told so.
+//! Scripts that run for longer than `busy-reply-threshold`. As in Redis, other clients then get `BUSY`, except for the
+//! commands that end the script or touch no key.
 //!
-//! ```text
-//! its command   pauses; its client's connection calls Server::go_on_with_script again and again, until it has a reply
-//! others        BUSY, but for what ends the script and what touches no key
-//! the server    leaves the keys alone: nothing expires, nobody who waits is served
-//! ```
-//! Nothing of the script is written before it ends. So it is gone without a trace when the server ends.
+//! A script on a worker just keeps running. A script on the connection thread, which needs the server's state or has a
+//! backend without snapshots, *pauses* every few milliseconds with its transaction open. [`Server::go_on_with_script`]
+//! resumes it. Meanwhile nothing expires and no blocked client is served.
+//!
+//! Nothing of a script is written before it ends, so it leaves no trace if the server stops.
 
 use std::time::Instant;
 
+use nokv_redis_data::unit::Multi;
+
 use super::client::ClientRef;
+use super::dispatch::{Execution, Mode, take_multi};
 use super::exec::Server;
-use crate::acl::User;
+use super::state::State;
 use crate::commands::args::is;
-use crate::commands::{Call, Entry, Flags};
+use crate::commands::{Entry, Flags};
+use crate::executor::{Request, WOULD_BLOCK, borrowed};
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
 use crate::scripts::run::Run;
 
-/// The command whose script takes long.
-#[derive(Debug)]
+/// The command whose script has paused.
 pub struct Busy {
-    /// Its client.
     client: u64,
     /// Its arguments.
     pub args: Vec<Vec<u8>>,
+    entry: &'static Entry,
+    multi: Option<Multi>,
     db: u8,
-    /// The client's database and user before it.
-    pub(super) before: (u8, Option<std::rc::Rc<User>>),
+    /// `None` if a task of the scheduler keeps it, and resumes the script.
+    execution: Option<Execution>,
     started: Instant,
 }
 
+impl std::fmt::Debug for Busy {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Busy").field("client", &self.client).field("args", &self.args).finish_non_exhaustive()
+    }
+}
+
 impl Busy {
-    /// A command that has paused.
-    pub(super) fn new(client: &ClientRef, args: &[&[u8]], db: u8) -> Self {
-        let client = client.borrow();
-        let args = args.iter().map(|arg| arg.to_vec()).collect();
-        Self { client: client.id, args, db, before: (db, client.user.clone()), started: Instant::now() }
+    pub(crate) fn new(
+        client: &ClientRef,
+        request: Request<'_>,
+        db: u8,
+        execution: Option<Execution>,
+    ) -> Self {
+        let (client, args) = (client.borrow().id, request.args.iter().map(|arg| arg.to_vec()).collect());
+        let (entry, multi) = (request.entry, request.multi.cloned());
+        Self { client, args, entry, multi, db, execution, started: Instant::now() }
+    }
+
+    pub(crate) fn is_of(&self, client: &ClientRef) -> bool {
+        self.client == client.borrow().id
+    }
+}
+
+/// The error that other clients get.
+pub(crate) const fn busy_line(is_function: bool) -> &'static str {
+    if is_function {
+        "BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE."
+    } else {
+        "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE."
     }
 }
 
 impl Run {
-    /// What others are told.
+    /// The error that other clients get.
     pub const fn busy(&self) -> &'static str {
-        if self.is_function {
-            "BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE."
-        } else {
-            "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE."
+        busy_line(self.is_function)
+    }
+}
+
+impl State {
+    /// A script that has passed the threshold: its name, whether it is a function, and its start.
+    pub(crate) fn slow_script(&self) -> Option<(String, bool, Instant)> {
+        if let Some(run) = &self.scripts.paused {
+            return Some((run.name.clone(), run.is_function, run.started));
         }
+        self.scheduler.as_ref()?.slow_scripts().first()?.slow.lock().clone()
     }
 }
 
 impl Server {
-    /// Does a script take long?
+    /// Returns whether a script has paused, with its transaction open.
     pub const fn is_busy(&self) -> bool {
         self.state.busy.is_some()
     }
 
-    /// Is it one of this client?
+    /// Returns whether that script is this client's.
     pub fn is_busy_for(&self, client: &ClientRef) -> bool {
-        self.state.busy.as_ref().is_some_and(|busy| busy.client == client.borrow().id)
+        self.state.busy.as_ref().is_some_and(|busy| busy.is_of(client))
     }
 
-    /// Runs a command that may run all the same.
-    ///
-    /// # Errors
-    /// It may not.
-    pub(super) fn run_while_busy(
+    /// Refuses a command because of a slow script, or runs it beside a paused one. `None`: admission goes on.
+    pub(super) fn while_busy(
         &mut self,
         client: &ClientRef,
         entry: &'static Entry,
         args: &[&[u8]],
-    ) -> Answer<Reply> {
-        let command = entry.command;
+    ) -> Answer<Option<Reply>> {
+        let Some((_, is_function, _)) = self.state.slow_script().filter(|_| !client.borrow().is_master)
+        else {
+            return Ok(None);
+        };
+        let (command, line) = (entry.command, busy_line(is_function));
         let loses_nothing = command.name != "shutdown" || args[1..].iter().any(|word| is(word, "nosave"));
-        // A look at keys would be one into the script's transaction.
+        // WATCH would look into a paused script's transaction.
         if !command.flags.has(Flags::ALLOW_BUSY) || !loses_nothing || command.name == "watch" {
-            let line = self.state.scripts.paused.as_ref().map_or("BUSY", Run::busy);
-            if command.name == "exec" && client.borrow_mut().queue.take().is_some() {
-                client.borrow_mut().watched.clear();
-                return Err(Fail::text(format!("EXECABORT Transaction discarded because of: {line}")));
-            }
-            return Err(Fail::of(line));
+            return Err(match take_multi(client, command) {
+                Some(_) => Fail::text(format!("EXECABORT Transaction discarded because of: {line}")),
+                None => Fail::of(line),
+            });
         }
-        let db = client.borrow().db;
-        let result = (command.handler)(&mut Call {
-            args,
-            command,
-            db,
-            keys: &mut self.keys,
-            state: &mut self.state,
-            client,
-            in_exec: false,
-            ready: None,
+        let mut execution = self.state.execution(&self.keys, client, false);
+        let was_paused = self.keys.effects().stream.is_paused;
+        let result = self.state.execute(&mut self.keys, client, &mut execution, false, |executor| {
+            executor.server_command(command, args, false)
         });
+        self.keys.effects().stream.is_paused = was_paused;
         let spent = self.clock.step();
         self.state.note_run(client, entry, args, spent, result.is_err());
-        result
+        result.map(Some)
     }
 
-    /// Lets the script of this client go on for a while.
+    /// Lets the paused script of this client go on for a while.
     pub fn go_on_with_script(&mut self, client: &ClientRef) {
-        let Some(busy) = self.state.busy.take() else { return };
-        let args: Vec<&[u8]> = busy.args.iter().map(Vec::as_slice).collect();
-        let Ok(entry) = self.state.table.resolve(&args) else { return };
-        let command = entry.command;
-        let answer = self.attempt(client, command, &args, busy.db, None);
-        // Another writer of the store came between: from the beginning.
-        let answer = answer.unwrap_or_else(|| self.tries(client, command, &args, None));
-        if self.is_busy() {
+        let Some(mut busy) = self.state.busy.take_if(|busy| busy.execution.is_some()) else { return };
+        let Some(mut execution) = busy.execution.take() else { return };
+        let args = borrowed(&busy.args);
+        let request = Request { multi: busy.multi.as_ref(), ..Request::command(busy.entry, &args) };
+        let answer = match self.attempt(client, request, Mode::default(), &mut execution) {
+            // Another writer of the database came between: from the beginning.
+            Ok(None) => {
+                execution = self.state.execution(&self.keys, client, false);
+                self.tries(client, request, Mode::default(), &mut execution)
+            }
+            Ok(Some(answer)) => Ok(answer),
+            Err(deferral) => Err(deferral),
+        };
+        if self.state.scripts.paused.is_some() {
+            busy.execution = Some(execution);
             self.state.busy = Some(busy);
             return;
         }
-        if command.name == "exec" {
-            self.after_exec(client, answer.is_err(), busy.before.clone());
-        }
+        let answer = answer.unwrap_or(Err(WOULD_BLOCK));
         self.expire_met();
         self.clock.step();
         let has_failed = answer.as_ref().map_or(true, Reply::is_error);
-        self.state.note_run(client, entry, &args, busy.started.elapsed(), has_failed);
+        self.conclude(client, request, &mut execution, (busy.db, busy.started.elapsed()), has_failed, false);
         let reply = answer.unwrap_or_else(|fail| self.failed(client, &fail));
         client.borrow_mut().answer(&reply);
+        self.state.resume_tasks();
         self.serve_waiting();
     }
 
@@ -134,12 +167,16 @@ impl Server {
         }
     }
 
-    /// The client of the script is gone: nothing of it stays.
+    /// A client is gone. If its script is slow, nothing of it stays.
     pub(super) fn abandon(&mut self, client: &ClientRef) {
+        if let Some(scheduler) = self.state.scheduler.as_ref().filter(|_| client.borrow().in_flight) {
+            scheduler.abort_scripts(Some(client.borrow().id));
+        }
         if self.is_busy_for(client) {
             self.state.busy = None;
             self.state.scripts.abandon();
             self.begin();
+            self.state.resume_tasks();
         }
     }
 }

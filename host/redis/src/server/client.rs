@@ -222,6 +222,14 @@ pub struct Client {
     pub rest: Option<Box<Rest>>,
     /// Its connection, unless it is encrypted.
     pub socket: Option<Socket>,
+    /// A task of the scheduler is running its units, or writing a step of its reply.
+    pub(crate) in_flight: bool,
+    /// It was unblocked while its command was in flight: with this reply, or with that of a timeout.
+    pub(crate) unblocked: Option<Option<Reply>>,
+    /// On a cluster: the deadline of the requests that have arrived. Each success starts a new one.
+    pub(crate) deadline_ms: Option<u64>,
+    /// On a cluster: how many more of its units run without sharing a transaction.
+    pub(crate) unshared: usize,
 }
 
 impl Client {
@@ -276,6 +284,10 @@ impl Client {
             told: Vec::new(),
             rest: None,
             socket: None,
+            in_flight: false,
+            unblocked: None,
+            deadline_ms: None,
+            unshared: 0,
         }
     }
 
@@ -329,9 +341,36 @@ impl Client {
         if !matches!(reply, Reply::None) {
             self.rest = None;
         }
-        if self.rest.is_some() {
+        if self.rest.is_none() {
+            self.answer_later();
+        }
+    }
+
+    /// As [`Client::answer`], with a reply that is encoded already.
+    pub(crate) fn answer_encoded(&mut self, bytes: Vec<u8>) {
+        if self.reply_mode == ReplyMode::On {
+            self.append(bytes);
+        } else {
+            self.reply(&Reply::None);
+        }
+        self.answer_later();
+    }
+
+    /// Adds bytes to its replies, without a copy if there are none.
+    pub(crate) fn append(&mut self, bytes: Vec<u8>) {
+        if self.close == Some(Close::Now) {
             return;
         }
+        if self.out.is_empty() && bytes.len() > self.out.capacity().max(FIRST_OUT_BYTES) {
+            self.out = bytes;
+        } else {
+            self.out.extend_from_slice(&bytes);
+        }
+        self.hold_to_limits();
+    }
+
+    /// Its command has left the connection thread, or has its reply. Messages need not wait any longer.
+    pub(crate) fn answer_later(&mut self) {
         self.is_asking = false;
         if !self.told.is_empty() {
             let told = std::mem::take(&mut self.told);
@@ -420,6 +459,11 @@ impl Client {
             tracing::warn!(client = self.id, waiting, "a client does not read; it is let go");
             self.drop_now();
         }
+    }
+
+    /// Returns whether it caches the keys that it reads now.
+    pub(crate) fn tracks_reads(&self) -> bool {
+        self.tracks.as_ref().is_some_and(|tracks| tracks.notes_reads())
     }
 
     /// `CLIENT CACHING` speaks of one command, or of one transaction.

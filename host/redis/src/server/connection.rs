@@ -5,6 +5,7 @@
 //!    Behind [`OUT_PAUSE`] bytes of replies they wait in the buffer, which takes as much as `client-query-buffer-limit` says.
 //!    While a command waits reading goes on, so that the end of the stream is seen; a client over the limits is let go.
 //! 3. Plain requests that arrived together share a commit ([`super::pipeline`]). What is undone runs again from the buffer.
+//!    On a cluster, requests that arrived together are dispatched together.
 //! 4. With `appendfsync always` replies and messages leave when what they tell of is durable.
 
 use std::cell::RefCell;
@@ -14,18 +15,16 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::watch;
 
-use self::ahead::Ahead;
-use self::forwarding::Forwarding;
 use super::client::{ClientRef, Close};
+use super::dispatch::Pending;
 use super::exec::Server;
 use super::pipeline::Pipeline;
+use super::prefetch::Ahead;
 use super::steps::UNREAD_BYTES_MAX;
 use super::syncer::{Durable, SyncHandle};
 use crate::cluster::Later;
 use crate::resp::request::Parser;
 
-mod ahead;
-mod forwarding;
 mod requests;
 
 /// Room for what arrives.
@@ -96,10 +95,12 @@ pub(super) async fn talk(shared: &Rc<Shared>, client: &ClientRef, stream: impl A
         if !link.flush(&mut reader, &mut writer, &mut durable).await {
             break;
         }
-        if link.forwarding.is_sent() {
-            if link.forwarding.waits() {
-                wake.notified().await;
-            }
+        if client.borrow().in_flight {
+            wake.notified().await;
+            continue;
+        }
+        // A flight may have ended during the flush.
+        if std::mem::take(&mut link.was_in_flight) {
             continue;
         }
         if client.borrow().is_done() {
@@ -177,8 +178,11 @@ pub(super) struct Link<'s> {
     ahead: Ahead,
     /// Requests before this place were looked at by it.
     seen_to: usize,
-    /// Requests for the leader of a region.
-    forwarding: Forwarding,
+    /// Units that wait to be dispatched together, and their size.
+    batch: Vec<Pending>,
+    batch_bytes: usize,
+    /// The last call of [`Link::take_requests`] left units in flight.
+    was_in_flight: bool,
     /// There may be more to do without anything new from the client.
     is_more: bool,
     /// The client sends nothing more.
@@ -198,7 +202,9 @@ impl<'s> Link<'s> {
             alone_to: 0,
             ahead: Ahead::default(),
             seen_to: 0,
-            forwarding: Forwarding::default(),
+            batch: Vec::new(),
+            batch_bytes: 0,
+            was_in_flight: false,
             is_more: false,
             is_at_end: false,
         }

@@ -3,7 +3,7 @@
 //! Who may call it: simulators. Connections and commands run the same code as under [`super::listen`].
 //!
 //! 1. What it asks of the cluster follows from these calls and the backend alone, unless a command draws random numbers.
-//! 2. Commands that need a thread or a timeout of their own must not be sent: saving, replication, counting keys, timed blocking.
+//! 2. Commands that need a thread or a timeout of their own must not be sent: saving, replication, `MIGRATE`, timed blocking.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -12,6 +12,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::client::{Client, ClientRef};
 use super::connection::{Shared, talk};
+use super::dispatch::Scheduler;
+pub use super::dispatch::Work;
 use super::exec::{Clock, Server};
 use super::listen::ServeError;
 use super::state::{Counters, State};
@@ -34,6 +36,19 @@ impl Driven {
         spawn: impl Fn(Later<()>) + 'static,
         timeout: impl Future<Output = ()>,
     ) -> Result<Self, ServeError> {
+        Self::start_with_workers(backend, spawn, |work| work(), timeout).await
+    }
+
+    /// As [`Driven::start`]. `start_worker` runs blocking work beside the caller; `start` runs it on the caller's stack.
+    ///
+    /// # Errors
+    /// As [`Driven::start`].
+    pub async fn start_with_workers(
+        backend: Arc<dyn Backend>,
+        spawn: impl Fn(Later<()>) + 'static,
+        start_worker: impl Fn(Work) + 'static,
+        timeout: impl Future<Output = ()>,
+    ) -> Result<Self, ServeError> {
         let cluster = backend
             .clone()
             .cluster()
@@ -42,6 +57,7 @@ impl Driven {
         let state = State::new(Config::default()).map_err(ServeError::Store)?;
         let shared =
             Shared::new(Server { keys, state, clock: Clock::of(&*backend) }, SyncHandle::needless(), spawn);
+        Scheduler::install(&shared, start_worker);
         others::join(shared.clone(), cluster, None, timeout).await;
         Ok(Self(shared))
     }
@@ -66,6 +82,7 @@ impl Driven {
         server.look_at_clock();
         server.look_at_others();
         server.expire_some();
+        server.state.resume_tasks();
     }
 
     /// Makes the last writes of an orderly stop.

@@ -2,9 +2,13 @@
 
 use std::time::Instant;
 
+use nokv_redis_data::router::SpaceKey;
+
 use super::exec::Server;
+use crate::executor::{WOULD_BLOCK, would_block};
 use crate::fail::Answer;
 use crate::store::backend::CommitError;
+use crate::store::keyspace::Keyspace;
 
 impl Server {
     /// May keys go that no master knows of?
@@ -16,7 +20,7 @@ impl Server {
     }
 
     /// May keys go? A replica's master says when they do.
-    fn may_expire(&self) -> bool {
+    pub(super) fn may_expire(&self) -> bool {
         self.state.pause.is_none() && !self.state.is_replica() && self.state.loading.is_none()
     }
 
@@ -32,37 +36,65 @@ impl Server {
         }
         if self.keys.next_due() > self.clock.unix_ms()
             || !self.state.config.active_expire
-            || self.is_busy()
-            || !self.may_expire()
+            || !self.may_delete_now()
         {
             return Ok(true);
         }
         let started = Instant::now();
-        self.begin();
-        let taken = self.keys.expire_due(limit)?;
-        let is_done = self.took_out()? && taken < limit;
+        let is_done = self.delete_or_clean_up(Vec::new(), |keys, _| Ok(keys.expire_due(limit)? < limit))?;
         self.state.note_spike("expire-cycle", started.elapsed());
         Ok(is_done)
     }
 
-    /// Takes out what expired and the reads of the last transaction met, as Redis does.
+    fn may_delete_now(&self) -> bool {
+        !self.is_busy() && self.may_expire() && !self.state.excludes_writers()
+    }
+
+    /// Deletes expired keys on this thread if that needs neither the disk nor the network, and otherwise on a worker.
+    /// `delete` returns whether it has deleted all.
+    fn delete_or_clean_up(
+        &mut self,
+        met: Vec<SpaceKey>,
+        delete: impl FnOnce(&mut Keyspace, &[SpaceKey]) -> Answer<bool>,
+    ) -> Answer<bool> {
+        let scheduler = self.state.scheduler.as_ref();
+        let result = match scheduler
+            .is_some_and(|scheduler| scheduler.router.is_some() || scheduler.is_cleaning.get())
+        {
+            true => Err(WOULD_BLOCK),
+            false => self.without_blocking(|server| {
+                server.begin();
+                let is_done = delete(&mut server.keys, &met)?;
+                Ok(server.took_out()? && is_done)
+            }),
+        };
+        if !would_block(&result) {
+            return result;
+        }
+        self.clean_up(met);
+        Ok(true)
+    }
+
+    /// Deletes the expired keys that the reads of the last transaction have found, as Redis does.
     pub(super) fn expire_met(&mut self) {
-        if self.is_busy() {
-            return;
+        if !self.is_busy() {
+            let met = self.keys.take_met();
+            self.delete_expired(met);
         }
-        let met = self.keys.take_met();
-        if met.is_empty() || !self.may_expire() {
-            return;
+    }
+
+    /// Deletes keys that reads have found expired. Those that do not go now stay hidden, and go in their turn.
+    pub(crate) fn delete_expired(&mut self, met: Vec<SpaceKey>) {
+        if !met.is_empty() && self.may_delete_now() {
+            let _ = self.delete_or_clean_up(met, |keys, met| {
+                met.iter().try_for_each(|(space, key)| keys.expire_in(*space, key)).map(|()| true)
+            });
         }
-        self.begin();
-        let taken = met.iter().try_for_each(|(space, key)| self.keys.expire_in(*space, key));
-        // What does not go now goes in its time: nobody sees it.
-        let _ = taken.and_then(|()| self.took_out());
     }
 
     /// What is to be watched starts without what is over: that it goes later changes nothing.
     pub(super) fn expire_watched(&mut self, db: u8, args: &[&[u8]]) -> Answer<()> {
-        if !self.may_expire() {
+        if !self.may_expire() || self.state.is_committing() {
             return Ok(());
         }
         self.begin();
@@ -76,7 +108,7 @@ impl Server {
     pub(crate) fn took_out(&mut self) -> Answer<bool> {
         match self.keys.commit() {
             Ok(seq) => {
-                self.tell(seq, None);
+                self.tell(seq);
                 Ok(true)
             }
             Err(CommitError::Conflict) => Ok(false),

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::ops::Bound::{Included, Unbounded};
 
-use crate::store::backend::Unchanged;
+pub use nokv_redis_data::unit::Watched;
 
 /// What a subscription takes beside its name, which stands here and in the list of all listeners.
 const NAME_OVERHEAD: usize = 128;
@@ -68,19 +68,6 @@ impl Names {
     pub const fn bytes(&self) -> usize {
         self.bytes
     }
-}
-
-/// A key of WATCH.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Watched {
-    /// Its database.
-    pub db: u8,
-    /// The key as it was.
-    pub condition: Unchanged,
-    /// It was there.
-    pub existed: bool,
-    /// It is another key now.
-    pub is_dirty: bool,
 }
 
 /// Keys of WATCH.

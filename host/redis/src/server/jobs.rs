@@ -67,8 +67,12 @@ impl Server {
             false
         });
         for (id, end) in ended {
+            // `MIGRATE` deletes its keys here, in a blocking transaction also on a cluster.
+            let was_blocking = self.keys.is_blocking();
+            self.keys.set_blocking(true);
             let answer =
                 end.map_or(Err(Fail::of("ERR the work of this command ended early")), |end| end(self));
+            self.keys.set_blocking(was_blocking);
             let Some(client) = self.state.clients.get(&id).cloned() else { continue };
             let reply = answer.unwrap_or_else(|fail| self.failed(&client, &fail));
             self.state.stop_waiting(&client, Some(reply));

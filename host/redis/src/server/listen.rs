@@ -15,6 +15,7 @@ use tokio::task::LocalSet;
 use super::client::{Client, ClientRef, Close};
 use super::connection::{self, Shared};
 use super::descriptors;
+use super::dispatch::Scheduler;
 use super::exec::{Clock, Server, now_ms};
 use super::listeners::{self, Host, Listening};
 use super::room;
@@ -38,6 +39,8 @@ const TICK: Duration = Duration::from_millis(100);
 /// How much of that may go into taking expired keys out, and how many of them are taken at once.
 const EXPIRE_TIME: Duration = Duration::from_millis(25);
 const EXPIRE_AT_ONCE: usize = 128;
+/// Scripts and JSON paths recurse as deep on a worker as on a main thread.
+const WORKER_STACK_BYTES: usize = 8 << 20;
 /// How long accepting pauses after it failed, for example for want of file descriptors.
 pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How long a client may take until its connection is encrypted.
@@ -180,8 +183,13 @@ impl Bound {
     /// # Errors
     /// [`ServeError`].
     pub fn run(self, backend: Arc<dyn Backend>, stop: oneshot::Receiver<()>) -> Result<(), ServeError> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build()?;
-        LocalSet::new().block_on(&runtime, self.serve(backend, stop))
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        runtime.thread_name("nokv-redis-work").thread_stack_size(WORKER_STACK_BYTES);
+        let runtime = runtime.enable_io().enable_time().build()?;
+        let result = LocalSet::new().block_on(&runtime, self.serve(backend, stop));
+        // A worker may be waiting for a region that is down.
+        runtime.shutdown_timeout(GOODBYE);
+        result
     }
 
     async fn serve(self, backend: Arc<dyn Backend>, stop: oneshot::Receiver<()>) -> Result<(), ServeError> {
@@ -203,6 +211,7 @@ impl Bound {
         let clock = Clock::of(&*backend);
         let server = Server { keys, state, clock };
         let shared = Shared::new(server, syncer.handle(), |task| drop(tokio::task::spawn_local(task)));
+        Scheduler::install(&shared, |work| drop(tokio::task::spawn_blocking(work)));
         // Before anybody is served.
         if let Some(cluster) = backend.clone().cluster() {
             let bound = self.listeners.iter().chain(&self.encrypted).find_map(|l| l.local_addr().ok());
@@ -287,10 +296,6 @@ async fn expire(shared: &Shared) {
     while spent < EXPIRE_TIME && started.elapsed() < TICK {
         let turn = Instant::now();
         let is_done = shared.server.borrow_mut().expire_some();
-        // On a slow cluster one turn can outlast a tick. Clients then get as much time before the next one.
-        if turn.elapsed() > TICK && shared.server.borrow().state.others.is_some() {
-            tokio::time::sleep(turn.elapsed().min(10 * TICK)).await;
-        }
         if is_done {
             return;
         }
@@ -372,6 +377,7 @@ impl Server {
     /// What is due.
     fn tick(&mut self) {
         self.look_at_clock();
+        self.state.resume_tasks();
         self.look_at_others();
         self.serve_waiting();
         self.serve_counted();
@@ -402,9 +408,14 @@ impl Server {
         self.state.look_for_watches();
         self.look_at_clock();
         let is_done = self.expire_due(EXPIRE_AT_ONCE).unwrap_or_else(|fail| {
-            tracing::warn!(error = %fail.line(), "cannot delete expired keys");
+            self.warn_of_cleanup(&fail);
             true
         });
+        if self.keys.has_leftovers() && self.state.is_routed() {
+            self.clean_up(Vec::new());
+        } else if self.keys.has_leftovers() && !self.is_busy() {
+            self.begin();
+        }
         let is_done = self.make_more_room() && is_done;
         self.serve_waiting();
         is_done
@@ -412,6 +423,10 @@ impl Server {
 
     /// Threads may be done.
     fn look_at_threads(&mut self) {
+        // A snapshot for a replica has to match the replication offset. The next tick comes soon.
+        if self.state.is_committing() {
+            return;
+        }
         self.look_at_replicas();
         // What they ended with waits for a transaction of its own.
         if !self.is_busy() {
@@ -422,6 +437,7 @@ impl Server {
 
     /// Threads that read the database end.
     fn stop_threads(&mut self) {
+        self.state.scheduler.iter().for_each(|scheduler| scheduler.abort_scripts(None));
         self.state.saver.stop();
         self.state.replication.replicas.values().for_each(Replica::stop);
         if let Some(loading) = &self.state.loading {
@@ -433,6 +449,10 @@ impl Server {
     pub(crate) fn finish(&mut self) {
         if let Some(others) = &self.state.others {
             others.cluster.leave();
+        }
+        // The counts do not include a commit whose effects are not published. The next start counts the keys then.
+        if self.state.is_routed() || self.state.is_committing() {
+            return;
         }
         // ORDER: the counts are the last write, and the one before it is this.
         self.note_size();

@@ -1,24 +1,25 @@
-//! Sockets, clients, and the one thread that runs their commands.
+//! Sockets, clients, and the connection thread.
 //!
 //! ```text
-//! listen      accepts connections, the clock's ticks, the end
-//! driven      the same for a simulator, which brings streams, tasks and ticks
-//!   connection  one client: bytes in, requests to `exec`, bytes out
-//!     exec        one request: run it, commit, answer
-//!       access      may it run
-//!       blocked     it waits for keys, and runs again
-//!       told        what its commit means for others
-//!     pipeline    plain requests in a row: the same, with one commit
+//! listen        accepts connections, runs the periodic tasks, stops the server
+//! driven        the same for a simulator, which brings streams, tasks and ticks
+//!   connection  one client: bytes in, requests to `dispatch`, bytes out
+//!     dispatch  admits a request, routes its unit to the executor, publishes its effects
+//!       access  whether a request may run
+//!       blocked runs blocked commands again
+//!     pipeline  cheap commands in a row share one commit
+//! exec          the server as one value, and blocking entry points
 //! ```
 
 pub(crate) mod access;
-mod blocked;
+pub(crate) mod blocked;
 pub mod busy;
 pub mod client;
 mod clock;
 pub(crate) mod connection;
 pub mod descriptors;
 pub mod diagnosis;
+pub(crate) mod dispatch;
 #[doc(hidden)]
 pub mod driven;
 pub mod exec;
@@ -31,6 +32,7 @@ pub mod listeners;
 pub mod monitor;
 pub mod oom;
 pub mod pipeline;
+pub(crate) mod prefetch;
 pub mod pubsub;
 pub mod room;
 pub mod socket;
@@ -39,7 +41,6 @@ pub mod steps;
 pub mod syncer;
 #[cfg_attr(not(feature = "tls"), path = "no_tls.rs")]
 mod tls;
-mod told;
 pub mod tracking;
 #[cfg_attr(not(unix), path = "no_unix_socket.rs")]
 mod unix_socket;

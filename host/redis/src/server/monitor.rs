@@ -42,10 +42,9 @@ pub fn shown<'a>(table: &Table, args: &[&'a [u8]]) -> Vec<Cow<'a, [u8]>> {
 }
 
 /// `1339518083.107412 [0 127.0.0.1:60866] "keys" "*"`
-fn line(table: &Table, client: &Client, args: &[&[u8]]) -> String {
+fn line(table: &Table, peer: &str, db: u8, args: &[&[u8]]) -> String {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let mut line =
-        format!("{}.{:06} [{} {}]", since.as_secs(), since.subsec_micros(), client.db, client.peer);
+    let mut line = format!("{}.{:06} [{} {}]", since.as_secs(), since.subsec_micros(), db, peer);
     for arg in shown(table, args) {
         line.push_str(" \"");
         arg.iter().for_each(|byte| push_escaped(&mut line, *byte));
@@ -68,12 +67,18 @@ fn push_escaped(line: &mut String, byte: u8) {
 }
 
 impl State {
-    /// Shows a command to those who watch all of them: at once, since it has not written anything yet.
+    /// Shows a command to the clients of `MONITOR`. The line does not wait for the command's writes to be durable.
     pub fn feed_monitors(&self, client: &ClientRef, command: &Command, args: &[&[u8]]) {
+        let (peer, db) = (client.borrow().peer.clone(), client.borrow().db);
+        self.show(&peer, db, command, args);
+    }
+
+    /// As [`State::feed_monitors`], for a command that ran for `peer` in the database `db`.
+    pub(crate) fn show(&self, peer: &str, db: u8, command: &Command, args: &[&[u8]]) {
         if self.monitors == 0 || command.flags.has(Flags::SKIP_MONITOR) || command.flags.has(Flags::ADMIN) {
             return;
         }
-        let line = Reply::Status(line(self.table, &client.borrow(), args).into());
+        let line = Reply::Status(line(self.table, peer, db, args).into());
         for other in self.clients.values().filter(|c| c.borrow().is_monitor) {
             self.push(other, &line, Client::push_at_once);
         }

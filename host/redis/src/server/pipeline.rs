@@ -20,16 +20,17 @@ use std::time::Duration;
 use nokv_core::Error;
 
 use super::client::{ClientRef, ReplyMode};
+use super::dispatch::Mode;
 use super::exec::Server;
-use super::room;
-use super::tracking;
-use crate::commands::{Call, Entry, Flags, Table};
+use crate::commands::{Entry, Flags, Table};
+use crate::executor::Request;
 use crate::fail::Fail;
-use crate::replication::effects;
 use crate::store::backend::CommitError;
 
 /// Most commands of a transaction: so many writes are looked through quickly.
 const COMMANDS_MAX: usize = 32;
+/// A command with more arguments runs alone, and may go to a worker.
+const ARGS_MAX: usize = 1024;
 /// A transaction takes no more commands behind this many bytes of changes.
 const BYTES_MAX: usize = 64 << 10;
 
@@ -79,10 +80,10 @@ impl Server {
         }
         let entry = self.state.table.resolve(args).map_err(|_| Apart::Alone)?;
         let needs_room = entry.command.flags.has(Flags::GROWS) && self.is_full();
-        if !entry.is_plain || needs_room || !self.may_join(client, entry, args) {
+        if !entry.is_plain || needs_room || args.len() > ARGS_MAX || !self.may_join(client, entry, args) {
             return Err(Apart::Alone);
         }
-        let db = {
+        {
             let mut client = client.borrow_mut();
             client.active = self.clock.last();
             client.last_command = &entry.full;
@@ -90,31 +91,26 @@ impl Server {
                 pipeline.replies_from = client.out.len();
                 pipeline.reads_before = (self.state.counters.hits, self.state.counters.misses);
             }
-            client.db
-        };
-        if pipeline.is_empty() {
-            self.begin();
         }
-        let command = entry.command;
-        self.keys.set_budget(self.state.budget_for(&client.borrow()));
-        self.keys.starts_at(self.clock.unix_ms(), command.flags.has(Flags::WRITE));
-        room::look_at_uses(&mut self.keys, command, client);
-        let reply = effects::run(&mut Call {
-            args,
-            command,
-            db,
-            keys: &mut self.keys,
-            state: &mut self.state,
-            client,
-            in_exec: false,
-            ready: None,
-        });
+        // The master's stream cannot be deferred.
+        let is_tentative = self.state.scheduler.is_some() && !client.borrow().is_master;
+        let mut execution = self.state.execution(&self.keys, client, false);
+        let mut run = |server: &mut Self| {
+            if pipeline.is_empty() {
+                server.begin();
+            }
+            server.keys.set_budget(server.state.budget(client, is_tentative));
+            server.keys.starts_at(server.clock.unix_ms(), false);
+            server.state.execute(&mut server.keys, client, &mut execution, is_tentative, |executor| {
+                executor.execute(Request::command(entry, args))
+            })
+        };
+        let reply = if is_tentative { self.without_blocking(&mut run) } else { run(self) };
+        self.state.counters.hits += execution.session.hits;
+        self.state.counters.misses += execution.session.misses;
         let spent = self.clock.step();
         pipeline.ran.push((entry, spent));
         let reply = reply.map_err(|_| Apart::Failed)?;
-        if self.state.tracking.is_on() {
-            tracking::note_read(self.keys.effects(), &client.borrow(), command, args);
-        }
         self.state.note_slow(client, entry.command, args, spent);
         let mut client = client.borrow_mut();
         let protocol = client.protocol;
@@ -131,9 +127,10 @@ impl Server {
     }
 
     /// May the command run now, and does its client simply wait for the reply?
-    pub(crate) fn is_ordinary(&self, client: &ClientRef, entry: &Entry, args: &[&[u8]]) -> bool {
+    fn is_ordinary(&self, client: &ClientRef, entry: &Entry, args: &[&[u8]]) -> bool {
         let client = client.borrow();
         !self.is_busy()
+            && (client.is_master || self.state.slow_script().is_none())
             && client.queue.is_none()
             && client.reply_mode == ReplyMode::On
             && !client.is_listener()
@@ -148,6 +145,9 @@ impl Server {
         if pipeline.is_empty() {
             return true;
         }
+        if self.held_by_others(Mode { yields: !client.borrow().is_master, ..Mode::default() }).is_some() {
+            return false;
+        }
         let seq = match self.keys.commit_as_is() {
             Ok(seq) => seq,
             Err(CommitError::Store(error @ Error::OutcomeUnknown(_))) => {
@@ -156,7 +156,7 @@ impl Server {
             }
             Err(_) => return false,
         };
-        self.committed(client, seq);
+        self.state.committed(&mut self.keys, client, seq);
         // The last one waited for the store.
         let waited = self.clock.step();
         if let Some((entry, spent)) = pipeline.ran.last_mut() {

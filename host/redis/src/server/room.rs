@@ -114,8 +114,12 @@ impl Server {
     }
 
     fn make_room(&mut self, patience: Option<Duration>) -> Room {
-        // A script's transaction is open; a copy is loaded; or a master says which keys go.
-        if self.is_busy() || self.state.loading.is_some() || self.state.is_replica() {
+        // A script's transaction is open; a unit has the turn to commit; a copy is loaded; or a master says which keys go.
+        if self.is_busy()
+            || self.state.excludes_writers()
+            || self.state.loading.is_some()
+            || self.state.is_replica()
+        {
             return Room::Enough;
         }
         let eviction = self.state.config.eviction;
@@ -135,7 +139,7 @@ impl Server {
             let gone = self.keys.evict(eviction.policy, eviction.samples, wanted, AT_ONCE);
             match gone.and_then(|gone| self.keys.commit().map(|seq| (gone, seq)).map_err(failure)) {
                 Ok((0, _)) => return Room::None,
-                Ok((_, seq)) => self.tell(seq, None),
+                Ok((_, seq)) => self.tell(seq),
                 Err(fail) => {
                     // The command meets the same trouble, and says so.
                     tracing::debug!(error = %fail.line(), "no keys were evicted");
@@ -186,15 +190,9 @@ pub fn look_at_uses(keys: &mut Keyspace, command: &Command, client: &ClientRef) 
     if keys.uses().noted() == Noted::Nothing {
         return;
     }
-    if !is_use(command, client) {
+    if !crate::executor::is_use(command, client.borrow().no_touch) {
         keys.spare_uses();
     }
-}
-
-/// Does a command count as a use of its keys?
-pub(crate) fn is_use(command: &Command, client: &ClientRef) -> bool {
-    let is_spared = client.borrow().no_touch && command.name != "touch";
-    !is_spared && !command.flags.has(Flags::NO_TOUCH)
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use super::busy::Busy;
 use super::client::{Client, ClientRef, Close, Common};
 use super::descriptors;
 use super::diagnosis::{Histogram, Latency, Slow, SlowLog, cut, without_values};
+use super::dispatch::Scheduler;
 use super::exec::now_ms;
 use super::jobs::Jobs;
 use super::listeners::Listeners;
@@ -35,6 +36,7 @@ use crate::replication::Replication;
 use crate::resp::reply::Reply;
 use crate::scripts::Scripts;
 use nokv_db::stats::{CommandTimes, RedisCommands, RedisMetrics, RedisSnapshot};
+use nokv_redis_data::unit::Calls;
 
 /// Longest time that a client which is to end may take to read its last replies.
 const LAST_REPLIES: Duration = Duration::from_secs(5);
@@ -63,6 +65,10 @@ pub struct State {
     pub pubsub: PubSub,
     /// The cluster and its other servers, if the store is one.
     pub(crate) others: Option<Others>,
+    /// Runs the units that cannot finish on the connection thread. Without it they all run there.
+    pub(crate) scheduler: Option<Rc<Scheduler>>,
+    /// When the log last said that expired keys cannot be deleted.
+    pub(super) cleanup_warned: Option<Instant>,
     /// Who caches which keys.
     pub tracking: Tracking,
     /// What the transaction under way does to watched keys, beside what it writes.
@@ -278,6 +284,8 @@ impl State {
             clients: BTreeMap::new(),
             pubsub: PubSub::default(),
             others: None,
+            scheduler: None,
+            cleanup_warned: None,
             tracking: Tracking::default(),
             rewatched: Rewatched::new(),
             has_watches: false,
@@ -341,6 +349,30 @@ impl State {
         }
     }
 
+    /// Counts the calls of a command inside a transaction or script. Each counts with their mean duration.
+    pub(crate) fn count_calls(&mut self, entry: &Entry, calls: &Calls) {
+        /// The histogram gets at most this many samples of one unit.
+        const SAMPLES_MAX: u64 = 10_000;
+        self.counters.commands += calls.calls;
+        let Some(counters) = self.counters.by_command.get_mut(entry.counted) else { return };
+        let nanos = u64::try_from(calls.spent.as_nanos()).unwrap_or(u64::MAX);
+        counters.calls += calls.calls;
+        counters.nanos += nanos;
+        counters.failed += calls.failed;
+        counters.rejected += calls.rejected;
+        if self.config.latency_tracking {
+            (0..calls.calls.min(SAMPLES_MAX))
+                .for_each(|_| counters.times.note(Duration::from_nanos(nanos / calls.calls)));
+        }
+    }
+
+    /// How long a command has to take for SLOWLOG or LATENCY to keep it.
+    pub(crate) fn slow_from(&self) -> Option<Duration> {
+        let slow = u64::try_from(self.config.slow_micros).ok().filter(|_| self.config.slow_kept > 0);
+        let spike = (self.config.latency_ms != 0).then(|| Duration::from_millis(self.config.latency_ms));
+        slow.map(Duration::from_micros).into_iter().chain(spike).min()
+    }
+
     /// Keeps what took long for SLOWLOG and LATENCY.
     pub fn note_slow(&mut self, client: &ClientRef, command: &Command, args: &[&[u8]], spent: Duration) {
         let micros = u64::try_from(spent.as_micros()).unwrap_or(u64::MAX);
@@ -374,16 +406,19 @@ impl State {
 
     /// An error was replied.
     pub fn note_error(&mut self, line: &str) {
+        self.count_errors(line.split(' ').next().unwrap_or_default(), 1);
+    }
+
+    pub(crate) fn count_errors(&mut self, code: &str, errors: u64) {
         /// Codes that are counted one by one: a client could make up more of them.
         const CODES_MAX: usize = 128;
         /// A script can return an error of any length, and codes are kept.
         const CODE_BYTES_MAX: usize = 256;
-        self.counters.errors += 1;
-        let code = line.split(' ').next().unwrap_or_default();
+        self.counters.errors += errors;
         if let Some(count) = self.counters.by_error.get_mut(code) {
-            *count += 1;
+            *count += errors;
         } else if self.counters.by_error.len() < CODES_MAX && code.len() <= CODE_BYTES_MAX {
-            self.counters.by_error.insert(code.to_owned(), 1);
+            self.counters.by_error.insert(code.to_owned(), errors);
         }
     }
 
@@ -395,6 +430,11 @@ impl State {
 
     /// Answers a client that waits for keys with `instead`, or with what it gets when it waited long enough.
     pub fn stop_waiting(&mut self, client: &ClientRef, instead: Option<Reply>) -> bool {
+        // A command in flight may have taken an element, which must not be lost.
+        if client.borrow().in_flight && client.borrow().blocked.is_some() {
+            client.borrow_mut().unblocked = Some(instead);
+            return true;
+        }
         let Some(blocked) = client.borrow_mut().stop_waiting() else { return false };
         let reply = instead.unwrap_or(blocked.otherwise);
         if let Reply::Error(line) = &reply {
@@ -471,7 +511,12 @@ impl State {
             let mut client = client.borrow_mut();
             client.hold_to_limits();
             let is_idle = timeout != 0 && client.active.elapsed().as_secs() > timeout;
-            if is_idle && client.blocked.is_none() && !client.is_listener() && client.feed.is_none() {
+            if is_idle
+                && !client.in_flight
+                && client.blocked.is_none()
+                && !client.is_listener()
+                && client.feed.is_none()
+            {
                 client.end(Close::AfterReplies);
             }
             if client.closing.is_some_and(|since| since.elapsed() > LAST_REPLIES) {
@@ -508,6 +553,7 @@ impl State {
     /// Clients are served again.
     pub fn end_pause(&mut self) {
         self.pause = None;
+        self.resume_tasks();
         self.clients.values().for_each(|client| client.borrow().wake.notify_one());
     }
 

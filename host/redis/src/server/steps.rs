@@ -7,9 +7,11 @@
 
 pub use nokv_redis_data::steps::{FROM, Next, Rest, Write, name, value};
 
-use super::client::ClientRef;
+use super::client::{Client, ClientRef, Close};
+use super::dispatch::Flight;
 use super::exec::Server;
 use crate::commands::Call;
+use crate::fail::Answer;
 use crate::resp::reply::{Reply, Shape};
 use crate::server::client::ReplyMode;
 use crate::store::backend::Cursor;
@@ -52,9 +54,40 @@ impl Server {
         let mut client = client.borrow_mut();
         let Some(mut rest) = client.rest.take() else { return false };
         let protocol = client.protocol;
-        let stepped = rest.step(protocol, &mut client.out).and_then(|is_more| match &*rest {
+        let stepped = rest.step(protocol, &mut client.out);
+        self.after_step(&mut client, rest, stepped)
+    }
+
+    /// As [`Server::go_on`], on a worker if there are any: a step may read the disk.
+    pub(super) fn stream_reply(&mut self, client: &ClientRef) {
+        let Some(scheduler) = &self.state.scheduler else {
+            self.go_on(client);
+            return;
+        };
+        let (flight, client) = (Flight::start(client, &[]), client.clone());
+        scheduler.spawn(|task| async move {
+            let step = async {
+                let worker = task.scheduler.worker(false).await?;
+                let protocol = client.borrow().protocol;
+                let mut rest = client.borrow_mut().rest.take()?;
+                let mut bytes = Vec::new();
+                let (stepped, rest, bytes) =
+                    worker.run(move || (rest.step(protocol, &mut bytes), rest, bytes)).await?;
+                let client = &mut *client.borrow_mut();
+                client.append(bytes);
+                if client.close != Some(Close::Now) {
+                    task.server().after_step(client, rest, stepped);
+                }
+                Some(())
+            };
+            flight.end(&task, step.await);
+        });
+    }
+
+    fn after_step(&mut self, client: &mut Client, rest: Box<Rest>, stepped: Answer<bool>) -> bool {
+        let stepped = stepped.and_then(|is_more| match &*rest {
             Rest::Found { written, .. } => {
-                self.state.budget_for(&client).reply_bytes(written.len(), written.len()).map(|()| is_more)
+                self.state.budget_for(client).reply_bytes(written.len(), written.len()).map(|()| is_more)
             }
             Rest::Elements { .. } => Ok(is_more),
         });
@@ -62,7 +95,7 @@ impl Server {
             Ok(true) => {
                 client.rest = Some(rest);
                 client.hold_to_limits();
-                self.state.note_bytes(&mut client);
+                self.state.note_bytes(client);
                 client.rest.is_some()
             }
             Ok(false) => {

@@ -52,7 +52,7 @@ pub struct Tracks {
 
 impl Tracks {
     /// Is it told of what it reads now?
-    const fn notes_reads(&self) -> bool {
+    pub(super) const fn notes_reads(&self) -> bool {
         match self.mode {
             Mode::Read => true,
             Mode::OptIn => self.is_asked,
@@ -187,12 +187,17 @@ pub fn note_read(effects: &mut Effects, client: &Client, command: &Command, args
 
 /// Notes all keys of a call, as [`note_read`] does. For a script whose commands read: once, with the call of the script.
 pub fn note_keys(effects: &mut Effects, client: &Client, command: &Command, args: &[&[u8]]) {
-    if client.tracks.as_ref().is_some_and(|tracks| tracks.notes_reads()) {
-        let places = command.keys.positions(args).unwrap_or_default();
-        let keys = places.into_iter().filter_map(|at| args.get(at));
-        let before = effects.touched.len();
-        effects.read.extend(keys.map(|key| (before, key.to_vec())));
+    if client.tracks_reads() {
+        note_cached(effects, command, args);
     }
+}
+
+/// Notes that the client may cache all keys of a call.
+pub(crate) fn note_cached(effects: &mut Effects, command: &Command, args: &[&[u8]]) {
+    let places = command.keys.positions(args).unwrap_or_default();
+    let keys = places.into_iter().filter_map(|at| args.get(at));
+    let before = effects.touched.len();
+    effects.read.extend(keys.map(|key| (before, key.to_vec())));
 }
 
 impl State {

@@ -1,107 +1,235 @@
-//! Who waits for which key: in the order in which they came. All clients share it, so that whoever ends one takes it out;
-//! borrows are brief.
+//! The clients that are blocked on each key, in the order of arrival. All clients share it, so that whoever ends a
+//! client can take it out; borrows are brief.
+//!
+//! Clients of one [`Class`] compete for the same elements. Once one of them finds nothing, the rest are not tried, so
+//! waking a client costs the same however many wait.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::ops::Bound::{Excluded, Unbounded};
 
 use super::client::Blocked;
 
-type Key = (u8, Vec<u8>);
+pub(crate) type Key = (u8, Vec<u8>);
 
-/// Clients that wait, by database and key.
-#[derive(Debug, Default)]
-pub struct Waiting {
-    by_key: RefCell<HashMap<Key, VecDeque<u64>>>,
-    /// Keys that were written since: those who wait for them are to be tried again.
-    ready: RefCell<VecDeque<Key>>,
-    /// Clients that wait until the keys are counted.
-    for_count: RefCell<Vec<u64>>,
-    /// See [`Waiting::note_some_ready`]: how many had their turn.
-    asked: Cell<usize>,
+/// What a blocked client waits for.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Class {
+    List,
+    SortedSet,
+    /// New entries for this consumer group.
+    Group(Vec<u8>),
+    /// Something that is not consumed, such as entries after an id. Every such client is tried.
+    Each,
 }
 
+/// Client ids by their order of arrival.
+type Queue = BTreeMap<u64, u64>;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct Waiting {
+    by_key: RefCell<BTreeMap<Key, BTreeMap<Class, Queue>>>,
+    /// The class and the order of arrival of each client.
+    clients: RefCell<HashMap<u64, (Class, u64)>>,
+    arrivals: Cell<u64>,
+    /// Keys that were written since their clients were last tried.
+    ready: RefCell<VecDeque<Key>>,
+    /// Keys of blocking commands that are in flight: how many name the key, and how often it was written.
+    expected: RefCell<HashMap<Key, (usize, u64)>>,
+    /// Clients that wait until the keys are counted.
+    for_count: RefCell<BTreeSet<u64>>,
+    /// The last key of [`Waiting::note_some_ready`].
+    polled: RefCell<Option<Key>>,
+}
+
+/// How far the clients of one key have been tried: for each class, the order of arrival of the last one.
+#[derive(Default)]
+pub(crate) struct Progress {
+    tried: BTreeMap<Class, u64>,
+    last: Option<Class>,
+}
+
+impl Progress {
+    /// The last client has found nothing, so the rest of its class would not either.
+    pub(crate) fn found_nothing(&mut self) {
+        if let Some(class) = self.last.take().filter(|class| *class != Class::Each) {
+            self.tried.insert(class, u64::MAX);
+        }
+    }
+}
+
+/// The keys of a blocking command in flight, each with its count of writes at the start.
+pub(crate) type Expected = Vec<(Key, u64)>;
+
 impl Waiting {
-    /// Nobody waits.
+    /// Returns whether no client is blocked on a key, or about to be.
     pub fn is_empty(&self) -> bool {
-        self.by_key.borrow().is_empty()
+        self.by_key.borrow().is_empty() && self.expected.borrow().is_empty()
     }
 
-    /// Does somebody wait for this key?
+    /// Returns whether a client is blocked on this key.
     pub fn is_for(&self, db: u8, key: &[u8]) -> bool {
-        !self.is_empty() && self.by_key.borrow().contains_key(&(db, key.to_vec()))
+        let by_key = self.by_key.borrow();
+        !by_key.is_empty() && by_key.contains_key(&(db, key.to_vec()))
     }
 
-    /// A client waits from now on.
+    /// A client is blocked from now on. It is tried after every write of its keys.
     pub fn add(&self, client: u64, blocked: &Blocked) {
-        let mut by_key = self.by_key.borrow_mut();
+        self.add_in(client, blocked, Class::Each);
+    }
+
+    /// As [`Waiting::add`], for a client that competes with others of its class.
+    pub(crate) fn add_in(&self, client: u64, blocked: &Blocked, class: Class) {
+        let (mut by_key, mut clients) = (self.by_key.borrow_mut(), self.clients.borrow_mut());
+        self.arrivals.set(self.arrivals.get() + 1);
+        let (class, arrival) = clients.entry(client).or_insert((class, self.arrivals.get()));
         for key in &blocked.keys {
-            let clients = by_key.entry((blocked.db, key.clone())).or_default();
-            if !clients.contains(&client) {
-                clients.push_back(client);
-            }
+            by_key
+                .entry((blocked.db, key.clone()))
+                .or_default()
+                .entry(class.clone())
+                .or_default()
+                .insert(*arrival, client);
         }
     }
 
-    /// It does not wait any more.
+    /// A client is not blocked any more.
     pub fn remove(&self, client: u64, blocked: &Blocked) {
-        self.for_count.borrow_mut().retain(|waiting| *waiting != client);
+        self.for_count.borrow_mut().remove(&client);
+        let Some((class, arrival)) = self.clients.borrow_mut().remove(&client) else { return };
         let mut by_key = self.by_key.borrow_mut();
         for key in &blocked.keys {
-            let at = (blocked.db, key.clone());
-            if let Some(clients) = by_key.get_mut(&at) {
-                clients.retain(|waiting| *waiting != client);
-                if clients.is_empty() {
-                    by_key.remove(&at);
-                }
+            let key = (blocked.db, key.clone());
+            let Some(classes) = by_key.get_mut(&key) else { continue };
+            if classes
+                .get_mut(&class)
+                .is_some_and(|queue| queue.remove(&arrival).is_some() && queue.is_empty())
+            {
+                classes.remove(&class);
+            }
+            if classes.is_empty() {
+                by_key.remove(&key);
             }
         }
     }
 
     /// A client waits until the keys are counted.
     pub fn add_for_count(&self, client: u64) {
-        self.for_count.borrow_mut().push(client);
+        self.for_count.borrow_mut().insert(client);
     }
 
-    /// Does one wait until the keys are counted?
+    /// Returns whether a client waits until the keys are counted.
     pub fn is_for_count(&self) -> bool {
         !self.for_count.borrow().is_empty()
     }
 
-    /// Who waits until the keys are counted, and does not any more.
+    /// Takes the clients that wait until the keys are counted.
     pub fn take_for_count(&self) -> Vec<u64> {
-        self.for_count.take()
+        self.for_count.take().into_iter().collect()
     }
 
     /// Keys were written, in this order.
     pub fn note_ready(&self, keys: impl IntoIterator<Item = Key>) {
-        self.ready.borrow_mut().extend(keys);
+        let (by_key, mut ready) = (self.by_key.borrow(), self.ready.borrow_mut());
+        for key in keys {
+            self.note_missed(&key);
+            if by_key.contains_key(&key) && ready.back() != Some(&key) {
+                ready.push_back(key);
+            }
+        }
     }
 
-    /// The key that was written first of those not yet looked at.
+    /// All keys of a database may have changed.
+    pub(crate) fn note_database_ready(&self, db: u8) {
+        let mut expected = self.expected.borrow_mut();
+        expected.iter_mut().filter(|((of, _), _)| *of == db).for_each(|(_, (_, writes))| *writes += 1);
+        drop(expected);
+        self.note_ready(self.keys_of(db).into_iter().map(|key| (db, key)));
+    }
+
+    /// Takes the key that was written first.
     pub fn next_ready(&self) -> Option<Key> {
         self.ready.borrow_mut().pop_front()
     }
 
-    /// Who waits for a key, first come first.
+    /// A blocking command leaves the connection thread. A write of its keys may overtake its result.
+    pub(crate) fn expect(&self, keys: &[Key]) -> Expected {
+        let mut expected = self.expected.borrow_mut();
+        let expect = |key: &Key| {
+            let (commands, writes) = expected.entry(key.clone()).or_default();
+            *commands += 1;
+            (key.clone(), *writes)
+        };
+        keys.iter().map(expect).collect()
+    }
+
+    /// Commands in flight for this key have to look again.
+    pub(crate) fn note_missed(&self, key: &Key) {
+        if let Some((_, writes)) = self.expected.borrow_mut().get_mut(key) {
+            *writes += 1;
+        }
+    }
+
+    /// The command has come back. If it is blocked, its keys that were written meanwhile are ready.
+    pub(crate) fn arrived(&self, keys: Expected, is_blocked: bool) {
+        let mut expected = self.expected.borrow_mut();
+        for (key, before) in keys {
+            let Some((commands, writes)) = expected.get_mut(&key) else { continue };
+            *commands -= 1;
+            let was_written = *writes != before;
+            if *commands == 0 {
+                expected.remove(&key);
+            }
+            if was_written && is_blocked {
+                self.ready.borrow_mut().push_back(key);
+            }
+        }
+    }
+
+    /// The next client to try for a key: the earliest one that has not been tried.
+    pub(crate) fn next(&self, key: &Key, progress: &mut Progress) -> Option<u64> {
+        let by_key = self.by_key.borrow();
+        let firsts = by_key.get(key)?.iter().filter_map(|(class, queue)| {
+            let tried = progress.tried.get(class).copied().unwrap_or(0);
+            queue
+                .range((Excluded(tried), Unbounded))
+                .next()
+                .map(|(arrival, client)| (*arrival, *client, class))
+        });
+        let (arrival, client, class) = firsts.min()?;
+        progress.tried.insert(class.clone(), arrival);
+        progress.last = Some(class.clone());
+        Some(client)
+    }
+
+    /// The clients that are blocked on a key, in the order of arrival.
     pub fn of(&self, db: u8, key: &[u8]) -> Vec<u64> {
-        let by_key = self.by_key.borrow();
-        by_key.get(&(db, key.to_vec())).map(|clients| clients.iter().copied().collect()).unwrap_or_default()
+        let (key, mut progress) = ((db, key.to_vec()), Progress::default());
+        std::iter::from_fn(|| self.next(&key, &mut progress)).collect()
     }
 
-    /// Keys of a database that somebody waits for.
+    /// The keys of a database on which clients are blocked.
     pub fn keys_of(&self, db: u8) -> Vec<Vec<u8>> {
-        self.by_key.borrow().keys().filter(|(of, _)| *of == db).map(|(_, key)| key.clone()).collect()
-    }
-
-    /// The next `max` keys that somebody waits for may have been written by another server: all have their turn.
-    pub fn note_some_ready(&self, max: usize) {
         let by_key = self.by_key.borrow();
-        let from = if self.asked.get() < by_key.len() { self.asked.get() } else { 0 };
-        self.asked.set(from + max);
-        self.note_ready(by_key.keys().skip(from).take(max).cloned());
+        by_key
+            .range((db, Vec::new())..)
+            .take_while(|((of, _), _)| *of == db)
+            .map(|((_, key), _)| key.clone())
+            .collect()
     }
 
-    /// Keys that somebody waits for.
+    /// Another server may have written the next `max` keys. Every key gets its turn.
+    pub fn note_some_ready(&self, max: usize) {
+        let after = self.polled.take().map_or(Unbounded, Excluded);
+        let keys: Vec<Key> =
+            self.by_key.borrow().range((after, Unbounded)).take(max).map(|(key, _)| key.clone()).collect();
+        let is_at_end = keys.last() == self.by_key.borrow().keys().next_back();
+        *self.polled.borrow_mut() = keys.last().filter(|_| !is_at_end).cloned();
+        self.note_ready(keys);
+    }
+
+    /// The number of keys on which clients are blocked.
     pub fn keys(&self) -> usize {
         self.by_key.borrow().len()
     }

@@ -25,6 +25,8 @@ impl Call<'_> {
         let Some(cluster) = self.keys.txn_ref().backend().clone().cluster() else {
             return Ok(cursors.hold(scope, from, position));
         };
+        // Storing the note waits for the cluster, which only an attempt on a worker may do.
+        self.keys.budget_ref().check_tentative(usize::MAX)?;
         let cursor = cursors.hold(scope.clone(), from, position.clone());
         // A cluster that takes no writes can still be scanned, through this server.
         if let Err(error) = cluster.keep_note(&name(&scope, cursor), &position, self.keys.now() + KEPT_MS) {

@@ -15,6 +15,11 @@ pub type Later<T> = Pin<Box<dyn Future<Output = T>>>;
 
 /// What a cluster offers beside its tables.
 pub trait Cluster: Send + Sync {
+    /// Its non-blocking interface. Without one, every unit runs on the connection thread and blocks it.
+    fn router(self: std::sync::Arc<Self>) -> Option<std::sync::Arc<dyn crate::router::Router>> {
+        None
+    }
+
     /// Milliseconds since some moment. They never jump.
     fn steady_ms(&self) -> u64;
 

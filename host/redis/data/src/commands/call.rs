@@ -72,7 +72,7 @@ impl Call<'_> {
                 "ERR string exceeds maximum allowed size (the cluster's limit of {most} bytes)"
             ))),
             _ if bytes > client_max => Err(Fail::STRING_TOO_LONG),
-            _ => Ok(()),
+            _ => self.keys.budget_ref().check_tentative(bytes),
         }
     }
 

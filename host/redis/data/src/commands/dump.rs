@@ -26,7 +26,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "restore",
         arity: -4,
-        flags: Flags::WRITE.and(Flags::GROWS),
+        flags: Flags::WRITE.and(Flags::GROWS).and(Flags::LOCAL),
         keys: Keys::ONE,
         handler: restore,
         since: "2.6.0",

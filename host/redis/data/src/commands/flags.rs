@@ -65,6 +65,8 @@ impl Flags {
     pub const SCANS_KEYS: Self = Self(1 << 19);
     /// Needs no transaction: it neither reads nor writes keys.
     pub const KEYLESS: Self = Self(1 << 20);
+    /// Depends on what the caller's server remembers of a key, such as its idle time, so no leader can run it.
+    pub const LOCAL: Self = Self(1 << 21);
 }
 
 impl Flags {

@@ -21,7 +21,7 @@ pub const COMMANDS: &[Command] = &[Command {
         Command {
             name: "encoding",
             arity: 3,
-            flags: Flags::READ.and(Flags::NO_TOUCH),
+            flags: Flags::READ.and(Flags::NO_TOUCH).and(Flags::LOCAL),
             keys: ONE_KEY,
             handler: encoding,
             since: "2.2.3",
@@ -32,7 +32,7 @@ pub const COMMANDS: &[Command] = &[Command {
         Command {
             name: "freq",
             arity: 3,
-            flags: Flags::READ.and(Flags::NO_TOUCH),
+            flags: Flags::READ.and(Flags::NO_TOUCH).and(Flags::LOCAL),
             keys: ONE_KEY,
             handler: freq,
             since: "4.0.0",
@@ -52,7 +52,7 @@ pub const COMMANDS: &[Command] = &[Command {
         Command {
             name: "idletime",
             arity: 3,
-            flags: Flags::READ.and(Flags::NO_TOUCH),
+            flags: Flags::READ.and(Flags::NO_TOUCH).and(Flags::LOCAL),
             keys: ONE_KEY,
             handler: idletime,
             since: "2.2.3",
@@ -63,7 +63,7 @@ pub const COMMANDS: &[Command] = &[Command {
         Command {
             name: "refcount",
             arity: 3,
-            flags: Flags::READ.and(Flags::NO_TOUCH),
+            flags: Flags::READ.and(Flags::NO_TOUCH).and(Flags::LOCAL),
             keys: ONE_KEY,
             handler: refcount,
             since: "2.2.3",

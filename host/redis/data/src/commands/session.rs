@@ -25,6 +25,15 @@ pub struct Settings {
     pub eviction: Eviction,
 }
 
+impl Settings {
+    /// The settings at a leader. It runs no command that depends on the others.
+    pub fn for_leader(bulk_bytes_max: usize, hll_sparse_bytes_max: usize, stream_node_entries: u64) -> Self {
+        let (request_bytes_max, small, eviction) =
+            (crate::budget::REQUEST_BYTES, Encodings::default(), Eviction::default());
+        Self { bulk_bytes_max, request_bytes_max, hll_sparse_bytes_max, stream_node_entries, small, eviction }
+    }
+}
+
 /// What commands know of their client, and what they leave for it.
 #[derive(Debug)]
 pub struct Session {

@@ -166,6 +166,16 @@ pub trait Backend: Send + Sync {
         true
     }
 
+    /// Collection numbers that were never used, at least one, if the store has a source of them. Otherwise they come from
+    /// a counter in [`Table::System`].
+    ///
+    /// # Errors
+    /// The store's error.
+    #[doc(hidden)]
+    fn unused_numbers(&self) -> Result<Option<std::ops::Range<u64>>> {
+        Ok(None)
+    }
+
     /// Its own index of ranks in collections, if it keeps one.
     #[doc(hidden)]
     fn rank_index(&self) -> Option<&dyn RankIndex> {

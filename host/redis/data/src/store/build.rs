@@ -95,6 +95,11 @@ impl Builds {
         self.left.push((space, collection));
     }
 
+    /// Takes over what another keyspace was to remove.
+    pub(super) fn take_leftovers(&mut self, other: &mut Self) {
+        self.left.append(&mut other.left);
+    }
+
     /// They are in the hands of another server.
     pub(super) fn forget_found(&mut self) {
         self.left.clear();

@@ -38,6 +38,8 @@ pub struct Counts {
     adds_count: [bool; SPACES],
     has_strays: bool,
     failed: Option<Fail>,
+    /// This is a copy of counts that were not known yet.
+    is_pending: bool,
 }
 
 impl Counts {
@@ -61,6 +63,7 @@ impl Counts {
                     adds_count: [false; SPACES],
                     has_strays: false,
                     failed: None,
+                    is_pending: false,
                 });
             }
         }
@@ -90,7 +93,14 @@ impl Counts {
     /// Of a store that others write, too: no server can keep its numbers.
     pub(super) const fn unkept() -> Self {
         let failed = Some(Fail::of("ERR the keys of a shared store are not counted here"));
-        Self { keys: [0; SPACES], counting: None, adds_count: [false; SPACES], has_strays: false, failed }
+        Self {
+            keys: [0; SPACES],
+            counting: None,
+            adds_count: [false; SPACES],
+            has_strays: false,
+            failed,
+            is_pending: false,
+        }
     }
 
     /// Waits for the count, but not for long. An error is told to those who ask.
@@ -108,6 +118,7 @@ impl Counts {
             adds_count: [true; SPACES],
             has_strays: false,
             failed: None,
+            is_pending: false,
         }
     }
 
@@ -116,6 +127,12 @@ impl Counts {
     pub fn known_later() -> (Self, std::sync::mpsc::Sender<Answer<Counted>>) {
         let (sender, counting) = channel();
         (Self::counting(counting), sender)
+    }
+
+    /// The counts for a fork. While keys are being counted, the fork never learns the result.
+    pub(super) fn copy(&mut self) -> Self {
+        let is_pending = matches!(self.are_known(), Ok(false));
+        Self { counting: None, failed: self.failed.clone(), is_pending, ..*self }
     }
 
     /// What a commit changed.
@@ -148,7 +165,7 @@ impl Counts {
     /// As [`Counts::of`].
     pub fn are_known(&mut self) -> Answer<bool> {
         let Some(counting) = &self.counting else {
-            return self.failed.clone().map_or(Ok(true), Err);
+            return self.failed.clone().map_or(Ok(!self.is_pending), Err);
         };
         let counted = match counting.try_recv() {
             Ok(counted) => counted,

@@ -11,7 +11,7 @@ const BYTES_MAX: usize = 44;
 const SLOTS: usize = 1024;
 
 /// The table. It takes no memory before its first string.
-#[derive(Default)]
+#[derive(Default, Clone)]
 pub struct InPlace {
     /// Hashes of space, key and value, by the hash of space and key; 0 is free.
     slots: Vec<u64>,
@@ -34,6 +34,14 @@ impl InPlace {
             self.slots.resize(SLOTS, 0);
             let at = self.place(space, key);
             self.slots[at] = tag;
+        }
+    }
+
+    /// Takes over what a clone knows of a key.
+    pub fn copy_from(&mut self, clone: &Self, space: u8, key: &[u8]) {
+        match clone.slots.get(clone.place(space, key)) {
+            Some(tag @ 1..) => self.note(space, key, Some(*tag)),
+            _ => self.forget(space, key),
         }
     }
 

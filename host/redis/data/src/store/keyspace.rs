@@ -22,7 +22,7 @@ use super::backend::{Backend, CommitError, Cursor, Stored, Table, Unchanged};
 use super::build::{Builds, record_name};
 use super::changes::Put;
 use super::counts::Counts;
-use super::effects::{Class, CountChanges, Effects};
+use super::effects::{Class, Effects};
 use super::in_place::InPlace;
 use super::numbers::Numbers;
 use super::ranks::Ranks;
@@ -34,6 +34,7 @@ use crate::fail::{Answer, Fail};
 
 mod charges;
 mod expiry;
+mod fork;
 mod held;
 mod room;
 
@@ -84,6 +85,10 @@ pub struct Keyspace {
     /// What the request under way may take, and how much of `effects` it has been charged for.
     budget: Budget,
     counted: Counted,
+    /// Other servers write to the backend too, and each read may take a round trip.
+    is_remote: bool,
+    /// Set in a fork.
+    origin: Option<Box<fork::Origin>>,
 }
 
 impl Keyspace {
@@ -116,6 +121,8 @@ impl Keyspace {
     fn new(txn: Txn, spaces: [u8; SPACES]) -> Self {
         let builds = Builds::new(txn.backend().batch_limit());
         Self {
+            is_remote: txn.backend().is_shared(),
+            origin: None,
             txn,
             now: 0,
             effects: Effects::default(),
@@ -139,12 +146,6 @@ impl Keyspace {
             budget: Budget::unlimited(),
             counted: Counted::default(),
         }
-    }
-
-    /// Does a key have an index of ranks?
-    #[doc(hidden)]
-    pub fn has_ranks(&self, space: u8, key: &[u8]) -> bool {
-        self.ranks.has(space, key)
     }
 
     /// A forwarded command named a key. `used_at` is its time, if it counts as a use.
@@ -254,7 +255,9 @@ impl Keyspace {
         self.due.not_committed();
         self.builds.abandoned();
         // What cannot be removed now is tried again by the next transaction.
-        let _ = self.builds.sweep(self.txn.backend().as_ref());
+        if self.has_leftovers() && self.origin.is_none() && self.txn.is_blocking() {
+            let _ = self.sweep();
+        }
         self.ranks.begin();
         self.txn.begin();
         self.now = self.txn.backend().snapshot_ms().unwrap_or(now);
@@ -312,9 +315,13 @@ impl Keyspace {
                 self.spaces = self.spaces_now;
                 self.counts.apply(&self.effects.counts);
                 self.sizes.apply(&self.effects.counts);
-                self.effects.counts = CountChanges::default();
+                let counts = std::mem::take(&mut self.effects.counts);
+                if let Some(origin) = &mut self.origin {
+                    origin.committed.push(counts);
+                }
                 self.builds.committed();
-                if let Some(unix_ms) = self.due.committed() {
+                // A fork knows only its own expiries.
+                if let Some(unix_ms) = self.due.committed().filter(|_| self.origin.is_none()) {
                     self.txn.backend().keep_expired_from(unix_ms);
                 }
                 Ok(seq)

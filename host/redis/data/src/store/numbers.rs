@@ -14,6 +14,8 @@ use super::changes::{Changes, Put};
 
 /// Numbers that are reserved at once.
 const BLOCK: u64 = 1024;
+/// Numbers that a fork gets.
+const LENT: u64 = 2;
 /// Reservations that are tried, if others come between.
 const TRIES: usize = 100;
 
@@ -30,6 +32,23 @@ impl Numbers {
     /// With these, which the caller has reserved.
     pub(super) const fn reserved(numbers: std::ops::Range<u64>) -> Self {
         Self { next: numbers.start, end: numbers.end, failure: None }
+    }
+
+    /// Sets a few numbers aside for a fork. A fork that needs more reserves them itself.
+    pub(super) fn lend(&mut self) -> Self {
+        let first = self.next;
+        self.next = self.end.min(first + LENT);
+        Self::reserved(first..self.next)
+    }
+
+    /// Takes back what a fork has not used, if that gives a longer run of numbers.
+    pub(super) fn take_back(&mut self, lent: &mut Self) {
+        let Self { next, end, .. } = std::mem::take(lent);
+        if end == self.next {
+            self.next = next;
+        } else if end - next > self.end - self.next {
+            (self.next, self.end) = (next, end);
+        }
     }
 
     /// The number that is handed out next, or a lower one.
@@ -58,6 +77,10 @@ impl Numbers {
     }
 
     fn reserve(&mut self, backend: &dyn Backend) -> Result<()> {
+        if let Some(numbers) = backend.unused_numbers()? {
+            (self.next, self.end) = (numbers.start, numbers.end);
+            return Ok(());
+        }
         for _ in 0..TRIES {
             let mut unchanged = Conditions::NONE;
             unchanged.push(Table::System, SYSTEM_NEXT, backend.seq());

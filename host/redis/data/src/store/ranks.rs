@@ -24,6 +24,7 @@ mod fences;
 mod lookup;
 mod own;
 mod stored;
+mod transfer;
 
 use std::collections::{HashMap, HashSet};
 
@@ -222,16 +223,7 @@ impl Ranks {
             return Ok(None);
         }
         let name = (of.space(), of.key.to_vec());
-        self.remove(&name);
-        self.bytes += fences.bytes;
-        self.uses += 1;
-        self.covered.insert((table, prefix));
-        self.by_key.insert(name.clone(), Index { table, prefix, end, as_of, used: self.uses, fences });
-        while self.bytes > bytes_max {
-            let oldest = self.by_key.iter().filter(|(other, _)| **other != name).min_by_key(|(_, i)| i.used);
-            let Some(oldest) = oldest.map(|(name, _)| name.clone()) else { break };
-            self.remove(&oldest);
-        }
+        self.adopt(name.clone(), Index { table, prefix, end, as_of, used: 0, fences });
         Ok(Some(name))
     }
 
@@ -354,6 +346,12 @@ impl Keyspace {
     #[doc(hidden)]
     pub fn disable_rank_indexes(&mut self) {
         *self.ranks_and_txn().0 = Ranks::none();
+    }
+
+    /// For tests: returns whether a key has an index of ranks.
+    #[doc(hidden)]
+    pub fn has_ranks(&mut self, space: u8, key: &[u8]) -> bool {
+        self.ranks_and_txn().0.has(space, key)
     }
 
     /// For tests: how often an index of ranks was used.

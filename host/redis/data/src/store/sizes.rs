@@ -120,6 +120,15 @@ impl Sizes {
         }
     }
 
+    /// For a fork, which records differences but knows no sums.
+    pub(super) const fn for_fork(&self) -> Self {
+        Self {
+            bytes: [0; SPACES],
+            adds: [true; SPACES],
+            state: if self.are_needed() { State::Failed } else { State::Unknown },
+        }
+    }
+
     /// Did anybody need them?
     pub const fn are_needed(&self) -> bool {
         !matches!(self.state, State::Unknown)

@@ -16,6 +16,9 @@ use super::changes::{Changes, Put};
 /// A transaction. It can be used again after [`Txn::begin`].
 pub struct Txn {
     backend: Arc<dyn Backend>,
+    /// The same store with the other answer to [`Txn::is_blocking`], once somebody has asked for it.
+    other: Option<Arc<dyn Backend>>,
+    is_blocking: bool,
     changes: Changes,
     read: Conditions,
     since: u64,
@@ -27,7 +30,30 @@ impl Txn {
     /// A transaction that reads from now on.
     pub fn new(backend: Arc<dyn Backend>) -> Self {
         let since = backend.begin();
-        Self { backend, changes: Changes::default(), read: Conditions::NONE, since, leaves_traces: false }
+        let (changes, read) = (Changes::default(), Conditions::NONE);
+        Self { backend, other: None, is_blocking: true, changes, read, since, leaves_traces: false }
+    }
+
+    /// Returns whether reads may wait.
+    pub(super) const fn is_blocking(&self) -> bool {
+        self.is_blocking
+    }
+
+    /// Switches between the backend and its [non-blocking view](Backend::nonblocking). Returns false if it has none.
+    pub(super) fn set_blocking(&mut self, is_blocking: bool) -> bool {
+        if self.other.is_none() {
+            self.other = self.backend.nonblocking();
+        }
+        let Some(other) = &mut self.other else { return false };
+        if std::mem::replace(&mut self.is_blocking, is_blocking) != is_blocking {
+            std::mem::swap(&mut self.backend, other);
+        }
+        true
+    }
+
+    /// The preconditions of its commit.
+    pub(super) const fn conditions(&self) -> &Conditions {
+        &self.read
     }
 
     /// Forgets everything and starts again, now.
@@ -59,7 +85,8 @@ impl Txn {
     }
 
     /// What its writes and preconditions take in memory, about.
-    pub(super) fn memory(&self) -> usize {
+    #[doc(hidden)]
+    pub fn memory(&self) -> usize {
         self.changes.memory() + self.read.memory()
     }
 

@@ -17,6 +17,8 @@ const WAYS: usize = 8;
 /// Both are powers of two.
 const SETS_MIN: usize = 1 << 10;
 const SETS_MAX: usize = 1 << 19;
+/// Keys whose uses pass between the server and one fork.
+const EXCERPT_MAX: usize = 4096;
 const USE_BITS: u32 = 28;
 const USE_MAX: u64 = (1 << USE_BITS) - 1;
 /// A unit of time is 64 ms.
@@ -77,6 +79,32 @@ impl Uses {
             self.since_ms = now_ms.saturating_sub((USE_MAX / 4) << TICK_BITS);
             self.started_ms = now_ms;
             self.chance = self.hasher.hash_one(now_ms) | 1;
+        }
+    }
+
+    /// A small table for a fork, with what is known of `keys`.
+    pub(super) fn excerpt(&self, keys: &[(u8, Vec<u8>)]) -> Self {
+        if self.noted == Noted::Nothing {
+            return Self::default();
+        }
+        let mut excerpt = Self { slots: vec![0; WAYS], used: 0, hasher: self.hasher.clone(), ..*self };
+        for (space, key) in keys.iter().take(EXCERPT_MAX) {
+            let tag = self.tag(*space, key);
+            if let Some(at) = self.find(tag) {
+                excerpt.set(tag, excerpt.find(tag), self.slots[at] & USE_MAX, self.started_ms);
+            }
+        }
+        excerpt
+    }
+
+    /// Takes over what a fork has noted.
+    pub(super) fn merge(&mut self, excerpt: &Self, now_ms: u64) {
+        if (self.noted, self.since_ms) != (excerpt.noted, excerpt.since_ms) {
+            return;
+        }
+        for slot in excerpt.slots.iter().filter(|slot| **slot != 0).take(EXCERPT_MAX) {
+            let tag = slot >> USE_BITS;
+            self.set(tag, self.find(tag), slot & USE_MAX, now_ms);
         }
     }
 

@@ -1,13 +1,16 @@
 //! Requests that arrived: run together where they may be, else one by one.
 
-use super::forwarding::Way;
 use super::{KEPT_BYTES_MAX, Link, READ_BYTES};
 use crate::resp::request::Limits;
+use crate::server::dispatch::Pending;
 use crate::server::exec::{Server, protocol_error};
 use crate::server::pipeline::Apart;
 
 /// Requests run one after another before others get their turn.
 const REQUESTS_AT_ONCE: usize = 256;
+/// The limits of the units that are dispatched together.
+const BATCH_MAX: usize = 256;
+const BATCH_BYTES_MAX: usize = 256 << 10;
 /// Arguments for which a request needs no memory of its own.
 const FEW_ARGS: usize = 8;
 
@@ -24,18 +27,20 @@ enum Step {
 impl Link<'_> {
     /// Runs what has arrived whole; true if there may be more.
     pub(in crate::server) fn take_requests(&mut self) -> bool {
-        if self.forwarding.waits() {
-            return false;
-        }
-        self.resume();
+        let is_more = !self.client.borrow().in_flight && self.run_requests();
+        self.was_in_flight = self.client.borrow().in_flight;
+        is_more && !self.was_in_flight
+    }
+
+    fn run_requests(&mut self) -> bool {
         let mut server = self.shared.server.borrow_mut();
         if self.client.borrow().rest.is_some() {
-            server.go_on(self.client);
+            server.stream_reply(self.client);
             server.state.shed_clients();
             return true;
         }
-        if self.taken < self.input.len() {
-            server.follow_swaps();
+        if self.taken == self.input.len() {
+            self.client.borrow_mut().deadline_ms = None;
         }
         server.look_at_clock();
         (self.alone_to, self.seen_to) = (0, 0);
@@ -52,10 +57,11 @@ impl Link<'_> {
                 }
             }
         };
-        self.send_batch(&server);
-        if !self.forwarding.is_sent() {
-            self.drop_taken();
+        if let Some(scheduler) = server.state.scheduler.as_ref().filter(|_| !self.batch.is_empty()) {
+            self.batch_bytes = 0;
+            scheduler.dispatch(self.client, std::mem::take(&mut self.batch));
         }
+        self.drop_taken();
         drop(server);
         if !self.holds_to_limits() {
             self.client.borrow_mut().drop_now();
@@ -64,7 +70,7 @@ impl Link<'_> {
     }
 
     /// Frees the buffer of requests that are done, once they are half of it.
-    pub(super) fn drop_taken(&mut self) {
+    fn drop_taken(&mut self) {
         if self.taken > self.input.len() / 2 {
             self.input.drain(..self.taken);
             // The next requests are probably as large as these.
@@ -99,7 +105,10 @@ impl Link<'_> {
             Ok(None) => return Step::End { is_more: false },
             Ok(Some(request)) => request,
             // The replies of the batch come first.
-            Err(_) if self.forwarding.has_batch() => return Step::End { is_more: false },
+            Err(_) if !self.batch.is_empty() => {
+                self.parser.clear();
+                return Step::End { is_more: false };
+            }
             Err(error) => {
                 if self.pipeline.is_empty() {
                     protocol_error(self.client, &error.0);
@@ -130,21 +139,20 @@ impl Link<'_> {
             return Step::End { is_more: false };
         }
         let is_first = self.pipeline.is_empty();
-        if is_first && server.state.others.is_some() {
-            let is_plain = || server.state.table.resolve(args).is_ok_and(|entry| entry.is_plain);
-            let may_share = |from| from >= self.alone_to && is_plain();
-            let command = server.forwardable(self.client, args);
-            let reads = command.as_ref().is_some_and(|command| !command.writes());
-            match self.forwarding.way(self.taken, command, may_share) {
-                // It may have met a lock. Alone it gets past that; a commit shared with writes would wait.
-                Way::Here if reads && self.forwarding.is_declined(self.taken) => {
-                    self.alone_to = self.alone_to.max(self.taken + request.len);
-                }
-                Way::Here => {}
-                Way::Behind => return Step::End { is_more: false },
-                Way::Leader => return self.go_to(self.taken + request.len, Step::Ran),
-                Way::Back(first) => return self.go_to(first, Step::Again),
+        let end = self.taken + request.len;
+        if server.state.is_routed() {
+            if !self.batch.is_empty() && !server.may_follow(self.client, args) {
+                return self.go_to(self.taken, Step::End { is_more: false });
             }
+            let replied = self.client.borrow().out.len();
+            let unit = server.submit(self.client, args, true);
+            // A reply that is ready must not overtake those of the units before it.
+            if let Some(last) = self.batch.last_mut() {
+                let out = &mut self.client.borrow_mut().out;
+                last.later_replies.extend(out.drain(replied.min(out.len())..));
+            }
+            let step = unit.map_or(Step::Ran, |unit| self.gather(unit));
+            return self.go_to(end, step);
         }
         let is_one_of_many = !is_first || request.len < bytes.len();
         let may_name_many = request.len < bytes.len() || args.len() > FEW_ARGS;
@@ -154,15 +162,20 @@ impl Link<'_> {
             && limits != Limits::STRANGER
             && server.state.others.is_none()
         {
-            self.seen_to = self.taken + self.ahead.look(server, self.client.borrow().db, bytes);
+            let db = self.client.borrow().db;
+            self.seen_to = self.taken + server.without_blocking(|server| self.ahead.look(server, db, bytes));
         }
         let joined = if is_one_of_many && self.taken >= self.alone_to {
             server.join(&mut self.pipeline, self.client, args)
         } else {
             Err(Apart::Alone)
         };
-        if joined == Err(Apart::Alone) && is_first {
-            server.request(self.client, args);
+        if joined == Err(Apart::Alone)
+            && is_first
+            && let Some(unit) = server.submit(self.client, args, true)
+        {
+            self.batch.push(unit);
+            return self.go_to(end, Step::End { is_more: false });
         }
         if is_first {
             self.pipeline_from = self.taken;
@@ -173,12 +186,21 @@ impl Link<'_> {
                 return Step::Again;
             }
             Err(Apart::Failed) => {
-                self.undo(server, self.taken + request.len);
+                self.undo(server, end);
                 return Step::Again;
             }
             _ => {}
         }
-        self.go_to(self.taken + request.len, Step::Ran)
+        self.go_to(end, Step::Ran)
+    }
+
+    /// Adds a unit to the batch for a cluster.
+    fn gather(&mut self, unit: Pending) -> Step {
+        self.batch_bytes += unit.bytes;
+        let is_last =
+            unit.ends_batch() || self.batch.len() + 1 >= BATCH_MAX || self.batch_bytes >= BATCH_BYTES_MAX;
+        self.batch.push(unit);
+        if is_last { Step::End { is_more: false } } else { Step::Ran }
     }
 
     /// The next request begins at this place.

@@ -60,6 +60,10 @@ impl Keyspace {
         (&self.txn, &mut self.budget)
     }
 
+    pub(crate) const fn budget_ref(&self) -> &Budget {
+        &self.budget
+    }
+
     /// Charges all that waits for the commit: writes, preconditions, messages, and commands for replicas. Scripts and `EXEC` call
     /// it after each command.
     #[doc(hidden)]

@@ -25,7 +25,7 @@ use crate::fail::Answer;
 /// So many keys are noted that expired and that reads met. Others go in their time.
 const MET_MAX: usize = 1024;
 /// So many expiries of its own a replica knows. Other keys are hidden when their time has come, and stay.
-const OWN_MAX: usize = 1 << 16;
+pub(super) const OWN_MAX: usize = 1 << 16;
 
 /// Time, space and key.
 pub(super) type Own = BTreeSet<(u64, u8, Vec<u8>)>;
@@ -41,6 +41,8 @@ pub(super) struct Due {
     has_moved: bool,
     /// What the store was told to keep.
     kept_from: u64,
+    /// While a fork continues the scan: the rows that were added here since.
+    added: Option<Box<Self>>,
 }
 
 impl Due {
@@ -51,11 +53,40 @@ impl Due {
             first: time,
             has_moved: false,
             kept_from: u64::MAX,
+            added: None,
         }
+    }
+
+    /// A copy for a fork that continues the scan. See [`Due::take_back`].
+    pub(super) fn lend(&mut self) -> Self {
+        self.added = Some(Box::new(Self::from(u64::MAX)));
+        Self { next: self.next.clone(), first: self.first, ..Self::from(0) }
+    }
+
+    /// Continues where the fork has stopped, or at a row that was added meanwhile.
+    pub(super) fn take_back(&mut self, lent: &Self) {
+        let Some(added) = self.added.take() else { return };
+        (self.next, self.first) = (lent.next.clone(), lent.first);
+        self.add_all(&added);
+    }
+
+    /// The first rows of `other` exist from now on.
+    pub(super) fn add_all(&mut self, other: &Self) {
+        for (space, (time, key)) in (0..).zip(&other.next) {
+            self.add(space, *time, key);
+        }
+    }
+
+    /// Each space with the time of its first row.
+    pub(super) fn times(&self) -> impl Iterator<Item = (u8, u64)> {
+        (0..).zip(self.next.iter().map(|(time, _)| *time))
     }
 
     /// A row is there from now on.
     fn add(&mut self, space: u8, time: u64, key: &[u8]) {
+        if let Some(added) = &mut self.added {
+            added.add(space, time, key);
+        }
         let next = &mut self.next[usize::from(space) % SPACES];
         if (time, key) < (next.0, &next.1) {
             *next = (time, key.to_vec());

@@ -9,6 +9,7 @@ use nokv_core::prefetch::KEYS_MAX;
 use crate::commands::{Entry, Keys};
 use crate::resp::request::{Limits, Parser};
 use crate::server::exec::Server;
+use crate::store::keyspace::Keyspace;
 
 /// Requests that one look covers, and their bytes, at most.
 const REQUESTS_MAX: usize = 32;
@@ -35,6 +36,22 @@ fn members_of(entry: &Entry) -> Option<(usize, usize)> {
         "hset" | "hmset" | "hsetnx" | "hincrby" => Some((2, 2)),
         "zadd" | "zincrby" => Some((3, 2)),
         _ => None,
+    }
+}
+
+/// On a cluster: fetches all keys and members that a command names in one round each, instead of one by one.
+pub(crate) fn for_command(keys: &Keyspace, db: u8, entry: &Entry, args: &[&[u8]]) {
+    if args.len() <= 3 {
+        return;
+    }
+    if let Some((first, step)) = members_of(entry) {
+        let members: Vec<&[u8]> = args.iter().skip(first).step_by(step).copied().collect();
+        if members.len() > 1 {
+            keys.prefetch_members(db, args[1], &members);
+        }
+    } else if !matches!(entry.command.keys, Keys::None | Keys::Range { last: 1, .. }) {
+        let positions = entry.command.keys.positions(args).unwrap_or_default();
+        keys.prefetch(db, &positions.into_iter().filter_map(|at| args.get(at).copied()).collect::<Vec<_>>());
     }
 }
 

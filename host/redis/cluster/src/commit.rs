@@ -1,0 +1,236 @@
+//! The commit of a gateway's transaction.
+//!
+//! 1. Keys that were read are checked for writes since the snapshot, and so are the ranges of keys that were scanned.
+//! 2. A transaction must commit before the earliest expiry among the live keys that it read. Otherwise it is retried.
+//! 3. `FLUSHDB` and `FLUSHALL` delete the first [`PIECE_BYTES`] of keys atomically with the rest of the command. The
+//!    remaining keys are deleted afterwards, then their elements and expiries. If the gateway dies in between, the next
+//!    flush deletes what is left.
+
+use std::collections::HashSet;
+use std::sync::atomic::Ordering;
+
+use nokv_client::{BlockingNet, Bytes, ClusterError, Mutation, Span, Txn};
+use nokv_db::core::formats::redis::{SYSTEM_BUILDING, collection_prefix, split_building};
+use nokv_db::{Error, Result};
+use nokv_proto::attached;
+use nokv_redis::store::backend::{Backend, CommitError, Conditions, Table};
+use nokv_redis::store::changes::{Changes, DeletedRange};
+
+use crate::gateway::Gateway;
+use crate::layout::key_of;
+
+/// `FLUSHDB` and `FLUSHALL` delete about this many bytes of keys in their first, atomic commit.
+const PIECE_BYTES: usize = 4 << 20;
+/// After a commit fails because disks are full, collections are not relocated next to their keys for this long.
+const FULL_MS: u64 = 60_000;
+
+/// A key range that `FLUSHDB` or `FLUSHALL` deletes after its first commit.
+struct DeferredRange {
+    span: Span,
+    /// Delete only co-located rows. The Redis keys in the range are already deleted, and other clients may have
+    /// recreated them.
+    colocated_only: bool,
+}
+
+/// Returns whether the rows of a table are reachable only through a Redis key in another table.
+const fn is_hidden(table: Table) -> bool {
+    matches!(table, Table::Elements | Table::Scores | Table::Expiries)
+}
+
+/// Returns whether a range covers a whole table or a whole Redis database. Such a range need not be deleted atomically.
+fn is_flush(range: &DeletedRange) -> bool {
+    range.lower.len() <= 1 && range.upper.as_ref().is_none_or(|upper| upper.len() <= 1)
+}
+
+impl<N: BlockingNet> Gateway<N> {
+    /// See [`Backend::commit`]. It blocks.
+    pub(crate) fn commit_changes(
+        &self,
+        changes: &Changes,
+        unchanged: &Conditions,
+    ) -> std::result::Result<u64, CommitError> {
+        let at = self.at().map_err(store_error)?;
+        let (mutations, left) = self.mutations(changes, at).map_err(store_error)?;
+        let own: HashSet<Bytes> =
+            mutations.iter().filter(|_| !left.is_empty()).map(|mutation| mutation.key.clone()).collect();
+        let expiry_index = &self.shared.expiry_index;
+        let entries = expiry_index.waiting(&mutations);
+        let commit = match unchanged.iter().next() {
+            Some(_) => self.commit_after(mutations, unchanged)?,
+            None => self.reader.wait(self.reader.cluster.write(mutations)).map_err(failed)?,
+        };
+        entries.iter().for_each(|(key, exists)| expiry_index.want(key, *exists));
+        if !left.is_empty() {
+            // The command has committed, so the error must not invite a retry by claiming that it had no effect.
+            let unfinished = |error: Error| {
+                Error::OutcomeUnknown(format!(
+                    "the flush committed, but deleting the remaining keys failed: {error}"
+                ))
+            };
+            self.finish_flush(at, left, &own).map_err(|error| CommitError::Store(unfinished(error)))?;
+        }
+        self.advance(commit);
+        Ok(commit)
+    }
+
+    /// Converts a commit error. Full disks may have rejected only the relocation of a collection, so the first such
+    /// error is reported as a conflict, and the command is retried without relocation.
+    fn refused(&self, error: ClusterError) -> CommitError {
+        let now_ms = self.shared.now_ms();
+        let is_first = matches!(error, ClusterError::DisksFull(_))
+            && self.shared.full_until_ms.swap(now_ms + FULL_MS, Ordering::Relaxed) <= now_ms;
+        if is_first { CommitError::Conflict } else { failed(error) }
+    }
+
+    /// Adds a delete to `mutations` for each key in `range` at timestamp `at`. For a flush, returns the part of the
+    /// range that is deferred until after the commit.
+    fn delete_range(
+        &self,
+        range: &DeletedRange,
+        at: u64,
+        mutations: &mut Vec<Mutation>,
+    ) -> Result<Option<Span>> {
+        let (span, _) = self.layout.span(range.table, &range.lower, range.upper.as_deref())?;
+        let (mut rest, mut bytes) = (Some(Span { keys_only: true, ..span }), 0);
+        while let Some(span) = rest {
+            if is_flush(range) && (bytes >= PIECE_BYTES || is_hidden(range.table)) {
+                return Ok(Some(span));
+            }
+            let page = self.reader.wait(self.shared.cluster().scan(at, &span, 0))?;
+            for pair in page.pairs {
+                bytes += pair.key.len();
+                mutations.push(nokv_client::delete(pair.key));
+            }
+            rest = page.rest;
+        }
+        Ok(None)
+    }
+
+    /// Deletes the rows that a flush deferred, as of `at`. Skips rows that the same command wrote (`own`), and rows of
+    /// collections that other clients are still building.
+    fn finish_flush(&self, at: u64, left: Vec<DeferredRange>, own: &HashSet<Bytes>) -> Result<()> {
+        let mut ahead = Vec::new();
+        // The flush has committed, so it goes on whatever becomes of the shared state.
+        let mut records = self.unversioned().scan(Table::System, SYSTEM_BUILDING, None, false)?;
+        while records.advance()? && records.key().starts_with(SYSTEM_BUILDING) {
+            let malformed = |m| Error::malformed("the record of a collection under construction", 0, m);
+            let (space, number) =
+                split_building(records.key(), &records.entry()?.value).map_err(malformed)?;
+            for table in [Table::Elements, Table::Scores] {
+                ahead.push(self.layout.key(table, &collection_prefix(space, number))?);
+            }
+        }
+        for DeferredRange { span, colocated_only } in left {
+            let mut rest = Some(span);
+            while let Some(span) = rest {
+                let page = self.reader.wait(self.shared.cluster().scan(at, &span, 0))?;
+                let keys = page.pairs.into_iter().map(|pair| pair.key);
+                let keys = keys.filter(|key| !colocated_only || attached::split(key).is_some());
+                let keys = keys.filter(|key| !own.contains(key) && !ahead.iter().any(|a| key.starts_with(a)));
+                let deletes: Vec<Mutation> = keys.map(nokv_client::delete).collect();
+                if !deletes.is_empty() {
+                    self.reader.wait(self.shared.cluster().write(deletes))?;
+                }
+                rest = page.rest;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the mutations of a commit, and the ranges that a flush defers until after it. Ranges of Redis keys come
+    /// first.
+    fn mutations(&self, changes: &Changes, at: u64) -> Result<(Vec<Mutation>, Vec<DeferredRange>)> {
+        let (mut mutations, mut keys, mut hidden) = (Vec::new(), Vec::new(), Vec::new());
+        for range in changes.ranges() {
+            let left = self
+                .delete_range(range, at, &mut mutations)?
+                .map(|span| DeferredRange { span, colocated_only: false });
+            if is_hidden(range.table) { &mut hidden } else { &mut keys }.extend(left);
+            if matches!(range.table, Table::Keys(_)) {
+                let (span, _) = self.layout.span(range.table, &range.lower, range.upper.as_deref())?;
+                hidden.push(DeferredRange {
+                    span: Span { keys_only: true, with_attached: true, ..span },
+                    colocated_only: true,
+                });
+            }
+        }
+        keys.append(&mut hidden);
+        mutations.extend(self.layout.writes(changes, &mut |keys| self.read(keys))?);
+        Ok((mutations, keys))
+    }
+
+    fn commit_after(
+        &self,
+        mutations: Vec<Mutation>,
+        unchanged: &Conditions,
+    ) -> std::result::Result<u64, CommitError> {
+        let newest = unchanged.iter().map(|(.., since)| since).max().unwrap_or_default();
+        let (cluster, begun) = (&self.reader.cluster, self.snapshot.lock().unused.take());
+        let mut txn = match begun.filter(|(start, _)| *start >= newest) {
+            Some((start, begun_ms)) => cluster.txn_at(start, begun_ms),
+            None => self.reader.wait(cluster.begin()).map_err(failed)?,
+        };
+        let mut earlier = Vec::new();
+        for (table, key, since) in unchanged.iter() {
+            let key = key_of(table, key).map_err(CommitError::Store)?;
+            if since < txn.start() {
+                earlier.push((key.clone(), since));
+            }
+            txn.check(key);
+        }
+        let holds = |txn: &mut Txn<N>| {
+            Ok(self.are_unchanged(txn.start().max(self.at()?), &earlier)? && self.check_ranges(txn)?)
+        };
+        if !holds(&mut txn).map_err(store_error)? {
+            return Err(CommitError::Conflict);
+        }
+        mutations.into_iter().for_each(|mutation| txn.write(mutation));
+        let (deadline_ms, lease) = {
+            let snapshot = self.snapshot.lock();
+            (snapshot.deadline_ms, snapshot.lease)
+        };
+        txn.commit_before(deadline_ms);
+        txn.use_lease(lease);
+        self.reader.wait_in_background(txn.commit()).map_err(|error| self.refused(error))
+    }
+
+    /// Makes `txn` depend on the ranges that were scanned. Returns false if one has changed before `txn` began.
+    fn check_ranges(&self, txn: &mut Txn<N>) -> Result<bool> {
+        for (span, at) in self.reader.scanned() {
+            if at >= txn.start() {
+                txn.check_range_at(span, at);
+            } else if self.keys_in(&span, at)? == self.keys_in(&span, txn.start())? {
+                txn.check_range(span);
+            } else {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// A hash of the names, types and expiries of the keys in a range.
+    fn keys_in(&self, span: &Span, at: u64) -> Result<u64> {
+        use std::hash::{DefaultHasher, Hash, Hasher};
+        let (mut hasher, mut rest) = (DefaultHasher::new(), Some(span.clone()));
+        while let Some(span) = rest {
+            let page = self.reader.scan(at, &span, 0)?;
+            for pair in page.pairs {
+                (pair.key, pair.value.map(|value| (value.meta, value.expires_at))).hash(&mut hasher);
+            }
+            rest = page.rest;
+        }
+        Ok(hasher.finish())
+    }
+}
+
+fn store_error(error: Error) -> CommitError {
+    if error == Error::Conflict { CommitError::Conflict } else { CommitError::Store(error) }
+}
+
+fn failed(error: ClusterError) -> CommitError {
+    match error {
+        // This transaction was the victim of a deadlock. Like a write conflict, it can be retried.
+        ClusterError::Locked { .. } => CommitError::Conflict,
+        error => store_error(error.into()),
+    }
+}

@@ -1,0 +1,208 @@
+//! What a gateway offers beside its tables: [`Cluster`], and the non-blocking [`Router`] and [`Transaction`].
+
+use std::sync::Arc;
+
+use nokv_client::space::front::{self, NOTES};
+use nokv_client::space::user_key;
+use nokv_client::{BlockingNet, Mutation, Net, Span};
+use nokv_db::Result;
+use nokv_redis::cluster::{Batch, Card, Cluster, Heard, KeyRoute, Later, News, Report};
+use nokv_redis::store::backend::{Backend, Table};
+use nokv_redis_data::router::{Lease, Router, SpaceKey, Target, Transaction, UnitBatch, UnitReport};
+
+use crate::gateway::Gateway;
+use crate::layout::key_of;
+
+/// How long a transaction that has scanned keys, and met a conflict, keeps other writers out of those ranges.
+const LEASE_MS: u64 = 1000;
+/// How long a scan waits for its cursor to be stored. The notes may be in a region that the scan does not need.
+const NOTE_MS: u64 = 1000;
+
+impl<N: BlockingNet> Router for Gateway<N> {
+    fn now_ms(&self) -> u64 {
+        self.shared.now_ms()
+    }
+
+    fn shared_version(&self) -> u64 {
+        self.shared.cluster().shared_version()
+    }
+
+    fn synchronize(&self, deadline_ms: u64) -> Later<Result<()>> {
+        let shared = self.shared.clone();
+        Box::pin(async move {
+            shared.observe(shared.cluster().until(deadline_ms).timestamps(1).await?);
+            Ok(())
+        })
+    }
+
+    fn announce(&self, version: u64, deadline_ms: u64) -> Later<Result<bool>> {
+        let cluster = self.shared.cluster().until(deadline_ms);
+        Box::pin(async move { Ok(cluster.announce(version).await?) })
+    }
+
+    fn timeout_ms(&self) -> u64 {
+        self.shared.cluster().deadline_ms()
+    }
+
+    fn sleep(&self, ms: u64) -> Later<()> {
+        let shared = self.shared.clone();
+        Box::pin(async move { shared.cluster().net().sleep(ms).await })
+    }
+
+    fn evaluate(&self, target: Target, batch: UnitBatch) -> Later<Result<UnitReport>> {
+        match key_of(Table::Keys(target.key.0), &target.key.1) {
+            Ok(key) => self.shared.batcher.send(&target, key, batch),
+            Err(error) => Box::pin(std::future::ready(Err(error))),
+        }
+    }
+
+    fn begin(
+        &self,
+        keys: Vec<SpaceKey>,
+        version: Option<u64>,
+        deadline_ms: u64,
+    ) -> Later<Result<Arc<dyn Transaction>>> {
+        // A command reports a key that is too long itself.
+        let keys = keys.iter().filter_map(|(space, key)| key_of(Table::Keys(*space), key).ok()).collect();
+        let (shared, begun) = (self.shared.clone(), self.shared.snapshots.begin(keys, version, deadline_ms));
+        Box::pin(async move { Ok(Arc::new(Self::of(shared, begun.await?, version, deadline_ms)) as _) })
+    }
+}
+
+impl<N: BlockingNet> Transaction for Gateway<N> {
+    fn allow_blocking(&self) {
+        self.pin();
+        self.reader.allow_blocking();
+    }
+
+    fn fetch_missing(self: Arc<Self>) -> Option<Later<()>> {
+        self.reader.fetch_missing(self.fetch_deadline_ms()).map(|fetch| Box::pin(fetch) as _)
+    }
+
+    fn version_of(&self, key: &[u8]) -> Result<u64> {
+        Ok(self.read(&[key_of(Table::System, key)?])?.pop().flatten().map_or(0, |value| value.version))
+    }
+
+    fn lease_ranges(&self, previous: Option<Lease>) -> Later<Option<Lease>> {
+        let spans: Vec<Span> = self.reader.scanned().into_iter().map(|(span, _)| span).collect();
+        let cluster = self.shared.cluster().until(self.now_ms() + 2 * LEASE_MS);
+        let id = previous.as_ref().map_or(self.seq(), |lease| lease.id);
+        Box::pin(async move {
+            if spans.is_empty() {
+                return previous;
+            }
+            // Without the lease the next attempt is only more likely to conflict.
+            let _ = cluster.lease_ranges(&spans, id, LEASE_MS).await;
+            previous.or_else(|| Some(Lease { id, guard: Box::new(Release { cluster, spans, id }) }))
+        })
+    }
+
+    fn use_lease(&self, lease: &Lease) {
+        self.snapshot.lock().lease = lease.id;
+    }
+}
+
+/// Releases a lease when it is dropped.
+struct Release<N: Net> {
+    cluster: nokv_client::Cluster<N>,
+    spans: Vec<Span>,
+    id: u64,
+}
+
+impl<N: Net> Drop for Release<N> {
+    fn drop(&mut self) {
+        self.cluster.release_ranges(&self.spans, self.id);
+    }
+}
+
+impl<N: BlockingNet> Cluster for Gateway<N> {
+    fn router(self: Arc<Self>) -> Option<Arc<dyn Router>> {
+        Some(self)
+    }
+
+    fn steady_ms(&self) -> u64 {
+        self.shared.cluster().net().now_ms()
+    }
+
+    fn place(&self, space: u8, key: &[u8]) -> Option<KeyRoute> {
+        let key = key_of(Table::Keys(space), key).ok().filter(|_| self.shared.batcher.is_enabled())?;
+        let region = self.shared.cluster().known_region(&key)?;
+        // Elements that are not co-located sort after all Redis keys, with those of new collections last.
+        let has_elements = self.shared.layout.colocates()
+            || region.end.is_empty()
+            || region.end >= key_of(Table::Elements, &[space + 1]).ok()?;
+        Some(KeyRoute { region: region.id, has_elements })
+    }
+
+    fn forward(&self, region: u64, key: &[u8], writes: bool, batch: Batch) -> Later<Result<Report>> {
+        let (version, deadline_ms) = (self.shared_version(), self.now_ms() + self.timeout_ms());
+        let target = Target { region, key: (batch.space, key.to_vec()), version, deadline_ms };
+        let report = self.evaluate(target, UnitBatch { writes, ..batch.into() });
+        Box::pin(async { report.await.map(Report::from) })
+    }
+
+    fn rest(&self) {
+        self.unpin();
+    }
+
+    fn leave(&self) {
+        self.shared.cluster().net().block_on(self.shared.expiry_index.drain());
+    }
+
+    fn new_expiries(&self) -> Vec<(u8, u64)> {
+        self.shared.expiry_index.take_written()
+    }
+
+    fn find_lost_expiries(&self) {
+        self.shared.expiry_index.find_lost();
+    }
+
+    fn used_spaces(&self) -> Result<Vec<u8>> {
+        let mut used = Vec::new();
+        if self.scan_keys(Table::Keys(0), &[], None)?.advance()? {
+            used.push(0);
+        }
+        // Redis spaces 1 and up are contiguous, so one scan skips all the empty ones.
+        let from =
+            |space: u8| Span { keys_only: true, with_expired: true, ..front::KEYS.span(b"", &[space], None) };
+        let mut rest = Some(from(1));
+        while let Some(span) = rest {
+            let page = self.reader.scan(self.at()?, &span, 1)?;
+            let found = page.pairs.first().and_then(|pair| user_key(&pair.key).first().copied());
+            used.extend(found);
+            rest = found.map_or(page.rest, |space| space.checked_add(1).map(from));
+        }
+        Ok(used)
+    }
+
+    fn introduce(&self, card: &Card) {
+        self.shared.event_bus.register(card);
+    }
+
+    fn tell(&self, news: News) {
+        self.shared.event_bus.publish(news);
+    }
+
+    fn hear(&self) -> Later<Heard> {
+        self.shared.event_bus.receive()
+    }
+
+    fn keep_note(&self, name: &[u8], note: &[u8], expires_at: u64) -> Result<()> {
+        let put = Mutation { expires_at, ..nokv_client::put(NOTES.key(name)?, note.to_vec()) };
+        if !self.reader.is_blocking() {
+            return Err(nokv_db::Error::WouldBlock);
+        }
+        Ok(self
+            .reader
+            .wait(self.shared.cluster().until(self.now_ms() + NOTE_MS).write(vec![put]))
+            .map(drop)?)
+    }
+
+    fn note(&self, name: &[u8]) -> Result<Option<Vec<u8>>> {
+        let (note, now) =
+            (self.reader.live(self.at()?, &[NOTES.key(name)?])?.pop().flatten(), self.snapshot_ms());
+        Ok(note
+            .filter(|note| note.expires_at == 0 || Some(note.expires_at) > now)
+            .map(|note| note.value.into()))
+    }
+}

@@ -1,0 +1,188 @@
+//! Begins transactions for many clients at once. All that wait share one timestamp request, and then one read of their
+//! declared keys per region.
+//!
+//! 1. Each transaction gets a start timestamp of its own, and all read at one timestamp above those. A write between the
+//!    two makes the commit conflict, so a transaction that commits has read the state at its start.
+//! 2. The timestamps are requested after all transactions of the batch have arrived, so each sees every write that was
+//!    acknowledged before it.
+//! 3. Regions are read independently. If a shared read fails or is slow, as behind a lock whose primary is unavailable,
+//!    each transaction repeats its own part, so that it waits only for its own keys.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use nokv_client::{Bytes, Cluster, ClusterError, Net, NextStep, Value};
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+type Result<T> = std::result::Result<T, ClusterError>;
+
+/// The timestamps of one transaction: two for itself, and the rest for new collections.
+const TIMESTAMPS: u32 = 2 + 6;
+/// The limits of one batch.
+const WAITERS_MAX: usize = 1024;
+const KEYS_MAX: usize = 8192;
+/// How long a shared request may take before each waiter's own deadline applies.
+const SHARED_MS: u64 = 500;
+
+/// A new transaction.
+pub(crate) struct Begun {
+    pub(crate) start: u64,
+    /// The monotonic time before `start` was requested.
+    pub(crate) begun_ms: u64,
+    /// The read timestamp.
+    pub(crate) at: u64,
+    /// Timestamps that it may use as the numbers of collections.
+    pub(crate) numbers: Range<u64>,
+    /// Its declared keys, with their stored versions.
+    pub(crate) rows: Vec<(Bytes, Result<Value>)>,
+}
+
+struct Waiter {
+    keys: Vec<Bytes>,
+    version: Option<u64>,
+    deadline_ms: u64,
+    sender: oneshot::Sender<Result<Begun>>,
+}
+
+/// Collects the rows of one transaction. It is sent when the last read lets go of it.
+struct Gather {
+    deadline_ms: u64,
+    result: Mutex<Option<(Begun, oneshot::Sender<Result<Begun>>)>>,
+}
+
+impl Gather {
+    fn add(&self, rows: impl Iterator<Item = (Bytes, Result<Value>)>) {
+        if let Some((begun, _)) = &mut *self.result.lock() {
+            begun.rows.extend(rows);
+        }
+    }
+}
+
+impl Drop for Gather {
+    fn drop(&mut self) {
+        if let Some((begun, sender)) = self.result.get_mut().take() {
+            // The Redis server may have stopped.
+            let _ = sender.send(Ok(begun));
+        }
+    }
+}
+
+/// The keys of one region that each transaction needs.
+type Parts = Vec<(Arc<Gather>, Vec<Bytes>)>;
+
+#[derive(Default)]
+struct Queue {
+    waiting: Vec<Waiter>,
+    is_running: bool,
+}
+
+/// See the module.
+pub(crate) struct Snapshots<N: Net> {
+    cluster: Cluster<N>,
+    queue: Mutex<Queue>,
+}
+
+impl<N: Net> Snapshots<N> {
+    pub(crate) fn new(cluster: Cluster<N>) -> Arc<Self> {
+        Arc::new(Self { cluster, queue: Mutex::default() })
+    }
+
+    /// Begins a transaction under a `version` of the shared state, if any.
+    pub(crate) fn begin(
+        self: &Arc<Self>,
+        keys: Vec<Bytes>,
+        version: Option<u64>,
+        deadline_ms: u64,
+    ) -> impl Future<Output = Result<Begun>> + use<N> {
+        let (sender, receiver) = oneshot::channel();
+        let mut queue = self.queue.lock();
+        queue.waiting.push(Waiter { keys, version, deadline_ms, sender });
+        if !std::mem::replace(&mut queue.is_running, true) {
+            self.cluster.net().spawn(Box::pin(self.clone().run()));
+        }
+        async { receiver.await.unwrap_or(Err(ClusterError::Closed)) }
+    }
+
+    fn next_batch(&self) -> Option<Vec<Waiter>> {
+        let (queue, mut keys) = (&mut *self.queue.lock(), 0);
+        let fits = queue.waiting.iter().take(WAITERS_MAX).take_while(|waiter| {
+            let has_room = keys < KEYS_MAX;
+            keys += waiter.keys.len();
+            has_room
+        });
+        let count = fits.count();
+        queue.is_running = count > 0;
+        queue.is_running.then(|| queue.waiting.drain(..count).collect())
+    }
+
+    async fn run(self: Arc<Self>) {
+        while let Some(waiters) = self.next_batch() {
+            let (begun_ms, count) = (self.cluster.net().now_ms(), waiters.len() as u32 * TIMESTAMPS);
+            let deadline_ms =
+                waiters.iter().map(|waiter| waiter.deadline_ms).fold(begun_ms + SHARED_MS, u64::min);
+            match self.cluster.until(deadline_ms).timestamps(count + 1).await {
+                Ok(first) => self.read(waiters, first..first + u64::from(count), begun_ms),
+                Err(error) => {
+                    let now_ms = self.cluster.net().now_ms().max(deadline_ms);
+                    let may_wait = |waiter: &Waiter| {
+                        waiter.deadline_ms > now_ms && error.next_step() == NextStep::TryAgain
+                    };
+                    let (waiting, late): (Vec<_>, Vec<_>) = waiters.into_iter().partition(may_wait);
+                    late.into_iter().for_each(|waiter| drop(waiter.sender.send(Err(error.clone()))));
+                    self.queue.lock().waiting.extend(waiting);
+                }
+            }
+        }
+    }
+
+    /// Hands out `timestamps`, and starts the reads at the one after them.
+    fn read(&self, waiters: Vec<Waiter>, timestamps: Range<u64>, begun_ms: u64) {
+        let (at, current) = (timestamps.end, self.cluster.shared_version());
+        let mut regions = BTreeMap::<(Option<u64>, u64), Parts>::new();
+        for (waiter, start) in waiters.into_iter().zip(timestamps.step_by(TIMESTAMPS as usize)) {
+            let Waiter { mut keys, version, deadline_ms, sender } = waiter;
+            if version.is_some_and(|version| version < current) {
+                let _ = sender.send(Err(ClusterError::StaleState(current)));
+                continue;
+            }
+            let numbers = start + 2..start + u64::from(TIMESTAMPS);
+            let begun = Begun { start, begun_ms, at, numbers, rows: Vec::with_capacity(keys.len()) };
+            let gather = Arc::new(Gather { deadline_ms, result: Mutex::new(Some((begun, sender))) });
+            keys.sort_unstable();
+            keys.dedup();
+            for key in keys {
+                let region = self.cluster.known_region(&key).map_or(0, |region| region.id);
+                let parts = regions.entry((version, region)).or_default();
+                match parts.last_mut().filter(|(of, _)| Arc::ptr_eq(of, &gather)) {
+                    Some((_, keys)) => keys.push(key),
+                    None => parts.push((gather.clone(), vec![key])),
+                }
+            }
+        }
+        for ((version, _), parts) in regions {
+            let cluster = version.map_or_else(|| self.cluster.clone(), |version| self.cluster.under(version));
+            self.cluster.net().spawn(Box::pin(read_region(cluster, at, parts)));
+        }
+    }
+}
+
+async fn read_region<N: Net>(cluster: Cluster<N>, at: u64, parts: Parts) {
+    if parts.len() > 1 {
+        let keys: Vec<Bytes> = parts.iter().flat_map(|(_, keys)| keys.iter().cloned()).collect();
+        if let Ok(values) = cluster.until(cluster.net().now_ms() + SHARED_MS).stored(at, &keys).await {
+            let mut values = values.into_iter().map(Ok);
+            return parts
+                .into_iter()
+                .for_each(|(gather, keys)| gather.add(keys.into_iter().zip(values.by_ref())));
+        }
+    }
+    let reads = parts.into_iter().map(async |(gather, keys): (Arc<Gather>, Vec<Bytes>)| {
+        match cluster.until(gather.deadline_ms).stored(at, &keys).await {
+            Ok(values) => gather.add(keys.into_iter().zip(values.into_iter().map(Ok))),
+            Err(error) => gather.add(keys.into_iter().map(|key| (key, Err(error.clone())))),
+        }
+    });
+    futures_util::future::join_all(reads).await;
+}

@@ -1,0 +1,284 @@
+//! Chooses the route of each unit on a cluster, and runs a client's units in order.
+//!
+//! | units | route | rounds |
+//! |---|---|---|
+//! | their declared keys lie in one region | [leader](super::forward) | timestamp, leader |
+//! | keys in several regions, key scans, server commands, or a leader has declined | [transaction](super::transaction) | timestamp, reads, commit |
+//! | a pipeline of single commands that jumps between regions | one transaction for up to [`SHARED_MAX`] | as above |
+//! | `INFO`, `TIME` and others that show the cluster's state | inline, after a short wait for fresh state | timestamp |
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use nokv_redis_data::router::Router;
+
+use crate::commands::{Entry, Flags};
+use crate::executor::borrowed;
+use crate::server::client::ClientRef;
+use crate::server::dispatch::{Mode, Pending, Response, Task, declared_keys};
+use crate::server::exec::Server;
+use crate::server::state::State;
+
+/// The limits of a batch for a leader.
+const BATCH_MAX: usize = 128;
+const BATCH_BYTES_MAX: usize = 256 << 10;
+/// The limits of a transaction that several commands of a pipeline share.
+pub(super) const SHARED_MAX: usize = 128;
+pub(super) const SHARED_BYTES_MAX: usize = 64 << 10;
+/// A run of this many commands for one leader is cheaper than its share of a transaction.
+const RUN_MIN: usize = 32;
+/// After contention, a connection sends this many units without sharing a transaction. Leaders run commands on a hot key
+/// back to back, while transactions would take turns for several rounds each.
+pub(super) const UNSHARED: usize = 512;
+/// How long a unit waits for other units of this gateway that own its keys. Their region may be down.
+pub(super) const OWNER_WAIT_MS: u64 = 250;
+/// How long a command that shows the cluster's state waits for it to be fresh.
+const FRESH_WAIT_MS: u64 = 200;
+/// A unit whose deadline has passed while earlier units of its client failed still gets this long.
+const GRACE_MS: u64 = 100;
+
+/// What the previous attempt has found out about the next unit.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Next {
+    /// Nothing: route it by its keys.
+    Any,
+    Transaction,
+}
+
+enum Route {
+    Leader { region: u64, count: usize },
+    Transaction { count: usize },
+}
+
+/// Scripts that leaders keep declining, by a hash of the script and the region: the number of declines in a row.
+#[derive(Default)]
+pub(crate) struct Detours(BTreeMap<(u64, u64), u32>);
+
+impl Detours {
+    const SCRIPTS_MAX: usize = 1024;
+    /// After this many declines in a row, only every [`Detours::PROBE_EVERY`]th call goes to the leader.
+    const DECLINES_MAX: u32 = 4;
+    const PROBE_EVERY: u32 = 16;
+
+    fn id(unit: &Pending, region: u64) -> Option<(u64, u64)> {
+        use std::hash::{DefaultHasher, Hasher};
+        let script = unit.unit.args.get(1).filter(|_| unit.entry.command.flags.has(Flags::SCRIPT))?;
+        let mut hasher = DefaultHasher::new();
+        hasher.write(script);
+        Some((hasher.finish(), region))
+    }
+
+    /// Records whether a leader has run a unit.
+    pub(super) fn note(&mut self, unit: &Pending, region: u64, has_run: bool) {
+        let Some(id) = (!has_run || !self.0.is_empty()).then(|| Self::id(unit, region)).flatten() else {
+            return;
+        };
+        if has_run {
+            self.0.remove(&id);
+            return;
+        }
+        if self.0.len() >= Self::SCRIPTS_MAX {
+            self.0.pop_first();
+        }
+        let declines = self.0.entry(id).or_default();
+        *declines = declines.wrapping_add(1);
+    }
+
+    fn skips(&mut self, unit: &Pending, region: u64) -> bool {
+        let id = (!self.0.is_empty()).then(|| Self::id(unit, region)).flatten();
+        let Some(declines) = id.and_then(|id| self.0.get_mut(&id)) else { return false };
+        let skips = *declines >= Self::DECLINES_MAX && !declines.is_multiple_of(Self::PROBE_EVERY);
+        *declines = declines.wrapping_add(skips.into());
+        skips
+    }
+}
+
+impl Task {
+    pub(crate) async fn run_on_cluster(
+        &self,
+        router: &dyn Router,
+        client: &ClientRef,
+        mut units: Vec<Pending>,
+    ) -> Option<()> {
+        let mut next = Next::Any;
+        while !units.is_empty() && client.borrow().close.is_none() {
+            if units[0].entry.command.flags.has(Flags::KEYLESS) {
+                self.run_when_fresh(router, client, units.remove(0)).await;
+                continue;
+            }
+            let now_ms = router.now_ms();
+            let deadline_ms = *client.borrow_mut().deadline_ms.get_or_insert(now_ms + router.timeout_ms());
+            let deadline_ms = deadline_ms.max(now_ms + GRACE_MS);
+            if let Err(fail) = self.catch_up(router, deadline_ms).await {
+                self.server().fail(client, &units.remove(0), fail);
+                continue;
+            }
+            if !self.server().renew(client, &mut units) {
+                continue;
+            }
+            let route = self.server().route(client, &units, next);
+            let (Route::Leader { count, .. } | Route::Transaction { count }) = route;
+            self.let_owners_finish(router, &units[..count], matches!(route, Route::Leader { .. })).await;
+            let before = units.len();
+            next = match route {
+                Route::Leader { region, .. } => {
+                    self.forward(router, client, (&mut units, count), region, deadline_ms).await
+                }
+                Route::Transaction { .. } => {
+                    self.transact(router, client, (&mut units, count), deadline_ms).await?
+                }
+            };
+            let mut own = client.borrow_mut();
+            own.unshared = own.unshared.saturating_sub(before - units.len());
+            drop(own);
+            self.server().serve_waiting();
+        }
+        Some(())
+    }
+
+    /// The deadline of work that starts now.
+    pub(crate) fn deadline(&self, router: &dyn Router) -> u64 {
+        router.now_ms() + router.timeout_ms()
+    }
+
+    /// Lets blocked clients take what was pushed for them, before others see it. Writes for a leader also let this
+    /// gateway's transactions on the same keys finish, instead of making them conflict.
+    async fn let_owners_finish(&self, router: &dyn Router, units: &[Pending], is_for_leader: bool) {
+        let scheduler = &self.scheduler;
+        for (owners, applies) in
+            [(&scheduler.served, !units[0].is_retry), (&scheduler.owners, is_for_leader && units[0].writes())]
+        {
+            if !applies || owners.is_empty() {
+                continue;
+            }
+            let keys = declared_keys(units, &self.server().keys);
+            let owned = owners.owned_by_others(keys.iter().map(|(space, key)| (*space, &key[..])), None);
+            if !owned.is_empty() {
+                within(router, OWNER_WAIT_MS, owners.enqueue(&owned).granted()).await;
+            }
+        }
+    }
+
+    /// Runs a keyless command that shows the cluster's state. If the cluster is slow, it shows what is known.
+    async fn run_when_fresh(&self, router: &dyn Router, client: &ClientRef, unit: Pending) {
+        if unit.entry.command.name == "info" {
+            self.update_census(router, FRESH_WAIT_MS).await;
+        } else {
+            self.update_shared_state(router, FRESH_WAIT_MS).await;
+        }
+        self.until_resumed(false).await;
+        let (server, args) = (&mut *self.server(), borrowed(&unit.unit.args));
+        client.borrow_mut().is_asking = true;
+        match server.run_inline(client, unit.request(&args), Mode::default(), false) {
+            Ok(answer) => server.write_response(client, &unit, Response::Answer(answer)),
+            Err(_) => server.fail(client, &unit, crate::executor::WOULD_BLOCK),
+        }
+    }
+}
+
+/// Waits for `work` for at most `ms` milliseconds.
+pub(super) async fn within<T>(router: &dyn Router, ms: u64, work: impl Future<Output = T>) -> Option<T> {
+    tokio::select! {
+        biased;
+        result = work => Some(result),
+        () = async { router.sleep(ms).await } => None,
+    }
+}
+
+impl State {
+    /// Returns whether a keyless command shows state that lives in the cluster.
+    pub(crate) fn reads_cluster_state(&self, entry: &Entry, args: &[&[u8]]) -> bool {
+        match entry.parent.unwrap_or(entry.command).name {
+            "info" => crate::commands::info::shows_keyspace(args),
+            "time" => true,
+            "function" => !entry.command.flags.has(Flags::ALLOW_BUSY),
+            _ => false,
+        }
+    }
+}
+
+impl Server {
+    /// The route of the first unit, and how many units take it together.
+    fn route(&mut self, client: &ClientRef, units: &[Pending], next: Next) -> Route {
+        let first = self.region_of(&units[0]).filter(|_| next == Next::Any);
+        let detours = self.state.others.as_mut().map(|others| &mut others.detours);
+        let first = first.filter(|region| detours.is_none_or(|detours| !detours.skips(&units[0], *region)));
+        let run = first.map_or(0, |region| self.run_length(units, region));
+        let shared = if client.borrow().unshared == 0 && run < RUN_MIN { self.shareable(units) } else { 0 };
+        // Two runs take four rounds, and a transaction that writes takes five.
+        let jumps = |rest: &[Pending]| match self.region_of(&rest[0]) {
+            Some(second) => {
+                !units[..shared].iter().any(Pending::writes) || self.run_length(rest, second) < rest.len()
+            }
+            None => true,
+        };
+        match first {
+            Some(region) if shared <= run || !jumps(&units[run..shared]) => {
+                Route::Leader { region, count: run }
+            }
+            _ if next == Next::Transaction => Route::Transaction { count: 1 },
+            _ => Route::Transaction { count: shared.max(1) },
+        }
+    }
+
+    /// The region whose leader can run a unit, as far as this gateway knows.
+    fn region_of(&self, unit: &Pending) -> Option<u64> {
+        let (state, is_script) = (&self.state, unit.flags.has(Flags::SCRIPT));
+        // A leader reports no single commands, and knows neither `rename-command` nor the replica settings.
+        let is_traced =
+            unit.is_compound() && (state.monitors > 0 || state.slow_from() == Some(Duration::ZERO));
+        let is_custom = is_script && (!state.config.renamed.is_empty() || !state.takes_all());
+        if unit.needs_server
+            || unit.needs_transaction
+            || is_traced
+            || is_custom
+            || unit.size() > BATCH_BYTES_MAX
+        {
+            return None;
+        }
+        let cluster = &state.others.as_ref()?.cluster;
+        let mut keys = unit.space_keys(&self.keys);
+        // A script without declared keys is tried where the keys of its database begin.
+        let (space, key) = keys.next().unwrap_or((self.keys.space(unit.db), &[]));
+        let region = cluster.place(space, key)?.region;
+        keys.all(|(space, key)| cluster.place(space, key).is_some_and(|route| route.region == region))
+            .then_some(region)
+    }
+
+    /// How many units go to the leader of `region` in one batch; at least the first one.
+    fn run_length(&self, units: &[Pending], region: u64) -> usize {
+        let mut bytes = units[0].size();
+        let follows = units.windows(2).take(BATCH_MAX - 1).take_while(|pair| {
+            bytes += pair[1].size();
+            // A batch that begins with a read takes no write, so that its replies are not stored.
+            (units[0].writes() || !pair[1].writes())
+                && bytes <= BATCH_BYTES_MAX
+                && !self.wakes_clients(&pair[0])
+                && !pair[1].entry.command.flags.has(Flags::KEYLESS)
+                && self.region_of(&pair[1]) == Some(region)
+        });
+        1 + follows.count()
+    }
+
+    /// How many units may share one transaction.
+    fn shareable(&self, units: &[Pending]) -> usize {
+        let (mut bytes, mut goes_on) = (0, true);
+        let shareable = units.iter().take(SHARED_MAX).take_while(|unit| {
+            bytes += unit.bytes;
+            let is_simple = !unit.is_compound()
+                && !unit.ends_batch()
+                && !unit.flags.has(Flags::SCANS_KEYS)
+                && !unit.flags.has(Flags::KEYLESS);
+            std::mem::replace(&mut goes_on, !self.wakes_clients(unit))
+                && is_simple
+                && bytes <= SHARED_BYTES_MAX
+        });
+        shareable.count()
+    }
+
+    /// Blocked clients are served right after the write that wakes them, before the writer's next command.
+    fn wakes_clients(&self, unit: &Pending) -> bool {
+        let waiting = &self.state.common.waiting;
+        unit.writes() && unit.keys.iter().any(|(db, key)| waiting.is_for(*db, key))
+    }
+}

@@ -1,0 +1,325 @@
+//! The transaction route on a cluster: units run in the gateway, at a snapshot, and commit by the client's one-phase or
+//! two-phase commit.
+//!
+//! ```text
+//! own the keys -> timestamp and declared keys, shared with other clients -> run -> commit on a worker -> publish
+//! ```
+//! 1. Small commands run on the connection thread, against the rows fetched so far. If rows are missing, all of them are
+//!    fetched in one round and the commands run again. So a pipeline shares its dependent reads too.
+//! 2. Scripts, transactions and large commands run on a worker, whose reads block.
+//! 3. Server commands can only run on the connection thread, so they are repeated as in 1 until they have all rows.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use nokv_core::Error;
+use nokv_redis_data::router::{Lease, Router, SpaceKey, Transaction};
+
+use super::route::{Next, OWNER_WAIT_MS, SHARED_BYTES_MAX, UNSHARED, within};
+use crate::commands::Flags;
+use crate::executor::{borrowed, would_block};
+use crate::fail::{Answer, Fail};
+use crate::server::busy::Busy;
+use crate::server::client::ClientRef;
+use crate::server::dispatch::{CONTENDED, Pending, Ran, Response, Task, commit_failure, declared_keys};
+use crate::server::exec::Server;
+use crate::server::watching::Rewatched;
+use crate::store::backend::CommitError;
+use crate::store::keyspace::Keyspace;
+
+/// Small commands move to a worker after this many rounds of fetching.
+const FETCHES_MAX: usize = 4;
+/// A unit that conflicts is tried at least this often, however late it is.
+const TRIES_MIN: usize = 3;
+/// With this many units queued for one of its keys, a pipeline stops sharing transactions.
+const HOT_QUEUE: usize = 4;
+
+/// An attempt whose commit has ended.
+struct Ended {
+    ran: Ran,
+    committed: Result<u64, CommitError>,
+    rewatched: Rewatched,
+}
+
+impl Task {
+    /// Runs the first `count` units in one transaction, and removes them if they have replies.
+    pub(super) async fn transact(
+        &self,
+        router: &dyn Router,
+        client: &ClientRef,
+        (all, count): (&mut Vec<Pending>, usize),
+        deadline_ms: u64,
+    ) -> Option<Next> {
+        let (started, keys) = (Instant::now(), declared_keys(&all[..count], &self.server().keys));
+        let ticket = all[..count].iter().any(Pending::writes).then(|| self.scheduler.owners.enqueue(&keys));
+        if let Some(ticket) = ticket.as_ref().filter(|ticket| !ticket.is_granted()) {
+            if count > 1 && ticket.longest_queue() >= HOT_QUEUE {
+                client.borrow_mut().unshared = UNSHARED;
+                return Some(Next::Any);
+            }
+            within(router, OWNER_WAIT_MS, ticket.granted()).await;
+        }
+        let mut units: Vec<Pending> = all.drain(..count).collect();
+        let mut lease: Option<Lease> = None;
+        for attempt in 1.. {
+            let is_late = attempt > TRIES_MIN && router.now_ms() >= deadline_ms;
+            if router.shared_version() > units[0].version && !is_late {
+                break;
+            }
+            let begun = if is_late {
+                Err(Error::Conflict)
+            } else {
+                router.begin(keys.clone(), Some(units[0].version), deadline_ms).await
+            };
+            let transaction = match begun {
+                Ok(transaction) => transaction,
+                Err(Error::Conflict) if !is_late => continue,
+                Err(error) => {
+                    let fail = if is_late { CONTENDED } else { error.into() };
+                    units.iter().for_each(|unit| self.server().fail(client, unit, fail.clone()));
+                    return Some(Next::Any);
+                }
+            };
+            lease.iter().for_each(|lease| transaction.use_lease(lease));
+            let mut ended = self.attempt(client, &transaction, (units, &keys)).await?;
+            self.announce_changes(router, &mut ended.ran.keys, &mut ended.committed).await;
+            match self.server().finish_transaction(client, ended, started) {
+                Some(again) => units = again,
+                None => return Some(Next::Any),
+            }
+            if count > 1 && (attempt > 1 || client.borrow().unshared > 0) {
+                let unshared = &mut client.borrow_mut().unshared;
+                *unshared = if *unshared > 0 { *unshared } else { UNSHARED };
+                break;
+            }
+            lease = transaction.lease_ranges(lease).await;
+        }
+        all.splice(..0, units);
+        Some(Next::Any)
+    }
+
+    /// Begins a transaction for background work.
+    pub(crate) async fn begin_transaction(
+        &self,
+        router: &dyn Router,
+        keys: Vec<SpaceKey>,
+        deadline_ms: u64,
+    ) -> Answer<Arc<dyn Transaction>> {
+        Ok(router.begin(keys, None, deadline_ms).await?)
+    }
+
+    async fn attempt(
+        &self,
+        client: &ClientRef,
+        transaction: &Arc<dyn Transaction>,
+        (units, keys): (Vec<Pending>, &[SpaceKey]),
+    ) -> Option<Ended> {
+        let fork = self.server().keys.fork(transaction.clone(), keys.to_vec(), 0);
+        let first = &units[0];
+        let is_small =
+            !first.is_compound() && !first.flags.has(Flags::SCANS_KEYS) && first.bytes <= SHARED_BYTES_MAX;
+        let (fork, units) = if is_small || first.needs_server {
+            let (ran, rewatched) = self.run_here(client, transaction, fork, units).await?;
+            if !would_block(&ran.responses) {
+                return self.commit(transaction, ran, rewatched).await;
+            }
+            (ran.keys, ran.units)
+        } else {
+            (fork, units)
+        };
+        let worker = self.scheduler.worker(units[0].flags.has(Flags::SCRIPT)).await?;
+        let control = self.scheduler.control(client.borrow().id, self.server().state.config.busy_after_ms);
+        transaction.allow_blocking();
+        let mut fork = fork;
+        fork.begin(0);
+        let job = self.server().job(client, fork, units, control.control.clone());
+        let work = move || {
+            let mut ran = job.run();
+            let committed = commit(&mut ran);
+            Ended { ran, committed, rewatched: Rewatched::new() }
+        };
+        let mut ended = worker.run(work).await?;
+        if would_block(&ended.ran.responses) {
+            ended.ran.units[0].needs_server = true;
+            ended.committed = Err(CommitError::Conflict);
+        }
+        Some(ended)
+    }
+
+    /// Runs units on the connection thread, and fetches the rows that they miss.
+    async fn run_here(
+        &self,
+        client: &ClientRef,
+        transaction: &Arc<dyn Transaction>,
+        mut keys: Keyspace,
+        units: Vec<Pending>,
+    ) -> Option<(Ran, Rewatched)> {
+        let needs_server = units[0].needs_server;
+        let (mut fetches, mut blocks) = (0, false);
+        loop {
+            self.until_resumed(false).await;
+            let libraries = needs_server.then(|| self.server().state.scripts.libraries.texts());
+            let (mut execution, mut answers) = {
+                let state = &mut self.server().state;
+                keys.begin(0);
+                state.prepare(&mut keys);
+                keys.effects().is_watched = true;
+                keys.txn().leave_traces(true);
+                keys.set_budget(state.budget(client, !needs_server));
+                let mut execution = state.execution(&keys, client, false);
+                let answers = delete_expired_watches(&mut keys, &units[0]).and_then(|()| {
+                    state.execute(&mut keys, client, &mut execution, !needs_server, |executor| {
+                        executor.execute_all(&units)
+                    })
+                });
+                (execution, answers)
+            };
+            while self.server().state.scripts.paused.is_some() {
+                let args = borrowed(&units[0].unit.args);
+                self.server()
+                    .state
+                    .busy
+                    .get_or_insert_with(|| Busy::new(client, units[0].request(&args), units[0].db, None));
+                tokio::task::yield_now().await;
+                let state = &mut self.server().state;
+                // The client may have been killed, and its script with it.
+                state.busy.as_ref().filter(|busy| busy.is_of(client))?;
+                answers = state.execute(&mut keys, client, &mut execution, false, |executor| {
+                    executor.execute_all(&units)
+                });
+                if state.scripts.paused.is_none() {
+                    state.busy = None;
+                    self.scheduler.resumed.notify_waiters();
+                }
+            }
+            let rewatched = {
+                let state = &mut self.server().state;
+                // Changed libraries are loaded again once they are committed.
+                if let Some(libraries) = libraries.filter(|_| state.scripts.libraries.is_changed) {
+                    state.scripts.libraries.replace_all(&libraries);
+                }
+                std::mem::take(&mut state.rewatched)
+            };
+            if would_block(&answers) && (needs_server || fetches < FETCHES_MAX) {
+                fetches += 1;
+                if let Some(fetch) = transaction.clone().fetch_missing() {
+                    fetch.await;
+                    continue;
+                }
+                // A server command is in one transaction with a command that writes ahead of the commit. Only here
+                // does the connection thread wait.
+                if needs_server && !std::mem::replace(&mut blocks, true) {
+                    transaction.allow_blocking();
+                    continue;
+                }
+            }
+            let responses = answers.map(|all| all.into_iter().map(Response::Answer).collect());
+            return Some((Ran { keys, units, execution, responses }, rewatched));
+        }
+    }
+
+    /// Commits units that have run on the connection thread.
+    async fn commit(
+        &self,
+        transaction: &Arc<dyn Transaction>,
+        mut ran: Ran,
+        rewatched: Rewatched,
+    ) -> Option<Ended> {
+        super::shared::mark_changes(&mut ran.keys);
+        let is_watch = is_watch(&ran.units[0]);
+        if ran.keys.txn().changes().is_empty() || (ran.responses.is_err() && !is_watch) {
+            return Some(Ended { committed: commit(&mut ran), ran, rewatched });
+        }
+        transaction.allow_blocking();
+        let work = move || {
+            let committed = if is_watch { ran.keys.commit() } else { commit(&mut ran) };
+            Ended { ran, committed, rewatched }
+        };
+        self.scheduler.worker(false).await?.run(work).await
+    }
+}
+
+/// Commits unless the units have failed.
+fn commit(ran: &mut Ran) -> Result<u64, CommitError> {
+    let is_stale =
+        |response: &Response| matches!(response, Response::Answer(Err(Fail::Store(Error::Conflict))));
+    match &ran.responses {
+        Ok(responses) if responses.iter().any(is_stale) => Err(CommitError::Conflict),
+        Ok(_) => ran.keys.commit(),
+        Err(Fail::Store(Error::Conflict)) => Err(CommitError::Conflict),
+        Err(_) => Ok(0),
+    }
+}
+
+fn is_watch(unit: &Pending) -> bool {
+    unit.entry.command.name == "watch"
+}
+
+/// The error of an attempt of `WATCH` that has only deleted expired keys.
+const WATCH_AGAIN: Fail = Fail::of("TRYAGAIN a watched key has expired");
+
+/// A key that has expired before `WATCH` must not count as changed when it is deleted later. So it is deleted first, in
+/// a transaction of its own.
+fn delete_expired_watches(keys: &mut Keyspace, unit: &Pending) -> Answer<()> {
+    if !is_watch(unit) {
+        return Ok(());
+    }
+    unit.keys.iter().try_for_each(|(db, key)| keys.expire_key(*db, key))?;
+    if keys.txn().changes().is_empty() { Ok(()) } else { Err(WATCH_AGAIN) }
+}
+
+impl Server {
+    /// Publishes and answers the units of a transaction, or returns them for another attempt.
+    fn finish_transaction(
+        &mut self,
+        client: &ClientRef,
+        ended: Ended,
+        started: Instant,
+    ) -> Option<Vec<Pending>> {
+        let Ended { ran: Ran { mut keys, units, mut execution, responses }, committed, rewatched } = ended;
+        self.look_at_clock();
+        self.keys.absorb(&mut keys);
+        let has_deleted = is_watch(&units[0]) && !keys.txn().changes().is_empty();
+        let failure = match (committed, responses) {
+            (Err(CommitError::Conflict), _) => return Some(units),
+            (Err(CommitError::Store(error)), _) => commit_failure(&keys, error),
+            (Ok(seq), Err(_)) if has_deleted => {
+                self.state.publish_effects(keys.effects(), seq, None);
+                return Some(units);
+            }
+            (Ok(_), Err(fail)) => fail,
+            (Ok(seq), Ok(responses)) => {
+                let is_unavailable =
+                    |response: &Response| matches!(response, Response::Answer(Err(Fail::Store(_))));
+                if !responses.iter().any(is_unavailable) {
+                    client.borrow_mut().deadline_ms = None;
+                }
+                client.borrow_mut().is_asking = true;
+                self.state.rewatched = rewatched;
+                self.state.committed(&mut keys, client, seq);
+                let spent = started.elapsed() / units.len() as u32;
+                for (unit, response) in units.iter().zip(responses) {
+                    self.respond(client, unit, &mut execution, response, spent);
+                }
+                self.delete_expired(keys.take_met());
+                return None;
+            }
+        };
+        // One command may have made the shared transaction fail. Alone, only that one does.
+        if units.len() > 1 && !matches!(failure, Fail::Store(Error::OutcomeUnknown(_))) {
+            client.borrow_mut().unshared = units.len();
+            return Some(units);
+        }
+        execution.session.selected = None;
+        for unit in &units {
+            self.respond(
+                client,
+                unit,
+                &mut execution,
+                Response::Answer(Err(failure.clone())),
+                started.elapsed(),
+            );
+        }
+        None
+    }
+}

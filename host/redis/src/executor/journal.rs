@@ -1,0 +1,128 @@
+//! What the commands inside a transaction or script add to the statistics, `MONITOR`, `SLOWLOG` and the log.
+//!
+//! A unit may run more than once, so none of this is shown before its last attempt has ended.
+
+use std::time::Duration;
+
+use nokv_redis_data::unit::{Args, Calls};
+
+use crate::commands::Entry;
+
+/// Limits on what one unit records. The counters of commands are exact all the same.
+const TEXT_BYTES_MAX: usize = 16 << 20;
+const ITEM_BYTES: usize = 64;
+const ERROR_CODES_MAX: usize = 16;
+const CODE_BYTES_MAX: usize = 256;
+
+/// Who ran a nested command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Origin {
+    Multi,
+    Script,
+}
+
+/// A nested command, for `MONITOR`.
+pub(crate) struct Trace {
+    pub(crate) entry: &'static Entry,
+    pub(crate) args: Args,
+    pub(crate) db: u8,
+    pub(crate) origin: Origin,
+}
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct Journal {
+    /// Record every command for `MONITOR`.
+    pub(crate) is_monitored: bool,
+    /// Measure commands, and record those that take this long. `None` at a leader, which reads no clock.
+    pub(crate) slow_from: Option<Duration>,
+    pub(crate) calls: Vec<(&'static Entry, Calls)>,
+    pub(crate) errors: Vec<(String, u64)>,
+    pub(crate) traces: Vec<Trace>,
+    pub(crate) slow: Vec<(&'static Entry, Args, Duration)>,
+    pub(crate) logs: Vec<(u8, String)>,
+    bytes: usize,
+}
+
+impl Journal {
+    /// Forgets all records.
+    pub(crate) fn clear(&mut self) {
+        self.calls.clear();
+        self.errors.clear();
+        if std::mem::take(&mut self.bytes) > 0 {
+            (self.traces, self.slow, self.logs) = Default::default();
+        }
+    }
+
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.calls.is_empty() && self.errors.is_empty() && self.bytes == 0
+    }
+
+    pub(super) const fn is_timed(&self) -> bool {
+        self.slow_from.is_some()
+    }
+
+    const fn has_room(&mut self, bytes: usize) -> bool {
+        self.bytes = self.bytes.saturating_add(ITEM_BYTES + bytes);
+        self.bytes <= TEXT_BYTES_MAX
+    }
+
+    fn copy(&mut self, args: &[&[u8]]) -> Option<Args> {
+        self.has_room(args.iter().map(|arg| ITEM_BYTES + arg.len()).sum())
+            .then(|| args.iter().map(|arg| arg.to_vec()).collect())
+    }
+
+    /// A command starts.
+    pub(super) fn before(&mut self, entry: &'static Entry, args: &[&[u8]], db: u8, origin: Origin) {
+        if self.is_monitored
+            && let Some(args) = self.copy(args)
+        {
+            self.traces.push(Trace { entry, args, db, origin });
+        }
+    }
+
+    /// A command has ended.
+    pub(super) fn after(&mut self, entry: &'static Entry, args: &[&[u8]], spent: Duration, has_failed: bool) {
+        let calls = self.calls_of(entry);
+        calls.calls += 1;
+        calls.failed += u64::from(has_failed);
+        calls.spent += spent;
+        if self.slow_from.is_some_and(|from| spent >= from)
+            && let Some(args) = self.copy(args)
+        {
+            self.slow.push((entry, args, spent));
+        }
+    }
+
+    /// A command was refused.
+    pub(crate) fn rejected(&mut self, entry: &'static Entry) {
+        self.calls_of(entry).rejected += 1;
+    }
+
+    fn calls_of(&mut self, entry: &'static Entry) -> &mut Calls {
+        let at = self.calls.iter().position(|(known, _)| known.index == entry.index).unwrap_or_else(|| {
+            self.calls.push((entry, Calls::default()));
+            self.calls.len() - 1
+        });
+        &mut self.calls[at].1
+    }
+
+    /// An error reply was made.
+    pub(crate) fn error(&mut self, line: &str) {
+        let code = line.split(' ').next().unwrap_or_default();
+        let is_kept = code.len() <= CODE_BYTES_MAX && self.errors.len() < ERROR_CODES_MAX;
+        let is_known = self.errors.iter().any(|(known, _)| known == code);
+        let code = if is_kept || is_known { code } else { "ERR" };
+        match self.errors.iter_mut().find(|(known, _)| known == code) {
+            Some((_, count)) => *count += 1,
+            None => self.errors.push((code.to_owned(), 1)),
+        }
+    }
+
+    /// `redis.log`.
+    pub(crate) fn log(&mut self, level: u8, text: String) {
+        if self.has_room(text.len()) {
+            self.logs.push((level, text));
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! `EXEC`: the queued commands as one transaction. A watched key is a precondition of it: nobody has written the key
+//! since `WATCH`, and it has not expired.
+
+use nokv_redis_data::unit::{Args, Multi, Watched};
+
+use super::{Executor, Origin, borrowed};
+use crate::budget::ITEM_BYTES;
+use crate::fail::{Answer, Fail};
+use crate::resp::reply::Reply;
+use crate::store::backend::Table;
+
+impl Executor<'_> {
+    pub(crate) fn multi(&mut self, multi: &Multi) -> Answer<Reply> {
+        if multi.is_broken {
+            return Err(Fail::of("EXECABORT Transaction discarded because of previous errors."));
+        }
+        // A transaction whose script has paused goes on after the commands that have replies.
+        let replies = self.site.scripts().replies.take();
+        if replies.is_none() {
+            self.keys
+                .budget()
+                .allow(multi.commands.iter().flatten().map(|arg| arg.len() + ITEM_BYTES / 2).sum());
+            for watched in &multi.watches {
+                if !self.require(watched)? {
+                    return Ok(Reply::NilArray);
+                }
+            }
+        }
+        self.queue(&multi.commands, replies.unwrap_or_default()).map(Reply::Array)
+    }
+
+    /// Makes the commit depend on a watched key. Returns false if the key has changed already.
+    fn require(&mut self, watched: &Watched) -> Answer<bool> {
+        let Watched { db, condition, existed, is_dirty } = watched;
+        // After SWAPDB the name is that of another key. A key that has expired may not have been deleted yet.
+        let is_unchanged = !is_dirty
+            && condition.table == Table::Keys(self.keys.space(*db))
+            && self.keys.txn().backend().is_unchanged(condition)?
+            && (!existed || self.keys.holds(*db, &condition.key)?);
+        if is_unchanged {
+            self.keys.txn().require(condition.clone());
+        }
+        Ok(is_unchanged)
+    }
+
+    /// Runs the commands after those that have `replies`, and returns the replies of all.
+    pub(crate) fn queue(&mut self, commands: &[Args], mut replies: Vec<Reply>) -> Answer<Vec<Reply>> {
+        for args in commands.iter().skip(replies.len()) {
+            let args = borrowed(args);
+            let before = self.keys.budget().usage();
+            let result = self.site.table().resolve(&args).and_then(|entry| {
+                if self.site.scripts().paused.is_none() {
+                    self.site.check_queued(entry, &args)?;
+                }
+                self.nested(entry, &args, Origin::Multi)
+            });
+            self.keys.budget().check()?;
+            if self.site.scripts().paused.is_some() {
+                self.site.scripts().replies = Some(replies);
+                return Ok(Vec::new());
+            }
+            let reply = match result {
+                Ok(reply) => reply,
+                // A replica applies its master's transaction completely or not at all.
+                Err(fail) if !fail.is_of_command() || self.session.is_master => return Err(fail),
+                Err(fail) => {
+                    let line = fail.line().into_owned();
+                    self.journal.error(&line);
+                    Reply::Error(line.into())
+                }
+            };
+            // Of all that the command has built, only its reply and its writes remain.
+            self.keys.budget().release(before);
+            self.keys.charge_pending()?;
+            replies.push(self.keys.budget().reply(reply)?);
+        }
+        Ok(replies)
+    }
+}

@@ -1,0 +1,313 @@
+//! The inline route: a unit runs and commits on the connection thread, in the server's own keyspace.
+
+use std::time::Duration;
+
+use nokv_core::Error;
+use nokv_redis_data::commands::Session;
+use nokv_redis_data::router::SpaceKey;
+
+use super::{CONTENDED, TRIES, Ticket};
+use crate::budget::Budget;
+use crate::commands::{Entry, Flags};
+use crate::executor::{Executor, Journal, Request, Site, would_block};
+use crate::fail::{Answer, Fail};
+use crate::resp::reply::Reply;
+use crate::server::busy::Busy;
+use crate::server::client::{ClientRef, ReplyMode};
+use crate::server::exec::Server;
+use crate::server::state::State;
+use crate::store::backend::CommitError;
+use crate::store::keyspace::Keyspace;
+
+/// Expired keys that are deleted before a command, at most. The rest go between commands.
+const EXPIRE_BEFORE: usize = 16;
+/// The limits of a tentative attempt, about a millisecond of work each. The backend limits the rows that it reads.
+pub(crate) const TENTATIVE_BYTES: usize = 4 << 20;
+const TENTATIVE_SLICES: u32 = 2;
+const TENTATIVE_ARGS: usize = 2048;
+
+/// How an inline attempt treats whatever would hold up other clients.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Mode<'m> {
+    /// A cache miss or a spent budget abandons the attempt.
+    pub(crate) is_tentative: bool,
+    /// The attempt is abandoned if it writes a key that another unit owns, or while another unit excludes all writers.
+    pub(crate) yields: bool,
+    /// The keys that the unit owns. With a ticket it also has its turn among all writers.
+    pub(crate) ticket: Option<&'m Ticket>,
+}
+
+/// Why a unit did not finish inline.
+pub(crate) enum Deferral {
+    /// It would wait for the disk or the network, or it takes long.
+    Slow,
+    /// It has to wait for other units: for the owners of these keys, and for its turn among all writers.
+    Queued(Vec<SpaceKey>),
+}
+
+/// What an attempt leaves beside its reply and its changes.
+pub(crate) struct Execution {
+    pub(crate) session: Session,
+    pub(crate) journal: Journal,
+}
+
+impl Server {
+    /// How a new unit is tried first. `Err` if an inline attempt cannot succeed.
+    pub(super) fn first_mode(
+        &self,
+        request: Request<'_>,
+        may_defer: bool,
+    ) -> Result<Mode<'static>, Deferral> {
+        let Some(scheduler) = self.state.scheduler.as_ref().filter(|_| may_defer) else {
+            return Ok(Mode::default());
+        };
+        let Request { entry, args, multi, .. } = request;
+        let flags = entry.command.flags;
+        if scheduler.router.is_some() {
+            // These may need no key, and then no round trip.
+            let is_local = match multi {
+                Some(multi) => multi.is_broken,
+                None if flags.has(Flags::SCRIPT) => args[2] == b"0",
+                None => flags.has(Flags::KEYLESS) && !self.state.reads_cluster_state(entry, args),
+            };
+            let is_tentative = flags.has(Flags::SCRIPT);
+            return is_local.then_some(Mode { is_tentative, ..Mode::default() }).ok_or(Deferral::Slow);
+        }
+        // Between a worker's commit and its effects, the counts of keys and the replication offset lag behind the data.
+        if scheduler.is_committing.get() && self.state.sees_lag(entry) {
+            return Err(Deferral::Queued(Vec::new()));
+        }
+        let is_tentative = self.state.is_portable(request) || entry.command.name == "watch";
+        if is_tentative && args.len() + multi.map_or(0, |multi| multi.commands.len()) > TENTATIVE_ARGS {
+            return Err(Deferral::Slow);
+        }
+        Ok(Mode { is_tentative, yields: true, ticket: None })
+    }
+
+    /// Runs a unit, commits it and publishes its effects. `is_retry`: the client is blocked in it.
+    pub(crate) fn run_inline(
+        &mut self,
+        client: &ClientRef,
+        request: Request<'_>,
+        mode: Mode<'_>,
+        is_retry: bool,
+    ) -> Result<Answer<Reply>, Deferral> {
+        let db = client.borrow().db;
+        // A database that takes no writes can still be read: expired keys are hidden.
+        let _ = self.expire_due(EXPIRE_BEFORE);
+        if request.entry.command.name == "watch" {
+            let expire = |server: &mut Self| server.expire_watched(db, request.args);
+            if would_block(&if mode.is_tentative { self.without_blocking(expire) } else { expire(self) }) {
+                return Err(Deferral::Slow);
+            }
+        }
+        let mut execution = self.state.execution(&self.keys, client, !mode.is_tentative);
+        let user = request.multi.map(|_| client.borrow().user.clone());
+        let answer = match mode.is_tentative {
+            true => self.without_blocking(|server| server.tries(client, request, mode, &mut execution)),
+            false => self.tries(client, request, mode, &mut execution),
+        };
+        if let Some(user) = user.filter(|_| !matches!(answer, Ok(Ok(_)))) {
+            // An AUTH inside a transaction that has no effect has none either.
+            client.borrow_mut().user = user;
+        }
+        let answer = answer?;
+        if self.state.scripts.paused.is_some() {
+            self.state.busy = Some(Busy::new(client, request, db, Some(execution)));
+            return Ok(answer);
+        }
+        self.expire_met();
+        let spent = self.clock.step();
+        let has_failed = answer.as_ref().map_or(true, Reply::is_error);
+        self.conclude(client, request, &mut execution, (db, spent), has_failed, is_retry);
+        Ok(answer)
+    }
+
+    /// Makes reads inside `work` fail instead of waiting, if the backend can.
+    pub(crate) fn without_blocking<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+        let was_blocking = self.keys.is_blocking();
+        if self.state.scheduler.is_none() {
+            return work(self);
+        }
+        self.keys.set_blocking(false);
+        let result = work(self);
+        self.keys.set_blocking(was_blocking);
+        result
+    }
+
+    /// Attempts a unit until no other writer of the database comes between its reads and its commit.
+    pub(in crate::server) fn tries(
+        &mut self,
+        client: &ClientRef,
+        request: Request<'_>,
+        mode: Mode<'_>,
+        execution: &mut Execution,
+    ) -> Result<Answer<Reply>, Deferral> {
+        for attempt in 0..TRIES {
+            if attempt > 0 {
+                *execution = self.state.execution(&self.keys, client, !mode.is_tentative);
+            }
+            self.begin();
+            self.keys.set_budget(self.state.budget(client, mode.is_tentative));
+            if let Some(answer) = self.attempt(client, request, mode, execution)? {
+                return Ok(answer);
+            }
+        }
+        Ok(Err(CONTENDED))
+    }
+
+    /// Runs or resumes a unit in the open transaction, and commits. `None` after a conflict.
+    pub(in crate::server) fn attempt(
+        &mut self,
+        client: &ClientRef,
+        request: Request<'_>,
+        mode: Mode<'_>,
+        execution: &mut Execution,
+    ) -> Result<Option<Answer<Reply>>, Deferral> {
+        let result = self.state.execute(&mut self.keys, client, execution, mode.is_tentative, |executor| {
+            executor.execute(request)
+        });
+        let may_defer = mode.is_tentative || !self.keys.is_blocking();
+        if may_defer && would_block(&result) {
+            return Err(Deferral::Slow);
+        }
+        if self.state.scripts.paused.is_some() {
+            return Ok(Some(result));
+        }
+        let reply = match result {
+            Ok(reply) => reply,
+            Err(fail) => {
+                self.libraries_as_stored();
+                // An error such as WRONGTYPE reveals stored data too.
+                let seq = self.keys.txn().backend().seq();
+                self.state.wait_until_durable(client, seq);
+                execution.session.selected = None;
+                return Ok(Some(Err(fail)));
+            }
+        };
+        if let Some(keys) = self.held_by_others(mode) {
+            self.libraries_as_stored();
+            return Err(Deferral::Queued(keys));
+        }
+        // Rebuilding a collection that does not fit one batch takes long.
+        let committed = if mode.is_tentative { self.keys.commit_as_is() } else { self.keys.commit() };
+        let error = match committed {
+            Ok(seq) => {
+                self.state.scripts.libraries.is_changed = false;
+                self.state.committed(&mut self.keys, client, seq);
+                return Ok(Some(Ok(reply)));
+            }
+            Err(error) => error,
+        };
+        self.libraries_as_stored();
+        execution.session.selected = None;
+        match error {
+            CommitError::Conflict => Ok(None),
+            CommitError::Store(Error::WouldBlock | Error::BatchTooLarge { .. }) if may_defer => {
+                Err(Deferral::Slow)
+            }
+            CommitError::Store(error) => Ok(Some(Err(commit_failure(&self.keys, error)))),
+        }
+    }
+
+    /// If the open transaction must not commit now, returns the keys that it writes and other units own.
+    pub(in crate::server) fn held_by_others(&self, mode: Mode<'_>) -> Option<Vec<SpaceKey>> {
+        let scheduler = self.state.scheduler.as_ref().filter(|_| mode.yields)?;
+        let is_excluded = mode.ticket.is_none() && scheduler.excludes_writers();
+        if (!is_excluded && scheduler.owners.is_empty()) || self.keys.txn_ref().changes().is_empty() {
+            return None;
+        }
+        let owned = scheduler.owners.owned_by_others(self.keys.written_keys(), mode.ticket);
+        (is_excluded || !owned.is_empty()).then_some(owned)
+    }
+
+    /// Begins a transaction in the server's keyspace.
+    pub(crate) fn begin(&mut self) {
+        debug_assert!(!self.is_busy(), "a script's transaction is open");
+        self.keys.begin(self.clock.unix_ms());
+        self.clock.follow(self.keys.now());
+        self.state.prepare(&mut self.keys);
+    }
+}
+
+impl State {
+    /// Tells a new transaction which effects to record.
+    pub(crate) fn prepare(&mut self, keys: &mut Keyspace) {
+        keys.note_own(self.is_replica());
+        keys.txn().leave_traces(self.has_watches);
+        let effects = keys.effects();
+        effects.stream.is_on = self.feeds_replicas();
+        effects.listened = self.listened();
+        effects.is_watched = self.has_blocked() || self.tracking.is_on();
+        if !self.rewatched.is_empty() {
+            self.rewatched.clear();
+        }
+    }
+
+    /// The session and the journal of a new attempt.
+    pub(crate) fn execution(&self, keys: &Keyspace, client: &ClientRef, may_stream: bool) -> Execution {
+        let client = client.borrow();
+        let mut session = Session::new(self.data_settings(), client.protocol);
+        session.is_master = client.is_master;
+        session.is_subscribed = client.subscriptions() > 0;
+        // A cluster does not keep the snapshot of a cursor for long.
+        session.may_stream = may_stream && client.reply_mode == ReplyMode::On && !keys.is_remote();
+        let mut journal = Journal::default();
+        journal.is_monitored = self.monitors > 0;
+        journal.slow_from = Some(self.slow_from().unwrap_or(Duration::MAX));
+        Execution { session, journal }
+    }
+
+    pub(crate) fn budget(&self, client: &ClientRef, is_tentative: bool) -> Budget {
+        let budget = self.budget_for(&client.borrow());
+        if is_tentative { budget.tentative(TENTATIVE_BYTES) } else { budget }
+    }
+
+    /// Runs `work` with an executor on the connection thread.
+    pub(crate) fn execute<T>(
+        &mut self,
+        keys: &mut Keyspace,
+        client: &ClientRef,
+        Execution { session, journal }: &mut Execution,
+        is_tentative: bool,
+        work: impl FnOnce(&mut Executor<'_>) -> T,
+    ) -> T {
+        let db = session.selected.unwrap_or_else(|| client.borrow().db);
+        let slices_left = is_tentative.then_some(TENTATIVE_SLICES);
+        let result =
+            work(&mut Executor { keys, session, journal, site: Site::Server(self, client), db, slices_left });
+        if self.scripts.paused.is_some() {
+            keys.effects().stream.is_paused = true;
+        }
+        result
+    }
+
+    /// Returns whether a command may show the counts of keys or the replication offset, or may run one that does.
+    fn sees_lag(&self, entry: &Entry) -> bool {
+        let flags = entry.command.flags;
+        let is_server_command = self.table.data(entry).is_none() && !flags.has(Flags::KEYLESS);
+        is_server_command
+            || flags.has(Flags::SCANS_KEYS)
+            || (flags.has(Flags::ADMIN) && !flags.has(Flags::ALLOW_BUSY))
+    }
+
+    /// Returns whether a unit consists of data commands and scripts, which can run on any thread.
+    fn is_portable(&self, request: Request<'_>) -> bool {
+        let is_portable = |entry| self.table.data(entry).is_some() || entry.command.flags.has(Flags::SCRIPT);
+        let Some(multi) = request.multi else { return is_portable(request.entry) };
+        multi.commands.iter().all(|args| {
+            let name = [0, 1].map(|at| args.get(at).map_or(&[][..], Vec::as_slice));
+            self.table.named(&name).is_some_and(is_portable)
+        })
+    }
+}
+
+/// The error of a unit whose commit failed.
+pub(crate) fn commit_failure(keys: &Keyspace, error: Error) -> Fail {
+    match error {
+        Error::BatchTooLarge { limit, .. } if keys.is_remote() => Fail::text(format!(
+            "ERR a value or the changes of this command, or transaction, exceed the cluster's limit of {limit} bytes: nothing was changed"
+        )),
+        error => error.into(),
+    }
+}

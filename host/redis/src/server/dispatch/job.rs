@@ -1,0 +1,127 @@
+//! What a worker runs: units in a fork of the keyspace, detached from the server.
+
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+
+use nokv_redis_data::cursors::Cursors;
+use nokv_redis_data::unit::Caller;
+
+use super::{Execution, Pending, Response};
+use crate::commands::Table;
+use crate::executor::{Detached, Executor, Runtime, ScriptControl, Site, WOULD_BLOCK, borrowed, would_block};
+use crate::fail::Answer;
+use crate::resp::reply::Reply;
+use crate::server::client::ClientRef;
+use crate::server::exec::Server;
+use crate::store::keyspace::Keyspace;
+
+thread_local! {
+    /// Taken out while it is in use: in the simulator several workers share one thread.
+    static RUNTIME: RefCell<Option<Runtime>> = const { RefCell::new(None) };
+}
+
+/// Units with all that a worker needs for them.
+pub(crate) struct Job {
+    keys: Keyspace,
+    units: Vec<Pending>,
+    execution: Execution,
+    caller: Caller,
+    table: &'static Table,
+    cursors: Cursors,
+    control: Arc<ScriptControl>,
+    is_no_touch: bool,
+    tracks_reads: bool,
+    denies_writes: bool,
+}
+
+/// Units that have run and not committed yet.
+pub(crate) struct Ran {
+    pub(crate) keys: Keyspace,
+    pub(crate) units: Vec<Pending>,
+    pub(crate) execution: Execution,
+    /// One for each unit. An error means that nothing may be committed; [`WOULD_BLOCK`], that the units need the server.
+    pub(crate) responses: Answer<Vec<Response>>,
+}
+
+impl Server {
+    /// Prepares units for a worker. `keys` is their fork.
+    pub(crate) fn job(
+        &mut self,
+        client: &ClientRef,
+        mut keys: Keyspace,
+        units: Vec<Pending>,
+        control: Arc<ScriptControl>,
+    ) -> Job {
+        self.state.prepare(&mut keys);
+        // Clients may block, track or watch before the job commits.
+        keys.effects().is_watched = true;
+        keys.txn().leave_traces(true);
+        keys.set_budget(self.state.budget(client, false));
+        let own = client.borrow();
+        Job {
+            execution: self.state.execution(&keys, client, true),
+            caller: self.caller(client, &units),
+            table: self.state.table,
+            cursors: self.state.cursors.clone(),
+            is_no_touch: own.no_touch,
+            tracks_reads: own.tracks_reads(),
+            denies_writes: !self.state.takes_all() && self.state.denies_writes().is_some(),
+            keys,
+            units,
+            control,
+        }
+    }
+}
+
+impl Job {
+    pub(crate) fn run(mut self) -> Ran {
+        let mut runtime = RUNTIME.take().unwrap_or_else(|| Runtime::new(None));
+        let answers = self.execute(&mut runtime);
+        RUNTIME.set(Some(runtime));
+        let protocol = self.caller.protocol;
+        let responses =
+            answers.map(|all| all.into_iter().map(|answer| Response::encode(answer, protocol)).collect());
+        Ran { keys: self.keys, units: self.units, execution: self.execution, responses }
+    }
+
+    fn execute(&mut self, runtime: &mut Runtime) -> Answer<Vec<Answer<Reply>>> {
+        let user = runtime.prepare(&self.caller).map_err(|()| WOULD_BLOCK)?;
+        runtime.scripts.lacks_room = self.units.iter().any(|unit| unit.lacks_room);
+        runtime.scripts.denies_writes = self.denies_writes;
+        let needs_server = Cell::new(false);
+        let site = Site::Detached(Detached {
+            table: self.table,
+            caller: &self.caller,
+            scripts: &mut runtime.scripts,
+            user: user.as_deref(),
+            cursors: Some(&self.cursors),
+            control: Some(&self.control),
+            is_no_touch: self.is_no_touch,
+            tracks_reads: self.tracks_reads,
+            needs_server: &needs_server,
+        });
+        let Execution { session, journal } = &mut self.execution;
+        let (keys, db) = (&mut self.keys, self.caller.db);
+        Executor { keys, session, journal, site, db, slices_left: None }.execute_all(&self.units)
+    }
+}
+
+impl Executor<'_> {
+    /// Runs units in one transaction. A unit that fails before it has changed anything gets its own error; any other
+    /// failure is that of all. After a cache miss the other units still run, so that all their misses are known.
+    pub(crate) fn execute_all(&mut self, units: &[Pending]) -> Answer<Vec<Answer<Reply>>> {
+        let mut answers = Vec::with_capacity(units.len());
+        for unit in units {
+            let (args, before) = (borrowed(&unit.unit.args), self.keys.txn().changes().bytes());
+            let answer = self.execute(unit.request(&args));
+            let is_clean = self.keys.txn().changes().bytes() == before && self.keys.budget().check().is_ok();
+            match answer {
+                Err(fail) if units.len() == 1 => return Err(fail),
+                Err(_) if would_block(&answer) => answers.push(answer),
+                Err(fail) if !is_clean && !answers.iter().any(would_block) => return Err(fail),
+                answer => answers.push(answer),
+            }
+        }
+        if answers.iter().any(would_block) { Err(WOULD_BLOCK) } else { Ok(answers) }
+    }
+}

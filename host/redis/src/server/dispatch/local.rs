@@ -1,0 +1,293 @@
+//! The worker route on an embedded database.
+//!
+//! ```text
+//! own the declared keys -> run on a worker, at a snapshot -> take the turn to commit -> validate, commit, publish
+//! ```
+//! 1. A unit that only read is done when its worker is.
+//! 2. After a conflict the unit also owns the keys that it was seen to use.
+//! 3. Conditions on single keys cannot see a new key. So a unit that scans keys and writes commits only if nothing was
+//!    written since its snapshot; its next attempt keeps the turn to commit from start to end.
+//! 4. Commits and their effects have one order, because a unit keeps the turn until it has published.
+
+use std::time::Instant;
+
+use nokv_redis_data::router::SpaceKey;
+
+use super::owners::KEYS_MAX;
+use super::{
+    CONTENDED, Deferral, Mode, Pending, Ran, Response, TRIES, Task, Ticket, commit_failure, declared_keys,
+};
+use crate::commands::Flags;
+use crate::executor::{borrowed, would_block};
+use crate::fail::{Answer, Fail};
+use crate::server::client::ClientRef;
+use crate::server::exec::Server;
+use crate::store::backend::{CommitError, Table};
+use crate::store::keyspace::Keyspace;
+
+/// A transaction that holds more memory commits on a worker.
+const INLINE_COMMIT_BYTES: usize = 256 << 10;
+
+/// The state of a unit across its attempts.
+struct Attempts {
+    keys: Vec<SpaceKey>,
+    /// Keep the turn to commit during the whole attempt.
+    is_exclusive: bool,
+    /// The inline route was tried since the unit last waited, and is too slow.
+    is_slow: bool,
+    /// The declared keys have been read into the cache.
+    is_warm: bool,
+    started: Instant,
+}
+
+impl Attempts {
+    fn own<'k>(&mut self, keys: impl Iterator<Item = (u8, &'k [u8])>) {
+        self.keys.extend(keys.take(2 * KEYS_MAX).map(|(space, key)| (space, key.to_vec())));
+        self.keys.sort_unstable();
+        self.keys.dedup();
+        self.is_exclusive |= self.keys.len() > KEYS_MAX;
+    }
+}
+
+impl Task {
+    pub(super) async fn run_locally(&self, client: &ClientRef, mut unit: Pending) -> Option<()> {
+        let mut attempts = Attempts {
+            keys: declared_keys(std::slice::from_ref(&unit), &self.server().keys),
+            is_exclusive: false,
+            is_slow: matches!(unit.deferral, Deferral::Slow),
+            is_warm: matches!(unit.deferral, Deferral::Queued(_)),
+            started: Instant::now(),
+        };
+        if let Deferral::Queued(keys) = &unit.deferral {
+            attempts.own(keys.iter().map(|(space, key)| (*space, &key[..])));
+        }
+        for _ in 0..TRIES {
+            let ticket = self.scheduler.owners.enqueue(&attempts.keys);
+            // The previous owner may have filled the cache, or built the index that this unit needs.
+            attempts.is_slow &= ticket.is_granted();
+            ticket.granted().await;
+            if unit.needs_server && !std::mem::replace(&mut attempts.is_warm, true) {
+                self.warm_cache(&attempts.keys).await?;
+            }
+            if !attempts.is_slow || unit.needs_server {
+                match self.retry_inline(client, &unit, &ticket, attempts.is_exclusive).await {
+                    Ok(()) => return Some(()),
+                    Err(Deferral::Slow) => attempts.is_slow = true,
+                    Err(Deferral::Queued(keys)) => {
+                        attempts.own(keys.iter().map(|(space, key)| (*space, &key[..])));
+                        continue;
+                    }
+                }
+            }
+            match self.on_worker(client, unit, &ticket, &mut attempts).await? {
+                Some(again) => unit = again,
+                None => return Some(()),
+            }
+        }
+        self.server().fail(client, &unit, CONTENDED);
+        Some(())
+    }
+
+    /// Reads keys on a worker, so that a server command finds them in the cache.
+    async fn warm_cache(&self, keys: &[SpaceKey]) -> Option<()> {
+        let (backend, keys) = (self.server().keys.txn().backend().clone(), keys.to_vec());
+        // The command reports any error itself.
+        let read =
+            move || keys.iter().for_each(|(space, key)| drop(backend.measure(Table::Keys(*space), key)));
+        self.scheduler.worker(false).await?.run(read).await
+    }
+
+    async fn retry_inline(
+        &self,
+        client: &ClientRef,
+        unit: &Pending,
+        ticket: &Ticket,
+        is_exclusive: bool,
+    ) -> Result<(), Deferral> {
+        let only_reads =
+            !unit.writes() && !unit.needs_server && !unit.is_compound() && !unit.flags.has(Flags::SCANS_KEYS);
+        let _turn = if only_reads { None } else { self.scheduler.turn().await };
+        self.until_resumed(unit.writes()).await;
+        {
+            let mut server = self.server();
+            if let Err(fail) = server.readmit(client, unit) {
+                server.fail(client, unit, fail);
+                return Ok(());
+            }
+            let mode = Mode { is_tentative: !unit.needs_server, yields: !is_exclusive, ticket: Some(ticket) };
+            let args = borrowed(&unit.unit.args);
+            server.state.scripts.lacks_room = unit.lacks_room;
+            client.borrow_mut().is_asking = true;
+            let answer = server
+                .run_inline(client, unit.request(&args), mode, unit.is_retry)
+                .inspect_err(|_| client.borrow_mut().answer_later())?;
+            if !server.is_busy_for(client) {
+                server.write_response(client, unit, Response::Answer(answer));
+                return Ok(());
+            }
+        }
+        // Its script has paused. Its transaction stays open, so it keeps its keys and its turn.
+        while self.server().is_busy_for(client) {
+            tokio::task::yield_now().await;
+            self.server().go_on_with_script(client);
+        }
+        Ok(())
+    }
+
+    /// One attempt. Returns the unit if it needs another one.
+    async fn on_worker(
+        &self,
+        client: &ClientRef,
+        unit: Pending,
+        ticket: &Ticket,
+        attempts: &mut Attempts,
+    ) -> Option<Option<Pending>> {
+        let scheduler = &self.scheduler;
+        // A snapshot between a worker's commit and its effects would not match the counts of keys.
+        let mut turn =
+            match attempts.is_exclusive || (scheduler.is_committing.get() && !unit.flags.has(Flags::CHEAP)) {
+                true => scheduler.turn().await.filter(|_| attempts.is_exclusive),
+                false => None,
+            };
+        let worker = scheduler.worker(unit.flags.has(Flags::SCRIPT)).await?;
+        self.until_resumed(false).await;
+        let control = scheduler.control(client.borrow().id, self.server().state.config.busy_after_ms);
+        let (job, was_replica) = {
+            let mut server = self.server();
+            let snapshot = server.readmit(client, &unit).and_then(|()| server.fork(attempts.keys.clone()));
+            let fork = match snapshot {
+                Ok(fork) => fork,
+                Err(fail) => {
+                    server.fail(client, &unit, fail);
+                    return Some(None);
+                }
+            };
+            (server.job(client, fork, vec![unit], control.control.clone()), server.state.is_replica())
+        };
+        let mut ran = worker.run(move || job.run()).await?;
+        drop(control);
+        let has_changes = ran.responses.is_ok() && !ran.keys.txn().changes().is_empty();
+        // Messages are part of the replication stream too.
+        if turn.is_none() && (has_changes || !ran.keys.effects().stream.said.is_empty()) {
+            turn = scheduler.turn().await;
+        }
+        self.until_resumed(has_changes).await;
+        let is_valid = self.server().validate(client, &mut ran, (ticket, was_replica), attempts);
+        let is_large = ran.keys.txn().memory() > INLINE_COMMIT_BYTES;
+        let committed = match &ran.responses {
+            _ if !is_valid => Err(CommitError::Conflict),
+            Err(_) => Ok(ran.keys.txn().backend().seq()),
+            // A replica applies its master's stream without taking the turn.
+            Ok(_) if !(has_changes && is_large) || was_replica => ran.keys.commit(),
+            Ok(_) => {
+                let worker = scheduler.worker(false).await?;
+                scheduler.is_committing.set(true);
+                let result = worker.run(move || (ran.keys.commit(), ran)).await;
+                scheduler.is_committing.set(false);
+                let committed;
+                (committed, ran) = result?;
+                committed
+            }
+        };
+        if matches!(committed, Err(CommitError::Conflict)) && !ran.units[0].needs_server {
+            attempts.own(ran.keys.read_keys().chain(ran.keys.written_keys()));
+        }
+        let (again, fork) = self.server().finish_locally(client, ran, committed, attempts.started);
+        drop(turn);
+        if is_large {
+            scheduler.drop_elsewhere(fork);
+        }
+        Some(again)
+    }
+}
+
+impl Server {
+    /// Begins a transaction at a snapshot of the embedded database.
+    fn fork(&mut self, keys: Vec<SpaceKey>) -> Answer<Keyspace> {
+        let snapshot =
+            self.keys.txn().backend().snapshot()?.ok_or(Fail::of("ERR the backend has no snapshots"))?;
+        Ok(self.keys.fork(snapshot, keys, self.clock.unix_ms()))
+    }
+
+    /// Checks what the commit of a worker's transaction does not check by itself.
+    fn validate(
+        &mut self,
+        client: &ClientRef,
+        ran: &mut Ran,
+        (ticket, was_replica): (&Ticket, bool),
+        attempts: &mut Attempts,
+    ) -> bool {
+        if would_block(&ran.responses) {
+            ran.units[0].needs_server = true;
+            return false;
+        }
+        let (keys, state) = (&mut ran.keys, &self.state);
+        let has_changes = ran.responses.is_ok() && !keys.txn().changes().is_empty();
+        let is_stream_complete = keys.effects().stream.is_on || !state.feeds_replicas();
+        if !has_changes {
+            // A cached reply or a wait has to be registered while the keys are as they were read. And after a
+            // write-ahead the unit has read two snapshots.
+            let is_registered = client.borrow().tracks_reads() || ran.execution.session.wait.is_some();
+            let must_be_current = is_registered || keys.txn().backend().seq() != keys.txn().since();
+            return !must_be_current
+                || (keys.spaces() == self.keys.spaces() && keys.reads_are_current().unwrap_or(false));
+        }
+        let is_same_server = keys.spaces() == self.keys.spaces()
+            && is_stream_complete
+            && keys.effects().listened == state.listened()
+            && was_replica == state.is_replica()
+            && state.loading.is_none();
+        if !is_same_server || attempts.is_exclusive {
+            return is_same_server;
+        }
+        let nested = ran.execution.journal.calls.iter().map(|(entry, _)| entry.command.flags);
+        if nested.chain([ran.units[0].flags]).any(|flags| flags.has(Flags::SCANS_KEYS))
+            && self.keys.txn().backend().seq() != keys.txn().since()
+        {
+            attempts.is_exclusive = true;
+            return false;
+        }
+        state.scheduler.as_ref().is_none_or(|scheduler| {
+            scheduler.owners.owned_by_others(keys.written_keys(), Some(ticket)).is_empty()
+        })
+    }
+
+    /// Publishes and answers a worker's unit, or returns it after a conflict. Also returns its fork.
+    fn finish_locally(
+        &mut self,
+        client: &ClientRef,
+        ran: Ran,
+        committed: Result<u64, CommitError>,
+        started: Instant,
+    ) -> (Option<Pending>, Keyspace) {
+        let Ran { mut keys, mut units, mut execution, responses } = ran;
+        self.keys.absorb(&mut keys);
+        let response = match (committed, responses) {
+            (Err(CommitError::Conflict), _) => return (units.pop(), keys),
+            (Err(CommitError::Store(error)), _) => Response::Answer(Err(commit_failure(&keys, error))),
+            (Ok(seq), Err(fail)) => {
+                self.state.wait_until_durable(client, seq);
+                Response::Answer(Err(fail))
+            }
+            (Ok(seq), Ok(mut responses)) => {
+                client.borrow_mut().is_asking = true;
+                self.state.rewatched.clear();
+                self.state.committed(&mut keys, client, seq);
+                responses.remove(0)
+            }
+        };
+        if matches!(response, Response::Answer(Err(_))) {
+            (execution.session.selected, execution.session.rest) = (None, None);
+        }
+        self.respond(client, &units[0], &mut execution, response, started.elapsed());
+        self.delete_expired(keys.take_met());
+        self.serve_waiting();
+        (None, keys)
+    }
+
+    /// Answers a unit that has had no effect with an error.
+    pub(crate) fn fail(&mut self, client: &ClientRef, unit: &Pending, fail: Fail) {
+        let mut execution = self.state.execution(&self.keys, client, false);
+        self.respond(client, unit, &mut execution, Response::Answer(Err(fail)), std::time::Duration::ZERO);
+    }
+}

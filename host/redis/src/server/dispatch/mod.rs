@@ -1,0 +1,174 @@
+//! The dispatch chain: admits a request, routes its unit, and publishes the effects after the commit.
+//!
+//! ```text
+//! mod         admission
+//! inline      the route on the connection thread; every embedded unit tries it first
+//! pending     a unit that could not finish there, and what it needs
+//! scheduler   the task that drives such units; the worker pool
+//! local       their route on an embedded database: a worker at a snapshot, then validation and commit
+//! job         what a worker runs
+//! owners      queues of units per key, so that a slow unit does not starve
+//! publish     effects, statistics and the reply
+//! cleanup     expiry and garbage in the background
+//! ```
+//! The routes on a cluster are in [`crate::cluster`].
+//!
+//! 1. The connection thread does not wait. An attempt that would is abandoned without a trace.
+//! 2. A client has at most one batch of units in flight, and runs nothing else meanwhile. So its units take effect in
+//!    order, and `maxclients` bounds every queue here.
+//! 3. Without a scheduler, as under [`Server::request`], every unit runs inline and blocks.
+
+use nokv_redis_data::unit::Multi;
+
+pub(crate) use self::inline::{Deferral, Execution, Mode, commit_failure};
+pub(crate) use self::job::Ran;
+pub(crate) use self::owners::Ticket;
+pub(crate) use self::pending::{Pending, declared_keys};
+pub(crate) use self::publish::Response;
+pub use self::scheduler::Work;
+pub(crate) use self::scheduler::{Flight, Scheduler, Task};
+use super::access::{is_of_multi, is_of_web_page};
+use super::client::{ClientRef, Close, ReplyMode};
+use super::exec::Server;
+use crate::commands::{Command, Entry, Flags};
+use crate::executor::Request;
+use crate::fail::{Answer, Fail};
+use crate::resp::reply::Reply;
+
+mod cleanup;
+mod inline;
+mod job;
+mod local;
+mod owners;
+mod pending;
+mod publish;
+mod scheduler;
+
+/// The memory of a queued argument beside its bytes, about.
+const ARG_OVERHEAD: usize = 32;
+/// A unit that conflicts with other writers this often fails with [`CONTENDED`].
+pub(crate) const TRIES: usize = 100;
+pub(crate) const CONTENDED: Fail =
+    Fail::of("TRYAGAIN the keys were changed by other writers on every attempt");
+
+/// What admission decided.
+pub(super) enum Admitted {
+    Run(&'static Entry),
+    Answered(Reply),
+}
+
+impl Server {
+    /// Answers a request, or returns its unit if that has to wait.
+    pub(super) fn submit(&mut self, client: &ClientRef, args: &[&[u8]], may_defer: bool) -> Option<Pending> {
+        if args.is_empty() {
+            return None;
+        }
+        if is_of_web_page(args) {
+            self.end_web_page(client);
+            return None;
+        }
+        client.borrow_mut().is_asking = true;
+        let answer = match self.check(client, args) {
+            Ok(Admitted::Run(entry)) => match self.start(client, entry, args, may_defer) {
+                Ok(answer) => answer,
+                Err(pending) => {
+                    client.borrow_mut().answer_later();
+                    return Some(*pending);
+                }
+            },
+            Ok(Admitted::Answered(reply)) => Ok(reply),
+            Err(fail) => Err(fail),
+        };
+        let reply = answer.unwrap_or_else(|fail| self.failed(client, &fail));
+        if !self.is_busy_for(client) {
+            self.state.introduce();
+            client.borrow_mut().answer(&reply);
+            self.serve_waiting();
+        }
+        None
+    }
+
+    /// Decides whether a request may run. Queues it if the client is in `MULTI`.
+    pub(super) fn check(&mut self, client: &ClientRef, args: &[&[u8]]) -> Answer<Admitted> {
+        let entry = self.state.table.resolve(args).inspect_err(|_| {
+            self.state.table.named(args).inspect(|entry| self.state.note_rejected(entry));
+        })?;
+        self.may_run(client, entry, args)
+            .and_then(|()| self.admit_data(client, entry.command, args))
+            .inspect_err(|_| self.state.note_rejected(entry))?;
+        if let Some(reply) = self.while_busy(client, entry, args)? {
+            return Ok(Admitted::Answered(reply));
+        }
+        if let Some(queue) = &mut client.borrow_mut().queue
+            && !is_of_multi(entry.command)
+        {
+            queue.bytes += args.iter().map(|arg| arg.len() + ARG_OVERHEAD).sum::<usize>();
+            queue.commands.push(args.iter().map(|arg| arg.to_vec()).collect());
+            return Ok(Admitted::Answered(Reply::Status("QUEUED".into())));
+        }
+        Ok(Admitted::Run(entry))
+    }
+
+    /// Runs an admitted command inline if it can.
+    pub(super) fn start(
+        &mut self,
+        client: &ClientRef,
+        entry: &'static Entry,
+        args: &[&[u8]],
+        may_defer: bool,
+    ) -> Result<Answer<Reply>, Box<Pending>> {
+        let multi = take_multi(client, entry.command);
+        let request = Request { multi: multi.as_ref(), ..Request::command(entry, args) };
+        let deferral = match self.first_mode(request, may_defer) {
+            Ok(mode) => match self.run_inline(client, request, mode, false) {
+                Ok(answer) => return Ok(answer),
+                Err(deferral) => deferral,
+            },
+            Err(deferral) => deferral,
+        };
+        Err(Box::new(self.defer(client, entry, (args, multi), deferral)))
+    }
+
+    /// May this request be admitted while earlier units of the client have not run yet? Then its admission does not
+    /// depend on them, and it has no effect of its own before it is dispatched.
+    pub(super) fn may_follow(&self, client: &ClientRef, args: &[&[u8]]) -> bool {
+        let Ok(entry) = self.state.table.resolve(args) else { return false };
+        let (command, client) = (entry.command, client.borrow());
+        let is_deferred = match &client.queue {
+            Some(_) => !is_of_multi(command) || command.name == "exec",
+            None => !command.flags.has(Flags::KEYLESS) || command.name == "multi",
+        };
+        is_deferred && client.reply_mode == ReplyMode::On
+    }
+
+    /// Turns an error into a reply, and counts it.
+    pub(crate) fn failed(&mut self, client: &ClientRef, fail: &Fail) -> Reply {
+        // A command that could not be queued breaks its transaction.
+        if let Some(queue) = &mut client.borrow_mut().queue
+            && !matches!(fail, Fail::Said(text) if text.starts_with("ERR MULTI") || text.starts_with("ERR WATCH"))
+        {
+            queue.is_broken = true;
+        }
+        self.error_reply(client, fail)
+    }
+
+    /// As [`Server::failed`], for a unit that was in flight: the client may have begun its next transaction since.
+    pub(super) fn error_reply(&mut self, client: &ClientRef, fail: &Fail) -> Reply {
+        let line = fail.line().into_owned();
+        self.state.note_error(&line);
+        // On a cluster, a write whose outcome is unknown may still commit. It would land on top of the client's next
+        // write, so the connection ends with the error.
+        if self.state.others.is_some() && matches!(fail, Fail::Store(nokv_core::Error::OutcomeUnknown(_))) {
+            client.borrow_mut().end(Close::AfterReplies);
+        }
+        Reply::Error(line.into())
+    }
+}
+
+/// Takes the client's transaction and watched keys, if the command is `EXEC`.
+pub(crate) fn take_multi(client: &ClientRef, command: &Command) -> Option<Multi> {
+    let mut client = client.borrow_mut();
+    let queue = client.queue.take_if(|_| command.name == "exec")?;
+    let watches = std::mem::take(&mut client.watched).into_iter().collect();
+    Some(Multi { commands: queue.commands, watches, is_broken: queue.is_broken })
+}

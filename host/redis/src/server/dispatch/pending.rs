@@ -1,0 +1,276 @@
+//! A unit that has left the inline route: it owns its arguments, and knows what it needs.
+
+use nokv_redis_data::router::SpaceKey;
+use nokv_redis_data::unit::{Audience, Caller, Code, Multi, Unit};
+
+use super::Deferral;
+use crate::commands::{Entry, Flags, Keys};
+use crate::executor::{Request, borrowed};
+use crate::fail::Answer;
+use crate::server::client::ClientRef;
+use crate::server::exec::Server;
+use crate::server::state::State;
+use crate::store::effects::Listeners;
+use crate::store::keyspace::Keyspace;
+
+/// The memory of an argument beside its bytes, about.
+const ARG_BYTES: usize = 16;
+/// A script that publishes runs away from the server only while the list of all subscriptions is this small.
+const AUDIENCE_BYTES_MAX: usize = 2048;
+
+/// See the module.
+pub(crate) struct Pending {
+    pub(crate) entry: &'static Entry,
+    pub(crate) unit: Unit,
+    /// The union of the flags of its commands. A script that may write has [`Flags::WRITE`].
+    pub(crate) flags: Flags,
+    /// Database and name of its declared and watched keys.
+    pub(crate) keys: Vec<(u8, Vec<u8>)>,
+    /// The database in which it begins.
+    pub(crate) db: u8,
+    /// The version of a cluster's shared state under which it was admitted.
+    pub(crate) version: u64,
+    /// The size of its arguments.
+    pub(crate) bytes: usize,
+    /// It can only run on the connection thread.
+    pub(crate) needs_server: bool,
+    /// No leader can run it.
+    pub(crate) needs_transaction: bool,
+    /// It may select another database.
+    pub(crate) selects: bool,
+    /// The client is blocked in it.
+    pub(crate) is_retry: bool,
+    /// The replies of requests that came after it and needed no execution, such as `QUEUED`.
+    pub(crate) later_replies: Vec<u8>,
+    pub(super) deferral: Deferral,
+    /// `maxmemory` was exceeded at its admission.
+    pub(super) lacks_room: bool,
+    /// The shared state has changed since its admission.
+    is_renewed: bool,
+    code: Vec<Code>,
+    channels: Vec<(Listeners, Vec<u8>)>,
+}
+
+impl Pending {
+    pub(crate) fn request<'r>(&'r self, args: &'r [&'r [u8]]) -> Request<'r> {
+        Request {
+            entry: self.entry,
+            args,
+            multi: self.unit.multi.as_ref(),
+            ready: self.unit.ready.as_deref(),
+        }
+    }
+
+    pub(crate) const fn writes(&self) -> bool {
+        self.flags.has(Flags::WRITE)
+    }
+
+    /// Returns whether it runs other commands.
+    pub(crate) const fn is_compound(&self) -> bool {
+        self.unit.multi.is_some() || self.flags.has(Flags::SCRIPT)
+    }
+
+    /// Returns whether the client's next request has to wait for its result before it is even admitted.
+    pub(crate) const fn ends_batch(&self) -> bool {
+        self.needs_server || self.selects || self.may_block()
+    }
+
+    pub(crate) const fn may_block(&self) -> bool {
+        self.entry.command.flags.has(Flags::BLOCKING)
+    }
+
+    /// The size of its arguments and its code.
+    pub(crate) fn size(&self) -> usize {
+        self.bytes + self.code.iter().map(|code| code.text.len()).sum::<usize>()
+    }
+
+    /// Makes it the next attempt of a blocked command, whose `key` was written.
+    pub(crate) fn wake(&mut self, key: &(u8, Vec<u8>)) {
+        (self.is_retry, self.unit.ready) = (true, Some(key.1.clone()));
+        // A pop looks only at that key, so the regions of its other keys do not matter.
+        if self.entry.command.group != "stream"
+            && !matches!(self.entry.command.keys, Keys::Range { last: 2, .. })
+        {
+            self.keys = vec![key.clone()];
+        }
+    }
+
+    /// Replaces its description by one that was made under a newer version of the shared state.
+    pub(crate) fn renew(&mut self, mut new: Self) {
+        (new.is_renewed, new.later_replies) = (true, std::mem::take(&mut self.later_replies));
+        if let Some(key) = self.unit.ready.take() {
+            new.wake(&(self.db, key));
+        }
+        *self = new;
+    }
+
+    /// Its declared keys, in the key spaces that their databases have now.
+    pub(crate) fn space_keys<'p>(&'p self, keys: &'p Keyspace) -> impl Iterator<Item = (u8, &'p [u8])> {
+        self.keys.iter().map(|(db, key)| (keys.space(*db), &key[..]))
+    }
+}
+
+/// The declared keys of some units.
+pub(crate) fn declared_keys(units: &[Pending], keys: &Keyspace) -> Vec<SpaceKey> {
+    units.iter().flat_map(|unit| unit.space_keys(keys)).map(|(space, key)| (space, key.to_vec())).collect()
+}
+
+impl Server {
+    /// Copies a unit, and finds out what it needs.
+    pub(crate) fn defer(
+        &mut self,
+        client: &ClientRef,
+        entry: &'static Entry,
+        (args, multi): (&[&[u8]], Option<Multi>),
+        deferral: Deferral,
+    ) -> Pending {
+        let mut pending = Pending {
+            entry,
+            unit: Unit { args: args.iter().map(|arg| arg.to_vec()).collect(), multi: None, ready: None },
+            flags: Flags(0),
+            keys: Vec::new(),
+            db: client.borrow().db,
+            version: self.state.shared_version(),
+            is_renewed: false,
+            bytes: 0,
+            needs_server: false,
+            needs_transaction: false,
+            selects: false,
+            is_retry: false,
+            later_replies: Vec::new(),
+            deferral,
+            lacks_room: self.state.scripts.lacks_room,
+            code: Vec::new(),
+            channels: Vec::new(),
+        };
+        let mut db = client.borrow().db;
+        let Some(multi) = multi else {
+            self.state.describe(&mut pending, entry, args, &mut db);
+            pending.needs_server |=
+                client.borrow().user.as_ref().is_some_and(|user| user.check(entry, args).is_err());
+            return pending;
+        };
+        for watched in &multi.watches {
+            pending.bytes += ARG_BYTES + watched.condition.key.len();
+            pending.keys.push((watched.db, watched.condition.key.clone()));
+        }
+        for args in &multi.commands {
+            let args = borrowed(args);
+            let user = client.borrow().user.clone();
+            // Only the connection thread can log a refusal.
+            match self.state.table.resolve(&args) {
+                Ok(entry) if user.is_none_or(|user| user.check(entry, &args).is_ok()) => {
+                    self.state.describe(&mut pending, entry, &args, &mut db);
+                }
+                _ => pending.needs_server = true,
+            }
+        }
+        pending.unit.multi = Some(multi);
+        pending
+    }
+
+    /// Repeats the checks of admission whose outcome may have changed while a unit waited.
+    pub(crate) fn readmit(&mut self, client: &ClientRef, pending: &Pending) -> Answer<()> {
+        if pending.is_retry || pending.is_renewed {
+            self.state.check_access(client, pending.entry, &borrowed(&pending.unit.args), false)?;
+        }
+        if self.state.takes_all() {
+            return Ok(());
+        }
+        pending.unit.commands().iter().try_for_each(|args| {
+            let args = borrowed(args);
+            self.state.check_role(client, self.state.table.resolve(&args)?.command, &args)
+        })
+    }
+
+    /// What a worker or leader has to know to run `units`.
+    pub(crate) fn caller(&self, client: &ClientRef, units: &[Pending]) -> Caller {
+        let (state, client) = (&self.state, client.borrow());
+        let mut code: Vec<Code> = Vec::new();
+        for new in units.iter().flat_map(|unit| &unit.code) {
+            if !code.iter().any(|known| std::sync::Arc::ptr_eq(&known.text, &new.text)) {
+                code.push(new.clone());
+            }
+        }
+        let has_script = units.iter().any(|unit| unit.flags.has(Flags::SCRIPT));
+        let mut audience = if has_script { state.whole_audience() } else { Audience::default() };
+        for (to, channel) in units.iter().flat_map(|unit| &unit.channels) {
+            let count = state.pubsub.checked_count(*to, channel).ok();
+            audience.channels.extend(count.map(|count| (*to, channel.clone(), count)));
+        }
+        // Scripts and SORT check rights while they run.
+        let checks_rights = units.iter().any(|unit| unit.is_compound() || !unit.flags.has(Flags::CHEAP));
+        let user = client.user.as_ref().filter(|user| checks_rights && !user.is_unrestricted()).map(|user| {
+            let rights = crate::acl::User { passwords: Vec::new(), ..(**user).clone() };
+            rights.words()
+        });
+        Caller {
+            db: client.db,
+            spaces: self.keys.spaces(),
+            protocol: client.protocol,
+            settings: state.data_settings(),
+            events: state.listened(),
+            user,
+            code,
+            audience,
+        }
+    }
+}
+
+impl State {
+    /// Adds one command of a unit to its description. `db` follows `SELECT`.
+    fn describe(&mut self, pending: &mut Pending, entry: &'static Entry, args: &[&[u8]], db: &mut u8) {
+        let command = entry.command;
+        pending.flags = pending.flags.and(command.flags);
+        pending.bytes += args.iter().map(|arg| ARG_BYTES + arg.len()).sum::<usize>();
+        let keys = command.keys.positions(args).unwrap_or_default();
+        pending.keys.extend(keys.into_iter().filter_map(|at| Some((*db, args.get(at)?.to_vec()))));
+        if command.flags.has(Flags::SCRIPT) {
+            // The connection thread reports a script that is unknown or does not compile.
+            let Some((code, flags)) = self.scripts.code_of(command, args[1]) else {
+                pending.needs_server = true;
+                return;
+            };
+            if !pending.code.iter().any(|known| std::sync::Arc::ptr_eq(&known.text, &code.text)) {
+                pending.code.push(code);
+            }
+            pending.needs_server |= self.scripts.may_run_all || self.is_stale();
+            if !command.flags.has(Flags::READ) && !flags.is_read_only() {
+                pending.flags = pending.flags.and(Flags::WRITE);
+            }
+            return;
+        }
+        pending.needs_server |= self.table.data(entry).is_none();
+        pending.needs_transaction |= entry.at_leader.is_none();
+        match command.name {
+            "select" => {
+                pending.selects = true;
+                *db = std::str::from_utf8(args[1]).ok().and_then(|db| db.parse().ok()).unwrap_or(*db);
+            }
+            "publish" => pending.channels.push((Listeners::Channels, args[1].to_vec())),
+            "spublish" => pending.channels.push((Listeners::Shards, args[1].to_vec())),
+            // It stores the cardinality that it has computed.
+            "pfcount" => pending.flags = pending.flags.and(Flags::WRITE),
+            _ => {}
+        }
+    }
+
+    /// All subscriptions, if they are few.
+    fn whole_audience(&self) -> Audience {
+        let pubsub = &self.pubsub;
+        let names = pubsub.channels.keys().chain(pubsub.shard_channels.keys()).chain(pubsub.patterns.keys());
+        let mut sizes = names.scan(0, |bytes, name| {
+            *bytes += ARG_BYTES + name.len();
+            Some(*bytes)
+        });
+        if sizes.any(|bytes| bytes > AUDIENCE_BYTES_MAX) {
+            return Audience::default();
+        }
+        let channels = [(Listeners::Channels, &pubsub.channels), (Listeners::Shards, &pubsub.shard_channels)];
+        let channels = channels
+            .into_iter()
+            .flat_map(|(to, names)| names.keys().map(move |name| (to, name.clone(), pubsub.count(to, name))));
+        let patterns = pubsub.patterns.iter().map(|(pattern, clients)| (pattern.clone(), clients.len()));
+        Audience { channels: channels.collect(), patterns: patterns.collect(), is_complete: true }
+    }
+}

@@ -1,0 +1,255 @@
+//! The end of the chain: the effects of a commit, the statistics of a unit, and its reply.
+
+use std::time::Duration;
+
+use nokv_redis_data::router::Notification;
+
+use super::{Execution, Pending};
+use crate::cluster::News;
+use crate::commands::{Call, Flags};
+use crate::config::SyncPolicy;
+use crate::executor::{Journal, Origin, Request, borrowed};
+use crate::fail::Answer;
+use crate::resp::reply::{Protocol, Reply, push_integer};
+use crate::server::client::ClientRef;
+use crate::server::exec::Server;
+use crate::server::state::State;
+use crate::server::tracking::Changed;
+use crate::store::effects::{Class, Effects, Listeners, Notice};
+use crate::store::keyspace::Keyspace;
+
+/// The answer of a unit that was in flight.
+pub(crate) enum Response {
+    Answer(Answer<Reply>),
+    /// A reply that a worker or leader has encoded already. An error in it is not counted yet, unless it is a script's.
+    Encoded(Vec<u8>),
+}
+
+impl Response {
+    /// Encodes a reply, so that the connection thread only copies it.
+    pub(crate) fn encode(answer: Answer<Reply>, protocol: Protocol) -> Self {
+        match answer {
+            Ok(reply @ (Reply::None | Reply::Error(_))) => Self::Answer(Ok(reply)),
+            Ok(reply) => {
+                let mut bytes = Vec::new();
+                reply.write(protocol, &mut bytes);
+                Self::Encoded(bytes)
+            }
+            failed => Self::Answer(failed),
+        }
+    }
+
+    fn has_failed(&self) -> bool {
+        match self {
+            Self::Answer(answer) => answer.as_ref().map_or(true, Reply::is_error),
+            Self::Encoded(bytes) => bytes.starts_with(b"-"),
+        }
+    }
+}
+
+impl Server {
+    /// After the last attempt of a unit: applies its session, and shows it in `MONITOR` and the statistics. `db` is the
+    /// database in which it began.
+    pub(crate) fn conclude(
+        &mut self,
+        client: &ClientRef,
+        request: Request<'_>,
+        Execution { session, journal }: &mut Execution,
+        (db, mut spent): (u8, Duration),
+        has_failed: bool,
+        is_retry: bool,
+    ) {
+        let (state, Request { entry, args, .. }) = (&mut self.state, request);
+        state.counters.hits += std::mem::take(&mut session.hits);
+        state.counters.misses += std::mem::take(&mut session.misses);
+        // MONITOR shows a script before its commands, and EXEC after them.
+        let peer = (state.monitors > 0 && !is_retry).then(|| client.borrow().peer.clone());
+        if let Some(peer) = peer.as_ref().filter(|_| request.multi.is_none()) {
+            state.show(peer, db, entry.command, args);
+        }
+        if !journal.is_empty() {
+            state.publish_journal(client, journal);
+        }
+        if let Some(peer) = peer.as_ref().filter(|_| request.multi.is_some()) {
+            state.show(peer, session.selected.unwrap_or(db), entry.command, args);
+        }
+        let wait = session.wait.take().filter(|_| !has_failed);
+        let stays_blocked = wait.is_some() || !is_retry;
+        if let Some(wait) = wait.filter(|_| !is_retry) {
+            if client.borrow().close.is_none() {
+                state.block(client, db, wait);
+            } else {
+                client.borrow_mut().reply(&wait.otherwise);
+            }
+        }
+        let mut own = client.borrow_mut();
+        own.db = session.selected.take().unwrap_or(own.db);
+        own.rest = session.rest.take().or(own.rest.take());
+        if state.tracking.is_on() && entry.parent.is_none_or(|parent| parent.name != "client") {
+            own.forget_caching();
+        }
+        if let Some(blocked) = &mut own.blocked {
+            // A blocked command is counted when it is over.
+            blocked.spent += spent;
+            spent = blocked.spent;
+            if stays_blocked {
+                return;
+            }
+            own.stop_waiting();
+        }
+        drop(own);
+        state.note_run(client, entry, args, spent, has_failed);
+    }
+
+    /// Concludes a unit that was in flight, and writes its reply.
+    pub(crate) fn respond(
+        &mut self,
+        client: &ClientRef,
+        pending: &Pending,
+        execution: &mut Execution,
+        response: Response,
+        spent: Duration,
+    ) {
+        let (args, db) = (borrowed(&pending.unit.args), client.borrow().db);
+        let has_failed = response.has_failed();
+        self.conclude(client, pending.request(&args), execution, (db, spent), has_failed, pending.is_retry);
+        self.write_response(client, pending, response);
+    }
+
+    /// Writes the reply of a concluded unit, and the replies that were ready behind it.
+    pub(crate) fn write_response(&mut self, client: &ClientRef, pending: &Pending, response: Response) {
+        match response {
+            Response::Answer(answer) => {
+                let reply = answer.unwrap_or_else(|fail| self.error_reply(client, &fail));
+                client.borrow_mut().answer(&reply);
+            }
+            Response::Encoded(bytes) => {
+                if let Some(line) =
+                    bytes.strip_prefix(b"-").filter(|_| !pending.entry.command.flags.has(Flags::SCRIPT))
+                {
+                    self.state.note_error(&String::from_utf8_lossy(line));
+                }
+                client.borrow_mut().answer_encoded(bytes);
+            }
+        }
+        let mut client = client.borrow_mut();
+        if client.close.is_none() {
+            client.out.extend_from_slice(&pending.later_replies);
+        }
+        // One write can answer many clients before any of their connections runs.
+        self.state.note_bytes(&mut client);
+        drop(client);
+        self.state.shed_clients();
+    }
+
+    /// Publishes the effects of a transaction of the server itself.
+    pub(in crate::server) fn tell(&mut self, seq: u64) {
+        self.state.publish_effects(self.keys.effects(), seq, None);
+    }
+}
+
+impl State {
+    /// Publishes the effects of a client's transaction, which has committed at `seq`.
+    pub(crate) fn committed(&mut self, keys: &mut Keyspace, client: &ClientRef, seq: u64) {
+        self.wait_until_durable(client, seq);
+        if !self.rewatched.is_empty() {
+            self.rewatch(keys.txn().changes(), seq);
+        }
+        let id = client.borrow().id;
+        self.publish_effects(keys.effects(), seq, Some(id));
+        client.borrow_mut().written_to = self.replication.offset;
+    }
+
+    /// With `appendfsync always`, holds back the client's replies until everything up to `seq` is durable.
+    pub(crate) fn wait_until_durable(&self, client: &ClientRef, seq: u64) {
+        if self.config.sync == SyncPolicy::Always {
+            let mut client = client.borrow_mut();
+            client.needs_durable = client.needs_durable.max(seq);
+        }
+    }
+
+    /// Passes a commit on to replicas, caching clients, subscribers and blocked clients. `by` is the client that wrote.
+    pub(crate) fn publish_effects(&mut self, effects: &mut Effects, seq: u64, by: Option<u64>) {
+        if self.config.sync == SyncPolicy::Always {
+            self.common.committed.set(self.common.committed.get().max(seq));
+        }
+        if !effects.stream.said.is_empty() {
+            self.feed(&std::mem::take(&mut effects.stream.said));
+        }
+        self.counters.expired += std::mem::take(&mut effects.expired);
+        self.counters.evicted += std::mem::take(&mut effects.evicted);
+        self.counters.freed_lazily += std::mem::take(&mut effects.freed_lazily);
+        if self.tracking.is_on() {
+            self.tell_trackers(Changed {
+                by,
+                written: &effects.touched,
+                overdue: &effects.overdue,
+                read: std::mem::take(&mut effects.read),
+                are_all: effects.is_flushed || !effects.swapped.is_empty(),
+            });
+        }
+        if effects.notices.is_empty() && effects.touched.is_empty() && effects.swapped.is_empty() {
+            return;
+        }
+        for notice in std::mem::take(&mut effects.notices) {
+            match notice {
+                Notice::Event(event) => self.notify(event.name, event.db, &event.key),
+                Notice::Message { to, channel, message } => drop(self.publish(to, &channel, &message)),
+            }
+        }
+        self.wake(std::mem::take(&mut effects.touched));
+        if let Some(others) = self.others.as_mut().filter(|_| !effects.swapped.is_empty()) {
+            others.census.invalidate();
+            others.cluster.tell(News::Swapped);
+        }
+        for db in std::mem::take(&mut effects.swapped).into_iter().flat_map(|(a, b)| [a, b]) {
+            self.common.waiting.note_database_ready(db);
+        }
+    }
+
+    /// Publishes an event or a message that a leader has reported.
+    pub(crate) fn publish_notification(&self, notification: &Notification) {
+        match notification {
+            Notification::Event(name, db, key) => self.notify(name, *db, key),
+            Notification::Message(to, channel, message) => drop(self.publish(*to, channel, message)),
+        }
+    }
+
+    /// Shows the nested commands of a unit, and clears its journal.
+    pub(crate) fn publish_journal(&mut self, client: &ClientRef, journal: &mut Journal) {
+        for trace in &journal.traces {
+            let peer =
+                if trace.origin == Origin::Script { "lua".to_owned() } else { client.borrow().peer.clone() };
+            self.show(&peer, trace.db, trace.entry.command, &borrowed(&trace.args));
+        }
+        journal.calls.iter().for_each(|(entry, calls)| self.count_calls(entry, calls));
+        journal.errors.iter().for_each(|(code, count)| self.count_errors(code, *count));
+        for (entry, args, spent) in &journal.slow {
+            self.note_slow(client, entry.command, &borrowed(args), *spent);
+        }
+        journal.logs.iter().for_each(|(level, text)| crate::scripts::api::write_log(*level, text));
+        journal.clear();
+    }
+
+    /// Publishes an event on the channels of its key and its name.
+    pub fn notify(&self, name: &str, db: u8, key: &[u8]) {
+        let listened = self.listened();
+        let mut number = Vec::new();
+        push_integer(&mut number, i64::from(db));
+        if listened.meets(Class::KEYSPACE) {
+            let channel = [b"__keyspace@", &number[..], b"__:", key].concat();
+            self.publish(Listeners::Channels, &channel, name.as_bytes());
+        }
+        if listened.meets(Class::KEYEVENT) {
+            let channel = [b"__keyevent@", &number[..], b"__:", name.as_bytes()].concat();
+            self.publish(Listeners::Channels, &channel, key);
+        }
+    }
+}
+
+impl Call<'_> {
+    /// Notes a keyspace event.
+    pub fn event(&mut self, class: Class, name: &'static str, key: &[u8]) {
+        self.keys.event(class, name, self.db, key);
+    }
+}

@@ -1,0 +1,286 @@
+//! Drives the units that could not finish inline, as tasks of the connection thread, and owns the worker pool.
+
+use std::cell::{Cell, RefCell, RefMut};
+use std::collections::BTreeMap;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use nokv_redis_data::router::{Router, SpaceKey};
+use tokio::sync::{Notify, Semaphore, SemaphorePermit, oneshot};
+
+use super::Pending;
+use super::owners::Owners;
+use crate::executor::ScriptControl;
+use crate::server::client::{ClientRef, Close};
+use crate::server::connection::Shared;
+use crate::server::exec::Server;
+use crate::server::state::State;
+use crate::server::waiting::Expected;
+
+/// The size of the worker pool. Threads start when they are needed. Most of them wait for the disk or the cluster, so
+/// there are more than cores. When all are taken, units wait in the order of arrival.
+const WORKERS: usize = 128;
+
+/// A piece of blocking work.
+pub type Work = Box<dyn FnOnce() + Send>;
+
+/// See the module.
+pub(crate) struct Scheduler {
+    shared: Weak<Shared>,
+    /// The cluster, if the backend is one.
+    pub(crate) router: Option<Arc<dyn Router>>,
+    /// Runs work on another thread.
+    start: Box<dyn Fn(Work)>,
+    workers: Semaphore,
+    /// Scripts may loop for ever, so they get only half of the pool.
+    script_workers: Semaphore,
+    pub(crate) owners: Rc<Owners>,
+    /// On a cluster: keys whose blocked clients are being served. Readers wait for these too.
+    pub(crate) served: Rc<Owners>,
+    /// Embedded: the turn to commit. An inline commit needs it only while another unit has it.
+    turn: Semaphore,
+    /// Embedded: a worker is committing, and its effects are not published yet.
+    pub(crate) is_committing: Cell<bool>,
+    /// Signalled when a paused script or `CLIENT PAUSE` may have ended.
+    pub(crate) resumed: Notify,
+    /// The controls of running jobs, by client.
+    controls: RefCell<BTreeMap<u64, Arc<ScriptControl>>>,
+    slow_scripts: Arc<AtomicUsize>,
+    /// Keys whose blocked clients a task is serving, and whether they were written again meanwhile.
+    pub(crate) waking: RefCell<BTreeMap<(u8, Vec<u8>), bool>>,
+    pub(crate) is_cleaning: Cell<bool>,
+    /// Expired keys that reads have found, for the next cleanup.
+    pub(super) met: RefCell<Vec<SpaceKey>>,
+}
+
+impl Scheduler {
+    /// Gives a server a scheduler, unless its backend can run units only inline.
+    pub(crate) fn install(shared: &Rc<Shared>, start: impl Fn(Work) + 'static) {
+        let server = &mut *shared.server.borrow_mut();
+        let backend = server.keys.txn().backend().clone();
+        let router = backend.clone().cluster().and_then(|cluster| cluster.router());
+        let has_snapshots = router.is_some() || matches!(backend.snapshot(), Ok(Some(_)));
+        if !has_snapshots || !server.keys.set_blocking(router.is_none()) {
+            return;
+        }
+        server.state.scheduler = Some(Rc::new(Self {
+            shared: Rc::downgrade(shared),
+            router,
+            start: Box::new(start),
+            workers: Semaphore::new(WORKERS),
+            script_workers: Semaphore::new(WORKERS / 2),
+            owners: Rc::default(),
+            served: Rc::default(),
+            turn: Semaphore::new(1),
+            is_committing: Cell::new(false),
+            resumed: Notify::new(),
+            controls: RefCell::default(),
+            slow_scripts: Arc::default(),
+            waking: RefCell::default(),
+            is_cleaning: Cell::new(false),
+            met: RefCell::default(),
+        }));
+    }
+
+    /// Starts a task on the connection thread.
+    pub(crate) fn spawn<F: Future<Output = ()> + 'static>(self: &Rc<Self>, task: impl FnOnce(Task) -> F) {
+        if let Some(shared) = self.shared.upgrade() {
+            shared.spawn(task(Task { shared: shared.clone(), scheduler: self.clone() }));
+        }
+    }
+
+    /// Runs a client's units in order. Its connection is woken when all have replies.
+    pub(crate) fn dispatch(self: &Rc<Self>, client: &ClientRef, units: Vec<Pending>) {
+        let flight = Flight::start(client, &units);
+        self.spawn(|task| async move {
+            let outcome = task.run(&flight.client, units).await;
+            flight.end(&task, outcome);
+        });
+    }
+
+    /// Returns whether a unit has the turn to commit, so that other writers must wait.
+    pub(crate) fn excludes_writers(&self) -> bool {
+        self.turn.available_permits() == 0
+    }
+
+    /// Waits for the turn to commit.
+    pub(super) async fn turn(&self) -> Option<SemaphorePermit<'_>> {
+        self.turn.acquire().await.ok()
+    }
+
+    /// Waits for a free worker.
+    pub(crate) async fn worker(&self, runs_script: bool) -> Option<Worker<'_>> {
+        let script = if runs_script { Some(self.script_workers.acquire().await.ok()?) } else { None };
+        Some(Worker { scheduler: self, _permits: (script, self.workers.acquire().await.ok()?) })
+    }
+
+    /// Frees a large value on another thread.
+    pub(crate) fn drop_elsewhere(&self, value: impl Send + 'static) {
+        (self.start)(Box::new(move || drop(value)));
+    }
+
+    /// Registers the control of a client's job, until the guard is dropped.
+    pub(crate) fn control(&self, client: u64, busy_after_ms: u64) -> ControlGuard<'_> {
+        let control = Arc::new(ScriptControl {
+            busy_after: (busy_after_ms > 0).then(|| Duration::from_millis(busy_after_ms)),
+            slow_scripts: self.slow_scripts.clone(),
+            ..ScriptControl::default()
+        });
+        self.controls.borrow_mut().insert(client, control.clone());
+        ControlGuard { scheduler: self, client, control }
+    }
+
+    /// The controls of the jobs whose scripts have passed `busy-reply-threshold` and were not killed.
+    pub(crate) fn slow_scripts(&self) -> Vec<Arc<ScriptControl>> {
+        if self.slow_scripts.load(Ordering::Relaxed) == 0 {
+            return Vec::new();
+        }
+        let is_slow = |control: &&Arc<ScriptControl>| {
+            control.slow.lock().is_some() && !control.is_killed.load(Ordering::Relaxed)
+        };
+        self.controls.borrow().values().filter(is_slow).cloned().collect()
+    }
+
+    /// Ends the scripts of one client, or of all, without effect.
+    pub(crate) fn abort_scripts(&self, client: Option<u64>) {
+        let controls = self.controls.borrow();
+        let controls = controls.range(client.map_or(0..=u64::MAX, |id| id..=id));
+        controls.for_each(|(_, control)| control.is_aborted.store(true, Ordering::Relaxed));
+    }
+}
+
+/// See [`Scheduler::control`].
+pub(crate) struct ControlGuard<'s> {
+    scheduler: &'s Scheduler,
+    client: u64,
+    pub(crate) control: Arc<ScriptControl>,
+}
+
+impl Drop for ControlGuard<'_> {
+    fn drop(&mut self) {
+        self.control.is_aborted.store(true, Ordering::Relaxed);
+        self.control.set_slow(None);
+        self.scheduler.controls.borrow_mut().remove(&self.client);
+    }
+}
+
+/// The right to use one worker.
+pub(crate) struct Worker<'s> {
+    scheduler: &'s Scheduler,
+    _permits: (Option<SemaphorePermit<'s>>, SemaphorePermit<'s>),
+}
+
+impl Worker<'_> {
+    /// Runs blocking work. `None` if it panicked.
+    pub(crate) async fn run<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+        let (sender, receiver) = oneshot::channel();
+        // The server may have stopped meanwhile.
+        (self.scheduler.start)(Box::new(move || drop(sender.send(work()))));
+        receiver.await.ok()
+    }
+}
+
+/// Marks a client as having units in flight.
+pub(crate) struct Flight {
+    client: ClientRef,
+    /// The keys on which the client may be blocked afterwards.
+    expected: Expected,
+    has_ended: bool,
+}
+
+impl Flight {
+    pub(crate) fn start(client: &ClientRef, units: &[Pending]) -> Self {
+        let mut own = client.borrow_mut();
+        own.in_flight = true;
+        let keys = match (&own.blocked, units.last().filter(|unit| unit.may_block())) {
+            (Some(blocked), _) => &blocked.keys.iter().map(|key| (blocked.db, key.clone())).collect(),
+            (None, Some(unit)) => &unit.keys,
+            (None, None) => &Vec::new(),
+        };
+        Self { client: client.clone(), expected: own.common.waiting.expect(keys), has_ended: false }
+    }
+
+    /// Without an outcome the client is disconnected, because its replies are missing.
+    pub(crate) fn end(mut self, task: &Task, outcome: Option<()>) {
+        self.has_ended = outcome.is_some();
+        let (client, server) = (self.client.clone(), &mut *task.server());
+        drop(self);
+        let unblocked = client.borrow_mut().unblocked.take();
+        if let Some(instead) = unblocked {
+            server.state.stop_waiting(&client, instead);
+        }
+        server.state.introduce();
+        server.serve_waiting();
+    }
+}
+
+impl Drop for Flight {
+    fn drop(&mut self) {
+        let Ok(mut client) = self.client.try_borrow_mut() else { return };
+        client.in_flight = false;
+        if !self.has_ended {
+            client.end(Close::Now);
+        }
+        client.common.waiting.arrived(std::mem::take(&mut self.expected), client.blocked.is_some());
+        client.wake.notify_one();
+    }
+}
+
+/// What a task of the scheduler works with.
+#[derive(Clone)]
+pub(crate) struct Task {
+    shared: Rc<Shared>,
+    pub(crate) scheduler: Rc<Scheduler>,
+}
+
+impl Task {
+    /// The server. It must not be held across an `await`.
+    pub(crate) fn server(&self) -> RefMut<'_, Server> {
+        self.shared.server.borrow_mut()
+    }
+
+    /// Runs a client's units in order, and writes their replies. `None` if a worker has failed.
+    pub(crate) async fn run(&self, client: &ClientRef, units: Vec<Pending>) -> Option<()> {
+        if let Some(router) = self.scheduler.router.clone() {
+            return self.run_on_cluster(&*router, client, units).await;
+        }
+        for unit in units {
+            self.run_locally(client, unit).await?;
+        }
+        Some(())
+    }
+
+    /// Waits until no script is paused on the connection thread and, for a writer, until `CLIENT PAUSE` has ended.
+    pub(crate) async fn until_resumed(&self, writes: bool) {
+        loop {
+            let resumed = self.scheduler.resumed.notified();
+            let must_wait = {
+                let server = self.server();
+                server.is_busy() || (writes && server.state.pause.is_some())
+            };
+            if !must_wait {
+                return self.server().look_at_clock();
+            }
+            resumed.await;
+        }
+    }
+}
+
+impl State {
+    /// Lets the tasks go on that wait for the end of a paused script or of `CLIENT PAUSE`.
+    pub(crate) fn resume_tasks(&self) {
+        self.scheduler.iter().for_each(|scheduler| scheduler.resumed.notify_waiters());
+    }
+
+    /// Returns whether a worker has committed, or is committing, and its effects are not published yet.
+    pub(crate) fn is_committing(&self) -> bool {
+        self.scheduler.as_ref().is_some_and(|scheduler| scheduler.is_committing.get())
+    }
+
+    /// Returns whether a unit has the turn to commit, so that the server's own writes have to wait.
+    pub(crate) fn excludes_writers(&self) -> bool {
+        self.scheduler.as_ref().is_some_and(|scheduler| scheduler.excludes_writers())
+    }
+}
