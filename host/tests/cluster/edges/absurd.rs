@@ -40,14 +40,23 @@ impl Rng {
 
     fn program(&mut self) -> Bytes {
         let command = |d: &mut Self| {
-            let name =
-                d.pick(&["", "set", "incrby", "getrange", "rpush", "lrange", "pexpire", "pfadd", "zadd"]);
+            let name = d.pick(&[
+                "", "set", "incrby", "getrange", "rpush", "lrange", "pexpire", "pfadd", "zadd", "exec",
+                "eval",
+            ]);
             let args = d.list(|d| if d.flag() { d.key() } else { d.number().to_string().into() });
-            RedisCommand { args: [vec![name.into()], args].concat() }
+            let args = [vec![name.into()], args].concat();
+            let watch =
+                |d: &mut Self| make!(d, RedisWatch: db small, space small; key = d.key(), since = d.number());
+            let multi = d.flag().then(|| RedisMulti {
+                commands: vec![RedisArgs { args: args.clone() }],
+                watches: d.list(watch),
+            });
+            RedisCommand { args, multi, ready: d.flag().then(|| d.key()) }
         };
         let batches = self
             .list(|d| make!(d, RedisBatch: db small, space small, events small; commands = d.list(command)));
-        RedisProgram { attaches: true, batches }.encode_to_vec().into()
+        RedisProgram { attaches: true, batches, code: Vec::new() }.encode_to_vec().into()
     }
 
     /// No replica has this id, and no region this version. A store that names true ones is believed.

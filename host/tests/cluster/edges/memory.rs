@@ -23,10 +23,14 @@ fn field(number: u8, bytes: Vec<u8>) -> Vec<u8> {
 }
 
 fn get_program() -> Bytes {
-    let commands = vec![RedisCommand { args: vec!["GET".into(), "large".into()] }];
-    RedisProgram { attaches: true, batches: vec![RedisBatch { commands, ..RedisBatch::default() }] }
-        .encode_to_vec()
-        .into()
+    let commands = vec![RedisCommand { args: vec!["GET".into(), "large".into()], ..RedisCommand::default() }];
+    RedisProgram {
+        attaches: true,
+        code: Vec::new(),
+        batches: vec![RedisBatch { commands, ..RedisBatch::default() }],
+    }
+    .encode_to_vec()
+    .into()
 }
 
 /// Gives the reply to `GET large`.

@@ -11,10 +11,12 @@ use nokv_proto::v1::{
 use super::world::{World, key, leader, move_leader, until};
 
 pub fn program(lines: &str, attaches: bool) -> Bytes {
-    let command =
-        |line: &str| RedisCommand { args: line.split(' ').map(|arg| arg.to_owned().into()).collect() };
+    let command = |line: &str| RedisCommand {
+        args: line.split(' ').map(|arg| arg.to_owned().into()).collect(),
+        ..RedisCommand::default()
+    };
     let batch = RedisBatch { commands: lines.lines().map(command).collect(), ..RedisBatch::default() };
-    RedisProgram { batches: vec![batch], attaches }.encode_to_vec().into()
+    RedisProgram { batches: vec![batch], attaches, code: Vec::new() }.encode_to_vec().into()
 }
 
 /// A program under the key `a`.
