@@ -67,7 +67,10 @@ impl<N: BlockingNet> Gateway<N> {
                     "the flush committed, but deleting the remaining keys failed: {error}"
                 ))
             };
-            self.finish_flush(at, left, &own).map_err(|error| CommitError::Store(unfinished(error)))?;
+            // The flush has committed, so it goes on whatever becomes of the shared state.
+            self.unversioned()
+                .finish_flush(at, left, &own)
+                .map_err(|error| CommitError::Store(unfinished(error)))?;
         }
         self.advance(commit);
         Ok(commit)
@@ -110,8 +113,7 @@ impl<N: BlockingNet> Gateway<N> {
     /// collections that other clients are still building.
     fn finish_flush(&self, at: u64, left: Vec<DeferredRange>, own: &HashSet<Bytes>) -> Result<()> {
         let mut ahead = Vec::new();
-        // The flush has committed, so it goes on whatever becomes of the shared state.
-        let mut records = self.unversioned().scan(Table::System, SYSTEM_BUILDING, None, false)?;
+        let mut records = self.scan(Table::System, SYSTEM_BUILDING, None, false)?;
         while records.advance()? && records.key().starts_with(SYSTEM_BUILDING) {
             let malformed = |m| Error::malformed("the record of a collection under construction", 0, m);
             let (space, number) =

@@ -212,9 +212,10 @@ fn a_stream_counts_by_its_rows_and_an_empty_one_needs_backup_format_2() {
     for nth in 0..15 {
         redis.all(&format!("XGROUP CREATECONSUMER a g {nth}{}", "c".repeat(20_000)));
     }
-    redis.all("MULTI;RENAME a b;EXEC");
+    // Only a transaction moves rows, and DBSIZE needs one.
+    redis.all("MULTI;RENAME a b;DBSIZE;EXEC");
     assert!(has_rows("a") && !has_rows("b"));
-    redis.all("XGROUP DESTROY b g;XADD b 2-1 f v;MULTI;RENAME b c;EXEC");
+    redis.all("XGROUP DESTROY b g;XADD b 2-1 f v;MULTI;RENAME b c;DBSIZE;EXEC");
     assert!(has_rows("c"));
 }
 
