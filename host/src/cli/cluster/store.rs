@@ -99,12 +99,13 @@ impl Clusters {
     }
 
     /// Applies `max_retries` of a topology file. Each retry stands for 6 s of deadline, because a leader election can
-    /// outlast any number of quick retries.
+    /// outlast any number of quick retries. Without it, a Redis command has the client's usual deadline.
     #[cfg(feature = "redis")]
     pub(super) fn with_tries(self, tries: i64) -> Self {
-        const DEFAULT_TRIES: u64 = 5;
-        let tries = u64::try_from(tries).ok().filter(|tries| *tries > 0).unwrap_or(DEFAULT_TRIES);
-        Self { deadline_ms: tries.saturating_mul(DEADLINE_MS / DEFAULT_TRIES), ..self }
+        const TRY_MS: u64 = 6000;
+        let given =
+            u64::try_from(tries).ok().filter(|tries| *tries > 0).map(|tries| tries.saturating_mul(TRY_MS));
+        Self { deadline_ms: given.unwrap_or_else(|| ClusterOptions::default().deadline_ms), ..self }
     }
 
     fn unsupported<T>(dir: &Path) -> Result<T> {
