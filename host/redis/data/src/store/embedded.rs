@@ -147,8 +147,9 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
     }
 
     fn lacks(&self, table: Table, key: &[u8]) -> bool {
-        // A key that a snapshot lacks may have been written since.
-        !matches!(self.reads, Reads::At(_)) && matches!(self.expiry_of(table, key), Ok(None))
+        // A key that a snapshot lacks may have been written since. For an element, the condition on its head tells.
+        let is_element = matches!(table, Table::Elements | Table::Scores);
+        (is_element || !matches!(self.reads, Reads::At(_))) && matches!(self.expiry_of(table, key), Ok(None))
     }
 
     fn measure(&self, table: Table, key: &[u8]) -> Result<Option<Measure>> {

@@ -301,11 +301,7 @@ fn may_make(txn: &Txn, of: &Collection<'_>, changed: u64) -> Result<bool> {
 
 /// Does a deleted range meet `lower..end`?
 fn overlaps(changes: &Changes, table: Table, lower: &[u8], end: &[u8]) -> bool {
-    changes.ranges().iter().any(|range| {
-        range.table == table
-            && *range.lower < *end
-            && range.upper.as_deref().is_none_or(|upper| upper > lower)
-    })
+    !changes.ranges_in(table, lower, Some(end)).is_empty()
 }
 
 impl Index {

@@ -3,7 +3,8 @@
 //! The collection with the most changes is built anew under another number, ahead of its head ([`super::build`]): the
 //! transaction is left with the new head and one range delete of what was there. So it fits, and is atomic as before.
 //!
-//! 1. An embedded database rebuilds only what it refused as too large: all else is written as it is.
+//! 1. An embedded database rebuilds what it refused as too large, and on a worker what is mostly new anyway. All else is written
+//!    as it is.
 //! 2. Whoever changes a collection saved its head, so the heads in a transaction name the collections that it changes.
 //! 3. What is left when no collection has many changes does not fit: the transaction fails as a whole. So does one that
 //!    empties the database before: nothing can be written ahead under the range that it deletes.
@@ -27,6 +28,9 @@ const WRITE_BYTES: usize = 16;
 const MOVED_MAX: usize = 4;
 const MOVED_ELEMENTS_MAX: u64 = 1000;
 const MOVED_BYTES_MAX: u64 = 256 << 10;
+
+/// A fork whose transaction holds more memory rebuilds collections before its commit.
+const AHEAD_FROM_BYTES: usize = 4 << 20;
 
 /// A collection that the transaction changes.
 struct Changed {
@@ -79,6 +83,24 @@ impl Keyspace {
             self.rebuild(&changed, number, near_key && !has_misfit).map_err(CommitError::Store)?;
             has_misfit |= !near_key;
         }
+    }
+
+    /// Rebuilds large collections of which the transaction changes at least half, so that its commit is short. Other writers
+    /// wait for a commit, but not for this.
+    ///
+    /// # Errors
+    /// The backend's error. The transaction must not commit then.
+    #[doc(hidden)]
+    pub fn rebuild_ahead(&mut self) -> Result<()> {
+        while self.txn().memory() > AHEAD_FROM_BYTES
+            && let Some(changed) = self.most_changed()
+            && changed.kind != Kind::Bloom
+            && 2 * changed.sum(self.txn().changes(), |_, _| 1) as u64 >= changed.head.count
+        {
+            let number = self.new_number()?;
+            self.rebuild(&changed, number, true)?;
+        }
+        Ok(())
     }
 
     /// The collection with the most changes, if they are many and can be written ahead.

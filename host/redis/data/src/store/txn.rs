@@ -12,6 +12,7 @@ use nokv_core::{Error, Result};
 
 use super::backend::{Backend, CommitError, Conditions, Cursor, Measure, Stored, Table, Unchanged};
 use super::changes::{Changes, Put};
+use super::writes::Walk;
 
 /// A transaction. It can be used again after [`Txn::begin`].
 pub struct Txn {
@@ -150,7 +151,8 @@ impl Txn {
     /// Removes `key`. What only this transaction put there leaves nothing: many commands that came together, which fill and
     /// empty a queue, write no deletes that later reads step over.
     pub fn delete(&mut self, table: Table, key: &[u8]) {
-        if !self.leaves_traces && self.changes.has_put(table, key) && self.backend.lacks(table, key) {
+        let leaves_trace = self.leaves_traces && !matches!(table, Table::Elements | Table::Scores);
+        if !leaves_trace && self.changes.has_put(table, key) && self.backend.lacks(table, key) {
             self.changes.forget(table, key);
         } else {
             self.changes.delete(table, key);
@@ -177,13 +179,8 @@ impl Txn {
         if !self.changes.concern(table) {
             return Ok(stored);
         }
-        let mut own: Vec<(Vec<u8>, Option<Put>)> =
-            self.changes.range(table, lower, upper).map(|(key, put)| (key.clone(), put.clone())).collect();
-        // Taken from the end.
-        if !reverse {
-            own.reverse();
-        }
-        Ok(self.merged(stored, own, table, reverse))
+        let own = self.changes.walk(table, lower, upper, reverse);
+        Ok(self.merged(stored, own, (table, lower, upper), reverse))
     }
 
     /// Removes `lower..upper`; gives a cursor over what stood there, with the transaction's own writes so far.
@@ -192,22 +189,21 @@ impl Txn {
     /// What the store met: nothing is removed then.
     pub fn take_range(&mut self, table: Table, lower: &[u8], upper: &[u8]) -> Result<Box<dyn Cursor>> {
         let stored = self.backend.scan(table, lower, Some(upper), false)?;
-        let mut own = self.changes.drain(table, lower, upper);
-        own.reverse();
-        let cursor = self.merged(stored, own, table, false);
+        let own = Walk::over(self.changes.drain(table, lower, upper));
+        let cursor = self.merged(stored, own, (table, lower, Some(upper)), false);
         self.changes.delete_range(table, lower, Some(upper));
         Ok(cursor)
     }
 
-    /// Stored entries under the transaction's own: those from the last to the first of the walk.
+    /// Stored entries under the transaction's own.
     fn merged(
         &self,
         stored: Box<dyn Cursor>,
-        own: Vec<(Vec<u8>, Option<Put>)>,
-        table: Table,
+        own: Walk,
+        (table, lower, upper): (Table, &[u8], Option<&[u8]>),
         reverse: bool,
     ) -> Box<dyn Cursor> {
-        let hidden = self.changes.ranges().iter().filter(|range| range.table == table).cloned().collect();
+        let hidden = self.changes.ranges_in(table, lower, upper).to_vec();
         Box::new(Merged { stored, own, hidden, table, reverse, state: State::Fresh, current: None })
     }
 
@@ -258,7 +254,7 @@ enum State {
 /// Stored entries under the transaction's own.
 struct Merged {
     stored: Box<dyn Cursor>,
-    own: Vec<(Vec<u8>, Option<Put>)>,
+    own: Walk,
     hidden: Vec<super::changes::DeletedRange>,
     table: Table,
     reverse: bool,
@@ -275,7 +271,7 @@ impl Merged {
                 self.state = State::Ended;
                 return Ok(());
             }
-            if !self.hidden.iter().any(|range| range.covers(self.table, self.stored.key())) {
+            if !super::changes::covers(&self.hidden, self.table, self.stored.key()) {
                 self.state = State::Stands;
                 return Ok(());
             }
@@ -290,7 +286,7 @@ impl Cursor for Merged {
             if matches!(self.state, State::Fresh | State::Given) {
                 self.advance_stored()?;
             }
-            let Some((own_key, _)) = self.own.last() else {
+            let Some((own_key, _)) = self.own.peek() else {
                 let stands = self.state == State::Stands;
                 if stands {
                     self.state = State::Given;

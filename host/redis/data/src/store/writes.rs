@@ -3,7 +3,11 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
+use self::walk::SharedTree;
+pub(super) use self::walk::Walk;
 use super::changes::Put;
+
+mod walk;
 
 /// So many stand in the list.
 const FEW: usize = 32;
@@ -12,6 +16,7 @@ const FEW: usize = 32;
 const WRITE_BYTES: usize = 160;
 
 type Write = (Vec<u8>, Option<Put>);
+type Tree = BTreeMap<Vec<u8>, Option<Put>>;
 
 fn memory_of(key: &[u8], put: Option<&Put>) -> usize {
     WRITE_BYTES + key.len() + put.map_or(0, |put| put.value.len())
@@ -22,7 +27,7 @@ fn memory_of(key: &[u8], put: Option<&Put>) -> usize {
 pub struct Writes {
     few: Vec<Write>,
     /// All of them, once they were more.
-    many: BTreeMap<Vec<u8>, Option<Put>>,
+    many: SharedTree,
     /// The sum of [`memory_of`] over all of them.
     memory: usize,
 }
@@ -57,14 +62,14 @@ impl Writes {
 
     fn replace(&mut self, key: &[u8], put: Option<Put>) -> Option<Option<Put>> {
         if !self.many.is_empty() {
-            return self.many.insert(key.to_vec(), put);
+            return self.many.edit().insert(key.to_vec(), put);
         }
         match self.place(key) {
             Ok(at) => return Some(std::mem::replace(&mut self.few[at].1, put)),
             Err(at) if self.few.len() < FEW => self.few.insert(at, (key.to_vec(), put)),
             Err(_) => {
-                self.many.extend(self.few.drain(..));
-                self.many.insert(key.to_vec(), put);
+                self.many.edit().extend(self.few.drain(..));
+                self.many.edit().insert(key.to_vec(), put);
             }
         }
         None
@@ -83,7 +88,7 @@ impl Writes {
         let old = if self.many.is_empty() {
             self.place(key).ok().map(|at| self.few.remove(at).1)
         } else {
-            self.many.remove(key)
+            self.many.edit().remove(key)
         };
         self.memory -= old.map_or(0, |old| memory_of(key, old.as_ref()));
     }
@@ -96,7 +101,13 @@ impl Writes {
             is_kept
         };
         self.few.retain(|(key, put)| keeps(key, put));
-        self.many.retain(|key, put| keeps(key, put));
+        self.many.edit().retain(|key, put| keeps(key, put));
+    }
+
+    /// Forgets those in `lower..upper`, without a pass over the others.
+    pub(super) fn remove_range(&mut self, lower: &[u8], upper: Option<&[u8]>) {
+        let keys: Vec<_> = self.range(lower, upper).map(|(key, _)| key.clone()).collect();
+        keys.iter().for_each(|key| self.remove(key));
     }
 
     /// Forgets all; the list keeps its memory.
@@ -104,14 +115,14 @@ impl Writes {
         self.few.clear();
         self.memory = 0;
         if !self.many.is_empty() {
-            self.many = BTreeMap::new();
+            self.many = SharedTree::default();
         }
     }
 
     /// All of them, in order.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&Vec<u8>, &Option<Put>)> {
         // One of the two is empty.
-        self.few.iter().map(|(key, put)| (key, put)).chain(&self.many)
+        self.few.iter().map(|(key, put)| (key, put)).chain(self.many.iter())
     }
 
     /// Takes those in `lower..upper` out, in order.
@@ -130,10 +141,19 @@ impl Writes {
         if upper <= lower {
             return Vec::new();
         }
-        let mut taken = self.many.split_off(lower);
+        let mut taken = self.many.edit().split_off(lower);
         let mut behind = taken.split_off(upper);
-        self.many.append(&mut behind);
+        self.many.edit().append(&mut behind);
         taken.into_iter().collect()
+    }
+
+    /// Those in `lower..upper` as they are now, for a cursor.
+    pub(super) fn walk(&self, lower: &[u8], upper: Option<&[u8]>, reverse: bool) -> Walk {
+        if !self.many.is_empty() && upper.is_none_or(|upper| lower < upper) {
+            return self.many.walk(lower, upper, reverse);
+        }
+        let few = self.range(lower, upper).map(|(key, put)| (key.clone(), put.clone()));
+        Walk::over(if reverse { few.rev().collect() } else { few.collect() })
     }
 
     /// Those in `lower..upper`, in order.
@@ -160,8 +180,8 @@ impl IntoIterator for Writes {
         std::collections::btree_map::IntoIter<Vec<u8>, Option<Put>>,
     >;
 
-    fn into_iter(self) -> Self::IntoIter {
-        self.few.into_iter().chain(self.many)
+    fn into_iter(mut self) -> Self::IntoIter {
+        self.few.into_iter().chain(std::mem::take(self.many.edit()))
     }
 }
 
