@@ -58,6 +58,8 @@ pub struct Budget {
     refusal: Option<Fail>,
     /// See [`Budget::tentative`].
     is_tentative: bool,
+    /// See [`Budget::spend`].
+    effort_left: Option<usize>,
 }
 
 impl Budget {
@@ -75,6 +77,7 @@ impl Budget {
             read_keys: BTreeSet::new(),
             refusal: None,
             is_tentative: false,
+            effort_left: None,
         }
     }
 
@@ -83,6 +86,28 @@ impl Budget {
     #[must_use]
     pub fn tentative(self, memory_max: usize) -> Self {
         Self { memory_max: memory_max.min(self.memory_max), is_tentative: true, ..self }
+    }
+
+    /// Limits what a tentative attempt may [`Budget::spend`].
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_effort_max(mut self, effort: usize) -> Self {
+        self.effort_left = Some(effort);
+        self
+    }
+
+    /// Charges computation that neither memory nor the rows read account for, before it is done. The unit is about a
+    /// nanosecond. Only a tentative attempt has a limit.
+    #[doc(hidden)]
+    pub fn spend(&mut self, effort: usize) -> Answer<()> {
+        let Some(left) = self.effort_left else { return Ok(()) };
+        self.effort_left = Some(left.saturating_sub(effort));
+        if effort > left { Err(self.refuse("the command takes too long")) } else { Ok(()) }
+    }
+
+    /// What [`Budget::spend`] still allows, if it has a limit.
+    pub(crate) const fn effort_left(&self) -> Option<usize> {
+        self.effort_left
     }
 
     /// Abandons a tentative attempt before it builds a value of this size.

@@ -2,6 +2,7 @@
 //!
 //! Iterative: a `*` that does not match as short as it is tries one byte more, and only the last `*` is ever tried again.
 
+use crate::budget::Budget;
 use crate::fail::{Answer, Fail};
 
 /// Steps that one command has for all its matches, beyond what each name brings. A step reads one byte of the pattern.
@@ -20,6 +21,8 @@ pub fn matches(pattern: &[u8], text: &[u8], ignores_case: bool) -> bool {
 /// Matches patterns for one command, within a budget of steps.
 pub struct Matcher {
     steps_left: usize,
+    /// In [`Matcher::matches`] names bring no steps, and the end of the steps abandons the attempt.
+    is_tentative: bool,
 }
 
 impl Default for Matcher {
@@ -30,16 +33,31 @@ impl Default for Matcher {
 
 impl Matcher {
     pub const fn new() -> Self {
-        Self { steps_left: STEPS_MAX }
+        Self { steps_left: STEPS_MAX, is_tentative: false }
+    }
+
+    /// For a command that has this budget.
+    pub(crate) const fn within(budget: &Budget) -> Self {
+        match budget.effort_left() {
+            Some(steps_left) => Self { steps_left, is_tentative: true },
+            None => Self::new(),
+        }
     }
 
     /// For many patterns and one name: see [`Matcher::matches_again`].
     pub const fn for_name(name: &[u8]) -> Self {
-        Self { steps_left: STEPS_MAX.saturating_add(name.len().saturating_mul(STEPS_PER_BYTE)) }
+        Self {
+            steps_left: STEPS_MAX.saturating_add(name.len().saturating_mul(STEPS_PER_BYTE)),
+            ..Self::new()
+        }
     }
 
     /// Does `text` match `pattern`, whole? Fails when the steps are used up.
     pub fn matches(&mut self, pattern: &[u8], text: &[u8], ignores_case: bool) -> Answer<bool> {
+        if self.is_tentative {
+            let matches = decide(pattern, text, ignores_case, &mut self.steps_left);
+            return matches.ok_or(Fail::Store(nokv_core::Error::WouldBlock));
+        }
         self.steps_left = self.steps_left.saturating_add(text.len().saturating_mul(STEPS_PER_BYTE));
         self.matches_again(pattern, text, ignores_case)
     }

@@ -38,6 +38,10 @@ mod multi;
 mod runtime;
 mod site;
 
+/// What a nested command and each of its arguments cost at least. See [`crate::budget::Budget::spend`].
+const COMMAND_EFFORT: usize = 512;
+const ARG_EFFORT: usize = 128;
+
 /// Abandons an attempt, so that the unit takes another route.
 pub(crate) const WOULD_BLOCK: Fail = Fail::Store(Error::WouldBlock);
 
@@ -101,6 +105,7 @@ impl Executor<'_> {
 
     /// Runs a command of a transaction or script, and records it in the journal.
     pub(crate) fn nested(&mut self, entry: &'static Entry, args: &[&[u8]], origin: Origin) -> Answer<Reply> {
+        self.keys.budget().spend(COMMAND_EFFORT + args.len() * ARG_EFFORT)?;
         // Check the names first: what the earlier commands did stays when this one fails.
         let keys = entry.command.keys.positions(args).unwrap_or_default();
         keys.iter().filter_map(|at| args.get(*at)).try_for_each(|key| check_name(key))?;

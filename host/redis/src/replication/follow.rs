@@ -409,7 +409,7 @@ async fn first_copy(shared: &Rc<Shared>, wire: &mut Wire, id: &str, offset: u64)
     wire.meanwhile(checked).await?.map_err(|error| error.to_string())??;
     // A running script would go on to read partial data.
     let script_ends = async {
-        while shared.server.borrow().is_busy() {
+        while shared.server.borrow().state.slow_script().is_some() {
             tokio::time::sleep(BUSY_PAUSE).await;
         }
     };

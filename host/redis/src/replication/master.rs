@@ -48,6 +48,7 @@ pub fn replconf(call: &mut Call<'_>) -> Answer<Reply> {
         .collect();
     if options.first().is_some_and(|(name, _)| name == "ack") {
         let Some(replica) = call.state.replication.replicas.get_mut(&id) else { return Ok(Reply::None) };
+        let before = (replica.acked, replica.synced);
         for (name, value) in &options {
             match name.as_str() {
                 "ack" => replica.acked = replica.acked.max(number(value)),
@@ -56,7 +57,9 @@ pub fn replconf(call: &mut Call<'_>) -> Answer<Reply> {
             }
         }
         replica.heard = Instant::now();
-        call.state.serve_acked();
+        let (acked, synced) = (replica.acked, replica.synced);
+        call.state.serve_acked(false, before.0..=acked);
+        call.state.serve_acked(true, before.1..=synced);
         return Ok(Reply::None);
     }
     let replica = call.state.replication.replicas.entry(id).or_insert_with(Replica::new);
@@ -216,7 +219,7 @@ pub fn wait(call: &mut Call<'_>, replicas: i64, seconds: f64, is_for_sync: bool)
     }
     let reply = call.wait_for(&[], seconds, wanted.reply(count));
     if call.client.borrow().blocked.is_some() {
-        call.state.replication.waiting.push(wanted);
+        call.state.add_waiting(&mut call.client.borrow_mut(), wanted);
     }
     Ok(reply)
 }

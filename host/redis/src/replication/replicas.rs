@@ -112,6 +112,11 @@ pub struct Waiting {
 }
 
 impl Waiting {
+    /// The order of [`super::Replication::waiting`].
+    const fn order(&self) -> (bool, u64, u64) {
+        (self.is_for_sync, self.offset, self.client)
+    }
+
     pub(super) fn reply(&self, count: i64) -> Reply {
         if self.is_for_sync {
             Reply::Array(vec![Reply::Int(1), Reply::Int(count)])
@@ -228,18 +233,32 @@ impl State {
         self.replication.replicas.values().filter(has).count() as i64
     }
 
-    /// Answers those who wait for replicas, if enough have what they wait for.
-    pub(super) fn serve_acked(&mut self) {
-        let waiting = std::mem::take(&mut self.replication.waiting);
-        for wanted in waiting {
-            let Some(client) = self.clients.get(&wanted.client).cloned() else { continue };
-            let count = self.count_acked(&wanted);
-            if count >= wanted.replicas {
-                self.stop_waiting(&client, Some(wanted.reply(count)));
-            } else if let Some(blocked) = &mut client.borrow_mut().blocked {
-                blocked.otherwise = wanted.reply(count);
-                self.replication.waiting.push(wanted);
-            }
+    /// A client is blocked in `WAIT` or `WAITAOF`.
+    pub(super) fn add_waiting(&mut self, client: &mut Client, wanted: Waiting) {
+        let at = self.replication.waiting.partition_point(|other| other.order() < wanted.order());
+        self.replication.waiting.insert(at, wanted);
+        client.awaited_acks = Some(wanted);
+    }
+
+    /// Ends a client's `WAIT` or `WAITAOF`, if it is in one, and returns the reply.
+    pub(crate) fn take_waiting(&mut self, client: &mut Client) -> Option<Reply> {
+        let wanted = client.awaited_acks.take()?;
+        if let Ok(at) = self.replication.waiting.binary_search_by_key(&wanted.order(), Waiting::order) {
+            self.replication.waiting.remove(at);
+        }
+        Some(wanted.reply(self.count_acked(&wanted)))
+    }
+
+    /// A replica's acknowledgement has moved over `offsets`. Answers the clients for which it was the last one missing.
+    pub(super) fn serve_acked(&mut self, is_for_sync: bool, offsets: std::ops::RangeInclusive<u64>) {
+        let (waiting, (first, last)) = (&self.replication.waiting, offsets.into_inner());
+        let from = waiting.partition_point(|wanted| wanted.order() < (is_for_sync, first, 0));
+        let passed =
+            waiting[from..].iter().take_while(|wanted| wanted.order() <= (is_for_sync, last, u64::MAX));
+        let done = passed.filter(|wanted| self.count_acked(wanted) >= wanted.replicas);
+        let clients: Vec<_> = done.filter_map(|wanted| self.clients.get(&wanted.client).cloned()).collect();
+        for client in clients {
+            self.stop_waiting(&client, None);
         }
     }
 

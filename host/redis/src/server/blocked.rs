@@ -1,7 +1,7 @@
 //! Serves blocked clients: their commands run again when one of their keys is written, or when the keys are counted.
 //!
 //! A blocked command that has to leave the connection thread keeps its place in the queues. One task per key tries its
-//! clients one after another, and on a cluster other units wait for that key meanwhile.
+//! clients one after another, and other writers of that key wait meanwhile. On a cluster readers do too.
 
 use std::rc::Rc;
 

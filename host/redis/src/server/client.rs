@@ -224,6 +224,8 @@ pub struct Client {
     pub socket: Option<Socket>,
     /// A task of the scheduler is running its units, or writing a step of its reply.
     pub(crate) in_flight: bool,
+    /// The `WAIT` or `WAITAOF` in which it is blocked.
+    pub(crate) awaited_acks: Option<crate::replication::replicas::Waiting>,
     /// It was unblocked while its command was in flight: with this reply, or with that of a timeout.
     pub(crate) unblocked: Option<Option<Reply>>,
     /// On a cluster: the deadline of the requests that have arrived. Each success starts a new one.
@@ -285,6 +287,7 @@ impl Client {
             rest: None,
             socket: None,
             in_flight: false,
+            awaited_acks: None,
             unblocked: None,
             deadline_ms: None,
             unshared: 0,

@@ -60,6 +60,7 @@ impl Server {
 impl State {
     fn forget(&mut self, client: &mut Client) {
         self.tracking.stop(client);
+        self.take_waiting(client);
         self.clients.remove(&client.id);
         self.forget_replica(client.id);
         self.clients_bytes = self.clients_bytes.saturating_sub(std::mem::take(&mut client.counted));

@@ -20,7 +20,7 @@ use std::time::Duration;
 use nokv_core::Error;
 
 use super::client::{ClientRef, ReplyMode};
-use super::dispatch::Mode;
+use super::dispatch::{Mode, is_large};
 use super::exec::Server;
 use crate::commands::{Entry, Flags, Table};
 use crate::executor::Request;
@@ -29,8 +29,6 @@ use crate::store::backend::CommitError;
 
 /// Most commands of a transaction: so many writes are looked through quickly.
 const COMMANDS_MAX: usize = 32;
-/// A command with more arguments runs alone, and may go to a worker.
-const ARGS_MAX: usize = 1024;
 /// A transaction takes no more commands behind this many bytes of changes.
 const BYTES_MAX: usize = 64 << 10;
 
@@ -80,7 +78,11 @@ impl Server {
         }
         let entry = self.state.table.resolve(args).map_err(|_| Apart::Alone)?;
         let needs_room = entry.command.flags.has(Flags::GROWS) && self.is_full();
-        if !entry.is_plain || needs_room || args.len() > ARGS_MAX || !self.may_join(client, entry, args) {
+        if !entry.is_plain
+            || needs_room
+            || is_large(args.iter().copied())
+            || !self.may_join(client, entry, args)
+        {
             return Err(Apart::Alone);
         }
         {

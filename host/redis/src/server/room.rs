@@ -114,12 +114,8 @@ impl Server {
     }
 
     fn make_room(&mut self, patience: Option<Duration>) -> Room {
-        // A script's transaction is open; a unit has the turn to commit; a copy is loaded; or a master says which keys go.
-        if self.is_busy()
-            || self.state.excludes_writers()
-            || self.state.loading.is_some()
-            || self.state.is_replica()
-        {
+        // A script's transaction is open; a copy is loaded; or a master says which keys go.
+        if self.is_busy() || self.state.loading.is_some() || self.state.is_replica() {
             return Room::Enough;
         }
         let eviction = self.state.config.eviction;
@@ -133,6 +129,10 @@ impl Server {
             }
             if eviction.policy == Policy::NoEviction {
                 return Room::None;
+            }
+            // A unit has the turn to commit. The next tick goes on.
+            if self.state.excludes_writers() {
+                return Room::Enough;
             }
             // A little more, so that not every command has to wait for one.
             let wanted = most - (most / SLACK_PARTS).min(SLACK_BYTES_MAX);

@@ -436,7 +436,8 @@ impl State {
             return true;
         }
         let Some(blocked) = client.borrow_mut().stop_waiting() else { return false };
-        let reply = instead.unwrap_or(blocked.otherwise);
+        let acks = self.take_waiting(&mut client.borrow_mut());
+        let reply = instead.or(acks).unwrap_or(blocked.otherwise);
         if let Reply::Error(line) = &reply {
             self.note_error(line);
         }

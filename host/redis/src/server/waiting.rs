@@ -43,19 +43,19 @@ pub struct Waiting {
     polled: RefCell<Option<Key>>,
 }
 
-/// How far the clients of one key have been tried: for each class, the order of arrival of the last one.
+/// How far the clients of one key have been tried.
 #[derive(Default)]
 pub(crate) struct Progress {
-    tried: BTreeMap<Class, u64>,
-    last: Option<Class>,
+    /// For each class, the order of arrival from which its clients are untried. `None` before the first client.
+    untried: Option<BTreeSet<(u64, Class)>>,
+    /// The same for the class of the last client.
+    last: Option<(u64, Class)>,
 }
 
 impl Progress {
     /// The last client has found nothing, so the rest of its class would not either.
     pub(crate) fn found_nothing(&mut self) {
-        if let Some(class) = self.last.take().filter(|class| *class != Class::Each) {
-            self.tried.insert(class, u64::MAX);
-        }
+        self.last.take_if(|(_, class)| *class != Class::Each);
     }
 }
 
@@ -190,17 +190,21 @@ impl Waiting {
     /// The next client to try for a key: the earliest one that has not been tried.
     pub(crate) fn next(&self, key: &Key, progress: &mut Progress) -> Option<u64> {
         let by_key = self.by_key.borrow();
-        let firsts = by_key.get(key)?.iter().filter_map(|(class, queue)| {
-            let tried = progress.tried.get(class).copied().unwrap_or(0);
-            queue
-                .range((Excluded(tried), Unbounded))
-                .next()
-                .map(|(arrival, client)| (*arrival, *client, class))
-        });
-        let (arrival, client, class) = firsts.min()?;
-        progress.tried.insert(class.clone(), arrival);
-        progress.last = Some(class.clone());
-        Some(client)
+        let classes = by_key.get(key)?;
+        let untried =
+            progress.untried.get_or_insert_with(|| classes.keys().map(|class| (0, class.clone())).collect());
+        untried.extend(progress.last.take());
+        loop {
+            let (from, class) = untried.pop_first()?;
+            match classes.get(&class).and_then(|queue| queue.range(from..).next()) {
+                Some((arrival, client)) if *arrival == from => {
+                    progress.last = Some((from + 1, class));
+                    return Some(*client);
+                }
+                Some((arrival, _)) => drop(untried.insert((*arrival, class))),
+                None => {}
+            }
+        }
     }
 
     /// The clients that are blocked on a key, in the order of arrival.

@@ -107,6 +107,7 @@ fn pfcount(call: &mut Call<'_>) -> Answer<Reply> {
         return Ok(Reply::count(count));
     }
     let mut all = [0; REGISTERS];
+    call.keys.budget().spend(call.args.len() * REGISTERS)?;
     for key in &call.args[1..] {
         if let Some(value) = call.read_string(key)? {
             Hll::from_bytes(value.into_vec())?.merge_into(&mut all)?;
@@ -122,6 +123,7 @@ fn pfmerge(call: &mut Call<'_>) -> Answer<Reply> {
     let mut all = [0; REGISTERS];
     hll.merge_into(&mut all)?;
     let mut is_sparse = hll.is_sparse();
+    call.keys.budget().spend(from.len() * REGISTERS)?;
     for key in from {
         if let Some(value) = call.read_string(key)? {
             let source = Hll::from_bytes(value.into_vec())?;
@@ -164,6 +166,7 @@ fn pfdebug(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn pfselftest(call: &mut Call<'_>) -> Answer<Reply> {
+    call.keys.budget().spend(usize::MAX)?;
     selftest(call.keys.now(), call.session.settings.hll_sparse_bytes_max)?;
     Ok(Reply::Ok)
 }

@@ -128,6 +128,7 @@ pub(super) struct Given {
 /// # Errors
 /// It is no JSON, or takes too much memory.
 pub(super) fn value(call: &mut Call<'_>, arg: &[u8]) -> Answer<Given> {
+    call.keys.budget().spend(arg.len() * PARSE_EFFORT)?;
     let bytes = parsed_bytes(arg);
     // Its text was sent; what parsing adds was not.
     call.keys.budget().work(bytes - arg.len())?;
@@ -142,6 +143,7 @@ pub(super) fn value(call: &mut Call<'_>, arg: &[u8]) -> Answer<Given> {
 pub(super) fn document(call: &mut Call<'_>, key: &[u8]) -> Answer<Option<(Value, usize)>> {
     let Some(found) = call.read(key)? else { return Ok(None) };
     call.keys.budget().note_value(found.value.len());
+    call.keys.budget().spend(found.value.len() * PARSE_EFFORT)?;
     Ok(Some((stored(found.kind, &found.value)?, found.value.len())))
 }
 
@@ -167,6 +169,7 @@ fn stored(kind: Kind, text: &[u8]) -> Answer<Value> {
 /// As [`document`].
 pub(super) fn to_change<'k>(call: &mut Call<'_>, key: &'k [u8]) -> Answer<(Slot<'k>, Option<Value>)> {
     let slot = call.keys.slot(call.db, key)?;
+    call.keys.budget().spend(2 * text_len(&slot) * PARSE_EFFORT)?;
     let root = slot.found.as_ref().map(|found| stored(found.kind, &found.value)).transpose()?;
     Ok((slot, root))
 }
@@ -183,6 +186,8 @@ pub(super) fn save(call: &mut Call<'_>, slot: Slot<'_>, root: &Value, event: &'s
     Ok(())
 }
 
+/// The cost of parsing or printing one byte. See [`crate::budget::Budget::spend`].
+const PARSE_EFFORT: usize = 8;
 const TOO_DEEP: Fail = Fail::of("ERR the document would have too many levels");
 
 /// The text of a document, if later commands will be able to parse it.

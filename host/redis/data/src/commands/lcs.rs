@@ -59,6 +59,7 @@ fn lcs(call: &mut Call<'_>) -> Answer<Reply> {
     {
         return Err(Fail::of("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len"));
     }
+    call.keys.budget().spend(2 * a.len() * b.len())?;
     let table = Table::new(a, b);
     if only_len {
         return Ok(Reply::count(table.len));

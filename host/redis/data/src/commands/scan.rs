@@ -113,7 +113,7 @@ fn scan(call: &mut Call<'_>) -> Answer<Reply> {
     let prefix = wanted.pattern.map_or(&b""[..], literal);
     let mut cursor = call.keys.all_keys(call.db, prefix.max(&from))?;
     let (mut given, mut bytes, mut looked_at) = (Vec::new(), 0, 0);
-    let (mut last, mut matcher) = (Vec::new(), Matcher::new());
+    let (mut last, mut matcher) = (Vec::new(), Matcher::within(call.keys.budget()));
     let next = loop {
         if !call.keys.next_live(call.db, &mut *cursor)? || !cursor.key().starts_with(prefix) {
             call.end_cursor(number)?;
@@ -150,7 +150,7 @@ fn keys(call: &mut Call<'_>) -> Answer<Reply> {
     let pattern = call.args[1];
     let prefix = literal(pattern);
     let mut cursor = call.keys.keys(call.db, prefix)?;
-    let mut matcher = Matcher::new();
+    let mut matcher = Matcher::within(call.keys.budget());
     // How many there are to look at is not known.
     if call.may_step(steps::FROM) {
         let (prefix, pattern) = (prefix.to_vec(), pattern.to_vec());

@@ -78,7 +78,7 @@ fn piece(
     limit: u64,
     options: &Options<'_>,
 ) -> Answer<(Vec<Reply>, Option<Vec<u8>>)> {
-    let (mut found, mut matcher) = (Vec::new(), Matcher::new());
+    let (mut found, mut matcher) = (Vec::new(), Matcher::within(call.keys.budget()));
     let mut cursor = walk(call.keys, of, from)?;
     let mut looked = 0;
     while cursor.advance()? {
@@ -104,7 +104,7 @@ fn piece(
 
 /// A small sorted set comes in the order of its scores.
 fn whole_by_score(call: &mut Call<'_>, of: &Collection<'_>, options: &Options<'_>) -> Answer<Vec<Reply>> {
-    let (mut found, mut matcher) = (Vec::new(), Matcher::new());
+    let (mut found, mut matcher) = (Vec::new(), Matcher::within(call.keys.budget()));
     let mut walk = Members::of(call.keys, of, Which::Ranks(0, -1), false, (0, u64::MAX))?;
     while walk.advance()? {
         let (member, score) = walk.member()?;

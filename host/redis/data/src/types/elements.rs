@@ -104,6 +104,9 @@ pub fn pick_any(keys: &mut Keyspace, of: &Collection<'_>, count: u64) -> Answer<
     pick_any_with(keys, of, count, true)
 }
 
+/// The cost of drawing one element. See [`crate::budget::Budget::spend`].
+const PICK_EFFORT: usize = 128;
+
 /// As [`pick_any`]; the values are empty unless they are wanted.
 pub(crate) fn pick_any_with(
     keys: &mut Keyspace,
@@ -111,6 +114,7 @@ pub(crate) fn pick_any_with(
     count: u64,
     with_values: bool,
 ) -> Answer<Vec<(Vec<u8>, Value)>> {
+    keys.budget().spend(usize::try_from(count).unwrap_or(usize::MAX).saturating_mul(PICK_EFFORT))?;
     let drawn: Vec<u64> = (0..count).map(|_| super::random::below(of.head.count)).collect();
     let mut ranks = drawn.clone();
     ranks.sort_unstable();

@@ -93,7 +93,7 @@ impl Task {
             (keys, deleted, committed)
         };
         let (mut keys, deleted, committed) = self.scheduler.worker(false).await?.run(work).await?;
-        let _turn = if is_remote { None } else { self.scheduler.turn().await };
+        let turn = if is_remote { None } else { self.scheduler.turn().await };
         self.until_resumed(false).await;
         let server = &mut *self.server();
         let is_valid = server.may_expire()
@@ -112,6 +112,7 @@ impl Task {
             }
         });
         server.keys.absorb(&mut keys);
+        drop(turn);
         server.serve_waiting();
         Some(result.map(|is_full| is_full || !self.scheduler.met.borrow().is_empty()))
     }

@@ -22,7 +22,8 @@ use crate::store::keyspace::Keyspace;
 /// Expired keys that are deleted before a command, at most. The rest go between commands.
 const EXPIRE_BEFORE: usize = 16;
 /// The limits of a tentative attempt, about a millisecond of work each. The backend limits the rows that it reads.
-pub(crate) const TENTATIVE_BYTES: usize = 4 << 20;
+const TENTATIVE_BYTES: usize = 1 << 20;
+const TENTATIVE_EFFORT: usize = 1 << 20;
 const TENTATIVE_SLICES: u32 = 2;
 const TENTATIVE_ARGS: usize = 2048;
 
@@ -77,8 +78,11 @@ impl Server {
         if scheduler.is_committing.get() && self.state.sees_lag(entry) {
             return Err(Deferral::Queued(Vec::new()));
         }
-        let is_tentative = self.state.is_portable(request) || entry.command.name == "watch";
-        if is_tentative && args.len() + multi.map_or(0, |multi| multi.commands.len()) > TENTATIVE_ARGS {
+        // A server command that only reads keys gets them through the cache, which a worker fills.
+        let is_tentative =
+            self.state.is_portable(request) || flags.has(Flags::READ) || entry.command.name == "watch";
+        let queued = multi.iter().flat_map(|multi| multi.commands.iter().flatten().map(Vec::as_slice));
+        if is_tentative && is_large(args.iter().copied().chain(queued)) {
             return Err(Deferral::Slow);
         }
         Ok(Mode { is_tentative, yields: true, ticket: None })
@@ -113,6 +117,12 @@ impl Server {
         }
         let answer = answer?;
         if self.state.scripts.paused.is_some() {
+            // A paused script commits whenever it ends, so it cannot run beside a unit that excludes all writers.
+            if mode.yields && mode.ticket.is_none() && self.state.excludes_writers() {
+                self.state.scripts.abandon();
+                self.libraries_as_stored();
+                return Err(Deferral::Queued(Vec::new()));
+            }
             self.state.busy = Some(Busy::new(client, request, db, Some(execution)));
             return Ok(answer);
         }
@@ -214,10 +224,14 @@ impl Server {
     pub(in crate::server) fn held_by_others(&self, mode: Mode<'_>) -> Option<Vec<SpaceKey>> {
         let scheduler = self.state.scheduler.as_ref().filter(|_| mode.yields)?;
         let is_excluded = mode.ticket.is_none() && scheduler.excludes_writers();
-        if (!is_excluded && scheduler.owners.is_empty()) || self.keys.txn_ref().changes().is_empty() {
+        let is_free = !is_excluded && scheduler.owners.is_empty() && scheduler.served.is_empty();
+        if is_free || self.keys.txn_ref().changes().is_empty() {
             return None;
         }
-        let owned = scheduler.owners.owned_by_others(self.keys.written_keys(), mode.ticket);
+        let mut owned = scheduler.owners.owned_by_others(self.keys.written_keys(), mode.ticket);
+        if mode.ticket.is_none() {
+            owned.extend(scheduler.served.owned_by_others(self.keys.written_keys(), None));
+        }
         (is_excluded || !owned.is_empty()).then_some(owned)
     }
 
@@ -260,7 +274,11 @@ impl State {
 
     pub(crate) fn budget(&self, client: &ClientRef, is_tentative: bool) -> Budget {
         let budget = self.budget_for(&client.borrow());
-        if is_tentative { budget.tentative(TENTATIVE_BYTES) } else { budget }
+        if is_tentative {
+            budget.tentative(TENTATIVE_BYTES).with_effort_max(TENTATIVE_EFFORT)
+        } else {
+            budget
+        }
     }
 
     /// Runs `work` with an executor on the connection thread.
@@ -286,9 +304,11 @@ impl State {
     fn sees_lag(&self, entry: &Entry) -> bool {
         let flags = entry.command.flags;
         let is_server_command = self.table.data(entry).is_none() && !flags.has(Flags::KEYLESS);
+        // After CLIENT PAUSE has answered, the offset must not move.
+        let is_about_clients = entry.command.group == "connection" && entry.command.name != "pause";
         is_server_command
             || flags.has(Flags::SCANS_KEYS)
-            || (flags.has(Flags::ADMIN) && !flags.has(Flags::ALLOW_BUSY))
+            || (flags.has(Flags::ADMIN) && !flags.has(Flags::ALLOW_BUSY) && !is_about_clients)
     }
 
     /// Returns whether a unit consists of data commands and scripts, which can run on any thread.
@@ -300,6 +320,13 @@ impl State {
             self.table.named(&name).is_some_and(is_portable)
         })
     }
+}
+
+/// Returns whether a unit with these arguments takes too long for the connection thread.
+pub(in crate::server) fn is_large<'a>(args: impl Iterator<Item = &'a [u8]>) -> bool {
+    let (count, bytes) =
+        args.take(TENTATIVE_ARGS + 1).fold((0, 0), |(count, bytes), arg| (count + 1, bytes + arg.len()));
+    count > TENTATIVE_ARGS || bytes > TENTATIVE_BYTES
 }
 
 /// The error of a unit whose commit failed.

@@ -8,15 +8,14 @@
 //! 3. Conditions on single keys cannot see a new key. So a unit that scans keys and writes commits only if nothing was
 //!    written since its snapshot; its next attempt keeps the turn to commit from start to end.
 //! 4. Commits and their effects have one order, because a unit keeps the turn until it has published.
+//! 5. A writer waits for the end of `CLIENT PAUSE` without keys and without the turn, so that readers go on.
 
 use std::time::Instant;
 
 use nokv_redis_data::router::SpaceKey;
 
 use super::owners::KEYS_MAX;
-use super::{
-    CONTENDED, Deferral, Mode, Pending, Ran, Response, TRIES, Task, Ticket, commit_failure, declared_keys,
-};
+use super::{CONTENDED, Deferral, Mode, Pending, Ran, Response, TRIES, Task, Ticket, commit_failure};
 use crate::commands::Flags;
 use crate::executor::{borrowed, would_block};
 use crate::fail::{Answer, Fail};
@@ -37,7 +36,17 @@ struct Attempts {
     is_slow: bool,
     /// The declared keys have been read into the cache.
     is_warm: bool,
+    /// The unit may write, or was seen to.
+    writes: bool,
     started: Instant,
+}
+
+/// What the server was like when a worker's snapshot was taken.
+#[derive(Clone, Copy)]
+struct AtSnapshot {
+    was_replica: bool,
+    /// Another worker was committing, so the counts of keys may not match the snapshot.
+    was_committing: bool,
 }
 
 impl Attempts {
@@ -51,8 +60,11 @@ impl Attempts {
 
 impl Task {
     pub(super) async fn run_locally(&self, client: &ClientRef, mut unit: Pending) -> Option<()> {
+        let owned = |(space, key): (u8, &[u8])| (space, key.to_vec());
+        let keys = unit.space_keys(&self.server().keys).take(KEYS_MAX).map(owned).collect();
         let mut attempts = Attempts {
-            keys: declared_keys(std::slice::from_ref(&unit), &self.server().keys),
+            keys,
+            writes: unit.writes(),
             is_exclusive: false,
             is_slow: matches!(unit.deferral, Deferral::Slow),
             is_warm: matches!(unit.deferral, Deferral::Queued(_)),
@@ -62,10 +74,18 @@ impl Task {
             attempts.own(keys.iter().map(|(space, key)| (*space, &key[..])));
         }
         for _ in 0..TRIES {
+            self.until_resumed(attempts.writes).await;
+            if attempts.writes && !unit.is_retry {
+                self.until_served(&attempts.keys).await;
+            }
             let ticket = self.scheduler.owners.enqueue(&attempts.keys);
+            ticket.admit_writers(true);
             // The previous owner may have filled the cache, or built the index that this unit needs.
             attempts.is_slow &= ticket.is_granted();
             ticket.granted().await;
+            if is_abandoned(client, &unit) {
+                return Some(());
+            }
             if unit.needs_server && !std::mem::replace(&mut attempts.is_warm, true) {
                 self.warm_cache(&attempts.keys).await?;
             }
@@ -79,6 +99,7 @@ impl Task {
                     }
                 }
             }
+            ticket.admit_writers(false);
             match self.on_worker(client, unit, &ticket, &mut attempts).await? {
                 Some(again) => unit = again,
                 None => return Some(()),
@@ -86,6 +107,15 @@ impl Task {
         }
         self.server().fail(client, &unit, CONTENDED);
         Some(())
+    }
+
+    /// Waits until the clients that earlier writes of `keys` have woken have run.
+    async fn until_served(&self, keys: &[SpaceKey]) {
+        if !self.scheduler.served.is_empty() {
+            let ticket = self.scheduler.served.enqueue(keys);
+            ticket.admit_writers(true);
+            ticket.granted().await;
+        }
     }
 
     /// Reads keys on a worker, so that a server command finds them in the cache.
@@ -107,9 +137,12 @@ impl Task {
         let only_reads =
             !unit.writes() && !unit.needs_server && !unit.is_compound() && !unit.flags.has(Flags::SCANS_KEYS);
         let _turn = if only_reads { None } else { self.scheduler.turn().await };
-        self.until_resumed(unit.writes()).await;
+        self.until_resumed(false).await;
         {
             let mut server = self.server();
+            if unit.writes() && server.state.pause.is_some() {
+                return Err(Deferral::Queued(Vec::new()));
+            }
             if let Err(fail) = server.readmit(client, unit) {
                 server.fail(client, unit, fail);
                 return Ok(());
@@ -143,16 +176,12 @@ impl Task {
         attempts: &mut Attempts,
     ) -> Option<Option<Pending>> {
         let scheduler = &self.scheduler;
-        // A snapshot between a worker's commit and its effects would not match the counts of keys.
-        let mut turn =
-            match attempts.is_exclusive || (scheduler.is_committing.get() && !unit.flags.has(Flags::CHEAP)) {
-                true => scheduler.turn().await.filter(|_| attempts.is_exclusive),
-                false => None,
-            };
+        // ORDER: the worker before the turn. All workers may be taken by long scripts, and writers must not wait for those.
         let worker = scheduler.worker(unit.flags.has(Flags::SCRIPT)).await?;
+        let mut turn = if attempts.is_exclusive { scheduler.turn().await } else { None };
         self.until_resumed(false).await;
         let control = scheduler.control(client.borrow().id, self.server().state.config.busy_after_ms);
-        let (job, was_replica) = {
+        let (job, at) = {
             let mut server = self.server();
             let snapshot = server.readmit(client, &unit).and_then(|()| server.fork(attempts.keys.clone()));
             let fork = match snapshot {
@@ -162,27 +191,31 @@ impl Task {
                     return Some(None);
                 }
             };
-            (server.job(client, fork, vec![unit], control.control.clone()), server.state.is_replica())
+            let at = AtSnapshot {
+                was_replica: server.state.is_replica(),
+                was_committing: scheduler.is_committing.get(),
+            };
+            (server.job(client, fork, vec![unit], control.control.clone()), at)
         };
-        let mut ran = worker.run(move || job.run()).await?;
+        let mut ran = worker.run(move || with_small_commit(job.run())).await?;
         drop(control);
         let has_changes = ran.responses.is_ok() && !ran.keys.txn().changes().is_empty();
         // Messages are part of the replication stream too.
         if turn.is_none() && (has_changes || !ran.keys.effects().stream.said.is_empty()) {
             turn = scheduler.turn().await;
         }
-        self.until_resumed(has_changes).await;
-        let is_valid = self.server().validate(client, &mut ran, (ticket, was_replica), attempts);
+        attempts.writes |= has_changes;
+        self.until_resumed(false).await;
+        let is_valid = self.server().validate(client, &mut ran, (ticket, at), attempts);
         let is_large = ran.keys.txn().memory() > INLINE_COMMIT_BYTES;
         let committed = match &ran.responses {
             _ if !is_valid => Err(CommitError::Conflict),
             Err(_) => Ok(ran.keys.txn().backend().seq()),
             // A replica applies its master's stream without taking the turn.
-            Ok(_) if !(has_changes && is_large) || was_replica => ran.keys.commit(),
+            Ok(_) if !(has_changes && is_large) || at.was_replica => ran.keys.commit(),
             Ok(_) => {
-                let worker = scheduler.worker(false).await?;
                 scheduler.is_committing.set(true);
-                let result = worker.run(move || (ran.keys.commit(), ran)).await;
+                let result = scheduler.committer().run(move || (ran.keys.commit(), ran)).await;
                 scheduler.is_committing.set(false);
                 let committed;
                 (committed, ran) = result?;
@@ -192,13 +225,48 @@ impl Task {
         if matches!(committed, Err(CommitError::Conflict)) && !ran.units[0].needs_server {
             attempts.own(ran.keys.read_keys().chain(ran.keys.written_keys()));
         }
-        let (again, fork) = self.server().finish_locally(client, ran, committed, attempts.started);
+        let is_large = is_large || ran.units[0].bytes > INLINE_COMMIT_BYTES;
+        let Ran { mut keys, mut units, mut execution, responses } = ran;
+        self.server().keys.absorb(&mut keys);
+        let committed = match committed {
+            Ok(seq) => Some(Ok(seq)),
+            Err(CommitError::Store(error)) => Some(Err(commit_failure(&keys, error))),
+            Err(CommitError::Conflict) => None,
+        };
+        let again = match committed {
+            None => units.pop(),
+            Some(committed) => {
+                let server = &mut *self.server();
+                let response = server.publish_locally(client, &mut keys, committed, responses);
+                if matches!(response, Response::Answer(Err(_))) {
+                    (execution.session.selected, execution.session.rest) = (None, None);
+                }
+                server.respond(client, &units[0], &mut execution, response, attempts.started.elapsed());
+                None
+            }
+        };
         drop(turn);
+        self.server().delete_expired(keys.take_met());
         if is_large {
-            scheduler.drop_elsewhere(fork);
+            scheduler.drop_elsewhere((keys, units));
         }
         Some(again)
     }
+}
+
+/// Writes large changes of collections ahead, while the unit does not have the turn yet.
+fn with_small_commit(mut ran: Ran) -> Ran {
+    if ran.responses.is_ok()
+        && let Err(error) = ran.keys.rebuild_ahead()
+    {
+        ran.responses = Err(error.into());
+    }
+    ran
+}
+
+/// Returns whether a woken command has lost its client. It must not take an element then.
+fn is_abandoned(client: &ClientRef, unit: &Pending) -> bool {
+    unit.is_retry && client.borrow().blocked.is_none()
 }
 
 impl Server {
@@ -214,14 +282,23 @@ impl Server {
         &mut self,
         client: &ClientRef,
         ran: &mut Ran,
-        (ticket, was_replica): (&Ticket, bool),
+        (ticket, at): (&Ticket, AtSnapshot),
         attempts: &mut Attempts,
     ) -> bool {
         if would_block(&ran.responses) {
             ran.units[0].needs_server = true;
             return false;
         }
+        if is_abandoned(client, &ran.units[0]) {
+            return false;
+        }
         let (keys, state) = (&mut ran.keys, &self.state);
+        let nested = ran.execution.journal.calls.iter().map(|(entry, _)| entry.command.flags);
+        let scans = nested.chain([ran.units[0].flags]).any(|flags| flags.has(Flags::SCANS_KEYS));
+        if scans && at.was_committing {
+            attempts.is_exclusive = true;
+            return false;
+        }
         let has_changes = ran.responses.is_ok() && !keys.txn().changes().is_empty();
         let is_stream_complete = keys.effects().stream.is_on || !state.feeds_replicas();
         if !has_changes {
@@ -235,15 +312,13 @@ impl Server {
         let is_same_server = keys.spaces() == self.keys.spaces()
             && is_stream_complete
             && keys.effects().listened == state.listened()
-            && was_replica == state.is_replica()
+            && at.was_replica == state.is_replica()
+            && state.pause.is_none()
             && state.loading.is_none();
         if !is_same_server || attempts.is_exclusive {
             return is_same_server;
         }
-        let nested = ran.execution.journal.calls.iter().map(|(entry, _)| entry.command.flags);
-        if nested.chain([ran.units[0].flags]).any(|flags| flags.has(Flags::SCANS_KEYS))
-            && self.keys.txn().backend().seq() != keys.txn().since()
-        {
+        if scans && self.keys.txn().backend().seq() != keys.txn().since() {
             attempts.is_exclusive = true;
             return false;
         }
@@ -252,19 +327,16 @@ impl Server {
         })
     }
 
-    /// Publishes and answers a worker's unit, or returns it after a conflict. Also returns its fork.
-    fn finish_locally(
+    /// Publishes the effects of a worker's unit, if it has committed, and returns its response.
+    fn publish_locally(
         &mut self,
         client: &ClientRef,
-        ran: Ran,
-        committed: Result<u64, CommitError>,
-        started: Instant,
-    ) -> (Option<Pending>, Keyspace) {
-        let Ran { mut keys, mut units, mut execution, responses } = ran;
-        self.keys.absorb(&mut keys);
-        let response = match (committed, responses) {
-            (Err(CommitError::Conflict), _) => return (units.pop(), keys),
-            (Err(CommitError::Store(error)), _) => Response::Answer(Err(commit_failure(&keys, error))),
+        keys: &mut Keyspace,
+        committed: Answer<u64>,
+        responses: Answer<Vec<Response>>,
+    ) -> Response {
+        match (committed, responses) {
+            (Err(fail), _) => Response::Answer(Err(fail)),
             (Ok(seq), Err(fail)) => {
                 self.state.wait_until_durable(client, seq);
                 Response::Answer(Err(fail))
@@ -272,17 +344,10 @@ impl Server {
             (Ok(seq), Ok(mut responses)) => {
                 client.borrow_mut().is_asking = true;
                 self.state.rewatched.clear();
-                self.state.committed(&mut keys, client, seq);
+                self.state.committed(keys, client, seq);
                 responses.remove(0)
             }
-        };
-        if matches!(response, Response::Answer(Err(_))) {
-            (execution.session.selected, execution.session.rest) = (None, None);
         }
-        self.respond(client, &units[0], &mut execution, response, started.elapsed());
-        self.delete_expired(keys.take_met());
-        self.serve_waiting();
-        (None, keys)
     }
 
     /// Answers a unit that has had no effect with an error.

@@ -20,6 +20,7 @@
 
 use nokv_redis_data::unit::Multi;
 
+pub(super) use self::inline::is_large;
 pub(crate) use self::inline::{Deferral, Execution, Mode, commit_failure};
 pub(crate) use self::job::Ran;
 pub(crate) use self::owners::Ticket;

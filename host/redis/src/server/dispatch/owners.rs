@@ -21,6 +21,8 @@ struct Claim {
     /// The number of queues in which other units come first.
     missing: Cell<usize>,
     granted: Notify,
+    /// See [`Ticket::admit_writers`].
+    admits_writers: Cell<bool>,
 }
 
 type Queues = HashMap<Vec<u8>, VecDeque<Rc<Claim>>>;
@@ -69,7 +71,9 @@ impl Owners {
             return Vec::new();
         }
         let queues = self.queues.borrow();
-        let is_other = |first: &Rc<Claim>| ticket.is_none_or(|ticket| !Rc::ptr_eq(first, &ticket.claim));
+        let is_other = |first: &Rc<Claim>| {
+            !first.admits_writers.get() && ticket.is_none_or(|ticket| !Rc::ptr_eq(first, &ticket.claim))
+        };
         keys.filter(|(space, key)| {
             queues[usize::from(*space) % SPACES].get(*key).and_then(VecDeque::front).is_some_and(is_other)
         })
@@ -82,6 +86,12 @@ impl Owners {
 impl Ticket {
     pub(crate) fn is_granted(&self) -> bool {
         self.claim.missing.get() == 0
+    }
+
+    /// Chooses whether writers without a ticket may pass while this one is first. A unit that will finish in one step lets
+    /// them: otherwise they would join the queue as fast as it drains, and a busy key would never leave it.
+    pub(super) fn admit_writers(&self, admits: bool) {
+        self.claim.admits_writers.set(admits);
     }
 
     /// Waits until the unit owns its keys.
@@ -140,6 +150,8 @@ mod tests {
         let wanted = || wanted.iter().map(|(space, key)| (*space, &key[..]));
         assert_eq!(owners.owned_by_others(wanted(), None), keys("ac"));
         assert_eq!(owners.owned_by_others(wanted(), Some(&ab)), keys("c"));
+        bc.admit_writers(true);
+        assert_eq!(owners.owned_by_others(wanted(), None), keys("a"));
         drop(ab);
         assert_eq!([&bc, &c].map(Ticket::is_granted), [true, false]);
         drop(bc);

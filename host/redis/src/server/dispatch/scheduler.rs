@@ -37,10 +37,12 @@ pub(crate) struct Scheduler {
     /// Scripts may loop for ever, so they get only half of the pool.
     script_workers: Semaphore,
     pub(crate) owners: Rc<Owners>,
-    /// On a cluster: keys whose blocked clients are being served. Readers wait for these too.
+    /// Keys whose blocked clients are being served. On a cluster, readers wait for these too.
     pub(crate) served: Rc<Owners>,
     /// Embedded: the turn to commit. An inline commit needs it only while another unit has it.
     turn: Semaphore,
+    /// A unit is using the turn. One that was only granted it excludes nobody yet, or a queue would never drain.
+    is_turn_used: Cell<bool>,
     /// Embedded: a worker is committing, and its effects are not published yet.
     pub(crate) is_committing: Cell<bool>,
     /// Signalled when a paused script or `CLIENT PAUSE` may have ended.
@@ -74,6 +76,7 @@ impl Scheduler {
             owners: Rc::default(),
             served: Rc::default(),
             turn: Semaphore::new(1),
+            is_turn_used: Cell::new(false),
             is_committing: Cell::new(false),
             resumed: Notify::new(),
             controls: RefCell::default(),
@@ -101,19 +104,26 @@ impl Scheduler {
     }
 
     /// Returns whether a unit has the turn to commit, so that other writers must wait.
-    pub(crate) fn excludes_writers(&self) -> bool {
-        self.turn.available_permits() == 0
+    pub(crate) const fn excludes_writers(&self) -> bool {
+        self.is_turn_used.get()
     }
 
     /// Waits for the turn to commit.
-    pub(super) async fn turn(&self) -> Option<SemaphorePermit<'_>> {
-        self.turn.acquire().await.ok()
+    pub(super) async fn turn(&self) -> Option<Turn<'_>> {
+        let permit = self.turn.acquire().await.ok()?;
+        self.is_turn_used.set(true);
+        Some(Turn { is_used: &self.is_turn_used, _permit: permit })
     }
 
     /// Waits for a free worker.
     pub(crate) async fn worker(&self, runs_script: bool) -> Option<Worker<'_>> {
         let script = if runs_script { Some(self.script_workers.acquire().await.ok()?) } else { None };
-        Some(Worker { scheduler: self, _permits: (script, self.workers.acquire().await.ok()?) })
+        Some(Worker { scheduler: self, _permits: (script, Some(self.workers.acquire().await.ok()?)) })
+    }
+
+    /// A worker outside the pool, for the unit that has the turn to commit: all writers would wait with it.
+    pub(super) const fn committer(&self) -> Worker<'_> {
+        Worker { scheduler: self, _permits: (None, None) }
     }
 
     /// Frees a large value on another thread.
@@ -166,10 +176,22 @@ impl Drop for ControlGuard<'_> {
     }
 }
 
+/// The turn to commit.
+pub(super) struct Turn<'s> {
+    is_used: &'s Cell<bool>,
+    _permit: SemaphorePermit<'s>,
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        self.is_used.set(false);
+    }
+}
+
 /// The right to use one worker.
 pub(crate) struct Worker<'s> {
     scheduler: &'s Scheduler,
-    _permits: (Option<SemaphorePermit<'s>>, SemaphorePermit<'s>),
+    _permits: (Option<SemaphorePermit<'s>>, Option<SemaphorePermit<'s>>),
 }
 
 impl Worker<'_> {

@@ -9,6 +9,8 @@ use crate::fail::{Answer, Fail};
 /// Steps of one command on one document, and what each byte of the document adds. A step visits one value.
 const STEPS_MAX: usize = 1 << 21;
 const STEPS_PER_BYTE: usize = 32;
+/// See [`Budget::spend`].
+const STEP_EFFORT: usize = 16;
 /// Bytes that are compared or moved in one step.
 const STEP_BYTES: usize = 256;
 /// What a parsed value takes beside its text, with the spare capacity of its container.
@@ -34,6 +36,7 @@ impl<'b> Work<'b> {
     }
 
     pub(crate) fn spend(&mut self, steps: usize) -> Answer<()> {
+        self.budget.spend(steps.saturating_mul(STEP_EFFORT))?;
         self.steps = self.steps.saturating_add(steps);
         if self.steps > self.steps_max {
             let most = self.steps_max;
