@@ -5,3 +5,4 @@ mod durable;
 mod manual;
 mod replication;
 mod server;
+mod workers;
