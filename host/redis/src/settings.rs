@@ -31,6 +31,8 @@ pub struct Setting {
     pub alias: &'static str,
     /// What it is for, and how it differs from Redis, for people.
     pub help: &'static str,
+    /// It changes answers, so on a cluster `CONFIG SET` stores it for all gateways.
+    pub(crate) is_shared: bool,
     how: How,
 }
 
@@ -104,7 +106,7 @@ pub fn all() -> impl Iterator<Item = &'static Setting> {
 }
 
 const fn setting(name: &'static str, is_mutable: bool, help: &'static str, how: How) -> Setting {
-    Setting { name, is_mutable, is_list: false, is_protected: false, alias: "", help, how }
+    Setting { name, is_mutable, is_list: false, is_protected: false, alias: "", help, is_shared: false, how }
 }
 
 const fn also(alias: &'static str, setting: Setting) -> Setting {
@@ -138,9 +140,18 @@ const fn live(
     setting(name, true, help, How::Field { get, set })
 }
 
+const fn shared(
+    name: &'static str,
+    help: &'static str,
+    get: fn(&Config) -> String,
+    set: fn(&mut Config, &str) -> Result<(), String>,
+) -> Setting {
+    Setting { is_shared: true, ..live(name, help, get, set) }
+}
+
 /// All settings, by name.
 pub const SETTINGS: &[Setting] = &[
-    live(
+    shared(
         "acl-pubsub-default",
         "Channels of a new user: `resetchannels` (none) or `allchannels`",
         |c| if c.all_channels { "allchannels" } else { "resetchannels" }.into(),
@@ -210,7 +221,7 @@ pub const SETTINGS: &[Setting] = &[
     },
     also(
         "lua-time-limit",
-        live(
+        shared(
             "busy-reply-threshold",
             "Milliseconds after which other clients are answered `BUSY` while a script runs; 0: they wait until it ends",
             |c| c.busy_after_ms.to_string(),
@@ -325,7 +336,7 @@ pub const SETTINGS: &[Setting] = &[
     ),
     also(
         "hash-max-ziplist-entries",
-        live(
+        shared(
             "hash-max-listpack-entries",
             "Fields up to which OBJECT ENCODING of a hash is `listpack`",
             |c| c.small.hash.count.to_string(),
@@ -337,7 +348,7 @@ pub const SETTINGS: &[Setting] = &[
     ),
     also(
         "hash-max-ziplist-value",
-        live(
+        shared(
             "hash-max-listpack-value",
             "Bytes of a field or value up to which it is so",
             |c| c.small.hash.bytes.to_string(),
@@ -347,7 +358,7 @@ pub const SETTINGS: &[Setting] = &[
             },
         ),
     ),
-    live(
+    shared(
         "hll-sparse-max-bytes",
         "A HyperLogLog of more bytes takes the dense form of 12 KiB",
         |c| c.hll_sparse_bytes_max.to_string(),
@@ -415,7 +426,7 @@ pub const SETTINGS: &[Setting] = &[
     ),
     also(
         "list-max-ziplist-size",
-        live(
+        shared(
             "list-max-listpack-size",
             "Elements up to which OBJECT ENCODING of a list is `listpack`; -1 to -5: up to 4, 8, 16, 32 or 64 KiB",
             |c| c.small.list.to_string(),
@@ -575,7 +586,7 @@ pub const SETTINGS: &[Setting] = &[
             Ok(())
         },
     ),
-    live(
+    shared(
         "notify-keyspace-events",
         "Events to publish: letters of `KEg$lshzxetmdnA`",
         |c| notify::print(c.notify),
@@ -611,7 +622,7 @@ pub const SETTINGS: &[Setting] = &[
             Ok(())
         },
     ),
-    live(
+    shared(
         "proto-max-bulk-len",
         "Maximum bytes of an argument, up to 512 MiB",
         |c| c.bulk_bytes_max.to_string(),
@@ -708,7 +719,7 @@ pub const SETTINGS: &[Setting] = &[
             )
         },
     ),
-    live(
+    shared(
         "requirepass",
         "Password of the default user",
         |c| c.password.clone().unwrap_or_default(),
@@ -743,7 +754,7 @@ pub const SETTINGS: &[Setting] = &[
             },
         )
     },
-    live(
+    shared(
         "set-max-intset-entries",
         "Members up to which OBJECT ENCODING of a set of whole numbers is `intset`",
         |c| c.small.intset.to_string(),
@@ -752,7 +763,7 @@ pub const SETTINGS: &[Setting] = &[
             Ok(())
         },
     ),
-    live(
+    shared(
         "set-max-listpack-entries",
         "Members up to which OBJECT ENCODING of another set is `listpack`",
         |c| c.small.set.count.to_string(),
@@ -761,7 +772,7 @@ pub const SETTINGS: &[Setting] = &[
             Ok(())
         },
     ),
-    live(
+    shared(
         "set-max-listpack-value",
         "Bytes of a member up to which it is so",
         |c| c.small.set.bytes.to_string(),
@@ -788,7 +799,7 @@ pub const SETTINGS: &[Setting] = &[
             Ok(())
         },
     ),
-    live(
+    shared(
         "stream-node-max-entries",
         "Entries that an approximate trim of a stream (`~`) removes together; 0: 100",
         |c| c.stream_node_entries.to_string(),
@@ -932,7 +943,7 @@ pub const SETTINGS: &[Setting] = &[
     ),
     also(
         "zset-max-ziplist-entries",
-        live(
+        shared(
             "zset-max-listpack-entries",
             "Members up to which OBJECT ENCODING of a sorted set is `listpack`",
             |c| c.small.zset.count.to_string(),
@@ -944,7 +955,7 @@ pub const SETTINGS: &[Setting] = &[
     ),
     also(
         "zset-max-ziplist-value",
-        live(
+        shared(
             "zset-max-listpack-value",
             "Bytes of a member up to which it is so",
             |c| c.small.zset.bytes.to_string(),

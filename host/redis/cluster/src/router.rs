@@ -37,7 +37,25 @@ impl<N: BlockingNet> Router for Gateway<N> {
 
     fn announce(&self, version: u64, deadline_ms: u64) -> Later<Result<bool>> {
         let cluster = self.shared.cluster().until(deadline_ms);
-        Box::pin(async move { Ok(cluster.announce(version).await?) })
+        Box::pin(async move {
+            match cluster.announce(version).await {
+                // The next gateway with all rights that reads the change announces it.
+                Err(nokv_client::ClusterError::Denied { .. }) => Ok(false),
+                announced => Ok(announced?),
+            }
+        })
+    }
+
+    fn keep_notes(&self, notes: Vec<(Vec<u8>, Vec<u8>)>, ttl_ms: u64, deadline_ms: u64) -> Later<Result<()>> {
+        let cluster = self.shared.cluster().until(deadline_ms);
+        let expires_at = self.unix_ms().unwrap_or_default() + ttl_ms;
+        Box::pin(async move {
+            let mut puts = Vec::with_capacity(notes.len());
+            for (name, note) in notes {
+                puts.push(Mutation { expires_at, ..nokv_client::put(NOTES.key(&name)?, note) });
+            }
+            Ok(cluster.write(puts).await.map(drop)?)
+        })
     }
 
     fn timeout_ms(&self) -> u64 {

@@ -29,8 +29,11 @@ pub trait Router: Send + Sync {
     fn synchronize(&self, deadline_ms: u64) -> Later<Result<()>>;
 
     /// Makes a committed version of the shared state the current one. Returns false if the cluster's nodes are too old
-    /// to keep it.
+    /// to keep it, or if the gateway's token does not cover all keys.
     fn announce(&self, version: u64, deadline_ms: u64) -> Later<Result<bool>>;
+
+    /// Stores notes, as names and values, for `ttl_ms`. See [`crate::cluster::Cluster::note`].
+    fn keep_notes(&self, notes: Vec<(Vec<u8>, Vec<u8>)>, ttl_ms: u64, deadline_ms: u64) -> Later<Result<()>>;
 
     /// How long a unit may wait for an unavailable region, in milliseconds.
     fn timeout_ms(&self) -> u64;

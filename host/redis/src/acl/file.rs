@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use super::Acl;
+use super::{Acl, User};
 use crate::conf_file;
 use nokv_db::text;
 
@@ -44,6 +44,13 @@ impl Acl {
         }
         (self.users, self.declared) = (new.users, new.declared);
         Ok(())
+    }
+
+    /// The users that a file defines.
+    pub(crate) fn read(file: &Path, all_channels: bool) -> Result<Vec<User>, String> {
+        let mut acl = Self::empty(all_channels);
+        acl.load(file)?;
+        Ok(acl.all().filter(|user| acl.is_declared(&user.name)).map(|user| User::clone(user)).collect())
     }
 
     /// Writes the users to a file.

@@ -141,6 +141,11 @@ impl Acl {
     /// # Errors
     /// What is wrong with a rule.
     pub fn set(&mut self, name: &str, rules: &[&[u8]]) -> Result<Rc<User>, String> {
+        self.changed(name, rules).map(|user| self.insert(user))
+    }
+
+    /// The user that [`Acl::set`] would make.
+    pub(crate) fn changed(&self, name: &str, rules: &[&[u8]]) -> Result<User, String> {
         let mut user = self.users.get(name).map_or_else(|| self.fresh(name), |user| User::clone(user));
         for rule in user::merged(rules).map_err(|what| format!("ERR {what}"))? {
             user.apply(&rule).map_err(|what| {
@@ -150,9 +155,19 @@ impl Acl {
                 user = self.fresh(name);
             }
         }
-        let user = Rc::new(user);
-        self.users.insert(name.to_owned(), user.clone());
         Ok(user)
+    }
+
+    /// Adds or replaces a user.
+    pub(crate) fn insert(&mut self, user: User) -> Rc<User> {
+        let user = Rc::new(user);
+        self.users.insert(user.name.clone(), user.clone());
+        user
+    }
+
+    /// Replaces all users.
+    pub(crate) fn replace_all(&mut self, users: Vec<User>) {
+        self.users = users.into_iter().map(|user| (user.name.clone(), Rc::new(user))).collect();
     }
 
     /// A new user.

@@ -16,6 +16,7 @@ use super::census::Census;
 use super::route::Detours;
 use super::shared::SharedState;
 use super::{Card, Cluster, Heard, News, topology};
+use crate::fail::Answer;
 use crate::server::connection::Shared;
 use crate::server::exec::Server;
 use crate::server::state::State;
@@ -60,6 +61,10 @@ impl Others {
         self.cards.as_deref().unwrap_or_default()
     }
 
+    pub(super) const fn has_bus(&self) -> bool {
+        self.cards.is_some()
+    }
+
     const fn period(&self) -> Duration {
         if self.cards.is_some() { ASK_EVERY } else { ASK_WITHOUT_NEWS }
     }
@@ -70,20 +75,22 @@ impl Others {
 }
 
 /// Joins the other servers, and takes their news from then on. It waits to hear who is there, until `timeout` ends.
+/// Then it loads the shared state, without which no client may be served.
 pub(crate) async fn join(
     shared: Rc<Shared>,
     cluster: Arc<dyn Cluster>,
     bound: Option<IpAddr>,
     timeout: impl Future<Output = ()>,
-) {
+) -> Answer<()> {
     let now = Some(cluster.steady_ms());
+    let shared_state = SharedState::new(&shared.server.borrow().state);
     shared.server.borrow_mut().state.others = Some(Others {
         cluster: cluster.clone(),
         census: Census::default(),
         bound,
         own: Card::default(),
         cards: None,
-        shared: SharedState::default(),
+        shared: shared_state,
         detours: Detours::default(),
         waiting_asked: now,
         expiries_asked: now,
@@ -94,6 +101,10 @@ pub(crate) async fn join(
         heard = cluster.hear() => shared.server.borrow_mut().hear(heard),
         () = timeout => {}
     }
+    let task = shared.server.borrow().state.scheduler.as_ref().and_then(|scheduler| scheduler.task());
+    if let Some(task) = task {
+        task.load_shared_state().await?;
+    }
     shared.clone().spawn(async move {
         loop {
             let heard = cluster.hear().await;
@@ -102,6 +113,7 @@ pub(crate) async fn join(
             tokio::task::yield_now().await;
         }
     });
+    Ok(())
 }
 
 impl State {
@@ -114,7 +126,7 @@ impl State {
             host: topology::announced_host(&self.config).or(bound).unwrap_or_default(),
             port: topology::announced_port(&self.config, false).unwrap_or(self.tcp_port),
             tls_port: topology::announced_port(&self.config, true).unwrap_or(self.config.tls.port),
-            events: self.config.notify,
+            events: if others.shared.follows_events { Class::default() } else { self.config.notify },
             blocks: others.own.blocks || !self.common.waiting.is_empty(),
         };
         if card != others.own {
@@ -127,7 +139,8 @@ impl State {
     /// The keyspace events that any server asks for.
     pub(crate) fn listened(&self) -> Class {
         let cards = self.others.iter().flat_map(Others::cards);
-        cards.fold(self.config.notify, |all, card| Class(all.0 | card.events.0))
+        let stored = self.others.as_ref().map_or(0, |others| others.shared.events.0);
+        cards.fold(Class(self.config.notify.0 | stored), |all, card| Class(all.0 | card.events.0))
     }
 
     /// May a client of any server be waiting for keys?
@@ -180,6 +193,11 @@ impl Server {
         let stays = |old: &Card| heard.cards.iter().flatten().any(|card| card.run_id == old.run_id);
         if !others.cards().iter().all(stays) {
             others.expiries_asked = None;
+            // It may have died between a change and its event.
+            others.shared.invalidate();
+        }
+        if others.cards.is_none() && heard.cards.is_some() {
+            others.shared.invalidate();
         }
         others.cards = heard.cards;
         let mut written = Vec::new();
@@ -188,7 +206,8 @@ impl Server {
                 News::Written(db, key) if !common.waiting.is_empty() => written.push((db, key)),
                 News::Written(..) | News::Message(..) => {}
                 News::Swapped => {
-                    (others.shared.polled_ms, others.waiting_asked) = (None, None);
+                    others.waiting_asked = None;
+                    others.shared.invalidate();
                     others.census.invalidate();
                 }
             }
@@ -200,11 +219,13 @@ impl Server {
             self.look_at_clock();
             self.serve_waiting();
         }
+        self.state.poll_shared_state();
     }
 
     /// At each tick: asks the store for what no news may have told.
     pub(crate) fn look_at_others(&mut self) {
         let is_busy = self.is_busy();
+        self.state.poll_shared_state();
         let Some(others) = self.state.others.as_mut().filter(|_| !is_busy) else { return };
         others.cluster.rest();
         others

@@ -60,18 +60,22 @@ impl Refresh {
     }
 
     /// As [`Refresh::run`], for a caller that can do with older state. It waits at most `wait_ms`, and not at all while
-    /// runs are slow or fail.
+    /// runs are slow or fail. Returns whether a new run has succeeded.
     pub(super) async fn run_briefly<F: Future<Output = Answer<()>> + 'static>(
         self: &Rc<Self>,
         task: &Task,
         router: &dyn Router,
         wait_ms: u64,
         work: impl Fn(Task) -> F + 'static,
-    ) {
+    ) -> bool {
         if self.is_slow.get() {
             self.start(task, work);
-        } else if within(router, wait_ms, self.run(task, work)).await.is_none() {
+            return false;
+        }
+        let result = within(router, wait_ms, self.run(task, work)).await;
+        if result.is_none() {
             self.is_slow.set(true);
         }
+        matches!(result, Some(Ok(())))
     }
 }

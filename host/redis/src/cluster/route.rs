@@ -14,6 +14,7 @@ use nokv_redis_data::router::Router;
 
 use crate::commands::{Entry, Flags};
 use crate::executor::borrowed;
+use crate::fail::Answer;
 use crate::server::client::ClientRef;
 use crate::server::dispatch::{Mode, Pending, Response, Task, declared_keys};
 use crate::server::exec::Server;
@@ -33,7 +34,7 @@ pub(super) const UNSHARED: usize = 512;
 /// How long a unit waits for other units of this gateway that own its keys. Their region may be down.
 pub(super) const OWNER_WAIT_MS: u64 = 250;
 /// How long a command that shows the cluster's state waits for it to be fresh.
-const FRESH_WAIT_MS: u64 = 200;
+pub(super) const FRESH_WAIT_MS: u64 = 200;
 /// A unit whose deadline has passed while earlier units of its client failed still gets this long.
 const GRACE_MS: u64 = 100;
 
@@ -100,20 +101,30 @@ impl Task {
         client: &ClientRef,
         mut units: Vec<Pending>,
     ) -> Option<()> {
-        let mut next = Next::Any;
+        let (mut next, mut is_fresh) = (Next::Any, false);
         while !units.is_empty() && client.borrow().close.is_none() {
-            if units[0].entry.command.flags.has(Flags::KEYLESS) {
+            if self.server().state.needs_no_transaction(&units[0]) {
                 self.run_when_fresh(router, client, units.remove(0)).await;
                 continue;
             }
             let now_ms = router.now_ms();
             let deadline_ms = *client.borrow_mut().deadline_ms.get_or_insert(now_ms + router.timeout_ms());
             let deadline_ms = deadline_ms.max(now_ms + GRACE_MS);
-            if let Err(fail) = self.catch_up(router, deadline_ms).await {
-                self.server().fail(client, &units.remove(0), fail);
-                continue;
+            // Such a script may need no row, and then nothing else would check the version.
+            let tries_inline = next == Next::Any && self.server().state.is_keyless_script(&units[0]);
+            if tries_inline && !std::mem::replace(&mut is_fresh, true) {
+                self.update_shared_state(router, FRESH_WAIT_MS).await;
             }
-            if !self.server().renew(client, &mut units) {
+            match self.prepare(router, client, &mut units, deadline_ms).await {
+                Ok(true) => {}
+                Ok(false) => continue,
+                Err(fail) => {
+                    self.server().fail(client, &units.remove(0), fail);
+                    continue;
+                }
+            }
+            if tries_inline && self.server().try_inline(client, &units[0]) {
+                units.remove(0);
                 continue;
             }
             let route = self.server().route(client, &units, next);
@@ -134,6 +145,26 @@ impl Task {
             self.server().serve_waiting();
         }
         Some(())
+    }
+
+    /// Brings units up to date with the shared state and the script cache. Returns false as [`Server::renew`] does.
+    async fn prepare(
+        &self,
+        router: &dyn Router,
+        client: &ClientRef,
+        units: &mut Vec<Pending>,
+        deadline_ms: u64,
+    ) -> Answer<bool> {
+        self.catch_up(router, deadline_ms).await?;
+        if !self.server().renew(client, units) {
+            return Ok(false);
+        }
+        if units[0].needs_server && self.fetch_scripts(router, &units[0], deadline_ms).await? {
+            // No version is this high, so the unit is described again, with its scripts.
+            units[0].version = u64::MAX;
+            return Ok(self.server().renew(client, units));
+        }
+        Ok(!self.note_scripts(router, units).await || self.server().renew(client, units))
     }
 
     /// The deadline of work that starts now.
@@ -166,8 +197,12 @@ impl Task {
         } else {
             self.update_shared_state(router, FRESH_WAIT_MS).await;
         }
+        let fetched = self.fetch_scripts(router, &unit, self.deadline(router)).await;
         self.until_resumed(false).await;
         let (server, args) = (&mut *self.server(), borrowed(&unit.unit.args));
+        if let Err(fail) = fetched.and_then(|_| server.state.check_access(client, unit.entry, &args, false)) {
+            return server.fail(client, &unit, fail);
+        }
         client.borrow_mut().is_asking = true;
         match server.run_inline(client, unit.request(&args), Mode::default(), false) {
             Ok(answer) => server.write_response(client, &unit, Response::Answer(answer)),
@@ -191,13 +226,40 @@ impl State {
         match entry.parent.unwrap_or(entry.command).name {
             "info" => crate::commands::info::shows_keyspace(args),
             "time" => true,
-            "function" => !entry.command.flags.has(Flags::ALLOW_BUSY),
-            _ => false,
+            _ => entry.command.flags.has(Flags::READS_SHARED),
         }
+    }
+
+    fn needs_no_transaction(&self, unit: &Pending) -> bool {
+        unit.entry.command.flags.has(Flags::KEYLESS)
+            && !self.changes_shared_state(unit.entry, &borrowed(&unit.unit.args))
+    }
+
+    /// Returns whether a unit is a script without declared keys that was not tried on the connection thread yet.
+    fn is_keyless_script(&self, unit: &Pending) -> bool {
+        unit.entry.command.flags.has(Flags::SCRIPT)
+            && unit.unit.args[2] == b"0"
+            && !self.is_self_contained(unit.entry, &borrowed(&unit.unit.args))
     }
 }
 
 impl Server {
+    /// Runs and answers a unit on the connection thread, unless it needs rows or takes long.
+    fn try_inline(&mut self, client: &ClientRef, unit: &Pending) -> bool {
+        if self.is_busy() {
+            return false;
+        }
+        self.look_at_clock();
+        let (args, mode) = (borrowed(&unit.unit.args), Mode { is_tentative: true, ..Mode::default() });
+        client.borrow_mut().is_asking = true;
+        let Ok(answer) = self.run_inline(client, unit.request(&args), mode, false) else {
+            client.borrow_mut().answer_later();
+            return false;
+        };
+        self.write_response(client, unit, Response::Answer(answer));
+        true
+    }
+
     /// The route of the first unit, and how many units take it together.
     fn route(&mut self, client: &ClientRef, units: &[Pending], next: Next) -> Route {
         let first = self.region_of(&units[0]).filter(|_| next == Next::Any);

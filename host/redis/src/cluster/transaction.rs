@@ -81,7 +81,11 @@ impl Task {
                 }
             };
             lease.iter().for_each(|lease| transaction.use_lease(lease));
+            let user = client.borrow().user.clone().filter(|_| units[0].needs_server);
             let mut ended = self.attempt(client, &transaction, (units, &keys)).await?;
+            if ended.committed.is_err() || ended.ran.responses.is_err() {
+                self.server().state.restore_login(client, user.as_ref());
+            }
             self.announce_changes(router, &mut ended.ran.keys, &mut ended.committed).await;
             match self.server().finish_transaction(client, ended, started) {
                 Some(again) => units = again,
@@ -156,11 +160,13 @@ impl Task {
     ) -> Option<(Ran, Rewatched)> {
         let needs_server = units[0].needs_server;
         let (mut fetches, mut blocks) = (0, false);
+        let user = client.borrow().user.clone().filter(|_| needs_server);
         loop {
             self.until_resumed(false).await;
             let libraries = needs_server.then(|| self.server().state.scripts.libraries.texts());
             let (mut execution, mut answers) = {
                 let state = &mut self.server().state;
+                state.restore_login(client, user.as_ref());
                 keys.begin(0);
                 state.prepare(&mut keys);
                 keys.effects().is_watched = true;
@@ -198,6 +204,7 @@ impl Task {
                 if let Some(libraries) = libraries.filter(|_| state.scripts.libraries.is_changed) {
                     state.scripts.libraries.replace_all(&libraries);
                 }
+                state.unstage();
                 std::mem::take(&mut state.rewatched)
             };
             if would_block(&answers) && (needs_server || fetches < FETCHES_MAX) {

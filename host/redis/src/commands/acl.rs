@@ -8,7 +8,9 @@ use crate::acl::{DEFAULT, Denied, Selector};
 
 const USUAL: Flags = Flags::NO_SCRIPT.and(Flags::LOADING).and(Flags::STALE).and(Flags::KEYLESS);
 const ADMIN: Flags = USUAL.and(Flags::ADMIN);
-const SUB: Command = Command { group: "server", flags: ADMIN, since: "6.0.0", ..Command::NEW };
+const CHANGES: Flags = ADMIN.and(Flags::CHANGES_SHARED);
+const SUB: Command =
+    Command { group: "server", flags: ADMIN.and(Flags::READS_SHARED), since: "6.0.0", ..Command::NEW };
 const NO_FILE: Fail = Fail::of(
     "ERR This Redis instance is not configured to use an ACL file. You may want to specify users via the ACL SETUSER \
      command and then issue a CONFIG REWRITE (assuming you have a Redis configuration file set) in order to store \
@@ -36,6 +38,7 @@ pub const COMMANDS: &[Command] = &[Command {
         Command {
             name: "deluser",
             arity: -3,
+            flags: CHANGES,
             handler: delete,
             summary: "Deletes ACL users, and terminates their connections.",
             usage: "username [username ...]",
@@ -79,6 +82,7 @@ pub const COMMANDS: &[Command] = &[Command {
         Command {
             name: "load",
             arity: 2,
+            flags: CHANGES,
             handler: load,
             summary: "Reloads the rules from the configured ACL file.",
             ..SUB
@@ -86,6 +90,7 @@ pub const COMMANDS: &[Command] = &[Command {
         Command {
             name: "log",
             arity: -2,
+            flags: ADMIN,
             handler: log,
             summary: "Lists recent security events generated due to ACL rules.",
             usage: "[count | RESET]",
@@ -94,6 +99,7 @@ pub const COMMANDS: &[Command] = &[Command {
         Command {
             name: "save",
             arity: 2,
+            flags: CHANGES,
             handler: save,
             summary: "Saves the effective ACL rules in the configured ACL file.",
             ..SUB
@@ -101,6 +107,7 @@ pub const COMMANDS: &[Command] = &[Command {
         Command {
             name: "setuser",
             arity: -3,
+            flags: CHANGES,
             handler: set,
             summary: "Creates and modifies an ACL user and its rules.",
             usage: "username [rule [rule ...]]",
@@ -118,7 +125,7 @@ pub const COMMANDS: &[Command] = &[Command {
         Command {
             name: "whoami",
             arity: 2,
-            flags: USUAL,
+            flags: USUAL.and(Flags::READS_SHARED),
             handler: |call| {
                 let client = call.client.borrow();
                 Ok(Reply::bulk(client.user.as_ref().map_or(DEFAULT, |user| &user.name)))
@@ -153,6 +160,11 @@ fn cat(call: &mut Call<'_>) -> Answer<Reply> {
 fn delete(call: &mut Call<'_>) -> Answer<Reply> {
     if call.args[2..].iter().any(|name| *name == DEFAULT.as_bytes()) {
         return Err(Fail::of("ERR The 'default' user cannot be removed"));
+    }
+    if call.state.is_routed() {
+        call.stage_shared_state()?;
+        let names = call.args[2..].iter();
+        return Ok(Reply::count(names.filter(|name| call.delete_stored_user(&text(name))).count()));
     }
     let mut removed = 0;
     for name in &call.args[2..] {
@@ -234,14 +246,18 @@ fn rights(selector: &Selector) -> [(Reply, Reply); 3] {
 }
 
 fn load(call: &mut Call<'_>) -> Answer<Reply> {
-    let state = &mut *call.state;
-    let file = state.config.acl_file.clone().ok_or(NO_FILE)?;
-    let old: Vec<String> = state.acl.all().map(|user| user.name.clone()).collect();
-    state.acl.load(&file).map_err(|what| {
+    let file = call.state.config.acl_file.clone().ok_or(NO_FILE)?;
+    let wrong = |what: String| {
         Fail::text(format!(
             "ERR {what}WARNING: ACL errors detected, no change to the previously active ACL rules was performed"
         ))
-    })?;
+    };
+    if call.state.is_routed() {
+        return call.load_stored_users(&file)?.map(|()| Reply::Ok).map_err(wrong);
+    }
+    let state = &mut *call.state;
+    let old: Vec<String> = state.acl.all().map(|user| user.name.clone()).collect();
+    state.acl.load(&file).map_err(wrong)?;
     // Whoever is logged in under a name does it again: the user may be another one.
     for name in old.iter().filter(|name| *name != DEFAULT) {
         state.replace_user(call.client, name, None);
@@ -252,8 +268,11 @@ fn load(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn save(call: &mut Call<'_>) -> Answer<Reply> {
-    let file = call.state.config.acl_file.as_ref().ok_or(NO_FILE)?;
-    call.state.acl.save(file).map_err(|error| {
+    let file = call.state.config.acl_file.clone().ok_or(NO_FILE)?;
+    if call.state.is_routed() {
+        call.adopt_saved_users()?;
+    }
+    call.state.acl.save(&file).map_err(|error| {
         tracing::warn!(file = %file.display(), %error, "the users were not saved");
         Fail::text(format!("ERR There was an error trying to save the ACLs: {error}"))
     })?;
@@ -293,6 +312,13 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
     let name = std::str::from_utf8(call.args[2]).map_err(|_| Fail::of("ERR Usernames must be UTF-8"))?;
     if name.bytes().any(|b| b.is_ascii_whitespace() || b == 0) {
         return Err(Fail::of("ERR Usernames can't contain spaces or null characters"));
+    }
+    if call.state.is_routed() {
+        call.stage_shared_state()?;
+        let user = call.state.acl.changed(name, &call.args[3..]).map_err(Fail::text)?;
+        call.state.check_shared_user(&user)?;
+        call.store_user(user);
+        return Ok(Reply::Ok);
     }
     let user = call.state.acl.set(name, &call.args[3..]).map_err(Fail::text)?;
     if name == DEFAULT {

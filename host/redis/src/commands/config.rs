@@ -1,6 +1,7 @@
 //! CONFIG: settings by their names, counters, the file.
 
 use super::{Answer, Call, Command, Fail, Flags, HELP, Reply};
+use crate::acl::{DEFAULT, User};
 use crate::conf_file;
 use crate::config::{Config, DebugAccess};
 use crate::glob::Matcher;
@@ -25,6 +26,7 @@ pub const COMMANDS: &[Command] = &[Command {
         Command {
             name: "get",
             arity: -3,
+            flags: ADMIN.and(Flags::READS_SHARED),
             handler: get,
             summary: "Returns the effective values of configuration parameters.",
             usage: "parameter [parameter ...]",
@@ -33,6 +35,7 @@ pub const COMMANDS: &[Command] = &[Command {
         Command {
             name: "set",
             arity: -4,
+            flags: ADMIN.and(Flags::CHANGES_SHARED),
             handler: set,
             summary: "Sets configuration parameters in-flight.",
             usage: "parameter value [parameter value ...]",
@@ -83,6 +86,10 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
     if !rest.is_empty() {
         return Err(Fail::SYNTAX);
     }
+    let is_shared = call.state.sets_shared_setting(call.args);
+    if is_shared {
+        call.stage_shared_state()?;
+    }
     let mut config = call.state.config.clone();
     let mut done: Vec<&str> = Vec::new();
     let mut changes = Vec::with_capacity(pairs.len());
@@ -125,6 +132,14 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
             )));
         }
     }
+    let default = call.state.acl.get(DEFAULT).filter(|_| done.contains(&"requirepass")).map(|user| {
+        let mut user = User::clone(user);
+        user.set_only_password(config.password.as_deref());
+        user
+    });
+    if is_shared && let Some(user) = &default {
+        call.state.check_shared_user(user)?;
+    }
     room::check(call.keys.txn().backend().as_ref(), &config.eviction)?;
     room::follow(call.keys, &config.eviction)?;
     let old = std::mem::replace(&mut call.state.config, config);
@@ -135,12 +150,19 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
         )));
     }
     apply(call.state, &old);
-    let state = &mut *call.state;
-    if done.contains(&"requirepass")
-        && let Some(user) = state.acl.set_default_password(state.config.password.as_deref())
-    {
-        // Who is logged in stays it. The one that asks may be borrowed by nobody now.
-        state.replace_user(call.client, crate::acl::DEFAULT, Some(&user));
+    if is_shared {
+        let stored =
+            done.iter().filter(|name| **name != "requirepass").filter_map(|name| settings::find(name));
+        stored.filter(|setting| setting.is_shared).for_each(|setting| call.store_setting(setting));
+    }
+    match default {
+        Some(user) if is_shared => call.store_password(user, old.password),
+        Some(user) => {
+            // Clients that are logged in stay so.
+            let user = call.state.acl.insert(user);
+            call.state.replace_user(call.client, DEFAULT, Some(&user));
+        }
+        None => {}
     }
     Ok(Reply::Ok)
 }
@@ -208,7 +230,10 @@ fn reset_statistics(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn rewrite(call: &mut Call<'_>) -> Answer<Reply> {
-    let config = &call.state.config;
+    let (config, users) = &call
+        .state
+        .own_configuration()
+        .unwrap_or_else(|| (call.state.config.clone(), call.state.acl.all().cloned().collect()));
     let Some(file) = &config.file else {
         return Err(Fail::of("ERR The server is running without a config file"));
     };
@@ -222,7 +247,7 @@ fn rewrite(call: &mut Call<'_>) -> Answer<Reply> {
             "ERR Rewriting config file: users are defined in an included file, which is not rewritten: use aclfile",
         ));
     }
-    let users = call.state.acl.all().filter(|_| config.acl_file.is_none());
+    let users = users.iter().filter(|_| config.acl_file.is_none());
     let users: Vec<_> = users.map(|user| user.words()).collect();
     conf_file::replace(file, &conf_file::rewritten(&text, config, &users)).map_err(fail)?;
     Ok(Reply::Ok)

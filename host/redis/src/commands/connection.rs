@@ -14,6 +14,7 @@ pub const REDIS_VERSION: &str = "7.2.4";
 
 const ALWAYS: Flags =
     Flags::FAST.and(Flags::LOADING).and(Flags::STALE).and(Flags::NO_SCRIPT).and(Flags::KEYLESS);
+const LOGS_IN: Flags = ALWAYS.and(Flags::NO_AUTH).and(Flags::ALLOW_BUSY).and(Flags::READS_SHARED);
 
 /// The commands.
 pub const COMMANDS: &[Command] = &[
@@ -27,7 +28,7 @@ pub const COMMANDS: &[Command] = &[
     },
     Command {
         name: "hello",
-        flags: ALWAYS.and(Flags::NO_AUTH).and(Flags::ALLOW_BUSY),
+        flags: LOGS_IN,
         handler: hello,
         group: "connection",
         since: "6.0.0",
@@ -38,7 +39,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "auth",
         arity: -2,
-        flags: ALWAYS.and(Flags::NO_AUTH).and(Flags::ALLOW_BUSY),
+        flags: LOGS_IN,
         handler: auth,
         group: "connection",
         summary: "Authenticates the connection.",
@@ -48,7 +49,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "reset",
         arity: 1,
-        flags: ALWAYS.and(Flags::NO_AUTH).and(Flags::ALLOW_BUSY),
+        flags: LOGS_IN,
         handler: reset,
         group: "connection",
         since: "6.2.0",

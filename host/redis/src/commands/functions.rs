@@ -20,6 +20,7 @@ const FCALL: Command = Command {
     ..Command::NEW
 };
 const CHANGES: Flags = Flags::NO_SCRIPT.and(Flags::WRITE);
+const SHOWS: Flags = Flags::NO_SCRIPT.and(Flags::KEYLESS).and(Flags::READS_SHARED);
 const FUNCTION: Command =
     Command { group: "scripting", flags: Flags::NO_SCRIPT, since: "7.0.0", ..Command::NEW };
 
@@ -51,7 +52,7 @@ pub const COMMANDS: &[Command] = &[
             Command {
                 name: "dump",
                 arity: 2,
-                flags: FUNCTION.flags.and(Flags::KEYLESS),
+                flags: SHOWS,
                 handler: |call| {
                     let libraries = call.state.scripts.libraries.all().values();
                     Ok(Reply::Bulk(rdb::functions::write(libraries.map(|library| &library.code[..]))))
@@ -80,7 +81,7 @@ pub const COMMANDS: &[Command] = &[
             Command {
                 name: "list",
                 arity: -2,
-                flags: FUNCTION.flags.and(Flags::KEYLESS),
+                flags: SHOWS,
                 handler: list,
                 summary: "Returns information about all libraries.",
                 usage: "[LIBRARYNAME library-name-pattern] [WITHCODE]",

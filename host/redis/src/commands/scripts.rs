@@ -65,7 +65,7 @@ pub const COMMANDS: &[Command] = &[
             Command {
                 name: "exists",
                 arity: -3,
-                flags: SCRIPT.flags.and(Flags::KEYLESS),
+                flags: SCRIPT.flags.and(Flags::KEYLESS).and(Flags::READS_SHARED),
                 handler: exists,
                 summary: "Determines whether server-side Lua scripts exist in the script cache.",
                 usage: "sha1 [sha1 ...]",
@@ -74,7 +74,7 @@ pub const COMMANDS: &[Command] = &[
             Command {
                 name: "flush",
                 arity: -2,
-                flags: SCRIPT.flags.and(Flags::KEYLESS),
+                flags: SCRIPT.flags.and(Flags::KEYLESS).and(Flags::CHANGES_SHARED),
                 handler: flush,
                 summary: "Removes all server-side Lua scripts from the script cache.",
                 usage: "[ASYNC | SYNC]",
@@ -92,11 +92,8 @@ pub const COMMANDS: &[Command] = &[
             Command {
                 name: "load",
                 arity: 3,
-                flags: Flags::NO_SCRIPT.and(Flags::STALE).and(Flags::KEYLESS),
-                handler: |call| {
-                    let name = call.state.scripts.load(call.args[2])?;
-                    Ok(Reply::bulk(name))
-                },
+                flags: Flags::NO_SCRIPT.and(Flags::STALE).and(Flags::KEYLESS).and(Flags::CHANGES_SHARED),
+                handler: load,
                 summary: "Loads a server-side Lua script to the script cache.",
                 usage: "script",
                 ..SCRIPT
@@ -117,13 +114,23 @@ fn exists(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Array(names.map(|name| Reply::flag(call.state.scripts.find(name).is_some())).collect()))
 }
 
+fn load(call: &mut Call<'_>) -> Answer<Reply> {
+    let text = call.args[2];
+    let name = if call.state.is_routed() { call.store_script(text) } else { call.state.scripts.load(text) };
+    name.map(Reply::bulk)
+}
+
 fn flush(call: &mut Call<'_>) -> Answer<Reply> {
     match &call.args[2..] {
         [] => {}
         [how] if is(how, "async") || is(how, "sync") => {}
         _ => return Err(Fail::of("ERR SCRIPT FLUSH only support SYNC|ASYNC option")),
     }
-    call.state.scripts.flush();
+    if call.state.is_routed() {
+        call.delete_stored_scripts()?;
+    } else {
+        call.state.scripts.flush();
+    }
     Ok(Reply::Ok)
 }
 

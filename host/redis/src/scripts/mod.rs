@@ -60,12 +60,25 @@ struct Script {
     text: Arc<[u8]>,
 }
 
+/// The cache with its interpreter, while a transaction that has flushed it has not committed.
+#[derive(Debug)]
+struct Flushed {
+    lua: Option<Box<Lua>>,
+    cache: BTreeMap<sha1::Name, Script>,
+    hidden: BTreeMap<sha1::Name, Script>,
+    cache_bytes: usize,
+}
+
 /// What the server knows of scripts.
 #[derive(Debug, Default)]
 pub struct Scripts {
     /// The interpreter of EVAL; there is none before the first script, nor while one runs.
     lua: Option<Box<Lua>>,
     cache: BTreeMap<sha1::Name, Script>,
+    /// On a cluster: scripts that are compiled, but whose `SCRIPT LOAD` may not have committed.
+    hidden: BTreeMap<sha1::Name, Script>,
+    /// What the running attempt of a cluster transaction has loaded, and what it has flushed.
+    staged: (Vec<sha1::Name>, Option<Flushed>),
     /// What counts towards [`CACHE_BYTES_MAX`].
     cache_bytes: usize,
     /// Functions.
@@ -116,6 +129,10 @@ impl Scripts {
     pub fn load(&mut self, body: &[u8]) -> Answer<sha1::Name> {
         let name = sha1::name_of(body);
         if self.cache.contains_key(&name) {
+            return Ok(name);
+        }
+        if let Some(script) = self.hidden.remove(&name) {
+            self.cache.insert(name, script);
             return Ok(name);
         }
         let (flags, source) = flags::of_script(body)?;
@@ -183,8 +200,35 @@ impl Scripts {
     /// Forgets all scripts.
     pub fn flush(&mut self) {
         self.cache.clear();
+        self.hidden.clear();
         self.cache_bytes = 0;
         self.lua = None;
+    }
+
+    /// Loads a script until [`Scripts::unstage`].
+    pub(crate) fn stage_load(&mut self, body: &[u8]) -> Answer<sha1::Name> {
+        let is_new = !self.cache.contains_key(&sha1::name_of(body));
+        let name = self.load(body)?;
+        self.staged.0.extend((is_new && self.staged.1.is_none()).then_some(name));
+        Ok(name)
+    }
+
+    /// Empties the cache until [`Scripts::unstage`].
+    pub(crate) fn stage_flush(&mut self) {
+        use std::mem::take;
+        let (cache, hidden) = (take(&mut self.cache), take(&mut self.hidden));
+        let flushed =
+            Flushed { lua: self.lua.take(), cache, hidden, cache_bytes: take(&mut self.cache_bytes) };
+        self.staged.1.get_or_insert(flushed);
+    }
+
+    /// Takes back what an attempt has loaded and flushed.
+    pub(crate) fn unstage(&mut self) {
+        let (loaded, flushed) = std::mem::take(&mut self.staged);
+        if let Some(Flushed { lua, cache, hidden, cache_bytes }) = flushed {
+            (self.cache, self.hidden, self.lua, self.cache_bytes) = (cache, hidden, lua, cache_bytes);
+        }
+        self.hidden.extend(loaded.iter().filter_map(|name| self.cache.remove_entry(name)));
     }
 
     /// Does this client run the commands of scripts?

@@ -175,6 +175,7 @@ impl Server {
         if self.is_busy_for(client) {
             self.state.busy = None;
             self.state.scripts.abandon();
+            self.state.unstage();
             self.begin();
             self.state.resume_tasks();
         }

@@ -89,6 +89,7 @@ pub(super) async fn talk(shared: &Rc<Shared>, client: &ClientRef, stream: impl A
     let mut link = Link::new(shared, client);
     let mut durable = shared.sync.watch();
     let wake = client.borrow().wake.clone();
+    shared.server.borrow().state.greet(client);
     loop {
         link.is_more = link.take_requests();
         // What it tells of may have to be durable first.
@@ -181,6 +182,8 @@ pub(super) struct Link<'s> {
     /// Units that wait to be dispatched together, and their size.
     batch: Vec<Pending>,
     batch_bytes: usize,
+    /// On a cluster: so many of the next bytes had arrived when the shared state was last synchronized for them.
+    fresh_bytes: usize,
     /// The last call of [`Link::take_requests`] left units in flight.
     was_in_flight: bool,
     /// There may be more to do without anything new from the client.
@@ -204,6 +207,7 @@ impl<'s> Link<'s> {
             seen_to: 0,
             batch: Vec::new(),
             batch_bytes: 0,
+            fresh_bytes: 0,
             was_in_flight: false,
             is_more: false,
             is_at_end: false,

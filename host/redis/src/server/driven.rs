@@ -58,7 +58,7 @@ impl Driven {
         let shared =
             Shared::new(Server { keys, state, clock: Clock::of(&*backend) }, SyncHandle::needless(), spawn);
         Scheduler::install(&shared, start_worker);
-        others::join(shared.clone(), cluster, None, timeout).await;
+        others::join(shared.clone(), cluster, None, timeout).await?;
         Ok(Self(shared))
     }
 

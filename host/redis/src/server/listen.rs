@@ -221,7 +221,7 @@ impl Bound {
                 bound.map(|at| at.ip()),
                 tokio::time::sleep(BEFORE_SERVING),
             )
-            .await;
+            .await?;
         }
         if let Some(name) = to_load {
             tokio::task::spawn_local(load::load_at_start(shared.clone(), name));

@@ -86,6 +86,7 @@ const fn noted(name: &'static str, default: &'static str, takes: Takes) -> Setti
         is_list: matches!(takes, Takes::Some(_) | Takes::Numbers(..)),
         is_protected: false,
         help: "",
+        is_shared: false,
         how: How::Noted { default, takes },
     }
 }
@@ -205,7 +206,7 @@ pub const NOTED: &[Setting] = &[
     noted("shutdown-timeout", "10", Number(0, INT)),
     at_start("socket-mark-id", "0", Only("0", "connections are not marked")),
     noted("stop-writes-on-bgsave-error", "yes", Truth),
-    noted("stream-node-max-bytes", "4096", Memory(0, SIZE)),
+    Setting { is_shared: true, ..noted("stream-node-max-bytes", "4096", Memory(0, SIZE)) },
     noted("stream-node-max-entries", "100", Number(0, LONG)),
     at_start("syslog-enabled", "no", Only("no", "the log goes to logfile or standard error")),
     at_start("syslog-facility", "local0", Text),

@@ -5,4 +5,5 @@ mod commands;
 mod plain;
 mod programs;
 mod servers;
+mod shared;
 pub mod world;

@@ -120,10 +120,20 @@ pub struct Server {
 
 impl Server {
     pub fn start(flag: &str, store: &str) -> Self {
+        let server = Self::with_settings(flag, store, &[]);
+        assert_eq!(server.connect().ask("PING"), "+PONG");
+        server
+    }
+
+    pub fn with_settings(flag: &str, store: &str, settings: &[&str]) -> Self {
         let log = tempfile::NamedTempFile::new().expect("a file");
         let output = || Stdio::from(log.as_file().try_clone().expect("the file"));
         let mut command = Command::new(NOKV);
-        command.args(["redis", "--addr", "127.0.0.1:0", flag, store]).stdout(output()).stderr(output());
+        command
+            .args(["redis", "--addr", "127.0.0.1:0", flag, store])
+            .args(settings)
+            .stdout(output())
+            .stderr(output());
         let mut server = Self { process: command.spawn().expect("nokv runs"), address: String::new() };
         server.address = until("the server listens", || {
             let text = std::fs::read_to_string(log.path()).ok()?;
@@ -133,7 +143,6 @@ impl Server {
                 .filter_map(|rest| rest.split_once(|c: char| !c.is_ascii_digit()));
             ports.map(|(port, _)| format!("127.0.0.1:{port}")).find(|address| !store.contains(address))
         });
-        assert_eq!(server.connect().ask("PING"), "+PONG");
         server
     }
 

@@ -67,6 +67,12 @@ impl Flags {
     pub const KEYLESS: Self = Self(1 << 20);
     /// Depends on what the caller's server remembers of a key, such as its idle time, so no leader can run it.
     pub const LOCAL: Self = Self(1 << 21);
+    /// Keyless, but shows or depends on the state that gateways share, so a gateway synchronizes first.
+    #[doc(hidden)]
+    pub const READS_SHARED: Self = Self(1 << 27);
+    /// Keyless, but may change the state that gateways share, which takes a transaction on a cluster.
+    #[doc(hidden)]
+    pub const CHANGES_SHARED: Self = Self(1 << 28);
 }
 
 impl Flags {

@@ -144,6 +144,15 @@ impl Link<'_> {
             if !self.batch.is_empty() && !server.may_follow(self.client, args) {
                 return self.go_to(self.taken, Step::End { is_more: false });
             }
+            // Another gateway may have just granted the permission.
+            if self.fresh_bytes < request.len && server.state.lacks_permission(self.client, args) {
+                if self.batch.is_empty() {
+                    self.fresh_bytes = bytes.len();
+                    server.state.synchronize_for(self.client, |_, _, _| {});
+                }
+                return self.go_to(self.taken, Step::End { is_more: false });
+            }
+            self.fresh_bytes = self.fresh_bytes.saturating_sub(request.len);
             let replied = self.client.borrow().out.len();
             let unit = server.submit(self.client, args, true);
             // A reply that is ready must not overtake those of the units before it.

@@ -68,8 +68,14 @@ impl Server {
             // These may need no key, and then no round trip.
             let is_local = match multi {
                 Some(multi) => multi.is_broken,
-                None if flags.has(Flags::SCRIPT) => args[2] == b"0",
-                None => flags.has(Flags::KEYLESS) && !self.state.reads_cluster_state(entry, args),
+                None if flags.has(Flags::SCRIPT) => {
+                    args[2] == b"0" && self.state.is_self_contained(entry, args)
+                }
+                None => {
+                    flags.has(Flags::KEYLESS)
+                        && !self.state.reads_cluster_state(entry, args)
+                        && !self.state.changes_shared_state(entry, args)
+                }
             };
             let is_tentative = flags.has(Flags::SCRIPT);
             return is_local.then_some(Mode { is_tentative, ..Mode::default() }).ok_or(Deferral::Slow);

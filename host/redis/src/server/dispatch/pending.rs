@@ -79,6 +79,11 @@ impl Pending {
         self.entry.command.flags.has(Flags::BLOCKING)
     }
 
+    /// The scripts and libraries that it calls.
+    pub(crate) fn code(&self) -> &[Code] {
+        &self.code
+    }
+
     /// The size of its arguments and its code.
     pub(crate) fn size(&self) -> usize {
         self.bytes + self.code.iter().map(|code| code.text.len()).sum::<usize>()

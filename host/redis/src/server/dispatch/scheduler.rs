@@ -87,6 +87,11 @@ impl Scheduler {
         }));
     }
 
+    /// The context of a task; `None` once the server is gone.
+    pub(crate) fn task(self: &Rc<Self>) -> Option<Task> {
+        Some(Task { shared: self.shared.upgrade()?, scheduler: self.clone() })
+    }
+
     /// Starts a task on the connection thread.
     pub(crate) fn spawn<F: Future<Output = ()> + 'static>(self: &Rc<Self>, task: impl FnOnce(Task) -> F) {
         if let Some(shared) = self.shared.upgrade() {

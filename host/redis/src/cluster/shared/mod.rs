@@ -1,0 +1,320 @@
+//! The state that gateways share and cache: the mapping of databases, users, settings, functions and scripts.
+//!
+//! ```text
+//! mod       versions: loading and announcing
+//! rows      the rows of users and settings; precedence of a gateway's own configuration
+//! changes   how commands change them
+//! clients   new connections, refusals, and clients whose user has changed
+//! scripts   the script cache
+//! ```
+//! It is stored in rows of [`Table::System`]. Every change also writes the row [`GUARD`], whose commit timestamp is the
+//! *version* of the state. The control region keeps the newest announced version and returns it with every timestamp. A
+//! unit carries the version that it was admitted under, and fails without effect if that is outdated. The gateway then
+//! loads the rows again and repeats the unit.
+//!
+//! | step of a change | if the gateway dies after it |
+//! |---|---|
+//! | a. commit the rows and the guard | The change was not acknowledged. It takes effect everywhere when any gateway next reads the guard, which announces it |
+//! | b. announce the version, and notify idle gateways on the message bus | Every unit that begins later sees the change |
+//! | c. reply | |
+//!
+//! Gateways of earlier releases write no guard, and their nodes keep no version. So a gateway with requests also reads
+//! the guard and the mapping once a second. An idle gateway does that only while it has no message bus.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use nokv_core::Error;
+use nokv_core::formats::redis::{self, SPACES, SYSTEM_FUNCTION, SYSTEM_SPACES};
+use nokv_redis_data::router::{Router, Transaction};
+
+use self::rows::{Own, Rows};
+use self::scripts::Notes;
+use super::News;
+use super::refresh::Refresh;
+use crate::executor::borrowed;
+use crate::fail::{Answer, Fail};
+use crate::scripts::libraries::stored_texts;
+use crate::server::client::ClientRef;
+use crate::server::dispatch::{Pending, Task};
+use crate::server::exec::Server;
+use crate::server::state::State;
+use crate::store::backend::{CommitError, Table};
+use crate::store::effects::Class;
+use crate::store::keyspace::Keyspace;
+
+mod changes;
+mod clients;
+mod rows;
+mod scripts;
+
+const GUARD: &[u8] = b"shared";
+/// How often a gateway with requests reads the rows without having heard of a new version.
+const POLL_MS: u64 = 1000;
+
+/// What a gateway knows of the shared state.
+#[derive(Default)]
+pub(crate) struct SharedState {
+    /// The version under which units are admitted.
+    pub(crate) version: u64,
+    /// The commit timestamp of the guard as it was last read; `None` before the first load.
+    guard: Option<u64>,
+    /// When the last load began.
+    polled_ms: u64,
+    /// When to load even without requests, because a change may have been missed.
+    due_ms: Option<u64>,
+    load: Rc<Refresh>,
+    synchronize: Rc<Refresh>,
+    own: Own,
+    /// The loaded rows of users and settings.
+    rows: Rows,
+    /// The rows as the running attempt sees them, if it changes any.
+    staged: Option<Rows>,
+    /// The last two values of `requirepass` at this gateway. The newer one may not have committed.
+    passwords: [Option<String>; 2],
+    /// Clients from this id on may have been let in without a password by an outdated default user.
+    unverified_from: Option<u64>,
+    notes: Notes,
+    /// `notify-keyspace-events` as the cluster stores it.
+    pub(super) events: Class,
+    /// This gateway's own `notify-keyspace-events` does not apply, so other gateways need not be told the value.
+    pub(super) follows_events: bool,
+}
+
+impl SharedState {
+    pub(super) fn new(state: &State) -> Self {
+        Self { own: Own::of(state), ..Self::default() }
+    }
+
+    /// Makes the next tick load the state.
+    pub(super) const fn invalidate(&mut self) {
+        self.due_ms = Some(0);
+    }
+}
+
+/// The state at one snapshot.
+struct Snapshot {
+    guard: u64,
+    spaces: [u8; SPACES],
+    /// The libraries and the other rows; `None` if the guard has not changed.
+    changed: Option<(Vec<Arc<[u8]>>, Rows)>,
+}
+
+fn read_snapshot(transaction: &dyn Transaction, known_guard: Option<u64>) -> Answer<Snapshot> {
+    transaction.prefetch(Table::System, &[GUARD, SYSTEM_SPACES]);
+    let guard = transaction.version_of(GUARD)?;
+    let spaces = match transaction.get(Table::System, SYSTEM_SPACES)? {
+        Some(row) => redis::decode_spaces(&row.value)?,
+        None => std::array::from_fn(|space| space as u8),
+    };
+    if known_guard == Some(guard) {
+        return Ok(Snapshot { guard, spaces, changed: None });
+    }
+    // Both scans are tried before one fails, so that they share their rounds.
+    let rows = rows::collect(transaction.scan(Table::System, rows::PREFIX, Some(rows::END), false)?);
+    Ok(Snapshot { guard, spaces, changed: Some((stored_texts(transaction)?, rows?)) })
+}
+
+/// Repeats `read` until the transaction has fetched all rows that it needs.
+async fn read_all<T>(transaction: &Arc<dyn Transaction>, read: impl Fn() -> Answer<T>) -> Answer<T> {
+    loop {
+        let result = read();
+        match transaction.clone().fetch_missing().filter(|_| crate::executor::would_block(&result)) {
+            Some(fetch) => fetch.await,
+            None => return result,
+        }
+    }
+}
+
+/// Adds the guard to a transaction that changes the shared state.
+pub(super) fn mark_changes(keys: &mut Keyspace) {
+    let is_shared = |key: &[u8]| {
+        key == SYSTEM_SPACES || key.starts_with(SYSTEM_FUNCTION) || key.starts_with(rows::PREFIX)
+    };
+    if keys.txn().changes().range(Table::System, &[], None).any(|(key, _)| is_shared(key)) {
+        keys.txn().set(Table::System, GUARD, Vec::new());
+    }
+}
+
+impl Task {
+    /// Loads the shared state if a newer version is known.
+    pub(super) async fn catch_up(&self, router: &dyn Router, deadline_ms: u64) -> Answer<()> {
+        if self.server().state.shared_version() < router.shared_version() {
+            return self.reload(router, deadline_ms).await;
+        }
+        let now_ms = router.now_ms();
+        let due = self
+            .with_shared_state(|shared| (now_ms >= shared.polled_ms + POLL_MS).then(|| shared.load.clone()));
+        due.iter().for_each(|load| load.start(self, Self::load_shared_state));
+        Ok(())
+    }
+
+    /// Waits for a new load.
+    async fn reload(&self, router: &dyn Router, deadline_ms: u64) -> Answer<()> {
+        let load = self.with_shared_state(|shared| shared.load.clone());
+        let wait_ms = deadline_ms.saturating_sub(router.now_ms());
+        let loaded = super::route::within(router, wait_ms, load.run(self, Self::load_shared_state)).await;
+        loaded.unwrap_or_else(|| {
+            Err(Error::Unavailable("cannot load the state that gateways share".to_owned()).into())
+        })
+    }
+
+    /// Waits at most `wait_ms` for all changes that were acknowledged before now. Returns whether it has them.
+    pub(super) async fn update_shared_state(&self, router: &dyn Router, wait_ms: u64) -> bool {
+        let synchronize = self.with_shared_state(|shared| shared.synchronize.clone());
+        let work = async |task: Self| {
+            let Some(router) = task.scheduler.router.clone() else { return Ok(()) };
+            let deadline_ms = task.deadline(&*router);
+            router.synchronize(deadline_ms).await?;
+            task.catch_up(&*router, deadline_ms).await?;
+            task.with_shared_state(|shared| shared.unverified_from = None);
+            Ok(())
+        };
+        synchronize.run_briefly(self, router, wait_ms, work).await
+    }
+
+    /// After a commit that has changed the shared state: makes it hold at all gateways.
+    pub(super) async fn announce_changes(
+        &self,
+        router: &dyn Router,
+        keys: &mut Keyspace,
+        committed: &mut Result<u64, CommitError>,
+    ) {
+        let Ok(version @ 1..) = *committed else { return };
+        if !keys.txn().changes().has_written(Table::System, GUARD) {
+            return;
+        }
+        let load = self.with_shared_state(|shared| shared.load.clone());
+        let announced = router.announce(version, self.deadline(router)).await.map_err(Fail::from);
+        // Gateways of earlier releases know this event too, and read the mapping when they get it.
+        self.server().state.others.iter().for_each(|others| others.cluster.tell(News::Swapped));
+        let loaded = if announced.is_ok() { load.run(self, Self::load_shared_state).await } else { Ok(()) };
+        if let Err(fail) = announced.and(loaded) {
+            let why =
+                format!("the change was committed, but other gateways may not know it yet: {}", fail.line());
+            *committed = Err(CommitError::Store(Error::OutcomeUnknown(why)));
+        }
+    }
+
+    fn with_shared_state<T: Default>(&self, work: impl FnOnce(&mut SharedState) -> T) -> T {
+        self.server().state.others.as_mut().map(|others| work(&mut others.shared)).unwrap_or_default()
+    }
+
+    /// Reads the shared state and applies it. Only one load may run at a time.
+    pub(super) async fn load_shared_state(self) -> Answer<()> {
+        let Some(router) = self.scheduler.router.clone() else { return Ok(()) };
+        let now_ms = router.now_ms();
+        let (known_guard, was_due) = self.with_shared_state(|shared| {
+            shared.polled_ms = now_ms;
+            shared.notes.tick(now_ms);
+            (shared.guard, shared.due_ms.take().is_some())
+        });
+        let loaded = self.read_shared_state(&*router, known_guard).await;
+        let (snapshot, version) = loaded.inspect_err(|_| {
+            let retry_ms = was_due.then(|| router.now_ms() + POLL_MS);
+            self.with_shared_state(|shared| shared.due_ms = shared.due_ms.or(retry_ms));
+        })?;
+        self.until_resumed(false).await;
+        self.server().apply_shared_state(snapshot, version);
+        Ok(())
+    }
+
+    async fn read_shared_state(
+        &self,
+        router: &dyn Router,
+        known_guard: Option<u64>,
+    ) -> Answer<(Snapshot, u64)> {
+        // The snapshot is taken later, so it has every change up to this version.
+        let (version, deadline_ms) = (router.shared_version(), self.deadline(router));
+        let transaction = self.begin_transaction(router, Vec::new(), deadline_ms).await?;
+        let snapshot = read_all(&transaction, || read_snapshot(&*transaction, known_guard)).await?;
+        let guard = snapshot.guard;
+        let is_newer = guard > version
+            && (router.shared_version() >= guard || router.announce(guard, deadline_ms).await?);
+        Ok((snapshot, if is_newer { guard } else { version }))
+    }
+}
+
+impl State {
+    fn shared_state(&mut self) -> Option<&mut SharedState> {
+        self.others.as_mut().map(|others| &mut others.shared)
+    }
+
+    /// Loads the shared state if a change may have been missed.
+    pub(super) fn poll_shared_state(&self) {
+        let (Some(others), Some(scheduler)) = (&self.others, &self.scheduler) else { return };
+        let (shared, now_ms) = (&others.shared, others.cluster.steady_ms());
+        let due_ms = shared.due_ms.or((!others.has_bus()).then_some(shared.polled_ms + POLL_MS));
+        if due_ms.is_some_and(|due_ms| now_ms >= due_ms)
+            && let Some(task) = scheduler.task().filter(|_| scheduler.router.is_some())
+        {
+            shared.load.start(&task, Task::load_shared_state);
+        }
+    }
+
+    fn apply_rows(&mut self, new: Rows) {
+        let Some(others) = self.others.as_mut() else { return };
+        let (shared, was_open) = (&mut others.shared, self.acl.at_start().is_some());
+        let old = std::mem::replace(&mut shared.rows, new);
+        let (own, new) = (&shared.own, &shared.rows);
+        if old.get(rows::SCRIPT_EPOCH) != new.get(rows::SCRIPT_EPOCH) {
+            self.scripts.flush();
+            shared.notes.forget();
+        }
+        let is_recreated = |name: &String| {
+            let created = rows::created_key(name);
+            old.get(&created) != new.get(&created) && own.overriding(&old, &rows::user_key(name)).is_none()
+        };
+        let recreated: BTreeSet<_> =
+            self.acl.all().map(|user| user.name.clone()).filter(is_recreated).collect();
+        let events = rows::setting_key("notify-keyspace-events");
+        let stored = new.get(&events).and_then(|row| crate::notify::parse(str::from_utf8(row).ok()?));
+        (shared.events, shared.follows_events) =
+            (stored.unwrap_or_default(), own.overriding(new, &events).is_none());
+        self.show_rows();
+        self.update_clients(&recreated, was_open);
+        self.introduce();
+    }
+}
+
+impl Server {
+    fn apply_shared_state(&mut self, snapshot: Snapshot, version: u64) {
+        let Snapshot { guard, spaces, changed } = snapshot;
+        if let Some(shared) = self.state.shared_state() {
+            (shared.version, shared.guard) = (version, Some(guard));
+        }
+        if let Some((libraries, rows)) = changed {
+            self.state.scripts.libraries.replace_all(&libraries);
+            self.state.apply_rows(rows);
+        }
+        let old = self.keys.spaces();
+        self.keys.set_spaces(spaces);
+        for (db, _) in (0..).zip(old.iter().zip(spaces)).filter(|(_, (old, new))| **old != *new) {
+            self.state.common.waiting.note_database_ready(db);
+        }
+        self.serve_waiting();
+    }
+
+    /// Admits the units of a client again if the shared state has changed since. Returns false if the first one was
+    /// refused, which gives it its reply, or if the change has disconnected the client.
+    pub(super) fn renew(&mut self, client: &ClientRef, units: &mut Vec<Pending>) -> bool {
+        if client.borrow().close.is_some() {
+            return false;
+        }
+        let version = self.state.shared_version();
+        for unit in units.iter_mut().filter(|unit| unit.version != version) {
+            let (args, multi) = (std::mem::take(&mut unit.unit.args), unit.unit.multi.take());
+            let renewed = self.defer(
+                client,
+                unit.entry,
+                (&borrowed(&args), multi),
+                crate::server::dispatch::Deferral::Slow,
+            );
+            unit.renew(renewed);
+        }
+        let Err(fail) = self.readmit(client, &units[0]) else { return true };
+        self.fail(client, &units.remove(0), fail);
+        false
+    }
+}
