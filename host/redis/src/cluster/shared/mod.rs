@@ -290,6 +290,9 @@ impl Server {
         }
         let old = self.keys.spaces();
         self.keys.set_spaces(spaces);
+        if let Some(others) = self.state.others.as_mut().filter(|_| old != spaces) {
+            others.census.invalidate();
+        }
         for (db, _) in (0..).zip(old.iter().zip(spaces)).filter(|(_, (old, new))| **old != *new) {
             self.state.common.waiting.note_database_ready(db);
         }
