@@ -183,7 +183,9 @@ mod tests {
         let pattern = [b"*[", &b"a".repeat(100)[..], b"]b"].concat();
         let text = [&b"a".repeat(1000)[..], b"b"].concat();
         assert!(matches(&pattern, &text, false));
-        let refused = Matcher { steps_left: 0 }.matches(&pattern, &text, false).expect_err("too many steps");
+        let refused = Matcher { steps_left: 0, ..Matcher::new() }
+            .matches(&pattern, &text, false)
+            .expect_err("too many steps");
         assert_eq!(refused.line(), "ERR glob pattern exceeds the limit of 33554432 matching steps");
     }
 

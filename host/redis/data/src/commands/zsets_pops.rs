@@ -119,6 +119,8 @@ fn pop(call: &mut Call<'_>, of: &mut Collection<'_>, end: End, count: u64) -> An
         call.keys.budget().reply_item(member.len())?;
         popped.push((member.to_vec(), score));
     }
+    // A write would make an open cursor copy the transaction's changes.
+    drop(walk);
     if let Some((_, score)) = popped.first() {
         zset::note_end(of, *score, reverse);
     }
@@ -289,7 +291,7 @@ fn zrandmember(call: &mut Call<'_>) -> Answer<Reply> {
             zset::pick(call.keys, &of, &ranks)?
         }
         Picks::Any(count) => {
-            let drawn: Vec<u64> = (0..count).map(|_| random::below(of.head.count)).collect();
+            let drawn = elements::any_ranks(call.keys, &of, count)?;
             let mut order: Vec<usize> = (0..drawn.len()).collect();
             order.sort_unstable_by_key(|at| drawn[*at]);
             let sorted: Vec<u64> = order.iter().map(|at| drawn[*at]).collect();

@@ -104,8 +104,12 @@ pub fn pick_any(keys: &mut Keyspace, of: &Collection<'_>, count: u64) -> Answer<
     pick_any_with(keys, of, count, true)
 }
 
-/// The cost of drawing one element. See [`crate::budget::Budget::spend`].
-const PICK_EFFORT: usize = 128;
+/// Draws `count` ranks, which may repeat.
+pub(crate) fn any_ranks(keys: &mut Keyspace, of: &Collection<'_>, count: u64) -> Answer<Vec<u64>> {
+    const DRAW_EFFORT: usize = 128;
+    keys.budget().spend(usize::try_from(count).unwrap_or(usize::MAX).saturating_mul(DRAW_EFFORT))?;
+    Ok((0..count).map(|_| super::random::below(of.head.count)).collect())
+}
 
 /// As [`pick_any`]; the values are empty unless they are wanted.
 pub(crate) fn pick_any_with(
@@ -114,8 +118,7 @@ pub(crate) fn pick_any_with(
     count: u64,
     with_values: bool,
 ) -> Answer<Vec<(Vec<u8>, Value)>> {
-    keys.budget().spend(usize::try_from(count).unwrap_or(usize::MAX).saturating_mul(PICK_EFFORT))?;
-    let drawn: Vec<u64> = (0..count).map(|_| super::random::below(of.head.count)).collect();
+    let drawn = any_ranks(keys, of, count)?;
     let mut ranks = drawn.clone();
     ranks.sort_unstable();
     ranks.dedup();
