@@ -246,7 +246,8 @@ impl State {
         let (Some(others), Some(scheduler)) = (&self.others, &self.scheduler) else { return };
         let (shared, now_ms) = (&others.shared, others.cluster.steady_ms());
         let due_ms = shared.due_ms.or((!others.has_bus()).then_some(shared.polled_ms + POLL_MS));
-        if due_ms.is_some_and(|due_ms| now_ms >= due_ms)
+        // The first load belongs to the start of the server.
+        if due_ms.is_some_and(|due_ms| now_ms >= due_ms && shared.guard.is_some())
             && let Some(task) = scheduler.task().filter(|_| scheduler.router.is_some())
         {
             shared.load.start(&task, Task::load_shared_state);
