@@ -52,6 +52,8 @@ mod scripts;
 const GUARD: &[u8] = b"shared";
 /// How often a gateway with requests reads the rows without having heard of a new version.
 const POLL_MS: u64 = 1000;
+/// How long a command that could do with the cached state waits for a change that is known to exist.
+const LOAD_WAIT_MS: u64 = 1000;
 
 /// What a gateway knows of the shared state.
 #[derive(Default)]
@@ -160,7 +162,8 @@ impl Task {
         })
     }
 
-    /// Waits at most `wait_ms` for all changes that were acknowledged before now. Returns whether it has them.
+    /// Waits at most `wait_ms` for all changes that were acknowledged before now, and [`LOAD_WAIT_MS`] more if there are
+    /// any. Returns whether it has them.
     pub(super) async fn update_shared_state(&self, router: &dyn Router, wait_ms: u64) -> bool {
         let synchronize = self.with_shared_state(|shared| shared.synchronize.clone());
         let work = async |task: Self| {
@@ -171,7 +174,13 @@ impl Task {
             task.with_shared_state(|shared| shared.unverified_from = None);
             Ok(())
         };
-        synchronize.run_briefly(self, router, wait_ms, work).await
+        if synchronize.run_briefly(self, router, wait_ms, work).await {
+            return true;
+        }
+        // The cluster has answered with a newer version, so the cache is known to be wrong, and a load is worth more time.
+        let (load, version) = self.with_shared_state(|shared| (shared.load.clone(), shared.version));
+        version < router.shared_version()
+            && load.run_briefly(self, router, LOAD_WAIT_MS, Self::load_shared_state).await
     }
 
     /// After a commit that has changed the shared state: makes it hold at all gateways.
