@@ -7,11 +7,15 @@
 //!    acknowledged before it.
 //! 3. Regions are read independently. If a shared read fails or is slow, as behind a lock whose primary is unavailable,
 //!    each transaction repeats its own part, so that it waits only for its own keys.
+//! 4. The next batch starts when the reads of this one have ended, or after [`PACE_MS`]. Otherwise batches shrink under
+//!    load until every key has a request of its own.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::pin::pin;
 use std::sync::Arc;
 
+use futures_util::future::{join_all, select};
 use nokv_client::{Bytes, Cluster, ClusterError, Net, NextStep, Value};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -23,6 +27,8 @@ const TIMESTAMPS: u32 = 2 + 6;
 /// The limits of one batch.
 const WAITERS_MAX: usize = 1024;
 const KEYS_MAX: usize = 8192;
+/// How long the reads of one batch delay the next one, at most.
+const PACE_MS: u64 = 10;
 /// How long a shared request may take before each waiter's own deadline applies.
 const SHARED_MS: u64 = 500;
 
@@ -123,7 +129,11 @@ impl<N: Net> Snapshots<N> {
             let deadline_ms =
                 waiters.iter().map(|waiter| waiter.deadline_ms).fold(begun_ms + SHARED_MS, u64::min);
             match self.cluster.until(deadline_ms).timestamps(count + 1).await {
-                Ok(first) => self.read(waiters, first..first + u64::from(count), begun_ms),
+                Ok(first) => {
+                    let (reading, ended) = oneshot::channel();
+                    self.read(waiters, first..first + u64::from(count), begun_ms, Arc::new(reading));
+                    select(ended, pin!(self.cluster.net().sleep(PACE_MS))).await;
+                }
                 Err(error) => {
                     let now_ms = self.cluster.net().now_ms().max(deadline_ms);
                     let may_wait = |waiter: &Waiter| {
@@ -137,8 +147,14 @@ impl<N: Net> Snapshots<N> {
         }
     }
 
-    /// Hands out `timestamps`, and starts the reads at the one after them.
-    fn read(&self, waiters: Vec<Waiter>, timestamps: Range<u64>, begun_ms: u64) {
+    /// Hands out `timestamps`, and starts the reads at the one after them. The last read drops `reading`.
+    fn read(
+        &self,
+        waiters: Vec<Waiter>,
+        timestamps: Range<u64>,
+        begun_ms: u64,
+        reading: Arc<oneshot::Sender<()>>,
+    ) {
         let (at, current) = (timestamps.end, self.cluster.shared_version());
         let mut regions = BTreeMap::<(Option<u64>, u64), Parts>::new();
         for (waiter, start) in waiters.into_iter().zip(timestamps.step_by(TIMESTAMPS as usize)) {
@@ -163,7 +179,11 @@ impl<N: Net> Snapshots<N> {
         }
         for ((version, _), parts) in regions {
             let cluster = version.map_or_else(|| self.cluster.clone(), |version| self.cluster.under(version));
-            self.cluster.net().spawn(Box::pin(read_region(cluster, at, parts)));
+            let reading = reading.clone();
+            self.cluster.net().spawn(Box::pin(async move {
+                read_region(cluster, at, parts).await;
+                drop(reading);
+            }));
         }
     }
 }
@@ -184,5 +204,5 @@ async fn read_region<N: Net>(cluster: Cluster<N>, at: u64, parts: Parts) {
             Err(error) => gather.add(keys.into_iter().map(|key| (key, Err(error.clone())))),
         }
     });
-    futures_util::future::join_all(reads).await;
+    join_all(reads).await;
 }
