@@ -55,9 +55,13 @@ impl<N: BlockingNet> Gateway<N> {
             mutations.iter().filter(|_| !left.is_empty()).map(|mutation| mutation.key.clone()).collect();
         let expiry_index = &self.shared.expiry_index;
         let entries = expiry_index.waiting(&mutations);
-        let commit = match unchanged.iter().next() {
-            Some(_) => self.commit_after(mutations, unchanged)?,
-            None => self.reader.wait(self.reader.cluster.write(mutations)).map_err(failed)?,
+        // Rows that are written ahead belong to no key yet, so they do not depend on what was scanned.
+        let changes_keys = changes.ranges().iter().any(|range| matches!(range.table, Table::Keys(_)));
+        let depends_on_scan = changes_keys && !self.reader.scanned().is_empty();
+        let commit = if depends_on_scan || unchanged.iter().next().is_some() {
+            self.commit_after(mutations, unchanged)?
+        } else {
+            self.reader.wait(self.reader.cluster.write(mutations)).map_err(failed)?
         };
         entries.iter().for_each(|(key, exists)| expiry_index.want(key, *exists));
         if !left.is_empty() {

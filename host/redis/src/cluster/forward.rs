@@ -33,7 +33,7 @@ impl Task {
         match result {
             Ok(report) => {
                 let is_stuck = report.replies.is_empty() && matches!(report.stop, Stop::Resend);
-                if !is_stuck {
+                if !report.replies.is_empty() || matches!(report.stop, Stop::Blocks(_)) {
                     client.borrow_mut().deadline_ms = None;
                 }
                 let next = server.take_report(client, (units, count), region, report, started.elapsed());
@@ -139,7 +139,9 @@ impl Server {
             }
             Stop::NeedsTransaction | Stop::NeedsServer => {
                 self.note_leader(client, &units[0], region, false);
-                units[0].needs_server |= matches!(report.stop, Stop::NeedsServer);
+                if matches!(report.stop, Stop::NeedsServer) {
+                    units[0].escalate();
+                }
                 Next::Transaction
             }
         }

@@ -48,7 +48,8 @@ pub enum Needs {
 
 /// What a data command needs at a leader; `None` if it never runs there.
 pub(crate) fn needs(command: &Command) -> Option<Needs> {
-    let is_single_row = matches!(command.group, "string" | "bitmap" | "hyperloglog");
+    // A generic command mostly needs only the key. If not, the leader declines it.
+    let is_single_row = matches!(command.group, "string" | "bitmap" | "hyperloglog" | "generic");
     let runs_there = !command.flags.has(Flags::SCANS_KEYS) && !command.flags.has(Flags::LOCAL);
     runs_there.then_some(if is_single_row { Needs::Keys } else { Needs::Elements })
 }

@@ -102,6 +102,8 @@ impl Task {
         mut units: Vec<Pending>,
     ) -> Option<()> {
         let (mut next, mut is_fresh) = (Next::Any, false);
+        // The number of units left, and when the grace period of the first one ends.
+        let mut grace = (0, 0);
         while !units.is_empty() && client.borrow().close.is_none() {
             if self.server().state.needs_no_transaction(&units[0]) {
                 self.run_when_fresh(router, client, units.remove(0)).await;
@@ -109,7 +111,10 @@ impl Task {
             }
             let now_ms = router.now_ms();
             let deadline_ms = *client.borrow_mut().deadline_ms.get_or_insert(now_ms + router.timeout_ms());
-            let deadline_ms = deadline_ms.max(now_ms + GRACE_MS);
+            if grace.0 != units.len() {
+                grace = (units.len(), now_ms + GRACE_MS);
+            }
+            let deadline_ms = deadline_ms.max(grace.1);
             // Such a script may need no row, and then nothing else would check the version.
             let tries_inline = next == Next::Any && self.server().state.is_keyless_script(&units[0]);
             if tries_inline && !std::mem::replace(&mut is_fresh, true) {
@@ -302,7 +307,7 @@ impl Server {
         let mut keys = unit.space_keys(&self.keys);
         // A script without declared keys is tried where the keys of its database begin.
         let (space, key) = keys.next().unwrap_or((self.keys.space(unit.db), &[]));
-        let region = cluster.place(space, key)?.region;
+        let region = cluster.place(space, key).filter(|route| route.has_elements || !unit.needs_elements)?.region;
         keys.all(|(space, key)| cluster.place(space, key).is_some_and(|route| route.region == region))
             .then_some(region)
     }

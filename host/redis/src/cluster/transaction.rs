@@ -29,6 +29,9 @@ use crate::store::keyspace::Keyspace;
 
 /// Small commands move to a worker after this many rounds of fetching.
 const FETCHES_MAX: usize = 4;
+/// A script with server commands runs again after each round of fetching, and may ask for other rows every time. After
+/// this many rounds its reads block.
+const SCRIPT_FETCHES_MAX: usize = 64;
 /// A unit that conflicts is tried at least this often, however late it is.
 const TRIES_MIN: usize = 3;
 /// With this many units queued for one of its keys, a pipeline stops sharing transactions.
@@ -144,7 +147,7 @@ impl Task {
         };
         let mut ended = worker.run(work).await?;
         if would_block(&ended.ran.responses) {
-            ended.ran.units[0].needs_server = true;
+            ended.ran.units[0].escalate();
             ended.committed = Err(CommitError::Conflict);
         }
         Some(ended)
@@ -178,6 +181,7 @@ impl Task {
                         executor.execute_all(&units)
                     })
                 });
+                let answers = answers.and_then(|answers| Ok(keys.check_numbers().map(|()| answers)?));
                 (execution, answers)
             };
             while self.server().state.scripts.paused.is_some() {
@@ -209,12 +213,13 @@ impl Task {
             };
             if would_block(&answers) && (needs_server || fetches < FETCHES_MAX) {
                 fetches += 1;
-                if let Some(fetch) = transaction.clone().fetch_missing() {
+                let may_fetch = fetches <= SCRIPT_FETCHES_MAX || !units[0].flags.has(Flags::SCRIPT);
+                if let Some(fetch) = transaction.clone().fetch_missing().filter(|_| may_fetch) {
                     fetch.await;
                     continue;
                 }
-                // A server command is in one transaction with a command that writes ahead of the commit. Only here
-                // does the connection thread wait.
+                // A server command is in one transaction with work that cannot be fetched ahead, such as a write
+                // ahead of the commit. Only here does the connection thread wait.
                 if needs_server && !std::mem::replace(&mut blocks, true) {
                     transaction.allow_blocking();
                     continue;

@@ -10,7 +10,7 @@
 //! ```
 //! 1. A script is part of the transaction of the command that runs it. What it did stays when it ends with an error, but for
 //!    an error of the store or a limit of the request: then nothing of it was ever there.
-//! 2. A script may run more than once, so nothing of it shows before its commit: see [`crate::executor`].
+//! 2. A script may run more than once, so nothing of it shows before its commit: see the module `executor`.
 //! 3. Interpreters are kept between scripts; no script can change what the next one finds.
 
 use std::collections::BTreeMap;

@@ -217,7 +217,7 @@ impl<'s> Link<'s> {
     /// Takes note of what was read; false if the connection is to end now.
     fn has_read(&mut self, read: std::io::Result<usize>) -> bool {
         match read {
-            Err(_) => false,
+            Err(_) => self.outlives_peer(),
             Ok(0) => {
                 self.is_at_end = true;
                 true
@@ -227,6 +227,14 @@ impl<'s> Link<'s> {
                 self.holds_to_limits()
             }
         }
+    }
+
+    /// The socket has failed. Returns whether the connection stays until the requests that have arrived have run, as
+    /// they would in Redis. Their replies are dropped.
+    fn outlives_peer(&mut self) -> bool {
+        self.is_at_end = true;
+        let client = self.client.borrow();
+        client.rest.is_none() && client.feed.is_none()
     }
 
     /// May requests run, or do too many replies wait?
@@ -339,7 +347,7 @@ impl<'s> Link<'s> {
             tokio::select! {
                 biased;
                 written = writer.write(&out[sent..]) => match written {
-                    Ok(0) | Err(_) => return false,
+                    Ok(0) | Err(_) => return self.outlives_peer(),
                     Ok(bytes) => {
                         sent += bytes;
                         self.client.borrow_mut().sending = out.len() - sent;
@@ -358,7 +366,7 @@ impl<'s> Link<'s> {
             }
         }
         // What a layer of encryption holds back.
-        writer.flush().await.is_ok()
+        writer.flush().await.is_ok() || self.outlives_peer()
     }
 
     /// Waits until everything up to `seq` is durable; false if it never will be: then no reply may claim it.

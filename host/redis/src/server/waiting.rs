@@ -1,7 +1,7 @@
 //! The clients that are blocked on each key, in the order of arrival. All clients share it, so that whoever ends a
 //! client can take it out; borrows are brief.
 //!
-//! Clients of one [`Class`] compete for the same elements. Once one of them finds nothing, the rest are not tried, so
+//! Clients of one `Class` compete for the same elements. Once one of them finds nothing, the rest are not tried, so
 //! waking a client costs the same however many wait.
 
 use std::cell::{Cell, RefCell};

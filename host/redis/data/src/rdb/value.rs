@@ -2,7 +2,7 @@
 //!
 //! 1. At most one packed string is in memory at a time, unpacked.
 //! 2. What a payload gives is bounded by its size: strings by what LZF can do at best and [`UNPACKED_BYTES_MAX`] in all,
-//!    elements by [`ELEMENTS_FREE`] and [`ELEMENTS_PER_BYTE`]. A packed element takes two bytes at least, and each costs a
+//!    elements by `ELEMENTS_FREE` and `ELEMENTS_PER_BYTE`. A packed element takes two bytes at least, and each costs a
 //!    write here; only long rows of equal ones come near the bound.
 //!
 //! [`UNPACKED_BYTES_MAX`]: super::reader::UNPACKED_BYTES_MAX

@@ -671,11 +671,12 @@ impl Keyspace {
         self.numbers.take(self.txn.backend().as_ref())
     }
 
-    /// May be written what stands under the last numbers?
+    /// Checks that every collection created since the last call has got a number. The commit checks it too.
     ///
     /// # Errors
-    /// What the store met.
-    pub(super) fn check_numbers(&mut self) -> Result<()> {
+    /// The backend could not supply one.
+    #[doc(hidden)]
+    pub fn check_numbers(&mut self) -> Result<()> {
         self.numbers.check()
     }
 

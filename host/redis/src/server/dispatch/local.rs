@@ -286,7 +286,7 @@ impl Server {
         attempts: &mut Attempts,
     ) -> bool {
         if would_block(&ran.responses) {
-            ran.units[0].needs_server = true;
+            ran.units[0].escalate();
             return false;
         }
         if is_abandoned(client, &ran.units[0]) {

@@ -4,6 +4,7 @@ use nokv_redis_data::router::SpaceKey;
 use nokv_redis_data::unit::{Audience, Caller, Code, Multi, Unit};
 
 use super::Deferral;
+use crate::cluster::leader::Needs;
 use crate::commands::{Entry, Flags, Keys};
 use crate::executor::{Request, borrowed};
 use crate::fail::Answer;
@@ -15,7 +16,7 @@ use crate::store::keyspace::Keyspace;
 
 /// The memory of an argument beside its bytes, about.
 const ARG_BYTES: usize = 16;
-/// A script that publishes runs away from the server only while the list of all subscriptions is this small.
+/// Every script takes the list of all subscriptions along while it is this small, in case it publishes.
 const AUDIENCE_BYTES_MAX: usize = 2048;
 
 /// See the module.
@@ -36,6 +37,10 @@ pub(crate) struct Pending {
     pub(crate) needs_server: bool,
     /// No leader can run it.
     pub(crate) needs_transaction: bool,
+    /// A leader can only run it if its region holds the elements of its keys.
+    pub(crate) needs_elements: bool,
+    /// Its scripts get all subscriptions, however many there are.
+    needs_audience: bool,
     /// It may select another database.
     pub(crate) selects: bool,
     /// The client is blocked in it.
@@ -89,6 +94,13 @@ impl Pending {
         self.bytes + self.code.iter().map(|code| code.text.len()).sum::<usize>()
     }
 
+    /// Prepares the next attempt of a unit that has asked for state of the server. A script may only have published, so
+    /// it gets all subscriptions before it has to run on the connection thread.
+    pub(crate) const fn escalate(&mut self) {
+        self.needs_server |= self.needs_audience || !self.flags.has(Flags::SCRIPT);
+        (self.needs_audience, self.needs_transaction) = (true, true);
+    }
+
     /// Makes it the next attempt of a blocked command, whose `key` was written.
     pub(crate) fn wake(&mut self, key: &(u8, Vec<u8>)) {
         (self.is_retry, self.unit.ready) = (true, Some(key.1.clone()));
@@ -140,6 +152,8 @@ impl Server {
             bytes: 0,
             needs_server: false,
             needs_transaction: false,
+            needs_elements: false,
+            needs_audience: false,
             selects: false,
             is_retry: false,
             later_replies: Vec::new(),
@@ -198,7 +212,9 @@ impl Server {
             }
         }
         let has_script = units.iter().any(|unit| unit.flags.has(Flags::SCRIPT));
-        let mut audience = if has_script { state.whole_audience() } else { Audience::default() };
+        let needs_all = units.iter().any(|unit| unit.needs_audience);
+        let bytes_max = if needs_all { usize::MAX } else { AUDIENCE_BYTES_MAX };
+        let mut audience = if has_script { state.whole_audience(bytes_max) } else { Audience::default() };
         for (to, channel) in units.iter().flat_map(|unit| &unit.channels) {
             let count = state.pubsub.checked_count(*to, channel).ok();
             audience.channels.extend(count.map(|count| (*to, channel.clone(), count)));
@@ -247,6 +263,7 @@ impl State {
         }
         pending.needs_server |= self.table.data(entry).is_none();
         pending.needs_transaction |= entry.at_leader.is_none();
+        pending.needs_elements |= entry.at_leader == Some(Needs::Elements);
         match command.name {
             "select" => {
                 pending.selects = true;
@@ -260,15 +277,15 @@ impl State {
         }
     }
 
-    /// All subscriptions, if they are few.
-    fn whole_audience(&self) -> Audience {
+    /// All subscriptions, if their names take at most `bytes_max`.
+    fn whole_audience(&self, bytes_max: usize) -> Audience {
         let pubsub = &self.pubsub;
         let names = pubsub.channels.keys().chain(pubsub.shard_channels.keys()).chain(pubsub.patterns.keys());
         let mut sizes = names.scan(0, |bytes, name| {
             *bytes += ARG_BYTES + name.len();
             Some(*bytes)
         });
-        if sizes.any(|bytes| bytes > AUDIENCE_BYTES_MAX) {
+        if sizes.any(|bytes| bytes > bytes_max) {
             return Audience::default();
         }
         let channels = [(Listeners::Channels, &pubsub.channels), (Listeners::Shards, &pubsub.shard_channels)];
