@@ -307,7 +307,8 @@ impl Server {
         let mut keys = unit.space_keys(&self.keys);
         // A script without declared keys is tried where the keys of its database begin.
         let (space, key) = keys.next().unwrap_or((self.keys.space(unit.db), &[]));
-        let region = cluster.place(space, key).filter(|route| route.has_elements || !unit.needs_elements)?.region;
+        let region =
+            cluster.place(space, key).filter(|route| route.has_elements || !unit.needs_elements)?.region;
         keys.all(|(space, key)| cluster.place(space, key).is_some_and(|route| route.region == region))
             .then_some(region)
     }

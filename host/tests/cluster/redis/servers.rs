@@ -56,6 +56,8 @@ fn blocked_clients_watches_and_counts_see_the_writes_of_another_server() {
     assert_eq!(one.ask("SWAPDB 0 1"), "+OK");
     await_text(&mut two, "GET w", "nil");
     assert_eq!(two.pipeline("SELECT 9\nSET a 1"), ["+OK"; 2]);
+    // `INFO` answers at once, so it shows the previous count while a new one takes long.
+    await_text(&mut two, "INFO keyspace", "db9:keys=1,");
     let info = two.ask("INFO keyspace");
     assert!(
         info.contains("db1:keys=2501,") && info.contains("db9:keys=1,") && !info.contains("db0"),
