@@ -4,6 +4,7 @@ mod colocated;
 mod commands;
 mod plain;
 mod programs;
+mod routes;
 mod servers;
 mod shared;
 pub mod world;
