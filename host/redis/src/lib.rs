@@ -30,6 +30,8 @@ mod executor;
 #[doc(hidden)]
 pub mod notify;
 #[doc(hidden)]
+pub mod planted;
+#[doc(hidden)]
 pub mod rdb;
 #[doc(hidden)]
 pub mod replication;

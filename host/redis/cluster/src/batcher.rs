@@ -16,6 +16,7 @@ use nokv_db::{Error, Result};
 use nokv_proto::Message;
 use nokv_proto::v1::{Lock, RedisBatch, RedisProgram, RedisReport, RedisReports};
 use nokv_redis::cluster::Later;
+use nokv_redis::planted::{self, Bug};
 use nokv_redis_data::router::{Target, UnitBatch, UnitReport};
 use nokv_redis_data::unit::Code;
 use parking_lot::Mutex;
@@ -175,7 +176,10 @@ impl<N: Net> Batcher<N> {
         }
     }
 
-    fn deliver(&self, writes: bool, waiters: Vec<Waiter>, reports: Vec<RedisReport>) {
+    fn deliver(&self, writes: bool, waiters: Vec<Waiter>, mut reports: Vec<RedisReport>) {
+        if planted::is(Bug::ReportsAreMisdelivered) {
+            reports.reverse();
+        }
         let mut locked = BTreeMap::<Bytes, Vec<Waiter>>::new();
         for (waiter, mut report) in waiters.into_iter().zip(reports) {
             // A locked read falls back to a transaction, which reads past the lock. A write has to wait in any case.
@@ -253,6 +257,8 @@ impl<N: Net> Batcher<N> {
         }
         let deadline_ms = waiters.iter().map(|waiter| waiter.deadline_ms).min().unwrap_or(0);
         let cluster = self.cluster.under(waiters[0].version).until(deadline_ms);
+        let cluster =
+            if planted::is(Bug::LeadersIgnoreSharedVersion) { self.cluster.clone() } else { cluster };
         let numbers = waiters.iter().map(Waiter::numbers).sum();
         let Some(reply) =
             cluster.run_coprocessor(waiters[0].key.clone(), program.into(), writes, numbers).await?

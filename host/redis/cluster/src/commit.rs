@@ -13,6 +13,7 @@ use nokv_client::{BlockingNet, Bytes, ClusterError, Mutation, Span, Txn};
 use nokv_db::core::formats::redis::{SYSTEM_BUILDING, collection_prefix, split_building};
 use nokv_db::{Error, Result};
 use nokv_proto::attached;
+use nokv_redis::planted::{self, Bug};
 use nokv_redis::store::backend::{Backend, CommitError, Conditions, Table};
 use nokv_redis::store::changes::{Changes, DeletedRange};
 
@@ -177,7 +178,7 @@ impl<N: BlockingNet> Gateway<N> {
             None => self.reader.wait(cluster.begin()).map_err(failed)?,
         };
         let mut earlier = Vec::new();
-        for (table, key, since) in unchanged.iter() {
+        for (table, key, since) in unchanged.iter().filter(|_| !planted::is(Bug::ReadsAreNotValidated)) {
             let key = key_of(table, key).map_err(CommitError::Store)?;
             if since < txn.start() {
                 earlier.push((key.clone(), since));
@@ -202,7 +203,9 @@ impl<N: BlockingNet> Gateway<N> {
 
     /// Makes `txn` depend on the ranges that were scanned. Returns false if one has changed before `txn` began.
     fn check_ranges(&self, txn: &mut Txn<N>) -> Result<bool> {
-        for (span, at) in self.reader.scanned() {
+        for (span, at) in
+            self.reader.scanned().into_iter().filter(|_| !planted::is(Bug::ScansAreNotValidated))
+        {
             if at >= txn.start() {
                 txn.check_range_at(span, at);
             } else if self.keys_in(&span, at)? == self.keys_in(&span, txn.start())? {

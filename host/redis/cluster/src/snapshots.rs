@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use futures_util::future::{join_all, select};
 use nokv_client::{Bytes, Cluster, ClusterError, Net, NextStep, Value};
+use nokv_redis::planted::{self, Bug};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -102,6 +103,7 @@ impl<N: Net> Snapshots<N> {
         version: Option<u64>,
         deadline_ms: u64,
     ) -> impl Future<Output = Result<Begun>> + use<N> {
+        let version = version.filter(|_| !planted::is(Bug::SnapshotsIgnoreSharedVersion));
         let (sender, receiver) = oneshot::channel();
         let mut queue = self.queue.lock();
         queue.waiting.push(Waiter { keys, version, deadline_ms, sender });
@@ -156,6 +158,7 @@ impl<N: Net> Snapshots<N> {
         reading: Arc<oneshot::Sender<()>>,
     ) {
         let (at, current) = (timestamps.end, self.cluster.shared_version());
+        let at = if planted::is(Bug::SnapshotsAreStale) { at - (20 << 18) } else { at };
         let mut regions = BTreeMap::<(Option<u64>, u64), Parts>::new();
         for (waiter, start) in waiters.into_iter().zip(timestamps.step_by(TIMESTAMPS as usize)) {
             let Waiter { mut keys, version, deadline_ms, sender } = waiter;

@@ -10,6 +10,7 @@ use nokv_redis_data::unit::{Args, Unit};
 use super::route::Next;
 use crate::commands::Flags;
 use crate::executor::is_use;
+use crate::planted::{self, Bug};
 use crate::resp::reply::Reply;
 use crate::server::client::ClientRef;
 use crate::server::dispatch::{Pending, Response, Task};
@@ -42,6 +43,7 @@ impl Task {
             }
             // The shared state has changed.
             Err(Error::Conflict) if router.now_ms() < deadline_ms => Next::Any,
+            Err(Error::OutcomeUnknown(_)) if planted::is(Bug::UnknownOutcomesAreRetried) => Next::Any,
             Err(error) => {
                 units.drain(..count).for_each(|unit| server.fail(client, &unit, error.clone().into()));
                 Next::Any
@@ -141,6 +143,9 @@ impl Server {
                 self.note_leader(client, &units[0], region, false);
                 if matches!(report.stop, Stop::NeedsServer) {
                     units[0].escalate();
+                }
+                if planted::is(Bug::DeclinedUnitsRunLast) {
+                    units.rotate_left(1);
                 }
                 Next::Transaction
             }

@@ -19,6 +19,7 @@ use crate::acl::User;
 use crate::budget::Budget;
 use crate::commands::{Command, Entry, Flags, Table};
 use crate::executor::{Detached, Executor, Journal, Request, Runtime, Site, borrowed};
+use crate::planted::{self, Bug};
 use crate::resp::reply::Reply;
 use crate::store::backend::{self, Backend};
 use crate::store::effects::Notice;
@@ -97,6 +98,9 @@ impl Runner {
             }
             keys.begin(now);
             if let Err(stop) = self.run_unit(&mut keys, (batch, user.as_deref()), unit, &mut report) {
+                if planted::is(Bug::DeclinedWritesAreKept) {
+                    drop((keys.txn().backend().begin(), keys.commit_as_is()));
+                }
                 report.stop = stop;
                 break;
             }

@@ -6,6 +6,7 @@ use nokv_redis_data::unit::{Args, Multi, Watched};
 use super::{Executor, Origin, borrowed};
 use crate::budget::ITEM_BYTES;
 use crate::fail::{Answer, Fail};
+use crate::planted::{self, Bug};
 use crate::resp::reply::Reply;
 use crate::store::backend::Table;
 
@@ -21,7 +22,7 @@ impl Executor<'_> {
                 .budget()
                 .allow(multi.commands.iter().flatten().map(|arg| arg.len() + ITEM_BYTES / 2).sum());
             for watched in &multi.watches {
-                if !self.require(watched)? {
+                if !self.require(watched)? && !planted::is(Bug::WatchIsIgnored) {
                     return Ok(Reply::NilArray);
                 }
             }

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::ops::Bound::{Excluded, Unbounded};
 
 use super::client::Blocked;
+use crate::planted::{self, Bug};
 
 pub(crate) type Key = (u8, Vec<u8>);
 
@@ -181,7 +182,7 @@ impl Waiting {
             if *commands == 0 {
                 expected.remove(&key);
             }
-            if was_written && is_blocked {
+            if was_written && is_blocked && !planted::is(Bug::OvertakingWritesAreIgnored) {
                 self.ready.borrow_mut().push_back(key);
             }
         }

@@ -1,10 +1,13 @@
-//! Checks a history of list-append transactions for strict snapshot isolation, in the manner of Jepsen's Elle.
+//! Checks a history of list-append transactions for strict snapshot isolation or strict serializability, in the manner
+//! of Jepsen's Elle.
 //!
 //! Lists must start empty, and each value may be appended to a key only once. The checked properties are:
 //!
 //! 1. A transaction reads one snapshot plus its own appends, even if it aborts later.
 //! 2. A snapshot contains every commit that was acknowledged before the transaction began.
 //! 3. Of two committed writers of a key, one has the other in its snapshot. Write skew is allowed.
+//! 4. For [`check_serializable`] only: all transactions fit one serial order that respects real time, the order of each
+//!    session, and what key scans have found. So there is no write skew and no phantom.
 //!
 //! The longest read of a key gives the order of its writers. There are no false positives. Every anomaly is found if
 //! the history ends with a read of all keys; otherwise the order of appends that were never read is not checked.
@@ -58,6 +61,17 @@ pub struct Txn {
     pub end: End,
 }
 
+/// What clients know beside the steps of their transactions. Transactions are identified by their index in the history.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default)]
+pub struct Constraints {
+    /// Transactions that a client sent without waiting for replies. Those that commit do so in this order.
+    pub sessions: Vec<Vec<usize>>,
+    /// (transaction, key): a key scan before the transaction's own appends listed this key. A key that a scan did not
+    /// list is a [`Step::Read`] of an empty list.
+    pub listed: Vec<(usize, u64)>,
+}
+
 /// An isolation anomaly. Displays its name, an explanation, and the transactions involved with their indexes in the
 /// history.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -83,6 +97,19 @@ impl std::error::Error for Anomaly {}
 /// # Errors
 /// Returns the first anomaly found.
 pub fn check(history: &[Txn]) -> Result<(), Anomaly> {
+    check_with(history, None)
+}
+
+/// Checks a history for strict serializability.
+///
+/// # Errors
+/// Returns the first anomaly found.
+#[doc(hidden)]
+pub fn check_serializable(history: &[Txn], constraints: &Constraints) -> Result<(), Anomaly> {
+    check_with(history, Some(constraints))
+}
+
+fn check_with(history: &[Txn], serial: Option<&Constraints>) -> Result<(), Anomaly> {
     let mut lists = BTreeMap::new();
     for (at, txn) in history.iter().enumerate() {
         for step in &txn.steps {
@@ -96,10 +123,32 @@ pub fn check(history: &[Txn]) -> Result<(), Anomaly> {
         list.check_reads()?;
         list.order.iter().for_each(|writer| committed[*writer] = true);
     }
-    let mut graph = Graph::new(history);
+    let mut graph = Graph::new(history, serial.is_some());
     for list in lists.values() {
         list.check_losses(&committed)?;
         list.add_edges(&committed, &mut graph);
+    }
+    for session in serial.iter().flat_map(|constraints| &constraints.sessions) {
+        let session: Vec<usize> = session.iter().copied().filter(|txn| committed[*txn]).collect();
+        for pair in session.windows(2) {
+            graph.add(Graph::commit(pair[0]), Edge::Session, Graph::snapshot(pair[1]));
+        }
+    }
+    for &(reader, key) in serial.iter().flat_map(|constraints| &constraints.listed) {
+        let list = lists.get(&key);
+        let may_exist = |list: &List<'_>| {
+            list.appends.keys().any(|writer| *writer != reader && history[*writer].end != End::Aborted)
+        };
+        match list.and_then(|list| list.order.first()) {
+            Some(creator) if *creator != reader => {
+                graph.add(Graph::commit(*creator), Edge::WriteRead, Graph::snapshot(reader));
+            }
+            None if list.is_some_and(may_exist) => {}
+            _ => {
+                let why = format!("key {key} was listed, but no other transaction created it");
+                return Err(Anomaly::new(history, "invented key", &why, &[reader]));
+            }
+        }
     }
     graph.check()
 }
@@ -239,7 +288,9 @@ impl<'a> List<'a> {
         // Add a helper node to the dependency graph. It orders every snapshot that read this key before the commit of
         // every append that no read returned.
         let beyond = graph.moment();
-        for (_, &writer) in self.unread().filter(|(_, writer)| committed[**writer]) {
+        let unread: Vec<usize> =
+            self.unread().map(|(_, writer)| *writer).filter(|writer| committed[*writer]).collect();
+        for &writer in &unread {
             graph.add(beyond, Edge::Then, Graph::commit(writer));
             if let Some(last) = self.order.last() {
                 graph.add(Graph::commit(*last), Edge::WriteWrite, Graph::snapshot(writer));
@@ -249,8 +300,15 @@ impl<'a> List<'a> {
             if let Some(writer) = self.order[..list.len()].last() {
                 graph.add(Graph::commit(*writer), Edge::WriteRead, Graph::snapshot(reader));
             }
-            let next = self.order.get(list.len()).map_or(beyond, |writer| Graph::commit(*writer));
-            graph.add(Graph::snapshot(reader), Edge::ReadWrite, next);
+            let from = Graph::snapshot(reader);
+            match self.order.get(list.len()) {
+                Some(next) => graph.add(from, Edge::ReadWrite, Graph::commit(*next)),
+                // The helper node would lead back to the reader itself.
+                None if unread.contains(&reader) => {
+                    unread.iter().for_each(|next| graph.add(from, Edge::ReadWrite, Graph::commit(*next)));
+                }
+                None => graph.add(from, Edge::ReadWrite, beyond),
+            }
         }
     }
 }

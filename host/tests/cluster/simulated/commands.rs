@@ -1,7 +1,6 @@
 //! The operations of a Redis client. Each takes a new connection to any gateway.
 
 use nokv_client::{Net, unix_ms};
-use nokv_sim::history::lists::{End, Step, Txn};
 use nokv_sim::history::{Op, OpKind};
 
 use super::ensure;
@@ -10,11 +9,9 @@ use super::workload::{GROUPS, WorkloadState};
 
 /// All clients stay with one kind for so many operations, so that they meet on its keys.
 const PHASE: usize = 20;
-const COUNTERS: u64 = 2;
-/// After so many transactions one list gives way to a new one.
-const TURN: u64 = 15;
+pub const COUNTERS: u64 = 2;
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Strings,
     Lists,
@@ -22,10 +19,21 @@ pub enum Kind {
     Watches,
     Transfers,
     Expiries,
+    Msets,
+    Pipelines,
+    ListScans,
+    Counts,
+    Queues,
+    Swaps,
 }
 
-pub const KINDS: [Kind; 6] =
-    [Kind::Strings, Kind::Lists, Kind::Increments, Kind::Watches, Kind::Transfers, Kind::Expiries];
+pub const KINDS: [Kind; 12] = {
+    use Kind::*;
+    [
+        Strings, Lists, Increments, Watches, Transfers, Expiries, Msets, Pipelines, ListScans, Counts,
+        Queues, Swaps,
+    ]
+};
 
 impl WorkloadState {
     /// One client, until fault injection has ended.
@@ -35,9 +43,15 @@ impl WorkloadState {
             let Ok(mut redis) = self.connect() else { continue };
             let answer = match kind {
                 Kind::Strings => self.use_strings(&mut redis, self.some(|| self.string_step())).await,
-                Kind::Lists => {
-                    self.use_lists(&mut redis, self.some(|| self.list_step()), self.below(2) == 0).await
-                }
+                Kind::Lists if self.below(4) == 0 => self.append_watched(&mut redis).await,
+                Kind::Lists => self.use_lists(&mut redis, 1).await,
+                Kind::Pipelines => self.use_lists(&mut redis, 2 + self.below(6)).await,
+                Kind::ListScans if self.below(2) == 0 => self.scan_lists(&mut redis).await,
+                Kind::ListScans => self.use_lists(&mut redis, 1).await,
+                Kind::Msets => self.use_copies(&mut redis, self.below(2) == 0).await,
+                Kind::Counts => self.count_and_create(&mut redis).await,
+                Kind::Queues => self.produce(&mut redis).await,
+                Kind::Swaps => self.use_swapped(&mut redis).await,
                 Kind::Increments => self.increment(&mut redis).await,
                 Kind::Watches => self.increment_watched(&mut redis).await,
                 Kind::Transfers if self.below(2) == 0 => self.transfer(&mut redis).await,
@@ -59,8 +73,9 @@ impl WorkloadState {
     pub async fn read_redis(&self) -> Answer<()> {
         let redis = &mut self.connect()?;
         self.use_strings(redis, (0..GROUPS).map(|key| (key, OpKind::Found(0))).collect()).await?;
-        let reads = (0..self.first_list() + GROUPS).map(|key| Step::Read { key, list: Vec::new() });
-        self.use_lists(redis, reads.collect(), true).await?;
+        self.use_copies(redis, false).await?;
+        self.read_lists(redis).await?;
+        self.read_count().await?;
         for key in 0..COUNTERS {
             let last = redis.ask(format!("GET {}", self.name("counter", key))).await?.number();
             self.history.lock().counters.entry(key).or_default().last = last;
@@ -69,7 +84,7 @@ impl WorkloadState {
     }
 
     /// One, or enough for a pipeline.
-    fn some<T>(&self, make: impl Fn() -> T) -> Vec<T> {
+    pub fn some<T>(&self, make: impl Fn() -> T) -> Vec<T> {
         (0..=self.below(8).saturating_sub(3)).map(|_| make()).collect()
     }
 
@@ -102,54 +117,32 @@ impl WorkloadState {
         all(answers)
     }
 
-    fn first_list(&self) -> u64 {
-        self.history.lock().lists.len() as u64 / TURN
-    }
-
-    fn list_step(&self) -> Step {
-        let key = self.first_list() + self.below(GROUPS);
-        match self.below(2) {
-            0 => Step::Append { key, value: self.context.tick() },
-            _ => Step::Read { key, list: Vec::new() },
-        }
-    }
-
-    /// As one transaction, or as a pipeline.
-    async fn use_lists(&self, redis: &mut Connection, steps: Vec<Step>, is_multi: bool) -> Answer<()> {
-        let command = |step: &Step| match step {
-            Step::Append { key, value } => format!("RPUSH {} {value}", self.name("list", *key)),
-            Step::Read { key, .. } => format!("LRANGE {} 0 -1", self.name("list", *key)),
+    /// One register with a copy under each prefix: `MSET` writes all of them, and `MGET` reads some.
+    async fn use_copies(&self, redis: &mut Connection, writes: bool) -> Answer<()> {
+        let (begun, name) = (self.context.tick(), |key| self.name("copy", key));
+        let (did, answer) = if writes {
+            let pairs = Vec::from_iter((0..GROUPS).map(|key| format!("{} {begun}", name(key))));
+            (OpKind::Set(begun), redis.ask(format!("MSET {}", pairs.join(" "))).await)
+        } else {
+            let found =
+                redis.ask(format!("MGET {}", self.some(|| name(self.below(GROUPS))).join(" "))).await?;
+            let first = &found.parts()[0];
+            self.report(ensure(
+                found.parts().iter().all(|copy| copy == first),
+                "MGET sees half of an MSET",
+                &found,
+            ));
+            (OpKind::Found(first.number()), Ok(found))
         };
-        let (begun, commands) = (self.context.tick(), Vec::from_iter(steps.iter().map(command)));
-        if is_multi {
-            let answer = redis.multi(&commands).await;
-            return self.note_txn(steps, begun, answer.map(|reply| reply.parts().to_vec()));
+        if answer != Err(Failed::Refused) {
+            let ended = answer.is_ok().then(|| self.context.tick());
+            self.history.lock().strings.entry(GROUPS).or_default().push(Op { did, begun, ended });
         }
-        let answers = steps.into_iter().zip(redis.pipeline(&commands).await);
-        all(answers
-            .map(|(step, answer)| self.note_txn(vec![step], begun, answer.map(|reply| vec![reply])))
-            .collect())
-    }
-
-    fn note_txn(&self, mut steps: Vec<Step>, begun: u64, answer: Answer<Vec<Reply>>) -> Answer<()> {
-        steps.retain(|step| answer.is_ok() || matches!(step, Step::Append { .. }));
-        for (step, reply) in steps.iter_mut().zip(answer.iter().flatten()) {
-            if let Step::Read { list, .. } = step {
-                list.extend(reply.parts().iter().map(Reply::number));
-            }
-        }
-        let end = match answer {
-            Ok(_) => End::Committed(self.context.tick()),
-            Err(Failed::Unknown) => End::Unknown,
-            Err(Failed::Refused) => End::Aborted,
-        };
-        self.history.lock().lists.push(Txn { steps, begun, end });
         answer.map(drop)
     }
 
-    /// The name of any counter, and what notes an increment of it that begins now.
-    fn counter(&self) -> (String, impl Fn(Answer<u64>) -> Answer<()>) {
-        let key = self.below(COUNTERS);
+    /// The name of a counter, and what notes an increment of it that begins now.
+    pub fn counter(&self, key: u64) -> (String, impl Fn(Answer<u64>) -> Answer<()>) {
         let highest = self.history.lock().counters.entry(key).or_default().highest();
         (self.name("counter", key), move |answer| {
             self.report(self.history.lock().counters.entry(key).or_default().note(highest, answer));
@@ -158,13 +151,13 @@ impl WorkloadState {
     }
 
     async fn increment(&self, redis: &mut Connection) -> Answer<()> {
-        let (name, note) = self.counter();
+        let (name, note) = self.counter(self.below(COUNTERS));
         let answers = redis.pipeline(&self.some(|| format!("INCR {name}"))).await;
         all(answers.into_iter().map(|answer| note(answer.map(|reply| reply.number()))).collect())
     }
 
     async fn increment_watched(&self, redis: &mut Connection) -> Answer<()> {
-        let (name, note) = self.counter();
+        let (name, note) = self.counter(self.below(COUNTERS));
         redis.ask(format!("WATCH {name}")).await?;
         let next = redis.ask(format!("GET {name}")).await?.number() + 1;
         let answer = redis.multi(&[format!("SET {name} {next}")]).await;
@@ -179,7 +172,7 @@ impl WorkloadState {
         let sum = 1 + self.below(100);
         let commands = ["DECRBY", "INCRBY"]
             .map(|verb| format!("{verb} {} {sum}", self.name("account", self.below(GROUPS))));
-        redis.multi(&commands).await.map(drop)
+        self.atomically(redis, commands.into()).await.map(drop)
     }
 
     async fn add_up(&self, redis: &mut Connection) -> Answer<()> {
@@ -222,6 +215,6 @@ impl WorkloadState {
     }
 }
 
-fn all<T>(answers: Vec<Answer<T>>) -> Answer<()> {
+pub fn all<T>(answers: Vec<Answer<T>>) -> Answer<()> {
     answers.into_iter().try_for_each(|answer| answer.map(drop))
 }

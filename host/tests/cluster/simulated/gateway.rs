@@ -11,7 +11,7 @@ use nokv::cluster::redis::Gateway;
 use nokv_client::{BlockingNet, Client, Net};
 use nokv_redis::server::driven::Driven;
 use nokv_redis::server::state::Counters;
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, DuplexStream};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, DuplexStream};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::process::Process;
@@ -28,7 +28,9 @@ pub fn serve(client: &Client<Process>, mut port: UnboundedReceiver<DuplexStream>
     let net = client.cluster().net();
     let (spawn, mut spawned) = unbounded_channel();
     let backend = Arc::new(Gateway::new(client.clone()));
-    let started = Driven::start(backend, move |task| drop(spawn.send(task)), net.sleep(JOIN_MS));
+    let (spawn, process) = (move |task| drop(spawn.send(task)), net.clone());
+    let start_worker = move |work| process.start_thread(work);
+    let started = Driven::start_with_workers(backend, spawn, start_worker, net.sleep(JOIN_MS));
     let Ok(server) = net.block_on(started) else { return };
     let ticks = async {
         loop {
@@ -71,6 +73,11 @@ impl Reply {
             Self::Word(word) => word.parse::<i64>().expect(word) as u64,
             Self::Many(_) => panic!("{self:?} is no number"),
         }
+    }
+
+    pub fn word(&self) -> &str {
+        let Self::Word(word) = self else { panic!("{self:?} is no string") };
+        word
     }
 
     pub fn parts(&self) -> &[Self] {
@@ -130,12 +137,18 @@ impl Connection {
         let is_damage = head.contains("corrupt") || head.contains("damaged");
         match head.split_at(1) {
             ("$" | "*", "-1") => Ok(Reply::Nil),
-            ("$", _) => self.line().await.map(Reply::Word),
+            ("$", length) => {
+                let mut text = vec![0; length.parse::<usize>().expect(length)];
+                self.0.read_exact(&mut text).await.map_err(|_| Failed::Unknown)?;
+                self.line().await.map(|_| Reply::Word(String::from_utf8(text).expect("text")))
+            }
             ("+" | ":", word) => Ok(Reply::Word(word.to_owned())),
             ("*", count) => {
                 let mut parts = Vec::new();
                 for _ in 0..count.parse::<usize>().expect(count) {
-                    parts.push(Box::pin(self.reply()).await?);
+                    let part = Box::pin(self.reply()).await;
+                    assert_ne!(part, Err(Failed::Refused), "a fault has failed only a part of a unit");
+                    parts.push(part?);
                 }
                 Ok(Reply::Many(parts))
             }

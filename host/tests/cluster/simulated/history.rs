@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use nokv_sim::history::{Op, is_linearizable, lists};
 
+use super::databases::Swaps;
 use super::gateway::{Answer, Failed};
+use super::queues::Queues;
 use super::{Verdict, ensure};
 
 /// A key that is only counted up.
@@ -35,7 +37,14 @@ impl Counter {
 pub struct History {
     pub strings: BTreeMap<u64, Vec<Op>>,
     pub lists: Vec<lists::Txn>,
+    pub constraints: lists::Constraints,
+    pub queues: Queues,
+    pub swaps: Swaps,
     pub counters: BTreeMap<u64, Counter>,
+    /// The SHA-1 of the script, once a gateway has acknowledged it.
+    pub sha: Option<String>,
+    /// A gateway has acknowledged the function.
+    pub has_function: bool,
     /// Operations that were answered.
     pub answered: usize,
     /// All keys that were named.
@@ -51,7 +60,8 @@ impl History {
             let possible = counter.highest()..=counter.given.len() as u64 + counter.open;
             ensure(possible.contains(&counter.last), "increments are lost or doubled", (key, counter))?;
         }
-        lists::check(&self.lists)
-            .map_err(|anomaly| ("Redis transactions are not isolated", anomaly.to_string()))
+        self.queues.check()?;
+        lists::check_serializable(&self.lists, &self.constraints)
+            .map_err(|anomaly| ("Redis units are not strictly serializable", anomaly.to_string()))
     }
 }

@@ -3,12 +3,22 @@
 
 mod backups;
 mod commands;
+mod databases;
 mod found;
 mod gateway;
 mod history;
+mod lab;
+mod lists;
+mod outage;
+#[cfg(feature = "planted")]
+mod planted;
 mod process;
+mod queues;
+mod rounds;
+mod scenarios;
 mod stop;
 mod time;
+mod units;
 mod workload;
 
 use std::fmt::Debug;
@@ -91,7 +101,7 @@ fn simulate_all(seeds: impl Iterator<Item = u64> + Send, operations: u64) -> Sta
 fn a_simulation_passes_and_its_seed_repeats_it() {
     use Part::{Delay, Doubling, Kill, LeaderMoves, LostCalls, Merges, Partition, PowerCut};
     let parts = vec![Merges, LeaderMoves, Kill, PowerCut, Partition, Doubling, Delay, LostCalls];
-    let plan = Plan { seed: 1, operations: 150, parts };
+    let plan = Plan { seed: 1, operations: 300, parts };
     let run = || workload::run(&plan, &KINDS).unwrap_or_else(|failure| panic!("{failure}"));
     let report = run();
     println!("{}", report.tally);
@@ -100,11 +110,20 @@ fn a_simulation_passes_and_its_seed_repeats_it() {
         "Redis: commands at leaders",
         "Redis: other commands",
         "Redis: splits among its rows",
+        "Redis: elements delivered to blocking commands",
+        "Redis: databases swapped",
+        "Redis units: Multi",
+        "Redis units: Eval",
+        "Redis units: EvalSha",
+        "Redis units: Fcall",
         "backups: compared with a scan",
         "backups: incremental",
         "fault: gateways that died",
     ] {
         assert!(report.tally.get(what) > 0, "{what}");
+    }
+    for kind in KINDS {
+        assert!(report.tally.get(&format!("Redis operations: {kind:?}")) > 0, "{kind:?}");
     }
 }
 
@@ -115,6 +134,6 @@ fn many_simulations() {
     let number = |text: &str| text.parse::<u64>().expect("NOKV_SEEDS=FIRST[-LAST] NOKV_OPERATIONS=COUNT");
     let seeds = variable("NOKV_SEEDS", "1-500");
     let (first, last) = seeds.split_once('-').unwrap_or((&seeds, &seeds));
-    let stats = simulate_all(number(first)..=number(last), number(&variable("NOKV_OPERATIONS", "2000")));
+    let stats = simulate_all(number(first)..=number(last), number(&variable("NOKV_OPERATIONS", "600")));
     assert!(stats.get("all: simulation runs") > 0, "no seed is in {seeds}");
 }

@@ -1,8 +1,10 @@
 //! A simulated process: runs blocking code in the simulator's single thread.
 //!
-//! 1. The code runs as a coroutine with its own stack, and yields to the simulator where it would block.
+//! 1. The code runs as a coroutine with its own stack, and yields to the simulator where it would block. So does
+//!    each further thread of the process.
 //! 2. A dead process sends nothing more, and all its tasks end. Messages that it has already sent may still arrive.
 
+use std::collections::BTreeMap;
 use std::future::{pending, poll_fn};
 use std::panic::resume_unwind;
 use std::pin::pin;
@@ -32,10 +34,33 @@ struct Life {
     /// It is dead at 0.
     requests_left: AtomicU64,
     died: Notify,
-    /// Resumes its stack.
+    /// Resumes the coroutine that is running.
     waker: Mutex<Waker>,
     /// While this is set, its writes stay in the network, and look lost.
     delayed: Mutex<Option<Vec<(String, Request)>>>,
+    /// The responses to coprocessor requests that are sent now arrive this many milliseconds late.
+    lag_ms: AtomicU64,
+    trace: Mutex<Option<Trace>>,
+}
+
+/// The requests of a process.
+#[derive(Debug, Clone, Default)]
+pub struct Trace {
+    /// The longest chain of answered requests in which each was sent after the response to the one before.
+    pub rounds: u64,
+    /// The number of requests of each kind.
+    pub requests: BTreeMap<String, u64>,
+}
+
+impl Trace {
+    /// Counts a request, and returns its round. No unit waits for the message bus or for a snapshot pin.
+    fn note(&mut self, command: &Command) -> Option<u64> {
+        if matches!(command, Command::Listen(_) | Command::Post(_) | Command::Hold(_)) {
+            return None;
+        }
+        *self.requests.entry(format!("{command:?}").split('(').next()?.to_owned()).or_default() += 1;
+        Some(self.rounds + 1)
+    }
 }
 
 #[derive(Clone)]
@@ -75,18 +100,43 @@ impl Process {
             died,
             waker,
             delayed: Mutex::default(),
+            lag_ms: AtomicU64::new(0),
+            trace: Mutex::default(),
         }));
         let client = Client::on(Cluster::new(process.clone(), addresses, options()));
+        let result = process.while_alive(process.coroutine(move || main(client))).await;
+        process.kill();
+        result
+    }
+
+    /// Starts another thread of this process.
+    pub fn start_thread(&self, work: impl FnOnce() + Send + 'static) {
+        let process = self.clone();
+        self.spawn(Box::pin(async move { process.coroutine(work).await }));
+    }
+
+    async fn coroutine<T: Send + 'static>(&self, code: impl FnOnce() -> T + Send + 'static) -> T {
         let (give, mut given) = oneshot::channel();
-        let mut stack = Stack::new(move || drop(give.send(main(client))));
+        let mut stack = Stack::new(move || drop(give.send(code())));
         let resumed = poll_fn(|context| {
-            process.0.waker.lock().clone_from(context.waker());
+            self.0.waker.lock().clone_from(context.waker());
             stack.0(Some(()));
             given.try_recv().map_or(Poll::Pending, Poll::Ready)
         });
-        let result = process.while_alive(resumed).await;
-        process.kill();
-        result
+        resumed.await
+    }
+
+    pub fn start_trace(&self) {
+        *self.0.trace.lock() = Some(Trace::default());
+    }
+
+    /// The requests since [`Process::start_trace`].
+    pub fn trace(&self) -> Trace {
+        self.0.trace.lock().clone().expect("a trace was started")
+    }
+
+    pub fn set_lag(&self, ms: u64) {
+        self.0.lag_ms.store(ms, Ordering::Relaxed);
     }
 
     pub fn delay_writes(&self) {
@@ -138,7 +188,17 @@ impl Net for Process {
         if self.0.requests_left.fetch_sub(1, Ordering::Relaxed) == 1 {
             self.kill();
         }
-        self.0.net.call(address, request).await
+        let lag_ms = self.0.lag_ms.load(Ordering::Relaxed);
+        let lags = lag_ms > 0 && matches!(request.command, Some(Command::Run(_)));
+        let round = self.0.trace.lock().as_mut().and_then(|trace| trace.note(request.command.as_ref()?));
+        let response = self.0.net.call(address, request).await;
+        if lags {
+            self.sleep(lag_ms).await;
+        }
+        if let Some((trace, round)) = self.0.trace.lock().as_mut().zip(round) {
+            trace.rounds = trace.rounds.max(round);
+        }
+        response
     }
 
     fn now_ms(&self) -> u64 {

@@ -1,96 +1,20 @@
 //! Redis commands against true time, and writes that arrive late.
 
-use std::sync::Arc;
-
 use nokv::cluster::backup::Backups;
-use nokv::cluster::redis::Commands;
-use nokv_client::{Client, Cluster, ClusterOptions};
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::{Get, Request, Rollback};
-use nokv_sim::{Clients, SimNet, World, WorldOptions};
 use nokv_vfs_mem::MemFs;
-use tokio::sync::mpsc::unbounded_channel;
-use tokio::sync::{Mutex, oneshot};
+use tokio::sync::oneshot;
 
-use super::gateway::{Answer, Connection, Failed, Port, Reply, serve};
-use super::process::{IMMORTAL, Process};
+use super::gateway::{Failed, Reply};
+use super::lab::{Lab, send};
 use super::workload::key;
 
 const HOUR_MS: i64 = 3_600_000;
 
-type Shared = Arc<Mutex<Connection>>;
-
-/// A cluster without faults.
-struct Lab {
-    clients: Clients,
-    cluster: Cluster<SimNet>,
-    ports: Vec<Port>,
-}
-
-impl Lab {
-    fn new() -> Self {
-        let options = WorldOptions { evaluator: Some(Arc::new(Commands)), ..WorldOptions::default() };
-        let mut clients = Clients::new(World::new(options));
-        clients.run(9_000);
-        Self { cluster: clients.client(ClusterOptions::default()), clients, ports: Vec::new() }
-    }
-
-    fn wait<T: Send + 'static>(&mut self, work: impl Future<Output = T> + Send + 'static) -> T {
-        self.clients.wait(60_000, work).expect("an end within a minute")
-    }
-
-    /// Starts a gateway, and connects to it.
-    fn gateway(&mut self) -> (Process, Shared) {
-        let addresses = self.addresses();
-        let (net, (port, listener), (give, given)) =
-            (self.cluster.net().clone(), unbounded_channel(), oneshot::channel());
-        self.clients.spawn(async move {
-            Process::run(&net, &addresses, IMMORTAL, move |client| {
-                drop(give.send(client.cluster().net().clone()));
-                serve(&client, listener, drop);
-            })
-            .await;
-        });
-        let connection = Arc::new(Mutex::new(Connection::to(&port).expect("it listens")));
-        self.ports.push(port);
-        let process = self.wait(given).expect("it has started");
-        self.ask(&connection, "SET first 1").expect("a write");
-        (process, connection)
-    }
-
-    /// Runs a program that blocks.
-    fn program<T: Send + 'static>(&mut self, main: impl FnOnce(Client<Process>) -> T + Send + 'static) -> T {
-        let (net, addresses) = (self.cluster.net().clone(), self.addresses());
-        self.wait(async move { Process::run(&net, &addresses, IMMORTAL, main).await })
-            .expect("it is immortal")
-    }
-
-    fn addresses(&self) -> Vec<String> {
-        self.clients.world.stores().into_iter().map(|store| store.address).collect()
-    }
-
-    fn ask(&mut self, connection: &Shared, command: &str) -> Answer {
-        self.wait(send(connection, command))
-    }
-
-    fn number(&mut self, connection: &Shared, command: &str) -> u64 {
-        self.ask(connection, command).unwrap_or_else(|failed| panic!("{command}: {failed:?}")).number()
-    }
-
-    fn version(&mut self, name: &str) -> u64 {
-        let (cluster, key) = (self.cluster.clone(), key(name));
-        self.wait(async move { cluster.get(key).await }).expect("a read").expect("a value").version
-    }
-}
-
-fn send(connection: &Shared, command: &str) -> impl Future<Output = Answer> + use<> {
-    let (connection, command) = (connection.clone(), command.to_owned());
-    async move { connection.lock().await.ask(command).await }
-}
-
-/// The same as a transaction of the gateway, where the plain command runs at the leader.
+/// The same as a script. Its key scan makes it a transaction of the gateway, where the plain command runs at the leader.
 fn in_script(command: &str) -> String {
-    format!("EVAL 'return redis.call(unpack(ARGV))' 0 {command}")
+    format!("EVAL \"redis.call('DBSIZE') return redis.call(unpack(ARGV))\" 0 {command}")
 }
 
 #[test]
@@ -153,7 +77,7 @@ fn a_late_write_commits_above_a_script_that_read_the_old_value() {
     let write = send(&writer, "SET x new");
     lab.clients.spawn(async move { drop(write.await) });
     lab.clients.run(50);
-    let script = "EVAL \"return redis.call('SET', 'y', redis.call('GET', 'x') or 0)\" 0";
+    let script = "EVAL \"redis.call('DBSIZE') return redis.call('SET', 'y', redis.call('GET', 'x') or 0)\" 0";
     lab.ask(&other, script).expect("a write");
     assert!(lab.wait(slow.end_delay()) > 0);
     assert_eq!(lab.number(&other, "GET y"), 0);

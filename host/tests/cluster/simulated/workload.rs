@@ -117,6 +117,12 @@ impl WorkloadState {
     async fn use_cluster(self: &Arc<Self>, kinds: &[Kind]) {
         let pause_ms = [5, 30, 100][self.below(3) as usize];
         let clients = join_all((0..6 + self.below(7)).map(|_| self.use_redis(kinds, pause_ms)));
+        // Most runs have several regions from the start. A fault may prevent that.
+        for _ in 0..self.below(4) {
+            let cut = self.cluster.split_at(key(&format!("r{}", 1 + self.below(GROUPS - 1)))).await;
+            self.context.count("Redis: splits between its prefixes", cut.is_ok().into());
+        }
+        let clients = self.with_consumers(kinds.contains(&Kind::Queues), clients);
         join4(clients, self.split(), self.write_ledger(), self.back_up()).await;
         while self.read_redis().await.is_err() {
             self.rest(500).await;

@@ -2,7 +2,8 @@
 //!
 //! A transaction is two nodes: its snapshot and its commit. An anti-dependency runs from a snapshot to a commit, and
 //! every other dependency from a commit to a snapshot. So two anti-dependencies in a row form no path, and the cycles
-//! that are left are those that snapshot isolation forbids.
+//! that are left are those that snapshot isolation forbids. For serializability the two nodes are merged, so every cycle
+//! counts.
 
 use std::collections::VecDeque;
 
@@ -20,6 +21,8 @@ pub enum Edge {
     WriteWrite,
     WriteRead,
     RealTime,
+    /// One client sent the two transactions in this order.
+    Session,
     /// An anti-dependency: the reader did not see the write.
     ReadWrite,
 }
@@ -29,14 +32,15 @@ type Cycle = Vec<(usize, Edge)>;
 
 pub struct Graph<'a> {
     history: &'a [Txn],
+    is_serial: bool,
     edges: Vec<Vec<(usize, Edge)>>,
 }
 
 impl<'a> Graph<'a> {
     /// Builds the real-time edges. A chain of auxiliary nodes, one per acknowledgement, keeps the number of edges
     /// linear.
-    pub fn new(history: &'a [Txn]) -> Self {
-        let mut graph = Self { history, edges: vec![Vec::new(); 2 * history.len()] };
+    pub fn new(history: &'a [Txn], is_serial: bool) -> Self {
+        let mut graph = Self { history, is_serial, edges: vec![Vec::new(); 2 * history.len()] };
         let mut events = Vec::new();
         for (at, txn) in history.iter().enumerate() {
             graph.add(Self::snapshot(at), Edge::Then, Self::commit(at));
@@ -75,13 +79,17 @@ impl<'a> Graph<'a> {
     }
 
     pub fn add(&mut self, from: usize, edge: Edge, to: usize) {
-        self.edges[from].push((to, edge));
+        let is_merged = |node| self.is_serial && node < 2 * self.history.len();
+        let [from, to] = [from, to].map(|node| if is_merged(node) { Self::snapshot(node / 2) } else { node });
+        if from != to {
+            self.edges[from].push((to, edge));
+        }
     }
 
     pub fn check(&self) -> Result<(), Anomaly> {
         let find = |up_to| Some((up_to, self.any_cycle(up_to)?));
         let Some(any) = find(Edge::ReadWrite) else { return Ok(()) };
-        let simpler = [Edge::WriteWrite, Edge::WriteRead, Edge::RealTime];
+        let simpler = [Edge::WriteWrite, Edge::WriteRead, Edge::RealTime, Edge::Session];
         let (up_to, nodes) = simpler.into_iter().find_map(find).unwrap_or(any);
         let count = |cycle: &Cycle, kind| cycle.iter().filter(|(_, edge)| *edge == kind).count();
         let starts = nodes.iter().step_by(nodes.len().div_ceil(STARTS_MAX));
@@ -93,6 +101,7 @@ impl<'a> Graph<'a> {
             (0, 0) => "G0",
             (0, _) => "G1c",
             (1, _) => "G-single",
+            _ if self.is_serial => "G2",
             _ => "G-nonadjacent",
         };
         let txns: Vec<usize> = cycle.iter().map(|(node, _)| node / 2).collect();

@@ -1,4 +1,4 @@
-//! Tests of the snapshot isolation checker.
+//! Tests of the checkers of snapshot isolation and serializability.
 //!
 //! Notation: `x+1` appends 1 to list x, `x=12` reads [1, 2], `!` marks an abort and `?` an unknown outcome.
 //! Transactions separated by `|` are concurrent. Transactions after a `;` begin when all earlier ones have ended.
@@ -246,4 +246,72 @@ fn one_stale_read_among_thousands_is_found_and_shown_briefly() {
     history.push(Txn { steps, begun: 2500, end: End::Committed(2501) });
     let said = check(&history).unwrap_err().to_string();
     assert!(said.starts_with("G-single") && said.contains("T5000") && said.lines().count() < 6, "{said}");
+}
+
+/// Brute-force reference checker for strict serializability: tries every order of the transactions in `left`.
+fn has_serial_order(left: &[&Txn], lists: &Lists) -> bool {
+    let fits = |at: usize| {
+        let (txn, rest, mut after) = (left[at], [&left[..at], &left[at + 1..]].concat(), lists.clone());
+        let is_before = |other: &&Txn| matches!(other.end, End::Committed(ended) if ended < txn.begun);
+        !rest.iter().any(is_before)
+            && run(&txn.steps, &mut after) == txn.steps
+            && ((txn.end != End::Aborted && has_serial_order(&rest, &after))
+                || (!matches!(txn.end, End::Committed(_)) && has_serial_order(&rest, lists)))
+    };
+    left.is_empty() || (0..left.len()).any(fits)
+}
+
+#[test]
+fn brute_force_agrees_on_serializability() {
+    let drawn = (0..3000).map(|seed| draw_sloppy(&mut Rng::new(seed)));
+    let written = RIGHT.iter().chain(WRONG.iter().map(|(_, text)| text)).filter(|text| **text != "x+1 | x+1");
+    let (mut right, mut skewed) = (0, 0);
+    for history in drawn.chain(written.map(|text| parse(text))) {
+        let expected = has_serial_order(&Vec::from_iter(&history), &Lists::new());
+        assert_eq!(check_serializable(&history, &Constraints::default()).is_ok(), expected, "{history:?}");
+        right += usize::from(expected);
+        skewed += usize::from(!expected && check(&history).is_ok());
+    }
+    assert!(right > 600 && skewed >= 4, "{right}, {skewed}");
+}
+
+fn anomaly(text: &str, constraints: &Constraints) -> Option<String> {
+    let said = check_serializable(&parse(text), constraints).err()?.to_string();
+    said.split(':').next().map(str::to_owned)
+}
+
+#[test]
+fn a_session_takes_effect_in_order() {
+    let constraints = Constraints { sessions: vec![vec![0, 1, 2]], ..Constraints::default() };
+    for (text, expected) in [
+        ("x+1 | z+1 | y+1 | x=1 y=", None),
+        ("x+1 | z+1 | y+1 | x= y=1", Some("G-single")),
+        ("x+1 | z+1 ! | y+1 | x= y=1", Some("G-single")),
+        ("x+1 | z+1 | x+2 ; x=21", Some("G0")),
+        ("x+1 | z+1 | x=", Some("G-single")),
+        ("x=1 | z+1 | x+1", Some("G1c")),
+        ("x+1 ? | z+1 ? | y+1 ? ; x= y=1", None),
+        ("x+1 ? | z+1 ? | y+1 ? ; x= y=1 ; x=1", Some("G-single")),
+    ] {
+        assert_eq!(anomaly(text, &constraints).as_deref(), expected, "{text}");
+        assert_eq!(anomaly(text, &Constraints::default()), None, "{text}");
+    }
+}
+
+#[test]
+fn key_scans_see_no_phantoms() {
+    // The first transaction has listed x.
+    let constraints = Constraints { listed: vec![(0, b'x'.into())], ..Constraints::default() };
+    for (text, expected) in [
+        ("y= | x+1 | y+1 ; x=1 y=1", None),
+        ("y= | x+1 ?", None),
+        ("y= | x+1 y+1 ; x=1 y=1", Some("G-single")),
+        ("y= ; x+1 ; x=1", Some("G1c")),
+        ("y= z+1 | z= y+1 | x+1 ; x=1 y=1 z=1", Some("G2")),
+        ("y=", Some("invented key")),
+        ("y= | x+1 !", Some("invented key")),
+        ("x+1 | x+2 ; x=12", Some("invented key")),
+    ] {
+        assert_eq!(anomaly(text, &constraints).as_deref(), expected, "{text}");
+    }
 }

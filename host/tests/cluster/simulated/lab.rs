@@ -1,0 +1,123 @@
+//! A simulated cluster with gateways, for scenarios that are written step by step.
+
+use std::sync::Arc;
+
+use nokv::cluster::redis::Commands;
+use nokv_client::{Client, Cluster, ClusterOptions, Net};
+use nokv_sim::{Clients, SimNet, World, WorldOptions};
+use tokio::sync::mpsc::unbounded_channel;
+use tokio::sync::{Mutex, oneshot};
+
+use super::gateway::{Answer, Connection, Port, serve};
+use super::process::{IMMORTAL, Process};
+use super::workload::key;
+
+pub type Shared = Arc<Mutex<Connection>>;
+
+/// A cluster without faults.
+pub struct Lab {
+    pub clients: Clients,
+    pub cluster: Cluster<SimNet>,
+    ports: Vec<Port>,
+}
+
+impl Lab {
+    pub fn new() -> Self {
+        Self::with(WorldOptions::default())
+    }
+
+    /// With a region for each of the prefixes `a` to `d`.
+    pub fn with_regions(stores: u64) -> Self {
+        let cuts = ["b", "c", "d"].map(|name| key(name).into()).into();
+        Self::with(WorldOptions { cuts, stores, replicas: 3, ..WorldOptions::default() })
+    }
+
+    fn with(options: WorldOptions) -> Self {
+        let options = WorldOptions { evaluator: Some(Arc::new(Commands)), ..options };
+        let mut clients = Clients::new(World::new(options));
+        clients.run(9_000);
+        Self { cluster: clients.client(ClusterOptions::default()), clients, ports: Vec::new() }
+    }
+
+    pub fn wait<T: Send + 'static>(&mut self, work: impl Future<Output = T> + Send + 'static) -> T {
+        self.clients.wait(60_000, work).expect("an end within a minute")
+    }
+
+    /// Starts a gateway, and connects to it.
+    pub fn gateway(&mut self) -> (Process, Shared) {
+        let addresses = self.addresses();
+        let (net, (port, listener), (give, given)) =
+            (self.cluster.net().clone(), unbounded_channel(), oneshot::channel());
+        self.clients.spawn(async move {
+            Process::run(&net, &addresses, IMMORTAL, move |client| {
+                drop(give.send(client.cluster().net().clone()));
+                serve(&client, listener, drop);
+            })
+            .await;
+        });
+        let connection = Arc::new(Mutex::new(Connection::to(&port).expect("it listens")));
+        self.ports.push(port);
+        let process = self.wait(given).expect("it has started");
+        self.ask(&connection, "SET first 1").expect("a write");
+        (process, connection)
+    }
+
+    /// Another connection to the newest gateway.
+    pub fn connect(&self) -> Shared {
+        Arc::new(Mutex::new(self.ports.last().and_then(Connection::to).expect("a gateway listens")))
+    }
+
+    /// Sends a pipeline now. Gives its answers, and the simulated milliseconds until the last one.
+    pub fn start(
+        &self,
+        connection: &Shared,
+        commands: &[impl ToString],
+    ) -> oneshot::Receiver<(Vec<Answer>, u64)> {
+        let (net, connection, (give, given)) =
+            (self.cluster.net().clone(), connection.clone(), oneshot::channel());
+        let commands: Vec<String> = commands.iter().map(ToString::to_string).collect();
+        self.clients.spawn(async move {
+            let sent_ms = net.now_ms();
+            let answers = connection.lock().await.pipeline(&commands).await;
+            drop(give.send((answers, net.now_ms() - sent_ms)));
+        });
+        given
+    }
+
+    /// As [`Lab::start`], and waits for the result.
+    pub fn pipeline(&mut self, connection: &Shared, commands: &[impl ToString]) -> (Vec<Answer>, u64) {
+        self.wait(self.start(connection, commands)).expect("answers")
+    }
+
+    /// Runs a program that blocks.
+    pub fn program<T: Send + 'static>(
+        &mut self,
+        main: impl FnOnce(Client<Process>) -> T + Send + 'static,
+    ) -> T {
+        let (net, addresses) = (self.cluster.net().clone(), self.addresses());
+        self.wait(async move { Process::run(&net, &addresses, IMMORTAL, main).await })
+            .expect("it is immortal")
+    }
+
+    fn addresses(&self) -> Vec<String> {
+        self.clients.world.stores().into_iter().map(|store| store.address).collect()
+    }
+
+    pub fn ask(&mut self, connection: &Shared, command: &str) -> Answer {
+        self.wait(send(connection, command))
+    }
+
+    pub fn number(&mut self, connection: &Shared, command: &str) -> u64 {
+        self.ask(connection, command).unwrap_or_else(|failed| panic!("{command}: {failed:?}")).number()
+    }
+
+    pub fn version(&mut self, name: &str) -> u64 {
+        let (cluster, key) = (self.cluster.clone(), key(name));
+        self.wait(async move { cluster.get(key).await }).expect("a read").expect("a value").version
+    }
+}
+
+pub fn send(connection: &Shared, command: &str) -> impl Future<Output = Answer> + use<> {
+    let (connection, command) = (connection.clone(), command.to_owned());
+    async move { connection.lock().await.ask(command).await }
+}

@@ -1,0 +1,108 @@
+//! A region without a majority delays only the units that need it, and those only until their deadline.
+
+use std::collections::BTreeSet;
+
+use nokv_proto::v1::Region;
+
+use super::lab::Lab;
+use super::process::options;
+use super::workload::key;
+
+const NAMES: [&str; 4] = ["a", "b", "c", "d"];
+/// A few round trips.
+const PROMPT_MS: u64 = 50;
+/// How far from its deadline a unit may fail.
+const SLACK_MS: u64 = 350;
+
+/// Kills two stores of the region of `victim`. Returns the names in the regions that keep their majority.
+fn take_majority(lab: &mut Lab, victim: &str) -> Vec<&'static str> {
+    for _ in 0..60 {
+        let cluster = lab.cluster.clone();
+        let overview = lab.wait(async move { cluster.overview().await }).expect("an overview");
+        let regions: Vec<Region> = overview.regions.into_iter().filter_map(|region| region.region).collect();
+        let stores = |region: &Region| BTreeSet::from_iter(region.peers.iter().map(|peer| peer.store));
+        let of = |name| {
+            regions.iter().filter(|region| region.start <= key(name)).max_by_key(|region| &region.start)
+        };
+        let own = stores(of(victim).expect("a region"));
+        for spared in &own {
+            let killed = &own - &BTreeSet::from([*spared]);
+            let survives = |region: &&Region| region.peers.len() == 3 && !stores(region).is_superset(&killed);
+            if regions.iter().filter(survives).count() == regions.len() - 1 {
+                killed.iter().for_each(|store| lab.clients.world.kill(*store));
+                return NAMES.into_iter().filter(|name| *name != victim).collect();
+            }
+        }
+        // Every pair of its stores is shared with another region.
+        let (cluster, region) = (lab.cluster.clone(), of(victim).expect("a region").id);
+        let (from, to) = (*own.first().expect("a store"), 1 + lab.clients.world.rng().below(7));
+        if !own.contains(&to) {
+            println!("{:?}", lab.wait(async move { cluster.move_replica(region, from, to).await }));
+        }
+        lab.clients.run(2_000);
+    }
+    panic!("no two stores hold a majority of only the region of {victim}");
+}
+
+fn only_its_units_wait(victim: &str) {
+    let mut lab = Lab::with_regions(7);
+    let (_, redis) = lab.gateway();
+    lab.ask(&redis, "MSET a 1 b 1 c 1 d 1").expect("a write");
+    let others = take_majority(&mut lab, victim);
+    // The other regions elect leaders, and the gateway finds them.
+    lab.clients.run(8_000);
+    let (x, y) = (others[0], others[2]);
+    lab.ask(&redis, &format!("MSET {x} 1 {y} 1")).expect("a write");
+    lab.ask(&redis, "INFO").expect("a reply");
+
+    let script = "EVAL \"redis.call('INCR', KEYS[1]) return redis.call('INCR', KEYS[2])\" 2";
+    let doomed = [
+        vec![format!("GET {victim}")],
+        vec![format!("SET {victim} 2")],
+        vec![format!("SET {victim} 3")],
+        vec![format!("SET {victim} 4")],
+        vec![format!("MGET {x} {victim}")],
+        vec![format!("MSET {x}:own 1 {victim} 1")],
+        vec![format!("{script} {y}:own {victim}:1")],
+        vec![format!("GET {victim}"), format!("INCR {victim}"), format!("GET {victim}")],
+    ];
+    let mut waiting = Vec::new();
+    for commands in &doomed {
+        waiting.push(lab.start(&lab.connect(), commands));
+        lab.clients.run(200);
+        for keyless in ["PING", "INFO"] {
+            let (answers, ms) = lab.pipeline(&redis, &[keyless]);
+            assert!(answers[0].is_ok() && ms == 0, "{keyless}: {answers:?} after {ms} ms");
+        }
+        for command in [
+            format!("GET {x}"),
+            format!("SET {y} 2"),
+            format!("MGET {x} {y}"),
+            format!("MSET {x} 1 {y} 1"),
+            format!("{script} {x} {y}"),
+        ] {
+            let (answers, ms) = lab.pipeline(&redis, &[&command]);
+            assert!(answers[0].is_ok() && ms <= PROMPT_MS, "{command}: {answers:?} after {ms} ms");
+        }
+    }
+    for (commands, waiting) in doomed.iter().zip(waiting) {
+        let (answers, ms) = lab.wait(waiting).expect("answers");
+        let is_on_time = ms.abs_diff(options().deadline_ms) <= SLACK_MS;
+        assert!(answers.iter().all(Result::is_err) && is_on_time, "{commands:?}: {answers:?} after {ms} ms");
+    }
+}
+
+#[test]
+fn the_first_region_is_lost() {
+    only_its_units_wait("a");
+}
+
+#[test]
+fn a_middle_region_is_lost() {
+    only_its_units_wait("b");
+}
+
+#[test]
+fn the_last_region_is_lost() {
+    only_its_units_wait("d");
+}

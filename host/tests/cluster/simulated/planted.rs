@@ -1,0 +1,46 @@
+//! Mutation testing: every planted bug of the Redis server must be detected, and the same run must pass without it.
+
+use nokv_redis::planted::{ALL, Bug, plant};
+use nokv_sim::simulation::Plan;
+
+use super::commands::Kind;
+use super::{Verdict, scenarios, workload};
+
+/// Simulation runs that a bug may live through.
+const RUNS: u64 = 20;
+
+/// Runs the test that is there for a bug.
+fn test(bug: Bug, seed: u64) -> Verdict {
+    let kind = match bug {
+        Bug::DeclinedWritesAreKept | Bug::DeclinedUnitsRunLast => return scenarios::declined_script(),
+        Bug::UnknownOutcomesAreRetried => return scenarios::lost_responses(),
+        Bug::OvertakingWritesAreIgnored => return scenarios::overtaking_push(),
+        Bug::WatchIsIgnored => Kind::Watches,
+        Bug::ReportsAreMisdelivered => Kind::Strings,
+        Bug::LeadersIgnoreSharedVersion | Bug::SnapshotsIgnoreSharedVersion => Kind::Swaps,
+        Bug::SnapshotsAreStale => Kind::Msets,
+        Bug::ReadsAreNotValidated => Kind::Lists,
+        Bug::ScansAreNotValidated => Kind::Counts,
+    };
+    let report = workload::run(&Plan { seed, operations: 150, parts: Vec::new() }, &[kind]);
+    report.map(drop).map_err(|failure| (failure.symptom, failure.details))
+}
+
+#[test]
+fn every_planted_bug_is_found() {
+    let escapes = |bug: &&Bug| {
+        plant(Some(**bug));
+        let found = (1..=RUNS).find_map(|seed| Some((seed, test(**bug, seed).err()?)));
+        plant(None);
+        let Some((seed, (symptom, details))) = found else { return true };
+        println!(
+            "{:<29} seed {seed:<2} {symptom}: {:.80}",
+            format!("{bug:?}"),
+            details.lines().next().unwrap_or("")
+        );
+        assert_eq!(test(**bug, seed), Ok(()), "without {bug:?}");
+        false
+    };
+    let escaped: Vec<_> = ALL.iter().filter(escapes).collect();
+    assert!(escaped.is_empty(), "not found: {escaped:?}");
+}

@@ -1,0 +1,151 @@
+//! The exact cost of each kind of unit on a healthy cluster: sequential rounds until the reply, and all requests by kind.
+//! Keys that begin with `a` to `d` lie in four regions.
+
+use std::fmt::Write;
+
+use super::lab::{Lab, Shared};
+use super::process::Process;
+
+const SCRIPT: &str = "redis.call('INCR', KEYS[1]) return redis.call('INCR', KEYS[2])";
+
+struct Meter {
+    lab: Lab,
+    gateway: Process,
+    redis: Shared,
+    table: String,
+}
+
+impl Meter {
+    fn new() -> Self {
+        let mut lab = Lab::with_regions(3);
+        let (gateway, redis) = lab.gateway();
+        let mut meter = Self { lab, gateway, redis, table: "\n".to_owned() };
+        meter.prepare(&["MSET a 1 b 1 c 1 d 1"]);
+        meter.lab.clients.run(5_000);
+        meter
+    }
+
+    fn prepare(&mut self, commands: &[impl ToString]) {
+        let (answers, _) = self.lab.pipeline(&self.redis, commands);
+        assert!(answers.iter().all(Result::is_ok), "{answers:?}");
+    }
+
+    /// Lets the gateway do its periodic work now, and wakes the idle Raft groups.
+    fn settle(&mut self) {
+        self.lab.clients.run(1_100);
+        self.prepare(&["MSET a 1 b 1 c 1 d 1"]);
+        self.lab.clients.run(100);
+        self.gateway.start_trace();
+    }
+
+    /// Adds a row for the requests since [`Meter::settle`], and returns the rounds.
+    fn record(&mut self, name: &str) -> u64 {
+        let rounds = self.gateway.trace().rounds;
+        self.lab.clients.run(50);
+        let requests = self.gateway.trace().requests;
+        let requests: String = requests.iter().map(|(kind, count)| format!(", {count} {kind}")).collect();
+        writeln!(self.table, "{name}: {rounds} rounds{requests}").expect("a string");
+        rounds
+    }
+
+    fn measure(&mut self, name: &str, commands: &[impl ToString]) -> u64 {
+        self.settle();
+        self.prepare(commands);
+        self.record(name)
+    }
+}
+
+#[test]
+fn a_unit_in_one_region_takes_a_timestamp_and_one_request() {
+    let mut meter = Meter::new();
+    let members: String = (0..2000).map(|member| format!(" {member} m{member}")).collect();
+    let function =
+        format!("#!lua name=rounds\\nredis.register_function('count', function(KEYS) {SCRIPT} end)");
+    meter.prepare(&[
+        &format!("FUNCTION LOAD \"{function}\""),
+        &format!("SCRIPT LOAD \"{SCRIPT}\""),
+        &format!("ZADD b:board{members}"),
+        "ZRANK b:board m1",
+        "SADD b:one 1 2 3",
+        "SADD b:two 3 4 5",
+    ]);
+    meter.measure("PING", &["PING"]);
+    meter.measure("GET", &["GET b"]);
+    meter.measure("SET", &["SET b 2"]);
+    meter.measure("MULTI", &["MULTI", "INCR b:1", "INCR b:2", "EXEC"]);
+    meter.measure("WATCH", &["WATCH b:1"]);
+    meter.measure("MULTI after WATCH", &["MULTI", "INCR b:1", "INCR b:2", "EXEC"]);
+    meter.measure("script", &[format!("EVAL \"{SCRIPT}\" 2 b:1 b:2")]);
+    meter.measure("function", &["FCALL count 2 b:1 b:2"]);
+    meter.measure("JSON.SET", &["JSON.SET b:json $ '{\"a\":[1,2]}'"]);
+    meter.measure("JSON.GET", &["JSON.GET b:json $.a"]);
+    meter.measure("BF.ADD", &["BF.ADD b:bloom x"]);
+    meter.measure("BF.EXISTS", &["BF.EXISTS b:bloom x"]);
+    meter.measure("ZRANK of 2000", &["ZRANK b:board m1500"]);
+    meter.measure("SUNION", &["SUNION b:one b:two"]);
+    meter.measure("16 SETs", &Vec::from_iter((0..16).map(|key| format!("SET b:{key} 1"))));
+    assert_table(&meter, "ONE");
+}
+
+#[test]
+fn a_push_serves_one_of_any_number_of_blocked_clients() {
+    let mut meter = Meter::new();
+    for count in [1, 50] {
+        let pop = [format!("BLPOP b:{count} 0")];
+        let first = meter.lab.start(&meter.lab.connect(), &pop);
+        meter.lab.clients.run(50);
+        let _others = Vec::from_iter((1..count).map(|_| meter.lab.start(&meter.lab.connect(), &pop)));
+        meter.settle();
+        meter.prepare(&[format!("RPUSH b:{count} 1")]);
+        assert_eq!(meter.gateway.trace().rounds, 2, "the push itself");
+        assert!(meter.lab.wait(first).expect("an answer").0[0].is_ok());
+        meter.record(&format!("push and pop, {count} blocked"));
+    }
+    assert_table(&meter, "BLOCKED");
+}
+
+#[test]
+fn units_over_regions_share_their_rounds() {
+    let mut meter = Meter::new();
+    meter.measure("MGET", &["MGET a:1 a:2 b:1 b:2 c:1 c:2 d:1 d:2"]);
+    meter.measure("MSET", &["MSET a:1 1 b:1 1 c:1 1 d:1 1"]);
+    meter.measure("MULTI", &["MULTI", "INCR a:1", "INCR d:1", "EXEC"]);
+    meter.measure("script", &[format!("EVAL \"{SCRIPT}\" 2 a:1 d:1")]);
+    for (verb, value) in [("GET", ""), ("SET", " 1")] {
+        for count in [2, 3, 16] {
+            let commands =
+                (0..count).map(|at| format!("{verb} {}:{at}{value}", ["a", "b", "c", "d"][at % 4]));
+            let rounds = meter.measure(&format!("{count} {verb}s"), &Vec::from_iter(commands));
+            assert!(rounds <= 2 * count as u64, "{count} {verb}s are faster one by one");
+        }
+    }
+    assert_table(&meter, "MANY");
+}
+
+#[test]
+fn twenty_clients_share_their_rounds() {
+    let mut meter = Meter::new();
+    let script = format!("EVAL \"{SCRIPT}\" 2 b:# b:all");
+    for (name, command) in [
+        ("GET", "GET b:#"),
+        ("SET", "SET b:# 1"),
+        ("script", &script),
+        ("MGET", "MGET a:# b:# c:# d:#"),
+        ("MSET", "MSET a:# 1 b:# 1 c:# 1 d:# 1"),
+    ] {
+        let clients = Vec::from_iter((0..20).map(|_| meter.lab.connect()));
+        meter.settle();
+        let start =
+            |(at, client): (usize, _)| meter.lab.start(client, &[command.replace('#', &at.to_string())]);
+        let answers = futures_util::future::join_all(clients.iter().enumerate().map(start));
+        assert!(meter.lab.wait(answers).into_iter().all(|answers| answers.expect("an answer").0[0].is_ok()));
+        meter.record(name);
+    }
+    assert_table(&meter, "TWENTY");
+}
+
+#[track_caller]
+fn assert_table(meter: &Meter, expected: &str) {
+    let rows = |table: &str| Vec::from_iter(table.trim().lines().map(|row| row.trim().to_owned()));
+    assert!(rows(&meter.table) == rows(expected), "measured:{}", meter.table);
+}
