@@ -46,8 +46,9 @@ impl WorkloadState {
 
     /// Looks for the marker, often right after a swap at another gateway.
     pub async fn use_swapped(&self, redis: &mut Connection) -> Answer<()> {
+        let may_change = self.shares_state().await;
         let swaps = self.history.lock().swaps;
-        if !swaps.is_changing && swaps.pair < PAIRS && self.below(3) == 0 {
+        if may_change && !swaps.is_changing && swaps.pair < PAIRS && self.below(3) == 0 {
             self.change_pair(&mut self.connect()?, swaps).await?;
         }
         let (before, side) = (self.history.lock().swaps, self.below(2));

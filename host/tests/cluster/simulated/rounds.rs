@@ -84,13 +84,31 @@ fn a_unit_in_one_region_takes_a_timestamp_and_one_request() {
     meter.measure("ZRANK of 2000", &["ZRANK b:board m1500"]);
     meter.measure("SUNION", &["SUNION b:one b:two"]);
     meter.measure("16 SETs", &Vec::from_iter((0..16).map(|key| format!("SET b:{key} 1"))));
-    assert_table(&meter, "ONE");
+    assert_table(
+        &meter,
+        "PING: 0 rounds
+         GET: 2 rounds, 1 Run, 1 Time
+         SET: 2 rounds, 1 Run, 1 Time
+         MULTI: 2 rounds, 1 Run, 1 Time
+         WATCH: 2 rounds, 1 Get, 1 Time
+         MULTI after WATCH: 2 rounds, 1 Run, 1 Time
+         script: 2 rounds, 1 Run, 1 Time
+         function: 2 rounds, 1 Run, 1 Time
+         JSON.SET: 2 rounds, 1 Run, 1 Time
+         JSON.GET: 2 rounds, 1 Run, 1 Time
+         BF.ADD: 2 rounds, 1 Run, 1 Time
+         BF.EXISTS: 2 rounds, 1 Run, 1 Time
+         ZRANK of 2000: 2 rounds, 1 Run, 1 Time
+         SUNION: 2 rounds, 1 Run, 1 Time
+         16 SETs: 2 rounds, 1 Run, 1 Time",
+    );
 }
 
 #[test]
 fn a_push_serves_one_of_any_number_of_blocked_clients() {
-    let mut meter = Meter::new();
-    for count in [1, 50] {
+    // The push and the pop. With more clients the next one is tried too: after the push, and after the pop.
+    for (count, requests) in [(1, 2), (2, 4), (50, 4)] {
+        let mut meter = Meter::new();
         let pop = [format!("BLPOP b:{count} 0")];
         let first = meter.lab.start(&meter.lab.connect(), &pop);
         meter.lab.clients.run(50);
@@ -99,9 +117,9 @@ fn a_push_serves_one_of_any_number_of_blocked_clients() {
         meter.prepare(&[format!("RPUSH b:{count} 1")]);
         assert_eq!(meter.gateway.trace().rounds, 2, "the push itself");
         assert!(meter.lab.wait(first).expect("an answer").0[0].is_ok());
-        meter.record(&format!("push and pop, {count} blocked"));
+        meter.record("push and pop");
+        assert_table(&meter, &format!("push and pop: 4 rounds, {requests} Run, {requests} Time"));
     }
-    assert_table(&meter, "BLOCKED");
 }
 
 #[test]
@@ -119,7 +137,19 @@ fn units_over_regions_share_their_rounds() {
             assert!(rounds <= 2 * count as u64, "{count} {verb}s are faster one by one");
         }
     }
-    assert_table(&meter, "MANY");
+    assert_table(
+        &meter,
+        "MGET: 2 rounds, 4 Get, 1 Time
+         MSET: 5 rounds, 4 Commit, 4 Get, 4 Prewrite, 2 Time
+         MULTI: 5 rounds, 2 Commit, 2 Get, 2 Prewrite, 2 Time
+         script: 5 rounds, 2 Commit, 2 Get, 2 Prewrite, 2 Time
+         2 GETs: 2 rounds, 2 Get, 1 Time
+         3 GETs: 2 rounds, 3 Get, 1 Time
+         16 GETs: 2 rounds, 4 Get, 1 Time
+         2 SETs: 4 rounds, 2 Run, 2 Time
+         3 SETs: 5 rounds, 3 Commit, 3 Get, 3 Prewrite, 2 Time
+         16 SETs: 5 rounds, 4 Commit, 4 Get, 4 Prewrite, 2 Time",
+    );
 }
 
 #[test]
@@ -141,7 +171,14 @@ fn twenty_clients_share_their_rounds() {
         assert!(meter.lab.wait(answers).into_iter().all(|answers| answers.expect("an answer").0[0].is_ok()));
         meter.record(name);
     }
-    assert_table(&meter, "TWENTY");
+    assert_table(
+        &meter,
+        "GET: 2 rounds, 1 Run, 1 Time
+         SET: 2 rounds, 1 Run, 1 Time
+         script: 2 rounds, 1 Run, 1 Time
+         MGET: 2 rounds, 4 Get, 1 Time
+         MSET: 6 rounds, 80 Commit, 4 Get, 80 Prewrite, 3 Time",
+    );
 }
 
 #[track_caller]

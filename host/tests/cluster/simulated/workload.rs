@@ -101,6 +101,15 @@ impl WorkloadState {
             .ok_or(Failed::Refused)
     }
 
+    /// Whether a change of the shared state holds at all gateways at once. That takes a cluster version which a new
+    /// cluster reaches within seconds, and one with old builds only after their upgrade.
+    pub async fn shares_state(&self) -> bool {
+        if !self.history.lock().shares_state && self.cluster.announce(0).await == Ok(true) {
+            self.history.lock().shares_state = true;
+        }
+        self.history.lock().shares_state
+    }
+
     pub fn report(&self, verdict: Verdict) {
         verdict.unwrap_or_else(|(symptom, details)| self.context.fail(symptom, details));
     }
@@ -143,7 +152,11 @@ impl WorkloadState {
             let gateway = Process::run(&self.context.net, &self.context.addresses, requests, move |client| {
                 serve(&client, listener, |counters| {
                     context.count("Redis: commands at leaders", counters.at_leaders);
-                    context.count("Redis: other commands", counters.commands - counters.at_leaders);
+                    // A command that blocks at a leader counts among all commands only when it ends.
+                    context.count(
+                        "Redis: other commands",
+                        counters.commands.saturating_sub(counters.at_leaders),
+                    );
                     context.count("Redis: expired keys removed", counters.expired);
                 });
             });
