@@ -5,7 +5,11 @@ use std::sync::Arc;
 
 use nokv::cluster::backup::{BackupError, Backups};
 use nokv_client::space::FIRST_KEY;
-use nokv_client::{BlockingNet, Bytes, Cluster, Net, NextStep, Result, Span, Value, delete, put};
+use nokv_client::space::front::EXPIRIES;
+use nokv_client::{
+    BlockingNet, Bytes, ClockOffset, Cluster, Net, NextStep, Result, Span, Value, delete, put,
+};
+use nokv_proto::attached;
 use nokv_sim::{SimNet, WorldOptions};
 use nokv_vfs_mem::MemFs;
 use parking_lot::Mutex;
@@ -33,6 +37,23 @@ pub async fn rows(cluster: &Cluster<SimNet>, mut at: u64) -> Result<Rows> {
     Ok(rows)
 }
 
+/// The rows as a restore into a new cluster writes them: expiries keep their wall time, also those inside keys.
+fn at_wall_time(rows: Rows, offset: ClockOffset) -> Rows {
+    let shift = |(key, value): (Bytes, Value)| {
+        let time_at = match attached::expiry(&key) {
+            Some(_) => Some(key.len() - 8),
+            // The time follows the number of the key space.
+            None => EXPIRIES.strip(&key).map(|row| key.len() - row.len() + 1),
+        };
+        let mut key = key.to_vec();
+        if let Some(time) = time_at.and_then(|at| key.get_mut(at..)?.first_chunk_mut()) {
+            *time = offset.to_wall(u64::from_be_bytes(*time)).to_be_bytes();
+        }
+        (key.into(), Value { expires_at: offset.to_wall(value.expires_at), ..value })
+    };
+    rows.into_iter().map(shift).collect()
+}
+
 /// The writes of one key; `None` deletes it.
 #[derive(Debug, Default)]
 struct Writes {
@@ -43,8 +64,8 @@ struct Writes {
 /// The backups, and what they must hold.
 pub struct Archive {
     backups: Backups<MemFs>,
-    /// The timestamp of each finished backup, and a scan at it unless the history ended first.
-    taken: Mutex<Vec<(u64, Option<Rows>)>>,
+    /// The timestamp and the wall time of each finished backup, and a scan at it unless the history ended first.
+    taken: Mutex<Vec<(u64, u64, Option<Rows>)>>,
     ledger: Mutex<BTreeMap<Bytes, Writes>>,
 }
 
@@ -58,7 +79,7 @@ impl Archive {
     }
 
     pub fn check(&self, seed: u64) -> Verdict {
-        for (number, (at, snapshot)) in (1..).zip(&*self.taken.lock()) {
+        for (number, (at, wall_ms, snapshot)) in (1..).zip(&*self.taken.lock()) {
             let restored = self.restore(seed, number)?;
             if let Some(snapshot) = snapshot {
                 let mut pairs = snapshot
@@ -66,7 +87,7 @@ impl Archive {
                     .chain(restored.keys())
                     .map(|key| (key, snapshot.get(key), restored.get(key)));
                 // The scan came later. No hold keeps what had expired before its timestamp.
-                let had_expired = |row: &Value| (1..=nokv_client::unix_ms(*at)).contains(&row.expires_at);
+                let had_expired = |row: &Value| (1..=*wall_ms).contains(&row.expires_at);
                 let other =
                     pairs.find(|(_, was, is)| was != is && !(was.is_none() && is.is_some_and(had_expired)));
                 ensure(other.is_none(), "a backup differs from its snapshot", (number, other))?;
@@ -132,7 +153,9 @@ impl WorkloadState {
     /// Takes backups until fault injection has ended, and one after it. The second is an incremental one.
     pub async fn back_up(self: &Arc<Self>) {
         loop {
-            let rages = self.rest(1_500).await;
+            // Each backup is restored later, so a long run spaces them out.
+            let taken = self.archive.taken.lock().len() as u64 * u64::from(!self.context.is_over());
+            let rages = self.rest(1_500 + 1_500 * taken).await;
             if self.take_backup().await.is_some() && !rages && self.archive.taken.lock().len() >= 2 {
                 return;
             }
@@ -164,10 +187,12 @@ impl WorkloadState {
             Some(Err(BackupError::Cluster(_))) => context.count("backups: given up", 1),
             Some(Err(error)) => context.fail("no fault explains why a backup fails", error.to_string()),
         }
-        let at = result?.ok()?.timestamp;
-        let snapshot = self.snapshot(at).await;
+        let backup = result?.ok()?;
+        let (at, wall_ms) = (backup.timestamp, backup.unix_ms());
+        let offset = ClockOffset(wall_ms as i64 - nokv_client::unix_ms(at) as i64);
+        let snapshot = self.snapshot(at).await.map(|rows| at_wall_time(rows, offset));
         context.count("backups: compared with a scan", snapshot.is_some().into());
-        self.archive.taken.lock().push((at, snapshot));
+        self.archive.taken.lock().push((at, wall_ms, snapshot));
         Some(())
     }
 

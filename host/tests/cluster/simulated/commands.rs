@@ -8,7 +8,7 @@ use super::gateway::{Answer, Connection, Failed, Reply};
 use super::workload::{GROUPS, WorkloadState};
 
 /// All clients stay with one kind for so many operations, so that they meet on its keys.
-const PHASE: usize = 20;
+const PHASE: usize = 12;
 pub const COUNTERS: u64 = 2;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -47,16 +47,18 @@ impl WorkloadState {
     /// Looks for the marker, often right after a swap at another gateway.
     pub async fn use_swapped(&self, redis: &mut Connection) -> Answer<()> {
         let may_change = self.shares_state().await;
-        let swaps = self.history.lock().swaps;
-        if may_change && !swaps.is_changing && swaps.pair < PAIRS && self.below(3) == 0 {
-            self.change_pair(&mut self.connect()?, swaps).await?;
+        for _ in 0..self.below(5).saturating_sub(2) {
+            let swaps = self.history.lock().swaps;
+            if may_change && !swaps.is_changing && swaps.pair < PAIRS {
+                self.change_pair(&mut self.connect()?, swaps).await?;
+            }
         }
         let (before, side) = (self.history.lock().swaps, self.below(2));
         let (marker, other) = (name("marker", 0), name("marker", GROUPS - 1));
         let look = match self.below(4) {
             0 => format!("STRLEN {marker}"),
             1 => format!("SETRANGE {marker} 0 \"\""),
-            2 => format!("EVAL \"return #redis.call('KEYS', '*')\" 0"),
+            2 => "EVAL \"return #redis.call('KEYS', '*')\" 0".to_owned(),
             _ => format!("EXISTS {marker} {other}"),
         };
         redis.ask(format!("SELECT {}", 2 + before.pair % PAIRS * 2 + side)).await?;

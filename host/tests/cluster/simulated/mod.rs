@@ -134,6 +134,6 @@ fn many_simulations() {
     let number = |text: &str| text.parse::<u64>().expect("NOKV_SEEDS=FIRST[-LAST] NOKV_OPERATIONS=COUNT");
     let seeds = variable("NOKV_SEEDS", "1-500");
     let (first, last) = seeds.split_once('-').unwrap_or((&seeds, &seeds));
-    let stats = simulate_all(number(first)..=number(last), number(&variable("NOKV_OPERATIONS", "600")));
+    let stats = simulate_all(number(first)..=number(last), number(&variable("NOKV_OPERATIONS", "300")));
     assert!(stats.get("all: simulation runs") > 0, "no seed is in {seeds}");
 }

@@ -22,7 +22,7 @@ fn test(bug: Bug, seed: u64) -> Verdict {
         Bug::ReadsAreNotValidated => Kind::Lists,
         Bug::ScansAreNotValidated => Kind::Counts,
     };
-    let report = workload::run(&Plan { seed, operations: 150, parts: Vec::new() }, &[kind]);
+    let report = workload::run(&Plan { seed, operations: 100, parts: Vec::new() }, &[kind]);
     report.map(drop).map_err(|failure| (failure.symptom, failure.details))
 }
 

@@ -65,7 +65,11 @@ impl WorkloadState {
         self.send(redis, &[unit]).await.remove(0)
     }
 
+    /// Once one gateway has acknowledged the script, all must know it.
     async fn sha(&self, redis: &mut Connection) -> Answer<String> {
+        if let Some(sha) = self.history.lock().sha.clone() {
+            return Ok(sha);
+        }
         let sha = redis.ask(format!("SCRIPT LOAD \"{BODY}\"")).await?.word().to_owned();
         self.history.lock().sha = Some(sha.clone());
         Ok(sha)

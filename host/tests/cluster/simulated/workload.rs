@@ -22,7 +22,7 @@ use super::process::{IMMORTAL, Process, options};
 /// Keys of each kind are spread over so many prefixes, so that any split falls among them.
 pub const GROUPS: u64 = 6;
 /// The most requests that each gateway sends before it dies.
-const LIVES: [u64; 3] = [300, 5_000, 1_500];
+const LIVES: [u64; 3] = [1_000, 15_000, 4_000];
 const REGIONS_MAX: usize = 8;
 
 pub fn name(kind: &str, number: u64) -> String {
