@@ -117,7 +117,16 @@ impl Lab {
     }
 }
 
+/// The same command for [`send`], in a `MULTI` with a server command. That makes it a transaction of the gateway.
+pub fn in_transaction(command: &str) -> String {
+    format!("MULTI {command}")
+}
+
 pub fn send(connection: &Shared, command: &str) -> impl Future<Output = Answer> + use<> {
     let (connection, command) = (connection.clone(), command.to_owned());
-    async move { connection.lock().await.ask(command).await }
+    async move {
+        let mut connection = connection.lock().await;
+        let Some(command) = command.strip_prefix("MULTI ") else { return connection.ask(command).await };
+        Ok(connection.multi(&["CLIENT GETNAME".to_owned(), command.to_owned()]).await?.parts()[1].clone())
+    }
 }

@@ -37,7 +37,7 @@ fn take_majority(lab: &mut Lab, victim: &str) -> Vec<&'static str> {
         let (cluster, region) = (lab.cluster.clone(), of(victim).expect("a region").id);
         let (from, to) = (*own.first().expect("a store"), 1 + lab.clients.world.rng().below(7));
         if !own.contains(&to) {
-            println!("{:?}", lab.wait(async move { cluster.move_replica(region, from, to).await }));
+            lab.wait(async move { cluster.move_replica(region, from, to).await }).expect("a move");
         }
         lab.clients.run(2_000);
     }
@@ -48,6 +48,9 @@ fn only_its_units_wait(victim: &str) {
     let mut lab = Lab::with_regions(7);
     let (_, redis) = lab.gateway();
     lab.ask(&redis, "MSET a 1 b 1 c 1 d 1").expect("a write");
+    // The first use of a script at a gateway also writes it to the cluster's script cache.
+    let script = "EVAL \"redis.call('INCR', KEYS[1]) return redis.call('INCR', KEYS[2])\" 2";
+    lab.ask(&redis, &format!("{script} a b")).expect("a write");
     let others = take_majority(&mut lab, victim);
     // The other regions elect leaders, and the gateway finds them.
     lab.clients.run(8_000);
@@ -55,7 +58,6 @@ fn only_its_units_wait(victim: &str) {
     lab.ask(&redis, &format!("MSET {x} 1 {y} 1")).expect("a write");
     lab.ask(&redis, "INFO").expect("a reply");
 
-    let script = "EVAL \"redis.call('INCR', KEYS[1]) return redis.call('INCR', KEYS[2])\" 2";
     let doomed = [
         vec![format!("GET {victim}")],
         vec![format!("SET {victim} 2")],

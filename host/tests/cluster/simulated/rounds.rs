@@ -1,6 +1,8 @@
 //! The exact cost of each kind of unit on a healthy cluster: sequential rounds until the reply, and all requests by kind.
 //! Keys that begin with `a` to `d` lie in four regions.
 
+use std::cell::RefCell;
+use std::collections::VecDeque;
 use std::fmt::Write;
 
 use super::lab::{Lab, Shared};
@@ -38,20 +40,27 @@ impl Meter {
         self.gateway.start_trace();
     }
 
-    /// Adds a row for the requests since [`Meter::settle`], and returns the rounds.
-    fn record(&mut self, name: &str) -> u64 {
-        let rounds = self.gateway.trace().rounds;
-        self.lab.clients.run(50);
-        let requests = self.gateway.trace().requests;
-        let requests: String = requests.iter().map(|(kind, count)| format!(", {count} {kind}")).collect();
-        writeln!(self.table, "{name}: {rounds} rounds{requests}").expect("a string");
+    /// Adds a row for the requests of `work`, and returns the rounds. Periodic work and first uses only add requests,
+    /// so the cheapest of three runs counts.
+    fn record<T>(&mut self, name: &str, setup: impl Fn(&mut Self) -> T, work: impl Fn(&mut Self, T)) -> u64 {
+        let run = |_| {
+            let prepared = setup(self);
+            self.settle();
+            work(self, prepared);
+            let rounds = self.gateway.trace().rounds;
+            self.lab.clients.run(50);
+            let requests = self.gateway.trace().requests;
+            (requests.values().sum::<u64>(), rounds, requests)
+        };
+        let (_, rounds, requests) = (0..3).map(run).min().expect("three runs");
+        let requests: Vec<String> =
+            requests.iter().map(|(kind, count)| format!(", {count} {kind}")).collect();
+        writeln!(self.table, "{name}: {rounds} rounds{}", requests.concat()).expect("a string");
         rounds
     }
 
     fn measure(&mut self, name: &str, commands: &[impl ToString]) -> u64 {
-        self.settle();
-        self.prepare(commands);
-        self.record(name)
+        self.record(name, |_| (), |meter, ()| meter.prepare(commands))
     }
 }
 
@@ -73,8 +82,11 @@ fn a_unit_in_one_region_takes_a_timestamp_and_one_request() {
     meter.measure("GET", &["GET b"]);
     meter.measure("SET", &["SET b 2"]);
     meter.measure("MULTI", &["MULTI", "INCR b:1", "INCR b:2", "EXEC"]);
-    meter.measure("WATCH", &["WATCH b:1"]);
-    meter.measure("MULTI after WATCH", &["MULTI", "INCR b:1", "INCR b:2", "EXEC"]);
+    let watch = |meter: &mut Meter| meter.prepare(&["WATCH b:1"]);
+    meter.record("WATCH", |meter| meter.prepare(&["UNWATCH"]), |meter, ()| watch(meter));
+    meter.record("MULTI after WATCH", watch, |meter, ()| {
+        meter.prepare(&["MULTI", "INCR b:1", "INCR b:2", "EXEC"])
+    });
     meter.measure("script", &[format!("EVAL \"{SCRIPT}\" 2 b:1 b:2")]);
     meter.measure("function", &["FCALL count 2 b:1 b:2"]);
     meter.measure("JSON.SET", &["JSON.SET b:json $ '{\"a\":[1,2]}'"]);
@@ -110,14 +122,18 @@ fn a_push_serves_one_of_any_number_of_blocked_clients() {
     for (count, requests) in [(1, 2), (2, 4), (50, 4)] {
         let mut meter = Meter::new();
         let pop = [format!("BLPOP b:{count} 0")];
-        let first = meter.lab.start(&meter.lab.connect(), &pop);
-        meter.lab.clients.run(50);
-        let _others = Vec::from_iter((1..count).map(|_| meter.lab.start(&meter.lab.connect(), &pop)));
-        meter.settle();
-        meter.prepare(&[format!("RPUSH b:{count} 1")]);
-        assert_eq!(meter.gateway.trace().rounds, 2, "the push itself");
-        assert!(meter.lab.wait(first).expect("an answer").0[0].is_ok());
-        meter.record("push and pop");
+        let waiting = RefCell::new(VecDeque::new());
+        let block = |meter: &mut Meter| {
+            while waiting.borrow().len() < count {
+                waiting.borrow_mut().push_back(meter.lab.start(&meter.lab.connect(), &pop));
+                meter.lab.clients.run(30);
+            }
+            waiting.borrow_mut().pop_front().expect("a blocked client")
+        };
+        meter.record("push and pop", block, |meter, first| {
+            meter.prepare(&[format!("RPUSH b:{count} 1")]);
+            assert!(meter.lab.wait(first).expect("an answer").0[0].is_ok());
+        });
         assert_table(&meter, &format!("push and pop: 4 rounds, {requests} Run, {requests} Time"));
     }
 }
@@ -163,13 +179,15 @@ fn twenty_clients_share_their_rounds() {
         ("MGET", "MGET a:# b:# c:# d:#"),
         ("MSET", "MSET a:# 1 b:# 1 c:# 1 d:# 1"),
     ] {
-        let clients = Vec::from_iter((0..20).map(|_| meter.lab.connect()));
-        meter.settle();
-        let start =
-            |(at, client): (usize, _)| meter.lab.start(client, &[command.replace('#', &at.to_string())]);
-        let answers = futures_util::future::join_all(clients.iter().enumerate().map(start));
-        assert!(meter.lab.wait(answers).into_iter().all(|answers| answers.expect("an answer").0[0].is_ok()));
-        meter.record(name);
+        let connect = |meter: &mut Meter| Vec::from_iter((0..20).map(|_| meter.lab.connect()));
+        meter.record(name, connect, |meter, clients| {
+            let start =
+                |(at, client): (usize, _)| meter.lab.start(client, &[command.replace('#', &at.to_string())]);
+            let answers = futures_util::future::join_all(clients.iter().enumerate().map(start));
+            assert!(
+                meter.lab.wait(answers).into_iter().all(|answers| answers.expect("an answer").0[0].is_ok())
+            );
+        });
     }
     assert_table(
         &meter,

@@ -7,7 +7,7 @@ use nokv_vfs_mem::MemFs;
 use tokio::sync::oneshot;
 
 use super::gateway::{Failed, Reply};
-use super::lab::{Lab, send};
+use super::lab::{Lab, in_transaction, send};
 use super::workload::key;
 
 const HOUR_MS: i64 = 3_600_000;
@@ -56,7 +56,7 @@ fn absolute_times_follow_corrected_clocks_and_expiries_do_not() {
 fn a_late_renewal_does_not_bring_a_key_back() {
     let mut lab = Lab::new();
     let ((slow, holder), (_, reader)) = (lab.gateway(), lab.gateway());
-    for way in [str::to_owned, in_script] {
+    for way in [str::to_owned, in_transaction] {
         lab.ask(&reader, "SET lease 1 PX 300").expect("a write");
         slow.delay_writes();
         let (give, renewed) = oneshot::channel();
@@ -88,8 +88,9 @@ fn a_late_write_commits_above_a_script_that_read_the_old_value() {
 fn a_write_with_an_unknown_outcome_does_not_land_on_the_next_one() {
     let mut lab = Lab::new();
     let (_, reader) = lab.gateway();
-    for way in [str::to_owned, in_script] {
+    for way in [str::to_owned, in_transaction] {
         let (slow, writer) = lab.gateway();
+        lab.ask(&writer, "DEL k").expect("a write");
         slow.delay_writes();
         assert_eq!(lab.ask(&writer, &way("SET k 1")), Err(Failed::Unknown));
         let late = slow.end_delay();
