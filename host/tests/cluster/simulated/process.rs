@@ -40,6 +40,8 @@ struct Life {
     delayed: Mutex<Option<Vec<(String, Request)>>>,
     /// The responses to coprocessor requests that are sent now arrive this many milliseconds late.
     lag_ms: AtomicU64,
+    /// The same for news of the message bus.
+    bus_lag_ms: AtomicU64,
     trace: Mutex<Option<Trace>>,
 }
 
@@ -101,6 +103,7 @@ impl Process {
             waker,
             delayed: Mutex::default(),
             lag_ms: AtomicU64::new(0),
+            bus_lag_ms: AtomicU64::new(0),
             trace: Mutex::default(),
         }));
         let client = Client::on(Cluster::new(process.clone(), addresses, options()));
@@ -137,6 +140,10 @@ impl Process {
 
     pub fn set_lag(&self, ms: u64) {
         self.0.lag_ms.store(ms, Ordering::Relaxed);
+    }
+
+    pub fn set_bus_lag(&self, ms: u64) {
+        self.0.bus_lag_ms.store(ms, Ordering::Relaxed);
     }
 
     pub fn delay_writes(&self) {
@@ -188,11 +195,14 @@ impl Net for Process {
         if self.0.requests_left.fetch_sub(1, Ordering::Relaxed) == 1 {
             self.kill();
         }
-        let lag_ms = self.0.lag_ms.load(Ordering::Relaxed);
-        let lags = lag_ms > 0 && matches!(request.command, Some(Command::Run(_)));
+        let lag_ms = match request.command {
+            Some(Command::Run(_)) => self.0.lag_ms.load(Ordering::Relaxed),
+            Some(Command::Listen(_)) => self.0.bus_lag_ms.load(Ordering::Relaxed),
+            _ => 0,
+        };
         let round = self.0.trace.lock().as_mut().and_then(|trace| trace.note(request.command.as_ref()?));
         let response = self.0.net.call(address, request).await;
-        if lags {
+        if lag_ms > 0 {
             self.sleep(lag_ms).await;
         }
         if let Some((trace, round)) = self.0.trace.lock().as_mut().zip(round) {

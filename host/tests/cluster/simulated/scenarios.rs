@@ -68,3 +68,38 @@ fn a_blocked_client_is_served_although_no_gateway_reports_the_push() {
     let (answers, ms) = lab.wait(popped).expect("an answer");
     assert!(answers[0].is_ok() && ms < 1_500, "{answers:?} after {ms} ms");
 }
+
+/// A gateway has not heard of a `SWAPDB` yet when it gets `read`.
+pub fn late_news_of_a_swap(read: &str) -> Verdict {
+    let mut lab = Lab::with_regions(3);
+    let ((_, swapper), (gateway, reader)) = (lab.gateway(), lab.gateway());
+    gateway.set_bus_lag(300);
+    lab.ask(&reader, "MSET a 1 d 1").expect("a write");
+    lab.clients.run(5_000);
+    for expected in [false, true, false] {
+        lab.ask(&swapper, "SWAPDB 0 1").expect("a swap");
+        let found = lab.number(&reader, read);
+        ensure((found > 0) == expected, "a gateway misses an acknowledged SWAPDB", (read, found))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_swap_holds_at_a_gateway_that_has_not_heard_of_it() {
+    assert_eq!(["EXISTS a", "EXISTS a d"].map(late_news_of_a_swap), [Ok(()), Ok(())]);
+}
+
+pub fn shared_request() -> Verdict {
+    let mut lab = Lab::new();
+    lab.gateway();
+    let clients = [1, 2, 3].map(|number| (number, lab.connect()));
+    lab.clients.run(100);
+    let sent = clients.map(|(number, client)| lab.start(&client, &[format!("INCRBY k{number} {number}")]));
+    let replies = sent.map(|sent| lab.wait(sent).expect("an answer").0.remove(0).map(|reply| reply.number()));
+    ensure(replies == [Ok(1), Ok(2), Ok(3)], "a client gets the reply of another", replies)
+}
+
+#[test]
+fn clients_that_share_a_request_get_their_own_replies() {
+    assert_eq!(shared_request(), Ok(()));
+}

@@ -150,6 +150,8 @@ impl WorkloadState {
             let context = self.context.clone();
             let requests = if context.is_over() { IMMORTAL } else { 1 + self.below(life) };
             let gateway = Process::run(&self.context.net, &self.context.addresses, requests, move |client| {
+                // Prompt news would hide what only the version of the shared state guarantees.
+                client.cluster().net().set_bus_lag(context.net.random() % 2 * 100);
                 serve(&client, listener, |counters| {
                     context.count("Redis: commands at leaders", counters.at_leaders);
                     // A command that blocks at a leader counts among all commands only when it ends.
