@@ -37,7 +37,8 @@ fn take_majority(lab: &mut Lab, victim: &str) -> Vec<&'static str> {
         let (cluster, region) = (lab.cluster.clone(), of(victim).expect("a region").id);
         let (from, to) = (*own.first().expect("a store"), 1 + lab.clients.world.rng().below(7));
         if !own.contains(&to) {
-            lab.wait(async move { cluster.move_replica(region, from, to).await }).expect("a move");
+            // The scheduler may have moved this replica meanwhile. The next overview tells.
+            let _ = lab.wait(async move { cluster.move_replica(region, from, to).await });
         }
         lab.clients.run(2_000);
     }

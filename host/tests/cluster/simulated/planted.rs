@@ -18,8 +18,8 @@ fn test(bug: Bug, seed: u64) -> Verdict {
         Bug::LeadersIgnoreSharedVersion => return scenarios::late_news_of_a_swap("EXISTS a"),
         Bug::SnapshotsIgnoreSharedVersion => return scenarios::late_news_of_a_swap("EXISTS a d"),
         Bug::ReportsAreMisdelivered => return scenarios::shared_request(),
+        Bug::SnapshotsAreStale => return scenarios::read_after_write(),
         Bug::WatchIsIgnored => Kind::Watches,
-        Bug::SnapshotsAreStale => Kind::Msets,
         Bug::ReadsAreNotValidated => Kind::Lists,
         Bug::ScansAreNotValidated => Kind::Counts,
     };

@@ -103,3 +103,19 @@ pub fn shared_request() -> Verdict {
 fn clients_that_share_a_request_get_their_own_replies() {
     assert_eq!(shared_request(), Ok(()));
 }
+
+pub fn read_after_write() -> Verdict {
+    let mut lab = Lab::with_regions(3);
+    let ((_, writer), (_, reader)) = (lab.gateway(), lab.gateway());
+    for value in 1..=3 {
+        lab.ask(&writer, &format!("SET a {value}")).expect("a write");
+        let found = lab.ask(&reader, "MGET a d").expect("a read").parts()[0].number();
+        ensure(found == value, "a snapshot misses an acknowledged write", (value, found))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_snapshot_has_what_another_gateway_has_just_acknowledged() {
+    assert_eq!(read_after_write(), Ok(()));
+}
