@@ -161,7 +161,8 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
         for row in locks.take(limits::SCAN_STEPS_MAX) {
             let (key, row) = row?;
             let lock = decode_lock(&row)?;
-            if lock.start != scan.locks_of || is_hidden(&key, scan.with_attached()) {
+            let is_own = lock.start == scan.locks_of && lock.primary[..] == scan.locks_primary[..];
+            if !is_own || is_hidden(&key, scan.with_attached()) {
                 continue;
             }
             bytes += key.len() + lock.value.len();

@@ -275,6 +275,7 @@ impl<N: Net> Cluster<N> {
             start: route.region.start.clone(),
             end: route.region.end.clone(),
             locks_of: resolution.start,
+            locks_primary: resolution.primary.clone(),
             with_attached: Some(true),
             // An older store runs an ordinary scan. Keep that cheap.
             limit: 1,

@@ -118,7 +118,7 @@ impl<N: Net> Cluster<N> {
                 values_above: span.values_above,
                 with_attached: Some(span.shows_attached()),
                 pushed: reader.bypassed(),
-                locks_of: 0,
+                ..Scan::default()
             });
             match self.try_command(&route, scan, 0, &backoff).await {
                 Ok(Answer::Pairs(pairs)) => {

@@ -52,7 +52,8 @@ impl<N: Net> Cluster<N> {
     /// version. Its reads always use a timestamp.
     ///
     /// Once a read under an [announced](Cluster::announce) version has seen a region, no write under a lower version
-    /// commits there. For a version that is not announced, this holds only until the region's leader changes.
+    /// commits there. For a version that is not announced, this holds only until the region's leader changes. It
+    /// requires that the tokens of both clients may write all keys: other tokens cannot raise a region's version.
     #[doc(hidden)]
     #[must_use]
     pub fn under(&self, version: u64) -> Self {

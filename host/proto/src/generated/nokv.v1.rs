@@ -983,6 +983,9 @@ pub struct Request {
     /// The shared-state version that the command depends on. A region that has seen a higher one answers `stale_state`.
     #[prost(uint64, optional, tag = "71")]
     pub under_version: ::core::option::Option<u64>,
+    /// If true, the two versions above do not change the region's. A store sets it if the token may not write all keys.
+    #[prost(bool, tag = "76")]
+    pub compare_only: bool,
     /// For Write and Prewrite: the id of the range lease that the transaction owns; 0 = none.
     #[prost(uint64, tag = "72")]
     pub lease: u64,
@@ -1286,6 +1289,9 @@ pub struct Scan {
     /// one Commit can resolve, whatever the `limit`. Older stores ignore this field.
     #[prost(uint64, tag = "70")]
     pub locks_of: u64,
+    /// The primary key of the transaction `locks_of`. Locks with another primary key are omitted.
+    #[prost(bytes = "bytes", tag = "71")]
+    pub locks_primary: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Pair {

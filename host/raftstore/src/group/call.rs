@@ -76,10 +76,11 @@ impl Group {
             return Ok(());
         }
         let Some(command) = request.command else { return Ok(()) };
+        if let (Command::Get(_) | Command::Scan(_), Some(highest)) = (&command, options.superseded_by) {
+            self.replies.push((ticket, Reply::Answer(refused(Why::StaleState(highest)))));
+            return Ok(());
+        }
         match command {
-            Command::Get(_) | Command::Scan(_) if options.superseded_by.is_some() => {
-                self.replies.push((ticket, Reply::Answer(refused(Why::StaleState(self.shared.highest)))));
-            }
             Command::Get(get) => self.read(ticket, get.at, Read::Get(get)),
             Command::Scan(scan) => self.read(ticket, scan.at, Read::Scan(scan)),
             Command::Changes(changes) => self.read(ticket, changes.at, Read::Changes(changes)),

@@ -4,7 +4,8 @@
 //! transaction's minimum commit timestamp.
 //!
 //! 1. Both live in the leader's memory and may be lost at any time. Validation, not the lease, decides a commit.
-//! 2. A lease never delays an older lease or write, so waits cannot form a cycle.
+//! 2. A lease never delays an older lease or write, so leases alone form no cycle of waits. With locks they can: a
+//!    delayed two-phase write may hold a lock elsewhere that the lease's owner waits for. Rule 3 ends that wait.
 //! 3. Renewals cannot starve a write: one that started more than [`LEASE_MS_MAX`] ago passes.
 
 use nokv_percolator::unix_ms;
@@ -33,12 +34,26 @@ struct Lease {
     until_ms: u64,
 }
 
+/// A transaction whose pushes are deferred. The primary key is part of its identity, because only that key is
+/// authorised.
+#[derive(Debug)]
+struct Deferral {
+    start: u64,
+    primary: Vec<u8>,
+    until_ms: u64,
+}
+
+impl Deferral {
+    fn is_for(&self, start: u64, primary: &[u8]) -> bool {
+        self.start == start && self.primary == primary
+    }
+}
+
 /// The leases and push deferrals of one leader.
 #[derive(Debug, Default)]
 pub(super) struct Leases {
     leases: Vec<Lease>,
-    /// The start timestamp of each transaction whose pushes are deferred, and the monotonic time at which that ends.
-    deferrals: Vec<(u64, u64)>,
+    deferrals: Vec<Deferral>,
 }
 
 fn is_before_end(key: &[u8], range: &KeyRange) -> bool {
@@ -48,6 +63,10 @@ fn is_before_end(key: &[u8], range: &KeyRange) -> bool {
 impl Leases {
     /// Takes, renews or releases a lease.
     pub(super) fn lease(&mut self, wanted: &LeaseRanges, now_ms: u64) -> Answer {
+        // Authorisation checks the ranges, so any token could send a command without them.
+        if wanted.ranges.is_empty() {
+            return refused(Why::Invalid("the lease has no ranges".to_owned()));
+        }
         let bytes: usize = wanted.ranges.iter().map(|range| range.start.len() + range.end.len()).sum();
         if wanted.ranges.len() > RANGES_MAX || bytes > RANGE_BYTES_MAX {
             return refused(Why::Invalid(
@@ -79,17 +98,18 @@ impl Leases {
 
     /// Starts or renews a push deferral.
     pub(super) fn defer_pushes(&mut self, wanted: &DeferPushes, now_ms: u64) -> Answer {
-        self.deferrals.retain(|(start, until_ms)| *until_ms > now_ms && *start != wanted.start);
+        self.deferrals.retain(|held| held.until_ms > now_ms && !held.is_for(wanted.start, &wanted.primary));
         if self.deferrals.len() >= LEASES_MAX {
             return refused(Why::Busy(RETRY_MS));
         }
-        self.deferrals.push((wanted.start, now_ms + wanted.ms.min(LEASE_MS_MAX)));
+        let until_ms = now_ms + wanted.ms.min(LEASE_MS_MAX);
+        self.deferrals.push(Deferral { start: wanted.start, primary: wanted.primary.to_vec(), until_ms });
         Answer::Done(Done {})
     }
 
-    /// Whether pushes of the transaction with this start timestamp are deferred.
-    pub(super) fn defers_pushes(&self, start: u64, now_ms: u64) -> bool {
-        self.deferrals.iter().any(|(deferred, until_ms)| *deferred == start && *until_ms > now_ms)
+    /// Whether pushes of the transaction with this start timestamp and primary key are deferred.
+    pub(super) fn defers_pushes(&self, start: u64, primary: &[u8], now_ms: u64) -> bool {
+        self.deferrals.iter().any(|held| held.is_for(start, primary) && held.until_ms > now_ms)
     }
 
     fn older_ranges(&self, age: u64, now_ms: u64) -> impl Iterator<Item = &KeyRange> {

@@ -8,6 +8,8 @@
 //!    requested afterwards, before it runs a write or coprocessor request that depends on a version.
 //! 3. A refused write is rolled back, so that no other copy of it can commit. A retry of a committed write gets its
 //!    stored outcome.
+//! 4. A `compare_only` request, from a token that may not write all keys, neither changes the version nor waits for the
+//!    leader to learn it. After an election, its write is compared with the versions that other requests have brought.
 
 use nokv_db::Result;
 use nokv_percolator as rules;
@@ -52,6 +54,12 @@ impl Group {
 
     /// Records the versions in `request`. If it depends on an outdated one, returns the highest version.
     pub(super) fn check_shared_version(&mut self, request: &Request, ctx: &StoreContext<'_>) -> Option<u64> {
+        if request.compare_only {
+            let version = request.under_version?;
+            let is_trusted = request.command.as_ref().map_or(0, timestamp_of) <= self.shared.trusted_until;
+            let highest = is_trusted.then_some(self.shared.highest).max(request.shared_version);
+            return highest.filter(|highest| version < *highest);
+        }
         if let Some(version) = request.shared_version {
             self.raise_shared_version(version, ctx);
             if request.time_token == self.time_token() {
@@ -71,6 +79,7 @@ impl Group {
     /// snapshot read need not: the version that came with its timestamp covers everything that it can see.
     pub(super) fn lacks_shared_version(&self, request: &Request) -> bool {
         request.under_version.is_some()
+            && !request.compare_only
             && !matches!(request.command, Some(Command::Get(_) | Command::Scan(_)))
             && self.shared.fresh_token != self.time_token()
             && !planted::is(Bug::NewLeadersForgetSharedVersion)

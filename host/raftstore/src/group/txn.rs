@@ -113,7 +113,7 @@ impl Group {
                 rules::rollback(rows, rollback.start, &keys).map(|()| Answer::Done(v1::Done {}))
             }
             Command::CheckTxn(check) => {
-                if self.leases.defers_pushes(check.start, ctx.now.mono_ms)
+                if self.leases.defers_pushes(check.start, &check.primary, ctx.now.mono_ms)
                     && rules::Rows::lock(rows, &check.primary)?
                         .is_some_and(|lock| lock.start == check.start && check.push >= lock.commit_min)
                 {

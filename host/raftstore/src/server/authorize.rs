@@ -62,6 +62,11 @@ pub(super) fn check(caller: &Caller, command: &Command) -> Result<(), String> {
     }
 }
 
+/// Whether `caller` has `level` on the whole key space.
+pub(super) fn covers_all(caller: &Caller, level: Level) -> bool {
+    caller.reach(level, &[]).is_some_and(<[u8]>::is_empty)
+}
+
 /// Requires `level` on `keys`. A co-located row (an element of a Redis collection) requires it on the whole key space,
 /// because its collection may have been renamed to any key.
 fn require_keys<'a>(
@@ -69,7 +74,7 @@ fn require_keys<'a>(
     level: Level,
     keys: impl IntoIterator<Item = &'a Bytes>,
 ) -> Result<(), String> {
-    if caller.reach(level, &[]).is_some_and(<[u8]>::is_empty) {
+    if covers_all(caller, level) {
         return Ok(());
     }
     keys.into_iter().try_for_each(|key| match attached::split(key) {

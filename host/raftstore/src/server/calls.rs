@@ -9,7 +9,7 @@
 use std::time::{Duration, Instant};
 
 use nokv_db::{Db, MemIndex, Vfs};
-use nokv_net::{Call, MemoryCharge, ResponseBuffer};
+use nokv_net::{Call, Level, MemoryCharge, ResponseBuffer};
 use nokv_proto::tonic::Status;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
@@ -27,8 +27,9 @@ use crate::{limits, read};
 
 /// Small responses are coalesced into one write, up to this many bytes.
 const PARCEL_BYTES: usize = 32 << 10;
-/// A point read of at most this many keys costs less than handing it to a blocking thread.
-const INLINE_KEYS_MAX: usize = 64;
+/// A point read of at most this many keys skips the blocking threads. The limit is low, because each key may wait for
+/// the disk.
+const INLINE_KEYS_MAX: usize = 8;
 
 /// State shared by all client streams of a store.
 pub(super) struct Calls<V: Vfs, I: MemIndex> {
@@ -98,7 +99,8 @@ impl<V: Vfs, I: MemIndex> Calls<V, I> {
                 let _ = unsent.wait_for(|bytes| *bytes <= limits::STREAM_BACKLOG_BYTES).await;
             }
             let quota = self.commands.take(weight).await;
-            let (request, held) = raw.decode::<Request>()?;
+            let (mut request, held) = raw.decode::<Request>()?;
+            request.compare_only |= !authorize::covers_all(call.caller(), Level::Write);
             let is_large =
                 matches!(request.command, Some(Command::Run(_) | Command::Status(_) | Command::Overview(_)));
             let share = Share { id: request.id, held, backlog: is_large.then(|| backlog.clone()), _quota };

@@ -76,6 +76,10 @@ scenarios! {
     a_lease_delays_only_younger_work_in_its_ranges
     renewing_a_lease_does_not_starve_a_write
     old_stores_ignore_leases
+    a_lease_without_ranges_is_refused
+    a_deferral_binds_only_its_own_primary_key
+    a_compare_only_request_leaves_the_shared_version_alone
+    resolving_by_region_spares_locks_with_another_primary_key
     the_shared_version_comes_with_timestamps_and_survives_restarts
     announcing_waits_for_the_last_upgrade
     a_read_under_a_new_version_stops_delayed_writes

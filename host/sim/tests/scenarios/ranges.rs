@@ -2,6 +2,7 @@
 
 use nokv_client::{Cluster, ClusterError, Net, Span, Txn, delete, unix_ms};
 use nokv_proto::attached;
+use nokv_proto::v1;
 
 use super::regions::RIGHT;
 use super::tap::{Tap, count, has_ended, key, left_and_right, old_left_and_right, same};
@@ -214,4 +215,36 @@ pub fn old_stores_ignore_leases() -> Outcome {
     let mut lab = Lab::with(old_left_and_right());
     let (cluster, id) = (lab.tapped(), lab.times(1));
     lab.must(&cluster, async move |c| c.lease_ranges(&[range()], id, 1_000).await)
+}
+
+pub fn a_lease_without_ranges_is_refused() -> Outcome {
+    let mut lab = Lab::with(left_and_right());
+    let (id, leader) = (lab.times(1), lab.leader(RIGHT));
+    match lab.ask(leader, RIGHT, Command::LeaseRanges(v1::LeaseRanges { id, ranges: Vec::new(), ms: 100 })) {
+        Some(Answer::Refusal(v1::Refusal { why: Some(Why::Invalid(_)) })) => Ok(()),
+        other => Err(format!("the lease was answered {other:?}")),
+    }
+}
+
+pub fn a_deferral_binds_only_its_own_primary_key() -> Outcome {
+    let mut lab = Lab::with(left_and_right());
+    let (start, leader) = (lab.times(2), lab.leader(RIGHT));
+    let mutations = vec![put(key("r1"), "")];
+    lab.ask(
+        leader,
+        RIGHT,
+        Command::Prewrite(Prewrite { start, primary: key("r1"), mutations, ttl_ms: 60_000 }),
+    );
+    for (name, wanted) in [("r2", false), ("r1", true)] {
+        let now = lab.times(1);
+        lab.ask(
+            leader,
+            RIGHT,
+            Command::DeferPushes(v1::DeferPushes { primary: key(name), start, ms: 1_000 }),
+        );
+        let check = CheckTxn { primary: key("r1"), start, now, push: now, ttl_ms: 60_000 };
+        let answer = lab.ask(leader, RIGHT, Command::CheckTxn(check));
+        same(name, answer.map(|answer| matches!(answer, Answer::Refusal(_))), Some(wanted))?;
+    }
+    Ok(())
 }

@@ -161,3 +161,20 @@ pub fn a_failed_commit_rolls_back_all_regions_at_once() -> Outcome {
     lab.must(&cluster, async |c| c.write(vec![put(key("a"), "")]).await)?;
     same("checks", count(&cluster.net().take_sent(), is_check), 0)
 }
+
+pub fn resolving_by_region_spares_locks_with_another_primary_key() -> Outcome {
+    let mut lab = Lab::with(left_and_right());
+    let sent = lab.leave_locked("a", &rows(200))?.net().take_sent();
+    let start = sent.iter().find_map(|command| match command {
+        Command::Prewrite(prewrite) => Some(prewrite.start),
+        _ => None,
+    });
+    let (start, leader) = (start.ok_or("no prewrite was sent")?, lab.leader(regions::RIGHT));
+    let prewrite = Prewrite { start, primary: key("t"), mutations: vec![put(key("t"), "")], ttl_ms: 60_000 };
+    let answer = lab.ask(leader, regions::RIGHT, Command::Prewrite(prewrite));
+    same("prewritten", matches!(answer, Some(Answer::Prewritten(_))), true)?;
+    let cluster = lab.tapped();
+    same("rows", lab.must(&cluster, count_by_scan)?, 200)?;
+    same("commits", count(&cluster.net().take_sent(), is_resolution), 4)?;
+    same("the uncommitted key exists", lab.must(&cluster, async |c| c.get(key("t")).await)?.is_some(), false)
+}

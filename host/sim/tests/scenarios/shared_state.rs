@@ -1,6 +1,7 @@
 //! Scenarios for the shared-state version, and for the deadline of a client's clone.
 
 use nokv_client::{Cluster, ClusterError, Net, ReadFrom, Span};
+use nokv_proto::v1;
 
 use super::regions::RIGHT;
 use super::tap::{Tap, key, left_and_right, old_left_and_right, same};
@@ -206,4 +207,26 @@ pub fn a_deadline_binds_an_operation_but_not_its_background_work() -> Outcome {
     let leader = lab.leader(RIGHT);
     let get = Command::Get(Get { keys: vec![KEY], ..Get::default() });
     regions::expect(&regions::value(lab.ask(leader, RIGHT, get))?, "0+")
+}
+
+/// A store marks the requests of a token that may not write all keys as `compare_only`.
+pub fn a_compare_only_request_leaves_the_shared_version_alone() -> Outcome {
+    let write = |lab: &mut Lab, version| {
+        let (start, leader) = (lab.times(2), lab.leader(RIGHT));
+        let write = Command::Write(Write { start, mutations: vec![put(key("r1"), "")], blind: true });
+        let (shared_version, under_version) = (Some(version), Some(version));
+        let request = lab.request(leader, RIGHT, write);
+        let call = lab
+            .0
+            .world
+            .call(leader, Request { shared_version, under_version, compare_only: true, ..request });
+        lab.0.world.wait(call, 300)
+    };
+    let mut lab = Lab::with(left_and_right());
+    let cluster = lab.settled_client()?;
+    same("written under version 9", matches!(write(&mut lab, 9), Some(Answer::Written(_))), true)?;
+    lab.must(&cluster.under(0), |c| change(c, Way::OnePhase))?;
+    lab.read_under_new_version(ReadFrom::Leader)?;
+    let stale = Answer::Refusal(v1::Refusal { why: Some(Why::StaleState(1)) });
+    same("a write under version 0", write(&mut lab, 0), Some(stale))
 }
