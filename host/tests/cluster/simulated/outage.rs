@@ -16,10 +16,16 @@ const SLACK_MS: u64 = 350;
 
 /// Kills two stores of the region of `victim`. Returns the names in the regions that keep their majority.
 fn take_majority(lab: &mut Lab, victim: &str) -> Vec<&'static str> {
+    let mut before = Vec::new();
     for _ in 0..60 {
         let cluster = lab.cluster.clone();
         let overview = lab.wait(async move { cluster.overview().await }).expect("an overview");
         let regions: Vec<Region> = overview.regions.into_iter().filter_map(|region| region.region).collect();
+        // The overview lags behind a replica that is being moved.
+        if std::mem::replace(&mut before, regions.clone()) != regions {
+            lab.clients.run(5_000);
+            continue;
+        }
         let stores = |region: &Region| BTreeSet::from_iter(region.peers.iter().map(|peer| peer.store));
         let of = |name| {
             regions.iter().filter(|region| region.start <= key(name)).max_by_key(|region| &region.start)
@@ -40,7 +46,7 @@ fn take_majority(lab: &mut Lab, victim: &str) -> Vec<&'static str> {
             // The scheduler may have moved this replica meanwhile. The next overview tells.
             let _ = lab.wait(async move { cluster.move_replica(region, from, to).await });
         }
-        lab.clients.run(2_000);
+        lab.clients.run(3_000);
     }
     panic!("no two stores hold a majority of only the region of {victim}");
 }
