@@ -89,7 +89,7 @@ impl Server {
     pub fn start(conf: &str) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let mut config = Config { port: 0, dir: dir.path().to_owned(), ..Config::default() };
-        conf_file::read(&format!("busy-reply-threshold 0\n{conf}"), &mut config).expect("settings");
+        conf_file::read(format!("busy-reply-threshold 0\n{conf}"), &mut config).expect("settings");
         let (fs, gate, log) = (FaultFs::new(MemFs::new()), Arc::<Gate>::default(), Log::default());
         let observer = gate.clone();
         fs.observe(move |op, _| observer.observe(op));
