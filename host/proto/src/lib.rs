@@ -21,6 +21,15 @@ pub mod v1 {
     include!("generated/nokv.v1.rs");
 }
 
+// The generator does not derive these for a message with nested lists, but they are part of the released API.
+impl Eq for v1::RedisCommand {}
+
+impl std::hash::Hash for v1::RedisCommand {
+    fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
+        (&self.args, &self.ready).hash(state);
+    }
+}
+
 /// The protocol of NoKV 0.7, served for compatibility with its clients.
 #[allow(missing_docs, clippy::all, reason = "generated; the .proto files have the comments")]
 pub mod pb {
