@@ -15,6 +15,7 @@
 //! layout, rows   map Redis rows to cluster keys; `expiry_index` orders their expiries
 //! events         the message bus between gateways; `messages` is its wire format
 //! ```
+#![forbid(unsafe_code)]
 
 mod batcher;
 mod commit;

@@ -217,7 +217,10 @@ impl<'s> Link<'s> {
     /// Takes note of what was read; false if the connection is to end now.
     fn has_read(&mut self, read: std::io::Result<usize>) -> bool {
         match read {
-            Err(_) => self.outlives_peer(),
+            Err(_) => {
+                self.is_at_end = true;
+                self.outlives_peer()
+            }
             Ok(0) => {
                 self.is_at_end = true;
                 true
@@ -231,8 +234,7 @@ impl<'s> Link<'s> {
 
     /// The socket has failed. Returns whether the connection stays until the requests that have arrived have run, as
     /// they would in Redis. Their replies are dropped.
-    fn outlives_peer(&mut self) -> bool {
-        self.is_at_end = true;
+    fn outlives_peer(&self) -> bool {
         let client = self.client.borrow();
         client.rest.is_none() && client.feed.is_none()
     }

@@ -71,10 +71,11 @@ impl World {
         keys
     }
 
-    /// All rows but the counter of collections.
+    /// All rows but the counter of collections, and the settings and scripts that gateways share.
     pub(super) fn rows(&self) -> Vec<Bytes> {
         let all = self.keys(Span { start: key(""), ..Span::default() });
-        all.into_iter().filter(|key| key[..] != *b"\xcdnext").collect()
+        let is_shared = |key: &Bytes| key.starts_with(b"\xcdshared") || key.starts_with(b"\xcescript/");
+        all.into_iter().filter(|key| key[..] != *b"\xcdnext" && !is_shared(key)).collect()
     }
 
     /// Cuts a region in the middle of the rows of a key.
