@@ -79,7 +79,7 @@ impl Fail {
                 }
                 Error::ReadOnly(cause) => format!("MISCONF the database takes no writes: {cause}"),
                 Error::OutcomeUnknown(cause) => {
-                    format!("MISCONF a sync failed, so what became of this write is unknown: {cause}")
+                    format!("MISCONF the outcome of this write is unknown: {cause}")
                 }
                 Error::Closed => "ERR the server is shutting down".to_owned(),
                 other => format!("ERR storage: {other}"),

@@ -32,8 +32,9 @@ const FETCHES_MAX: usize = 4;
 /// A script with server commands runs again after each round of fetching, and may ask for other rows every time. After
 /// this many rounds its reads block.
 const SCRIPT_FETCHES_MAX: usize = 64;
-/// A unit that conflicts is tried at least this often, however late it is.
-const TRIES_MIN: usize = 3;
+/// How long commands that share a transaction wait for its reads. Then each runs alone, so that an unavailable
+/// region fails only its own commands.
+const SHARED_WAIT_MS: u64 = 1000;
 /// With this many units queued for one of its keys, a pipeline stops sharing transactions.
 const HOT_QUEUE: usize = 4;
 
@@ -65,18 +66,24 @@ impl Task {
         let mut units: Vec<Pending> = all.drain(..count).collect();
         let mut lease: Option<Lease> = None;
         for attempt in 1.. {
-            let is_late = attempt > TRIES_MIN && router.now_ms() >= deadline_ms;
+            let is_late = attempt > 1 && router.now_ms() >= deadline_ms;
             if router.shared_version() > units[0].version && !is_late {
                 break;
             }
+            let reads_end_ms =
+                if count > 1 { deadline_ms.min(router.now_ms() + SHARED_WAIT_MS) } else { deadline_ms };
             let begun = if is_late {
                 Err(Error::Conflict)
             } else {
-                router.begin(keys.clone(), Some(units[0].version), deadline_ms).await
+                router.begin(keys.clone(), Some(units[0].version), reads_end_ms).await
             };
             let transaction = match begun {
                 Ok(transaction) => transaction,
                 Err(Error::Conflict) if !is_late => continue,
+                Err(_) if !is_late && reads_end_ms < deadline_ms => {
+                    client.borrow_mut().unshared = count;
+                    break;
+                }
                 Err(error) => {
                     let fail = if is_late { CONTENDED } else { error.into() };
                     units.iter().for_each(|unit| self.server().fail(client, unit, fail.clone()));
@@ -127,6 +134,10 @@ impl Task {
             !first.is_compound() && !first.flags.has(Flags::SCANS_KEYS) && first.bytes <= SHARED_BYTES_MAX;
         let (fork, units) = if is_small || first.needs_server {
             let (ran, rewatched) = self.run_here(client, transaction, fork, units).await?;
+            if ran.units.len() > 1 && ran.responses.iter().flatten().any(is_unavailable) {
+                client.borrow_mut().unshared = ran.units.len();
+                return Some(Ended { ran, committed: Err(CommitError::Conflict), rewatched });
+            }
             if !would_block(&ran.responses) {
                 return self.commit(transaction, ran, rewatched).await;
             }
@@ -263,6 +274,10 @@ fn commit(ran: &mut Ran) -> Result<u64, CommitError> {
     }
 }
 
+const fn is_unavailable(response: &Response) -> bool {
+    matches!(response, Response::Answer(Err(Fail::Store(_))))
+}
+
 fn is_watch(unit: &Pending) -> bool {
     unit.entry.command.name == "watch"
 }
@@ -301,8 +316,6 @@ impl Server {
             }
             (Ok(_), Err(fail)) => fail,
             (Ok(seq), Ok(responses)) => {
-                let is_unavailable =
-                    |response: &Response| matches!(response, Response::Answer(Err(Fail::Store(_))));
                 if !responses.iter().any(is_unavailable) {
                     client.borrow_mut().deadline_ms = None;
                 }

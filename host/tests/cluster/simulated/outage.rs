@@ -99,6 +99,13 @@ fn only_its_units_wait(victim: &str) {
         let is_on_time = ms.abs_diff(options().deadline_ms) <= SLACK_MS;
         assert!(answers.iter().all(Result::is_err) && is_on_time, "{commands:?}: {answers:?} after {ms} ms");
     }
+
+    // These commands begin in one transaction.
+    let (answers, _) =
+        lab.pipeline(&redis, &[&format!("INCR {x}"), &format!("GET {victim}"), &format!("GET {y}")]);
+    assert!(answers[0].is_ok() && answers[1].is_err(), "{answers:?}");
+    let (answers, ms) = lab.pipeline(&redis, &[&format!("KEYS {}:none*", others[1])]);
+    assert!(answers[0].is_ok() && ms <= PROMPT_MS, "{answers:?} after {ms} ms");
 }
 
 #[test]

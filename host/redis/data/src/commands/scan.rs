@@ -111,11 +111,11 @@ fn scan(call: &mut Call<'_>) -> Answer<Reply> {
     let from = call.resume_cursor(&scope, number)?.map(after).unwrap_or_default();
     // What cannot match is not looked at.
     let prefix = wanted.pattern.map_or(&b""[..], literal);
-    let mut cursor = call.keys.all_keys(call.db, prefix.max(&from))?;
+    let mut cursor = call.keys.all_keys_with(call.db, prefix, &from)?;
     let (mut given, mut bytes, mut looked_at) = (Vec::new(), 0, 0);
     let (mut last, mut matcher) = (Vec::new(), Matcher::within(call.keys.budget()));
     let next = loop {
-        if !call.keys.next_live(call.db, &mut *cursor)? || !cursor.key().starts_with(prefix) {
+        if !call.keys.next_live(call.db, &mut *cursor)? {
             call.end_cursor(number)?;
             break 0;
         }
@@ -148,14 +148,13 @@ fn literal(pattern: &[u8]) -> &[u8] {
 
 fn keys(call: &mut Call<'_>) -> Answer<Reply> {
     let pattern = call.args[1];
-    let prefix = literal(pattern);
-    let mut cursor = call.keys.keys(call.db, prefix)?;
+    let mut cursor = call.keys.keys_with(call.db, literal(pattern))?;
     let mut matcher = Matcher::within(call.keys.budget());
     // How many there are to look at is not known.
     if call.may_step(steps::FROM) {
-        let (prefix, pattern) = (prefix.to_vec(), pattern.to_vec());
+        let pattern = pattern.to_vec();
         return Ok(call.find_in_steps(Box::new(move |_, out| {
-            if !cursor.advance()? || !cursor.key().starts_with(&prefix) {
+            if !cursor.advance()? {
                 return Ok(None);
             }
             let is_meant = matcher.matches(&pattern, cursor.key(), false)?;
@@ -166,7 +165,7 @@ fn keys(call: &mut Call<'_>) -> Answer<Reply> {
         })));
     }
     let mut given = Vec::new();
-    while cursor.advance()? && cursor.key().starts_with(prefix) {
+    while cursor.advance()? {
         if matcher.matches(pattern, cursor.key(), false)? {
             given.push(call.keys.budget().reply(Reply::bulk(cursor.key()))?);
         }

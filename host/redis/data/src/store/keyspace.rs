@@ -794,6 +794,19 @@ impl Keyspace {
         Ok(Box::new(Live { all, now: self.now }))
     }
 
+    /// As [`Keyspace::all_keys`], but only the keys that start with `prefix`. On a cluster it neither reads the regions
+    /// after them, nor conflicts with writes there.
+    pub(crate) fn all_keys_with(&self, db: u8, prefix: &[u8], from: &[u8]) -> Result<Box<dyn Cursor>> {
+        let end = nokv_core::engine::prefix_end(prefix);
+        let from = prefix.max(end.as_deref().map_or(from, |end| from.min(end)));
+        self.txn.scan(Table::Keys(self.space(db)), from, end.as_deref(), false)
+    }
+
+    /// As [`Keyspace::all_keys_with`], without the expired keys.
+    pub(crate) fn keys_with(&self, db: u8, prefix: &[u8]) -> Result<Box<dyn Cursor>> {
+        Ok(Box::new(Live { all: self.all_keys_with(db, prefix, prefix)?, now: self.now }))
+    }
+
     /// Notes an event for those who listen.
     pub fn event(&mut self, class: Class, event: &'static str, db: u8, key: &[u8]) {
         self.effects.event(class, event, db, key);
