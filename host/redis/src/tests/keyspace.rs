@@ -32,7 +32,7 @@ fn a_key_that_expired_and_is_set_again_counts_once_and_tells_that_first() {
     // What a walk passes goes, too.
     bench.run("SELECT 1");
     bench.run("SET a 1 PX 50");
-    bench.run("SET b 1 PX 50");
+    bench.run("SET ab 1 PX 50");
     bench.pass(100);
     assert_eq!(bench.run("SCAN 0 MATCH a*"), "[0 []]");
     assert_eq!(bench.run("DBSIZE"), ":0");
