@@ -59,6 +59,8 @@ impl Due {
 
     /// A copy for a fork that continues the scan. See [`Due::take_back`].
     pub(super) fn lend(&mut self) -> Self {
+        // An attempt that would have blocked may have moved past rows that it never deleted.
+        self.not_committed();
         self.added = Some(Box::new(Self::from(u64::MAX)));
         Self { next: self.next.clone(), first: self.first, ..Self::from(0) }
     }

@@ -196,3 +196,18 @@ fn two_servers_of_one_store_never_give_two_collections_one_number() {
         keys.commit().expect("a commit");
     }
 }
+
+#[test]
+fn a_cleanup_deletes_the_expired_keys_of_an_abandoned_attempt() {
+    let mut keys = keyspace(&MemFs::new());
+    set(&mut keys, 1_000, "brief", 2_000);
+    keys.begin(3_000);
+    assert_eq!(keys.expire_due(10).expect("keys that expire"), 1);
+
+    let snapshot = keys.txn().backend().snapshot().expect("no error").expect("a snapshot");
+    let mut fork = keys.fork_for_cleanup(snapshot, 3_000);
+    assert_eq!(fork.expire_due(10).expect("keys that expire"), 1);
+    fork.commit().expect("a commit");
+    keys.absorb(&mut fork);
+    assert_eq!(count(&mut keys), 0);
+}
