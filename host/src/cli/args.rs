@@ -9,6 +9,7 @@ use clap::{Arg, Args, Parser, Subcommand, ValueEnum, ValueHint};
 
 use super::cluster::{ClusterArgs, PdArgs, ServeArgs};
 use super::inspect::{RemoteArgs, StatsArgs};
+use super::key_flags;
 use super::records::tsv::Escapes;
 #[cfg(feature = "redis")]
 use super::redis::RedisArgs;
@@ -86,12 +87,20 @@ pub enum Command {
 
     /// Set the value of a key
     ///
-    /// The write is synced to disk before the command exits.
+    /// The write is synced to disk before the command exits. Without VALUE, the value is read from standard input,
+    /// byte for byte.
+    #[command(args = key_flags::of_set(), mut_arg("value", key_flags::optional))]
+    #[command(after_help = "\
+Examples:
+  nokv set --workdir db --ttl 30m session:7 Ada
+  nokv set --workdir db logo < logo.png")]
     Set(Set),
 
-    /// Delete a key
+    /// Delete a key, or all keys with a prefix
     ///
-    /// Deleting a key that does not exist is not an error.
+    /// Deleting a key that does not exist is not an error. --prefix deletes the keys that `scan --keys-only` lists, in
+    /// batches; if it is interrupted, run it again.
+    #[command(args = key_flags::of_del(), mut_arg("key", key_flags::optional))]
     Del(Key),
 
     /// Print records in key order
@@ -100,7 +109,9 @@ pub enum Command {
     #[command(after_help = "\
 Examples:
   nokv scan --workdir db --prefix user: --limit 10
-  nokv scan --workdir db --reverse --limit 1")]
+  nokv scan --workdir db --reverse --limit 1
+  nokv scan --workdir db --start order:100 --end order:200 --count")]
+    #[command(args = key_flags::of_scan())]
     Scan(Scan),
 
     /// Import records from a file
@@ -121,9 +132,10 @@ Examples:
 
     /// Print all records in a format that `import` reads
     ///
-    /// Records are printed in key order, and importing them restores the same bytes. Only the default column family is
+    /// Records are printed in key order, and importing jsonl or tsv restores the same bytes. Only the default column family is
     /// exported. This omits the data that `nokv redis` keeps in other column families: hashes, lists, sets, expiry
     /// times and databases other than 0. Use `nokv checkpoint` to copy everything.
+    #[command(mut_arg("format", key_flags::with_csv))]
     Export(Export),
 
     /// Serve the database to Redis clients
@@ -458,7 +470,7 @@ pub struct Scan {
     #[arg(long, value_name = "N")]
     pub limit: Option<u64>,
 
-    /// Interpret escapes in the prefix, as printed by scan: \t \n \r \\ \xNN
+    /// Interpret escapes in the prefix and the bounds, as printed by scan: \t \n \r \\ \xNN
     #[arg(long)]
     pub escaped: bool,
 }

@@ -13,6 +13,8 @@ mod help;
 pub mod import;
 pub mod inspect;
 mod interrupt;
+mod key_flags;
+mod keys;
 mod log;
 mod man;
 mod names;
@@ -51,13 +53,11 @@ use clap::FromArgMatches;
 
 use crate::Options;
 use args::{Cli, Command};
+use key_flags::KeyFlags;
 use progress::{Progress, Unit};
 use records::source::Source;
-use records::{RecordWriter, jsonl, tsv};
-use store::{Access, Backend, Exit, Failure, Result, Store, Walk};
-
-/// Records between progress bar updates.
-const RECORDS_PER_TICK: u64 = 1024;
+use records::tsv;
+use store::{Access, Backend, Exit, Failure, Result, Store};
 
 /// Runs the command in the process's arguments, with the real file system and the standard streams.
 pub fn main() -> ExitCode {
@@ -84,8 +84,9 @@ pub fn run(
     #[cfg(feature = "redis")]
     let args = redis::settings::take(&command, args);
     let parsed = command.try_get_matches_from(args);
-    let mut cli = match parsed.and_then(|matches| Cli::from_arg_matches(&matches)) {
-        Ok(cli) => cli,
+    let parsed = parsed.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, KeyFlags::of(&matches))));
+    let (mut cli, key_flags) = match parsed {
+        Ok(parsed) => parsed,
         Err(usage) => return name.usage(&help::suggest(usage), out, err),
     };
     let result = cluster::addresses(&cli).and_then(|addresses| {
@@ -96,8 +97,9 @@ pub fn run(
         }
         name.complete(&mut cli, addresses.is_some());
         match addresses {
-            Some(addresses) => cluster::run(&addresses, &cli, (out, err), draw),
-            None => Session { has_go_flags, ..Session::new(backend, (out, err), cli.json, draw) }.run(&cli),
+            Some(addresses) => cluster::run(&addresses, &cli, key_flags, (out, err), draw),
+            None => Session { has_go_flags, key_flags, ..Session::new(backend, (out, err), cli.json, draw) }
+                .run(&cli),
         }
     });
     // Flush on failure too: `wal dump` must show the records that precede a corruption.
@@ -119,6 +121,7 @@ struct Session<'a, B> {
     draw: bool,
     /// A flag used Go syntax (`-name`), which selects the NoKV 0.7 output format of `nokv regions`.
     has_go_flags: bool,
+    key_flags: KeyFlags,
     /// The database options loaded from `--config`.
     config: Option<Options>,
     #[cfg(feature = "cluster")]
@@ -142,6 +145,7 @@ impl<'a, B: Backend> Session<'a, B> {
             json,
             draw,
             has_go_flags: false,
+            key_flags: KeyFlags::default(),
             config: None,
             #[cfg(feature = "cluster")]
             config_path: None,
@@ -220,28 +224,11 @@ impl<B: Backend> Session<'_, B> {
     fn run_in(&mut self, dir: &Path, command: &Command) -> Result<()> {
         match command {
             Command::Import(args) => self.import(dir, args),
-            Command::Export(args) => {
-                let writer = self.writer(args.format == args::OutputFormat::Jsonl);
-                self.print_records(dir, b"", false, None, "export", writer)
-            }
-            Command::Scan(args) => {
-                let prefix = bytes_of(&args.prefix, args.escaped)?;
-                let writer = self.writer(self.json);
-                self.print_records(dir, &prefix, args.reverse, args.limit, "scan", writer)
-            }
+            Command::Export(args) => self.export(dir, args),
+            Command::Scan(args) => self.scan(dir, args),
             Command::Get(args) => self.get(dir, args),
-            Command::Set(args) => {
-                let (key, value) = (bytes_of(&args.key, args.escaped)?, bytes_of(&args.value, args.escaped)?);
-                let store = self.open_records(dir, Access::Create)?;
-                store.set(&key, &value)?;
-                store.close()
-            }
-            Command::Del(args) => {
-                let key = bytes_of(&args.key, args.escaped)?;
-                let store = self.open_records(dir, Access::Write)?;
-                store.del(&key)?;
-                store.close()
-            }
+            Command::Set(args) => self.set(dir, args),
+            Command::Del(args) => self.del(dir, args),
             Command::Manifest => self.inspect(dir, B::Store::manifest),
             Command::Vlog => self.inspect(dir, B::Store::vlog),
             Command::Regions => self.regions(dir),
@@ -361,10 +348,6 @@ impl<B: Backend> Session<'_, B> {
         self.answer(&summary)
     }
 
-    fn writer(&self, json: bool) -> Box<dyn RecordWriter> {
-        if json { Box::new(jsonl::Writer::default()) } else { Box::new(tsv::Writer) }
-    }
-
     fn answer(&mut self, value: &serde_json::Value) -> Result<()> {
         output::answer(self.out, value, self.json).map_err(|e| Failure::output(&e))
     }
@@ -417,59 +400,6 @@ impl<B: Backend> Session<'_, B> {
             .map_err(|e| Failure::output(&e))
     }
 
-    fn get(&mut self, dir: &Path, args: &args::Key) -> Result<()> {
-        let key = bytes_of(&args.key, args.escaped)?;
-        let store = self.open_records(dir, Access::Read)?;
-        let value = store.get(&key)?;
-        store.close()?;
-        let Some(value) = value else {
-            let place = format!("key {} in {}", key.escape_ascii(), dir.display());
-            let next = match !args.escaped && is_escaped(&key) {
-                true => "KEY was used literally; if it has escapes, as scan prints them, add --escaped",
-                false => "nokv scan --prefix lists the keys that exist",
-            };
-            return Err(Failure::new("there is no such key", place, next).with_exit(Exit::Negative));
-        };
-        let printed = if self.json {
-            jsonl::Writer::default().write(self.out, &key, &value)
-        } else {
-            self.out.write_all(&value).and_then(|()| self.out.write_all(b"\n"))
-        };
-        printed.map_err(|e| Failure::output(&e))
-    }
-
-    fn print_records(
-        &mut self,
-        dir: &Path,
-        prefix: &[u8],
-        reverse: bool,
-        limit: Option<u64>,
-        what: &'static str,
-        mut writer: Box<dyn RecordWriter>,
-    ) -> Result<()> {
-        let store = self.open_records(dir, Access::Read)?;
-        if what == "export"
-            && let Some(note) = store.export_note()?
-        {
-            self.note(&note)?;
-        }
-        // A progress bar would garble records that are printed to the same terminal.
-        let progress = if self.draw { Progress::on_stderr(what, Unit::Records) } else { Progress::hidden() };
-        let total = limit.or_else(|| if prefix.is_empty() { store.entries_about() } else { None });
-        let mut printed = 0;
-        if limit != Some(0) {
-            store.scan(prefix, reverse, &mut |key, value| {
-                writer.write(self.out, key, value).map_err(|e| Failure::output(&e))?;
-                printed += 1;
-                if printed % RECORDS_PER_TICK == 0 {
-                    progress.at(printed, total.map(|total| total.max(printed)));
-                }
-                Ok(if limit == Some(printed) { Walk::Stop } else { Walk::On })
-            })?;
-        }
-        store.close()
-    }
-
     fn check(&mut self, dir: &Path) -> Result<()> {
         let progress = Progress::on_stderr("check", Unit::Bytes);
         let report = self.backend.check(dir, &progress)?;
@@ -486,12 +416,6 @@ impl<B: Backend> Session<'_, B> {
         let next = "nokv repair shows what can be saved, and changes nothing";
         Err(Failure::new(what, dir.display().to_string(), next).with_exit(Exit::Negative))
     }
-}
-
-/// Returns whether `arg` contains TSV escapes, all of them valid.
-fn is_escaped(arg: &[u8]) -> bool {
-    let mut plain = Vec::new();
-    arg.contains(&b'\\') && tsv::unescape(arg, &mut plain).is_ok()
 }
 
 /// Returns the bytes of an argument, resolving TSV escapes if `escaped` is set.

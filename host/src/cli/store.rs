@@ -7,12 +7,13 @@
 use std::fmt;
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 use serde_json::Value as Json;
 
 use super::progress::Progress;
-use crate::Options;
 use crate::metrics::{MetricsOptions, MetricsServer};
+use crate::{IterOptions, Options};
 
 /// Result of every step of a command.
 pub type Result<T> = std::result::Result<T, Failure>;
@@ -211,6 +212,15 @@ pub trait Store {
     /// Fails on an oversized key or value, corruption or an I/O error.
     fn set(&self, key: &[u8], value: &[u8]) -> Result<()>;
 
+    /// Like [`Store::set`], for a key that expires after `ttl`.
+    ///
+    /// # Errors
+    /// As [`Store::set`]. The default implementation always fails.
+    #[doc(hidden)]
+    fn set_with_ttl(&self, _key: &[u8], _value: &[u8], _ttl: Duration) -> Result<()> {
+        Err(Failure::new("this database has no expiry times", "--ttl", "leave it out"))
+    }
+
     /// Deletes `key`, synced as [`Store::set`].
     ///
     /// # Errors
@@ -230,6 +240,15 @@ pub trait Store {
     /// # Errors
     /// As [`Store::set`].
     fn remove(&self, key: &[u8]) -> Result<()>;
+
+    /// Deletes `keys`, neither synced nor atomically.
+    ///
+    /// # Errors
+    /// As [`Store::set`].
+    #[doc(hidden)]
+    fn remove_many(&self, keys: &[Vec<u8>]) -> Result<()> {
+        keys.iter().try_for_each(|key| self.remove(key))
+    }
 
     /// Writes all pairs atomically and without a sync. For duplicate keys, the last pair wins. A pair that exceeds the
     /// batch size limit must be passed alone.
@@ -263,6 +282,24 @@ pub trait Store {
     /// # Errors
     /// Fails on corruption, an I/O error or an error from `visit`.
     fn scan(&self, prefix: &[u8], reverse: bool, visit: &mut Visit<'_>) -> Result<()>;
+
+    /// Like [`Store::scan`], within the bounds of `range`. With `key_only`, the values may be empty, and the keys of
+    /// Redis collections are included.
+    ///
+    /// # Errors
+    /// As [`Store::scan`].
+    #[doc(hidden)]
+    fn scan_range(&self, range: IterOptions, visit: &mut Visit<'_>) -> Result<()> {
+        self.scan(range.prefix.as_deref().unwrap_or_default(), range.reverse, &mut |key, value| {
+            let is_below = range.lower.as_deref().is_some_and(|lower| key < lower);
+            let is_above = range.upper.as_deref().is_some_and(|upper| key >= upper);
+            match if range.reverse { (is_above, is_below) } else { (is_below, is_above) } {
+                (_, true) => Ok(Walk::Stop),
+                (true, _) => Ok(Walk::On),
+                _ => visit(key, value),
+            }
+        })
+    }
 
     /// Returns the names of the application-created column families, which a scan does not cover.
     fn other_families(&self) -> Vec<String> {

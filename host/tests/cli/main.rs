@@ -4,6 +4,7 @@
 mod commands;
 #[cfg(feature = "redis")]
 mod hints;
+mod keys;
 #[cfg(feature = "redis")]
 mod manual;
 mod metrics;

@@ -33,5 +33,16 @@ fn three_nodes_keep_acknowledged_writes_when_each_is_killed_and_when_all_are() {
     let cluster = Cluster::start(dir.path());
     assert_eq!(ok(&["scan", "--pd-addr", &cluster.addresses()]), b"key0\t0\nkey1\t1\nkey2\t2\n");
     assert_eq!(redis(&cluster, "INCR key2"), ":3\r\n");
+
+    crate::keys::check(&["--pd-addr", &cluster.addresses()]);
+    let run = |args: &[&str]| ok(&[args, &["--pd-addr", &cluster.addresses()]].concat());
+    run(&["set", "--ttl", "100h", "r:text", "a"]);
+    let ttl: u64 = redis(&cluster, "TTL r:text").trim_matches([':', '\r', '\n']).parse().expect("a TTL");
+    assert!((99 * 3600..=100 * 3600).contains(&ttl), "{ttl}");
+    assert_eq!(redis(&cluster, "HSET r:hash a b"), ":1\r\n");
+    assert_eq!(run(&["scan", "--prefix", "r:"]), b"r:text\ta\n");
+    assert_eq!(run(&["scan", "--prefix", "r:", "--keys-only"]), b"r:hash\nr:text\n");
+    assert_eq!(run(&["del", "--prefix", "r:"]), b"2\n");
+    assert_eq!(redis(&cluster, "EXISTS r:text r:hash"), ":0\r\n");
     assert_eq!(cluster.stop(), Some(0));
 }

@@ -15,6 +15,7 @@ use super::{ClusterArgs, page, takes_cluster};
 use crate::cli::Session;
 use crate::cli::args::{Cli, Command};
 use crate::cli::db::Files;
+use crate::cli::key_flags::KeyFlags;
 use crate::cli::store::{Backend, Exit, Failure, Result};
 use crate::cluster::local::{FILE, Local, read_nodes};
 use crate::cluster::{Client, ClusterError, ClusterOptions, StoreInfo};
@@ -28,6 +29,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(120);
 pub(in crate::cli) fn run(
     addresses: &str,
     cli: &Cli,
+    key_flags: KeyFlags,
     (out, err): (&mut dyn Write, &mut dyn Write),
     draw: bool,
 ) -> Result<()> {
@@ -55,7 +57,7 @@ pub(in crate::cli) fn run(
         Command::Redis(args) => Clusters::new(true).with_tries(args.max_retries()?),
         _ => Clusters::new(false),
     };
-    let mut session = Session::new(&clusters, (out, err), cli.json, draw);
+    let mut session = Session { key_flags, ..Session::new(&clusters, (out, err), cli.json, draw) };
     session.load_config(cli)?;
     session.run_in(Path::new(addresses), &cli.command)
 }

@@ -20,7 +20,7 @@ use crate::cli::store::{
 };
 use crate::cluster::{Client, ClusterError, ClusterOptions, Span, overwrite, space};
 use crate::metrics::{Listener, MetricsOptions, MetricsServer};
-use crate::{CfId, CoreApi, IterOptions};
+use crate::{CfId, CoreApi, Expiry, IterOptions};
 
 /// How long an operation retries while the cluster is unavailable, for example during a leader election.
 const DEADLINE_MS: u64 = 30_000;
@@ -212,9 +212,19 @@ impl Store for ClusterStore {
         self.write(&mut std::iter::once((key, value)))
     }
 
+    fn set_with_ttl(&self, key: &[u8], value: &[u8], ttl: Duration) -> Result<()> {
+        let mut put = nokv_client::put(self.key(key)?, value.to_vec());
+        put.expires_at = self.client.expires_at(Expiry::In(ttl), nokv_percolator::unix_ms(self.mark()?));
+        self.wait(overwrite::write(self.client.cluster(), vec![put]))
+    }
+
     fn del(&self, key: &[u8]) -> Result<()> {
-        let delete = vec![nokv_client::delete(self.key(key)?)];
-        self.wait(overwrite::write(self.client.cluster(), delete))
+        self.remove_many(&[key.to_vec()])
+    }
+
+    fn remove_many(&self, keys: &[Vec<u8>]) -> Result<()> {
+        let deletes = keys.iter().map(|key| self.key(key).map(nokv_client::delete)).collect::<Result<_>>()?;
+        self.wait(overwrite::write(self.client.cluster(), deletes))
     }
 
     fn put(&self, key: &[u8], value: &[u8]) -> Result<()> {
@@ -251,7 +261,11 @@ impl Store for ClusterStore {
 
     fn scan(&self, prefix: &[u8], reverse: bool, visit: &mut Visit<'_>) -> Result<()> {
         let prefix = (!prefix.is_empty()).then(|| prefix.to_vec());
-        let pairs = self.client.iter(IterOptions { prefix, reverse, ..IterOptions::default() });
+        self.scan_range(IterOptions { prefix, reverse, ..IterOptions::default() }, visit)
+    }
+
+    fn scan_range(&self, range: IterOptions, visit: &mut Visit<'_>) -> Result<()> {
+        let pairs = self.client.iter(range);
         let mut pairs = pairs.map_err(|error| self.failed(&error))?;
         loop {
             let slow = self.waiting.begin();

@@ -6,6 +6,7 @@ use std::path::Path;
 use super::{ClusterArgs, PdArgs, ServeArgs};
 use crate::cli::Session;
 use crate::cli::args::Cli;
+use crate::cli::key_flags::KeyFlags;
 use crate::cli::store::{Backend, Failure, Result};
 
 pub(super) fn missing<T>(what: &str) -> Result<T> {
@@ -13,7 +14,13 @@ pub(super) fn missing<T>(what: &str) -> Result<T> {
     Err(Failure::new("this build of nokv does not support clusters", what, next))
 }
 
-pub(in crate::cli) fn run(_: &str, _: &Cli, _: (&mut dyn Write, &mut dyn Write), _: bool) -> Result<()> {
+pub(in crate::cli) fn run(
+    _: &str,
+    _: &Cli,
+    _: KeyFlags,
+    _: (&mut dyn Write, &mut dyn Write),
+    _: bool,
+) -> Result<()> {
     missing("--pd-addr")
 }
 

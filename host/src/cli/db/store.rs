@@ -17,7 +17,7 @@ use crate::cli::progress::Progress;
 use crate::cli::service::not_served;
 use crate::cli::store::{Failure, Result, Store, Visit, Walk};
 use crate::metrics::{self, MetricsOptions, MetricsServer};
-use crate::{CfId, Db, Error, IterOptions, Seq, WriteBatch, WriteOptions};
+use crate::{CfId, Db, Error, Expiry, IterOptions, Seq, WriteBatch, WriteOptions};
 
 /// `nokv compact` garbage-collects value-log segments with at least this fraction of dead bytes.
 const COMPACT_DISCARD_RATIO: f64 = 0.1;
@@ -112,6 +112,11 @@ impl Store for FileStore {
         self.synced(|batch| batch.put(CfId::DEFAULT, key, value))
     }
 
+    fn set_with_ttl(&self, key: &[u8], value: &[u8], ttl: Duration) -> Result<()> {
+        let at = self.db.expires_at(Expiry::In(ttl));
+        self.synced(|batch| batch.put_expiring(CfId::DEFAULT, key, value, at))
+    }
+
     fn del(&self, key: &[u8]) -> Result<()> {
         self.synced(|batch| batch.delete(CfId::DEFAULT, key))
     }
@@ -158,12 +163,16 @@ impl Store for FileStore {
 
     fn scan(&self, prefix: &[u8], reverse: bool, visit: &mut Visit<'_>) -> Result<()> {
         let prefix = (!prefix.is_empty()).then(|| prefix.to_vec());
-        let options = IterOptions { prefix, reverse, no_cache: true, ..IterOptions::default() };
+        self.scan_range(IterOptions { prefix, reverse, ..IterOptions::default() }, visit)
+    }
+
+    fn scan_range(&self, range: IterOptions, visit: &mut Visit<'_>) -> Result<()> {
+        let IterOptions { reverse, key_only, .. } = range;
         let fail = |e: Error| self.fail(&e);
-        let mut iter = self.db.iter(options).map_err(fail)?;
+        let mut iter = self.db.iter(IterOptions { no_cache: true, ..range }).map_err(fail)?;
         iter.rewind().map_err(fail)?;
         while let Some(key) = iter.key() {
-            if iter.meta().and_then(|meta| self.collection(meta)).is_none() {
+            if key_only || iter.meta().and_then(|meta| self.collection(meta)).is_none() {
                 let value = iter.value().map_err(fail)?;
                 if visit(key, value.as_deref().unwrap_or_default())? == Walk::Stop {
                     break;

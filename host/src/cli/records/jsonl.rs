@@ -286,6 +286,13 @@ pub struct Writer {
 }
 
 impl Writer {
+    /// Prints a key without a value as one line.
+    pub(in crate::cli) fn write_key(&mut self, out: &mut dyn Write, key: &[u8]) -> io::Result<()> {
+        out.write_all(b"{")?;
+        self.side(out, "key", key)?;
+        out.write_all(b"}\n")
+    }
+
     fn side(&mut self, out: &mut dyn Write, name: &str, bytes: &[u8]) -> io::Result<()> {
         match std::str::from_utf8(bytes) {
             Ok(text) => {

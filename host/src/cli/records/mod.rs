@@ -13,6 +13,7 @@ pub mod json;
 pub mod jsonl;
 pub(super) mod limits;
 pub mod source;
+pub(super) mod spreadsheet;
 pub mod text;
 pub mod tsv;
 
