@@ -10,6 +10,7 @@ use clap::{Arg, Args, Parser, Subcommand, ValueEnum, ValueHint};
 use super::cluster::{ClusterArgs, PdArgs, ServeArgs};
 use super::inspect::{RemoteArgs, StatsArgs};
 use super::key_flags;
+use super::moment;
 use super::records::tsv::Escapes;
 #[cfg(feature = "redis")]
 use super::redis::RedisArgs;
@@ -29,7 +30,7 @@ use super::workload::WorkloadArgs;
 /// Results go to standard output; errors, notes, progress bars and logs go to standard error. Errors have the form
 /// `nokv: what failed: where: what to do next`. It is not an error if the reader of the output closes the pipe early.
 #[derive(Debug, Parser)]
-#[command(name = "nokv", version, max_term_width = 100)]
+#[command(name = "nokv", version, max_term_width = 100, subcommands = [super::offsite::restore_command()])]
 #[command(after_help = "\
 Examples:
   nokv set --workdir db hello world
@@ -83,6 +84,7 @@ pub enum Command {
     /// Print the value of a key
     ///
     /// A newline follows the value. The exit code is 1 if the key does not exist.
+    #[command(arg = moment::read_flag())]
     Get(Key),
 
     /// Set the value of a key
@@ -112,6 +114,7 @@ Examples:
   nokv scan --workdir db --reverse --limit 1
   nokv scan --workdir db --start order:100 --end order:200 --count")]
     #[command(args = key_flags::of_scan())]
+    #[command(arg = moment::read_flag())]
     Scan(Scan),
 
     /// Import records from a file
@@ -136,6 +139,7 @@ Examples:
     /// exported. This omits the data that `nokv redis` keeps in other column families: hashes, lists, sets, expiry
     /// times and databases other than 0. Use `nokv checkpoint` to copy everything.
     #[command(mut_arg("format", key_flags::with_csv))]
+    #[command(arg = moment::read_flag())]
     Export(Export),
 
     /// Serve the database to Redis clients
@@ -282,9 +286,13 @@ Example:
     ///
     /// The copy is an independent database. Immutable files are hard-linked if the file system supports it. If a Redis
     /// server has the database open, use --redis-addr to make the server create the checkpoint.
+    ///
+    /// With an s3:// address, the checkpoint is uploaded, and `nokv restore` downloads it. If the upload is interrupted,
+    /// run the command again: it keeps what it has stored.
     #[command(after_help = "\
 Examples:
   nokv checkpoint --workdir db copy
+  nokv checkpoint --workdir db s3://bucket/db/monday
   nokv checkpoint --redis-addr 127.0.0.1:6380 copy")]
     Checkpoint(Checkpoint),
 
@@ -615,7 +623,7 @@ pub struct Repair {
 /// `nokv checkpoint`.
 #[derive(Debug, Args)]
 pub struct Checkpoint {
-    /// Destination directory; must be empty or not exist
+    /// Destination directory or s3://BUCKET/PREFIX; must be empty or not exist
     #[arg(value_name = "DIR", value_hint = ValueHint::DirPath)]
     pub to: PathBuf,
 

@@ -27,6 +27,8 @@ mod overview;
 #[cfg(feature = "cluster")]
 mod page;
 #[cfg(feature = "cluster")]
+mod past;
+#[cfg(feature = "cluster")]
 mod run;
 #[cfg(not(feature = "cluster"))]
 #[path = "cluster/unsupported.rs"]

@@ -1,4 +1,4 @@
-//! Flags of `set`, `del`, `scan` and `export` that are not fields of their argument structs. Those structs are public
+//! Flags of `get`, `set`, `del`, `scan` and `export` that are not fields of their argument structs. Those structs are public
 //! and have only public fields, so a new field would break the programs that construct them.
 
 use std::ffi::OsString;
@@ -9,12 +9,15 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, ValueEnum, value_parser};
 
 use super::args::OutputFormat;
+use super::moment::Moment;
 
 const CSV: &str = "csv";
 
 /// The values of the flags.
 #[derive(Debug, Clone, Default)]
 pub(super) struct KeyFlags {
+    /// `--at` of `get`, `scan` and `export`.
+    pub at: Option<Moment>,
     /// `set --ttl`.
     pub ttl: Option<Duration>,
     /// `set` has no VALUE argument.
@@ -36,7 +39,8 @@ pub(super) struct KeyFlags {
 impl KeyFlags {
     /// Reads the flags from the matches of the whole command line.
     pub fn of(matches: &ArgMatches) -> Self {
-        let none = Self::default();
+        let at = matches.subcommand().and_then(|(_, command)| command.try_get_one("at").ok()?.copied());
+        let none = Self { at, ..Self::default() };
         match matches.subcommand() {
             Some(("set", set)) => Self {
                 ttl: set.get_one("ttl").copied(),

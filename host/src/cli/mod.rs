@@ -15,9 +15,13 @@ pub mod inspect;
 mod interrupt;
 mod key_flags;
 mod keys;
+mod location;
 mod log;
 mod man;
+mod meter;
+mod moment;
 mod names;
+mod offsite;
 mod options;
 pub mod output;
 pub mod page;
@@ -84,6 +88,10 @@ pub fn run(
     #[cfg(feature = "redis")]
     let args = redis::settings::take(&command, args);
     let parsed = command.try_get_matches_from(args);
+    if let Some(args) = parsed.as_ref().ok().and_then(offsite::restore_args) {
+        let result = Session::new(backend, (out, err), false, draw).restore_checkpoint(args);
+        return finish(&name, result, out, err);
+    }
     let parsed = parsed.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, KeyFlags::of(&matches))));
     let (mut cli, key_flags) = match parsed {
         Ok(parsed) => parsed,
@@ -98,10 +106,16 @@ pub fn run(
         name.complete(&mut cli, addresses.is_some());
         match addresses {
             Some(addresses) => cluster::run(&addresses, &cli, key_flags, (out, err), draw),
+            None if key_flags.at.is_some() => Err(moment::needs_cluster()),
             None => Session { has_go_flags, key_flags, ..Session::new(backend, (out, err), cli.json, draw) }
                 .run(&cli),
         }
     });
+    finish(&name, result, out, err)
+}
+
+/// Flushes the output and reports a failure.
+fn finish(name: &names::Name, result: Result<()>, out: &mut dyn Write, err: &mut dyn Write) -> Exit {
     // Flush on failure too: `wal dump` must show the records that precede a corruption.
     let flushed = out.flush().map_err(|e| Failure::output(&e));
     result.and(flushed).map_or_else(|failure| name.report_failure(&failure, err), |()| Exit::Done)
@@ -236,6 +250,7 @@ impl<B: Backend> Session<'_, B> {
             #[cfg(feature = "redis")]
             Command::Redis(args) => self.redis(dir, args),
             Command::Compact(args) => self.compact(dir, args),
+            Command::Checkpoint(args) if location::is_url(&args.to) => self.upload_checkpoint(dir, &args.to),
             Command::Checkpoint(args) => {
                 let store = self.open(dir, Access::Write)?;
                 let summary = store.checkpoint(&args.to, &Progress::on_stderr("checkpoint", Unit::Bytes))?;

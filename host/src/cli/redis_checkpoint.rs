@@ -54,6 +54,15 @@ impl<'a> Server<'a> {
 
 impl<B: Backend> Session<'_, B> {
     pub(super) fn checkpoint_of_server(&mut self, args: &args::Checkpoint) -> Result<()> {
+        if super::location::is_url(&args.to) {
+            let next =
+                "let it create one in a directory, then upload that: nokv checkpoint --workdir DIR s3://...";
+            return Err(Failure::new(
+                "a server writes checkpoints only to its own disks",
+                "--redis-addr",
+                next,
+            ));
+        }
         let mut server = Server::connect(args.redis_addr.as_deref().unwrap_or_default())?;
         let password = args.pass.clone().or_else(|| std::env::var(PASSWORD).ok());
         if let Some(password) = password {

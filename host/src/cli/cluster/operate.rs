@@ -20,6 +20,7 @@ use crate::cli::units::whole_seconds;
 use crate::cli::{Session, bytes_of, output};
 use crate::cluster::{Client, ClusterError, ClusterOptions};
 
+mod backups;
 mod changes;
 mod data;
 

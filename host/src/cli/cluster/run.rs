@@ -55,7 +55,7 @@ pub(in crate::cli) fn run(
     let clusters = match &cli.command {
         #[cfg(feature = "redis")]
         Command::Redis(args) => Clusters::new(true).with_tries(args.max_retries()?),
-        _ => Clusters::new(false),
+        _ => Clusters::new(false).at(key_flags.at),
     };
     let mut session = Session { key_flags, ..Session::new(&clusters, (out, err), cli.json, draw) };
     session.load_config(cli)?;

@@ -11,8 +11,11 @@ use nokv_proto::attached::FENCE;
 use serde_json::Value as Json;
 
 use super::page;
+use super::past::Past;
 use super::run::split_list;
 use super::waiting::Waiting;
+use crate::CfId;
+use crate::cli::moment::Moment;
 use crate::cli::progress::Progress;
 use crate::cli::service::not_served;
 use crate::cli::store::{
@@ -20,7 +23,7 @@ use crate::cli::store::{
 };
 use crate::cluster::{Client, ClusterError, ClusterOptions, Span, overwrite, space};
 use crate::metrics::{Listener, MetricsOptions, MetricsServer};
-use crate::{CfId, CoreApi, Expiry, IterOptions};
+use crate::{CfId, Expiry, IterOptions};
 
 /// How long an operation retries while the cluster is unavailable, for example during a leader election.
 const DEADLINE_MS: u64 = 30_000;
@@ -40,6 +43,8 @@ pub struct Clusters {
     deadline_ms: u64,
     /// If set, [`Backend::open`] waits indefinitely until the cluster is available.
     is_server: bool,
+    /// The time at which records are read, if not the present.
+    at: Option<Moment>,
 }
 
 /// A client connection to one cluster.
@@ -47,6 +52,8 @@ pub struct ClusterStore {
     client: Client,
     addresses: String,
     waiting: Waiting,
+    /// The snapshot that `--at` names.
+    past: Option<Past>,
     /// The counters of the Redis server, once it has started.
     counters: Arc<OnceLock<page::Counters>>,
 }
@@ -95,7 +102,12 @@ pub(super) const fn next_step(error: &ClusterError) -> &'static str {
 impl Clusters {
     /// A one-off command fails soon if there is no cluster. A server (`is_server`) waits, because it may start first.
     pub(super) const fn new(is_server: bool) -> Self {
-        Self { refused_for: REFUSED_TIMEOUT, deadline_ms: DEADLINE_MS, is_server }
+        Self { refused_for: REFUSED_TIMEOUT, deadline_ms: DEADLINE_MS, is_server, at: None }
+    }
+
+    /// Applies `--at`.
+    pub(super) const fn at(self, at: Option<Moment>) -> Self {
+        Self { at, ..self }
     }
 
     /// Applies `max_retries` of a topology file. Each retry stands for 6 s of deadline, because a leader election can
@@ -127,7 +139,11 @@ impl Backend for Clusters {
         if !self.is_server {
             wait_for_listener(&list, self.refused_for, &waiting)?;
         }
-        let store = ClusterStore { client, addresses: addresses.clone(), waiting, counters: Arc::default() };
+        let slow = waiting.begin();
+        let past = self.at.map(|at| Past::pin(&client, at, &addresses)).transpose()?;
+        drop(slow);
+        let store =
+            ClusterStore { client, addresses: addresses.clone(), waiting, past, counters: Arc::default() };
         if self.is_server {
             store.wait_until_served()?;
         }
@@ -176,13 +192,17 @@ impl ClusterStore {
         }
     }
 
-    fn fail(&self, error: ClusterError) -> Failure {
-        let is_unknown = matches!(error, ClusterError::OutcomeUnknown { .. });
-        Failure { is_unknown, ..Failure::new(error.to_string(), self.addresses.clone(), next_step(&error)) }
+    /// The timestamp of reads; 0 for the latest values.
+    fn at(&self) -> u64 {
+        self.past.as_ref().map_or(0, |past| past.at)
     }
 
-    fn failed(&self, error: &crate::Error) -> Failure {
-        Failure::new(error.to_string(), self.addresses.clone(), "run the command again")
+    fn fail(&self, error: ClusterError) -> Failure {
+        if let Some(failure) = self.past.as_ref().and_then(|past| past.explain(&error)) {
+            return failure;
+        }
+        let is_unknown = matches!(error, ClusterError::OutcomeUnknown { .. });
+        Failure { is_unknown, ..Failure::new(error.to_string(), self.addresses.clone(), next_step(&error)) }
     }
 
     fn unsupported<T>(&self) -> Result<T> {
@@ -197,7 +217,9 @@ impl ClusterStore {
 impl Store for ClusterStore {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>> {
         let stored_key = self.key(key)?;
-        let Some(found) = self.wait(self.client.cluster().get(stored_key.clone()))? else { return Ok(None) };
+        let found =
+            self.wait(self.client.cluster().get_many_at(self.at(), std::slice::from_ref(&stored_key)))?;
+        let Some(found) = found.into_iter().flatten().next() else { return Ok(None) };
         if let Some(name) = space::redis_collection(&stored_key, &found) {
             return Err(Failure::new(
                 format!("the key holds {name} of the Redis server"),
@@ -265,16 +287,26 @@ impl Store for ClusterStore {
     }
 
     fn scan_range(&self, range: IterOptions, visit: &mut Visit<'_>) -> Result<()> {
-        let pairs = self.client.iter(range);
-        let mut pairs = pairs.map_err(|error| self.failed(&error))?;
-        loop {
-            let slow = self.waiting.begin();
-            let Some(pair) = pairs.next() else { break };
-            drop(slow);
-            let (key, value) = pair.map_err(|error| self.failed(&error))?;
-            if visit(&key, &value)? == Walk::Stop {
-                break;
+        let (prefix, lower) = (range.prefix.unwrap_or_default(), range.lower.unwrap_or_default());
+        let span = space::family_span(range.cf, &prefix, &lower, range.upper.as_deref())
+            .map_err(|error| self.fail(error))?;
+        let cluster = self.client.cluster();
+        let at = self.past.as_ref().map_or_else(|| self.wait(cluster.timestamps(1)), |past| Ok(past.at))?;
+        let (_pin, mut rest) = (
+            cluster.pin_snapshot(at),
+            Some(Span { reverse: range.reverse, keys_only: range.key_only, ..span }),
+        );
+        while let Some(span) = rest {
+            let page = self.wait(cluster.scan(at, &span, 0))?;
+            for pair in page.pairs {
+                let value = pair.value.unwrap_or_default();
+                if space::redis_collection(&pair.key, &value).is_none()
+                    && visit(&space::user_key(&pair.key), &value.value)? == Walk::Stop
+                {
+                    return Ok(());
+                }
             }
+            rest = page.rest;
         }
         Ok(())
     }
@@ -285,7 +317,7 @@ impl Store for ClusterStore {
         let start = space::cluster_key(CfId(1), b"").map_err(|error| self.fail(error))?;
         let mut rest = Some(Span { start, keys_only: true, ..Span::default() });
         while let Some(span) = rest {
-            let page = match self.client.wait(self.client.cluster().scan(0, &span, 1)) {
+            let page = match self.client.wait(self.client.cluster().scan(self.at(), &span, 1)) {
                 // The caller could not export data that it may not read, so there is nothing to point out.
                 Err(ClusterError::Denied { .. }) => return Ok(None),
                 page => page.map_err(|error| self.fail(error))?,

@@ -19,7 +19,7 @@ use super::families::{REDIS, is_server_metadata, numbered};
 use super::restore::check_not_restoring;
 use super::separate::{has_fence, rows_of, separated};
 use super::shift_expiry::shift_expiry;
-use super::{BATCH_BYTES, BackupError, Progress, Result, create_dir, lock, scan, sync_dir};
+use super::{BATCH_BYTES, BackupError, Progress, Result, create_dir, lock, pin, scan, sync_dir};
 use crate::{CfId, Db, Error, Kind, Options, StdFs, Version, WriteBatch};
 
 /// Copies a snapshot of the keys from `span.start` to `span.end` into a new database in `dir`, and returns the
@@ -32,12 +32,20 @@ use crate::{CfId, Db, Error, Kind, Options, StdFs, Version, WriteBatch};
 /// Returns [`BackupError::Occupied`] unless `dir` is missing or empty, [`BackupError::BeingRestored`] during a restore,
 /// [`BackupError::Cluster`] if a read fails, and [`BackupError::Files`] if the database cannot be written.
 pub fn export(client: &Client, span: &Span, dir: &Path, progress: Progress<'_>) -> Result<u64> {
+    let at = client.wait(client.cluster().timestamps(1))?;
+    export_at(client, at, span, dir, progress).map(|()| at)
+}
+
+/// Like [`export`], for the snapshot at timestamp `at`.
+///
+/// # Errors
+/// The same as for [`export`]. A timestamp below the GC safe point gives [`BackupError::Cluster`].
+pub fn export_at(client: &Client, at: u64, span: &Span, dir: &Path, progress: Progress<'_>) -> Result<()> {
     let dir: PathBuf = std::path::absolute(dir).map_err(|e| failed("find", dir, &e))?.components().collect();
     if dir.exists() && !fs::read_dir(&dir).is_ok_and(|mut entries| entries.next().is_none()) {
         return Err(BackupError::Occupied(dir.display().to_string()));
     }
-    let at = client.wait(client.cluster().timestamps(1))?;
-    let _hold = client.cluster().pin_snapshot(at);
+    let (at, _hold) = pin(client, Some(at))?;
     check_not_restoring(client, at)?;
     let (files, partial) = (StdFs::new(), format!("{}.nokv-export", dir.display()));
     create_dir(&files, &partial)?;
@@ -62,8 +70,7 @@ pub fn export(client: &Client, span: &Span, dir: &Path, progress: Progress<'_>) 
     db.close()?;
     // ORDER: the database is durable before it is renamed to its final path.
     fs::rename(&partial, &dir).map_err(|e| failed("rename", &dir, &e))?;
-    sync_dir(&files, &dir.parent().unwrap_or(&dir).to_string_lossy())?;
-    Ok(at)
+    Ok(sync_dir(&files, &dir.parent().unwrap_or(&dir).to_string_lossy())?)
 }
 
 fn failed(action: &'static str, path: &Path, error: &io::Error) -> Error {

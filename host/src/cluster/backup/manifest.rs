@@ -2,23 +2,33 @@
 //!
 //! ```text
 //! backup-NNNNNN.manifest := json LF crc LF           crc: CRC-32C of json, 8 hexadecimal digits
-//! json                   := {"format": 1 or 2, the fields of `Backup`}
+//! json                   := {"format": 1, 2, 11 or 12, the fields of `Backup`}
+//! backup-NNNNNN.partial  := the same, for the tables that an unfinished backup has written so far
 //! ```
+
+use std::collections::HashSet;
+use std::ops::Range;
 
 use nokv_client::ClockOffset;
 use nokv_core::formats::crc::crc32c;
 use nokv_core::vfs::{Vfs, join};
 use serde::{Deserialize, Serialize};
 
-use super::{BackupError, Backups, Result, read_file, write_file};
+use super::{BackupError, Backups, Result, read_file, sync_dir, write_file};
 use crate::Error;
 
 const FORMAT: u64 = 1;
 /// The format of a backup that may hold co-located Redis rows or values that refer to them. Earlier releases must not
 /// restore it.
 pub(super) const FORMAT_COLOCATED: u64 = 2;
+/// Added to the format of a backup whose tables form several layers. Earlier releases must not restore it.
+const LAYERED: u64 = 10;
 /// The maximum size of a manifest: enough to list the tables of a 100 TiB backup.
 const BYTES_MAX: u64 = 64 << 20;
+
+/// The maximum number of layers of a backup, all of which a restore reads at once.
+pub(super) const LAYERS_MAX: usize = 32;
+const PARTIAL: &str = "partial";
 
 /// The description of a completed backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,6 +53,10 @@ pub struct Backup {
     pub(super) clock_offset_ms: i64,
     /// The unique ids of the backup's tables, in hexadecimal. Every checksum in a table covers the table's id.
     pub(super) tables: Vec<String>,
+    /// The indexes in `tables` at which a resumed run began. The tables of each run are a layer in key order, which
+    /// overrides the layers before it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) layers: Vec<usize>,
 }
 
 impl Backup {
@@ -59,6 +73,7 @@ impl Backup {
             bytes: 0,
             clock_offset_ms: 0,
             tables,
+            layers: Vec::new(),
         }
     }
 
@@ -74,11 +89,29 @@ impl Backup {
             return Err(damaged("the checksum of a backup's manifest"));
         }
         let json: serde_json::Value = serde_json::from_slice(json).map_err(|_| damaged("JSON"))?;
-        if json["format"] != FORMAT && json["format"] != FORMAT_COLOCATED {
+        let known = [FORMAT, FORMAT_COLOCATED, FORMAT + LAYERED, FORMAT_COLOCATED + LAYERED];
+        if !known.iter().any(|format| json["format"] == *format) {
             let what = format!("backup format {}", json["format"]);
             return Err(Error::Unsupported { what, file: path.to_owned() });
         }
-        serde_json::from_value(json).map_err(|_| damaged("the fields of a backup's manifest"))
+        let backup = serde_json::from_value(json).ok().filter(|backup: &Self| {
+            let Self { layers, tables, .. } = backup;
+            layers.len() < LAYERS_MAX && layers.is_sorted() && layers.last() <= Some(&tables.len())
+        });
+        let backup = backup.ok_or_else(|| damaged("the fields of a backup's manifest"))?;
+        Ok(Self { format: backup.format % LAYERED, ..backup })
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let format = if self.layers.is_empty() { self.format } else { self.format + LAYERED };
+        let json = serde_json::to_vec(&Self { format, ..self.clone() });
+        with_checksum(&json.expect("numbers and strings are JSON"))
+    }
+
+    /// The indexes in `tables` of each layer, newest first.
+    pub(super) fn layers(&self) -> Vec<Range<usize>> {
+        let bounds = [&[0], &self.layers[..], &[self.tables.len()]].concat();
+        bounds.windows(2).rev().map(|pair| pair[0]..pair[1]).collect()
     }
 }
 
@@ -89,6 +122,10 @@ fn with_checksum(json: &[u8]) -> Vec<u8> {
 /// The name of a file of backup `number`.
 pub(super) fn file_name(number: u64, ending: &str) -> String {
     format!("backup-{number:06}.{ending}")
+}
+
+pub(super) fn table_name(number: u64, table: usize) -> String {
+    file_name(number, &format!("{table:06}.sst"))
 }
 
 impl<V: Vfs> Backups<V> {
@@ -150,7 +187,50 @@ impl<V: Vfs> Backups<V> {
     }
 
     pub(super) fn write_manifest(&self, backup: &Backup) -> Result<()> {
-        let json = serde_json::to_vec(backup).expect("numbers and strings are JSON");
-        Ok(write_file(&self.fs, &self.dir, &file_name(backup.number, "manifest"), &with_checksum(&json))?)
+        Ok(write_file(&self.fs, &self.dir, &file_name(backup.number, "manifest"), &backup.encode())?)
+    }
+
+    /// Records the finished tables of an unfinished backup.
+    pub(super) fn write_partial(&self, backup: &Backup) -> Result<()> {
+        Ok(write_file(&self.fs, &self.dir, &file_name(backup.number, PARTIAL), &backup.encode())?)
+    }
+
+    /// Returns what an interrupted run recorded of backup `number`.
+    pub(super) fn partial(&self, number: u64) -> Result<Option<Backup>> {
+        let name = file_name(number, PARTIAL);
+        if !self.names()?.contains(&name) {
+            return Ok(None);
+        }
+        let path = join(&self.dir, &name);
+        let partial = Backup::decode(&read_file(&self.fs, &path, BYTES_MAX)?, &path)?;
+        Ok((partial.number == number).then_some(partial))
+    }
+
+    /// Removes the files of the unfinished backup `number`, except its first `tables` tables and their record.
+    pub(super) fn remove_unfinished(&self, number: u64, tables: usize) -> Result<()> {
+        let mut kept: HashSet<String> = (0..tables).map(|table| table_name(number, table)).collect();
+        kept.extend((tables > 0).then(|| file_name(number, PARTIAL)));
+        let mut names = self.names()?;
+        names.retain(|name| name.starts_with(&file_name(number, "")) && !kept.contains(name));
+        names.sort_by_key(|name| !name.ends_with(PARTIAL));
+        for name in names {
+            self.remove(&name)?;
+            if name.ends_with(PARTIAL) {
+                // ORDER: the record is gone for good before the tables that it lists.
+                sync_dir(&self.fs, &self.dir)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the record that a backup needed while it was unfinished.
+    pub(super) fn remove_partial(&self, number: u64) -> Result<()> {
+        let name = file_name(number, PARTIAL);
+        if self.names()?.contains(&name) { Ok(self.remove(&name)?) } else { Ok(()) }
+    }
+
+    fn remove(&self, name: &str) -> crate::Result<()> {
+        let path = join(&self.dir, name);
+        self.fs.unlink(&path).map_err(|e| Error::io("remove", &path, e))
     }
 }

@@ -3,28 +3,37 @@
 //! ```text
 //! manifest, tables   the files of a backup
 //! take, restore      from a cluster to a directory, and back
+//! segment            a file of the stored change feed
+//! follow, archive    write and read the stored change feed
 //! export, promote    from a cluster to an embedded database, and back
 //! families           maps column families to the cluster's key spaces
 //! separate           converts co-located Redis rows for an export
 //! shift_expiry       converts expiries between clocks
 //! ```
 
-use nokv_client::{BlockingNet, Client, ClusterError, Pair, Span};
+use nokv_client::{BlockingNet, Client, ClusterError, Pair, SnapshotPin, Span};
 use nokv_core::vfs::{Vfs, VfsFile, join};
 
 use crate::{Error, StdFs};
 
+mod archive;
 mod export;
 mod families;
+mod follow;
 mod manifest;
 mod promote;
 mod restore;
+mod segment;
 mod separate;
 mod shift_expiry;
 mod tables;
 mod take;
 
-pub use export::export;
+pub use archive::Period;
+#[cfg(feature = "cli")]
+pub(crate) use archive::Point;
+pub use export::{export, export_at};
+pub use follow::Follower;
 pub use manifest::Backup;
 pub use promote::{EMBEDDED_DIR, PROMOTED_STORE, promote, promote_on};
 pub use restore::is_being_restored;
@@ -71,6 +80,12 @@ pub enum BackupError {
     /// The database cannot be promoted to a cluster, for the given reason.
     #[error("{0}")]
     Unfit(String),
+    /// The directory has neither a backup at this timestamp nor all changes since an earlier backup.
+    #[error("the backups and the stored changes do not cover timestamp {0}")]
+    NotCovered(u64),
+    /// The backup with this number is not older than the requested one. Backups in a directory are in order of time.
+    #[error("backup {0} holds the same or a later state")]
+    Superseded(u64),
 }
 
 /// A directory with the backups of one cluster, numbered from 1.
@@ -109,6 +124,24 @@ impl<V: Vfs> Backups<V> {
     }
 }
 
+/// Returns the highest timestamp within a millisecond of cluster time.
+pub(crate) const fn last_timestamp_of(cluster_ms: u64) -> u64 {
+    const PER_MS: u64 = 1 << 18;
+    const _: () = assert!(nokv_client::unix_ms(PER_MS - 1) == 0 && nokv_client::unix_ms(PER_MS) == 1);
+    cluster_ms.saturating_mul(PER_MS).saturating_add(PER_MS - 1)
+}
+
+/// Pins the snapshot at timestamp `at`, or at a new timestamp. Afterwards the client knows the cluster's id and clock
+/// offset.
+fn pin<N: BlockingNet>(client: &Client<N>, at: Option<u64>) -> Result<(u64, SnapshotPin<N>)> {
+    let now = client.wait(client.cluster().timestamps(1))?;
+    let at = at.unwrap_or(now);
+    if at == 0 || at > now {
+        return Err(ClusterError::Invalid(format!("this cluster has not issued timestamp {at}")).into());
+    }
+    Ok((at, client.cluster().pin_snapshot(at)))
+}
+
 /// Visits the key-value pairs of a range at timestamp `at`. Expired pairs are included, because other Redis rows may
 /// refer to them.
 fn scan(
@@ -133,6 +166,9 @@ fn sync_dir(fs: &impl Vfs, dir: &str) -> crate::Result<()> {
 
 /// Creates a directory and its parents, durably.
 fn create_dir(fs: &impl Vfs, dir: &str) -> crate::Result<()> {
+    if !fs.capabilities().directory_sync {
+        return fs.create_dir_all(dir).map_err(|e| Error::io("create", dir, e));
+    }
     let parent = std::path::Path::new(dir).parent().and_then(|parent| parent.to_str());
     if let Some(parent) = parent.filter(|parent| fs.list(parent).is_err()) {
         create_dir(fs, parent)?;

@@ -5,19 +5,24 @@
 //! | a. verify all files of the backup | the cluster is unchanged |
 //! | b. if the cluster is empty, write a marker that names the backup | the cluster refuses backups and any other restore |
 //! | c. write the keys in batches | as after b; the next run writes all keys again |
-//! | d. delete the marker | the restore is complete |
+//! | d. for a point in time, write the stored changes in commit order | as after b; the next run repeats c and d |
+//! | e. delete the marker | the restore is complete |
 //!
 //! The marker fences earlier runs. Each run rewrites it, and its version is the id of the run. Each write of steps c
-//! and d is a transaction that checks this version. A write that arrives after a later run has finished conflicts with
+//! to e is a transaction that checks this version. A write that arrives after a later run has finished conflicts with
 //! that run's writes to the same keys.
+
+use std::collections::BTreeMap;
 
 use futures_util::future::try_join_all;
 use nokv_client::space::{RESTORE_MARK, describe};
 use nokv_client::{
-    BlockingNet, Bytes, Client, ClockOffset, ClusterError, Mutation, NextStep, Span, delete, put,
+    BlockingNet, Bytes, Change, Client, ClockOffset, ClusterError, Mutation, NextStep, Span, Value, delete,
+    put,
 };
 use nokv_core::vfs::Vfs;
 
+use super::archive::Point;
 use super::families::is_server_metadata;
 use super::manifest::FORMAT_COLOCATED;
 use super::shift_expiry::shift_expiry;
@@ -54,10 +59,14 @@ pub(super) fn check_not_restoring(client: &Client<impl BlockingNet>, at: u64) ->
 /// Writes the restore marker (step b) in a transaction, so that only one of two competing restores starts. Returns the
 /// run id and the offset to apply to expiries. The marker stores that offset, because a later run must write the same
 /// keys even if the cluster's clock offset has changed.
-fn claim(client: &Client<impl BlockingNet>, backup: &Backup) -> Result<(u64, ClockOffset)> {
-    let name = format!("backup {} (timestamp {})", backup.number, backup.timestamp);
+fn claim(client: &Client<impl BlockingNet>, point: &Point) -> Result<(u64, ClockOffset)> {
+    let Backup { number, timestamp, .. } = point.backup;
+    let name = match point.at {
+        at if at == timestamp => format!("backup {number} (timestamp {timestamp})"),
+        at => format!("timestamp {at} (backup {number} and later changes)"),
+    };
     let mut txn = client.wait(client.cluster().begin())?;
-    let mut shift_ms = backup.clock_offset_ms.saturating_sub(client.cluster().clock_offset().0);
+    let mut shift_ms = point.offset.0.saturating_sub(client.cluster().clock_offset().0);
     match client.wait(txn.get(RESTORE_MARK))? {
         Some(mark) => shift_ms = shift_in(&mark.value, &name).ok_or_else(|| unfinished(&mark.value))?,
         None => scan(client, txn.start(), Span { keys_only: true, ..Span::default() }, |pair| {
@@ -115,11 +124,37 @@ fn next_batch<V: Vfs>(content: &mut Content<'_, V>, shift: ClockOffset) -> Resul
     while bytes < BATCH_BYTES
         && let Some((key, value)) = content.next()?
     {
-        let (key, value) = shift_expiry(key, value, shift);
-        bytes += ROW_BYTES + key.len() + value.value.len();
-        batch.push(Mutation { meta: value.meta, expires_at: value.expires_at, ..put(key, value.value) });
+        let mutation = mutation_of(key, value, shift);
+        bytes += bytes_of(&mutation);
+        batch.push(mutation);
     }
     Ok(batch)
+}
+
+fn mutation_of(key: Bytes, value: Value, shift: ClockOffset) -> Mutation {
+    match shift_expiry(key, value, shift) {
+        (key, Value { deleted: true, .. }) => delete(key),
+        (key, Value { value, meta, expires_at, .. }) => Mutation { meta, expires_at, ..put(key, value) },
+    }
+}
+
+fn bytes_of(mutation: &Mutation) -> usize {
+    ROW_BYTES + mutation.key.len() + mutation.value.len()
+}
+
+/// Divides mutations of distinct keys into batches.
+fn batches_of(mutations: BTreeMap<Bytes, Mutation>) -> Vec<Vec<Mutation>> {
+    let (mut batches, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for mutation in mutations.into_values() {
+        bytes += bytes_of(&mutation);
+        batch.push(mutation);
+        if bytes >= BATCH_BYTES {
+            batches.push(std::mem::take(&mut batch));
+            bytes = 0;
+        }
+    }
+    batches.extend((!batch.is_empty()).then_some(batch));
+    batches
 }
 
 impl<V: Vfs> Backups<V> {
@@ -136,21 +171,77 @@ impl<V: Vfs> Backups<V> {
         number: Option<u64>,
         progress: Progress<'_>,
     ) -> Result<Backup> {
-        let backup = self.verify(number, &mut |_| {})?;
-        if backup.format == FORMAT_COLOCATED {
+        let point = Point::of(self.get(number)?);
+        self.restore_point(client, &point, &mut |_| {}, progress)?;
+        Ok(point.backup)
+    }
+
+    /// Restores the state at timestamp `at` into an empty cluster: the newest backup at or before `at`, which is
+    /// returned, and the stored changes since then. `at` must be the timestamp of a backup, or lie in one of the
+    /// [periods](Backups::periods).
+    ///
+    /// # Errors
+    /// Returns [`BackupError::NotCovered`] for any other timestamp. Otherwise the same as for [`Backups::restore`].
+    pub fn restore_at(
+        &self,
+        client: &Client<impl BlockingNet>,
+        at: u64,
+        progress: Progress<'_>,
+    ) -> Result<Backup> {
+        let point = self.point(at)?;
+        self.restore_point(client, &point, &mut |_| {}, progress)?;
+        Ok(point.backup)
+    }
+
+    /// Reports the rows that were verified to `verified`, and then those that were written to `written`. Returns the
+    /// number of changes that were applied to the backup.
+    pub(crate) fn restore_point(
+        &self,
+        client: &Client<impl BlockingNet>,
+        point: &Point,
+        verified: Progress<'_>,
+        written: Progress<'_>,
+    ) -> Result<u64> {
+        let (backup, mut changes) = (&point.backup, 0);
+        self.verify(Some(backup.number), verified)?;
+        let has_colocated_changes = self.replay(point, |_| {
+            changes += 1;
+            verified(backup.keys + changes);
+            Ok(())
+        })?;
+        if backup.format == FORMAT_COLOCATED || has_colocated_changes {
             client.wait(client.cluster().allow_attached())?;
         }
-        let (run, shift) = claim(client, &backup)?;
-        let (mut content, mut keys) = (self.content(&backup)?, 0);
-        while keys < backup.keys {
+        let (run, shift) = claim(client, point)?;
+        let (mut content, mut rows) = (self.content(backup)?, 0);
+        while rows < backup.keys {
             let batches =
                 (0..BATCHES).map(|_| next_batch(&mut content, shift)).collect::<Result<Vec<_>>>()?;
-            keys += batches.iter().map(|batch| batch.len() as u64).sum::<u64>();
+            rows += batches.iter().map(|batch| batch.len() as u64).sum::<u64>();
             write(client, run, batches)?;
-            progress(keys);
+            written(rows);
         }
+        // Concurrent batches must not share a key, so only the last change of each key is kept.
+        let (mut newest, mut bytes) = (BTreeMap::new(), 0);
+        self.replay(point, |Change { key, deleted, value, meta, expires_at, .. }| {
+            rows += 1;
+            // The feed has the marker if the source was restored while it was followed.
+            if key != RESTORE_MARK {
+                let mutation =
+                    mutation_of(key, Value { deleted, value, meta, expires_at, version: 0 }, shift);
+                bytes += bytes_of(&mutation);
+                newest.insert(mutation.key.clone(), mutation);
+            }
+            if bytes >= BATCHES * BATCH_BYTES {
+                write(client, run, batches_of(std::mem::take(&mut newest)))?;
+                bytes = 0;
+                written(rows);
+            }
+            Ok(())
+        })?;
+        write(client, run, batches_of(newest))?;
         // ORDER: delete the marker only after every batch has been acknowledged.
         write(client, run, vec![vec![delete(RESTORE_MARK)]])?;
-        Ok(backup)
+        Ok(changes)
     }
 }

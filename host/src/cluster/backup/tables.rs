@@ -4,8 +4,9 @@
 //! backup-NNNNNN.TTTTTT.sst   one entry per cluster key, encoded as in a store: the commit timestamp as its version,
 //!                            its meta byte, and a `version` record of `nokv_formats::cluster` as its value
 //! ```
-//! A reader keeps one table open for each backup in a chain of incremental backups.
+//! A reader keeps one table open for each layer of each backup in a chain of incremental backups.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use nokv_client::{Bytes, Value};
@@ -14,8 +15,8 @@ use nokv_core::formats::{TableMeta, cluster};
 use nokv_core::table::{CursorOptions, Table, TableCursor, TableShared};
 use nokv_core::vfs::{Vfs, join};
 
-use super::manifest::file_name;
-use super::{Backup, Backups, Result};
+use super::manifest::table_name;
+use super::{Backup, Backups, Result, sync_dir};
 use crate::{CfId, Compression, Error, TableWriter, Version};
 
 /// A table is finished once it holds this many bytes of keys and values.
@@ -32,11 +33,17 @@ pub(super) struct Writer<'a, V: Vfs> {
     backup: Backup,
     table: Option<TableWriter<V>>,
     bytes: usize,
+    is_resumable: bool,
 }
 
 impl<'a, V: Vfs> Writer<'a, V> {
     pub(super) const fn new(backups: &'a Backups<V>, backup: Backup) -> Self {
-        Self { backups, backup, table: None, bytes: 0 }
+        Self { backups, backup, table: None, bytes: 0, is_resumable: false }
+    }
+
+    /// Records each full table, so that a later run can keep it.
+    pub(super) fn resumable(self) -> Self {
+        Self { is_resumable: true, ..self }
     }
 
     fn path(&self) -> String {
@@ -60,7 +67,16 @@ impl<'a, V: Vfs> Writer<'a, V> {
         table.put_versioned(CfId::DEFAULT, key, Version(version), &row, meta)?;
         self.backup.changes += 1;
         self.bytes += key.len() + row.len();
-        if self.bytes >= TABLE_BYTES { self.end_table() } else { Ok(()) }
+        if self.bytes < TABLE_BYTES {
+            return Ok(());
+        }
+        self.end_table()?;
+        if self.is_resumable {
+            // ORDER: the table's directory entry is durable before the record refers to it.
+            sync_dir(&self.backups.fs, &self.backups.dir)?;
+            self.backups.write_partial(&self.backup)?;
+        }
+        Ok(())
     }
 
     fn end_table(&mut self) -> Result<()> {
@@ -78,11 +94,12 @@ impl<'a, V: Vfs> Writer<'a, V> {
     }
 }
 
-/// Reads the tables of one backup.
+/// Reads the tables of one layer of a backup.
 struct Reader<'a, V: Vfs> {
     backups: &'a Backups<V>,
     backup: Backup,
-    opened: usize,
+    /// The indexes of the tables that have not been opened yet.
+    rest: Range<usize>,
     cursor: Option<TableCursor<V>>,
 }
 
@@ -97,16 +114,15 @@ impl<V: Vfs> Reader<'_, V> {
             cursor.next_key()?;
         }
         while self.key().is_none()
-            && let Some(id) = self.backup.tables.get(self.opened)
+            && let Some(index) = self.rest.next()
         {
-            let (fs, path) = (&self.backups.fs, self.backups.table_path(self.backup.number, self.opened));
+            let (fs, path) = (&self.backups.fs, self.backups.table_path(self.backup.number, index));
             let meta = Table::read_meta(fs, &path)?;
-            if id_of(&meta) != *id {
+            if id_of(&meta) != self.backup.tables[index] {
                 return Err(Error::corrupt(path, 0, "the table that the backup's manifest names"));
             }
             let table = Arc::new(Table::new(fs.clone(), &path, meta, Arc::new(TableShared::new(0, 1))));
             self.cursor.insert(table.cursor(CursorOptions::COMPACTION)).seek_first()?;
-            self.opened += 1;
         }
         Ok(())
     }
@@ -131,14 +147,16 @@ impl<V: Vfs> Reader<'_, V> {
 
 /// Iterates over a backup's snapshot by merging its tables with those of the backups that it depends on.
 pub(super) struct Content<'a, V: Vfs> {
-    /// One reader per backup in the chain, newest first.
+    /// One reader per layer of each backup in the chain, newest first.
     readers: Vec<Reader<'a, V>>,
     keys: u64,
+    /// False for an unfinished backup, whose number of keys is unknown.
+    is_counted: bool,
 }
 
 impl<V: Vfs> Content<'_, V> {
     pub(super) const fn empty() -> Self {
-        Self { readers: Vec::new(), keys: 0 }
+        Self { readers: Vec::new(), keys: 0, is_counted: false }
     }
 
     pub(super) fn next(&mut self) -> crate::Result<Option<(Bytes, Value)>> {
@@ -156,11 +174,13 @@ impl<V: Vfs> Content<'_, V> {
             }
         }
         match self.readers.first() {
-            Some(Reader { backups, backup, .. }) if backup.keys != self.keys => Err(Error::corrupt(
-                backups.manifest_path(backup.number),
-                0,
-                "a key count that matches the backup's tables",
-            )),
+            Some(Reader { backups, backup, .. }) if self.is_counted && backup.keys != self.keys => {
+                Err(Error::corrupt(
+                    backups.manifest_path(backup.number),
+                    0,
+                    "a key count that matches the backup's tables",
+                ))
+            }
             _ => Ok(None),
         }
     }
@@ -168,13 +188,21 @@ impl<V: Vfs> Content<'_, V> {
 
 impl<V: Vfs> Backups<V> {
     fn table_path(&self, number: u64, table: usize) -> String {
-        join(&self.dir, &file_name(number, &format!("{table:06}.sst")))
+        join(&self.dir, &table_name(number, table))
     }
 
     pub(super) fn content(&self, backup: &Backup) -> Result<Content<'_, V>> {
-        let reader = |backup| Reader { backups: self, backup, opened: 0, cursor: None };
-        let mut readers: Vec<_> = self.chain(backup)?.into_iter().map(reader).collect();
+        let mut readers = Vec::new();
+        for backup in self.chain(backup)? {
+            let reader = |rest| Reader { backups: self, backup: backup.clone(), rest, cursor: None };
+            readers.extend(backup.layers().into_iter().map(reader));
+        }
         readers.iter_mut().try_for_each(Reader::advance)?;
-        Ok(Content { readers, keys: 0 })
+        Ok(Content { readers, keys: 0, is_counted: true })
+    }
+
+    /// The tables of an unfinished backup, on top of the backups that it depends on.
+    pub(super) fn partial_content(&self, partial: &Backup) -> Result<Content<'_, V>> {
+        Ok(Content { is_counted: false, ..self.content(partial)? })
     }
 }

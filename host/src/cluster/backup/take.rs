@@ -5,21 +5,35 @@
 //!
 //! | step | state after a crash following this step |
 //! |---|---|
-//! | a. write the tables; sync them and their directory | unreferenced files, which the next backup removes |
-//! | b. rename the manifest into place | the backup is complete |
+//! | a. write a table; sync it and its directory | an unreferenced file, which the next run removes |
+//! | b. if the table is full, list it in the `partial` file, and continue at a | the next run keeps the table |
+//! | c. rename the manifest into place | the backup is complete |
+//! | d. remove the `partial` file | as after c |
+//!
+//! A run that finds such tables takes a new snapshot too. It treats them like a previous backup, and stores the
+//! difference as a further layer. So an interrupted backup can be resumed after any time.
 
 use nokv_client::{BlockingNet, Client, Pair, Span};
-use nokv_core::vfs::{Vfs, join};
+use nokv_core::vfs::{IoErrorKind, Vfs};
 
-use super::manifest::{FORMAT_COLOCATED, file_name};
+use super::manifest::{FORMAT_COLOCATED, LAYERS_MAX};
 use super::restore::check_not_restoring;
 use super::separate::has_fence;
 use super::tables::{Content, Writer};
-use super::{Backup, BackupError, Backups, Progress, Result, create_dir, lock, scan, sync_dir};
+use super::{Backup, BackupError, Backups, Progress, Result, create_dir, lock, pin, scan, sync_dir};
 use crate::Error;
 
-/// The maximum length of a chain of backups, all of which a restore reads at once. The next backup is then a full one.
+/// The maximum number of layers in a chain of backups, all of which a restore reads at once. The next backup is then a full one.
 const CHAIN_MAX: usize = 64;
+
+/// Returns whether a file is corrupt or missing.
+fn is_damage(error: &BackupError) -> bool {
+    match error {
+        BackupError::Files(Error::Io { source, .. }) => source.kind == IoErrorKind::NotFound,
+        BackupError::Files(error) => error.is_corrupt(),
+        _ => false,
+    }
+}
 
 impl<V: Vfs> Backups<V> {
     /// Backs up the current state of the cluster. The backup is incremental, unless it is the first or the last 63 were
@@ -30,7 +44,7 @@ impl<V: Vfs> Backups<V> {
     /// [`BackupError::BeingRestored`] during a restore, and otherwise the cluster's or the file system's error. Earlier
     /// backups are unaffected, and the call can be repeated.
     pub fn take(&self, client: &Client<impl BlockingNet>, progress: Progress<'_>) -> Result<Backup> {
-        self.add(client, false, progress)
+        self.add(client, None, false, progress)
     }
 
     /// Takes a full backup, which depends on no earlier one.
@@ -38,44 +52,93 @@ impl<V: Vfs> Backups<V> {
     /// # Errors
     /// The same as for [`Backups::take`].
     pub fn take_full(&self, client: &Client<impl BlockingNet>, progress: Progress<'_>) -> Result<Backup> {
-        self.add(client, true, progress)
+        self.add(client, None, true, progress)
+    }
+
+    /// Backs up the state at timestamp `at`: as [`Backups::take_full`] does if `is_full` is set, and otherwise as
+    /// [`Backups::take`].
+    ///
+    /// # Errors
+    /// The same as for [`Backups::take`]. Returns [`BackupError::Superseded`] unless all backups in the directory are
+    /// older, and [`BackupError::Cluster`] if `at` is below the GC safe point.
+    pub fn take_at(
+        &self,
+        client: &Client<impl BlockingNet>,
+        at: u64,
+        is_full: bool,
+        progress: Progress<'_>,
+    ) -> Result<Backup> {
+        self.add(client, Some(at), is_full, progress)
     }
 
     fn add(
         &self,
         client: &Client<impl BlockingNet>,
+        given: Option<u64>,
         is_full: bool,
         progress: Progress<'_>,
     ) -> Result<Backup> {
         create_dir(&self.fs, &self.dir)?;
         let _lock = lock(&self.fs, &self.dir)?;
-        let at = client.wait(client.cluster().timestamps(1))?;
-        let _hold = client.cluster().pin_snapshot(at);
+        let (at, _hold) = pin(client, given)?;
         check_not_restoring(client, at)?;
         let cluster = client.cluster().id();
         let base = match self.get(None) {
+            Ok(last) if last.cluster == cluster && last.timestamp >= at && given.is_some() => {
+                return Err(BackupError::Superseded(last.number));
+            }
             Ok(last) if last.cluster != cluster || last.timestamp >= at => {
                 return Err(BackupError::OtherCluster);
             }
             // A full backup ignores errors in the previous one, so backups can resume after corruption.
             _ if is_full => None,
-            Ok(last) => (self.chain(&last)?.len() < CHAIN_MAX).then_some(last),
+            Ok(last) => {
+                let layers: usize = self.chain(&last)?.iter().map(|backup| backup.layers.len() + 1).sum();
+                (layers < CHAIN_MAX).then_some(last)
+            }
             Err(BackupError::NoBackup(_)) => None,
             Err(error) => return Err(error),
         };
         let number = self.numbers()?.last().map_or(1, |last| last + 1);
-        for name in self.names()?.iter().filter(|name| name.starts_with(&file_name(number, ""))) {
-            let path = join(&self.dir, name);
-            self.fs.unlink(&path).map_err(|e| Error::io("remove", &path, e))?;
-        }
         let backup = Backup::empty(number, cluster, at, base.as_ref().map(|base| base.timestamp));
         let backup = Backup { clock_offset_ms: client.cluster().clock_offset().0, ..backup };
-        let before = base.map_or(Ok(Content::empty()), |base| self.content(&base))?;
-        let backup = self.write_difference(client, backup, before, progress)?;
+        let backup = match self.resume(client, &backup, progress) {
+            Ok(Some(resumed)) => resumed,
+            Err(error) if !is_damage(&error) => return Err(error),
+            // Damage in the files of an interrupted run must not block backups. If it lies in an earlier backup instead,
+            // this attempt reports it.
+            _ => {
+                self.remove_unfinished(number, 0)?;
+                let before = base.map_or(Ok(Content::empty()), |base| self.content(&base))?;
+                self.write_difference(client, backup, before, progress)?
+            }
+        };
         // ORDER: the tables' directory entries are durable before the manifest refers to them.
         sync_dir(&self.fs, &self.dir)?;
         self.write_manifest(&backup)?;
+        self.remove_partial(number)?;
         Ok(backup)
+    }
+
+    /// Writes `backup` as a layer on the tables of an interrupted run. Returns `None` if there are none that fit.
+    fn resume(
+        &self,
+        client: &Client<impl BlockingNet>,
+        backup: &Backup,
+        progress: Progress<'_>,
+    ) -> Result<Option<Backup>> {
+        let fits = |partial: &Backup| {
+            (partial.cluster, partial.since) == (backup.cluster, backup.since)
+                && partial.timestamp <= backup.timestamp
+                && partial.layers.len() + 1 < LAYERS_MAX
+        };
+        let Some(partial) = self.partial(backup.number)?.filter(fits) else { return Ok(None) };
+        self.remove_unfinished(backup.number, partial.tables.len())?;
+        let before = self.partial_content(&partial)?;
+        let Backup { changes, bytes, tables, mut layers, .. } = partial;
+        layers.push(tables.len());
+        let backup = Backup { changes, bytes, tables, layers, ..backup.clone() };
+        self.write_difference(client, backup, before, progress).map(Some)
     }
 
     fn write_difference(
@@ -86,7 +149,7 @@ impl<V: Vfs> Backups<V> {
         progress: Progress<'_>,
     ) -> Result<Backup> {
         let (at, since) = (backup.timestamp, backup.since.unwrap_or_default());
-        let (mut tables, mut keys) = (Writer::new(self, backup), 0);
+        let (mut tables, mut keys) = (Writer::new(self, backup).resumable(), 0);
         let mut old = before.next()?;
         scan(client, at, Span { values_above: since, ..Span::default() }, |Pair { key, value }| {
             let value = value.unwrap_or_default();
@@ -100,7 +163,10 @@ impl<V: Vfs> Backups<V> {
                 old = before.next()?;
             }
             if value.version > since {
-                tables.add(&key, Some(&value))?;
+                // An interrupted run may have stored this version.
+                if old_version != Some(value.version) {
+                    tables.add(&key, Some(&value))?;
+                }
             } else if old_version < Some(value.version) {
                 // Below cluster version 4, a NoKV 0.7 client can commit below the previous backup's timestamp. The scan
                 // omitted that value, so fetch it.

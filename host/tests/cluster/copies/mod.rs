@@ -14,7 +14,10 @@ use crate::process::{nokv, ok};
 mod backup;
 mod embedded;
 mod feed;
+mod points;
 mod restored;
+#[cfg(feature = "s3")]
+mod s3;
 
 /// Value, meta and expiry of each key.
 type Content = BTreeMap<Bytes, (Bytes, u32, u64)>;

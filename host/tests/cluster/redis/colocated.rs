@@ -196,6 +196,28 @@ fn scans_hide_colocated_rows_and_copies_keep_them() {
 }
 
 #[test]
+fn a_restore_to_a_point_in_time_has_the_collections_and_expiries_of_that_time() {
+    let (world, dir) = (World::at_level(1, None), tempfile::tempdir().expect("a directory"));
+    let backups = Backups::new(&dir.path().display().to_string());
+    let mut follower = backups.follow(&world.client, false, &mut |_| {}).expect("a follower");
+    world.await_colocated();
+    let server = world.attaching_server();
+    let mut redis = server.connect();
+    redis.all("HSET h f v g w;HDEL h g;PEXPIREAT h 8000000000000;PEXPIREAT h 9000000000000;ZADD z 1 a 2 b");
+    redis.all("ZADD z 3 a;SADD gone 1;DEL gone;SELECT 3;RPUSH l p q;SELECT 0");
+    let at = follower.catch_up().expect("the changes");
+    redis.all("DEL h;ZADD z 0 c;SET later 1");
+    follower.catch_up().expect("the changes");
+
+    let target = World::at_level(1, None);
+    backups.restore_at(&target.client, at, &mut |_| {}).expect("a restore");
+    let read = "HGETALL h;PEXPIRETIME h;ZRANGE z 0 9 BYSCORE;DBSIZE;SELECT 3;LRANGE l 0 -1";
+    assert_eq!(target.server().connect().all(read), "[f v] :9000000000000 [b a] :2 +OK [p q]");
+    let fence = target.client.wait(target.client.cluster().get(attached::FENCE.into()));
+    assert!(fence.expect("a read").is_some());
+}
+
+#[test]
 fn a_stream_counts_by_its_rows_and_an_empty_one_needs_backup_format_2() {
     let (world, dir) = (World::start(1), tempfile::tempdir().expect("a directory"));
     let server = world.attaching_server();

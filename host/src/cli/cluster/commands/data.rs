@@ -6,33 +6,29 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
+use crate::cli::moment::{self, Moment};
 use crate::cli::top::interval;
 
 /// Subcommands that copy data into or out of a cluster.
 #[derive(Debug, Subcommand)]
 pub enum DataCommand {
-    /// Back up a running cluster to a directory
+    /// Back up a running cluster to a directory or to S3
     ///
     /// The backup is a consistent snapshot at one timestamp and does not block writes. The first backup in a directory
-    /// is full; later ones are incremental.
+    /// is full; later ones are incremental. If the command is interrupted, run it again: it keeps what it has stored.
     #[command(after_help = "\
-Example:
-  nokv cluster backup /backups/orders --pd-addr 10.0.0.1:20160")]
-    Backup {
-        /// Backup directory of this cluster
-        dir: String,
-        /// Take a full backup instead of an incremental one
-        #[arg(long)]
-        full: bool,
-    },
+Examples:
+  nokv cluster backup /backups/orders --pd-addr 10.0.0.1:20160
+  nokv cluster backup s3://bucket/orders --follow --pd-addr 10.0.0.1:20160")]
+    Backup(BackupArgs),
 
-    /// List the completed backups in a directory
+    /// List the completed backups, and the periods that the stored changes cover
     ///
     /// Does not need a running cluster.
     Backups {
-        /// Backup directory
+        /// Backup directory, or s3://BUCKET/PREFIX
         dir: String,
-        /// Also verify every file needed to restore the newest backup
+        /// Also verify every file needed to restore the newest backup, and all stored changes
         #[arg(long)]
         verify: bool,
     },
@@ -41,11 +37,18 @@ Example:
     ///
     /// The cluster may have any number of nodes. If the command is interrupted, run it again.
     Restore {
-        /// Backup directory
+        /// Backup directory, or s3://BUCKET/PREFIX
         dir: String,
         /// Backup number, as listed by `nokv cluster backups` [default: the newest]
         #[arg(long, value_name = "N")]
         number: Option<u64>,
+        /// Restore the state at this time, from the changes that `backup --follow` stored
+        ///
+        /// TIME is a date such as 2026-03-01T14:05:00Z (UTC if it has no zone), a relative time such as "5m ago", a
+        /// timestamp that nokv printed, or "latest" for everything that is stored.
+        #[arg(long, value_name = "TIME", value_parser = moment::parse, allow_hyphen_values = true)]
+        #[arg(conflicts_with = "number")]
+        at: Option<Moment>,
     },
 
     /// Print the committed changes of a key range, in commit order
@@ -66,6 +69,12 @@ Example:
         /// Only the keys of the region with this id
         #[arg(long, value_name = "N", conflicts_with = "RangeArgs")]
         region: Option<u64>,
+        /// Export the state at this time, within the GC lifetime
+        ///
+        /// TIME is a date such as 2026-03-01T14:05:00Z (UTC if it has no zone), a relative time such as "5m ago", or a
+        /// timestamp that nokv printed.
+        #[arg(long, value_name = "TIME", value_parser = moment::parse, allow_hyphen_values = true)]
+        at: Option<Moment>,
         /// The key range.
         #[command(flatten)]
         range: RangeArgs,
@@ -86,6 +95,34 @@ Example:
     /// Stop the old gateway first. Each key gets the expiry time stored in its TTL key, and the TTL key is deleted.
     /// Keys that have already expired are deleted too. If the command is interrupted, run it again.
     ConvertTtl,
+}
+
+/// `nokv cluster backup`.
+#[derive(Debug, Args)]
+pub struct BackupArgs {
+    /// Backup directory of this cluster, or s3://BUCKET/PREFIX
+    pub dir: String,
+
+    /// Take a full backup instead of an incremental one
+    #[arg(long)]
+    pub full: bool,
+
+    /// Back up the state at this time, within the GC lifetime
+    ///
+    /// TIME is a date such as 2026-03-01T14:05:00Z (UTC if it has no zone), a relative time such as "5m ago", or a
+    /// timestamp that nokv printed.
+    #[arg(long, value_name = "TIME", value_parser = moment::parse, allow_hyphen_values = true)]
+    pub at: Option<Moment>,
+
+    /// After the backup, keep storing all changes until Ctrl-C or SIGTERM, for `restore --at`
+    ///
+    /// A restart within the GC lifetime leaves no gap. Other backups can be taken into the directory meanwhile.
+    #[arg(long, conflicts_with = "at")]
+    pub follow: bool,
+
+    /// How often --follow stores the new changes
+    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = interval, requires = "follow")]
+    pub interval: Duration,
 }
 
 /// `nokv cluster changes`.

@@ -1,21 +1,23 @@
-//! `nokv cluster backup`, `backups`, `restore`, `export`, `promote` and `convert-ttl`.
+//! Dispatches the commands that copy data, and runs `nokv cluster export`, `promote` and `convert-ttl`.
 
 use std::ffi::OsString;
 use std::path::Path;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use nokv_client::{Span, space};
-use serde_json::{Value as Json, json};
+use serde_json::json;
 
 use super::{Admin, Overview};
 use crate::cli::cluster::commands::DeadlineArgs;
 use crate::cli::cluster::commands::data::{DataCommand, RangeArgs};
+use crate::cli::cluster::past::Past;
 use crate::cli::cluster::store::next_step;
+use crate::cli::meter::Meter;
+use crate::cli::moment::Moment;
 use crate::cli::progress::{Progress, Unit};
 use crate::cli::store::{Backend, Exit, Failure, Result};
-use crate::cli::units::whole_seconds;
-use crate::cli::{Session, bytes_of, output};
-use crate::cluster::backup::{self, Backup, BackupError, Backups, EMBEDDED_DIR, PROMOTED_STORE};
+use crate::cli::{Session, bytes_of, location, output};
+use crate::cluster::backup::{self, BackupError, EMBEDDED_DIR, PROMOTED_STORE};
 use crate::cluster::ttl_keys;
 use crate::{CfId, Options};
 
@@ -37,15 +39,25 @@ impl RangeArgs {
     }
 }
 
-fn failure(error: &BackupError, dir: &Path) -> Failure {
+/// Returns the failure to report if `error` means that the snapshot of `--at` is gone.
+pub(super) fn failure_at(past: &Past, error: &BackupError) -> Option<Failure> {
+    if let BackupError::Cluster(error) = error { past.explain(error) } else { None }
+}
+
+pub(super) fn failure(error: &BackupError, dir: &Path) -> Failure {
     let next = match error {
         BackupError::Cluster(error) => next_step(error),
         BackupError::Files(error) if error.is_corrupt() => "replace the file with a good copy",
         BackupError::Files(_) => "check the directory and that no other process uses it, then try again",
         BackupError::NoBackup(_) => "nokv cluster backups lists the completed backups",
-        BackupError::OtherCluster | BackupError::Occupied(_) => "use another directory",
+        BackupError::NotCovered(_) => "nokv cluster backups lists the times that can be restored",
+        BackupError::OtherCluster | BackupError::Occupied(_) | BackupError::Superseded(_) => {
+            "use another directory"
+        }
         BackupError::HasData(_) => "restore into a new cluster",
-        BackupError::BeingRestored(_) => "run nokv cluster restore with that backup again",
+        BackupError::BeingRestored(_) => {
+            "run nokv cluster restore again, with that --number or with --at and that timestamp"
+        }
         BackupError::TakenOver => "nokv cluster status shows whether it has finished",
         BackupError::Unfit(_) => "nothing was changed",
     };
@@ -57,34 +69,9 @@ fn counted<T>(
     dir: impl AsRef<Path>,
     work: impl FnOnce(backup::Progress<'_>) -> backup::Result<T>,
 ) -> Result<(T, u64)> {
-    let (bar, mut keys) = (Progress::on_stderr("keys", Unit::Records), 0);
-    let result = work(&mut |done| {
-        keys = done;
-        bar.at(done, None);
-    });
-    result.map(|result| (result, keys)).map_err(|error| failure(&error, dir.as_ref()))
-}
-
-fn text_of(backup: &Backup) -> String {
-    let kind = match backup.since {
-        Some(_) => format!("incremental, {}", output::plural(backup.changes, "change")),
-        None => "full".to_owned(),
-    };
-    let (keys, bytes) = (output::plural(backup.keys, "key"), output::bytes(backup.bytes));
-    format!("backup {} at timestamp {}: {keys}; {kind}, {bytes}", backup.number, backup.timestamp)
-}
-
-/// Timestamps are strings, because many JSON parsers round integers of this size.
-fn json_of(backup: &Backup) -> Json {
-    json!({
-        "number": backup.number,
-        "timestamp": backup.timestamp.to_string(),
-        "unix_ms": backup.unix_ms(),
-        "full": backup.since.is_none(),
-        "keys": backup.keys,
-        "changes": backup.changes,
-        "bytes": backup.bytes,
-    })
+    let mut meter = Meter::new("keys", Unit::Records);
+    let result = work(&mut |keys| meter.at(keys, None));
+    result.map(|result| (result, meter.finish())).map_err(|error| failure(&error, dir.as_ref()))
 }
 
 impl<B: Backend> Session<'_, B> {
@@ -100,23 +87,13 @@ impl<B: Backend> Session<'_, B> {
     pub(super) fn copy_data(&mut self, addresses: &[String], command: &DataCommand) -> Result<()> {
         let open = || Admin::of_cluster(addresses, REQUEST_DEADLINE);
         match command {
-            DataCommand::Backup { dir, full } => {
-                let (client, take) = (open()?.client, if *full { Backups::take_full } else { Backups::take });
-                let (backup, _) = counted(dir, |progress| take(&Backups::new(dir), &client, progress))?;
-                self.done(text_of(&backup), json_of(&backup))
-            }
+            DataCommand::Backup(args) => self.backup(&open()?, args),
             DataCommand::Backups { dir, verify } => self.backups(dir, *verify),
-            DataCommand::Restore { dir, number } => {
-                let client = open()?.client;
-                let (backup, _) =
-                    counted(dir, |progress| Backups::new(dir).restore(&client, *number, progress))?;
-                client.close();
-                let keys = output::plural(backup.keys, "key");
-                self.note("restart the Redis servers that already run on this cluster")?;
-                self.done(format!("restored backup {}: {keys}", backup.number), json_of(&backup))
-            }
+            DataCommand::Restore { dir, number, at } => self.restore(&open()?, dir, *number, *at),
             DataCommand::Changes(args) => self.changes(&open()?, args),
-            DataCommand::Export { dir, region, range } => self.export_range(&open()?, dir, *region, range),
+            DataCommand::Export { dir, region, at, range } => {
+                self.export_range(&open()?, dir, *region, *at, range)
+            }
             DataCommand::ConvertTtl => self.convert_ttl(&open()?),
             DataCommand::Promote => {
                 let next = "pass the database directory with --workdir instead";
@@ -138,27 +115,15 @@ impl<B: Backend> Session<'_, B> {
         Err(Failure { quiet: true, ..Failure::new("", "", "") }.with_exit(Exit::Negative))
     }
 
-    fn backups(&mut self, dir: &str, verify: bool) -> Result<()> {
-        let backups = Backups::new(dir);
-        let list = backups.list().map_err(|error| failure(&error, dir.as_ref()))?;
-        let verified = verify.then(|| counted(dir, |progress| backups.verify(None, progress))).transpose()?;
-        let verified = verified.map(|(backup, _)| backup.number);
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let age = |backup: &Backup| whole_seconds(now.saturating_sub(backup.unix_ms() / 1000));
-        let mut lines: Vec<String> = list.iter().map(|b| format!("{}; {} ago", text_of(b), age(b))).collect();
-        lines.extend(verified.map(|number| format!("backup {number} is whole")));
-        lines.extend(list.is_empty().then(|| "no backups".to_owned()));
-        let list: Vec<Json> = list.iter().map(json_of).collect();
-        self.done(lines.join("\n"), json!({"backups": list, "verified": verified}))
-    }
-
     fn export_range(
         &mut self,
         admin: &Admin,
         dir: &Path,
         region: Option<u64>,
+        at: Option<Moment>,
         range: &RangeArgs,
     ) -> Result<()> {
+        location::require_local(dir)?;
         let span = match region {
             Some(id) => {
                 let found =
@@ -171,7 +136,11 @@ impl<B: Backend> Session<'_, B> {
             None if range.is_given() => range.span()?,
             None => Span::default(),
         };
-        let (at, keys) = counted(dir, |progress| backup::export(&admin.client, &span, dir, progress))?;
+        let past = Past::pin(&admin.client, at.unwrap_or(Moment::Latest), &admin.addresses.join(","))?;
+        let (at, mut meter) = (past.at, Meter::new("keys", Unit::Records));
+        backup::export_at(&admin.client, at, &span, dir, &mut |keys| meter.at(keys, None))
+            .map_err(|error| failure_at(&past, &error).unwrap_or_else(|| failure(&error, dir)))?;
+        let keys = meter.finish();
         let text = format!("exported {} to {} at timestamp {at}", output::plural(keys, "key"), dir.display());
         self.done(text, json!({"keys": keys, "timestamp": at.to_string()}))
     }

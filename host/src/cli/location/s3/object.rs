@@ -1,0 +1,191 @@
+//! An open S3 object: either read in windows, or written in the parts of a multipart upload.
+//!
+//! A reader holds at most [`WINDOWS`] windows, and a writer [`PARTS_IN_FLIGHT`] parts and the one that it fills.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::Bytes;
+use nokv_core::vfs::{IoResult, Vfs, VfsFile, VfsMap};
+use object_store::path::Path;
+use object_store::{GetOptions, ObjectStore, ObjectStoreExt, WriteMultipart};
+use parking_lot::Mutex;
+
+use super::{Bucket, TEMPORARY, UNSUPPORTED};
+
+/// Opening an object reads this much. Files that are replaced while they may be read are smaller, so that one request
+/// returns all of one version.
+const FIRST_WINDOW_BYTES: u64 = 256 << 10;
+const WINDOW_BYTES: u64 = 4 << 20;
+/// A table is read in two places: its data, and its index at the end.
+const WINDOWS: usize = 2;
+const PART_BYTES: usize = 8 << 20;
+const PARTS_IN_FLIGHT: usize = 4;
+/// How long a failed writer tries to make the server discard its parts.
+const ABORT_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(in crate::cli) struct Object {
+    bucket: Bucket,
+    path: String,
+    key: Path,
+    state: Mutex<(u64, State)>,
+}
+
+enum State {
+    /// `windows` holds offsets and bytes, the most recently used first.
+    Reading {
+        e_tag: Option<String>,
+        windows: VecDeque<(u64, Bytes)>,
+    },
+    /// Less than one part has been written.
+    Buffering(Vec<u8>),
+    Uploading(WriteMultipart),
+    /// The object was synced, or writing it failed.
+    Closed,
+}
+
+impl Object {
+    fn new(bucket: &Bucket, path: &str, size: u64, state: State) -> IoResult<Self> {
+        let state = Mutex::new((size, state));
+        Ok(Self { bucket: bucket.clone(), path: path.to_owned(), key: bucket.key(path)?, state })
+    }
+
+    pub(super) fn create(bucket: &Bucket, path: &str) -> IoResult<Self> {
+        Self::new(bucket, path, 0, State::Buffering(Vec::new()))
+    }
+
+    pub(super) fn open(bucket: &Bucket, path: &str) -> IoResult<Self> {
+        let (key, options) = (bucket.key(path)?, GetOptions::new().with_range(Some(0..FIRST_WINDOW_BYTES)));
+        let found = bucket.wait(async {
+            match bucket.0.store.get_opts(&key, options).await {
+                Ok(found) => Ok(Some((found.meta.clone(), found.bytes().await?))),
+                // An empty object satisfies no range.
+                Err(error) if error.to_string().contains("416 Range Not Satisfiable") => Ok(None),
+                Err(error) => Err(error),
+            }
+        })?;
+        let (size, e_tag, first) = match found {
+            Some((meta, first)) => (meta.size, meta.e_tag, first),
+            None => (bucket.size(path)?, None, Bytes::new()),
+        };
+        Self::new(bucket, path, size, State::Reading { e_tag, windows: [(0, first)].into() })
+    }
+
+    fn append(&self, state: &mut State, bytes: &[u8]) -> IoResult<()> {
+        match state {
+            State::Buffering(buffer)
+                if buffer.len() + bytes.len() <= PART_BYTES || self.path.ends_with(TEMPORARY) =>
+            {
+                buffer.extend_from_slice(bytes);
+                Ok(())
+            }
+            State::Buffering(buffer) => {
+                let first = std::mem::take(buffer);
+                let upload = self.bucket.wait(self.bucket.0.store.put_multipart(&self.key))?;
+                *state = State::Uploading(WriteMultipart::new_with_chunk_size(upload, PART_BYTES));
+                self.append(state, &first).and_then(|()| self.append(state, bytes))
+            }
+            State::Uploading(upload) => self.bucket.wait(async {
+                for part in bytes.chunks(PART_BYTES) {
+                    upload.wait_for_capacity(PARTS_IN_FLIGHT).await?;
+                    upload.write(part);
+                }
+                Ok(())
+            }),
+            State::Reading { .. } | State::Closed => Err(UNSUPPORTED),
+        }
+    }
+
+    fn close(&self, state: &mut State) {
+        if let State::Uploading(upload) = std::mem::replace(state, State::Closed) {
+            // The error that ended the upload has been reported. Parts that remain are invisible.
+            let _ = self
+                .bucket
+                .0
+                .runtime
+                .block_on(async { tokio::time::timeout(ABORT_TIMEOUT, upload.abort()).await });
+        }
+    }
+
+    fn finish(&self, state: &mut State) -> IoResult<()> {
+        if let State::Uploading(upload) = state {
+            self.bucket.wait(upload.wait_for_capacity(0))?;
+            self.bucket.check_lock(&self.path)?;
+        }
+        match std::mem::replace(state, State::Closed) {
+            State::Buffering(bytes) => self.bucket.put(&self.path, bytes),
+            State::Uploading(upload) => self.bucket.wait(upload.finish()).map(drop),
+            State::Reading { .. } | State::Closed => Err(UNSUPPORTED),
+        }
+    }
+}
+
+impl Drop for Object {
+    fn drop(&mut self) {
+        self.close(&mut self.state.lock().1);
+    }
+}
+
+impl VfsFile for Object {
+    fn read_at(&self, buf: &mut [u8], offset: u64) -> IoResult<usize> {
+        let (size, State::Reading { e_tag, windows }) = &mut *self.state.lock() else {
+            return Err(UNSUPPORTED);
+        };
+        let mut done = 0;
+        while done < buf.len() && offset.saturating_add(done as u64) < *size {
+            let at = offset + done as u64;
+            let held =
+                windows.iter().position(|(start, bytes)| (*start..start + bytes.len() as u64).contains(&at));
+            let (start, bytes) = match held.and_then(|index| windows.remove(index)) {
+                Some(window) => window,
+                None => {
+                    let range = at..at.saturating_add(WINDOW_BYTES).min(*size);
+                    let options = GetOptions::new().with_range(Some(range)).with_if_match(e_tag.clone());
+                    let read =
+                        async { self.bucket.0.store.get_opts(&self.key, options).await?.bytes().await };
+                    (at, self.bucket.wait(read)?)
+                }
+            };
+            let rest = &bytes[(at - start) as usize..];
+            let count = rest.len().min(buf.len() - done);
+            if count == 0 {
+                break;
+            }
+            buf[done..done + count].copy_from_slice(&rest[..count]);
+            done += count;
+            windows.push_front((start, bytes));
+            windows.truncate(WINDOWS);
+        }
+        Ok(done)
+    }
+
+    fn write_at(&self, bytes: &[u8], offset: u64) -> IoResult<()> {
+        let (size, state) = &mut *self.state.lock();
+        if offset != *size {
+            return Err(UNSUPPORTED);
+        }
+        *size += bytes.len() as u64;
+        self.append(state, bytes).inspect_err(|_| self.close(state))
+    }
+
+    fn set_len(&self, _: u64) -> IoResult<()> {
+        Err(UNSUPPORTED)
+    }
+
+    fn allocate(&self, _: u64, _: u64) -> IoResult<()> {
+        Err(UNSUPPORTED)
+    }
+
+    fn sync(&self) -> IoResult<()> {
+        let state = &mut self.state.lock().1;
+        self.finish(state).inspect_err(|_| self.close(state))
+    }
+
+    fn size(&self) -> IoResult<u64> {
+        Ok(self.state.lock().0)
+    }
+
+    fn map(&self, _: u64) -> IoResult<Box<dyn VfsMap>> {
+        Err(UNSUPPORTED)
+    }
+}

@@ -1,0 +1,167 @@
+//! Backups and checkpoints on a real S3 server.
+
+use std::net::TcpListener;
+use std::process::Command;
+
+use nokv::{Db, Options};
+use nokv_client::put;
+use serde_json::Value as Json;
+
+use super::points::{Following, timestamp};
+use super::{World, key};
+use crate::page::until;
+use server::{Fault, Server, confined};
+
+mod server;
+
+/// Bytes that do not compress.
+fn noise(seed: u64, bytes: usize) -> Vec<u8> {
+    let mut state = (seed + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let mut noise = Vec::with_capacity(bytes);
+    while noise.len() < bytes {
+        state = (state ^ (state >> 29)).wrapping_mul(0xbf58_476d_1ce4_e5b9).wrapping_add(1);
+        noise.extend_from_slice(&state.to_le_bytes());
+    }
+    noise
+}
+
+#[track_caller]
+fn json(mut nokv: Command, args: &[&str]) -> Json {
+    let output = nokv.args(args).arg("--json").output().unwrap();
+    assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+#[track_caller]
+fn fails(nokv: &mut Command, args: &[&str], words: &str) {
+    let output = nokv.args(args).output().unwrap();
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(2) && said.contains(words), "{args:?}: {said}");
+}
+
+/// Throttles every fourth request, and cuts every third download of data.
+fn unreliable() -> impl FnMut(&str) -> Fault {
+    let (mut requests, mut downloads) = (0, 0);
+    move |line| {
+        let is_download =
+            line.starts_with("GET") && [".sst", ".feed", ".piece"].iter().any(|end| line.contains(end));
+        (requests, downloads) = (requests + 1, downloads + usize::from(is_download));
+        match () {
+            () if requests % 4 == 0 => Fault::Throttle,
+            () if is_download && downloads % 3 == 0 => Fault::Cut,
+            () => Fault::None,
+        }
+    }
+}
+
+/// Refuses all requests from the `nth` one that contains `text`.
+fn outage_from(nth: usize, text: &'static str) -> impl FnMut(&str) -> Fault {
+    let mut seen = 0;
+    move |line| {
+        seen += usize::from(line.contains(text));
+        if seen >= nth { Fault::Throttle } else { Fault::None }
+    }
+}
+
+/// One server for all parts, because it takes seconds to start.
+#[test]
+fn backups_and_checkpoints_go_to_s3_and_come_back() {
+    let Some(server) = Server::start() else { return };
+    a_checkpoint_resumes_in_both_directions(&server);
+    a_restore_to_a_second_survives_throttling_and_cuts(&server);
+}
+
+fn a_checkpoint_resumes_in_both_directions(server: &Server) {
+    let (dir, copy, to) = (server.path("db"), server.path("copy"), "s3://bucket/all of/db+1/");
+    let db = Db::open(Options::new(&dir)).unwrap();
+    let values: Vec<Vec<u8>> = (0..12).map(|n| noise(n, 1 << 20)).collect();
+    (0..).zip(&values).for_each(|(n, value): (u8, _)| db.set(&[n], value).unwrap());
+    db.close().unwrap();
+    let (upload, download) = (["checkpoint", "--workdir", &dir, to], ["restore", to, "--workdir", &copy]);
+    fails(server.nokv().env("AWS_SECRET_ACCESS_KEY", "wrong"), &upload, "SignatureDoesNotMatch");
+
+    server.set_rule(outage_from(2, "partNumber"));
+    fails(server.nokv().env("AWS_MAX_ATTEMPTS", "2"), &upload, "SlowDown");
+    server.set_rule(outage_from(1, "checkpoint.manifest"));
+    fails(server.nokv().env("AWS_MAX_ATTEMPTS", "2"), &upload, "SlowDown");
+    assert!(server.requests("partNumber") >= 2);
+    server.set_rule(unreliable());
+    fails(&mut server.nokv(), &download, "is not finished");
+    let uploaded = json(server.nokv(), &upload);
+    let bytes = |json: &Json, name: &str| json[name].as_u64().unwrap();
+    assert!(
+        bytes(&uploaded, "bytes") > 12 << 20 && bytes(&uploaded, "transferred_bytes") < 1 << 20,
+        "{uploaded}"
+    );
+    fails(&mut server.nokv(), &upload, "there is a checkpoint already");
+    assert!(!std::path::Path::new(&format!("{dir}.nokv-upload")).exists());
+
+    server.set_rule(outage_from(2, ".piece"));
+    fails(server.nokv().env("AWS_MAX_ATTEMPTS", "2"), &download, "SlowDown");
+    fails(&mut server.nokv(), &["set", "--workdir", &copy, "key", "value"], "CURRENT");
+    server.set_rule(unreliable());
+    let downloaded = json(server.nokv(), &download);
+    assert!(bytes(&downloaded, "transferred_bytes") < bytes(&uploaded, "bytes"), "{downloaded}");
+    fails(&mut server.nokv(), &download, "holds a database");
+    let db = Db::open(Options::new(&copy)).unwrap();
+    assert!(
+        (0..).zip(&values).all(|(n, value): (u8, _)| db.get(&[n]).unwrap().as_deref() == Some(&value[..]))
+    );
+}
+
+fn a_restore_to_a_second_survives_throttling_and_cuts(server: &Server) {
+    let (source, target, to) = (World::start(1, None), World::start(1, None), "s3://bucket/orders");
+    (0..10).for_each(|n| _ = source.write(vec![put(key(500 + n), noise(n, 1 << 20))]));
+    server.set_rule(unreliable());
+    let replaced = Following::start(server.nokv(), &source, to);
+    assert!(server.requests("partNumber") >= 2);
+    let second = source.write_across_a_second().to_string();
+    let following = Following::start(server.nokv(), &source, to);
+    assert_eq!(replaced.wait(), Some(2));
+    following.stop();
+
+    // The follower outlasts an outage that is longer than its retries.
+    let mut impatient = server.nokv();
+    impatient.env("AWS_MAX_ATTEMPTS", "1");
+    server.set_rule(|_| Fault::None);
+    let following = Following::start(impatient, &source, to);
+    server.set_rule(|_| Fault::Throttle);
+    let last = source.write(vec![put(key(1), "during the outage")]);
+    until(|| (server.requests("") >= 3).then_some(()));
+    server.set_rule(|_| Fault::None);
+    let list = || json(server.nokv(), &["cluster", "backups", to]);
+    until(|| (timestamp(&list()["periods"][0]["to_timestamp"]) >= last).then_some(()));
+    following.stop();
+
+    // These sort before the backups, and fill the first page of a listing.
+    (0..1000).for_each(|n| server.create_empty(&format!("orders/a-{n}")));
+    server.set_rule(unreliable());
+    let restored =
+        json(server.nokv(), &["cluster", "restore", to, "--at", &second, "--pd-addr", &target.address()]);
+    assert!(server.requests("continuation-token") > 0 && restored["number"] == 1, "{restored}");
+    assert!(target.content(0) == source.content(timestamp(&restored["at"]["timestamp"])));
+    assert!(
+        target.export(&[]) == source.export(&["--at", &second]) && target.export(&[]) != source.export(&[])
+    );
+}
+
+#[test]
+fn without_credentials_or_with_a_bad_address_nobody_is_asked() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoint = format!("http://{}", listener.local_addr().unwrap());
+    let list = |variables: &[(&str, &str)], address, words| {
+        fails(confined(&endpoint).envs(variables.iter().copied()), &["cluster", "backups", address], words);
+    };
+    let (id, secret) = (("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "secret"));
+    for variables in [&[][..], &[id], &[id, (secret.0, "")], &[("AWS_EC2_METADATA_DISABLED", "true")]] {
+        list(variables, "s3://bucket/orders", "there are no credentials");
+    }
+    for address in ["s3://", "s3:///orders", "s3://bucket//orders", "s3://bucket/a/../b", "s3://a b/c"] {
+        list(&[id, secret], address, "not an S3 address");
+    }
+    list(&[id, secret], "gs://bucket/orders", "unknown kind of address");
+    list(&[id, secret, ("AWS_ENDPOINT_URL", &endpoint["http://".len()..])], "s3://bucket", "is not a URL");
+    list(&[(id.0, "id\n"), secret], "s3://bucket", "AWS_ACCESS_KEY_ID");
+    listener.set_nonblocking(true).unwrap();
+    assert_eq!(listener.accept().unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
+}

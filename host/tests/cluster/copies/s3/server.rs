@@ -1,0 +1,186 @@
+//! SeaweedFS on loopback, behind a proxy that throttles and cuts requests.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::process::{Child, Command, Stdio};
+use std::sync::{Arc, Mutex};
+
+use tempfile::TempDir;
+
+use crate::page::until;
+use crate::process::NOKV;
+
+const IDENTITIES: &str = r#"{"identities": [{"name": "test", "actions": ["Admin", "Read", "Write", "List"],
+    "credentials": [{"accessKey": "test-key", "secretKey": "test-secret"}]}]}"#;
+const PORTS: [&str; 8] = [
+    "s3.port",
+    "filer.port",
+    "master.port",
+    "volume.port",
+    "s3.port.grpc",
+    "filer.port.grpc",
+    "master.port.grpc",
+    "volume.port.grpc",
+];
+
+/// What the proxy does with a request.
+pub enum Fault {
+    None,
+    /// Answers 503 SlowDown.
+    Throttle,
+    /// Closes the connection in the middle of the response's body.
+    Cut,
+}
+
+/// Chooses the fault from the first line of a request.
+type Rule = Box<dyn FnMut(&str) -> Fault + Send>;
+
+/// The rule, and the first lines of the requests since it was set.
+type Traffic = Arc<Mutex<(Rule, Vec<String>)>>;
+
+pub struct Server {
+    process: Child,
+    ports: [u16; 8],
+    proxy: String,
+    traffic: Traffic,
+    dir: TempDir,
+}
+
+fn listen() -> TcpListener {
+    TcpListener::bind("127.0.0.1:0").unwrap()
+}
+
+/// Handles one request, and closes the connection.
+fn relay(client: TcpStream, port: u16, traffic: &Traffic) -> std::io::Result<()> {
+    let (mut client, mut head, mut length) = (BufReader::new(client), String::new(), 0);
+    loop {
+        let mut line = String::new();
+        if client.read_line(&mut line)? <= 2 {
+            break;
+        }
+        length = line.strip_prefix("content-length:").map_or(length, |n| n.trim().parse().unwrap());
+        head += &line;
+    }
+    let mut body = vec![0; length];
+    client.read_exact(&mut body)?;
+    let Some(line) = head.lines().next() else { return Ok(()) };
+    let fault = {
+        let (rule, seen) = &mut *traffic.lock().unwrap();
+        seen.push(line.to_owned());
+        rule(line)
+    };
+    if matches!(fault, Fault::Throttle) {
+        let xml = "<Error><Code>SlowDown</Code><Message>Reduce your request rate.</Message></Error>";
+        let head = format!("HTTP/1.1 503 Slow Down\r\nconnection: close\r\ncontent-length: {}", xml.len());
+        return client.get_mut().write_all(format!("{head}\r\n\r\n{xml}").as_bytes());
+    }
+    let (mut server, mut response) = (TcpStream::connect(("127.0.0.1", port))?, Vec::new());
+    server.write_all(format!("{head}connection: close\r\n\r\n").as_bytes())?;
+    server.write_all(&body)?;
+    server.read_to_end(&mut response)?;
+    if matches!(fault, Fault::Cut) {
+        let body = response.windows(4).position(|end| end == b"\r\n\r\n").map_or(0, |at| at + 4);
+        response.truncate(body.midpoint(response.len()));
+    }
+    client.get_mut().write_all(&response)
+}
+
+impl Server {
+    /// Starts the program that `NOKV_TEST_WEED` names. Without that variable, says that the test was not run.
+    pub fn start() -> Option<Self> {
+        let Some(weed) = std::env::var_os("NOKV_TEST_WEED") else {
+            // Unlike `eprintln!`, this is not captured.
+            writeln!(std::io::stderr(), "NOKV_TEST_WEED names no SeaweedFS: the S3 test was NOT run")
+                .unwrap();
+            return None;
+        };
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("s3.json"), IDENTITIES).unwrap();
+        let (proxy, ports) =
+            (listen(), PORTS.map(|_| listen()).map(|free| free.local_addr().unwrap().port()));
+        let process = Command::new(weed)
+            .env_clear()
+            .current_dir(dir.path())
+            .args(["server", "-dir=.", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false"])
+            .args([
+                "-master.peers=none",
+                "-master.volumeSizeLimitMB=256",
+                "-volume.max=100",
+                "-volume.minFreeSpace=0",
+            ])
+            .args(["-s3", "-s3.config=s3.json", "-s3.port.iceberg=0"])
+            .args(
+                ["filer", "s3"]
+                    .map(|part| format!("-{part}.localSocket={}/{part}.sock", dir.path().display())),
+            )
+            .args(PORTS.iter().zip(ports).map(|(flag, port)| format!("-{flag}={port}")))
+            .stderr(Stdio::null())
+            .stdout(Stdio::null())
+            .spawn()
+            .unwrap();
+        let traffic: Traffic = Arc::new(Mutex::new((Box::new(|_| Fault::None), Vec::new())));
+        let address = format!("http://{}", proxy.local_addr().unwrap());
+        let server = Self { process, ports, proxy: address, traffic: traffic.clone(), dir };
+        std::thread::spawn(move || {
+            for client in proxy.incoming().flatten() {
+                let traffic = traffic.clone();
+                // A client that is killed breaks its connections.
+                std::thread::spawn(move || drop(relay(client, ports[0], &traffic)));
+            }
+        });
+        until(|| TcpStream::connect(("127.0.0.1", ports[0])).ok());
+        server.create_empty("first");
+        Some(server)
+    }
+
+    /// Creates an empty object in `s3://bucket`, through SeaweedFS's own interface.
+    pub fn create_empty(&self, key: &str) {
+        let (mut filer, mut response) =
+            (TcpStream::connect(("127.0.0.1", self.ports[1])).unwrap(), String::new());
+        filer
+            .write_all(format!("PUT /buckets/bucket/{key} HTTP/1.0\r\ncontent-length: 0\r\n\r\n").as_bytes())
+            .unwrap();
+        filer.read_to_string(&mut response).unwrap();
+        assert!(response.starts_with("HTTP/1.0 201"), "{response}");
+    }
+
+    pub fn set_rule(&self, rule: impl FnMut(&str) -> Fault + Send + 'static) {
+        *self.traffic.lock().unwrap() = (Box::new(rule), Vec::new());
+    }
+
+    /// The number of requests since the last rule was set whose first line contains `text`.
+    pub fn requests(&self, text: &str) -> usize {
+        self.traffic.lock().unwrap().1.iter().filter(|line| line.contains(text)).count()
+    }
+
+    pub fn path(&self, name: &str) -> String {
+        self.dir.path().join(name).display().to_string()
+    }
+
+    /// `nokv` with the credentials of this server.
+    pub fn nokv(&self) -> Command {
+        let mut nokv = confined(&self.proxy);
+        nokv.envs([("AWS_ACCESS_KEY_ID", "test-key"), ("AWS_SECRET_ACCESS_KEY", "test-secret")]);
+        nokv
+    }
+}
+
+/// `nokv` with an environment in which every request, even one for credentials, goes to `endpoint`.
+pub fn confined(endpoint: &str) -> Command {
+    let mut nokv = Command::new(NOKV);
+    nokv.env_clear().envs([("AWS_ENDPOINT_URL", endpoint), ("AWS_METADATA_ENDPOINT", endpoint)]);
+    nokv
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+        // No flag moves these sockets into the directory.
+        for (flag, port) in PORTS.iter().zip(self.ports) {
+            if let Some(part) = flag.strip_suffix(".port.grpc") {
+                let _ = std::fs::remove_file(format!("/tmp/seaweedfs-{part}-grpc-{port}.sock"));
+            }
+        }
+    }
+}
