@@ -1,6 +1,7 @@
-//! Loads certificates, private keys and CA certificates from PEM files, for rustls (TLS 1.2 and 1.3).
+//! Loads certificates, private keys and CA certificates from PEM or DER files, for rustls (TLS 1.2 and 1.3).
 //!
-//! The Redis server and the cluster read all their PEM files through this module.
+//! The Redis server and the cluster read all such files through this module. An error names the file, the reason, and a
+//! command that makes a usable file.
 
 use std::fmt::Display;
 use std::io;
@@ -8,12 +9,20 @@ use std::path::Path;
 use std::sync::Arc;
 
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
-use tokio_rustls::rustls::pki_types::pem::{self, PemObject};
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
-use tokio_rustls::rustls::{RootCertStore, ServerConfig};
+use tokio_rustls::rustls::{Error, RootCertStore, ServerConfig};
+
+mod decode;
+pub(crate) mod flaws;
+pub(crate) mod verify;
+#[doc(hidden)]
+pub mod x509;
+
+use flaws::{ADVICE, Usage};
+use x509::Certificate;
 
 /// A PEM file: its label in error messages, and its path.
 #[derive(Debug, Clone, Copy)]
@@ -24,20 +33,15 @@ impl PemFile<'_> {
         io::Error::new(io::ErrorKind::InvalidInput, format!("{} {}: {error}", self.0, self.1.display()))
     }
 
-    /// Replaces the parser's error message, which quotes the file and could leak a private key.
-    fn unreadable(self, error: pem::Error, wanted: &str) -> io::Error {
-        match error {
-            pem::Error::Io(error) => self.invalid_file(error),
-            pem::Error::NoItemsFound => self.invalid_file(format_args!("there is no {wanted} in it")),
-            _ => self.invalid_file("it is not valid PEM"),
-        }
+    /// The error for contents that cannot be used.
+    pub(crate) fn refuse(self, reason: impl Display) -> io::Error {
+        self.invalid_file(format_args!("{reason}; {ADVICE}"))
     }
 
-    fn certificates(self) -> io::Result<Vec<CertificateDer<'static>>> {
-        CertificateDer::pem_file_iter(self.1)
-            .and_then(Iterator::collect::<Result<Vec<_>, _>>)
-            .and_then(|all| if all.is_empty() { Err(pem::Error::NoItemsFound) } else { Ok(all) })
-            .map_err(|error| self.unreadable(error, "certificate"))
+    /// Fails if every peer would refuse `identity`, which was loaded from this file.
+    pub(crate) fn check(self, identity: &CertifiedKey, usage: Usage) -> io::Result<()> {
+        let flaw = identity.cert.first().and_then(|own| flaws::of_own(own, usage));
+        flaw.map_or(Ok(()), |flaw| Err(self.refuse(format_args!("it {flaw}"))))
     }
 }
 
@@ -48,27 +52,78 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
 /// Reads the trusted certificate authority (CA) certificates.
 ///
 /// # Errors
-/// Fails if the file cannot be read or contains no valid certificate.
+/// Fails if the file cannot be read, or contains no valid certificate with a supported key.
 pub fn ca_certificates(file: PemFile<'_>) -> io::Result<Arc<RootCertStore>> {
+    let certificates = file.certificates()?;
+    // A bundle may include CAs with unsupported keys beside the one that is used.
+    let flaw = |der: &CertificateDer<'_>| flaws::of_key(der, flaws::VERIFYING_BITS_MAX);
+    if let Some([first, ..]) = certificates.iter().map(flaw).collect::<Option<Vec<_>>>().as_deref() {
+        return Err(file.refuse(format_args!("it {first}")));
+    }
     let mut roots = RootCertStore::empty();
-    for root in file.certificates()? {
-        roots.add(root).map_err(|error| file.invalid_file(error))?;
+    for root in certificates {
+        roots.add(root).map_err(|_| file.refuse("a certificate in it is malformed"))?;
     }
     Ok(Arc::new(roots))
 }
 
-/// Reads a certificate chain and its private key.
+/// Reads a certificate chain, in any order, and its private key. Both may be in one file.
 ///
 /// # Errors
-/// Fails if a file cannot be read, or if the key does not match the certificate.
+/// Fails if a file cannot be read, or if the key is unsupported or matches no certificate.
 pub fn identity(cert: PemFile<'_>, key: PemFile<'_>) -> io::Result<Arc<CertifiedKey>> {
-    let chain = cert.certificates()?;
-    let secret = PrivateKeyDer::from_pem_file(key.1).map_err(|error| key.unreadable(error, "private key"))?;
-    match CertifiedKey::from_der(chain, secret, &provider()) {
-        Ok(identity) => Ok(Arc::new(identity)),
-        Err(error @ tokio_rustls::rustls::Error::InvalidCertificate(_)) => Err(cert.invalid_file(error)),
-        Err(error) => Err(key.invalid_file(error)),
+    let mut rest = cert.certificates()?;
+    let signer = provider().key_provider.load_private_key(key.private_key()?).map_err(|_| {
+        match rest.iter().find_map(|der| flaws::of_key(der, flaws::SIGNING_BITS_MAX)) {
+            Some(flaw) => cert.refuse(format_args!("it {flaw}")),
+            None => key.refuse("the key is malformed, or of an unsupported type"),
+        }
+    })?;
+    // Of webpki's parsers, only that for trust anchors reads X.509 version 1.
+    let key_of = |der| x509::wrap_key(&webpki::anchor_from_trusted_cert(der).ok()?.subject_public_key_info);
+    let keys: Vec<_> = rest.iter().map(key_of).collect();
+    let mut next = keys.iter().position(|key| key.is_some() && *key == signer.public_key());
+    if next.is_none() {
+        return Err(match keys.contains(&None) {
+            true => cert.refuse("a certificate in it is malformed"),
+            false => {
+                key.refuse(format_args!("the key does not match the certificate in {}", cert.1.display()))
+            }
+        });
     }
+    // TLS 1.2 requires each certificate to be followed by its issuer.
+    let mut parsed: Vec<_> = rest.iter().map(|der| Certificate::from_der(der)).collect();
+    let mut chain = Vec::new();
+    while let Some(at) = next {
+        chain.push(rest.remove(at));
+        next = parsed.remove(at).and_then(|last| {
+            parsed.iter().position(|other| other.as_ref().is_some_and(|other| last.names_issuer(other)))
+        });
+    }
+    chain.append(&mut rest);
+    Ok(Arc::new(CertifiedKey::new(chain, signer)))
+}
+
+/// Like [`identity`], but also fails if clients would refuse the certificate whichever CAs they trust.
+#[doc(hidden)]
+pub fn server_identity(cert: PemFile<'_>, key: PemFile<'_>) -> io::Result<Arc<CertifiedKey>> {
+    let identity = identity(cert, key)?;
+    cert.check(&identity, Usage::Server).map(|()| identity)
+}
+
+/// Rewords the error of a server's handshake, if the client's certificate caused it.
+#[doc(hidden)]
+pub fn explain_handshake(error: io::Error) -> io::Error {
+    let reason = match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        Some(cause @ Error::InvalidCertificate(_)) => {
+            format!("the client's certificate {}", flaws::describe(cause))
+        }
+        Some(Error::NoCertificatesPresented) => {
+            "the client has no certificate, or one with an unsupported key such as P-521".to_owned()
+        }
+        _ => return error,
+    };
+    io::Error::new(error.kind(), format!("{reason}; {ADVICE}"))
 }
 
 /// Builds a verifier for client certificates. With `are_optional`, a client may present no certificate, but never an
@@ -77,9 +132,7 @@ pub fn identity(cert: PemFile<'_>, key: PemFile<'_>) -> io::Result<Arc<Certified
 /// # Errors
 /// Fails if `roots` is empty.
 pub fn verifier(roots: Arc<RootCertStore>, are_optional: bool) -> io::Result<Arc<dyn ClientCertVerifier>> {
-    let builder = WebPkiClientVerifier::builder_with_provider(roots, provider());
-    let builder = if are_optional { builder.allow_unauthenticated() } else { builder };
-    builder.build().map_err(io::Error::other)
+    Ok(verify::Verifier::new(roots, are_optional)?)
 }
 
 /// Builds a TLS server configuration. Without `clients`, the server requests no client certificates.

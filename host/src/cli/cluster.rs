@@ -14,6 +14,7 @@ use super::store::Result;
 
 #[cfg(feature = "cluster")]
 mod bootstrap;
+pub(super) mod certs;
 mod commands;
 #[cfg(feature = "cluster")]
 mod launch;

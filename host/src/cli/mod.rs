@@ -98,6 +98,10 @@ pub fn run(
         Err(usage) => return name.usage(&help::suggest(usage), out, err),
     };
     let result = cluster::addresses(&cli).and_then(|addresses| {
+        // This command creates the credential files, so it must run before they are loaded.
+        if let Some(args) = cluster::certs::requested(&cli.command) {
+            return Session::new(backend, (out, err), cli.json, draw).certs(args);
+        }
         if addresses.is_some()
             || matches!(cli.command, Command::Serve(_) | Command::Pd(_) | Command::Cluster(_))
         {

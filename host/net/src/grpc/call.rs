@@ -1,7 +1,7 @@
 //! The server side of one gRPC call: request messages, response messages and a final status.
 //!
 //! Only the future returned by [`Service::serve`] may use a [`Call`], directly or through `join!` and `select!`. That
-//! future is polled whenever data arrives, and is dropped when the client disconnects.
+//! future is polled whenever data arrives, and is dropped when the client disconnects or the call's deadline passes.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -10,6 +10,7 @@ use std::task::{Context, Poll, ready};
 use h2::server::SendResponse;
 use h2::{RecvStream, SendStream};
 use parking_lot::Mutex;
+use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 use tonic::codegen::Bytes;
 use tonic::codegen::http::header::CONTENT_TYPE;
@@ -33,6 +34,11 @@ pub trait Service: Send + Sync {
 
     /// Returns the maximum size of a request message, in bytes.
     fn message_bytes_max(&self) -> usize;
+
+    /// Returns whether callers without valid credentials may use the service. They have no permissions.
+    fn is_public(&self) -> bool {
+        false
+    }
 
     /// Returns the handler for a call to `method`; `None` if the service has no such method.
     fn serve<'a>(&'a self, method: &str, call: &'a Call) -> Option<Serving<'a>>;
@@ -76,6 +82,10 @@ struct Outbound {
 
 fn disconnected<E>(_: E) -> Status {
     Status::cancelled("the client has disconnected")
+}
+
+fn too_late() -> Status {
+    Status::deadline_exceeded("the deadline has passed; a write may still take effect")
 }
 
 /// Rejects a call before any response headers were sent. Sending fails only if the client has disconnected, which is
@@ -142,19 +152,23 @@ impl Call {
             path: request.uri().path().to_owned(),
             caller,
             account: account.clone(),
-            inbound: Mutex::new(Inbound::new(request.into_body(), service.message_bytes_max(), account)),
+            inbound: Mutex::new(Inbound::new(request, service.message_bytes_max(), account)),
             outbound: Mutex::new(Outbound { respond, stream: None }),
             _charge: account.charge(CALL_BYTES),
         }
     }
 
-    /// Runs the service's handler for this call, and sends the final status.
-    pub(super) async fn run(self, service: &dyn Service) {
+    /// Runs the service's handler for this call until `deadline`, and sends the final status.
+    pub(super) async fn run(self, service: &dyn Service, deadline: Option<Instant>) {
         let method = self.path.splitn(3, '/').nth(2).unwrap_or_default();
         let Some(mut serving) = service.serve(method, &self) else {
             return self.outbound.lock().end(Status::unimplemented("there is no such method"));
         };
         let result = poll_fn(|cx| {
+            // Do not start work whose deadline has passed: the timer below fires only on its next tick.
+            if deadline.is_some_and(|deadline| deadline <= Instant::now()) {
+                return Poll::Ready(Err(too_late()));
+            }
             self.inbound.lock().fill(cx, &self.account)?;
             if self.account.quota.is_evicting() {
                 cx.waker().wake_by_ref();
@@ -165,7 +179,11 @@ impl Call {
                 polled => polled,
             }
         });
-        let status = result.await.err().unwrap_or_else(|| Status::ok(""));
+        let result = match deadline {
+            Some(deadline) => timeout_at(deadline, result).await.unwrap_or_else(|_| Err(too_late())),
+            None => result.await,
+        };
+        let status = result.err().unwrap_or_else(|| Status::ok(""));
         self.outbound.lock().end(status);
     }
 

@@ -3,15 +3,19 @@
 //!
 //! The [`Authenticator`] checks every request. A connection starts with a small flow-control window; stores and a
 //! limited number of busy clients get a large one.
+//!
+//! However the server ends a connection, it first sends GOAWAY: see [`Closing`].
 
 use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use h2::server::{Builder, Connection};
-use h2::{Ping, PingPong, RecvStream};
+use h2::{Ping, PingPong, Reason, RecvStream};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
@@ -22,8 +26,8 @@ use super::authenticator::Peer;
 use super::call::refuse;
 use super::quota::Class;
 use super::{
-    Account, Authenticator, CONNECTION_WINDOW_BYTES, Call, Caller, ConnectionLimits, Io, STREAM_WINDOW_BYTES,
-    Service,
+    Account, Authenticator, CONNECTION_WINDOW_BYTES, Call, Caller, ConnectionLimits, Grant, Io,
+    STREAM_WINDOW_BYTES, Service, headers,
 };
 
 /// Maximum number of concurrent calls per connection. gRPC clients queue further calls.
@@ -37,12 +41,28 @@ const WIDE_FOR: Duration = Duration::from_secs(5);
 const PING_INTERVAL: Duration = Duration::from_secs(10);
 /// How long to wait for the reply to a keepalive ping.
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
+/// How many connections without credentials may stay open after calling a public service, as those of load balancers do.
+const ANONYMOUS_MAX: usize = 64;
 
 /// State shared by all connections of a store's gRPC server.
 pub(super) struct Server {
     pub authenticator: Authenticator,
     services: Vec<Box<dyn Service>>,
     wide_windows: Semaphore,
+    anonymous: Semaphore,
+}
+
+/// Sends GOAWAY when it is dropped: at shutdown, eviction, revocation or a timeout. The frame tells the client which
+/// calls were never started, and are safe to retry. It does not wait, because an evicted connection must free its memory
+/// at once; a client whose socket is full misses the frame.
+struct Closing(Connection<Box<dyn Io>, Bytes>);
+
+impl Drop for Closing {
+    fn drop(&mut self) {
+        self.0.abrupt_shutdown(Reason::NO_ERROR);
+        // Ignore the result: the socket is closed in any case.
+        let _ = tokio::task::unconstrained(poll_fn(|cx| self.0.poll_closed(cx))).now_or_never();
+    }
 }
 
 /// Sends keepalive pings, and returns when the peer fails to answer one.
@@ -75,18 +95,19 @@ impl Server {
         limits: ConnectionLimits,
     ) -> Self {
         let wide_windows = Semaphore::new(limits.client_bytes / 4 / STREAM_WINDOW_BYTES as usize);
-        Self { authenticator, services, wide_windows }
+        Self { authenticator, services, wide_windows, anonymous: Semaphore::new(ANONYMOUS_MAX) }
     }
 
     /// Serves a connection until it ends.
     pub async fn run(&self, io: Box<dyn Io>, peer: &Peer, account: &Account) -> Result<(), h2::Error> {
-        let mut connection = handshake(io).await?;
+        let mut closing = Closing(handshake(io).await?);
+        let connection = &mut closing.0;
         if self.authenticator.is_open() {
             peer.authenticated.notify_one();
         }
         let mut keepalive = pin!(keepalive(connection.ping_pong()));
         let mut calls = FuturesUnordered::new();
-        let (mut window, mut wide) = (NARROW_WINDOW_BYTES, None);
+        let (mut window, mut wide, mut anonymous) = (NARROW_WINDOW_BYTES, None, None);
         poll_fn(|cx| {
             if account.quota.is_evicting() {
                 cx.waker().wake_by_ref();
@@ -94,9 +115,19 @@ impl Server {
             }
             while let Poll::Ready(next) = connection.poll_accept(cx)? {
                 let Some((request, mut respond)) = next else { return Poll::Ready(Ok(())) };
-                match self.authenticate(&request, peer, account) {
+                let deadline = match headers::check(&request) {
+                    Ok(deadline) => deadline,
+                    Err(response) => {
+                        // Sending fails only if the client has reset the stream.
+                        let _ = respond.send_response(*response, true);
+                        continue;
+                    }
+                };
+                match self.authenticate(&request, peer, account, &mut anonymous) {
                     Ok((service, caller)) => {
-                        calls.push(Call::new((request, respond), service, caller, account).run(service));
+                        calls.push(
+                            Call::new((request, respond), service, caller, account).run(service, deadline),
+                        );
                     }
                     Err(status) => refuse(&mut respond, status),
                 }
@@ -111,18 +142,32 @@ impl Server {
         .await
     }
 
-    fn authenticate(
-        &self,
+    /// Returns the service and the caller of a request. `anonymous` holds the connection's permit to stay open without
+    /// credentials.
+    fn authenticate<'a>(
+        &'a self,
         request: &Request<RecvStream>,
         peer: &Peer,
         account: &Account,
-    ) -> Result<(&dyn Service, Caller), Status> {
-        let caller =
-            self.authenticator.authenticate(peer, request.headers()).map_err(Status::unauthenticated)?;
-        peer.authenticated.notify_one();
-        account.promote(Class::Client);
+        anonymous: &mut Option<SemaphorePermit<'a>>,
+    ) -> Result<(&'a dyn Service, Caller), Status> {
         let name = request.uri().path().split('/').nth(1);
         let service = self.services.iter().find(|service| Some(service.name()) == name);
+        let caller = match self.authenticator.authenticate(peer, request.headers()) {
+            Ok(caller) => {
+                peer.authenticated.notify_one();
+                account.promote(Class::Client);
+                caller
+            }
+            Err(_) if service.is_some_and(|service| service.is_public()) => {
+                *anonymous = anonymous.take().or_else(|| self.anonymous.try_acquire().ok());
+                if anonymous.is_some() {
+                    peer.authenticated.notify_one();
+                }
+                Caller::Token(Arc::new(Grant { name: "anonymous".to_owned(), rights: Vec::new() }))
+            }
+            Err(reason) => return Err(Status::unauthenticated(reason)),
+        };
         Ok((&**service.ok_or_else(|| Status::unimplemented("there is no such service"))?, caller))
     }
 

@@ -128,6 +128,16 @@ impl Credentials {
         Ok(Self { files, tls: Some(tls), token: token.transpose()? })
     }
 
+    /// Fails if every store would refuse the certificate, for example because it has expired. Loading does not check
+    /// this, because the files may be renewed before the first connection.
+    #[doc(hidden)]
+    pub fn checked(self) -> io::Result<Self> {
+        if let (Some(tls), Some(cert)) = (&self.tls, &self.files.cert) {
+            tls.get().check_own(cert)?;
+        }
+        Ok(self)
+    }
+
     /// Returns the process-wide default credentials, which clients and nodes use unless they are given others.
     pub fn of_process() -> Self {
         OF_PROCESS.lock().clone().unwrap_or_default()

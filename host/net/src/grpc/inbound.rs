@@ -14,8 +14,9 @@ use std::task::{Context, Poll};
 use h2::RecvStream;
 use tonic::Status;
 use tonic::codegen::Bytes;
+use tonic::codegen::http::Request;
 
-use super::{Account, MemoryCharge};
+use super::{Account, MemoryCharge, headers};
 
 pub(super) const HEAD_BYTES: usize = 5;
 /// Bytes of memory charged for each message in addition to its payload.
@@ -28,6 +29,8 @@ const QUEUE_KEPT: usize = 128;
 pub(super) struct Inbound {
     stream: RecvStream,
     bytes_max: usize,
+    /// The request headers name a compression algorithm.
+    names_compression: bool,
     /// The header of the message being received.
     head: Vec<u8>,
     partial: Vec<u8>,
@@ -41,10 +44,11 @@ pub(super) struct Inbound {
 }
 
 impl Inbound {
-    pub fn new(stream: RecvStream, bytes_max: usize, account: &Account) -> Self {
+    pub fn new(request: Request<RecvStream>, bytes_max: usize, account: &Account) -> Self {
         let (head, partial, complete) = Default::default();
         Self {
-            stream,
+            names_compression: headers::names_compression(request.headers()),
+            stream: request.into_body(),
             bytes_max,
             head,
             partial,
@@ -66,7 +70,7 @@ impl Inbound {
                 Some(Ok(data)) => self.split_messages(&data).err().map(Err),
                 Some(Err(error)) => Some(Err(Status::cancelled(error.to_string()))),
                 None if self.head.is_empty() => Some(Ok(())),
-                None => Some(Err(Status::invalid_argument("the stream ends inside a message"))),
+                None => Some(Err(Status::internal("the stream ends inside a message"))),
             };
         }
         if self.used > before {
@@ -84,11 +88,12 @@ impl Inbound {
             let len = match self.head[..] {
                 [0, a, b, c, d] => u32::from_be_bytes([a, b, c, d]) as usize,
                 [] | [0, ..] => return Ok(()),
-                _ => return Err(Status::unimplemented("messages must not be compressed")),
+                [1, ..] if self.names_compression => return Err(headers::compression_is_unsupported()),
+                _ => return Err(Status::internal("the compressed flag of a message is invalid")),
             };
             if len > self.bytes_max {
                 let what = format!("a message of {len} bytes: the limit is {}", self.bytes_max);
-                return Err(Status::out_of_range(what));
+                return Err(Status::resource_exhausted(what));
             }
             let (more, rest) = rest.split_at(rest.len().min(len - self.partial.len()));
             let arrived = self.partial.len() + more.len();

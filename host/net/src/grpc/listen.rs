@@ -1,7 +1,7 @@
 //! Accepts a store's connections, and closes them when their credentials are revoked.
 //!
 //! 1. Within [`AUTH_TIMEOUT`], a connection must complete the HTTP/2 handshake and, with TLS, send an authenticated
-//!    request.
+//!    request. A limited number may call a public service instead.
 //! 2. A connection is closed, with all its streams, when its certificate is no longer trusted, one of its tokens is
 //!    revoked or changed, or the [`ConnectionQuota`] evicts it.
 

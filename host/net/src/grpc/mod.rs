@@ -6,6 +6,7 @@
 //! listen          accept loop, authentication timeout and revocation
 //! quota           limits on the number and memory of connections
 //! connection      HTTP/2 on one connection
+//! headers         the method, content type and deadline of a request
 //! call, inbound   one gRPC call and its request messages
 //! rights          permissions on key ranges
 //! reloaded        reloads files when they change
@@ -21,6 +22,7 @@ mod call;
 mod connection;
 mod credentials;
 mod deprecated;
+mod headers;
 mod inbound;
 mod listen;
 mod quota;

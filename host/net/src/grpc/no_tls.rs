@@ -22,6 +22,10 @@ impl Tls {
         Err(invalid("this program was built without TLS: build it with --features cluster,tls"))
     }
 
+    pub fn check_own(&self, _: &Path) -> io::Result<()> {
+        match *self {}
+    }
+
     pub async fn connect(&self, _: TcpStream) -> Result<Box<dyn Io>, ConnectError> {
         match *self {}
     }

@@ -22,6 +22,8 @@ const STORES_MAX: usize = 512;
 const STORE_BYTES_MAX: usize = 512 << 20;
 /// Slots reserved for connections that have not authenticated yet.
 const UNAUTHENTICATED_MIN: usize = 256;
+/// Memory for the calls of those connections to public services.
+const UNAUTHENTICATED_BYTES_MAX: usize = 16 << 20;
 /// Milliseconds added to each connection's idle time in its eviction score (bytes held times idle time). Among active
 /// connections, the one that holds the most memory is then evicted first.
 const IDLE_MS_MIN: u128 = 100;
@@ -107,7 +109,7 @@ impl ConnectionQuota {
     pub fn new(limits: ConnectionLimits) -> Arc<Self> {
         Arc::new(Self {
             counts_max: slot_limits(limits),
-            bytes_max: [0, limits.client_bytes, STORE_BYTES_MAX],
+            bytes_max: [UNAUTHENTICATED_BYTES_MAX, limits.client_bytes, STORE_BYTES_MAX],
             table: Mutex::default(),
             closing: AtomicUsize::new(0),
         })

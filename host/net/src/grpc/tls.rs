@@ -11,16 +11,18 @@ use std::sync::Arc;
 use tokio::io::AsyncBufReadExt;
 use tokio::net::TcpStream;
 use tokio_rustls::rustls::client::danger::ServerCertVerifier;
-use tokio_rustls::rustls::client::{WebPkiServerVerifier, verify_server_name};
+use tokio_rustls::rustls::client::verify_server_name;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::server::{NoServerSessionStorage, ParsedCertificate};
-use tokio_rustls::rustls::sign::SingleCertAndKey;
-use tokio_rustls::rustls::{AlertDescription as Alert, CertificateError as Flaw, ClientConfig, Error};
+use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
+use tokio_rustls::rustls::{ClientConfig, Error};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::credentials::unreachable;
 use super::{ConnectError, Io, STORE_NAME};
+use crate::pem::flaws::{ADVICE, Usage, describe};
+use crate::pem::verify::Verifier;
 use crate::pem::{self, PemFile};
 
 const HTTP_2: &[u8] = b"h2";
@@ -30,7 +32,8 @@ pub(super) struct Tls {
     connector: TlsConnector,
     /// The TLS acceptor for incoming connections; `None` in a client.
     acceptor: Option<TlsAcceptor>,
-    clients: Arc<dyn ClientCertVerifier>,
+    verifier: Arc<Verifier>,
+    identity: Option<Arc<CertifiedKey>>,
 }
 
 /// A peer certificate that was verified in a handshake.
@@ -61,37 +64,40 @@ impl Tls {
     /// Loads the CA certificates, and optionally a certificate and its key. A store's certificate must pass the store's
     /// own verification.
     pub fn load(ca: &Path, own: Option<(&Path, &Path)>, is_store: bool) -> io::Result<Self> {
-        let roots = pem::ca_certificates(PemFile("CA certificate", ca))?;
-        let clients = pem::verifier(roots.clone(), true)?;
-        let stores = WebPkiServerVerifier::builder_with_provider(roots, pem::provider())
-            .build()
-            .map_err(io::Error::other)?;
+        let verifier = Verifier::new(pem::ca_certificates(PemFile("CA certificate", ca))?, true)?;
         let builder = ClientConfig::builder_with_provider(pem::provider())
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?
-            .with_webpki_verifier(stores.clone());
-        let mut acceptor = None;
+            .dangerous()
+            .with_custom_certificate_verifier(verifier.clone());
+        let (mut acceptor, mut loaded) = (None, None);
         let mut client = match own {
             None => builder.with_no_client_auth(),
             Some((cert, key)) => {
                 let cert = PemFile("certificate", cert);
                 let identity = pem::identity(cert, PemFile("key", key))?;
                 if is_store && let Some((first, rest)) = identity.cert.split_first() {
-                    stores
+                    verifier
                         .verify_server_cert(first, rest, &store_name(), &[], UnixTime::now())
-                        .and_then(|_| clients.verify_client_cert(first, rest, UnixTime::now()))
-                        .map_err(|error| cert.invalid_file(format_args!("it {}", flaw(&error))))?;
-                    let mut server = pem::server(identity.clone(), Some(clients.clone()))?;
+                        .and_then(|_| verifier.verify_client_cert(first, rest, UnixTime::now()))
+                        .map_err(|error| cert.refuse(format_args!("it {}", describe(&error))))?;
+                    let mut server = pem::server(identity.clone(), Some(verifier.clone()))?;
                     server.alpn_protocols = vec![HTTP_2.to_vec()];
                     server.session_storage = Arc::new(NoServerSessionStorage {});
                     server.send_tls13_tickets = 0;
                     acceptor = Some(Arc::new(server).into());
                 }
+                loaded = Some(identity.clone());
                 builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))
             }
         };
         client.alpn_protocols = vec![HTTP_2.to_vec()];
-        Ok(Self { connector: Arc::new(client).into(), acceptor, clients })
+        Ok(Self { connector: Arc::new(client).into(), acceptor, verifier, identity: loaded })
+    }
+
+    /// Fails if every store would refuse the certificate, which was loaded from `path`.
+    pub fn check_own(&self, path: &Path) -> io::Result<()> {
+        self.identity.as_ref().map_or(Ok(()), |own| PemFile("certificate", path).check(own, Usage::Client))
     }
 
     pub async fn connect(&self, socket: TcpStream) -> Result<Box<dyn Io>, ConnectError> {
@@ -110,27 +116,9 @@ impl Tls {
 
     /// Returns whether the certificate is still valid under the current CAs and time.
     pub fn trusts(&self, certificate: &Certificate) -> bool {
-        self.clients.verify_client_cert(&certificate.own, &certificate.intermediates, UnixTime::now()).is_ok()
-    }
-}
-
-/// Describes a certificate error as a phrase for an error message, such as "has expired".
-fn flaw(error: &Error) -> String {
-    match error {
-        Error::InvalidCertificate(Flaw::Expired | Flaw::ExpiredContext { .. }) => "has expired".to_owned(),
-        Error::InvalidCertificate(Flaw::NotValidYet | Flaw::NotValidYetContext { .. }) => {
-            "is not valid yet".to_owned()
-        }
-        Error::AlertReceived(Alert::CertificateExpired) => "has expired, or is not valid yet".to_owned(),
-        // A bad signature means that the issuer has the name of a trusted CA but a different key.
-        Error::InvalidCertificate(Flaw::UnknownIssuer | Flaw::BadSignature)
-        | Error::AlertReceived(Alert::UnknownCA | Alert::DecryptError) => {
-            "is signed by an untrusted certificate authority".to_owned()
-        }
-        Error::InvalidCertificate(Flaw::NotValidForName | Flaw::NotValidForNameContext { .. }) => {
-            format!("lacks the DNS name {STORE_NAME}")
-        }
-        other => format!("is not accepted: {other}"),
+        self.verifier
+            .verify_client_cert(&certificate.own, &certificate.intermediates, UnixTime::now())
+            .is_ok()
     }
 }
 
@@ -139,8 +127,10 @@ fn explain(error: io::Error) -> ConnectError {
         return unreachable(error);
     };
     ConnectError::Denied(match cause {
-        Error::InvalidCertificate(_) => format!("the node's certificate {}", flaw(cause)),
-        Error::AlertReceived(_) => format!("the node refuses our certificate, which {}", flaw(cause)),
+        Error::InvalidCertificate(_) => format!("the node's certificate {}; {ADVICE}", describe(cause)),
+        Error::AlertReceived(_) => {
+            format!("the node refuses our certificate, which {}; {ADVICE}", describe(cause))
+        }
         Error::InvalidMessage(_) => "the node does not speak TLS".to_owned(),
         other => format!("the TLS handshake failed: {other}"),
     })

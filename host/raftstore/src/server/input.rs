@@ -9,6 +9,7 @@ use nokv_proto::v1::{Request, StoreInfo};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use super::calls::ReplyTo;
+use super::health::{Health, Phase};
 use crate::limits;
 use crate::store::Event;
 
@@ -58,6 +59,8 @@ pub(super) struct Inputs {
     stopping: Arc<AtomicBool>,
     /// The store's cluster id, for network tasks that check messages before queueing them.
     cluster: Arc<AtomicU64>,
+    /// What the gRPC health service reports.
+    pub health: Health,
     /// Counters of outgoing Raft traffic.
     pub traffic: super::Traffic,
 }
@@ -69,8 +72,10 @@ pub(super) fn channel(cluster: u64) -> (Inputs, mpsc::UnboundedReceiver<Input>) 
         messages: Pool::new(limits::RAFT_BYTES_WAITING),
         traffic: super::Traffic::default(),
         stopping: Arc::default(),
-        cluster: Arc::new(AtomicU64::new(cluster)),
+        cluster: Arc::default(),
+        health: Health::new(),
     };
+    inputs.set_cluster(cluster);
     (inputs, receiver)
 }
 
@@ -81,6 +86,7 @@ impl Inputs {
     }
 
     pub fn stop(&self) {
+        self.health.advance(Phase::Stopping);
         self.stopping.store(true, Ordering::Release);
         self.send(Input::Stop);
     }
@@ -94,6 +100,8 @@ impl Inputs {
     }
 
     pub fn set_cluster(&self, cluster: u64) {
-        self.cluster.store(cluster, Ordering::Release);
+        if self.cluster.swap(cluster, Ordering::AcqRel) != cluster {
+            self.health.advance(Phase::Member);
+        }
     }
 }

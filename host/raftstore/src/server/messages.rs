@@ -17,8 +17,14 @@ pub struct RawMessage {
     held: MemoryCharge,
 }
 
-fn malformed() -> Status {
-    Status::invalid_argument("the message is malformed")
+pub(super) fn malformed() -> Status {
+    Status::internal("the message is malformed")
+}
+
+/// Returns the status that gRPC prescribes when a method that takes one request gets none, or several.
+#[doc(hidden)]
+pub fn not_unary() -> Status {
+    Status::unimplemented("this method takes exactly one request message")
 }
 
 impl RawMessage {
@@ -49,7 +55,7 @@ impl RawMessage {
     /// Decodes the message, and returns it with its memory charge on the connection.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if the message is malformed.
+    /// `INTERNAL` if the message is malformed.
     pub fn decode<M: Message + Default>(mut self) -> Result<(M, MemoryCharge), Status> {
         self.held.set(self.weight());
         Ok((M::decode(self.bytes).map_err(|_| malformed())?, self.held))

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! service        incoming streams from clients and other stores
+//! health         the standard gRPC health service
 //! calls          one client stream and its quotas
 //! authorize      the permissions that each command requires
 //! messages       memory accounting before decoding
@@ -45,6 +46,7 @@ use crate::store::{CLUSTER_VERSION, Store, StoreOptions};
 mod authorize;
 mod calls;
 mod event_loop;
+mod health;
 mod input;
 mod links;
 pub mod messages;
@@ -228,10 +230,13 @@ impl Server {
         let calls = Calls::new(db, inputs.clone(), options.resolver, bounds.client_bytes);
         let mut services = more(runtime.handle().clone(), address);
         services.push(Box::new(Service { id: options.id, inputs: inputs.clone(), parts, calls }));
+        let health = inputs.health.clone();
+        services.push(Box::new(health::HealthService::new(health.clone(), &services)));
         let own = inputs.clone();
         let run = move || {
             runtime.spawn(nokv_net::serve(listener, options.gate, services, bounds));
             let result = runtime.block_on(event_loop::run(store, receiver, own, links, options.tick));
+            runtime.block_on(health.finish());
             runtime.shutdown_timeout(Duration::from_secs(1));
             result
         };

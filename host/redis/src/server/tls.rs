@@ -27,7 +27,7 @@ impl Tls {
             return Ok(None);
         }
         let (cert, key) = (named("tls-cert-file", &config.cert)?, named("tls-key-file", &config.key)?);
-        let identity = pem::identity(cert, key)?;
+        let identity = pem::server_identity(cert, key)?;
         let clients = if config.clients == TlsClients::No {
             None
         } else {
@@ -48,7 +48,7 @@ impl Tls {
     /// # Errors
     /// The other side does not speak TLS, or shows no good certificate.
     pub(super) async fn accept(&self, stream: Socket) -> io::Result<TlsStream<Socket>> {
-        self.0.accept(stream).await
+        self.0.accept(stream).await.map_err(pem::explain_handshake)
     }
 }
 

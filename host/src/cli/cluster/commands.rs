@@ -47,6 +47,20 @@ Example:
   nokv cluster init --pd-addr 10.0.0.1:20160,10.0.0.2:20160,10.0.0.3:20160")]
     Init(InitArgs),
 
+    /// Create a certificate authority and TLS certificates for nodes and clients
+    ///
+    /// Writes ca.pem, node.pem and client.pem to DIR, each with its private key in a .key file. The node certificate
+    /// works on every node of a cluster, and for a Redis server on one of the HOSTs. Does not need a running cluster.
+    ///
+    /// Running the command again is safe. It never replaces the certificate authority (CA) or a key. It reissues a
+    /// certificate only if that has expired, lacks a HOST or has lost its key, or with --renew.
+    #[command(after_help = "\
+Examples:
+  nokv cluster certs certs db1.example.com 10.0.0.1 10.0.0.2 10.0.0.3
+  nokv cluster certs certs --client shop --valid 90d
+  nokv cluster certs certs --renew")]
+    Certs(super::certs::CertsArgs),
+
     /// Split a region so that a new region starts at a key
     ///
     /// Large regions are also split automatically.

@@ -137,6 +137,7 @@ impl<B: Backend> Session<'_, B> {
                 self.cluster_status(&Admin::new(addresses, args.deadline)?, args)
             }
             ClusterCommand::Status(args) => self.cluster_status(&open(&args.deadline)?, args),
+            ClusterCommand::Certs(args) => self.certs(args),
             ClusterCommand::Stores(deadline) => {
                 let overview = open(deadline)?.overview()?;
                 match self.json {

@@ -89,6 +89,7 @@ impl CredentialArgs {
             key: or_variable(&self.cluster_key, "NOKV_CLUSTER_KEY"),
             token: or_variable(&self.token_file, "NOKV_TOKEN_FILE"),
         })
+        .and_then(Credentials::checked)
         .map_err(|error| Failure::new(error.to_string(), "credentials", CHECK_CREDENTIALS))?
         .set_for_process();
         Ok(())

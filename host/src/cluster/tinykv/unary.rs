@@ -6,7 +6,7 @@ use nokv_net::{Call, MemoryCharge};
 use nokv_proto::Message;
 use nokv_proto::tonic::Status;
 use nokv_raftstore::limits::REQUEST_LISTS_BYTES_MAX;
-use nokv_raftstore::server::messages::{RawMessage, send};
+use nokv_raftstore::server::messages::{RawMessage, not_unary, send};
 
 use super::ANSWER_BYTES_MAX;
 
@@ -59,7 +59,7 @@ pub async fn serve<Q: Message + Default, A: Message, F: Future<Output = Result<A
     let (Some(arrived), None) =
         (RawMessage::next(call, REQUEST_LISTS_BYTES_MAX).await?, call.receive().await)
     else {
-        return Err(Status::invalid_argument("this method takes exactly one request message"));
+        return Err(not_unary());
     };
     let _work = call.account().charge(WORK_PER_ELEMENT * arrived.lists());
     let (request, held) = arrived.decode()?;

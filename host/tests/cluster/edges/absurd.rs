@@ -143,10 +143,7 @@ fn every_absurd_command_is_answered() {
                 Ok(Some(Command::Init(_)))
             ) {
                 let (code, answers) = raw.call(CALLS, framed(&spoiled)).await;
-                assert!(
-                    matches!((code, answers.len()), (Code::Ok, 1) | (Code::InvalidArgument, 0)),
-                    "{code:?}"
-                );
+                assert!(matches!((code, answers.len()), (Code::Ok, 1) | (Code::Internal, 0)), "{code:?}");
             }
         }
     });

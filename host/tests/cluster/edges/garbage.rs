@@ -17,7 +17,7 @@ pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\
 const HEALTH: &[u8] = b"GET /health HTTP/1.1\r\nHost: localhost\r\n\r\n";
 
 /// The server may close the connection before it has all bytes.
-fn send(address: &str, bytes: &[u8]) -> TcpStream {
+pub fn send(address: &str, bytes: &[u8]) -> TcpStream {
     let mut socket = TcpStream::connect(address).expect("a connection");
     socket.set_read_timeout(Some(Duration::from_secs(120))).expect("a timeout");
     socket.set_write_timeout(Some(Duration::from_secs(120))).expect("a timeout");
@@ -54,15 +54,19 @@ fn try_metrics(process: &Process) {
     super::until(|| is_healthy(&metrics).then_some(()));
 }
 
-fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+/// The HPACK block of a call: POST, http, the path and the content type.
+pub fn headers(path: &str) -> Vec<u8> {
+    [&[0x83, 0x86, 4, path.len() as u8], path.as_bytes(), b"\x0f\x10\x10application/grpc"].concat()
+}
+
+pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
 #[test]
 fn a_node_survives_any_bytes() {
     let site = Site::start();
-    // POST, http, and the path.
-    let headers = [&[0x83, 0x86, 4, CALLS.len() as u8], CALLS.as_bytes()].concat();
+    let headers = headers(CALLS);
     let status = framed(&site.request(0, Command::Status(Status {})).encode_to_vec());
     spoil(&site.address, &[PREFACE, &frame(1, 4, 1, &headers), &frame(0, 1, 1, &status)].concat());
     // Headers without an end, streams beyond the limit, and empty frames: each ends its connection.

@@ -52,14 +52,14 @@ fn messages_that_are_too_long_or_would_swell_are_refused() {
     run(async {
         let raw = Raw::connect(&site.address).await;
         for path in [CALLS, RAFT, TRANSFER, SNAPSHOT, "/pb.TinyKv/KvGet", "/pb.PD/Tso"] {
-            assert_eq!(raw.call(path, head(32 * MIB + 1)).await.0, Code::OutOfRange, "{path}");
-            assert_eq!(raw.call(path, head(9)).await.0, Code::InvalidArgument, "{path}");
-            assert_eq!(raw.call(path, vec![1; 5]).await.0, Code::Unimplemented, "{path}");
+            assert_eq!(raw.call(path, head(32 * MIB + 1)).await.0, Code::ResourceExhausted, "{path}");
+            assert_eq!(raw.call(path, head(9)).await.0, Code::Internal, "{path}");
+            assert_eq!(raw.call(path, vec![1; 5]).await.0, Code::Internal, "{path}");
         }
         for path in ["/", "/pb.PD", "/pb.PD/Nothing", "/pb.PD/Tso/more"] {
             assert_eq!(raw.call(path, head(0)).await.0, Code::Unimplemented, "{path}");
         }
-        assert_eq!(raw.call("/pb.PD/Tso", head(0).repeat(2)).await.0, Code::InvalidArgument);
+        assert_eq!(raw.call("/pb.PD/Tso", head(0).repeat(2)).await.0, Code::Unimplemented);
         let empties = |number: u8| [number << 3 | 2, 0].repeat(2_000_000);
         for (path, message) in [
             (CALLS, field(12, empties(2))),

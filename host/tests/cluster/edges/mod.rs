@@ -20,6 +20,7 @@ mod absurd;
 mod crowds;
 mod garbage;
 mod memory;
+mod protocol;
 mod raw;
 mod rng;
 

@@ -2,10 +2,11 @@
 
 use std::future::poll_fn;
 
-use h2::SendStream;
 use h2::client::{ResponseFuture, SendRequest};
+use h2::{RecvStream, SendStream};
 use nokv_proto::Bytes;
-use nokv_proto::tonic::codegen::http::Request;
+use nokv_proto::tonic::codegen::http::request::Builder;
+use nokv_proto::tonic::codegen::http::{Request, Response};
 use nokv_proto::tonic::{Code, Status};
 
 pub const CALLS: &str = "/nokv.v1.Store/Calls";
@@ -20,6 +21,11 @@ pub fn head(len: usize) -> Vec<u8> {
 
 pub fn framed(message: &[u8]) -> Vec<u8> {
     [&head(message.len()), message].concat()
+}
+
+/// The head of a correct request.
+pub fn request(path: &str) -> Builder {
+    Request::post(format!("http://localhost{path}")).header("content-type", "application/grpc")
 }
 
 pub struct Raw {
@@ -47,7 +53,11 @@ impl Raw {
     }
 
     pub async fn open(&self, path: &str) -> Stream {
-        let request = Request::post(format!("http://localhost{path}")).body(()).expect("a request");
+        self.start(request(path)).await
+    }
+
+    pub async fn start(&self, request: Builder) -> Stream {
+        let request = request.body(()).expect("a request");
         let mut requests = self.requests.clone().ready().await.expect("the connection is open");
         let (response, stream) = requests.send_request(request, false).expect("a stream");
         Stream(stream, response)
@@ -71,6 +81,11 @@ impl Stream {
     /// Sends the last bytes.
     pub fn end(&mut self, last: Bytes) {
         let _ = self.0.send_data(last, true);
+    }
+
+    /// Waits for the response headers, and leaves the request open.
+    pub async fn response(&mut self) -> Response<RecvStream> {
+        (&mut self.1).await.expect("a response")
     }
 
     /// Sends the last bytes, and reads the status and all answers.

@@ -1,4 +1,4 @@
-//! TLS and tokens. Certificates come from the program `openssl`, as in the manual.
+//! TLS and tokens. Most certificates come from the program `openssl`, which also makes unusual and invalid ones.
 
 use std::fmt::Debug;
 use std::path::PathBuf;
@@ -14,6 +14,9 @@ use tempfile::TempDir;
 
 mod certificates;
 mod commands;
+mod formats;
+mod health;
+mod issuing;
 mod rights;
 
 /// A directory with the authority `ca`, and its certificates `node` and `client`.
