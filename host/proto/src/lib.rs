@@ -38,3 +38,7 @@ pub mod pb {
 
 /// This key exists while a backup is being restored. Its delete marks the end of the restore.
 pub const RESTORE_MARK: &[u8] = b"\xffrestore";
+
+/// The bytes of `Commit::secondaries` that a store keeps. Each key counts with two more bytes.
+#[doc(hidden)]
+pub const SECONDARIES_BYTES_MAX: usize = 96 << 10;

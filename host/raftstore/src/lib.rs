@@ -8,6 +8,8 @@ pub mod data;
 mod deprecated;
 pub mod group;
 pub mod limits;
+#[doc(hidden)]
+pub mod links;
 mod log_retention;
 pub mod planted;
 pub mod read;

@@ -69,7 +69,12 @@ struct SnapshotReader<'a, V: Vfs, I: MemIndex> {
     max_issued_ts: u64,
 }
 
-pub(crate) fn value_of(stored: &[u8], version: u64, meta: u8) -> Result<v1::Value> {
+/// Decodes a row of the column family `default`.
+///
+/// # Errors
+/// [`Error::Corrupt`] if the row is not a version.
+#[doc(hidden)]
+pub fn value_of(stored: &[u8], version: u64, meta: u8) -> Result<v1::Value> {
     let what = cluster::Version::decode(stored).map_err(|m| Error::malformed("family default", 0, m))?;
     let meta = meta.into();
     Ok(match what {

@@ -209,7 +209,15 @@ impl<B: Backend> Session<'_, B> {
             }
             #[cfg(feature = "redis")]
             Command::Checkpoint(args) if args.redis_addr.is_some() => self.checkpoint_of_server(args),
-            command => self.run_in(self.named(workdir)?, command),
+            command => {
+                let dir = self.named(workdir)?;
+                let result = self.run_in(dir, command);
+                #[cfg(feature = "cluster")]
+                if let Err(refusal) = result {
+                    return self.retry_on_node(dir, command, refusal);
+                }
+                result
+            }
         }
     }
 

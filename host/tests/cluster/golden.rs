@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::nodes::Nodes;
+use crate::recovery::{files, start_alone};
 use crate::redis::world::Server;
 
 const ARCHIVES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden/2c43f6e2");
@@ -69,6 +70,24 @@ fn full_and_incremental_backups_of_both_formats_are_restored() {
         nodes.ok(&format!("cluster restore {} --number {number} --pd-addr @1", backups.display()));
         let expected = nodes.dir.path().join(format!("expected-{number}.txt"));
         compare(&Server::start("--pd-addr", &nodes.expand("@1")), &expected);
+    }
+}
+
+#[test]
+fn the_nodes_of_a_killed_cluster_are_recovered() {
+    for survivors in [&[2][..], &[1, 3]] {
+        let mut nodes = Nodes::new("127.0.0.135");
+        unpack("cluster", nodes.dir.path());
+        let dirs: Vec<String> = survivors.iter().map(|id| nodes.workdir(*id).display().to_string()).collect();
+        let (before, out) = (files(dirs[0].as_ref()), nodes.dir.path().join("out").display().to_string());
+        assert_eq!(nodes.ok(&format!("get plain:4 --workdir {}", dirs[0])), "value-4\n");
+        let report = nodes.json(&format!("cluster recover {} --backup {out}", dirs.join(" ")));
+        assert!(files(dirs[0].as_ref()) == before, "the survivor has changed");
+        // That release did not record the parts of a transaction.
+        assert_eq!(report["unchecked_ranges"], serde_json::json!([{"start": "", "end": ""}]));
+        start_alone(&mut nodes, 4);
+        nodes.ok(&format!("cluster restore {out} --pd-addr @4"));
+        compare(&Server::start("--pd-addr", &nodes.expand("@4")), &nodes.dir.path().join("expected.txt"));
     }
 }
 

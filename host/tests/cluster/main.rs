@@ -14,6 +14,7 @@ mod process;
 #[cfg(target_os = "linux")]
 mod real;
 mod records;
+mod recovery;
 mod redis;
 #[cfg(feature = "tls")]
 mod security;

@@ -48,7 +48,7 @@ fn directories_of_nodes_and_clusters_that_are_down_lead_to_the_cluster() {
     let beside = refusal(&["get", "--workdir", node, "a"]);
     assert!(beside.contains("has the database open") && beside.contains(&use_address), "{beside}");
     assert_eq!(cluster.stop(), Some(0));
-    for args in [&["get", "a"][..], &["set", "a", "1"], &["scan"], &["export", "--format", "tsv"]] {
+    for args in [&["del", "a"][..], &["set", "a", "1"]] {
         let said = refusal(&[&["--workdir", node][..], args].concat());
         assert!(said.contains("one node of a cluster") && said.contains(&use_address), "{args:?}: {said}");
     }

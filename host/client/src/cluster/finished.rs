@@ -26,7 +26,7 @@ impl Resolution {
     pub(super) fn command(&self, keys: Vec<Bytes>) -> Command {
         let (start, primary) = (self.start, self.primary.clone());
         match self.commit {
-            Some(commit) => Command::Commit(Commit { start, primary, keys, commit, at_least: false }),
+            Some(commit) => Command::Commit(Commit { start, primary, keys, commit, ..Commit::default() }),
             None => Command::Rollback(Rollback { start, primary, keys }),
         }
     }

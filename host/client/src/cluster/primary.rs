@@ -55,7 +55,9 @@ impl<N: Net> Cluster<N> {
         at_least: bool,
     ) -> Result<Decision> {
         let (keys, mut backoff) = (vec![primary.clone()], self.backoff());
-        let command = Command::Commit(Commit { start, primary: primary.clone(), keys, commit, at_least });
+        let commit_key =
+            Commit { start, primary: primary.clone(), keys, commit, at_least, ..Commit::default() };
+        let command = Command::Commit(commit_key);
         let at = match self.send(primary, &command, &mut backoff).await? {
             Ok(Answer::Done(_)) => commit,
             Ok(Answer::TxnStatus(TxnStatus { status: Some(Status::Committed(at)) }))

@@ -10,11 +10,11 @@
 //!    background.
 //! 3. If two transactions wait for each other's locks, the younger one aborts.
 
-use nokv_proto::Bytes;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::txn_status::Status;
-use nokv_proto::v1::{Commit, Mutation, Prewrite, TxnStatus};
+use nokv_proto::v1::{Commit, Mutation, MutationKind, Prewrite, TxnStatus};
+use nokv_proto::{Bytes, SECONDARIES_BYTES_MAX};
 
 use super::Cluster;
 use super::finished::Resolution;
@@ -56,6 +56,8 @@ struct Attempt {
     commit: u64,
     /// True if a response was lost, so the transaction may have committed.
     lost: bool,
+    /// One written key of each prewrite.
+    prewritten: Vec<Bytes>,
 }
 
 /// The result of one attempt to commit the primary key.
@@ -75,7 +77,7 @@ impl<N: Net> Cluster<N> {
         backoff: &mut Backoff,
     ) -> Result<u64> {
         let decided = match self.prewrite(pending, backoff).await {
-            Ok(()) => self.commit_primary_batch(pending, backoff).await,
+            Ok(prewritten) => self.commit_primary_batch(pending, prewritten, backoff).await,
             Err(error) => Err(error),
         };
         let (start, primary) = (pending.start, pending.primary().clone());
@@ -99,7 +101,8 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    async fn prewrite(&self, pending: &PendingWrite, backoff: &mut Backoff) -> Result<()> {
+    /// Locks all keys. Returns one written key of each prewrite, as many as a status record keeps.
+    async fn prewrite(&self, pending: &PendingWrite, backoff: &mut Backoff) -> Result<Vec<Bytes>> {
         let net = &self.inner.net;
         let age_ms = net.now_ms().saturating_sub(pending.begun_ms);
         // Validation scans the ranges twice, and reading them once took at most the transaction's age.
@@ -111,6 +114,7 @@ impl<N: Net> Cluster<N> {
         let ttl_ms = age_ms.saturating_add(validation_ms).saturating_add(self.inner.options.lock_ms);
         let mut remaining = pending.mutations.clone();
         let mut yield_at = None;
+        let (mut prewritten, mut bytes) = (Vec::new(), 0);
         while !remaining.is_empty() {
             remaining.sort_by(|a, b| a.key.cmp(&b.key));
             // Every lock stores the primary key, which counts towards the request size.
@@ -120,7 +124,12 @@ impl<N: Net> Cluster<N> {
             // Wait for all prewrites, so that none is still in flight when a rollback starts.
             for (group, answer) in self.send_prewrites(pending, groups, ttl_ms, backoff).await {
                 match answer {
-                    Ok(_) => continue,
+                    Ok(_) => {
+                        let written = group.into_iter().find(|m| m.kind() != MutationKind::Check);
+                        bytes += written.as_ref().map_or(0, |m| m.key.len() + 2);
+                        prewritten.extend(written.filter(|_| bytes <= SECONDARIES_BYTES_MAX).map(|m| m.key));
+                        continue;
+                    }
                     Err(AttemptError::Retry(other)) => {
                         retry = Some(other.challenged_at(&group[0].key).max_delay(retry))
                     }
@@ -148,7 +157,7 @@ impl<N: Net> Cluster<N> {
                 self.prepare_retry(retry, backoff).await?;
             }
         }
-        Ok(())
+        Ok(prewritten)
     }
 
     async fn send_prewrites(
@@ -171,9 +180,11 @@ impl<N: Net> Cluster<N> {
     async fn commit_primary_batch(
         &self,
         pending: &PendingWrite,
+        prewritten: Vec<Bytes>,
         backoff: &mut Backoff,
     ) -> Result<(u64, Vec<LockedKey>)> {
-        let mut attempt = Attempt { commit: self.checked_timestamps(1, backoff).await?, lost: false };
+        let mut attempt =
+            Attempt { commit: self.checked_timestamps(1, backoff).await?, lost: false, prewritten };
         match self.retry_primary_batch(pending, &mut attempt, backoff).await {
             // After a lost commit response, only a rollback proves that the transaction did not commit. The leader also
             // rolls back a stale transaction. Report any other error as an unknown outcome.
@@ -216,7 +227,7 @@ impl<N: Net> Cluster<N> {
     async fn try_commit_primary_batch(
         &self,
         pending: &PendingWrite,
-        Attempt { commit, lost }: &mut Attempt,
+        Attempt { commit, lost, prewritten }: &mut Attempt,
         backoff: &mut Backoff,
     ) -> Result<Step> {
         let (start, primary) = (pending.start, pending.primary().clone());
@@ -235,7 +246,9 @@ impl<N: Net> Cluster<N> {
         }
         // Ranges were validated for exactly this timestamp, so the leader must not raise it.
         let at_least = pending.conditions.ranges.is_empty();
-        let command = Command::Commit(Commit { start, primary, keys, commit: *commit, at_least });
+        let secondaries = prewritten.iter().filter(|key| !keys.contains(key)).cloned().collect();
+        let command =
+            Command::Commit(Commit { start, primary, keys, commit: *commit, at_least, secondaries });
         let at = match self.try_request(&route, pending.request(command, self.under), backoff).await {
             Ok(Answer::Done(_)) => *commit,
             Ok(Answer::TxnStatus(TxnStatus { status: Some(Status::Committed(at)) })) => at,

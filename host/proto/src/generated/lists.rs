@@ -51,7 +51,8 @@ fn fields_of(path: &str) -> Option<&'static [(u32, Field)]> {
             (13, Field::Items(0, &[
                 (3, Field::Items(size_of::<crate::v1::Mutation>(), &[])),])),
             (14, Field::Items(0, &[
-                (3, Field::Items(size_of::<crate::Bytes>(), &[])),])),
+                (3, Field::Items(size_of::<crate::Bytes>(), &[])),
+                (6, Field::Items(size_of::<crate::Bytes>(), &[])),])),
             (15, Field::Items(0, &[
                 (3, Field::Items(size_of::<crate::Bytes>(), &[])),])),
             (31, Field::Items(0, &[

@@ -1370,6 +1370,10 @@ pub struct Commit {
     /// that minimum instead of failing. The response is a TxnStatus with the actual commit timestamp.
     #[prost(bool, tag = "5")]
     pub at_least: bool,
+    /// Optional, with the primary among `keys`: one written key of each prewrite that this command does not commit. The
+    /// status record keeps up to 96 KiB of them, so that `nokv cluster recover` can tell whether a transaction is whole.
+    #[prost(bytes = "bytes", repeated, tag = "6")]
+    pub secondaries: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Rollback {

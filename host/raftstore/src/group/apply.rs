@@ -73,6 +73,11 @@ impl Group {
         Ok(Some(Applying { last, changes_region: self.next_state.is_some(), neighbour }))
     }
 
+    /// See [`Raft::assume_committed`](super::raft::Raft::assume_committed).
+    pub(crate) fn assume_committed(&mut self, index: u64) {
+        self.raft.assume_committed(index);
+    }
+
     fn entry(&mut self, entry: &RaftEntry, batch: &mut WriteBatch) -> Result<Option<Neighbour>> {
         let damaged = |m| Error::malformed("Raft entry", 0, m);
         let (term, index, change) = decode_change(&entry.data).map_err(damaged)?;

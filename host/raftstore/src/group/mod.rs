@@ -48,6 +48,7 @@ mod follower_read;
 mod gc;
 mod idle;
 mod leases;
+mod linking;
 pub(crate) mod load;
 mod merge;
 mod message_bus;

@@ -56,9 +56,13 @@ impl Group {
             if (start, &primary) == (lock.start, &lock.primary) && self.serves() {
                 let command = match verdict.commit {
                     0 => Command::Rollback(Rollback { start, primary, keys: vec![key] }),
-                    commit => {
-                        Command::Commit(Commit { start, primary, keys: vec![key], commit, at_least: false })
-                    }
+                    commit => Command::Commit(Commit {
+                        start,
+                        primary,
+                        keys: vec![key],
+                        commit,
+                        ..Commit::default()
+                    }),
                 };
                 self.evaluate(INTERNAL_TICKET, &command, RequestOptions::default(), ctx)?;
             }

@@ -12,6 +12,7 @@ use nokv_proto::v1::{self, Prewritten, TxnStatus, txn_status};
 
 use super::call::RequestOptions;
 use super::evaluate::Evaluation;
+use super::linking::Linking;
 use super::validate::timestamp_of;
 use super::{Group, StoreContext, leases};
 use crate::limits;
@@ -95,16 +96,17 @@ impl Group {
                     return Ok(refused(Why::TooLarge(limits::COMMAND_BYTES_MAX as u64)));
                 }
                 let (start, primary) = (commit.start, &commit.primary[..]);
+                let linking = &mut Linking::new(rows, commit, ctx.level);
                 if commit.at_least {
                     let bounds = (commit.commit, options.deadline_ms);
-                    rules::commit_primary_before(rows, start, primary, &keys, bounds).and_then(|at| {
+                    rules::commit_primary_before(linking, start, primary, &keys, bounds).and_then(|at| {
                         let Some(at) = at else { return expire(rows, start, primary) };
                         count_as_read(&mut self.max_read_ts, at);
                         Ok(txn_answer(txn_status::Status::Committed(at)))
                     })
                 } else {
                     count_as_read(&mut self.max_read_ts, commit.commit);
-                    rules::commit(rows, start, primary, &keys, commit.commit)
+                    rules::commit(linking, start, primary, &keys, commit.commit)
                         .map(|()| Answer::Done(v1::Done {}))
                 }
             }

@@ -71,6 +71,7 @@ mod housekeeping;
 mod idle;
 mod init;
 mod merges;
+mod offline;
 mod open;
 mod peers;
 mod raft_batch;

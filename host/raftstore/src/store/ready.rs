@@ -211,7 +211,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(())
     }
 
-    fn apply(&mut self, region: u64, now: Now) -> Result<()> {
+    pub(super) fn apply(&mut self, region: u64, now: Now) -> Result<()> {
         let (mut batch, bytes_max) = (WriteBatch::new(), apply_bytes(self.db.options().mem_table_bytes));
         while let Some(group) = self.groups.get_mut(&region)
             && let Some(Applying { last, changes_region, neighbour }) = group.batch(&mut batch, bytes_max)?

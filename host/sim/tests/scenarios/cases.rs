@@ -547,7 +547,7 @@ pub fn a_reader_that_passed_a_lock_keeps_its_snapshot() -> Outcome {
         |lab: &mut Lab| lab.ask(leader, DATA, Command::Get(Get { keys: vec![KEY], at, pushed: vec![start] }));
     let first = read(&mut lab);
     let keys = vec![KEY];
-    lab.ask(leader, DATA, Command::Commit(Commit { start, primary: KEY, keys, commit, at_least: false }));
+    lab.ask(leader, DATA, Command::Commit(Commit { start, primary: KEY, keys, commit, ..Commit::default() }));
     let again = read(&mut lab);
     if first == again && first.is_some() {
         Ok(())

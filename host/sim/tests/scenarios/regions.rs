@@ -195,7 +195,7 @@ pub fn stores_finish_what_a_dead_client_left() -> Outcome {
                 primary: LEFT_KEY,
                 keys: vec![LEFT_KEY],
                 commit: lab.times(1),
-                at_least: false,
+                ..Commit::default()
             };
             send(&mut lab, DATA, Command::Commit(commit))?;
         }

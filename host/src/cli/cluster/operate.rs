@@ -23,6 +23,7 @@ use crate::cluster::{Client, ClusterError, ClusterOptions};
 mod backups;
 mod changes;
 mod data;
+mod recover;
 
 /// How often a waiting command polls the cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -90,7 +90,8 @@ pub(super) const fn next_step(error: &ClusterError) -> &'static str {
             "check that the node runs and that --pd-addr is its address"
         }
         ClusterError::NoLeader(_) | ClusterError::NoTime(_) => {
-            "a cluster needs a majority of its nodes: start those that are down"
+            "a cluster needs a majority of its nodes: start those that are down; if their disks are lost, see nokv \
+             cluster recover --help"
         }
         ClusterError::OutcomeUnknown { .. } => "read the key to see whether it was written",
         ClusterError::Denied { .. } => super::security::CHECK_CREDENTIALS,

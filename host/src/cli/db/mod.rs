@@ -8,6 +8,8 @@
 mod failures;
 #[cfg(feature = "cluster")]
 mod replicas;
+#[cfg(feature = "cluster")]
+mod stopped;
 mod store;
 
 use std::path::Path;
@@ -31,6 +33,8 @@ use failures::{cut_note, finding, in_use, no_database, not_a_database, notes_of}
 pub(super) use failures::{failure, is_database, node_failure, text_of};
 #[cfg(feature = "cluster")]
 pub(super) use replicas::replicas;
+#[cfg(feature = "cluster")]
+pub(super) use stopped::{key_text, open_survivors, range_text};
 pub use store::FileStore;
 
 /// How long [`Backend::look`] retries while another process keeps changing the files.

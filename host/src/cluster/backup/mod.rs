@@ -6,6 +6,7 @@
 //! segment            a file of the stored change feed
 //! follow, archive    write and read the stored change feed
 //! export, promote    from a cluster to an embedded database, and back
+//! recover            from the directories of stopped nodes to a backup
 //! families           maps column families to the cluster's key spaces
 //! separate           converts co-located Redis rows for an export
 //! shift_expiry       converts expiries between clocks
@@ -22,6 +23,7 @@ mod families;
 mod follow;
 mod manifest;
 mod promote;
+mod recover;
 mod restore;
 mod segment;
 mod separate;
@@ -36,6 +38,7 @@ pub use export::{export, export_at};
 pub use follow::Follower;
 pub use manifest::Backup;
 pub use promote::{EMBEDDED_DIR, PROMOTED_STORE, promote, promote_on};
+pub use recover::{KeyRange, Losses, PartialTransaction, Recovery, Survivors, UndecidedLock};
 pub use restore::is_being_restored;
 
 /// A write batch is closed once it reaches this size.
@@ -77,7 +80,7 @@ pub enum BackupError {
     /// The destination directory at this path is not empty.
     #[error("{0} is not empty")]
     Occupied(String),
-    /// The database cannot be promoted to a cluster, for the given reason.
+    /// The directory cannot be promoted to a cluster or recovered, for the given reason.
     #[error("{0}")]
     Unfit(String),
     /// The directory has neither a backup at this timestamp nor all changes since an earlier backup.

@@ -82,7 +82,7 @@ impl RequestContext<'_> {
         }
         let command = |primary: &Bytes| {
             let (primary, keys) = (primary.clone(), vec![key.clone()]);
-            Command::Commit(Commit { start, primary, keys, commit, at_least: false })
+            Command::Commit(Commit { start, primary, keys, commit, ..Commit::default() })
         };
         let mut answer = self.ask(&command(key)).await?;
         if matches!(answer, Err(Refused::CommitTooLow(_))) {

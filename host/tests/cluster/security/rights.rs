@@ -154,7 +154,7 @@ fn the_node_resolves_locks_whose_first_key_is_beyond_a_token() {
             primary: key("a1"),
             keys: vec![key(at)],
             commit,
-            at_least: false,
+            ..v1::Commit::default()
         })
     };
     for client in [&reader, &writer] {

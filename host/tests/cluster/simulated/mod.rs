@@ -14,6 +14,7 @@ mod outage;
 mod planted;
 mod process;
 mod queues;
+mod recovery;
 mod rounds;
 mod scenarios;
 mod stop;

@@ -7,6 +7,7 @@ use nokv_proto::Bytes;
 use nokv_proto::v1::Value;
 
 use crate::data::Data;
+use crate::links;
 use crate::read::value_of;
 
 /// Encoded size of a committed transaction's status, in bytes.
@@ -88,8 +89,12 @@ impl<V: Vfs, I: MemIndex> Applied for Db<V, I> {
 
     fn outcome_with_reply(&self, first_key: &[u8], start: u64) -> Result<Option<(FinalStatus, Bytes)>> {
         let entry = self.get_versioned_entry(CfId::WRITE, first_key, Version(start))?;
-        let Some(entry) = entry.filter(|entry| entry.version.0 == start) else { return Ok(None) };
+        let Some(entry) = entry.filter(|entry| entry.version.0 == start && entry.meta != links::AT_SECONDARY)
+        else {
+            return Ok(None);
+        };
         let (outcome, reply) = split_outcome(&entry.value)?;
+        let reply = if entry.meta == links::AT_PRIMARY { &[] } else { reply };
         Ok(Some((outcome, Bytes::copy_from_slice(reply))))
     }
 }

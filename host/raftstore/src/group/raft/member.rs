@@ -278,6 +278,12 @@ impl Raft {
         self.node().mut_store().compact(up_to.min(applied));
     }
 
+    /// Raises the commit index to `index` without a quorum. Only for offline recovery: the member must not run again.
+    pub(crate) fn assume_committed(&mut self, index: u64) {
+        self.committed = self.committed.max(index.min(self.last_index()));
+        self.node.raft.raft_log.commit_to(self.committed);
+    }
+
     /// Reports that the last messages to member `to` were not delivered.
     pub fn unreachable(&mut self, to: u64) {
         self.node().report_unreachable(to);
@@ -347,6 +353,13 @@ impl Raft {
     #[must_use]
     pub fn last_index(&self) -> u64 {
         self.node.raft.raft_log.last_index()
+    }
+
+    /// The term of the last entry in the log.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn last_term(&self) -> u64 {
+        self.node.raft.raft_log.last_term()
     }
 
     /// The membership as of the applied index.

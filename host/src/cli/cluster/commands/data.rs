@@ -51,6 +51,23 @@ Examples:
         at: Option<Moment>,
     },
 
+    /// Turn the stopped nodes that survived a lost majority into a backup
+    ///
+    /// Use it when a majority of a region's disks is gone for good. Stop all remaining nodes and pass all their
+    /// directories, which stay unchanged. The report lists what the backup is known to lack. Then restore the backup
+    /// into a new cluster.
+    #[command(after_help = "\
+Example:
+  nokv cluster recover /var/lib/nokv --backup /backups/recovered")]
+    Recover {
+        /// Directories of the stopped nodes, or copies of them
+        #[arg(required = true, value_name = "DIR")]
+        dirs: Vec<PathBuf>,
+        /// Directory for the backup; it must not hold another one
+        #[arg(long, value_name = "OUT")]
+        backup: String,
+    },
+
     /// Print the committed changes of a key range, in commit order
     ///
     /// Each line starts with a position. To resume the change feed, pass the last position to --since.

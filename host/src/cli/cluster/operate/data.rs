@@ -65,7 +65,7 @@ pub(super) fn failure(error: &BackupError, dir: &Path) -> Failure {
 }
 
 /// Runs `work` with a progress bar. Returns its result and the number of keys processed.
-fn counted<T>(
+pub(super) fn counted<T>(
     dir: impl AsRef<Path>,
     work: impl FnOnce(backup::Progress<'_>) -> backup::Result<T>,
 ) -> Result<(T, u64)> {
@@ -79,6 +79,7 @@ impl<B: Backend> Session<'_, B> {
     pub(in crate::cli) fn on_files(&mut self, workdir: &Path, command: &DataCommand) -> Option<Result<()>> {
         match command {
             DataCommand::Backups { dir, verify } => Some(self.backups(dir, *verify)),
+            DataCommand::Recover { dirs, backup } => Some(self.recover(dirs, backup)),
             DataCommand::Promote => Some(self.promote(workdir)),
             _ => None,
         }
@@ -90,6 +91,7 @@ impl<B: Backend> Session<'_, B> {
             DataCommand::Backup(args) => self.backup(&open()?, args),
             DataCommand::Backups { dir, verify } => self.backups(dir, *verify),
             DataCommand::Restore { dir, number, at } => self.restore(&open()?, dir, *number, *at),
+            DataCommand::Recover { dirs, backup } => self.recover(dirs, backup),
             DataCommand::Changes(args) => self.changes(&open()?, args),
             DataCommand::Export { dir, region, at, range } => {
                 self.export_range(&open()?, dir, *region, *at, range)

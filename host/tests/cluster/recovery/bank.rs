@@ -1,0 +1,81 @@
+//! Bank transfers that leave a receipt beside each account, so that the data alone shows which of them are partial.
+//!
+//! ```text
+//! account-NN         the balance; an account starts at 0
+//! account-NN/START   the amount, the number of accounts in the transfer, padding
+//! ```
+//! Regions must be split only at accounts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use nokv_client::space::FIRST_KEY;
+use nokv_client::{Bytes, Cluster, Net, Result, Span};
+use nokv_sim::Rng;
+
+pub const ACCOUNTS: u64 = 100;
+
+pub fn account(number: u64) -> Bytes {
+    format!("\x01account-{number:02}").into()
+}
+
+fn text(bytes: &[u8]) -> &str {
+    std::str::from_utf8(bytes).expect("text")
+}
+
+/// Moves money among two or three accounts. Returns the transaction's start timestamp.
+pub async fn transfer<N: Net>(cluster: &Cluster<N>, rng: &mut Rng) -> Result<u64> {
+    let (count, mut keys) = (2 + rng.below(2) as usize, Vec::new());
+    while keys.len() < count {
+        let key = account(rng.below(ACCOUNTS));
+        keys.extend((!keys.contains(&key)).then_some(key));
+    }
+    let mut txn = cluster.begin().await?;
+    let (balances, start) = (txn.get_many(&keys).await?, txn.start());
+    let share = 1 + rng.below(9) as i64;
+    for (index, (key, old)) in keys.into_iter().zip(balances).enumerate() {
+        let amount = if index == 0 { share * (1 - count as i64) } else { share };
+        let old: i64 = old.map_or(0, |old| text(&old.value).parse().expect("a balance"));
+        // A few receipts are large enough for the value log.
+        let padding = "x".repeat(if rng.chance(20) { 9_000 } else { 100 });
+        txn.put(format!("{}/{start}", text(&key)).into(), format!("{amount} {count} {padding}").into());
+        txn.put(key, (old + amount).to_string().into());
+    }
+    txn.commit().await.map(|_| start)
+}
+
+/// The transfers in a cluster, by start timestamp.
+#[derive(Debug, Default)]
+pub struct Books {
+    pub whole: BTreeSet<u64>,
+    pub partial: BTreeSet<u64>,
+    pub receipts: BTreeSet<Bytes>,
+    pub sum: i64,
+}
+
+/// Reads all accounts, and checks that each balance is the sum of its receipts.
+pub async fn books<N: Net>(cluster: &Cluster<N>) -> Books {
+    let (mut books, mut unexplained, mut parts) = (Books::default(), BTreeMap::new(), BTreeMap::new());
+    let mut rest = Some(Span { start: FIRST_KEY, ..Span::default() });
+    while let Some(span) = rest {
+        let page = cluster.scan(0, &span, 0).await.expect("a scan");
+        for pair in page.pairs {
+            let (key, value) = (text(&pair.key), pair.value.expect("a value").value);
+            let numbers: Vec<i64> = text(&value).split(' ').map_while(|word| word.parse().ok()).collect();
+            if let Some((account, start)) = key.split_once('/') {
+                *unexplained.entry(account.to_owned()).or_insert(0) -= numbers[0];
+                *parts.entry(start.parse::<u64>().expect("a timestamp")).or_insert(numbers[1]) -= 1;
+                books.receipts.insert(pair.key.clone());
+            } else {
+                *unexplained.entry(key.to_owned()).or_insert(0) += numbers[0];
+                books.sum += numbers[0];
+            }
+        }
+        rest = page.rest;
+    }
+    assert!(unexplained.values().all(|rest| *rest == 0), "balances differ from receipts: {unexplained:?}");
+    for (start, lacking) in parts {
+        if lacking == 0 { &mut books.whole } else { &mut books.partial }.insert(start);
+    }
+    assert!(books.sum == 0 || !books.partial.is_empty(), "whole transfers add up to {}", books.sum);
+    books
+}
