@@ -19,5 +19,7 @@ pub mod rows;
 mod scheduler;
 #[cfg(feature = "server")]
 pub mod server;
+#[doc(hidden)]
+pub mod settings;
 pub mod snapshot;
 pub mod store;

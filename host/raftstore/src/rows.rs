@@ -70,18 +70,18 @@ pub(crate) fn put_store(batch: &mut WriteBatch, known: &KnownStore) -> Result<()
     batch.put(FAMILY, &key(b'd', known.store), &known.encode_to_vec())
 }
 
-/// Adds this store's bootstrap vote to `batch`; `founder` 0 deletes the vote.
-pub(crate) fn put_founder(batch: &mut WriteBatch, founder: u64) -> Result<()> {
-    match founder {
-        0 => batch.delete(FAMILY, FOUNDER),
-        _ => batch.put(FAMILY, FOUNDER, &FounderVote { founder }.encode_to_vec()),
+/// Adds this store's bootstrap vote and assigned id to `batch`. The default value deletes the row.
+pub(crate) fn put_founder_vote(batch: &mut WriteBatch, vote: FounderVote) -> Result<()> {
+    match vote == FounderVote::default() {
+        true => batch.delete(FAMILY, FOUNDER),
+        false => batch.put(FAMILY, FOUNDER, &vote.encode_to_vec()),
     }
 }
 
-/// Returns the id of the store that this one voted for as the cluster's founder; 0 if it has not voted.
-pub(crate) fn founder<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<u64> {
+/// Returns the bootstrap vote and the assigned id of a store that belongs to no cluster. Each is 0 if there is none.
+pub(crate) fn founder_vote<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<FounderVote> {
     let row = db.get_at(&db.snapshot()?, FAMILY, FOUNDER, nokv_db::Version::MAX)?;
-    row.map_or(Ok(0), |row| Ok(decode::<FounderVote>(&row.value)?.founder))
+    row.map_or(Ok(FounderVote::default()), |row| decode(&row.value))
 }
 
 /// Returns the last known address of this store and of each store it has heard from. Older releases stored none.

@@ -20,6 +20,8 @@ const RESERVE_BYTES: u64 = 16 << 20;
 /// A simulated machine. Its disk and clock outlive restarts of the store process.
 pub(crate) struct Node {
     pub(crate) id: u64,
+    /// Whether the store is started without an id. It must then be assigned the id of its machine.
+    pub(crate) is_unnamed: bool,
     /// The port of the store's simulated address. Incremented to move the store to a new address.
     pub(crate) port: u64,
     pub(crate) fs: MemFs,
@@ -34,6 +36,8 @@ pub(crate) struct Node {
     pub(crate) inbox: VecDeque<Box<Event>>,
     /// Whether the store's event loop is waiting for its Raft log records to be synced.
     pub(crate) syncing: bool,
+    /// Whether a graceful shutdown is to begin in the next iteration of the event loop.
+    pub(crate) is_terminated: bool,
     /// Whether the simulated store process is suspended, as by SIGSTOP.
     pub(crate) paused: bool,
     /// The simulated time in milliseconds at which the monotonic clock was frozen; `None` while it runs.
@@ -72,6 +76,7 @@ impl Node {
         let clock = Arc::new(ManualClock::new(0));
         Self {
             id,
+            is_unnamed: false,
             port: 1,
             fs: MemFs::new(),
             clock,
@@ -81,6 +86,7 @@ impl Node {
             incarnation: 0,
             inbox: VecDeque::new(),
             syncing: false,
+            is_terminated: false,
             paused: false,
             frozen_since: None,
             lost_ms: 0,
@@ -116,7 +122,7 @@ impl Node {
         let (address, zone) =
             (self.address(), world.zones.get(self.id as usize - 1).cloned().unwrap_or_default());
         let options = StoreOptions {
-            id: self.id,
+            id: if self.is_unnamed { 0 } else { self.id },
             address,
             others,
             seed,
@@ -155,7 +161,7 @@ impl Node {
         self.store = None;
         self.fs = fs;
         self.inbox.clear();
-        self.syncing = false;
+        (self.syncing, self.is_terminated) = (false, false);
         (self.paused, self.frozen_since) = (false, None);
     }
 

@@ -16,6 +16,7 @@ pub(crate) fn strip(batch: &mut RaftBatch, level: u32) {
             question.shared_version = 0;
         }
     }
+    batch.beat.iter_mut().for_each(|beat| (beat.settings, beat.stopping) = (None, false));
     if level >= 4 {
         return;
     }
@@ -55,9 +56,14 @@ pub(crate) fn strip_request(request: &mut Request) {
     (request.shared_version, request.under_version, request.lease) = (None, None, 0);
     match &mut request.command {
         Some(Command::Scan(scan)) => scan.locks_of = 0,
-        Some(Command::Announce(_) | Command::LeaseRanges(_) | Command::DeferPushes(_)) => {
-            request.command = None
-        }
+        Some(
+            Command::Announce(_)
+            | Command::LeaseRanges(_)
+            | Command::DeferPushes(_)
+            | Command::Configure(_)
+            | Command::NewStoreId(_)
+            | Command::Enlist(_),
+        ) => request.command = None,
         _ => {}
     }
 }

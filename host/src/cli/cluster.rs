@@ -84,10 +84,10 @@ pub struct ClusterArgs {
 /// `nokv serve`.
 #[derive(Debug, Args)]
 pub struct ServeArgs {
-    /// Store id of this node, unique in its cluster [default: the id stored in the directory]
+    /// Store id of this node, unique in its cluster [default: the id in the directory, or a newly assigned one]
     ///
-    /// Required for a new directory, which keeps the id permanently. If both this flag and --addr are omitted, the node
-    /// also reuses its last address.
+    /// A directory keeps its id permanently. If both this flag and --addr are omitted, the node also reuses its last
+    /// address.
     #[arg(long, value_name = "N", default_value = "", hide_default_value = true, value_parser = store_id)]
     pub store_id: u64,
 
@@ -95,11 +95,11 @@ pub struct ServeArgs {
     #[arg(long, value_name = "HOST:PORT")]
     pub addr: Option<String>,
 
-    /// Store id and address of another node; can be repeated
+    /// Address of another node, optionally with its store id; can be repeated
     ///
-    /// Once this node is a member, it uses the flag only to find nodes whose address has changed. With --pd-addr, N may
+    /// Separate several nodes with commas. The list may include this node. Once this node is a member, it uses the flag only to find nodes whose address has changed. With --pd-addr, N may
     /// also be the peer id of a replica on that node.
-    #[arg(long, value_name = "N=HOST:PORT")]
+    #[arg(long, value_name = "[N=]HOST:PORT", value_delimiter = ',')]
     pub peer: Vec<String>,
 
     /// Split regions larger than this many bytes; at least 1 MiB [default: 256 MiB]

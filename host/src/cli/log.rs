@@ -15,6 +15,8 @@ mod lines;
 
 pub use lines::Format;
 pub(super) use lines::Lines;
+#[cfg(feature = "cluster")]
+pub(super) use lines::set_node;
 
 /// The handle for changing the log level at run time.
 static LEVEL: OnceLock<Handle<Targets, Registry>> = OnceLock::new();

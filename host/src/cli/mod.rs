@@ -26,6 +26,8 @@ mod options;
 pub mod output;
 pub mod page;
 pub mod progress;
+#[cfg(feature = "cluster")]
+mod quantity;
 #[cfg(feature = "redis")]
 mod rdb;
 pub mod records;

@@ -11,22 +11,22 @@ use nokv_raftstore::limits::SNAPSHOT_RATE;
 use nokv_raftstore::rows;
 use nokv_raftstore::server::{Server, ServerOptions, StartError};
 
-use super::{
-    ClusterOptions, CredentialFiles, Credentials, SnapshotCounters, StoreInfo, join, resolver, tokens,
-};
+use super::join::{Joining, Seeds};
+use super::{ClusterOptions, CredentialFiles, Credentials, SnapshotCounters, StoreInfo, resolver, tokens};
 use crate::{Db, Error, Options};
 
 /// The configuration of a [`Node`].
 #[derive(Debug, Clone)]
 pub struct NodeOptions {
-    /// The node's store id. A data directory is permanently bound to one id.
+    /// The node's store id. A data directory is permanently bound to one id. With 0, the node uses the id in its
+    /// directory, or is assigned one by `init` or by the cluster that it joins.
     pub id: u64,
     /// The address to listen on, for both clients and other nodes.
     pub listen: SocketAddr,
     /// The address advertised to clients and other nodes, as `HOST:PORT`. If empty, the listening address is used.
     pub address: String,
     /// The other nodes, if known. They need not be running yet. An existing member uses them only to find nodes that
-    /// have moved.
+    /// have moved. An entry's id may be 0 if only the address is known.
     pub others: Vec<StoreInfo>,
     /// Seed addresses of a running cluster for a new node to join. One reachable address is enough. An existing member
     /// uses them only to find nodes that have moved.
@@ -169,13 +169,15 @@ impl From<StartError> for NodeError {
 
 /// A running node. Dropping it stops the node; as after a crash, no acknowledged write is lost.
 pub struct Node {
+    joining: Option<Joining>,
     server: Server,
     db: Db,
 }
 
 impl Node {
     /// Starts a node. A new data directory belongs to no cluster until a cluster is initialised with it, contacts it,
-    /// or is joined through [`NodeOptions::join`]. An existing member starts without waiting for other nodes.
+    /// or is joined through [`NodeOptions::join`]. An existing member starts without waiting for other nodes. If the
+    /// nodes to join belong to no cluster yet, this returns, and the node keeps trying in the background.
     ///
     /// # Errors
     /// Returns a [`NodeError`] if the security settings are invalid, the database or the listening socket cannot be
@@ -183,6 +185,7 @@ impl Node {
     pub fn start(options: NodeOptions) -> Result<Self, NodeError> {
         let gate = options.gate()?;
         let credentials = gate.credentials().clone();
+        let to_join = Seeds::of(&options);
         let (resolver, locks) = tokio::sync::mpsc::channel(resolver::LOCKS_MAX);
         let db = Db::open(database(options.database))?;
         let is_member = rows::load(&db)?.identity.is_some();
@@ -229,15 +232,17 @@ impl Node {
             runtime.spawn(resolver::run(Cluster::new(wire(), &all, ClusterOptions::default()), locks));
             super::tinykv::serve(wire(), own, all, (db.clone(), options.first_id))
         })?;
-        let node = Self { server, db };
-        if !is_member
-            && !options.join.is_empty()
-            && let Err(error) = join::join(&node.server, options.id, &options.join, &credentials)
-        {
-            node.stop()?;
-            return Err(error);
+        let own = self_address(server.address());
+        let joining = to_join.filter(|_| !is_member).map(|seeds| Joining::start(seeds, own, credentials));
+        match joining.transpose() {
+            Ok(joining) => Ok(Self { joining, server, db }),
+            Err(error) => Self { joining: None, server, db }.stop().and(Err(error)),
         }
-        Ok(node)
+    }
+
+    /// The node's store id. It is 0 while a new node waits for one to be assigned.
+    pub fn id(&self) -> u64 {
+        self.server.id()
     }
 
     /// The address that the node listens on.
@@ -265,11 +270,13 @@ impl Node {
         self.server.has_ended()
     }
 
-    /// Stops the node and closes its database.
+    /// Stops the node and closes its database. The node first transfers its leaders to other nodes and completes the
+    /// commands in flight, for at most five seconds.
     ///
     /// # Errors
     /// Returns the error that had already stopped the node, if any, or the error from closing the database.
     pub fn stop(self) -> Result<(), NodeError> {
+        drop(self.joining);
         self.server.stop()?;
         match self.db.close() {
             // A full disk is harmless here: unflushed writes are in the Raft log, and the next start applies them

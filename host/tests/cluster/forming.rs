@@ -44,8 +44,8 @@ fn members_start_in_any_order_whatever_their_hints() {
 #[test]
 fn a_directory_knows_its_id_and_address() {
     let mut nodes = Nodes::new("127.0.0.82");
-    let refusal =
-        nodes.run(&format!("serve --workdir {}", nodes.workdir(1).display())).expect_err("it is new");
+    let legacy = format!("serve --pd-addr @2 --workdir {}", nodes.workdir(1).display());
+    let refusal = nodes.run(&legacy).expect_err("it is new");
     assert!(refusal.contains("--store-id"), "{refusal}");
     (1..=3).for_each(|id| nodes.start(id, PEERS));
     nodes.ok("cluster init --pd-addr @1,@2,@3");

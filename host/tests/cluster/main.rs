@@ -18,9 +18,11 @@ mod recovery;
 mod redis;
 #[cfg(feature = "tls")]
 mod security;
+mod settings;
 mod simulated;
 mod snapshots;
 mod start;
+mod store_ids;
 mod streams;
 mod tinykv;
 mod topology;

@@ -66,6 +66,15 @@ impl Nodes {
         node.wait().expect("it ends");
     }
 
+    /// Sends SIGTERM, and waits until the node has exited successfully.
+    pub fn terminate(&mut self, id: usize) {
+        let mut node = self.running.remove(&id).expect("it runs");
+        // `wait` closes standard input, which would end the node too.
+        let _input = node.stdin.take();
+        assert!(Command::new("kill").arg(node.id().to_string()).status().expect("kill runs").success());
+        assert!(node.wait().expect("it ends").success());
+    }
+
     pub fn kill_all(&mut self) {
         self.running.keys().copied().collect::<Vec<_>>().into_iter().for_each(|id| self.kill(id));
     }

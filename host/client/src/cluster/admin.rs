@@ -5,8 +5,8 @@ use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{
-    Merge, MoveLeader, MoveReplica, Overview, OverviewAnswer, Request, SetStore, SplitAt, Status,
-    StatusAnswer, StoreInfo, StoreState,
+    Configure, Enlist, Merge, MoveLeader, MoveReplica, NewStoreId, Overview, OverviewAnswer, Request,
+    SetStore, SplitAt, Status, StatusAnswer, StoreInfo, StoreState,
 };
 
 use super::Cluster;
@@ -103,6 +103,35 @@ impl<N: Net> Cluster<N> {
     /// Fails if the scheduler rejects the change or is unavailable until the deadline.
     pub async fn set_store(&self, store: u64, state: StoreState) -> Result<()> {
         self.operate(Command::SetStore(SetStore { store, state: state.into() })).await.map(drop)
+    }
+
+    /// Changes a cluster setting: `replicas`, `gc-lifetime` (milliseconds), `split-size` (bytes), `split-load` (commands
+    /// per second) or `snapshot-rate` (bytes per second). `None` restores the default. [`Cluster::overview`] lists the
+    /// values that are set.
+    ///
+    /// # Errors
+    /// [`ClusterError::Invalid`] for an unknown name or a value out of range, and below cluster version 5.
+    pub async fn configure(&self, name: &str, value: Option<u64>) -> Result<()> {
+        self.operate(Command::Configure(Configure { name: name.to_owned(), value })).await.map(drop)
+    }
+
+    /// Allocates a store id that the cluster has never used.
+    #[doc(hidden)]
+    pub async fn new_store_id(&self) -> Result<u64> {
+        match self.operate(Command::NewStoreId(NewStoreId::default())).await? {
+            Answer::IdRange(ids) if ids.first != 0 => Ok(ids.first),
+            _ => Err(protocol("the control region", "expected a store id")),
+        }
+    }
+
+    /// Offers the id `id` (0 = none) to the store at `address`, and has it announce itself to `peers`. Returns the id
+    /// that the store has now, which differs if it had one before.
+    #[doc(hidden)]
+    pub async fn enlist(&self, address: &str, id: u64, peers: Vec<StoreInfo>) -> Result<u64> {
+        match self.ask(address, Command::Enlist(Enlist { id, peers }), &self.backoff()).await? {
+            Answer::StatusAnswer(status) => Ok(status.store.map_or(0, |store| store.id)),
+            _ => Err(protocol(address, "expected a store status")),
+        }
     }
 
     async fn operate(&self, command: Command) -> Result<Answer> {

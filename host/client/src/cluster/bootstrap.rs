@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! discover   query the seed stores, then their peers, transitively
+//! name       give ids to the stores that have none, and discover again
 //! vote       every responding store votes for one founder, the founder first
 //! init       the founder creates the cluster; the other stores join when it contacts them
 //! ```
@@ -14,6 +15,8 @@
 //!    candidate therefore blocks the bootstrap: it may already have founded the cluster.
 //! 4. Votes are durable. A new attempt completes an interrupted one, because it adopts the candidate with the lowest
 //!    id.
+//! 5. Stores without an id get the lowest unused ids in the order of their addresses. Concurrent and repeated attempts
+//!    therefore choose the same ids.
 //!
 //! Stores of older releases neither vote nor list peers. They count as responding.
 
@@ -50,6 +53,9 @@ struct Voter {
 struct Discovery {
     /// The responding stores, in discovery order.
     voters: Vec<Voter>,
+    /// The responding stores that have no id yet, by advertised address. Each has the address at which it was reached,
+    /// and the id under which other stores list it (0 = none).
+    unnamed: BTreeMap<String, (String, u64)>,
     /// Listed peers that did not respond, by store id (0 = unknown) and address.
     missing: BTreeMap<(u64, String), ClusterError>,
 }
@@ -89,19 +95,40 @@ impl Discovery {
         self.missing.keys().find(|(id, address)| *id == 0 && !is_counted(address)).map(|(_, address)| address)
     }
 
-    /// Chooses the founder, the store that will create the cluster.
-    fn founder(&self) -> Result<&Voter> {
+    /// Chooses an id for each store that has none. Returns it with the address at which the store was reached.
+    fn choose_ids(&self) -> Vec<(&str, StoreInfo)> {
+        let named = self.voters.iter().map(|voter| voter.info.id);
+        let mut taken: BTreeSet<u64> =
+            named.chain(self.missing.keys().map(|(id, _)| *id)).chain([0]).collect();
+        let listed: Vec<Option<u64>> =
+            self.unnamed.values().map(|(_, id)| taken.insert(*id).then_some(*id)).collect();
+        let mut unused = (1..).filter(|id| !taken.contains(id));
+        let stores = self.unnamed.iter().zip(listed).map(|((address, (reached_at, _)), listed)| {
+            let id = listed.or_else(|| unused.next()).unwrap_or_default();
+            (&reached_at[..], StoreInfo { id, address: address.clone(), ..StoreInfo::default() })
+        });
+        stores.collect()
+    }
+
+    /// Fails unless enough stores have responded to bootstrap a cluster.
+    fn check_quorum(&self) -> Result<()> {
         // Fail if an unreachable store's id is unknown. Without the id, the new cluster cannot make that store join
         // later, and the store might bootstrap a second cluster.
         if let Some(address) = self.unidentified() {
-            let why = "no answer; another node lists it in --join, so it must be running for init".to_owned();
+            let why = "no answer; another node lists it in --peer or --join, so it must be running for init"
+                .to_owned();
             return Err(ClusterError::Unreachable { address: address.clone(), why });
         }
-        if self.voters.len() <= self.missing_count() {
+        if self.voters.len() + self.unnamed.len() <= self.missing_count() {
             return Err(
                 self.waits_for(None, "init needs a majority of the nodes that list each other in --join")
             );
         }
+        Ok(())
+    }
+
+    /// Chooses the founder, the store that will create the cluster.
+    fn founder(&self) -> Result<&Voter> {
         let mut votes = self.voters.iter().filter_map(|voter| voter.vote);
         if let Some(absent) = votes.find(|vote| *vote != 0 && self.voter(*vote).is_none()) {
             return Err(self.waits_for(Some(absent), "an earlier init chose it to found the cluster"));
@@ -174,7 +201,7 @@ impl<N: Net> Cluster<N> {
         let (mut backoff, replicas) = (self.backoff(), init.replicas);
         loop {
             let attempt = async {
-                let discovery = self.discover(seeds, required, &backoff).await?;
+                let discovery = self.discover_named(seeds, required, &backoff).await?;
                 let founder = discovery.founder()?;
                 self.vote(&discovery, founder.info.id, &backoff).await?;
                 init.stores = members(&discovery, founder);
@@ -202,6 +229,32 @@ impl<N: Net> Cluster<N> {
                 Err(error) => return Err(error),
             }
         }
+    }
+
+    /// Discovers a quorum of stores, and gives an id to each that has none.
+    async fn discover_named(
+        &self,
+        seeds: &[StoreInfo],
+        required: usize,
+        backoff: &Backoff,
+    ) -> Result<Discovery> {
+        let mut discovery = self.discover(seeds, required, backoff).await?;
+        discovery.check_quorum()?;
+        if discovery.unnamed.is_empty() {
+            return Ok(discovery);
+        }
+        let chosen = discovery.choose_ids();
+        let named = discovery.voters.iter().map(|voter| &voter.info);
+        let all: Vec<StoreInfo> = named.chain(chosen.iter().map(|(_, store)| store)).cloned().collect();
+        let contended = || ClusterError::Busy("another init".to_owned());
+        for (address, store) in chosen {
+            if self.enlist(address, store.id, all.clone()).await? != store.id {
+                return Err(contended());
+            }
+        }
+        discovery = self.discover(seeds, required, backoff).await?;
+        discovery.check_quorum()?;
+        if discovery.unnamed.is_empty() { Ok(discovery) } else { Err(contended()) }
     }
 
     /// Makes all discovered stores vote for store `id`.
@@ -239,7 +292,7 @@ impl<N: Net> Cluster<N> {
             return Err(protocol(address, "expected a store status"));
         };
         let (info, address) = (status.store.unwrap_or_default(), address.to_owned());
-        if id != 0 && info.id != id {
+        if id != 0 && ![0, id].contains(&info.id) {
             return Err(ClusterError::Unreachable {
                 address,
                 why: format!("it is store {}, not store {id}", info.id),
@@ -269,6 +322,12 @@ impl<N: Net> Cluster<N> {
                     Ok((voter, peers)) => {
                         next.extend(peers.into_iter().map(|peer| (peer.id, peer.address)));
                         match discovery.voter(voter.info.id) {
+                            None if voter.info.id == 0 => {
+                                let listed = if are_seeds { seeds[at].id } else { target.0 };
+                                let known = discovery.unnamed.entry(voter.info.address);
+                                let (_, id) = known.or_insert((voter.address, 0));
+                                *id = listed.max(*id);
+                            }
                             None => discovery.voters.push(voter),
                             Some(twin) if twin.info.address == voter.info.address => {}
                             Some(twin) => {

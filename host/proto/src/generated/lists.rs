@@ -63,7 +63,11 @@ fn fields_of(path: &str) -> Option<&'static [(u32, Field)]> {
             (50, Field::Items(0, &[
                 (5, Field::Numbers),])),
             (73, Field::Items(0, &[
-                (2, Field::Items(size_of::<crate::v1::KeyRange>(), &[])),])),] },
+                (2, Field::Items(size_of::<crate::v1::KeyRange>(), &[])),])),
+            (121, Field::Items(0, &[
+                (1, Field::Numbers),])),
+            (122, Field::Items(0, &[
+                (2, Field::Items(size_of::<crate::v1::StoreInfo>(), &[])),])),] },
         "/pb.TinyKv/KvGet" => const { &[] },
         "/pb.TinyKv/KvBatchGet" => const { &[
             (2, Field::Items(0, &[

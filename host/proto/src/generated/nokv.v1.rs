@@ -66,12 +66,30 @@ pub struct StoreInfo {
     /// 1. Elements and expiries of Redis keys are co-located with their keys.
     /// 1. Cluster time may differ from wall time by the clock offset; commit timestamps of NoKV 0.7 clients are lower
     ///    bounds.
-    /// 1. Timestamps carry the shared-state version, and regions refuse commands that depend on an older one.
+    /// 1. Timestamps carry the shared-state version, and regions refuse commands that depend on an older one. Cluster
+    ///    settings can be changed, and the control region allocates store ids.
     #[prost(uint32, tag = "4")]
     pub level: u32,
     /// True if the store holds no data regions, only a replica of the control region.
     #[prost(bool, tag = "5")]
     pub no_data: bool,
+}
+/// Values of the cluster settings. Each field may be absent.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Settings {
+    /// The replication factor.
+    #[prost(uint64, optional, tag = "1")]
+    pub replicas: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "2")]
+    pub gc_lifetime_ms: ::core::option::Option<u64>,
+    /// The size in bytes, and the load in commands per second (0 = none), above which a region is split.
+    #[prost(uint64, optional, tag = "3")]
+    pub split_bytes: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "4")]
+    pub split_load: ::core::option::Option<u64>,
+    /// The limit on each store's snapshot traffic, in bytes per second.
+    #[prost(uint64, optional, tag = "5")]
+    pub snapshot_rate: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RaftEntry {
@@ -326,6 +344,12 @@ pub struct Beat {
     /// Set by the control region's leader once it has a report for every region, so that brief heartbeats suffice.
     #[prost(bool, tag = "15")]
     pub knows_all: bool,
+    /// From the control region's leader: the cluster settings that an administrator has set.
+    #[prost(message, optional, tag = "120")]
+    pub settings: ::core::option::Option<Settings>,
+    /// True if the store is shutting down, and so accepts no leader transfers.
+    #[prost(bool, tag = "121")]
+    pub stopping: bool,
 }
 /// A lock older than every active snapshot. A region reports only the first such lock of each transaction.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -578,6 +602,9 @@ pub struct KnownStore {
 pub struct FounderVote {
     #[prost(uint64, tag = "1")]
     pub founder: u64,
+    /// The store id that was assigned to this store; 0 if it has none, or was started with one.
+    #[prost(uint64, tag = "2")]
+    pub assigned_id: u64,
 }
 /// Row "p" + peer id: the state of one replica.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -953,7 +980,7 @@ pub struct Request {
     /// A request id chosen by the client and echoed in the response.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// The cluster id; 0 for Status, Form and Init, which any store accepts.
+    /// The cluster id; 0 for Status, Form, Enlist and Init, which any store accepts.
     #[prost(uint64, tag = "2")]
     pub cluster: u64,
     /// The client's timeout for this request, in milliseconds.
@@ -991,7 +1018,7 @@ pub struct Request {
     pub lease: u64,
     #[prost(
         oneof = "request::Command",
-        tags = "10, 11, 50, 12, 13, 14, 15, 16, 40, 73, 74, 20, 21, 41, 42, 22, 75, 23, 24, 25, 26, 27, 28, 29, 30, 31, 45"
+        tags = "10, 11, 50, 12, 13, 14, 15, 16, 40, 73, 74, 20, 21, 41, 42, 22, 75, 23, 24, 25, 26, 27, 28, 29, 120, 121, 30, 31, 45, 122"
     )]
     pub command: ::core::option::Option<request::Command>,
 }
@@ -1051,6 +1078,10 @@ pub mod request {
         SetStore(super::SetStore),
         #[prost(message, tag = "29")]
         Merge(super::Merge),
+        #[prost(message, tag = "120")]
+        Configure(super::Configure),
+        #[prost(message, tag = "121")]
+        NewStoreId(super::NewStoreId),
         /// Commands for any store.
         #[prost(message, tag = "30")]
         Status(super::Status),
@@ -1058,6 +1089,8 @@ pub mod request {
         Init(super::Init),
         #[prost(message, tag = "45")]
         Form(super::Form),
+        #[prost(message, tag = "122")]
+        Enlist(super::Enlist),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1537,6 +1570,9 @@ pub struct OverviewAnswer {
     /// The replication factor.
     #[prost(uint64, tag = "3")]
     pub replicas: u64,
+    /// The cluster settings that an administrator has set.
+    #[prost(message, optional, tag = "120")]
+    pub settings: ::core::option::Option<Settings>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StoreOverview {
@@ -1611,6 +1647,33 @@ pub struct SetStore {
     #[prost(enumeration = "StoreState", tag = "2")]
     pub state: i32,
 }
+/// Changes a cluster setting. Needs cluster version 5.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Configure {
+    /// replicas, gc-lifetime, split-size, split-load or snapshot-rate.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// In the unit of the setting's field in `Settings`. If absent, the setting returns to its default.
+    #[prost(uint64, optional, tag = "2")]
+    pub value: ::core::option::Option<u64>,
+}
+/// Allocates a store id that the cluster has never used. The response is an IdRange. Needs cluster version 5.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NewStoreId {
+    /// Further ids to avoid. The receiving store replaces the list with the stores that it knows of.
+    #[prost(uint64, repeated, tag = "1")]
+    pub taken: ::prost::alloc::vec::Vec<u64>,
+}
+/// Prepares a store that belongs to no cluster for joining one. The response is a StatusAnswer.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Enlist {
+    /// The store durably adopts this id, unless it has one already. 0 assigns none.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// Stores to which it announces itself.
+    #[prost(message, repeated, tag = "2")]
+    pub peers: ::prost::alloc::vec::Vec<StoreInfo>,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Status {}
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1630,6 +1693,12 @@ pub struct StatusAnswer {
     /// The peer ids of the learners in `regions`.
     #[prost(uint64, repeated, tag = "40")]
     pub learners: ::prost::alloc::vec::Vec<u64>,
+    /// The cluster settings that an administrator has set, as far as this store knows.
+    #[prost(message, optional, tag = "120")]
+    pub settings: ::core::option::Option<Settings>,
+    /// The values from the store's own configuration, which apply to the other settings.
+    #[prost(message, optional, tag = "121")]
+    pub defaults: ::core::option::Option<Settings>,
 }
 /// Asks a store that belongs to no cluster to vote for a founder, the only store that may accept Init. The vote is
 /// durable.

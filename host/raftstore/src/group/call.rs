@@ -34,6 +34,9 @@ impl Group {
     /// Returns the engine's error if a read fails or a row is corrupt. The store must then stop.
     pub fn call(&mut self, ticket: Ticket, request: Request, ctx: &StoreContext<'_>) -> Result<()> {
         self.check_leadership();
+        if self.hold(ticket) {
+            return Ok(());
+        }
         if let Err(why) = self.check(&request, ctx) {
             self.replies.push((ticket, Reply::Answer(refused(why))));
             return Ok(());

@@ -14,7 +14,8 @@ impl Group {
     /// Returns the replica's term and applied index if it is idle: it has applied its whole log and has no pending
     /// requests or background work.
     pub fn idle_state(&self) -> Option<Idle> {
-        let is_done = self.applied.index == self.last_proposed() && self.waiting() == 0;
+        let is_done =
+            self.applied.index == self.last_proposed() && self.waiting() == 0 && self.transfer.is_none();
         let has_duties = self.region().id == control::REGION || self.is_frozen() || self.needs_gc();
         (is_done && !has_duties).then(|| Idle { term: self.raft.term(), index: self.applied.index })
     }

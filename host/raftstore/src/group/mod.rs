@@ -59,6 +59,7 @@ pub mod raft;
 mod read_index;
 mod resolve_locks;
 mod shared_version;
+mod transfer;
 mod txn;
 mod validate;
 #[cfg(feature = "planted")]
@@ -197,6 +198,7 @@ pub struct Group {
     notes: Vec<(u64, Note)>,
     /// Log index of the last entry that updates the cluster map.
     map_index: u64,
+    transfer: Option<transfer::Transfer>,
 }
 
 impl Group {
@@ -233,6 +235,7 @@ impl Group {
             readers: FollowerReads::default(),
             notes: Vec::new(),
             map_index: 0,
+            transfer: None,
         }
     }
 
@@ -326,6 +329,7 @@ impl Group {
             if self.raft.role() == Role::Leader { 0 } else { self.ticks_without_leader + 1 };
         self.raft.tick();
         self.tick_readers();
+        self.tick_transfer();
     }
 
     /// The region's load statistics.
@@ -344,7 +348,7 @@ impl Group {
     }
 
     /// The number of requests that wait for an answer.
-    fn waiting(&self) -> usize {
+    pub(crate) fn waiting(&self) -> usize {
         let timestamps = self.control.as_ref().map_or(0, |control| control.oracle.waiting());
         self.read_queue.len()
             + self.readers.read_queue.len()
@@ -419,8 +423,10 @@ impl Group {
         open.extend(self.message_bus.close());
         open.extend(self.control.take().map(Control::step_down).unwrap_or_default());
         for ticket in open {
-            let answer = refused(self.not_leader());
-            self.replies.push((ticket, Reply::Answer(answer)));
+            if !self.hold(ticket) {
+                let answer = refused(self.not_leader());
+                self.replies.push((ticket, Reply::Answer(answer)));
+            }
         }
     }
 

@@ -57,13 +57,6 @@ impl Group {
             && (operator.version, operator.members_version) == (region.version, region.members_version)
     }
 
-    /// Transfers leadership to peer `to`.
-    pub fn transfer_leader(&mut self, to: u64) {
-        self.check_leadership();
-        self.propose_change();
-        self.raft.transfer(to);
-    }
-
     /// The region's report for the scheduler. The store fills in the size.
     pub fn report(&self) -> RegionReport {
         RegionReport {

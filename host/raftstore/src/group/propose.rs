@@ -22,7 +22,9 @@ impl Group {
     pub fn propose(&mut self, ctx: &StoreContext<'_>) -> Result<()> {
         self.check_leadership();
         if self.serves() {
-            if let Some(control) = &mut self.control {
+            if !self.is_transfer_sent()
+                && let Some(control) = &mut self.control
+            {
                 let mut ops = Vec::new();
                 (control.oracle.term, control.oracle.cluster_version) = (self.leadership.1, ctx.level);
                 control.renew_window(ctx.now, &mut ops);
@@ -33,6 +35,7 @@ impl Group {
             }
             self.propose_change();
         }
+        self.send_transfer(ctx.now);
         // Followers can wait for the next message to learn that a data write is committed. Commits that change a region
         // or the cluster map are broadcast at once, because stores act on them.
         self.raft.announce_commits(self.barrier.is_some() || self.region().id == control::REGION);
@@ -43,8 +46,9 @@ impl Group {
 
     /// Whether another iteration of the event loop has work for this replica even without new input.
     pub fn has_work(&self) -> bool {
-        let controls = self.region().id == control::REGION && self.serves();
+        let controls = self.region().id == control::REGION && self.serves() && !self.is_transfer_sent();
         self.raft.has_work()
+            || self.is_transfer_due()
             || self.read_queue.is_due()
             || self.readers.read_queue.is_due()
             || controls && self.control.as_ref().is_none_or(Control::has_waiters)
@@ -159,6 +163,7 @@ impl Group {
                 }
             }
         }
+        self.check_transfer();
         self.message_bus.answer(self.leadership.1, now.mono_ms, &mut self.replies);
         self.replies.retain(|(ticket, _)| *ticket != INTERNAL_TICKET);
         std::mem::take(&mut self.replies)

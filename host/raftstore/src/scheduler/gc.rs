@@ -16,13 +16,17 @@ impl Scheduler {
         let is_clean = |status: &RegionStatus| {
             status.report.clean && !(1..=unix_ms(readable_from)).contains(&status.report.expires_at)
         };
+        // A safe point of 0 changes nothing, and sending it would delay the next one.
         if self.cluster_version < MIN_CLUSTER_VERSION
-            || now_ms < self.next_safe_point_ms
+            || readable_from == 0
+            || self
+                .safe_point_sent_ms
+                .is_some_and(|sent_ms| now_ms.saturating_sub(sent_ms) < ctx.history_ms / 4)
             || regions().all(is_clean)
         {
             return;
         }
-        self.next_safe_point_ms = now_ms.saturating_add(ctx.history_ms / 4);
+        self.safe_point_sent_ms = Some(now_ms);
         // Each region reports a timestamp (`settled`) below which its keys have no transaction locks. That stays true
         // across splits and merges. The minimum holds for the whole cluster only if the reports cover every key.
         let settled = regions().map(|status| status.report.settled).min();

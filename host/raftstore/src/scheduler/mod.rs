@@ -29,6 +29,7 @@ mod admin;
 mod gc;
 mod merges;
 mod plan;
+mod replaced;
 mod voters;
 
 pub use self::admin::AdminStatus;
@@ -121,8 +122,8 @@ pub struct Scheduler {
     /// The highest cluster version that all stores support, ignoring those that an administrator has removed, or
     /// drained before they stopped.
     cluster_version: u32,
-    /// The earliest time of the next GC safe point update, in monotonic milliseconds.
-    next_safe_point_ms: u64,
+    /// The time of the last GC safe point update, in monotonic milliseconds.
+    safe_point_sent_ms: Option<u64>,
     /// Until this time (monotonic milliseconds), every store heartbeat triggers scheduling, not only those with full
     /// region reports. It is set after a change in the cluster.
     changed_until: u64,
@@ -130,6 +131,8 @@ pub struct Scheduler {
     replicas: u64,
     /// The stores that an administrator removed, with the time at which this scheduler first saw that.
     removed: BTreeMap<u64, u64>,
+    /// The replaced stores that have no replicas left, and are yet to be recorded as removed.
+    replaced: Vec<u64>,
     /// Whether the region reports covered the key space exactly once at the last scheduling pass.
     pub knew_all_regions: bool,
 }
@@ -329,7 +332,11 @@ impl Scheduler {
         };
         let mut regions: Vec<RegionOverview> = self.regions.values().map(region).collect();
         regions.sort_by(|a, b| a.region.as_ref().map(|r| &r.start).cmp(&b.region.as_ref().map(|r| &r.start)));
-        OverviewAnswer { stores: stores.into_iter().map(store).collect(), regions, replicas: 0 }
+        OverviewAnswer {
+            stores: stores.into_iter().map(store).collect(),
+            regions,
+            ..OverviewAnswer::default()
+        }
     }
 
     fn views(
@@ -354,6 +361,7 @@ impl Scheduler {
                 () if silent_ms >= GONE_MS || states.get(&info.id) == Some(&StoreState::Gone) => {
                     StoreState::Gone
                 }
+                () if self.is_replaced(info, stores, now_ms) => StoreState::Gone,
                 () if is_full || states.contains_key(&info.id) => StoreState::Leaving,
                 () => StoreState::Good,
             };
@@ -401,6 +409,7 @@ impl Scheduler {
         self.replicas = replicas;
         self.note_removals(states, now_ms);
         let mut views = self.views(stores, states, now_ms);
+        self.note_replaced(stores, states, &views, now_ms);
         // An administrator removed the store, or drained it before it stopped.
         let is_given_up = |store: &StoreInfo| {
             states.contains_key(&store.id)

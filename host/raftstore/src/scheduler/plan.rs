@@ -9,7 +9,7 @@
 //! | a caught-up learner is there to replace a voter | promote it and remove the worst voter in one change |
 //! | the leader is on a leaving store, or is the worst voter | transfer leadership |
 //! | too large or too busy | split |
-//! | too many voters, or an even number that cannot grow | remove or demote one: see [`voters`] |
+//! | too many voters, or an even number that cannot grow | remove or demote voters: see [`voters`] |
 //! | a replica is on a store that is gone, or there are too few | add one on the store with the least data |
 //! | one store has much more data than another, or two replicas needlessly share a zone | the same |
 //! | to be merged with a region on other stores | add a replica there |

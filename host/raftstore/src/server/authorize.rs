@@ -57,6 +57,9 @@ pub(super) fn check(caller: &Caller, command: &Command) -> Result<(), String> {
         | Command::MoveReplica(_)
         | Command::MoveLeader(_)
         | Command::SetStore(_)
+        | Command::Configure(_)
+        | Command::NewStoreId(_)
+        | Command::Enlist(_)
         | Command::Form(_)
         | Command::Init(_) => caller.require_all(Admin),
     }

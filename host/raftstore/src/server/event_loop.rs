@@ -119,6 +119,7 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
                 next_tick = Instant::now() + tick;
                 self.store.step(now, Event::Tick, &mut out)?;
                 self.links.probe(self.store.probes(now));
+                self.links.budget.set_rate(self.store.snapshot_rate());
                 self.refuse_late();
                 region_stats.update(&self.store);
             }
@@ -145,6 +146,9 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
             let now = self.now();
             self.store.finish(now, &mut out)?;
             self.dispatch(now, out);
+            if self.store.is_shut_down(now) {
+                return Ok(());
+            }
         }
     }
 
@@ -169,6 +173,7 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
     fn take(&mut self, now: Now, input: Input, out: &mut Outbox<V, I>) -> Result<bool> {
         match input {
             Input::Stop => return Ok(false),
+            Input::Shutdown => self.store.begin_shutdown(now, out)?,
             Input::Hints(hints) => self.store.add_hints(hints),
             // Use a fresh clock reading instead of `now`: this event may have arrived after the event loop iteration
             // began.
@@ -198,6 +203,7 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
     }
 
     fn dispatch(&mut self, now: Now, mut out: Outbox<V, I>) {
+        self.inputs.set_identity(self.store.cluster(), self.store.id());
         let raft_batches = self.store.take_raft_batches(now, &mut out);
         for (ticket, reply) in out.replies {
             match self.waiting.remove(&ticket) {
@@ -205,7 +211,6 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
                 None => drop(self.late.remove(&ticket)),
             }
         }
-        self.inputs.set_cluster(self.store.cluster());
         for (region, install) in out.installs {
             snapshots::install(self.inputs.clone(), region, install);
         }

@@ -43,9 +43,17 @@ impl Pool {
 
 /// An input to the event loop.
 pub(super) enum Input {
-    Call { request: Request, to: ReplyTo, quotas: Quotas, deadline: Instant },
+    Call {
+        request: Request,
+        to: ReplyTo,
+        quotas: Quotas,
+        deadline: Instant,
+    },
     Event(Event, Option<(Quota, MemoryCharge)>),
     Hints(Vec<StoreInfo>),
+    /// Starts a graceful shutdown.
+    Shutdown,
+    /// Ends the event loop at once.
     Stop,
 }
 
@@ -59,13 +67,15 @@ pub(super) struct Inputs {
     stopping: Arc<AtomicBool>,
     /// The store's cluster id, for network tasks that check messages before queueing them.
     cluster: Arc<AtomicU64>,
+    /// The store id; 0 until one has been assigned.
+    store: Arc<AtomicU64>,
     /// What the gRPC health service reports.
     pub health: Health,
     /// Counters of outgoing Raft traffic.
     pub traffic: super::Traffic,
 }
 
-pub(super) fn channel(cluster: u64) -> (Inputs, mpsc::UnboundedReceiver<Input>) {
+pub(super) fn channel(cluster: u64, store: u64) -> (Inputs, mpsc::UnboundedReceiver<Input>) {
     let (sender, receiver) = mpsc::unbounded_channel();
     let inputs = Inputs {
         sender,
@@ -73,9 +83,10 @@ pub(super) fn channel(cluster: u64) -> (Inputs, mpsc::UnboundedReceiver<Input>) 
         traffic: super::Traffic::default(),
         stopping: Arc::default(),
         cluster: Arc::default(),
+        store: Arc::default(),
         health: Health::new(),
     };
-    inputs.set_cluster(cluster);
+    inputs.set_identity(cluster, store);
     (inputs, receiver)
 }
 
@@ -85,10 +96,11 @@ impl Inputs {
         self.sender.send(input).is_ok()
     }
 
-    pub fn stop(&self) {
+    /// Asks the event loop to end, with [`Input::Shutdown`] or [`Input::Stop`].
+    pub fn stop(&self, how: Input) {
         self.health.advance(Phase::Stopping);
         self.stopping.store(true, Ordering::Release);
-        self.send(Input::Stop);
+        self.send(how);
     }
 
     pub fn is_stopping(&self) -> bool {
@@ -99,7 +111,12 @@ impl Inputs {
         self.cluster.load(Ordering::Acquire)
     }
 
-    pub fn set_cluster(&self, cluster: u64) {
+    pub fn store(&self) -> u64 {
+        self.store.load(Ordering::Acquire)
+    }
+
+    pub fn set_identity(&self, cluster: u64, store: u64) {
+        self.store.store(store, Ordering::Release);
         if self.cluster.swap(cluster, Ordering::AcqRel) != cluster {
             self.health.advance(Phase::Member);
         }

@@ -41,7 +41,7 @@ struct Link {
 pub(super) struct Links {
     inputs: Inputs,
     credentials: Credentials,
-    budget: Arc<Budget>,
+    pub budget: Arc<Budget>,
     links: BTreeMap<u64, Link>,
 }
 

@@ -68,7 +68,7 @@ use transfer::{Budget, Parts};
 /// Configuration of a [`Server`].
 #[derive(Debug, Clone)]
 pub struct ServerOptions {
-    /// The store id, unique in the cluster.
+    /// See [`StoreOptions::id`].
     pub id: u64,
     /// The listen address. Port 0 picks a free port.
     pub listen: SocketAddr,
@@ -180,7 +180,7 @@ pub enum StartError {
     Threads(std::io::Error),
 }
 
-/// A running store. Dropping it stops the store.
+/// A running store. Dropping it stops the store at once.
 pub struct Server {
     thread: Option<std::thread::JoinHandle<Result<()>>>,
     inputs: Inputs,
@@ -216,8 +216,9 @@ impl Server {
         let address = listener.local_addr().map_err(listen)?;
         let advertised =
             if options.address.is_empty() { address.to_string() } else { options.address.clone() };
-        let store = Store::open(db.clone(), options.store(advertised))?;
-        let (inputs, receiver) = input::channel(store.cluster());
+        let mut store = Store::open(db.clone(), options.store(advertised))?;
+        store.set_default_snapshot_rate(options.snapshot_rate);
+        let (inputs, receiver) = input::channel(store.cluster(), store.id());
         let budget = Arc::new(Budget::new(options.snapshot_rate, options.snapshot_patience));
         let (parts, snapshots) = (Parts::new(db.clone(), budget.clone()), budget.counters.clone());
         runtime.spawn(parts.clone().sweep());
@@ -229,7 +230,7 @@ impl Server {
         };
         let calls = Calls::new(db, inputs.clone(), options.resolver, bounds.client_bytes);
         let mut services = more(runtime.handle().clone(), address);
-        services.push(Box::new(Service { id: options.id, inputs: inputs.clone(), parts, calls }));
+        services.push(Box::new(Service { inputs: inputs.clone(), parts, calls }));
         let health = inputs.health.clone();
         services.push(Box::new(health::HealthService::new(health.clone(), &services)));
         let own = inputs.clone();
@@ -242,6 +243,11 @@ impl Server {
         };
         let thread = std::thread::Builder::new().name("nokv-store".to_owned()).spawn(run);
         Ok(Self { thread: Some(thread.map_err(StartError::Threads)?), inputs, address, snapshots })
+    }
+
+    /// Returns the store id; 0 until one has been assigned.
+    pub fn id(&self) -> u64 {
+        self.inputs.store()
     }
 
     /// Returns the address that the server is bound to.
@@ -271,16 +277,16 @@ impl Server {
         self.thread.as_ref().is_none_or(std::thread::JoinHandle::is_finished)
     }
 
-    /// Stops the store and waits for its thread.
+    /// Shuts the store down gracefully (see [`Store::begin_shutdown`]), and waits for its thread.
     ///
     /// # Errors
     /// Returns the fatal error, if the store had already stopped because of one.
     pub fn stop(mut self) -> Result<()> {
-        self.end()
+        self.end(input::Input::Shutdown)
     }
 
-    fn end(&mut self) -> Result<()> {
-        self.inputs.stop();
+    fn end(&mut self, how: input::Input) -> Result<()> {
+        self.inputs.stop(how);
         match self.thread.take().map(std::thread::JoinHandle::join) {
             Some(Err(_)) => Err(Error::Closed),
             Some(Ok(result)) => result,
@@ -291,6 +297,6 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        let _ = self.end();
+        let _ = self.end(input::Input::Stop);
     }
 }

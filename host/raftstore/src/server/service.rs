@@ -17,7 +17,6 @@ use crate::store::Event;
 
 /// Implements the gRPC service `nokv.v1.Store`.
 pub(super) struct Service<V: Vfs, I: MemIndex> {
-    pub id: u64,
     pub inputs: Inputs,
     pub parts: Arc<Parts<V, I>>,
     pub calls: Calls<V, I>,
@@ -51,7 +50,7 @@ impl<V: Vfs, I: MemIndex> Service<V, I> {
             let (batch, held) = raw.decode::<RaftBatch>()?;
             let own = self.inputs.cluster();
             // Cluster id 0 is allowed: a store that has not joined a cluster may announce its address.
-            if batch.to_store != self.id || (own != 0 && ![0, own].contains(&batch.cluster)) {
+            if batch.to_store != self.inputs.store() || (own != 0 && ![0, own].contains(&batch.cluster)) {
                 return Err(Status::failed_precondition(
                     "the Raft batch is addressed to another store or cluster",
                 ));

@@ -5,9 +5,10 @@
 //! themselves.
 
 use nokv_proto::v1::order::What;
-use nokv_proto::v1::{Beat, GroupMessage, Order, Peer, RaftBatch, Region, StoreInfo};
+use nokv_proto::v1::{Beat, GroupMessage, Order, Peer, RaftBatch, Region, Settings, StoreInfo};
 
 use crate::limits::BOUNDARY_BYTES_MAX;
+use crate::settings::Setting;
 
 /// Upper limit for ids, versions and timestamps in a received Raft batch, so that incrementing them cannot overflow.
 const NUMBER_MAX: u64 = u64::MAX >> 1;
@@ -67,9 +68,16 @@ fn is_operator(operator: &Order) -> bool {
     }
 }
 
+fn are_settings(settings: Settings) -> bool {
+    Setting::ALL
+        .into_iter()
+        .all(|setting| setting.get(settings).is_none_or(|value| setting.check(value).is_ok()))
+}
+
 fn is_heartbeat(heartbeat: &Beat) -> bool {
     heartbeat.led.iter().chain(heartbeat.lost.iter().flat_map(|lost| &lost.region)).all(is_region)
         && heartbeat.stores.iter().all(|store| store.address.len() <= NAME_BYTES_MAX)
         && heartbeat.reports.iter().all(|report| report.bytes <= AMOUNT_MAX)
+        && heartbeat.settings.is_none_or(are_settings)
         && heartbeat.replicas.max(heartbeat.sync_ms) <= AMOUNT_MAX
 }

@@ -13,11 +13,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use nokv_db::{Db, MemIndex, Result, Vfs, WriteBatch};
-use nokv_proto::v1::{KnownStore, RaftBatch, StoreInfo};
+use nokv_proto::v1::refusal::Why;
+use nokv_proto::v1::response::Answer;
+use nokv_proto::v1::{KnownStore, RaftBatch, Refusal, StoreInfo};
 
 use super::heartbeat::HEARTBEAT_TICKS;
 use super::{Store, StoreOptions};
-use crate::group::{Now, control};
+use crate::group::{Now, Reply, control};
 use crate::rows;
 
 /// Maximum number of probes per round, since each opens a connection. The next round continues with the remaining
@@ -67,7 +69,6 @@ impl AddressBook {
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Adds address hints, like those of [`StoreOptions::others`].
-    #[cfg(feature = "server")]
     pub(crate) fn add_hints(&mut self, hints: Vec<StoreInfo>) {
         for StoreInfo { id, address, .. } in hints {
             self.book.hints.remove(&(0, address.clone()));
@@ -99,7 +100,21 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     pub(super) fn all_addresses(&self) -> BTreeSet<(u64, &str)> {
         let hints = self.book.hints.iter().map(|(id, address)| (*id, &address[..]));
         let reported = self.book.reported.iter().flat_map(|(id, all)| all.iter().map(|at| (*id, &at[..])));
-        self.others().chain(hints).chain(reported).filter(|(id, _)| *id != self.options.id).collect()
+        self.others()
+            .chain(hints)
+            .chain(reported)
+            .filter(|(id, _)| *id == 0 || *id != self.options.id)
+            .collect()
+    }
+
+    /// Adds the leader's address to a redirect, because the leader's store may be new to the client.
+    pub(super) fn address_redirect(&self, reply: &mut Reply) {
+        if let Reply::Answer(Answer::Refusal(Refusal { why: Some(Why::NotLeader(hint)) })) = reply
+            && let Some((id, address)) =
+                hint.leader.and_then(|peer| self.addresses.get_key_value(&peer.store))
+        {
+            hint.store = Some(StoreInfo { id: *id, address: address.clone(), ..StoreInfo::default() });
+        }
     }
 
     /// Returns the address probes that are due, each with its destination. Call it after each [`super::Event::Tick`].

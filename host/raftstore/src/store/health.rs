@@ -35,6 +35,9 @@ struct PeerHealth {
     tick: u64,
     state: Sickness,
     sync_ms: u64,
+    is_stopping: bool,
+    /// False if the transport has failed to reach the store since its last heartbeat.
+    is_reachable: bool,
 }
 
 #[derive(Default)]
@@ -93,10 +96,24 @@ impl Health {
     }
 
     pub fn on_store_heartbeat(&mut self, store: u64, heartbeat: &Beat, tick: u64) {
-        self.has_changed |= self
-            .others
-            .insert(store, PeerHealth { tick, state: heartbeat.sick(), sync_ms: heartbeat.sync_ms })
-            .is_none();
+        let (state, sync_ms, is_stopping) = (heartbeat.sick(), heartbeat.sync_ms, heartbeat.stopping);
+        let health = PeerHealth { tick, state, sync_ms, is_stopping, is_reachable: true };
+        self.has_changed |= self.others.insert(store, health).is_none();
+    }
+
+    pub fn on_unreachable(&mut self, store: u64) {
+        self.others.entry(store).and_modify(|other| other.is_reachable = false);
+    }
+
+    /// Returns whether another store has announced that it is shutting down.
+    pub fn is_stopping(&self, store: u64) -> bool {
+        self.others.get(&store).is_some_and(|other| other.is_stopping)
+    }
+
+    /// Ranks another store as the target of a leader transfer; higher is better. `None` if it is silent or stopping.
+    pub fn fitness_to_lead(&self, store: u64) -> Option<(bool, bool)> {
+        let other = self.others.get(&store).filter(|other| !other.is_stopping)?;
+        Some((other.is_reachable, other.state == Sickness::Well))
     }
 
     /// Returns a store heartbeat with the health fields filled in.

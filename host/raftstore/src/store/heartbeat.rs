@@ -59,7 +59,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if !by_size.is_empty() {
             report.cut = by_size;
         }
-        report.cut.truncate(BOUNDARY_BYTES_MAX);
+        // The split thresholds are not known before the control region's leader has sent the cluster settings.
+        report.cut.truncate(if self.control_store.is_some() { BOUNDARY_BYTES_MAX } else { 0 });
         heartbeat.verdicts.extend(group.verdicts());
         let range = group.region().clone();
         // The leader may withhold Raft entries from a store with a full disk. A lagging peer there cannot catch up,
@@ -94,6 +95,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             stores: others.collect(),
             brief: !is_full && self.control_knows_all_regions && !self.idle.is_empty(),
             knows_all: self.groups.get(&control::REGION).is_some_and(Group::knows_all_regions),
+            settings: self.settings_to_send(),
+            stopping: self.shutdown.is_some(),
             ..self.health.heartbeat(&self.options)
         };
         let mut led = Vec::new();
@@ -144,6 +147,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if !is_own {
             self.health.on_store_heartbeat(from.id, heartbeat, self.ticks);
             self.on_idle_report(from.id, &heartbeat.idle);
+            self.receive_settings(heartbeat);
         }
         if heartbeat.led.iter().any(|region| region.id == control::REGION) {
             // A new control region leader has no region reports yet, so send it a full heartbeat.

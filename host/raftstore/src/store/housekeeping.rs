@@ -36,6 +36,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
         self.watch_idle();
         self.tick_groups(now)?;
+        self.continue_shutdown();
         // A deposed leader sends no snapshots, so release the engine snapshots that its exports hold.
         let groups = &self.groups;
         self.exports

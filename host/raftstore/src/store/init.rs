@@ -95,14 +95,15 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if self.identity.is_some() {
             return Ok(refused(Why::OtherCluster(self.cluster())));
         }
-        let mut founder = rows::founder(&self.db)?;
+        let vote = rows::founder_vote(&self.db)?;
+        let mut founder = vote.founder;
         // In the election of the store that bootstraps the cluster, a store that has already voted may not vote for
         // itself again. It may have withdrawn as a candidate, and other stores may have changed their votes as a
         // result.
         let stands_again = form.founder == self.options.id && founder != 0;
         if form.founder != 0 && form.previous == founder && !stands_again {
             let mut batch = WriteBatch::new();
-            rows::put_founder(&mut batch, form.founder)?;
+            rows::put_founder_vote(&mut batch, v1::FounderVote { founder: form.founder, ..vote })?;
             self.db.apply(batch)?;
             // ORDER: the vote must be durable before the client counts it.
             self.db.flush()?;
@@ -123,7 +124,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     fn check_vote(&self, init: &v1::Init) -> Result<Option<Why>> {
         let left_out =
             self.others().filter(|(id, _)| init.stores.iter().all(|store| store.id != *id)).count();
-        Ok(match rows::founder(&self.db)? {
+        Ok(match rows::founder_vote(&self.db)?.founder {
             // Older clients send `Init` without first electing a store to bootstrap the cluster. Accept such a request
             // only if it lists a majority of the known stores.
             0 if left_out >= init.stores.len() => {

@@ -65,6 +65,7 @@ mod addresses;
 mod clock;
 mod cluster_version;
 mod counts;
+mod enlist;
 mod health;
 mod heartbeat;
 mod housekeeping;
@@ -77,6 +78,8 @@ mod peers;
 mod raft_batch;
 mod ready;
 mod removal;
+mod settings;
+mod shutdown;
 mod split_key;
 mod sync_counters;
 
@@ -88,7 +91,7 @@ pub use crate::deprecated::store::*;
 /// Configuration of a [`Store`].
 #[derive(Debug, Clone)]
 pub struct StoreOptions {
-    /// The store id, unique in the cluster.
+    /// The store id, unique in the cluster. With 0, the store uses the id on its disk, or waits for one to be assigned.
     pub id: u64,
     /// The advertised address, `HOST:PORT`.
     pub address: String,
@@ -257,6 +260,8 @@ pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     cluster_version: u32,
     log: LogRetention,
     ticks: u64,
+    settings: settings::StoreSettings,
+    shutdown: Option<shutdown::Shutdown>,
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
@@ -336,6 +341,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             Event::Call(ticket, request) => self.call(now, ticket, request, out),
             Event::Raft(batch) => self.receive(now, batch, out),
             Event::Unreachable(store) => {
+                self.health.on_unreachable(store);
                 for region in self.running.keys().filter(|id| !self.installing.contains_key(id)) {
                     let Some(group) = self.groups.get_mut(region) else { continue };
                     group.unreachable(store);
@@ -362,16 +368,24 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
     }
 
-    fn call(&mut self, now: Now, ticket: Ticket, request: Request, out: &mut Outbox<V, I>) -> Result<()> {
+    fn call(&mut self, now: Now, ticket: Ticket, mut request: Request, out: &mut Outbox<V, I>) -> Result<()> {
+        if let Some(Command::NewStoreId(new)) = &mut request.command {
+            // A store that was named at bootstrap and has not started yet is missing from the cluster map.
+            new.taken = self.all_addresses().into_iter().map(|(id, _)| id).collect();
+        }
         let answer = match &request.command {
             Some(Command::Status(_)) => Answer::StatusAnswer(self.status()),
             Some(Command::Init(init)) => self.init(init)?,
             Some(Command::Form(form)) => self.form(*form)?,
+            Some(Command::Enlist(enlist)) => self.enlist(enlist)?,
             _ if request.cluster != self.cluster() || self.cluster() == 0 => {
                 refused(Why::OtherCluster(self.cluster()))
             }
             Some(Command::Locate(locate)) => self.locate(&locate.key)?,
-            _ => return self.call_group(now, ticket, request, out),
+            _ => match self.admit(&mut request) {
+                Ok(()) => return self.call_group(now, ticket, request, out),
+                Err(why) => refused(why),
+            },
         };
         out.replies.push((ticket, Reply::Answer(answer)));
         Ok(())
@@ -404,6 +418,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             cluster: self.cluster(),
             store: Some(self.info()),
             empty: self.identity.is_none(),
+            settings: Some(self.settings.set),
+            defaults: Some(self.settings.defaults),
             regions: self.groups.values().map(|group| group.region().clone()).collect(),
             led: self.groups.values().filter(|group| group.serves()).map(|group| group.region().id).collect(),
             learners: self

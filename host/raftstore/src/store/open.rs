@@ -133,8 +133,14 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// [`Error::InvalidArgument`] if the database belongs to another store or to no cluster store. [`Error::Corrupt`]
     /// if it is damaged: the store is then lost, and its replicas must be rebuilt elsewhere. The engine's error if I/O
     /// fails.
-    pub fn open(db: Db<V, I>, options: StoreOptions) -> Result<Self> {
+    pub fn open(db: Db<V, I>, mut options: StoreOptions) -> Result<Self> {
         let Stored { identity, mut peers, disks, removed } = rows::load(&db)?;
+        if options.id == 0 {
+            options.id = match identity {
+                Some(identity) => identity.store,
+                None => rows::founder_vote(&db)?.assigned_id,
+            };
+        }
         if let Some(identity) = &identity {
             if !(rows::FORM..=CLUSTER_VERSION).contains(&identity.form) {
                 let what = format!("cluster data format {}", identity.form);
@@ -203,6 +209,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             cluster_version: identity.map_or(rows::FORM, |identity| identity.form),
             log,
             ticks: 0,
+            settings: super::settings::StoreSettings::new(&options),
+            shutdown: None,
             options,
             db,
         };

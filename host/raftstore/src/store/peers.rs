@@ -12,8 +12,8 @@
 use nokv_db::{Error, MemIndex, Result, Vfs, WriteBatch};
 use nokv_proto::v1::group_message::Note;
 use nokv_proto::v1::{
-    GroupMessage, KnownStore, Peer, PeerState, RaftBatch, RaftMembers, RaftVote, Region, StoreIdentity,
-    StoreInfo, StoredMarks,
+    FounderVote, GroupMessage, KnownStore, Peer, PeerState, RaftBatch, RaftMembers, RaftVote, Region,
+    StoreIdentity, StoreInfo, StoredMarks,
 };
 
 use super::{Outbox, Store, sync_counters};
@@ -33,7 +33,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
             return Ok(());
         }
-        let is_ours = batch.to_store == self.options.id && [0, batch.cluster].contains(&self.cluster());
+        let is_ours = self.options.id != 0
+            && batch.to_store == self.options.id
+            && [0, batch.cluster].contains(&self.cluster());
         let is_known = [0, self.disk()].contains(&batch.to_disk) || planted::is(Bug::EmptyDisksMayVote);
         if is_ours && !is_known {
             return Err(Error::InvalidArgument(format!(
@@ -148,6 +150,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
             self.coming.insert(region, range);
         }
+        if self.shutdown.is_some() && Raft::is_transfer(&raft) {
+            return Ok(());
+        }
         if Raft::is_vote_request(&raft) && !self.has_witnesses(region, from.store) {
             return Ok(());
         }
@@ -231,8 +236,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         rows::put_store(&mut batch, &own)?;
         // Delete this store's vote on which store bootstraps the cluster: older releases refuse to open a database that
         // has this row.
-        if rows::founder(&self.db)? != 0 {
-            rows::put_founder(&mut batch, 0)?;
+        if rows::founder_vote(&self.db)? != FounderVote::default() {
+            rows::put_founder_vote(&mut batch, FounderVote::default())?;
         }
         self.db.apply(batch)?;
         // ORDER: this store's cluster id, store id and disk id must be durable before it sends any message as a cluster

@@ -12,7 +12,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Takes the Raft messages, operators and heartbeat from `out` and returns them as batches. Batches for the same
     /// store must be sent in order.
     pub fn take_raft_batches(&self, now: Now, out: &mut Outbox<V, I>) -> Vec<RaftBatch> {
-        let heartbeat = out.beat.take();
+        let heartbeat = out.beat.take().filter(|_| self.options.id != 0);
         if out.messages.is_empty() && out.orders.is_empty() && heartbeat.is_none() {
             return Vec::new();
         }

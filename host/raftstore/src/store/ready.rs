@@ -31,6 +31,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
             let now = if region == control::REGION { self.keep_time(now)? } else { now };
             let Some(group) = self.groups.get_mut(&region) else { continue };
+            if group.transfer_target().is_some_and(|store| self.health.is_stopping(store)) {
+                group.abort_transfer();
+            }
             group.propose(&context!(self, now))?;
             group.request_read_index(|| {
                 self.read_index_id = self.read_index_id.wrapping_add(1);
@@ -208,6 +211,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.offer_snapshot(region)?;
         }
         out.replies.iter_mut().for_each(|(_, reply)| self.report_skews(now, reply));
+        out.replies.iter_mut().for_each(|(_, reply)| self.address_redirect(reply));
         Ok(())
     }
 
@@ -237,6 +241,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             if region == control::REGION {
                 self.raise_cluster_version(control::map::cluster_version(&self.db)?)?;
                 self.time_limit = self.time_limit.max(control::time_limit(&self.db)?);
+                self.reload_settings()?;
             }
             let Some(group) = self.groups.get_mut(&region) else { return Ok(()) };
             group.applied(last, &context!(self, now))?;

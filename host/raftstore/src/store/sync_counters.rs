@@ -52,6 +52,11 @@ impl SyncCounters {
         }
     }
 
+    /// Records the id that was assigned to a store that started without one.
+    pub const fn set_store(&mut self, store: u64) {
+        self.own.store = store;
+    }
+
     pub const fn own(&self) -> Mark {
         self.own
     }

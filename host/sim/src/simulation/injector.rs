@@ -112,6 +112,7 @@ impl<'a> FaultInjector<'a> {
         let rng = &mut self.rng;
         let next = |steps: u64| (store - 1 + steps) % self.stores + 1;
         match part {
+            Part::Kill if self.plan.has(Part::Shutdowns) && rng.chance(500) => world.terminate(store),
             Part::Kill => world.kill(store),
             Part::PowerCut => world.power_cut(store),
             Part::PowerCutInWrite => world.power_cut_soon(store),
@@ -164,7 +165,11 @@ impl<'a> FaultInjector<'a> {
             (Part::ClockJump, store) => world.skew(store, 0),
             (Part::ClockStep, _) => {}
             (part, store) if kind_of(part) == Kind::Disk => world.set_disk(store, Disk::Well),
-            (_, store) => {
+            (part, store) => {
+                if part == Part::Kill && self.plan.has(Part::Shutdowns) {
+                    // The shutdown may not have ended yet.
+                    world.kill(store);
+                }
                 world.upgrade(store);
                 world.start(store);
             }

@@ -114,6 +114,8 @@ parts! {
         Feed,
         /// A client reads a snapshot slowly, as a backup does.
         Backups,
+        /// Half of the stores that [`Part::Kill`] ends shut down gracefully.
+        Shutdowns,
     }
 }
 

@@ -19,6 +19,11 @@ impl World {
         self.open_with(id, hints).unwrap_or_else(|error| panic!("store {id} failed to start: {error}"));
     }
 
+    /// Makes a store start without an id from now on. The simulated network requires that it is assigned the id `id`.
+    pub fn omit_id(&mut self, id: u64) {
+        self.nodes.entry(id).and_modify(|node| node.is_unnamed = true);
+    }
+
     /// Gives a store that is down a new address.
     pub fn move_store(&mut self, id: u64) {
         self.log(format!("store {id} moves"));

@@ -62,6 +62,14 @@ impl World {
         }
     }
 
+    /// Asks a store to shut down gracefully, as SIGTERM does. Its process ends when it has done so.
+    pub fn terminate(&mut self, id: u64) {
+        self.log(format!("store {id} is terminated"));
+        if let Some(node) = self.nodes.get_mut(&id).filter(|node| node.store.is_some()) {
+            node.is_terminated = true;
+        }
+    }
+
     /// Cuts a store's power. Its disk keeps all synced data and a random part of the unsynced data.
     pub fn power_cut(&mut self, id: u64) {
         self.log(format!("store {id} loses power"));

@@ -11,6 +11,7 @@ use nokv_vfs_mem::MemFs;
 
 use super::{Scheduled, TICK_MS, World};
 use crate::faults::Disk;
+use crate::node::Node;
 
 impl World {
     pub(super) fn handle(&mut self, id: u64, due: Scheduled) -> Result<()> {
@@ -62,7 +63,11 @@ impl World {
                 let mut out = Outbox::default();
 
                 store.finish(now, &mut out)?;
+                let is_shut_down = store.is_shut_down(now);
                 self.send(id, out)?;
+                if is_shut_down && !self.nodes.get(&id).is_some_and(Node::has_crashed) {
+                    self.kill(id);
+                }
             }
         }
         self.turn(id)
@@ -79,6 +84,9 @@ impl World {
         let mut out = Outbox::default();
         let level = store.cluster_version();
         let mut probes = Vec::new();
+        if std::mem::take(&mut node.is_terminated) {
+            store.begin_shutdown(now, &mut out)?;
+        }
         for event in node.inbox.drain(..) {
             let is_tick = matches!(*event, Event::Tick);
             store.step(now, *event, &mut out)?;

@@ -14,6 +14,9 @@ mod disks;
 mod forming;
 mod idle;
 mod logs;
+mod settings;
+mod shutdown;
+mod store_ids;
 mod voters;
 
 const ROWS: u64 = 3000;

@@ -155,3 +155,47 @@ fn five_voters_become_three_and_a_learner() {
     clients.world.kill(1);
     writes(&mut clients);
 }
+
+/// Changes the replication factor, and checks until all regions have it that none has an even number of voters.
+fn resize(clients: &mut Clients, replicas: usize) {
+    with(clients, async move |cluster| cluster.configure("replicas", Some(replicas as u64)).await)
+        .expect("set");
+    for _ in 0..12_000 {
+        clients.run(5);
+        let roles = roles(&clients.world);
+        assert!(roles.iter().all(|(voters, _)| voters.len() % 2 == 1), "{roles:?}");
+        if roles.len() == 6 && roles.iter().all(|(voters, _)| voters.len() == replicas) {
+            return writes(clients);
+        }
+    }
+    panic!("{:?}", roles(&clients.world));
+}
+
+#[test]
+fn five_stores_shrink_to_three_and_to_one_and_grow_again() {
+    let mut clients = cluster(5, 5, 0);
+    resize(&mut clients, 3);
+    [1, 5].into_iter().for_each(|store| set(&mut clients, store, StoreState::Leaving));
+    settles(&mut clients, &[2, 3, 4], &[]);
+    resize(&mut clients, 1);
+    [2, 4].into_iter().for_each(|store| set(&mut clients, store, StoreState::Leaving));
+    settles(&mut clients, &[3], &[]);
+    [1, 2, 4, 5].into_iter().for_each(|store| clients.world.kill(store));
+    writes(&mut clients);
+    for store in [1, 2, 4, 5] {
+        clients.world.start(store);
+        set(&mut clients, store, StoreState::Good);
+    }
+    with(&mut clients, async |cluster| cluster.configure("replicas", None).await).expect("reset");
+    settles(&mut clients, &[1, 2, 3, 4, 5], &[]);
+}
+
+#[test]
+fn a_lower_replication_factor_drops_the_voters_that_are_down() {
+    let mut clients = cluster(5, 5, 0);
+    clients.run(5_000);
+    [1, 2].into_iter().for_each(|store| clients.world.kill(store));
+    clients.run(5_000);
+    resize(&mut clients, 3);
+    assert!(roles(&clients.world).iter().all(|(voters, _)| *voters == [3, 4, 5]));
+}

@@ -84,7 +84,8 @@ Examples:
 
     /// Move all replicas off a store before you decommission it
     ///
-    /// Each region needs at least as many other stores as it has replicas. `nokv cluster add` undoes the drain.
+    /// Each region needs at least as many other stores as it has replicas: to shrink a cluster below that, first lower
+    /// the count with `nokv cluster set replicas`. `nokv cluster add` undoes the drain.
     #[command(after_help = "\
 Example:
   nokv cluster drain 2 --wait --timeout 30m")]
@@ -101,6 +102,27 @@ Example:
     ///
     /// New nodes do not need this command: see `nokv serve --join`.
     Add(AddArgs),
+
+    /// Change a setting of a running cluster
+    ///
+    /// The value is stored in the cluster and overrides the flags of all nodes, including those that are down or join
+    /// later. The value `default` removes it again.
+    #[command(after_help = "\
+Settings:
+  replicas       Replicas per region: 1, 3 or 5
+  gc-lifetime    How long old versions stay readable: 1s to 365d (--history)
+  split-size     Split regions larger than this: at least 1MiB (--split-bytes)
+  split-load     Split regions with more requests per second than this; 0 for never (--split-load)
+  snapshot-rate  Snapshot traffic of each node per second: at least 1MiB (--snapshot-rate)
+
+Examples:
+  nokv cluster set replicas 3
+  nokv cluster set gc-lifetime 2h
+  nokv cluster set snapshot-rate default")]
+    Set(SetArgs),
+
+    /// List the settings of a running cluster, and where each value comes from
+    Settings(DeadlineArgs),
 
     /// Backups, the change feed, export and promotion.
     #[command(flatten)]
@@ -135,7 +157,7 @@ pub struct InitArgs {
     /// Replicas per region: 1, 3 or 5 [default: 3; 5 with five or more nodes]
     ///
     /// A cluster with fewer nodes adds the missing replicas as nodes join. The number of voters is always odd: a second
-    /// or fourth replica stays a learner until another node joins.
+    /// or fourth replica stays a learner until another node joins. `nokv cluster set replicas` changes the count later.
     #[arg(long, value_name = "N", value_parser = replicas)]
     pub replicas: Option<u32>,
 
@@ -146,6 +168,20 @@ pub struct InitArgs {
 
 fn replicas(text: &str) -> Result<u32, &'static str> {
     text.parse().ok().filter(|count| [1, 3, 5].contains(count)).ok_or("it must be 1, 3 or 5")
+}
+
+/// `nokv cluster set`.
+#[derive(Debug, Args)]
+pub struct SetArgs {
+    /// replicas, gc-lifetime, split-size, split-load or snapshot-rate
+    pub name: String,
+
+    /// The new value, such as 3, 2h or 512MiB, or `default`
+    pub value: String,
+
+    /// The time limit.
+    #[command(flatten)]
+    pub deadline: DeadlineArgs,
 }
 
 /// `nokv cluster merge`.

@@ -39,8 +39,8 @@ pub(super) struct Launch {
     pub seeds: Vec<RegionMeta>,
     /// The start key of each initial region with a preferred leader, and that leader's store id.
     pub leaders: Vec<(Vec<u8>, u64)>,
-    /// Builds the startup lines, given the bound address.
-    pub banner: Box<dyn FnOnce(SocketAddr) -> Vec<String>>,
+    /// Builds the startup lines, given the bound address and the store id (0 = not assigned yet).
+    pub banner: Box<dyn FnOnce(SocketAddr, u64) -> Vec<String>>,
 }
 
 /// The cluster state stored in a node's directory.
@@ -81,16 +81,14 @@ impl StoredState {
     }
 }
 
-/// Returns the store id for `nokv serve` and, if the id comes from the directory, the node's last address.
+/// Returns the store id for `nokv serve` and, if the id comes from the directory, the node's last address. The id is 0
+/// if it is yet to be assigned.
 pub(super) fn identity(dir: Option<&Path>, args: &ServeArgs) -> Result<(u64, Option<String>)> {
     if args.store_id != 0 {
         return Ok((args.store_id, None));
     }
     let own = dir.map(StoredState::read).transpose()?.and_then(|stored| stored.own);
-    own.map(|(id, address)| (id, given(address))).ok_or_else(|| {
-        let next = "pass --store-id for a new node, or the directory of an existing member with --workdir";
-        Failure::new("the store id of this node is unknown", "--store-id", next)
-    })
+    Ok(own.map_or((0, None), |(id, address)| (id, given(address))))
 }
 
 /// Resolves `HOST:PORT`, or `:PORT` for all interfaces. Prefers IPv4.
@@ -101,15 +99,20 @@ fn address(text: &str) -> Result<SocketAddr> {
     })
 }
 
+/// Parses `[N=]HOST:PORT`. The id is 0 if it is omitted.
 fn peer(text: &str) -> Result<(u64, String)> {
-    let parts = text.split_once('=').and_then(|(id, address)| Some((id.parse().ok()?, address.to_owned())));
-    parts.ok_or_else(|| {
-        Failure::new("invalid peer", format!("--peer {text}"), "use N=HOST:PORT, such as 2=10.0.0.2:20160")
+    let parts = match text.split_once('=') {
+        Some((id, address)) => id.parse().ok().map(|id| (id, address)),
+        None => text.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map(|_| (0, text)),
+    };
+    parts.map(|(id, address)| (id, address.to_owned())).ok_or_else(|| {
+        let next = "use HOST:PORT or N=HOST:PORT, such as 10.0.0.2:20160";
+        Failure::new("invalid peer", format!("--peer {text}"), next)
     })
 }
 
 fn others(addresses: impl IntoIterator<Item = (u64, String)>, own: u64) -> Vec<StoreInfo> {
-    let others = addresses.into_iter().filter(|(id, _)| *id != own);
+    let others = addresses.into_iter().filter(|(id, _)| *id == 0 || *id != own);
     others.map(|(id, address)| StoreInfo { id, address, ..StoreInfo::default() }).collect()
 }
 
@@ -148,6 +151,10 @@ impl Launch {
         args: &ServeArgs,
     ) -> Result<Self> {
         let (scope, path) = (args.topology.scope, args.topology.raft_config.as_deref());
+        if id == 0 && (pd.is_some() || path.is_some()) {
+            let next = "pass --store-id: ids are not assigned with --pd-addr or a topology file";
+            return Err(Failure::new("the store id of this node is unknown", "--store-id", next));
+        }
         let file = path.map(Topology::load).transpose()?.unwrap_or_default();
         let own = file.stores.iter().find(|store| store.store_id == id);
         if let (Some(path), None) = (path, own) {
@@ -175,7 +182,10 @@ impl Launch {
             raft: Some(timing::options(&args.raft, is_legacy)?),
             ..NodeOptions::new(id, &dir)
         };
-        let banner = Box::new(move |at| vec![format!("nokv node {id} of {} listens at {at}", dir.display())]);
+        let banner = Box::new(move |at, id| match id {
+            0 => vec![format!("nokv node of {}, without a store id yet, listens at {at}", dir.display())],
+            id => vec![format!("nokv node {id} of {} listens at {at}", dir.display())],
+        });
         let launch = Self {
             options,
             pd,
@@ -224,7 +234,7 @@ impl Launch {
         self.options.others = others(addresses, id);
         let mut lines = regions_lines(stored.replicas.as_ref().unwrap_or(&self.seeds), id);
         let (pd, peers) = (self.pd.clone(), given(args.peer.join(", ")));
-        self.banner = Box::new(move |at| {
+        self.banner = Box::new(move |at, _| {
             lines.push(format!("TinyKv service listening on {at} (store={id})"));
             lines.extend(pd.iter().map(|pd| format!("Serve mode: cluster (PD enabled, addr={pd})")));
             lines.extend(peers.map(|peers| format!("Configured peers: {peers}")));
@@ -260,7 +270,7 @@ impl Launch {
         };
         let (is_new, first_id) = (stored.replicas.is_none(), args.id_start.max(FIRST_ID));
         let regions = stored.replicas.map_or(0, |regions| regions.len());
-        let banner = Box::new(move |at| {
+        let banner = Box::new(move |at, _| {
             vec![
                 format!("PD restored {regions} region(s) from manifest: {}", dir.display()),
                 format!("PD allocator starts: id={first_id} ts={}", now_ms << 18),

@@ -24,6 +24,7 @@ mod backups;
 mod changes;
 mod data;
 mod recover;
+mod settings;
 
 /// How often a waiting command polls the cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -155,6 +156,8 @@ impl<B: Backend> Session<'_, B> {
             }
             ClusterCommand::Init(args) => self.init(&Admin::new(addresses, args.deadline)?, args.replicas),
             ClusterCommand::Merge(args) => self.merge(&open(&args.deadline)?, args.region),
+            ClusterCommand::Set(args) => self.set_setting(addresses, args),
+            ClusterCommand::Settings(deadline) => self.list_settings(&open(deadline)?),
             ClusterCommand::Data(command) => self.copy_data(addresses, command),
             ClusterCommand::Split(args) => self.split(&open(&args.deadline)?, args),
             ClusterCommand::Move(args) => {
@@ -173,9 +176,10 @@ impl<B: Backend> Session<'_, B> {
             }
             ClusterCommand::Drain(args) => {
                 let admin = open(&args.deadline)?;
-                if let Some(region) = admin.overview_with(args.store)?.stuck(args.store) {
+                let overview = admin.overview_with(args.store)?;
+                if let Some(region) = overview.stuck(args.store) {
                     let what = format!("no other store can take the replicas of store {}", args.store);
-                    let next = "add a node first: nokv serve --join";
+                    let next = settings::make_drainable(overview, args.store);
                     return Err(Failure::new(what, format!("region {region}"), next));
                 }
                 self.leave(&admin, args, StoreState::Leaving)

@@ -112,7 +112,7 @@ fn address_of(store: &StoreOverview) -> &str {
 }
 
 /// Prints an aligned table with a header row. Numbers and sizes are right-aligned.
-fn table(out: &mut dyn Write, head: &[&str], rows: &[Vec<String>]) -> io::Result<()> {
+pub(super) fn table(out: &mut dyn Write, head: &[&str], rows: &[Vec<String>]) -> io::Result<()> {
     let cells = |at: usize| rows.iter().filter_map(move |row| row.get(at));
     let columns: Vec<(usize, bool)> = (0..head.len())
         .map(|at| {

@@ -42,7 +42,7 @@ fn node_failure(dir: &Path, error: &NodeError) -> Failure {
             Failure::new(error.to_string(), place, next)
         }
         NodeError::Taken { .. } => {
-            let next = "choose another --store-id; nokv cluster stores lists those in use";
+            let next = "omit --store-id to have one assigned; nokv cluster stores lists those in use";
             Failure::new(error.to_string(), place, next)
         }
         NodeError::Start(_) => Failure::new(error.to_string(), place, "choose another port with --addr"),
@@ -142,7 +142,7 @@ impl<B: Backend> Session<'_, B> {
     }
 
     fn run_node(&mut self, mut launch: Launch, args: &NodeArgs) -> Result<()> {
-        let (id, dir) = (launch.options.id, launch.options.database.work_dir.clone());
+        let dir = launch.options.database.work_dir.clone();
         launch.options = NodeOptions {
             address: args.advertise.clone().unwrap_or(launch.options.address),
             database: Options { work_dir: dir.clone(), ..self.config.clone().unwrap_or_default() },
@@ -170,7 +170,8 @@ impl<B: Backend> Session<'_, B> {
         let mut must_stop = || signals.pending().next().is_some() || input.load(Ordering::Acquire);
         let started = start(launch.options.clone(), args.end_with_stdin, &mut must_stop);
         let Some(node) = started.map_err(|error| node_failure(&dir, &error))? else { return Ok(()) };
-        let (at, others) = (node.address(), &launch.options.others);
+        let (id, at, others) = (node.id(), node.address(), &launch.options.others);
+        crate::cli::log::set_node(id);
         // Record the address in the lock file, so that commands that find the directory locked can suggest `--pd-addr`.
         crate::cli::db::announce(&dir.to_string_lossy(), &format!("nokv://{at}"));
         let own = StoreInfo { id, address: at.to_string(), ..StoreInfo::default() };
@@ -198,9 +199,10 @@ impl<B: Backend> Session<'_, B> {
             let stores = [StoreInfo { address, ..own }].into_iter().chain(others.clone());
             bootstrapper = Some(Bootstrapper::new(client, stores.collect(), launch.seeds, launch.leaders));
         }
-        self.print(&(launch.banner)(at))?;
+        self.print(&(launch.banner)(at, id))?;
         self.out.flush().map_err(|error| Failure::output(&error))?;
         while !must_stop() && !node.has_ended() {
+            crate::cli::log::set_node(node.id());
             bootstrapper.as_mut().map(Bootstrapper::step).transpose().map_err(not_formed)?;
             // Poll slowly: each wakeup costs CPU time on an otherwise idle node.
             std::thread::sleep(5 * POLL_INTERVAL);

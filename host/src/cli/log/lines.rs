@@ -1,6 +1,7 @@
 //! Log line formats. A node's store id is added to every line, regardless of the thread that logs it.
 
 use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde_json::{Value as Json, json};
 use tracing::field::{Field, Visit};
@@ -23,6 +24,15 @@ pub enum Format {
 pub(in crate::cli) struct Lines {
     pub format: Format,
     pub node: Option<u64>,
+}
+
+/// The store id of a node that was started without one; 0 until it is assigned.
+static ASSIGNED_ID: AtomicU64 = AtomicU64::new(0);
+
+/// Adds a node's store id to all further lines, if it was unknown when the log was started.
+#[cfg(feature = "cluster")]
+pub(in crate::cli) fn set_node(id: u64) {
+    ASSIGNED_ID.store(id, Ordering::Relaxed);
 }
 
 /// Collects the fields of an event into a JSON object.
@@ -61,10 +71,12 @@ where
         mut out: Writer<'_>,
         event: &Event<'_>,
     ) -> fmt::Result {
+        let assigned = Some(ASSIGNED_ID.load(Ordering::Relaxed)).filter(|id| *id != 0);
+        let node = self.node.and_then(|id| if id == 0 { assigned } else { Some(id) });
         if self.format == Format::Text {
             let mut line = String::new();
             tracing_subscriber::fmt::format().format_event(context, Writer::new(&mut line), event)?;
-            return match self.node {
+            return match node {
                 Some(node) => writeln!(out, "{} node={node}", line.trim_end()),
                 None => out.write_str(&line),
             };
@@ -75,7 +87,7 @@ where
             "severity": event.metadata().level().as_str(),
             "target": event.metadata().target(),
         }));
-        if let Some(node) = self.node {
+        if let Some(node) = node {
             fields.0["node"] = node.into();
         }
         event.record(&mut fields);

@@ -120,6 +120,8 @@ fn a_token_works_within_its_rights_until_it_is_revoked() {
     denied(shop.wait(shop.cluster().split_at(key("b5"))), "\"admin\"");
     denied(shop.wait(shop.cluster().move_leader(2, 1)), "whole cluster");
     denied(shop.wait(shop.cluster().announce(1)), "whole cluster");
+    denied(shop.wait(shop.cluster().configure("replicas", Some(1))), "\"admin\"");
+    denied(shop.wait(shop.cluster().new_store_id()), "\"admin\"");
     let lease =
         |start, end| shop.wait(shop.cluster().lease_ranges(&[Span { start, end, ..Span::default() }], at, 1));
     lease(key("b"), key("c")).expect("a lease");

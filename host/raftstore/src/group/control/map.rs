@@ -3,7 +3,7 @@
 //! ```text
 //! 00 "s" store u64 BE  -> StoreInfo   address and properties of a store
 //! 00 "r" start         -> Region      the region that starts at this key
-//! 00 "n"               -> u64         replication factor
+//! 00 "n"               -> u64         replication factor chosen at bootstrap
 //! 00 "v"               -> u64         cluster version
 //! 00 "l" store u64 BE  -> SetStore    a store that an administrator drains or removes
 //! ```
@@ -18,10 +18,11 @@ use nokv_db::{Error, Result, WriteBatch};
 use nokv_proto::Message;
 use nokv_proto::v1::{Region, SetStore, StoreInfo, StoreState};
 
-use super::{CONTROL_BYTE, number, put};
+use super::{CONTROL_BYTE, number, put, settings};
 use crate::data::Data;
 pub use crate::deprecated::map::*;
 use crate::group::evaluate::push_op;
+use crate::settings::Setting;
 
 const STORES: &[u8] = &[CONTROL_BYTE, b's'];
 const REGIONS: &[u8] = &[CONTROL_BYTE, b'r'];
@@ -60,13 +61,13 @@ pub fn first_rows(
     batch.put(CfId::DEFAULT, REPLICAS, &replicas.to_le_bytes())
 }
 
-/// The replication factor. It is 0 in a cluster created by an earlier release, where each region keeps its current
-/// replica count.
+/// The replication factor: the cluster setting, or else the value chosen at bootstrap. That is 0 in a cluster created
+/// by an earlier release, where each region keeps its current replica count.
 ///
 /// # Errors
 /// Returns the engine's error if a read fails or a row is corrupt.
 pub fn replicas(data: &dyn Data) -> Result<u64> {
-    number(data, REPLICAS)
+    settings::get(Setting::Replicas, data)?.map_or_else(|| number(data, REPLICAS), Ok)
 }
 
 /// The stored cluster version, or 0 if none is stored.

@@ -8,7 +8,7 @@
 //! 00 "i"               -> u64         the lowest id that has not been allocated
 //! 00 "g"               -> u64         the shared-state version: that of the state which gateways cache
 //! ```
-//! The other rows belong to [`map`], the timestamp oracle and the snapshot pins.
+//! The other rows belong to [`map`], the timestamp oracle, the snapshot pins, the settings and the store ids.
 
 use std::collections::BTreeMap;
 
@@ -19,6 +19,7 @@ use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{self, Order, StoreInfo, TimeRange};
 
+use self::store_ids::StoreIds;
 use self::tso::Oracle;
 use super::evaluate::push_op;
 use super::{Now, StoreContext, Ticket};
@@ -27,7 +28,9 @@ use crate::refusal::refused;
 use crate::scheduler::{AdminStatus, Scheduler};
 
 pub mod map;
+pub(crate) mod settings;
 mod snapshot_pins;
+mod store_ids;
 pub(crate) mod tso;
 
 /// The id of the control region.
@@ -38,6 +41,8 @@ const IDS: &[u8] = &[CONTROL_BYTE, b'i'];
 const SHARED_VERSION: &[u8] = &[CONTROL_BYTE, b'g'];
 /// The lowest cluster version at which every possible leader returns the shared-state version with its timestamps.
 const ANNOUNCE_CLUSTER_VERSION: u32 = 5;
+/// The lowest cluster version at which every store follows the cluster settings, and at which store ids are allocated.
+const SETTINGS_CLUSTER_VERSION: u32 = 5;
 
 /// The first id that the allocator issues. Lower ids are reserved for the regions and peers that `init` creates.
 pub const FIRST_ID: u64 = 1000;
@@ -51,6 +56,7 @@ const COUNT_MAX: u32 = 1 << 17;
 pub struct Control {
     pub(super) oracle: Oracle,
     next_id: u64,
+    store_ids: StoreIds,
     /// The applied shared-state version, and the highest one that has been proposed.
     shared_version: u64,
     proposed_shared_version: u64,
@@ -62,9 +68,27 @@ pub struct Control {
 }
 
 fn number(data: &dyn Data, key: &[u8]) -> Result<u64> {
-    let Some(bytes) = data.plain(key)? else { return Ok(0) };
+    Ok(optional_number(data, key)?.unwrap_or(0))
+}
+
+fn optional_number(data: &dyn Data, key: &[u8]) -> Result<Option<u64>> {
+    let Some(bytes) = data.plain(key)? else { return Ok(None) };
     let bytes = bytes.try_into().map_err(|_| Error::corrupt("control region", 0, "a number of 8 bytes"))?;
-    Ok(u64::from_le_bytes(bytes))
+    Ok(Some(u64::from_le_bytes(bytes)))
+}
+
+/// The status of a command that needs [`SETTINGS_CLUSTER_VERSION`] before the cluster has reached it. A new or newly
+/// upgraded cluster is about to reach it, so there the client only has to wait.
+fn below_settings_version(data: &dyn Data) -> Result<AdminStatus> {
+    let states = map::states(data)?;
+    let is_old = |store: &StoreInfo| {
+        (1..SETTINGS_CLUSTER_VERSION).contains(&store.level)
+            && states.get(&store.id) != Some(&v1::StoreState::Gone)
+    };
+    Ok(match map::stores(data)?.iter().any(is_old) {
+        true => AdminStatus::Invalid("this command needs cluster version 5: upgrade all nodes"),
+        false => AdminStatus::Pending,
+    })
 }
 
 fn put(ops: &mut Vec<u8>, key: &[u8], value: &[u8]) {
@@ -89,6 +113,7 @@ impl Control {
         Ok(Self {
             oracle: Oracle::new(data, now)?,
             next_id: number(data, IDS)?.max(FIRST_ID),
+            store_ids: StoreIds::new(data)?,
             shared_version: number(data, SHARED_VERSION)?,
             proposed_shared_version: 0,
             scheduler: Scheduler::default(),
@@ -221,6 +246,9 @@ impl Control {
             let stores = map::stores(ctx.data)?;
             let (states, replicas) = (map::states(ctx.data)?, map::replicas(ctx.data)?);
             self.scheduler.schedule(&stores, &states, ctx, replicas);
+            for store in self.scheduler.take_replaced() {
+                map::set_state(&v1::SetStore { store, state: v1::StoreState::Gone.into() }, ops);
+            }
             if self.scheduler.cluster_version() > ctx.level {
                 map::set_cluster_version(self.scheduler.cluster_version(), ops);
             }
@@ -252,7 +280,15 @@ impl Control {
                 let (stores, replicas) = (map::stores(ctx.data)?, map::replicas(ctx.data)?);
                 let states = map::states(ctx.data)?;
                 let overview = self.scheduler.overview(stores, &states, now_ms);
+                let overview = v1::OverviewAnswer { settings: Some(settings::load(ctx.data)?), ..overview };
                 return Ok(Some(Answer::OverviewAnswer(v1::OverviewAnswer { replicas, ..overview })));
+            }
+            Command::Configure(_) | Command::NewStoreId(_) if ctx.level < SETTINGS_CLUSTER_VERSION => {
+                below_settings_version(ctx.data)?
+            }
+            Command::Configure(change) => settings::change(change, self.oracle.time(ctx.now), ops),
+            Command::NewStoreId(new) => {
+                return Ok(Some(Answer::IdRange(self.store_ids.allocate(&new.taken, ctx.data, ops)?)));
             }
             Command::SetStore(set) => {
                 map::set_state(set, ops);

@@ -19,17 +19,30 @@ const PINS: &[u8] = &[CONTROL_BYTE, b'h'];
 /// Minimum lease of a snapshot pin, in milliseconds. It outlasts an election and some retries even if the GC lifetime
 /// is short.
 const LEASE_MS_MIN: u64 = 15_000;
+/// Maximum lease of a snapshot pin, in milliseconds. It bounds how long an abandoned pin overrides a lowered lifetime.
+const LEASE_MS_MAX: u64 = 900_000;
+/// Clients report an open snapshot at least this often, in milliseconds, because the GC lifetime can be lowered at any
+/// time.
+const REPORT_MS_MAX: u64 = 2_000;
+/// After a change of the GC lifetime, clients have this many milliseconds to report their open snapshots again.
+const GRACE_MS: u64 = 2 * REPORT_MS_MAX + 1_000;
 
 /// Creates or renews the pin for the snapshot at timestamp `at`. `now` is the current timestamp.
 pub fn pin(at: u64, now: u64, ctx: &StoreContext<'_>, ops: &mut Vec<u8>) -> Held {
     let (at_ms, now_ms) = (unix_ms(at), unix_ms(now));
-    let again_ms = (ctx.history_ms / 4).max(1);
-    if (again_ms..SNAPSHOT_PIN_MS_MAX).contains(&now_ms.saturating_sub(at_ms)) {
-        let shared = (at_ms - at_ms % again_ms) << COUNTER_BITS;
-        let until = now_ms.saturating_add(ctx.history_ms.max(LEASE_MS_MIN));
+    let step_ms = (ctx.history_ms / 4).max(1);
+    if (step_ms..SNAPSHOT_PIN_MS_MAX).contains(&now_ms.saturating_sub(at_ms)) {
+        let shared = (at_ms - at_ms % step_ms) << COUNTER_BITS;
+        let until = now_ms.saturating_add(ctx.history_ms.clamp(LEASE_MS_MIN, LEASE_MS_MAX));
         put(ops, &[PINS, &shared.to_be_bytes()].concat(), &until.to_le_bytes());
     }
-    Held { again_ms, lowest: now_ms.saturating_sub(SNAPSHOT_PIN_MS_MAX) << COUNTER_BITS }
+    let lowest = now_ms.saturating_sub(SNAPSHOT_PIN_MS_MAX) << COUNTER_BITS;
+    Held { again_ms: step_ms.min(REPORT_MS_MAX), lowest }
+}
+
+/// Briefly pins every timestamp. Open snapshots that needed no row under the old GC lifetime may need one now.
+pub fn pin_all(now: u64, ops: &mut Vec<u8>) {
+    put(ops, &[PINS, &0_u64.to_be_bytes()].concat(), &(unix_ms(now) + GRACE_MS).to_le_bytes());
 }
 
 /// Computes the GC safe point: the lowest timestamp that must stay readable. Appends deletes of expired pins to `ops`.

@@ -15,6 +15,8 @@
 //!    `above` waits too.
 //! 3. A timestamp is never older than its request.
 //! 4. Wall clocks affect only the *clock offset*, which clients use to convert absolute times.
+//! 5. Before a leader transfer, the leader releases the unused part of its window, so that its successor need not wait.
+//!    It obeys the lower limit from the moment it proposes it, so rule 1 holds whether or not that entry commits.
 
 use std::collections::BTreeMap;
 
@@ -195,8 +197,21 @@ impl Oracle {
         if !is_due || self.proposed.is_some() {
             return;
         }
-        let limit = old.limit.max((time_ms + WINDOW_MS) << COUNTER_BITS);
-        let bound = old.bound.max((time_ms + BOUND_MS) << COUNTER_BITS);
+        self.propose(old.limit.max((time_ms + WINDOW_MS) << COUNTER_BITS), clock_offset_ms, now, ops);
+    }
+
+    /// Ends the current window at the last issued timestamp, and appends the writes that record this to `ops`. They
+    /// supersede a renewal that is proposed but not yet applied. `now` is as for [`Oracle::renew_window`].
+    pub fn release_window(&mut self, now: Now, ops: &mut Vec<u8>) {
+        let limit = self.time(now).max(self.last + 1);
+        // ORDER: stop issuing timestamps before the entry can commit.
+        self.window.limit = self.window.limit.min(limit);
+        self.propose(limit, self.proposed.unwrap_or(self.window).clock_offset_ms, now, ops);
+    }
+
+    fn propose(&mut self, limit: u64, clock_offset_ms: i64, now: Now, ops: &mut Vec<u8>) {
+        let time_ms = self.time_ms(now);
+        let bound = self.window.bound.max((time_ms + BOUND_MS) << COUNTER_BITS);
         let window =
             TimeWindow { limit, bound, term: self.term, time_ms, wall_ms: now.unix_ms, clock_offset_ms };
         put(ops, WINDOW, &window.encode_to_vec());

@@ -193,6 +193,11 @@ impl Raft {
         }
     }
 
+    /// Abandons the leader transfer in progress, if there is one.
+    pub(crate) fn abort_transfer(&mut self) {
+        self.node().raft.abort_leader_transfer();
+    }
+
     /// Starts an election now if this member is a voter and its log is persisted.
     pub fn campaign(&mut self) {
         if self.node().raft.promotable() && self.log_is_stored() {
@@ -386,6 +391,16 @@ impl Raft {
     #[must_use]
     pub fn is_caught_up(&self, id: u64) -> bool {
         self.node.raft.prs().get(id).is_some_and(|progress| progress.matched == self.last_index())
+    }
+
+    /// The highest log index that member `id` has acknowledged to this leader.
+    pub(crate) fn acknowledged_by(&self, id: u64) -> u64 {
+        self.node.raft.prs().get(id).map_or(0, |progress| progress.matched)
+    }
+
+    /// Whether `message` asks this member to take over from the leader.
+    pub(crate) fn is_transfer(message: &RaftMessage) -> bool {
+        convert::kind_in(message.kind) == Some(MessageType::MsgTimeoutNow)
     }
 
     /// Whether `message` is a heartbeat response of the current term.

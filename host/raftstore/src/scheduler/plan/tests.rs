@@ -186,3 +186,19 @@ fn only_an_operator_takes_a_vote_without_a_replacement() {
     case.ready.retain(|id| *id != 12);
     assert_eq!(case.plan(&all), None, "the removed store is part of the majority");
 }
+
+#[test]
+fn a_lower_replication_factor_removes_voters_in_pairs_and_keeps_the_zones() {
+    let removes = |ids: [u64; 2]| Some(Action::Members(Vec::new(), ids.to_vec()));
+    let (mut all, mut five) = (stores(&[1; 5]), Case::new(&[1, 2, 3, 4, 5], &[]));
+    assert_eq!(five.plan_for(&all, 3), removes([15, 14]));
+    assert_eq!(Case::new(&[3, 1, 2], &[]).plan_for(&all, 1), removes([12, 11]));
+    for (store, zone) in all.values_mut().zip(["a", "a", "b", "b", "c"]) {
+        store.zone = zone.to_owned();
+    }
+    assert_eq!(five.plan_for(&all, 3), removes([14, 12]));
+    five.ready.retain(|id| *id != 13);
+    assert_eq!(five.plan_for(&all, 3), removes([13, 12]), "a lagging voter goes first");
+    five.ready.truncate(1);
+    assert_eq!(five.plan_for(&all, 3), None, "the rest would have no majority");
+}

@@ -2,6 +2,7 @@
 //!
 //! 1. In steady state the number of voters is odd. An even number tolerates no more failures than one fewer, and has
 //!    one more store that can fail. So learners are promoted in pairs, and a second or fourth replica stays a learner.
+//!    When the replication factor is lowered, voters are removed in pairs too.
 //! 2. If regions have one voter and one learner, all those voters are on the same store. Otherwise the cluster would
 //!    need both stores.
 //! 3. A voter on a failed store is never removed without a replacement, because the store may return. Only an
@@ -109,24 +110,12 @@ impl<'a> Roles<'a> {
         if !is_too_many {
             return None;
         }
-        let badness = |peer: &&Peer| {
-            let bytes = self.stores.get(&peer.store).map(|store| store.bytes);
-            let blocks_merge = self.view.partner.is_some_and(|partner| !super::is_on(partner, peer.store));
-            let is_second = self.primary().is_some_and(|primary| primary != peer.store);
-            (
-                is_removed(peer),
-                !self.is_good(peer),
-                is_second,
-                !self.is_ready(peer),
-                blocks_merge,
-                bytes,
-                peer.store,
-            )
-        };
+        if count % 2 == 1 && count >= self.replicas + 2 {
+            return self.remove_pair();
+        }
         // When going from two voters to one, the leader may be chosen for removal too, because the remaining voter must
         // be on the preferred store.
-        let extra =
-            self.voters.iter().filter(|peer| peer.id != self.leader.id || count == 2).max_by_key(badness)?;
+        let extra = self.most_dispensable(self.voters, count == 2)?;
         if extra.id == self.leader.id {
             return self.transfer_leader();
         }
@@ -136,7 +125,42 @@ impl<'a> Roles<'a> {
             return None;
         }
         let stays = self.is_good(extra) && count + self.learners.len() <= self.copies;
-        Some(if stays { Action::Demote(*extra) } else { Action::Members(Vec::new(), vec![extra.id]) })
+        Some(if stays { Action::Demote(extra) } else { Action::Members(Vec::new(), vec![extra.id]) })
+    }
+
+    /// Removes two voters in one change, unless the caught-up voters would not be a majority of the rest.
+    fn remove_pair(&self) -> Option<Action> {
+        let (mut rest, mut removed) = (self.voters.to_vec(), Vec::new());
+        for _ in 0..2 {
+            let extra = self.most_dispensable(&rest, false)?;
+            rest.retain(|peer| peer.id != extra.id);
+            removed.push(extra.id);
+        }
+        let ready = rest.iter().filter(|peer| self.is_ready(peer)).count();
+        (ready * 2 > rest.len()).then_some(Action::Members(Vec::new(), removed))
+    }
+
+    /// The one of `voters` that the region needs least.
+    fn most_dispensable(&self, voters: &[Peer], may_be_leader: bool) -> Option<Peer> {
+        let zone =
+            |peer: &Peer| self.stores.get(&peer.store).map(|store| &store.zone).filter(|z| !z.is_empty());
+        let badness = |peer: &&Peer| {
+            let store = self.stores.get(&peer.store);
+            let blocks_merge = self.view.partner.is_some_and(|partner| !super::is_on(partner, peer.store));
+            let is_second = self.primary().is_some_and(|primary| primary != peer.store);
+            let in_zone = voters.iter().filter(|other| zone(other).is_some() && zone(other) == zone(peer));
+            (
+                store.is_some_and(|store| store.is_removed),
+                !self.is_good(peer),
+                is_second,
+                !self.is_ready(peer),
+                blocks_merge,
+                in_zone.count().max(1),
+                store.map(|store| store.bytes),
+                peer.store,
+            )
+        };
+        voters.iter().filter(|peer| peer.id != self.leader.id || may_be_leader).max_by_key(badness).copied()
     }
 
     /// Whether the region should keep two voters while a full disk has no space for the third, instead of dropping to

@@ -58,7 +58,7 @@ impl SnapshotCounters {
 
 /// The rate limit and concurrency limit shared by all of a store's snapshot transfers, in both directions.
 pub(super) struct Budget {
-    bytes_per_second: u64,
+    bytes_per_second: AtomicU64,
     stall_timeout: Duration,
     /// The instant until which the bytes already transferred use up the snapshot rate limit.
     spent_until: Mutex<Instant>,
@@ -69,7 +69,7 @@ pub(super) struct Budget {
 impl Budget {
     pub fn new(bytes_per_second: u64, stall_timeout: Duration) -> Self {
         Self {
-            bytes_per_second: bytes_per_second.max(limits::SNAPSHOT_RATE_MIN),
+            bytes_per_second: AtomicU64::new(bytes_per_second),
             stall_timeout,
             spent_until: Mutex::new(Instant::now()),
             senders: Semaphore::new(limits::SNAPSHOTS_SENT_AT_ONCE),
@@ -77,12 +77,17 @@ impl Budget {
         }
     }
 
+    /// Changes the rate limit, also for the transfers in progress.
+    pub fn set_rate(&self, bytes_per_second: u64) {
+        self.bytes_per_second.store(bytes_per_second, Ordering::Relaxed);
+    }
+
     /// Waits until the rate limit allows `bytes`, and adds them to `counter`. Waiting transfers are served in order.
     async fn spend(&self, bytes: usize, counter: &AtomicU64) {
         let mut spent_until = self.spent_until.lock().await;
         let unused = spent_until.elapsed().saturating_sub(BURST);
-        let until =
-            *spent_until + unused + Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64);
+        let rate = self.bytes_per_second.load(Ordering::Relaxed).max(limits::SNAPSHOT_RATE_MIN);
+        let until = *spent_until + unused + Duration::from_secs_f64(bytes as f64 / rate as f64);
         if until > Instant::now() {
             sleep_until(until).await;
         }

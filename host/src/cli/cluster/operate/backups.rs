@@ -96,7 +96,7 @@ fn text_of(backup: &Backup) -> String {
 }
 
 /// Timestamps are strings, because many JSON parsers round integers of this size.
-fn json_of(backup: &Backup) -> Json {
+pub(super) fn json_of(backup: &Backup) -> Json {
     json!({
         "number": backup.number,
         "timestamp": backup.timestamp.to_string(),

@@ -6,7 +6,8 @@ use std::time::{Duration, UNIX_EPOCH};
 use nokv_client::{Bytes, space};
 use serde_json::{Value as Json, json};
 
-use super::data::{counted, json_of};
+use super::backups::json_of;
+use super::data::counted;
 use crate::cli::Session;
 use crate::cli::db::{key_text, open_survivors, range_text};
 use crate::cli::output::plural;

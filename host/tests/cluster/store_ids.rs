@@ -1,0 +1,71 @@
+//! Nodes that are always started with the same arguments and no store id, as the pods of a StatefulSet are.
+
+use std::collections::BTreeSet;
+
+use crate::nodes::Nodes;
+use crate::redis::world::until;
+
+fn start_pod(nodes: &mut Nodes, pod: usize) {
+    nodes.start_with(pod, &format!("--addr @{pod} --join @1,@2,@3"));
+}
+
+fn wipe(nodes: &mut Nodes, pod: usize) {
+    nodes.kill(pod);
+    std::fs::remove_dir_all(nodes.workdir(pod)).expect("removed");
+}
+
+/// The ids of the stores that are in service.
+fn in_service(nodes: &Nodes) -> BTreeSet<u64> {
+    let all = nodes.json("cluster stores --pd-addr @1");
+    let stores = all["stores"].as_array().into_iter().flatten();
+    stores.filter(|store| store["state"] == "good").filter_map(|store| store["id"].as_u64()).collect()
+}
+
+#[test]
+fn a_wiped_pod_rejoins_under_a_new_id_and_two_form_no_cluster() {
+    let mut nodes = Nodes::new("127.0.0.123");
+    (1..=3).for_each(|pod| start_pod(&mut nodes, pod));
+    assert_eq!(nodes.ok("cluster init --pd-addr @2"), "a cluster of 3 stores\n");
+    nodes.ok("set --pd-addr @1 hello world");
+    nodes.await_roles("@1", &[1, 2, 3], &[]);
+    nodes.terminate(1);
+    start_pod(&mut nodes, 1);
+    nodes.await_roles("@1", &[1, 2, 3], &[]);
+
+    wipe(&mut nodes, 2);
+    start_pod(&mut nodes, 2);
+    let stores = until("the old id is given up", || {
+        Some(in_service(&nodes)).filter(|ids| ids.len() == 3 && ids.last() > Some(&3))
+    });
+    nodes.await_roles("@1", &Vec::from_iter(stores), &[]);
+    nodes.kill(1);
+    assert_eq!(nodes.ok("get --pd-addr @2,@3 hello"), "world\n");
+
+    (2..=3).for_each(|pod| wipe(&mut nodes, pod));
+    (2..=3).for_each(|pod| start_pod(&mut nodes, pod));
+    let refusal = nodes.run("cluster init --timeout 1s --pd-addr @2,@3").expect_err("pod 1 is down");
+    assert!(refusal.contains(&nodes.expand("@1")), "{refusal}");
+    let refusal = nodes.run("cluster status --pd-addr @2,@3").expect_err("they wait");
+    assert!(refusal.contains("no cluster yet"), "{refusal}");
+}
+
+#[test]
+fn nodes_that_join_at_once_get_different_unused_ids() {
+    let mut nodes = Nodes::new("127.0.0.124");
+    nodes.start_with(1, "--addr @1 --store-id 2");
+    nodes.spawn(2, "--addr @2 --join @4");
+    nodes.ok("cluster init --pd-addr @1");
+    (3..=4).for_each(|node| nodes.spawn(node, &format!("--addr @{node} --join @1")));
+    let stores = until("all have joined", || Some(in_service(&nodes)).filter(|ids| ids.len() == 4));
+    assert!(stores.iter().all(|id| *id < 10), "{stores:?}");
+}
+
+#[test]
+fn init_assigns_the_ids_that_the_peer_list_gives() {
+    let mut nodes = Nodes::new("127.0.0.125");
+    for node in 1..=3 {
+        nodes.start_with(node, &format!("--addr @{node} --peer 30=@1 --peer 20=@2 --peer @3"));
+    }
+    nodes.ok("cluster init --pd-addr @1");
+    assert_eq!(in_service(&nodes), BTreeSet::from([1, 20, 30]));
+}
