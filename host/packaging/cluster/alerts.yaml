@@ -24,7 +24,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "No node can reach the leader of the control region"
-          description: Nothing can be written. Start the nodes that are down.
+          description: Nothing can be written. Start the nodes that are down; if their disks are lost, see nokv cluster recover.
 
       - alert: NokvKeysUnavailable
         expr: max by (job) (nokv_cluster_available) == 0
@@ -33,6 +33,22 @@ groups:
         annotations:
           summary: "Some keys are in a region without a leader"
           description: Run nokv cluster status, and start the nodes that are down.
+
+      - alert: NokvNoFaultTolerance
+        expr: max by (job) (nokv_cluster_tolerated_failures) == 0 and max by (job) (nokv_cluster_stores) >= 3
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The failure of one more node would cause an outage"
+          description: Do not stop any node. nokv cluster status shows which one is down or behind.
+
+      - alert: NokvReplicasBehind
+        expr: min by (job, store) (nokv_cluster_store_behind_voters) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} replicas on store {{ $labels.store }} do not catch up"
+          description: Check the node's disk and network, or raise the snapshot rate.
 
       - alert: NokvTooFewReplicas
         expr: max by (job) (nokv_cluster_short_regions) > 0
@@ -43,7 +59,7 @@ groups:
           description: Add a node with nokv serve --join.
 
       - alert: NokvStoreSilent
-        expr: min by (job, store) (nokv_cluster_store_silent_seconds) > 30 and max by (job, store) (nokv_cluster_store_bytes) > 0
+        expr: min by (job, store) (nokv_cluster_store_silent_seconds) > 30 and max by (job, store) (nokv_cluster_store_replicas) > 0
         for: 1m
         labels: {severity: warning}
         annotations:

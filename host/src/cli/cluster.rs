@@ -30,6 +30,8 @@ mod page;
 #[cfg(feature = "cluster")]
 mod past;
 #[cfg(feature = "cluster")]
+mod report;
+#[cfg(feature = "cluster")]
 mod run;
 #[cfg(not(feature = "cluster"))]
 #[path = "cluster/unsupported.rs"]
@@ -39,6 +41,8 @@ mod security;
 mod serve;
 #[cfg(feature = "cluster")]
 mod store;
+#[cfg(feature = "cluster")]
+mod table;
 #[cfg(feature = "cluster")]
 mod timing;
 #[cfg(feature = "cluster")]

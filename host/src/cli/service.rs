@@ -18,7 +18,7 @@ pub struct ServiceArgs {
     /// Serve metrics and a status page over HTTP at this address
     ///
     /// HOST:PORT, or just PORT for 127.0.0.1. Port 0 picks a free port. Paths: /metrics (Prometheus), /debug/vars
-    /// (JSON), /health, and / for browsers.
+    /// (JSON), /health, /ready, /live, and / for browsers.
     #[arg(long, value_name = "ADDR", help_heading = "Metrics and log")]
     pub metrics_addr: Option<String>,
 

@@ -12,6 +12,8 @@ pub(crate) mod overwrite;
 #[cfg(feature = "redis")]
 pub mod redis;
 mod resolver;
+#[doc(hidden)]
+pub mod survey;
 pub(crate) mod tinykv;
 pub mod tokens;
 #[cfg(feature = "cli")]

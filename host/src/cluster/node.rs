@@ -250,6 +250,12 @@ impl Node {
         self.server.address()
     }
 
+    /// The address at which this process can connect to the node.
+    #[cfg(feature = "cli")]
+    pub(crate) fn own_address(&self) -> String {
+        self_address(self.address())
+    }
+
     /// The node's storage engine, for inspecting statistics and files. Do not write to it.
     pub const fn db(&self) -> &Db {
         &self.db

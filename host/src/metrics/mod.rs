@@ -6,6 +6,8 @@
 //! | `/debug/vars` | a JSON object: `NoKV.Stats` (the statistics), `NoKV.Health`, `NoKV.Process`; of a Redis server `NoKV.Redis`, of a cluster `NoKV.Cluster` |
 //! | `/` | a web page with all of it, for browsers; the list of paths for all others |
 //! | `/health` | the health as JSON; status 503 when a cause keeps the database from taking writes, else 200 |
+//! | `/ready` | 200 if the process can serve requests, else 503 with the cause |
+//! | `/live` | 200 unless the process needs a restart; never depends on other processes |
 //!
 //! 1. The server listens only on loopback unless [`MetricsOptions::allow_remote`] is set, because the statistics reveal
 //!    hot keys and there is no authentication. Without that option, a `Host` header other than `localhost` or an IP

@@ -44,8 +44,13 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 const TEXT: &str = "text/plain; charset=utf-8";
 const JSON: &str = "application/json";
-const PATHS: &str =
-    "/metrics      Prometheus text\n/debug/vars   statistics as JSON\n/health       health check\n";
+const PATHS: &str = "\
+/metrics      Prometheus text
+/debug/vars   statistics as JSON
+/health       health check
+/ready        readiness probe
+/live         liveness probe
+";
 
 /// A bound socket. Binding is separate from serving, so that a port conflict is found before a database is opened.
 pub(crate) struct Listener {
@@ -197,6 +202,12 @@ fn json(status: StatusCode, value: &Json) -> Answer {
     answer(status, JSON, text)
 }
 
+/// Answers a probe: 200, or 503 with the cause.
+fn probe(name: &str, cause: Option<String>) -> Answer {
+    let status = if cause.is_none() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    json(status, &serde_json::json!({ name: cause.is_none(), "cause": cause }))
+}
+
 /// Builds the response for a static file of the page.
 fn file(file: &page::File) -> Answer {
     let mut response = answer(StatusCode::OK, file.kind, file.text);
@@ -214,6 +225,8 @@ enum Route {
         alone: bool,
     },
     Health,
+    Ready,
+    Live,
     /// A response that needs no data from the source.
     Known(Answer),
 }
@@ -231,7 +244,7 @@ impl State {
         }
         let path = request.uri().path();
         let part = PARTS.iter().find(|part| part.path == path);
-        if part.is_none() && !["/", "/metrics", "/debug/vars", "/health"].contains(&path) {
+        if part.is_none() && !["/", "/metrics", "/debug/vars", "/health", "/ready", "/live"].contains(&path) {
             let text = format!("no such path; the paths are\n{PATHS}");
             return Route::Known(answer(StatusCode::NOT_FOUND, TEXT, text));
         }
@@ -244,6 +257,8 @@ impl State {
             "/metrics" => Route::Metrics,
             "/debug/vars" => Route::Vars { alone: request.uri().query() == Some("alone") },
             "/health" => Route::Health,
+            "/ready" => Route::Ready,
+            "/live" => Route::Live,
             _ => Route::Known(part.map_or_else(|| start(request), file)),
         }
     }
@@ -264,6 +279,11 @@ impl State {
                 self.source.refresh(Need::Health).await;
                 self.health()
             }
+            Route::Ready => {
+                self.source.refresh(Need::Ready).await;
+                probe("ready", self.source.why_unready())
+            }
+            Route::Live => probe("live", self.source.why_dead()),
             Route::Known(answer) => answer,
         }
     }
@@ -292,7 +312,10 @@ impl State {
     }
 
     fn health(&self) -> Answer {
-        let condition = self.source.condition();
+        let mut condition = self.source.condition();
+        if let Some(cluster) = self.source.cluster() {
+            condition.health["cluster"] = cluster;
+        }
         let status = if condition.is_healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
         json(status, &condition.health)
     }

@@ -32,6 +32,8 @@ pub(crate) struct Condition {
 pub(crate) enum Need {
     /// [`Source::condition`].
     Health,
+    /// [`Source::why_unready`].
+    Ready,
     /// [`Source::add_metrics`].
     Metrics,
     /// [`Source::more`].
@@ -49,6 +51,19 @@ pub(crate) trait Source: Send + Sync {
     fn stats(&self) -> Option<Json>;
     /// The health.
     fn condition(&self) -> Condition;
+    /// The summary of its cluster that a node adds to `/health`.
+    fn cluster(&self) -> Option<Json> {
+        None
+    }
+    /// Why the process needs a restart, if it does. Never depends on another process.
+    fn why_dead(&self) -> Option<String> {
+        let Condition { is_healthy, health } = self.condition();
+        (!is_healthy).then(|| health["cause"].as_str().unwrap_or("the database is closed").to_owned())
+    }
+    /// Why the process should get no requests now, if it should not.
+    fn why_unready(&self) -> Option<String> {
+        self.why_dead()
+    }
     /// Returns the process id, version, directory and uptime.
     fn process(&self) -> Json;
     /// Appends metrics that are not derived from the statistics.

@@ -70,6 +70,7 @@ fn prometheus_text_json_and_health_are_served() {
     assert_eq!(vars["NoKV.Process"]["pid"], std::process::id());
     assert_eq!(vars["NoKV.Health"]["writable"], true);
 
+    assert_eq!(["/ready", "/live"].map(|path| get(at, path).status), [200; 2]);
     let health = get(at, "/health");
     let body: Json = serde_json::from_str(&health.body).expect("JSON");
     assert_eq!((health.status, &body["writable"], &body["cause"]), (200, &true.into(), &Json::Null));
@@ -134,7 +135,7 @@ fn a_closed_database_is_503_and_a_dropped_guard_stops() {
     let server = serve(&db, "0").expect("a server");
     let at = server.local_addr();
     db.close().expect("a clean close");
-    for path in ["/metrics", "/debug/vars", "/health"] {
+    for path in ["/metrics", "/debug/vars", "/health", "/ready", "/live"] {
         assert_eq!(get(at, path).status, 503, "{path}");
     }
     drop(server);

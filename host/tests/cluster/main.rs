@@ -22,6 +22,7 @@ mod settings;
 mod simulated;
 mod snapshots;
 mod start;
+mod status;
 mod store_ids;
 mod streams;
 mod tinykv;

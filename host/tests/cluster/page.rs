@@ -8,7 +8,7 @@ use serde_json::Value as Json;
 use crate::process::{Cluster, NOKV};
 
 /// Status and JSON of a path.
-fn get(at: &str, path: &str) -> (u16, Json) {
+pub fn get(at: &str, path: &str) -> (u16, Json) {
     let mut stream = TcpStream::connect(at).expect("a connection");
     write!(stream, "GET {path} HTTP/1.1\r\nHost: {at}\r\n\r\n").expect("a request is sent");
     let mut text = String::new();

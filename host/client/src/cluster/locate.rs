@@ -39,6 +39,12 @@ impl<N: Net> Inner<N> {
 }
 
 impl<N: Net> Cluster<N> {
+    /// Returns the addresses of the stores that this client has learned or was given.
+    #[doc(hidden)]
+    pub fn store_addresses(&self) -> Vec<String> {
+        self.inner.routing_stores().iter().map(ToString::to_string).collect()
+    }
+
     /// Returns the route to the region that contains `key`, from the cache if possible.
     pub(super) async fn locate(&self, key: &Bytes, backoff: &mut Backoff) -> Result<Route> {
         loop {

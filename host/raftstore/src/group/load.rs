@@ -31,6 +31,8 @@ pub struct Load {
     split_key: Option<Bytes>,
     good_windows: u32,
     is_busy: bool,
+    /// Commands and coprocessor units per second in the last complete window.
+    commands_per_second: u64,
 }
 
 impl Load {
@@ -66,7 +68,8 @@ impl Load {
     /// Ends a measurement window. `limit` is the split threshold in requests per second; 0 disables load-based
     /// splitting.
     pub fn end_window(&mut self, now_ms: u64, limit: u64) {
-        let rate = self.requests * 1000 / now_ms.saturating_sub(self.since_ms).max(1);
+        let window_ms = now_ms.saturating_sub(self.since_ms).max(1);
+        let rate = self.requests * 1000 / window_ms;
         let is_good =
             limit > 0 && rate >= limit && !self.cuts_unit && self.left.min(self.right) * 4 >= self.all;
         *self = Self {
@@ -74,6 +77,7 @@ impl Load {
             split_key: self.split_key.take().filter(|_| is_good),
             good_windows: if is_good { self.good_windows.saturating_add(1) } else { 0 },
             is_busy: limit > 0 && rate * LOW_LOAD_DIVISOR >= limit,
+            commands_per_second: self.all * 1000 / window_ms,
             ..Self::default()
         };
     }
@@ -81,6 +85,10 @@ impl Load {
     /// The key at which the region should be split. Empty if no split is needed.
     pub fn split_key(&self) -> Bytes {
         self.split_key.clone().filter(|_| self.good_windows >= WINDOWS).unwrap_or_default()
+    }
+
+    pub(super) const fn commands_per_second(&self) -> u64 {
+        self.commands_per_second
     }
 
     /// Whether the region has too much load to be merged.

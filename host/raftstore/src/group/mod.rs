@@ -337,6 +337,11 @@ impl Group {
         &mut self.load
     }
 
+    /// The commands per second that this replica has recently served.
+    pub(crate) const fn commands_per_second(&self) -> u64 {
+        self.load.commands_per_second()
+    }
+
     /// Shrinks the in-memory Raft log. See [`Raft::trim`].
     pub fn trim_log(&mut self, bytes: usize, waits: bool) {
         self.raft.trim(bytes, waits);

@@ -194,7 +194,7 @@ fn weight(answer: &Answer) -> usize {
         Answer::Pairs(pairs) => size_of_val(&pairs.pairs[..]),
         Answer::ChangeList(list) => size_of_val(&list.changes[..]),
         Answer::Heard(heard) => size_of_val(&heard.notices[..]),
-        Answer::StatusAnswer(status) => size_of_val(&status.regions[..]),
+        Answer::StatusAnswer(status) => size_of_val(&status.regions[..]) + size_of_val(&status.replicas[..]),
         Answer::OverviewAnswer(overview) => size_of_val(&overview.regions[..]),
         _ => 0,
     };

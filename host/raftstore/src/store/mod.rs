@@ -81,6 +81,7 @@ mod removal;
 mod settings;
 mod shutdown;
 mod split_key;
+mod status;
 mod sync_counters;
 
 pub use self::cluster_version::CLUSTER_VERSION;
@@ -374,6 +375,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             new.taken = self.all_addresses().into_iter().map(|(id, _)| id).collect();
         }
         let answer = match &request.command {
+            Some(Command::Status(_)) if request.with_details => {
+                Answer::StatusAnswer(self.detailed_status(now)?)
+            }
             Some(Command::Status(_)) => Answer::StatusAnswer(self.status()),
             Some(Command::Init(init)) => self.init(init)?,
             Some(Command::Form(form)) => self.form(*form)?,
@@ -411,23 +415,6 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
         group.cache().share(&self.cache_memory);
         group.call(ticket, request, &ctx)
-    }
-
-    fn status(&self) -> v1::StatusAnswer {
-        v1::StatusAnswer {
-            cluster: self.cluster(),
-            store: Some(self.info()),
-            empty: self.identity.is_none(),
-            settings: Some(self.settings.set),
-            defaults: Some(self.settings.defaults),
-            regions: self.groups.values().map(|group| group.region().clone()).collect(),
-            led: self.groups.values().filter(|group| group.serves()).map(|group| group.region().id).collect(),
-            learners: self
-                .groups
-                .values()
-                .flat_map(|group| group.raft().members().learners.clone())
-                .collect(),
-        }
     }
 
     fn locate(&self, key: &[u8]) -> Result<Answer> {

@@ -17,7 +17,8 @@ pub enum ClusterCommand {
     /// Show the health of a running cluster and list its problems
     ///
     /// Like the other subcommands, queries the cluster at --pd-addr or, without that flag, the local cluster that `nokv
-    /// cluster` runs in --workdir. The exit code is 1 if the cluster is degraded.
+    /// cluster` runs in --workdir. Asks every node, and says how many more nodes may fail and which may be stopped
+    /// now. The exit code is 1 if the cluster is degraded, and 2 if the control region has no leader.
     #[command(after_help = "\
 Examples:
   nokv cluster status --pd-addr 10.0.0.1:20160
@@ -26,14 +27,13 @@ Examples:
 
     /// List the stores of a running cluster with their replica counts and sizes
     ///
-    /// A store is a node with its data directory. The list comes from the leader of the control region and may be a few
-    /// seconds old.
+    /// A store is a node with its data directory. Every node is asked, so the list also works without a majority.
     Stores(DeadlineArgs),
 
     /// List the regions of a running cluster with their key ranges, leaders and stores
     ///
     /// A region covers the keys from START (inclusive) to END (exclusive). Keys are escaped as in `nokv scan`. STORES
-    /// lists the leader first.
+    /// lists the leader first. CMD/S is the region's load, and LAG the log entries that its slowest replica lacks.
     Regions(DeadlineArgs),
 
     /// Bootstrap a cluster from new nodes
@@ -142,7 +142,7 @@ pub struct DeadlineArgs {
 /// `nokv cluster status`.
 #[derive(Debug, Args)]
 pub struct StatusArgs {
-    /// Wait until the cluster is healthy
+    /// Wait until the cluster is healthy: every node answers, and every voter has caught up
     #[arg(long)]
     pub wait: bool,
 

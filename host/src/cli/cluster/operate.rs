@@ -8,14 +8,13 @@ use std::time::{Duration, Instant};
 use nokv_client::{StatusAnswer, StoreState, space};
 use serde_json::{Value as Json, json};
 
-use super::commands::{ClusterCommand, DeadlineArgs, LeaveArgs, SplitArgs, StatusArgs};
+use super::commands::{ClusterCommand, DeadlineArgs, LeaveArgs, SplitArgs};
 use super::overview::Overview;
 use super::store::{REFUSED_TIMEOUT, next_step, wait_for_listener};
 use super::waiting::Waiting;
 use crate::CfId;
 use crate::cli::progress::{Progress, Unit};
-use crate::cli::store::{Backend, Exit, Failure, Result};
-use crate::cli::top::TopArgs;
+use crate::cli::store::{Backend, Failure, Result};
 use crate::cli::units::whole_seconds;
 use crate::cli::{Session, bytes_of, output};
 use crate::cluster::{Client, ClusterError, ClusterOptions};
@@ -25,6 +24,7 @@ mod changes;
 mod data;
 mod recover;
 mod settings;
+mod status;
 
 /// How often a waiting command polls the cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -134,26 +134,12 @@ impl<B: Backend> Session<'_, B> {
     pub(super) fn operate(&mut self, addresses: &[String], command: &ClusterCommand) -> Result<()> {
         let open = |deadline: &DeadlineArgs| Admin::of_cluster(addresses, *deadline);
         match command {
-            // With `--wait`, accept nodes that are not yet bootstrapped: those of a topology bootstrap automatically.
-            ClusterCommand::Status(args) if args.wait => {
-                self.cluster_status(&Admin::new(addresses, args.deadline)?, args)
-            }
-            ClusterCommand::Status(args) => self.cluster_status(&open(&args.deadline)?, args),
             ClusterCommand::Certs(args) => self.certs(args),
-            ClusterCommand::Stores(deadline) => {
-                let overview = open(deadline)?.overview()?;
-                match self.json {
-                    true => self.answer(&overview.stores_json()),
-                    false => overview.stores(self.out).map_err(|error| Failure::output(&error)),
-                }
+            ClusterCommand::Status(args) => {
+                self.cluster_status(&Admin::new(addresses, args.deadline)?, args.wait)
             }
-            ClusterCommand::Regions(deadline) => {
-                let overview = open(deadline)?.overview()?;
-                match self.json {
-                    true => self.answer(&overview.regions_json()),
-                    false => overview.regions(self.out).map_err(|error| Failure::output(&error)),
-                }
-            }
+            ClusterCommand::Stores(deadline) => self.list_stores(&Admin::new(addresses, *deadline)?),
+            ClusterCommand::Regions(deadline) => self.list_regions(&Admin::new(addresses, *deadline)?),
             ClusterCommand::Init(args) => self.init(&Admin::new(addresses, args.deadline)?, args.replicas),
             ClusterCommand::Merge(args) => self.merge(&open(&args.deadline)?, args.region),
             ClusterCommand::Set(args) => self.set_setting(addresses, args),
@@ -205,47 +191,12 @@ impl<B: Backend> Session<'_, B> {
         }
     }
 
-    /// Runs `nokv top` on a cluster. Bypasses the slow-request note, which would garble the screen.
-    pub(super) fn top_of_cluster(&mut self, addresses: &[String], args: &TopArgs) -> Result<()> {
-        let admin = Admin::of_cluster(addresses, DeadlineArgs { timeout: REFUSED_TIMEOUT })?;
-        let fetch = || admin.client.wait(admin.client.cluster().overview());
-        self.watch_cluster(&|| fetch().map(Overview).map_err(|error| admin.fail(&error)), args)
-    }
-
     /// Prints the result of a command as text or JSON.
     fn done(&mut self, text: String, json: Json) -> Result<()> {
         if self.json {
             return self.answer(&json);
         }
         writeln!(self.out, "{text}").map_err(|error| Failure::output(&error))
-    }
-
-    fn cluster_status(&mut self, admin: &Admin, args: &StatusArgs) -> Result<()> {
-        let begun = Instant::now();
-        let overview = loop {
-            let waited_ms = begun.elapsed().as_millis() as u64;
-            let overview = admin.overview()?;
-            // A node that has just died still looks healthy, so `--wait` also requires heartbeats newer than its start.
-            let is_healthy = overview.problems().is_empty();
-            if !args.wait || is_healthy && overview.is_newer_than(waited_ms) {
-                break overview;
-            }
-            match Instant::now() < admin.until {
-                true => std::thread::sleep(POLL_INTERVAL),
-                false if is_healthy => return Err(admin.timed_out("not all stores have sent a heartbeat")),
-                false => break overview,
-            }
-        };
-        self.check_not_restoring(admin, &overview)?;
-        match self.json {
-            true => self.answer(&overview.status_json())?,
-            false => overview.status(self.out).map_err(|error| Failure::output(&error))?,
-        }
-        match overview.problems().is_empty() {
-            true => Ok(()),
-            // The problems are already printed; only the exit code remains.
-            false => Err(Failure { quiet: true, ..Failure::new("", "", "") }.with_exit(Exit::Negative)),
-        }
     }
 
     fn init(&mut self, admin: &Admin, replicas: Option<u32>) -> Result<()> {

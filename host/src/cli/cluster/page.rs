@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use serde_json::{Value as Json, json};
@@ -12,7 +13,8 @@ use crate::BuiltinIndex;
 use crate::cli::service::{ServiceArgs, not_served};
 use crate::cli::store::{Failure, Result};
 use crate::cluster::local::read_nodes;
-use crate::cluster::{ClusterError, Node, SnapshotCounters, StoreInfo};
+use crate::cluster::survey::Survey;
+use crate::cluster::{Client, ClusterError, Node, SnapshotCounters};
 use crate::metrics::prometheus::total;
 use crate::metrics::{
     CLUSTER_KEY, Condition, Handle, Listener, MetricsOptions, MetricsServer, Need, REDIS_KEY, Source, process,
@@ -37,18 +39,9 @@ fn no_client(error: ClusterError) -> Failure {
     Failure::new(error.to_string(), "--metrics-addr", "leave it out")
 }
 
-/// Serves the metrics of a node. `others` are the other nodes that it was configured with.
-pub(super) fn serve_node(
-    listener: Listener,
-    node: &Node,
-    own: &StoreInfo,
-    others: &[StoreInfo],
-) -> Result<MetricsServer> {
-    let member = |node: &StoreInfo| json!({"id": node.id, "addr": node.address});
-    let mut members: Vec<Json> = others.iter().chain([own]).map(member).collect();
-    members.sort_by_key(|member| member["id"].as_u64());
-    let view = View::new(std::slice::from_ref(&own.address), Box::new(move || members.clone()))
-        .map_err(no_client)?;
+/// Serves the metrics of the node with store id `id`.
+pub(super) fn serve_node(listener: Listener, node: &Node, id: u64) -> Result<MetricsServer> {
+    let view = View::new(&[node.own_address()], 0, Box::new(Vec::new)).map_err(no_client)?;
     start(
         listener,
         NodeSource {
@@ -56,6 +49,8 @@ pub(super) fn serve_node(
             traffic: node.traffic(),
             snapshots: node.snapshots().clone(),
             view,
+            id,
+            was_ready: AtomicBool::new(false),
         },
     )
 }
@@ -69,18 +64,22 @@ pub(super) fn serve_cluster(
 ) -> Result<MetricsServer> {
     let dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
     let name = dir.display().to_string();
-    let view = View::new(addresses, Box::new(move || read_nodes(&dir))).map_err(no_client)?;
+    let view = View::new(addresses, 0, Box::new(move || read_nodes(&dir))).map_err(no_client)?;
     start(listener, ClusterSource { view, dir: name, since: Instant::now(), redis })
 }
 
-/// Serves the metrics of a client of the cluster at `addresses`, such as a Redis gateway.
+/// Serves the metrics of `client`, such as that of a Redis gateway, which was started with `addresses`.
 pub(super) fn serve_client(
     listener: Listener,
-    addresses: &[String],
+    client: &Client,
+    addresses: &str,
     redis: Counters,
 ) -> Result<MetricsServer> {
-    let view = View::new(addresses, Box::new(Vec::new)).map_err(no_client)?;
-    start(listener, ClusterSource { view, dir: addresses.join(","), since: Instant::now(), redis })
+    // The client follows the cluster as its nodes are replaced, also while nobody asks for metrics.
+    let (cluster, known) = (client.cluster().clone(), client.cluster().store_addresses());
+    let members = move || cluster.store_addresses().into_iter().map(|at| json!({"addr": at})).collect();
+    let view = View::new(&known, client.cluster().id(), Box::new(members)).map_err(no_client)?;
+    start(listener, ClusterSource { view, dir: addresses.to_owned(), since: Instant::now(), redis })
 }
 
 type Later<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
@@ -91,15 +90,35 @@ struct NodeSource {
     traffic: nokv_raftstore::server::Traffic,
     snapshots: Arc<SnapshotCounters>,
     view: View,
+    id: u64,
+    /// Whether `/ready` has returned 200 since the start.
+    was_ready: AtomicBool,
+}
+
+impl NodeSource {
+    fn why_unready_in(&self, survey: &Survey) -> Option<String> {
+        survey.why_unready(self.id, !self.was_ready.load(Ordering::Relaxed))
+    }
 }
 
 impl Source for NodeSource {
     fn refresh(&self, need: Need) -> Later<'_> {
         match need {
-            Need::Health => Box::pin(std::future::ready(())),
-            Need::Metrics => Box::pin(self.view.fetch_overview()),
-            Need::More => Box::pin(self.view.poll_nodes()),
+            Need::Health => Box::pin(self.view.glance()),
+            Need::Ready => Box::pin(self.view.refresh_until(|survey| self.why_unready_in(survey).is_none())),
+            Need::Metrics => Box::pin(self.view.refresh_until(|_| false)),
+            Need::More => Box::pin(self.view.refresh_with_vars(|_| false)),
         }
+    }
+
+    fn cluster(&self) -> Option<Json> {
+        Some(self.view.summary())
+    }
+
+    fn why_unready(&self) -> Option<String> {
+        let why = self.why_dead().or_else(|| self.why_unready_in(&self.view.report().0));
+        self.was_ready.fetch_or(why.is_none(), Ordering::Relaxed);
+        why
     }
 
     fn stats(&self) -> Option<Json> {
@@ -156,12 +175,22 @@ struct ClusterSource {
 
 impl Source for ClusterSource {
     fn refresh(&self, need: Need) -> Later<'_> {
-        Box::pin(async move {
-            self.view.poll_nodes().await;
-            if need == Need::Metrics {
-                self.view.fetch_overview().await;
-            }
-        })
+        match need {
+            Need::Health => Box::pin(self.view.refresh_with_vars(Survey::is_available)),
+            Need::Ready => Box::pin(self.view.refresh_until(|_| true)),
+            Need::Metrics | Need::More => Box::pin(self.view.refresh_with_vars(|_| false)),
+        }
+    }
+
+    /// A restart of a client repairs nothing in its cluster.
+    fn why_dead(&self) -> Option<String> {
+        None
+    }
+
+    /// One lost region or an election must not take all gateways out of service at once.
+    fn why_unready(&self) -> Option<String> {
+        let report = self.view.report();
+        report.why_unavailable().filter(|_| !report.0.has_majority())
     }
 
     fn add_metrics(&self, text: &mut String) {

@@ -175,7 +175,7 @@ impl<B: Backend> Session<'_, B> {
         // Record the address in the lock file, so that commands that find the directory locked can suggest `--pd-addr`.
         crate::cli::db::announce(&dir.to_string_lossy(), &format!("nokv://{at}"));
         let own = StoreInfo { id, address: at.to_string(), ..StoreInfo::default() };
-        let page = page.map(|listener| page::serve_node(listener, &node, &own, others)).transpose()?;
+        let page = page.map(|listener| page::serve_node(listener, &node, id)).transpose()?;
         if let Some(server) = &page {
             self.announce_metrics(server)?;
         }

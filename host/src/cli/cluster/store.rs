@@ -12,7 +12,6 @@ use serde_json::Value as Json;
 
 use super::page;
 use super::past::Past;
-use super::run::split_list;
 use super::waiting::Waiting;
 use crate::CfId;
 use crate::cli::moment::Moment;
@@ -357,7 +356,7 @@ impl Store for ClusterStore {
     fn serve(&self, addr: &str, options: MetricsOptions) -> Result<MetricsServer> {
         let listener = Listener::bind(addr, options).map_err(|error| not_served(&error))?;
         let counters = self.counters.clone();
-        page::serve_client(listener, &split_list(&self.addresses), Box::new(move || counters.get()?()))
+        page::serve_client(listener, &self.client, &self.addresses, Box::new(move || counters.get()?()))
     }
 
     #[cfg(feature = "redis")]

@@ -9,6 +9,8 @@ const ANSWER_WITHIN_MS = 5000;
 /** Points of a curve that are kept: five minutes. */
 const POINTS_MAX = 150;
 const SPAN_MS_MIN = 60_000;
+/** Rows of the region table. */
+const REGIONS_MAX = 20;
 const SVG = "http://www.w3.org/2000/svg";
 
 const state = {
@@ -222,33 +224,45 @@ function health() {
   const cluster = vars["NoKV.Cluster"];
   const { stall } = vars["NoKV.Stats"].engine ?? {};
   if (cause) return ["bad", `Rejecting writes: ${cause}`];
+  if (cluster?.unavailable) return ["bad", `This node is healthy, but ${cluster.unavailable}`];
   if (hindrance) return ["warn", vars["NoKV.Stats"].engine ? `Background work is blocked: ${hindrance}` : `Degraded: ${hindrance}`];
   if (stall?.state === "stop") return ["warn", "Write stall: waiting for compactions"];
   if (stall?.state === "slow") return ["warn", "Write stall: writes are slowed down until compactions catch up"];
   const down = cluster?.nodes.filter((node) => !node.is_up).map((node) => node.id) ?? [];
   if (down.length) return ["warn", `This node is healthy, but gets no answer from ${down.length > 1 ? "nodes" : "node"} ${down.join(", ")}`];
+  if (cluster?.troubles.length) return ["warn", `Degraded: ${cluster.troubles[0]}`];
   return ["good", `Healthy${cluster ? `: all ${cluster.nodes.length} nodes answer` : ""}${read_only ? ", opened read-only" : ""}`];
 }
 
-function cluster({ nodes, regions }, shown) {
+function cluster({ nodes, regions, tolerated_failures: spare, may_stop }, shown) {
   const badge = (tone, text) => h("span", { class: "badge", "data-state": tone }, text);
+  const condition = ({ is_up, behind, state }) =>
+    (!is_up ? badge("bad", "down") : behind ? badge("warn", "catching up") : state === "good" ? badge("good", "up") : badge("warn", state));
+  fill(place("tolerance"), `${spare} more ${spare === 1 ? "node" : "nodes"} may fail. `,
+    may_stop.length ? `May be stopped now, one at a time: ${may_stop.join(", ")}.` : "No node may be stopped now.");
   fill(place("nodes"), nodes.map((node) => {
     const { engine } = node.vars?.["NoKV.Stats"] ?? {};
     const { writes } = state.curves.get(node.id)?.points.at(-1) ?? {};
     return h("button", { type: "button", class: "node", "data-node": node.id, disabled: !node.vars && "", "aria-pressed": node.vars ? node.id === shown : null },
-      h("strong", null, `Node ${node.id}`, node.is_up ? badge("good", "up") : badge("bad", "down")),
+      h("strong", null, `Node ${node.id}`, condition(node)),
       h("span", { class: "quiet" }, node.addr),
       h("span", null, node.is_up ? `Leads ${node.leads.length} of ${node.regions.length} regions` : "Does not answer"),
       engine && h("span", { class: "quiet" }, `${writes == null ? "–" : count(writes)} writes/s, ${bytes(disk(engine.space))}`));
   }));
   const border = (text, otherwise) => (text ? h("code", null, text) : otherwise);
-  fill(place("regions"), regions.length === 0 ? empty("No region is known: no node answers.") :
-    table(null, [["Region"], ["Keys", "left wrap"], ["Nodes"], ["Leader"]], regions.map((region) => [
+  const urgent = (region) => Number(!region.leader) * 2 + Number(region.behind.length > 0);
+  const busiest = [...regions].sort((a, b) => urgent(b) - urgent(a) || b.commands_per_second - a.commands_per_second).slice(0, REGIONS_MAX);
+  const caption = regions.length > busiest.length && `${busiest.length} of ${count(regions.length)} regions: those with a problem, then the busiest`;
+  const titles = [["Region"], ["Keys", "left wrap"], ["Nodes"], ["Leader"], ["Commands/s", "narrow-off"], ["Lag", "narrow-off"]];
+  fill(place("regions"), regions.length === 0 ? empty("No region is known.") :
+    table(caption, titles, busiest.map((region) => [
       region.id,
       region.id === 1 ? "control region: timestamps and region metadata" :
         !region.start && !region.end ? "all" : [border(region.start, "first"), " to ", border(region.end, "last")],
       region.nodes.join(", "),
       region.leader ? `node ${region.leader}` : badge("bad", "none"),
+      count(region.commands_per_second),
+      region.behind.length ? badge("warn", `node ${region.behind.join(", ")}${region.lag ? `: ${count(region.lag)} entries` : ""}`) : "–",
     ])));
 }
 

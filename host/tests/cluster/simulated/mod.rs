@@ -17,6 +17,7 @@ mod queues;
 mod recovery;
 mod rounds;
 mod scenarios;
+mod status;
 mod stop;
 mod time;
 mod units;

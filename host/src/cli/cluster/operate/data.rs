@@ -7,7 +7,7 @@ use std::time::Duration;
 use nokv_client::{Span, space};
 use serde_json::json;
 
-use super::{Admin, Overview};
+use super::Admin;
 use crate::cli::cluster::commands::DeadlineArgs;
 use crate::cli::cluster::commands::data::{DataCommand, RangeArgs};
 use crate::cli::cluster::past::Past;
@@ -15,7 +15,7 @@ use crate::cli::cluster::store::next_step;
 use crate::cli::meter::Meter;
 use crate::cli::moment::Moment;
 use crate::cli::progress::{Progress, Unit};
-use crate::cli::store::{Backend, Exit, Failure, Result};
+use crate::cli::store::{Backend, Failure, Result};
 use crate::cli::{Session, bytes_of, location, output};
 use crate::cluster::backup::{self, BackupError, EMBEDDED_DIR, PROMOTED_STORE};
 use crate::cluster::ttl_keys;
@@ -102,19 +102,6 @@ impl<B: Backend> Session<'_, B> {
                 Err(Failure::new("this command works on files, not on a cluster", "--pd-addr", next))
             }
         }
-    }
-
-    /// Fails `nokv cluster status` if the cluster is otherwise healthy but a restore is unfinished.
-    pub(super) fn check_not_restoring(&mut self, admin: &Admin, overview: &Overview) -> Result<()> {
-        // Ignore errors: the caller may lack permission to read the restore marker.
-        if !overview.problems().is_empty() || backup::is_being_restored(&admin.client) != Ok(true) {
-            return Ok(());
-        }
-        let problem = "a restore is not finished: if it has stopped, run nokv cluster restore again";
-        let mut status = overview.status_json();
-        (status["well"], status["troubles"]) = (json!(false), json!([problem]));
-        self.done(problem.to_owned(), status)?;
-        Err(Failure { quiet: true, ..Failure::new("", "", "") }.with_exit(Exit::Negative))
     }
 
     fn export_range(

@@ -43,74 +43,6 @@ fn four() -> Overview {
     Overview(OverviewAnswer { stores, regions, replicas: 3 })
 }
 
-fn text(print: impl Fn(&mut dyn Write) -> io::Result<()>) -> String {
-    let mut out = Vec::new();
-    print(&mut out).expect("memory takes it");
-    String::from_utf8(out).expect("text")
-}
-
-#[test]
-fn tables_are_aligned_and_keys_escaped() {
-    let overview = four();
-    assert_eq!(
-        text(|out| overview.regions(out)),
-        "region  start    end      size  leader  stores
-     1  control  -    1.50 KiB       3  3,1,2
-     2  -        m\\n  1.50 KiB       3  3,1,2
-  1000  m\\n      -    1.50 KiB       1  1,2,3
-"
-    );
-    let stores = text(|out| overview.stores(out));
-    assert_eq!(
-        stores.lines().take(2).collect::<Vec<_>>(),
-        [
-            "store  address         zone  state  replicas  leads      size    heard  free  note",
-            "    1  10.0.0.1:20160  -     good          2      1  3.00 MiB  0 s ago  -",
-        ]
-    );
-    assert_eq!(
-        text(|out| overview.status(out)),
-        "4 stores, 3 regions with 3 replicas each, 4.50 KiB\nall is well\n"
-    );
-}
-
-#[test]
-fn scripts_get_whole_keys() {
-    let regions = four().regions_json();
-    assert_eq!(
-        regions["regions"][1],
-        json!({"id": 2, "start": "", "end": "m\\n", "bytes": 1536, "leader": 3, "stores": [3, 1, 2]})
-    );
-    assert_eq!(regions["regions"][2]["end"], Json::Null);
-    let long = format!("\x01{}", "k".repeat(300));
-    assert_eq!(boundary(long.as_bytes()).len(), 300);
-    assert_eq!(cell(&boundary(long.as_bytes())).len(), KEY_WIDTH);
-}
-
-#[test]
-fn troubles_name_what_is_missing() {
-    let mut overview = four();
-    assert_eq!(overview.problems(), Vec::<String>::new());
-    // A store that is down is told before it is given up, and the regions that wait for new replicas after that.
-    overview.0.stores[1] = store(2, StoreState::Good, 30_000);
-    assert_eq!(overview.problems(), ["store 2 at 10.0.0.2:20160 was last heard of 30 s ago"]);
-    overview.0.stores[1] = store(2, StoreState::Gone, 90_000);
-    assert_eq!(overview.problems().last().map(String::as_str), Some("3 regions with too few replicas"));
-    overview.0.regions.iter_mut().for_each(|region| {
-        region
-            .region
-            .iter_mut()
-            .flat_map(|r| &mut r.peers)
-            .filter(|p| p.store == 2)
-            .for_each(|p| p.store = 4);
-    });
-    assert_eq!(overview.problems(), Vec::<String>::new(), "nobody misses it");
-    overview.0.regions[1].leader = 0;
-    assert_eq!(overview.problems(), ["1 region without a leader"]);
-    overview.0.regions.remove(1);
-    assert_eq!(overview.problems(), ["some regions were not heard of yet"]);
-}
-
 #[test]
 fn a_store_leaves_only_where_another_one_has_room() {
     let mut overview = four();
@@ -121,28 +53,4 @@ fn a_store_leaves_only_where_another_one_has_room() {
     assert_eq!(overview.stuck(4), None, "it has nothing to give away");
     overview.0.regions.pop();
     assert_eq!(overview.regions_on(4), None, "the last region may have a replica there");
-}
-
-#[test]
-fn status_counts_voters_and_names_the_store_that_must_not_fail() {
-    let mut overview = four();
-    overview.0.stores.truncate(2);
-    overview.0.regions = vec![region(1, (b"\0", b"\x01"), &[2, 1]), region(2, (b"\x01", b""), &[2, 1])];
-    assert_eq!(
-        text(|out| overview.status(out)).lines().nth(1),
-        Some("2 regions with two voters: both must run")
-    );
-    for members in overview.0.regions.iter_mut().filter_map(|region| region.report.as_mut()?.members.as_mut())
-    {
-        members.learners = vec![members.voters.remove(0)];
-    }
-    assert_eq!(
-        text(|out| overview.status(out)),
-        "2 stores, 2 regions with 1 replica each, 3.00 KiB
-the cluster depends on store 1: the learners on store 2 get a vote when three stores can hold a region
-all is well
-"
-    );
-    assert_eq!(overview.status_json()["voters"], 1);
-    assert_eq!(overview.regions_json()["regions"][1]["learners"], json!([2]));
 }

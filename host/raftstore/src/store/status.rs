@@ -1,0 +1,87 @@
+//! Answers the `Status` command from the store's own state. It needs no leader, and wakes no hibernating region.
+
+use std::collections::BTreeMap;
+
+use nokv_db::{CfId, MemIndex, Result, Vfs};
+use nokv_proto::v1::{MemberStatus, ReplicaStatus, StatusAnswer, StoreInfo};
+
+use super::Store;
+use crate::group::{Group, Now, control};
+use crate::region::upper;
+
+impl<V: Vfs, I: MemIndex> Store<V, I> {
+    pub(super) fn status(&self) -> StatusAnswer {
+        StatusAnswer {
+            cluster: self.cluster(),
+            store: Some(self.info()),
+            empty: self.identity.is_none(),
+            settings: Some(self.settings.set),
+            defaults: Some(self.settings.defaults),
+            regions: self.groups().map(|group| group.region().clone()).collect(),
+            led: self.groups().filter(|group| group.serves()).map(|group| group.region().id).collect(),
+            learners: self.groups().flat_map(|group| group.raft().members().learners.clone()).collect(),
+            ..StatusAnswer::default()
+        }
+    }
+
+    /// The status with the Raft state of every replica, and with what this store knows about the others.
+    pub(super) fn detailed_status(&self, now: Now) -> Result<StatusAnswer> {
+        let has_map = !self.installing.contains_key(&control::REGION)
+            && self.groups.get(&control::REGION).is_some_and(|group| group.region().version > 0);
+        Ok(StatusAnswer {
+            replicas: self.groups.iter().map(|(id, group)| self.replica_status(*id, group)).collect(),
+            members: self.member_statuses(now, has_map)?,
+            replication_factor: if has_map { control::map::replicas(&self.db)? } else { 0 },
+            ..self.status()
+        })
+    }
+
+    fn replica_status(&self, id: u64, group: &Group) -> ReplicaStatus {
+        let (raft, region) = (group.raft(), group.region());
+        let installing = self.installing.contains_key(&id);
+        let follows = raft.leader().is_some_and(|leader| leader != group.peer());
+        let bytes = match self.sizes.get(&id) {
+            _ if follows || installing || id == control::REGION || region.version == 0 => 0,
+            Some((bytes, _)) if raft.serves() => *bytes,
+            _ => self.db.engine().approximate_size(CfId::DEFAULT, &region.start, upper(region)),
+        };
+        ReplicaStatus {
+            peer: group.peer(),
+            term: raft.term(),
+            leader: raft.leader().unwrap_or_default(),
+            serves: raft.serves(),
+            installing,
+            last_index: raft.last_index(),
+            committed: raft.committed(),
+            applied: group.applied_position().index,
+            members: group.state().members.clone(),
+            bytes,
+            commands_per_second: if self.idle.contains_key(&id) { 0 } else { group.commands_per_second() },
+        }
+    }
+
+    fn member_statuses(&self, now: Now, has_map: bool) -> Result<Vec<MemberStatus>> {
+        let mut members: BTreeMap<u64, MemberStatus> = BTreeMap::new();
+        if has_map {
+            let states = control::map::states(&self.db)?;
+            for store in control::map::stores(&self.db)? {
+                let member = members.entry(store.id).or_default();
+                member.set_state(states.get(&store.id).copied().unwrap_or_default());
+                (member.store, member.mapped) = (Some(store), true);
+            }
+        }
+        // The address book is newer than the map: it follows each store's own messages.
+        for (id, address) in self.others() {
+            let member = members.entry(id).or_default();
+            let store = member.store.take().unwrap_or_default();
+            member.store = Some(StoreInfo { id, address: address.to_owned(), ..store });
+            member.heard = !self.is_silent(id);
+            member.silent_ms = self.clocks.get(&id).map(|last| now.mono_ms.saturating_sub(last.mono_ms));
+        }
+        let (own, health) =
+            (members.entry(self.options.id).or_default(), self.health.heartbeat(&self.options));
+        (own.store, own.heard) = (Some(self.info()), true);
+        (own.sick, own.free_bytes) = (health.sick, health.free_bytes);
+        Ok(members.into_values().collect())
+    }
+}

@@ -1,0 +1,273 @@
+//! Turns the answers of the nodes into a [`Survey`]. The answers may contradict each other: they were given at
+//! slightly different times, and a node may have been cut off for long.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use nokv_client::{Bytes, ClusterError, Sickness, StoreInfo, StoreState};
+use nokv_proto::v1::{Peer, RaftMembers, Region, RegionOverview, ReplicaStatus};
+use nokv_raftstore::group::control;
+
+use super::facts::{Answered, Facts};
+use super::{RegionView, ReplicaView, StoreView, Survey};
+
+/// What one node says about its replica of a region.
+#[derive(Clone, Copy)]
+struct Claim<'a> {
+    store: u64,
+    node: &'a Answered,
+    region: &'a Region,
+    /// `None` on an older node.
+    raft: Option<&'a ReplicaStatus>,
+    leads: bool,
+}
+
+const fn epoch(region: &Region) -> (u64, u64) {
+    (region.version, region.members_version)
+}
+
+impl Survey {
+    pub(super) fn of(facts: &Facts) -> Self {
+        let regions = if facts.cluster == 0 { Vec::new() } else { regions(facts) };
+        let map = newest_map(facts);
+        let mut stores = stores(facts, map, &regions);
+        for view in &regions {
+            for replica in &view.replicas {
+                let Some(StoreView { totals, .. }) = stores.get_mut(&replica.store) else { continue };
+                let is_behind = view.is_behind(replica);
+                totals.replicas += 1;
+                totals.leads += u64::from(view.leader == Some(replica.store));
+                totals.bytes = totals.bytes.saturating_add(view.bytes);
+                totals.voters_behind += u64::from(is_behind && replica.is_voter());
+                totals.learners_behind += u64::from(is_behind && !replica.is_voter());
+                totals.lag = totals.lag.max(replica.lag);
+                totals.commands_per_second =
+                    totals.commands_per_second.saturating_add(replica.commands_per_second);
+            }
+        }
+        let stored = map.map_or(0, |node| node.status.replication_factor);
+        let error =
+            facts.errors.values().max_by_key(|error| !matches!(error, ClusterError::Unreachable { .. }));
+        Self {
+            cluster: if facts.nodes.is_empty() { 0 } else { facts.cluster },
+            stores: stores.into_values().collect(),
+            regions,
+            replicas: facts.overview.as_ref().map_or(stored, |overview| overview.replicas),
+            error: error.filter(|_| facts.nodes.is_empty()).cloned(),
+        }
+    }
+}
+
+/// The node whose replica of the cluster map has applied the most.
+fn newest_map(facts: &Facts) -> Option<&Answered> {
+    let applied = |node: &&Answered| {
+        let mut replicas = node.status.regions.iter().zip(&node.status.replicas);
+        replicas.find(|(region, _)| region.id == control::REGION).map(|(_, raft)| raft.applied)
+    };
+    facts.nodes.values().filter(|node| node.members().any(|(_, member)| member.mapped)).max_by_key(applied)
+}
+
+fn stores(facts: &Facts, map: Option<&Answered>, regions: &[RegionView]) -> BTreeMap<u64, StoreView> {
+    let rows = facts.overview.iter().flat_map(|overview| &overview.stores);
+    let mapped = map.into_iter().flat_map(Answered::members).filter(|(_, member)| member.mapped);
+    let mut members: Vec<&StoreInfo> = rows.flat_map(|row| &row.store).collect();
+    members.extend(mapped.map(|(info, _)| info));
+    // Address books also hold hints of nodes that never joined, so they only stand in for the map.
+    let has_map = !members.is_empty();
+    let has_replica = |id| regions.iter().flat_map(|view| &view.replicas).any(|replica| replica.store == id);
+    members.extend(facts.nodes.values().flat_map(|node| &node.status.store));
+    let mut stores = BTreeMap::new();
+    for info in members {
+        stores.entry(info.id).or_insert_with(|| store(facts, map, info));
+    }
+    for info in facts.mentioned() {
+        if !stores.contains_key(&info.id) && (!has_map || has_replica(info.id)) {
+            stores.insert(info.id, store(facts, map, info));
+        }
+    }
+    stores
+}
+
+fn store(facts: &Facts, map: Option<&Answered>, info: &StoreInfo) -> StoreView {
+    let id = info.id;
+    let mut rows = facts.overview.iter().flat_map(|overview| &overview.stores);
+    let row = rows.find(|row| row.store.as_ref().is_some_and(|store| store.id == id));
+    let set = map.and_then(|node| node.member(id)).map_or(StoreState::Good, |member| member.state());
+    let heard = facts.nodes.values().filter_map(|node| node.member(id)?.silent_ms).min();
+    let known = StoreView {
+        info: info.clone(),
+        state: row.map_or(set, |row| row.state()),
+        silent_ms: heard.or(row.map(|row| row.silent_ms)),
+        ..StoreView::default()
+    };
+    let Some(node) = facts.nodes.get(&id) else {
+        return StoreView { why_down: Some(why_down(facts, &info.address)), ..known };
+    };
+    let own = node.member(id).map(|own| (own.sick(), own.free_bytes));
+    let (sick, free) = own.or(row.map(|row| (row.sick(), row.free_bytes))).unwrap_or((Sickness::Well, 0));
+    StoreView {
+        info: node.status.store.clone().unwrap_or_default(),
+        is_old: node.is_old(),
+        unheard: facts.nodes.keys().copied().filter(|other| !node.hears(*other)).collect(),
+        met: node
+            .members()
+            .filter(|(_, member)| member.silent_ms.is_some())
+            .map(|(info, _)| info.id)
+            .collect(),
+        sick,
+        free_bytes: (free != 0).then_some(free),
+        clock_skew_ms: row.map_or(0, |row| row.clock_skew_ms),
+        ..known
+    }
+}
+
+fn why_down(facts: &Facts, address: &str) -> String {
+    let other = facts.nodes.iter().find(|(_, node)| node.address == address);
+    match (facts.errors.get(address), other) {
+        (Some(ClusterError::Unreachable { why, .. }), _) => why.clone(),
+        (Some(error), _) => error.to_string(),
+        (None, Some((id, _))) => format!("store {id} has this address now"),
+        (None, None) => "no node knew its address".to_owned(),
+    }
+}
+
+fn regions(facts: &Facts) -> Vec<RegionView> {
+    let mut claims: BTreeMap<u64, Vec<Claim<'_>>> = BTreeMap::new();
+    for (store, node) in &facts.nodes {
+        let mut led = node.status.led.clone();
+        led.sort_unstable();
+        for (at, region) in node.status.regions.iter().enumerate() {
+            let raft = node.status.replicas.get(at);
+            let leads = raft.map_or_else(|| led.binary_search(&region.id).is_ok(), |raft| raft.serves);
+            claims.entry(region.id).or_default().push(Claim { store: *store, node, region, raft, leads });
+        }
+    }
+    let reports = facts.overview.iter().flat_map(|overview| &overview.regions);
+    let reports: BTreeMap<u64, &RegionOverview> =
+        reports.filter_map(|report| Some((report.region.as_ref()?.id, report))).collect();
+    let claimed = claims.values().flatten().map(|claim| claim.region);
+    let reported = reports.values().flat_map(|report| &report.region);
+    let view = |region: &Region| {
+        let claims = claims.get(&region.id).map_or(&[][..], Vec::as_slice);
+        region_view(facts, region, claims, reports.get(&region.id).copied())
+    };
+    newest(claimed.chain(reported).chain(&facts.located)).into_iter().map(view).collect()
+}
+
+/// Picks the current descriptors, in key order. Of two that overlap, the one with the higher epoch wins: each split or
+/// merge takes a version above any that its keys had. Version 0 marks a replica without data.
+fn newest<'a>(all: impl Iterator<Item = &'a Region>) -> Vec<&'a Region> {
+    let mut all: Vec<&Region> = all.filter(|region| region.version > 0).collect();
+    all.sort_by_key(|region| Reverse(epoch(region)));
+    let mut by_start: BTreeMap<&Bytes, &Region> = BTreeMap::new();
+    for region in all {
+        let ends_above = |region: &Region, key: &Bytes| region.end.is_empty() || region.end > *key;
+        let before = by_start.range::<&Bytes, _>(..=&region.start).next_back();
+        let after = by_start.range::<&Bytes, _>(&region.start..).next();
+        if !before.is_some_and(|(_, before)| ends_above(before, &region.start))
+            && !after.is_some_and(|(start, _)| ends_above(region, start))
+        {
+            by_start.insert(&region.start, region);
+        }
+    }
+    by_start.into_values().collect()
+}
+
+/// The Raft roles in `region`, from any source that has this epoch.
+fn members(region: &Region, claims: &[Claim<'_>], report: Option<&RegionOverview>) -> RaftMembers {
+    let current = || claims.iter().filter(|claim| epoch(claim.region) == epoch(region));
+    let own = current().find_map(|claim| claim.raft?.members.clone());
+    let report = report.filter(|report| report.region.as_ref().map(epoch) == Some(epoch(region)));
+    own.or_else(|| report?.report.as_ref()?.members.clone()).unwrap_or_else(|| {
+        let votes = |id: &u64| !current().any(|claim| claim.node.status.learners.contains(id));
+        let voters = region.peers.iter().map(|peer| peer.id).filter(votes).collect();
+        RaftMembers { voters, ..RaftMembers::default() }
+    })
+}
+
+fn region_view(
+    facts: &Facts,
+    region: &Region,
+    claims: &[Claim<'_>],
+    report: Option<&RegionOverview>,
+) -> RegionView {
+    let members = members(region, claims, report);
+    // A store may still have an earlier replica of the region, with another peer id.
+    let claim_of = |peer: &Peer| {
+        claims
+            .iter()
+            .find(|claim| claim.store == peer.store && claim.raft.is_none_or(|raft| raft.peer == peer.id))
+    };
+    let peers: Vec<(&Peer, Option<&Claim<'_>>)> =
+        region.peers.iter().map(|peer| (peer, claim_of(peer))).collect();
+    let follows = |claim: &Claim<'_>, (peer, leader): (&Peer, &Claim<'_>)| {
+        let is_same_term = claim.raft.zip(leader.raft).is_none_or(|(own, leader)| own.term == leader.term);
+        claim.raft.is_none_or(|raft| raft.leader == peer.id)
+            && is_same_term
+            && facts.are_linked(claim.store, leader.store)
+    };
+    let replica = |(peer, claim): &(&Peer, Option<&Claim<'_>>)| ReplicaView {
+        store: peer.store,
+        votes: [members.voters.contains(&peer.id), members.voters_outgoing.contains(&peer.id)],
+        is_up: facts.nodes.contains_key(&peer.store),
+        commands_per_second: claim.and_then(|claim| claim.raft).map_or(0, |raft| raft.commands_per_second),
+        ..ReplicaView::default()
+    };
+    let mut view = RegionView {
+        region: region.clone(),
+        replicas: peers.iter().map(replica).collect(),
+        ..RegionView::default()
+    };
+    // A leader that has been cut off may not know it yet, so its own word is not enough.
+    let is_followed = |leader: &(&Peer, &Claim<'_>)| {
+        let is_follower = |store| {
+            peers.iter().any(|(peer, claim)| {
+                peer.store == store && claim.is_some_and(|claim| follows(claim, *leader))
+            })
+        };
+        view.has_majority(|replica| is_follower(replica.store))
+    };
+    let leaders = peers.iter().filter_map(|(peer, claim)| Some((*peer, claim.filter(|claim| claim.leads)?)));
+    let is_reported = |store| report.is_some_and(|report| report.leader == store);
+    let leader = leaders.filter(is_followed).max_by_key(|(peer, _)| is_reported(peer.store));
+    view.leader = leader.map(|(peer, _)| peer.store);
+    let leader_raft = leader.and_then(|(_, claim)| claim.raft);
+    view.committed = leader_raft.map(|raft| raft.committed);
+    let reported = report.and_then(|report| report.report.as_ref());
+    let measured = claims.iter().filter_map(|claim| claim.raft).map(|raft| raft.bytes).max();
+    view.bytes =
+        leader_raft.map(|raft| raft.bytes).or(reported.map(|report| report.bytes)).or(measured).unwrap_or(0);
+
+    for (replica, (peer, claim)) in view.replicas.iter_mut().zip(&peers) {
+        let (Some(claim), Some(leader)) = (claim, leader) else { continue };
+        let takes_part = follows(claim, leader)
+            && claim.region.version > 0
+            && claim.raft.is_none_or(|raft| !raft.installing);
+        if let (Some(raft), Some(committed)) = (claim.raft, view.committed) {
+            let target = facts.targets.get(&region.id).copied().unwrap_or(committed);
+            replica.has_log = takes_part && raft.last_index >= target;
+            replica.is_caught_up = takes_part && raft.applied >= target;
+            replica.lag = if replica.is_caught_up { 0 } else { committed.saturating_sub(raft.applied) };
+        } else {
+            let is_proven = if region.id != control::REGION && facts.can_probe() {
+                facts.probed.contains(&(region.id, peer.store))
+            } else {
+                peer.id == leader.0.id || reported.is_some_and(|report| report.ready.contains(&peer.id))
+            };
+            replica.is_caught_up = takes_part && is_proven;
+            replica.has_log = replica.is_caught_up;
+        }
+    }
+    view.replicas.sort_by_key(|replica| (Some(replica.store) != view.leader, replica.store));
+    require_links(facts, &mut view.replicas);
+    view
+}
+
+/// Two voters that cannot reach each other form no majority once the leader has stopped, so only one of them counts.
+fn require_links(facts: &Facts, replicas: &mut [ReplicaView]) {
+    let mut counted: Vec<u64> = Vec::new();
+    for replica in replicas.iter_mut().filter(|replica| replica.is_voter()) {
+        replica.is_caught_up &= counted.iter().all(|other| facts.are_linked(replica.store, *other));
+        counted.extend(replica.is_caught_up.then_some(replica.store));
+    }
+}

@@ -1,0 +1,313 @@
+//! Finds the nodes of a cluster and asks them for their state, all at once.
+//!
+//! Every request is sent once, to one address, with a timeout. An address that has failed is not asked again during
+//! the same survey, so a node that hangs delays it only once.
+
+use std::collections::BTreeSet;
+use std::pin::pin;
+
+use futures_util::StreamExt;
+use futures_util::future::{Either, join_all, select};
+use futures_util::stream::FuturesUnordered;
+use nokv_client::{Bytes, Cluster, ClusterError, Net, Result, StatusAnswer, StoreInfo};
+use nokv_proto::v1::refusal::Why;
+use nokv_proto::v1::request::Command;
+use nokv_proto::v1::response::Answer;
+use nokv_proto::v1::{Get, Locate, Overview, Refusal, Region, Request, Status};
+use nokv_raftstore::group::control;
+use parking_lot::Mutex;
+
+use super::facts::{Answered, Facts};
+use super::{RegionView, Survey};
+
+/// The pauses between rounds, in milliseconds. Together they are the time that a replica has to catch up.
+const PAUSES_MS: [u64; 5] = [20, 80, 200, 300, 400];
+/// A node that no other node hears gets only this fraction of the timeout.
+const UNHEARD_DIVISOR: u64 = 4;
+/// Maximum number of addresses that one round asks.
+const ADDRESSES_MAX: usize = 4096;
+/// Maximum number of regions that one survey looks up in the cluster map.
+const LOOKUPS_MAX: usize = 1024;
+
+/// Takes surveys of one cluster. It remembers the nodes, and so keeps working after those it began with are gone.
+pub struct Surveyor<N: Net> {
+    client: Cluster<N>,
+    timeout_ms: u64,
+    /// The cluster id and the addresses of the last survey that reached the cluster.
+    known: Mutex<(u64, Vec<String>)>,
+}
+
+impl<N: Net> Surveyor<N> {
+    /// Starts from the addresses and the cluster id of `client`. A node that takes longer than `timeout_ms` to answer
+    /// counts as down.
+    pub fn new(client: Cluster<N>, timeout_ms: u64) -> Self {
+        Self { known: Mutex::new((client.id(), Vec::new())), client, timeout_ms }
+    }
+
+    /// Takes a survey.
+    pub async fn survey(&self) -> Survey {
+        self.survey_until(Vec::new(), |_| false).await
+    }
+
+    /// Takes a survey that also asks the addresses `hints`, and ends as soon as `is_enough` holds. It may then count
+    /// replicas as behind that another round would have found caught up.
+    pub async fn survey_until(
+        &self,
+        hints: Vec<String>,
+        is_enough: impl Fn(&Survey) -> bool + Send,
+    ) -> Survey {
+        let (cluster, known) = self.known.lock().clone();
+        let mut facts = Facts { cluster, ..Facts::default() };
+        let mut seeds = [self.client.store_addresses(), hints, known].concat();
+        let mut pauses = PAUSES_MS.into_iter();
+        loop {
+            self.ask_nodes(&mut facts, seeds).await;
+            let mut survey = Survey::of(&facts);
+            for view in &survey.regions {
+                if let Some(committed) = view.committed {
+                    facts.targets.entry(view.region.id).or_insert(committed);
+                }
+            }
+            let learned = [
+                self.ask_scheduler(&mut facts, &survey).await,
+                self.probe(&mut facts, &survey).await,
+                self.fill_gaps(&mut facts, &survey).await,
+            ];
+            if learned.contains(&true) {
+                survey = Survey::of(&facts);
+            }
+            let misses_overview = facts.overview.is_none() && survey.control_leader().is_some();
+            let is_done = is_enough(&survey) || survey.is_settled() && !misses_overview;
+            let Some(pause) = pauses.next().filter(|_| !is_done) else {
+                self.remember(&survey);
+                return survey;
+            };
+            seeds = facts.nodes.values().map(|node| node.address.clone()).collect();
+            self.client.net().sleep(pause).await;
+        }
+    }
+
+    fn remember(&self, survey: &Survey) {
+        if survey.cluster != 0 {
+            let addresses = survey.stores.iter().filter(|store| !store.is_retired());
+            let addresses = addresses.map(|store| store.info.address.clone());
+            let mut known = self.known.lock();
+            // Without the control region, the list may come from a node that left long ago.
+            let kept =
+                if survey.control_leader().is_some() { Vec::new() } else { std::mem::take(&mut known.1) };
+            let all: BTreeSet<String> = addresses.chain(kept).collect();
+            *known = (survey.cluster, all.into_iter().take(ADDRESSES_MAX).collect());
+        }
+    }
+
+    /// Returns `None` if `work` takes longer than `ms` milliseconds.
+    async fn within<T>(&self, ms: u64, work: impl Future<Output = T>) -> Option<T> {
+        match select(pin!(work), pin!(self.client.net().sleep(ms))).await {
+            Either::Left((result, _)) => Some(result),
+            Either::Right(_) => None,
+        }
+    }
+
+    async fn call(&self, address: &str, request: Request) -> Result<Answer> {
+        let request = Request { timeout_ms: u32::try_from(self.timeout_ms).unwrap_or(u32::MAX), ..request };
+        let response = self.within(self.timeout_ms, self.client.net().call(address, request)).await;
+        let response = response.ok_or_else(|| timed_out(address, self.timeout_ms))?;
+        let address = address.to_owned();
+        match response.map(|response| response.answer) {
+            Ok(Some(Answer::Refusal(Refusal { why: Some(Why::Denied(why)) }))) => {
+                Err(ClusterError::Denied { address, why })
+            }
+            Ok(Some(answer)) => Ok(answer),
+            Ok(None) => Err(ClusterError::Protocol { address, what: "unknown response type" }),
+            Err(error) => Err(ClusterError::Unreachable { address, why: error.why }),
+        }
+    }
+
+    async fn locate(&self, address: &str, cluster: u64, key: Bytes) -> Result<Answer> {
+        let command = Some(Command::Locate(Locate { key }));
+        self.call(address, Request { cluster, command, ..Request::default() }).await
+    }
+
+    /// Returns a node's status. For an older node, which lists no members there, also returns the stores it can name.
+    async fn ask_node(&self, address: &str) -> Result<(StatusAnswer, Vec<StoreInfo>)> {
+        let command = Some(Command::Status(Status {}));
+        let status =
+            match self.call(address, Request { with_details: true, command, ..Request::default() }).await? {
+                Answer::StatusAnswer(status) => status,
+                Answer::Refusal(Refusal { why: Some(Why::Failed(why)) }) => {
+                    return Err(ClusterError::Failed { address: address.to_owned(), why });
+                }
+                _ => return Err(ClusterError::Busy(address.to_owned())),
+            };
+        if !status.members.is_empty() || status.cluster == 0 {
+            return Ok((status, Vec::new()));
+        }
+        let named = match self.locate(address, status.cluster, vec![control::CONTROL_BYTE].into()).await? {
+            Answer::Location(location) => location.stores,
+            Answer::Refusal(Refusal { why: Some(Why::NotLeader(hint)) }) => hint.store.into_iter().collect(),
+            _ => Vec::new(),
+        };
+        Ok((status, named))
+    }
+
+    /// One round: asks the `seeds`, and every store that an answer names.
+    async fn ask_nodes(&self, facts: &mut Facts, seeds: Vec<String>) {
+        let net = self.client.net();
+        facts.nodes.clear();
+        let mut asked: BTreeSet<String> = facts.errors.keys().cloned().collect();
+        let (mut waiting, mut calls) = (BTreeSet::new(), FuturesUnordered::new());
+        let (mut found, mut last_sent_ms) = (seeds.clone(), 0);
+        loop {
+            for address in found {
+                if asked.len() < ADDRESSES_MAX && asked.insert(address.clone()) {
+                    waiting.insert(address.clone());
+                    last_sent_ms = net.now_ms();
+                    calls.push(async move {
+                        let answer = self.ask_node(&address).await;
+                        (address, answer)
+                    });
+                }
+            }
+            let short_ms = self.timeout_ms / UNHEARD_DIVISOR;
+            let next = if waiting.iter().any(|address| is_expected(facts, address)) {
+                calls.next().await
+            } else {
+                let left_ms = (last_sent_ms + short_ms).saturating_sub(net.now_ms());
+                self.within(left_ms, calls.next()).await.flatten()
+            };
+            let Some((address, answer)) = next else {
+                facts.errors.extend(waiting.into_iter().map(|at| (at.clone(), timed_out(&at, short_ms))));
+                return;
+            };
+            waiting.remove(&address);
+            let is_seed = seeds.contains(&address);
+            if let Err(error) = answer.and_then(|answer| accept(facts, &address, answer, is_seed)) {
+                facts.errors.insert(address, error);
+            }
+            let missing = facts.mentioned().filter(|store| !facts.nodes.contains_key(&store.id));
+            found = missing.map(|store| &store.address).filter(|at| !asked.contains(*at)).cloned().collect();
+        }
+    }
+
+    /// Fetches the scheduler's view, which adds clock offsets and what older nodes do not report. Returns whether it
+    /// is new.
+    async fn ask_scheduler(&self, facts: &mut Facts, survey: &Survey) -> bool {
+        let leader = survey.control_leader().and_then(|store| facts.nodes.get(&store));
+        let (Some(leader), Some(view)) = (leader, survey.control()) else { return false };
+        if facts.overview.is_some() && !facts.nodes.values().any(Answered::is_old) {
+            return false;
+        }
+        let request = request_to(facts.cluster, &view.region, Command::Overview(Overview {}));
+        // A new leader refuses for a moment. The survey is complete enough without its answer.
+        let Ok(Answer::OverviewAnswer(overview)) = self.call(&leader.address, request).await else {
+            return false;
+        };
+        facts.overview = Some(overview);
+        true
+    }
+
+    /// Sends an empty follower read to each replica whose log position cannot be compared with its leader's. A replica
+    /// answers it only after it has applied all that the leader has committed. Returns whether any has.
+    async fn probe(&self, facts: &mut Facts, survey: &Survey) -> bool {
+        if !facts.can_probe() {
+            return false;
+        }
+        let mut probes = Vec::new();
+        let is_served = |view: &&RegionView| view.leader.is_some() && view.region.id != control::REGION;
+        for view in survey.regions.iter().filter(is_served) {
+            for replica in &view.replicas {
+                let key = (view.region.id, replica.store);
+                let Some(node) = facts.nodes.get(&replica.store) else { continue };
+                if (node.is_old() || view.committed.is_none()) && !facts.probed.contains(&key) {
+                    let read = request_to(facts.cluster, &view.region, Command::Get(Get::default()));
+                    let (address, read) = (node.address.clone(), Request { any_replica: true, ..read });
+                    probes.push(async move {
+                        matches!(self.call(&address, read).await, Ok(Answer::Values(_))).then_some(key)
+                    });
+                }
+            }
+        }
+        let before = facts.probed.len();
+        facts.probed.extend(join_all(probes).await.into_iter().flatten());
+        facts.probed.len() > before
+    }
+
+    /// Looks up in the cluster map the regions whose replicas are all down. Returns whether it has found any.
+    async fn fill_gaps(&self, facts: &mut Facts, survey: &Survey) -> bool {
+        let holders = survey.control().map_or(&[][..], |view| &view.replicas);
+        let Some(node) = holders.iter().find_map(|replica| facts.nodes.get(&replica.store)) else {
+            return false;
+        };
+        let (address, before) = (node.address.clone(), facts.located.len());
+        for (mut key, end) in survey.gaps() {
+            while facts.located.len() < LOOKUPS_MAX {
+                // A gap that the map cannot fill stays in the survey, and is reported as such.
+                let Ok(Answer::Location(found)) = self.locate(&address, facts.cluster, key.clone()).await
+                else {
+                    return facts.located.len() > before;
+                };
+                let is_next =
+                    |region: &Region| region.start == key && (region.end.is_empty() || region.end > key);
+                let Some(region) = found.region.filter(is_next) else { break };
+                key = region.end.clone();
+                facts.located.push(region);
+                if key.is_empty() || !end.is_empty() && key >= end {
+                    break;
+                }
+            }
+        }
+        facts.located.len() > before
+    }
+}
+
+fn timed_out(address: &str, ms: u64) -> ClusterError {
+    ClusterError::Unreachable { address: address.to_owned(), why: format!("no answer within {ms} ms") }
+}
+
+fn request_to(cluster: u64, region: &Region, command: Command) -> Request {
+    let (region, region_version) = (region.id, region.version);
+    Request { cluster, region, region_version, command: Some(command), ..Request::default() }
+}
+
+/// Whether a node at `address` is worth the whole timeout: no member has answered yet, or one that has may hear it.
+fn is_expected(facts: &Facts, address: &str) -> bool {
+    let hears = |node: &Answered| {
+        node.is_old() || node.members().any(|(info, member)| member.heard && info.address == address)
+    };
+    facts.cluster == 0 || facts.nodes.is_empty() || facts.nodes.values().any(hears)
+}
+
+/// Records a node's answer, unless the node belongs to another cluster. Only a seed can decide the cluster id, because
+/// the addresses that a new node names are mere hints.
+fn accept(
+    facts: &mut Facts,
+    address: &str,
+    (status, named): (StatusAnswer, Vec<StoreInfo>),
+    is_seed: bool,
+) -> Result<()> {
+    if facts.cluster == 0 && status.cluster != 0 && is_seed {
+        facts.cluster = status.cluster;
+        for (id, earlier) in std::mem::take(&mut facts.nodes) {
+            match check_cluster(facts.cluster, &earlier.address, &earlier.status) {
+                Ok(()) => drop(facts.nodes.insert(id, earlier)),
+                Err(error) => drop(facts.errors.insert(earlier.address, error)),
+            }
+        }
+    }
+    check_cluster(facts.cluster, address, &status)?;
+    let address = address.to_owned();
+    let Some(id) = status.store.as_ref().map(|store| store.id) else {
+        return Err(ClusterError::Protocol { address, what: "expected a store id" });
+    };
+    facts.named.extend(named.into_iter().map(|store| (store.id, store)));
+    facts.nodes.insert(id, Answered { address, status });
+    Ok(())
+}
+
+fn check_cluster(expected: u64, address: &str, status: &StatusAnswer) -> Result<()> {
+    match status.cluster {
+        found if expected == 0 || found == expected => Ok(()),
+        0 => Err(ClusterError::NoCluster(address.to_owned())),
+        found => Err(ClusterError::OtherCluster { address: address.to_owned(), expected, found }),
+    }
+}

@@ -1,0 +1,92 @@
+//! `status`, `stores`, `regions`, `top` and the health endpoints of real nodes, through failures and replacements.
+
+use serde_json::{Value as Json, json};
+
+use crate::nodes::Nodes;
+use crate::page::get;
+use crate::process::nokv;
+use crate::redis::world::{Server, until};
+
+/// The exit code, standard output and standard error of a command.
+fn outcome(nodes: &Nodes, line: &str) -> (Option<i32>, String, String) {
+    let output = nokv(&nodes.expand(line).split(' ').collect::<Vec<_>>());
+    let text = |bytes| String::from_utf8(bytes).expect("text");
+    (output.status.code(), text(output.stdout), text(output.stderr))
+}
+
+fn parsed(text: &str) -> Json {
+    serde_json::from_str(text).unwrap_or_else(|error| panic!("{error}: {text}"))
+}
+
+fn column(rows: &Json, key: &str) -> Json {
+    rows.as_array().expect("rows").iter().map(|row| row[key].clone()).collect()
+}
+
+#[test]
+fn failures_show_at_once_also_without_a_majority() {
+    let mut nodes = Nodes::new("127.0.0.111");
+    let metrics = nodes.expand("@9");
+    let code = |path| get(&metrics, path).0;
+    nodes.start(1, "--peer 2=@2 --peer 3=@3 --metrics-addr @9");
+    assert_eq!([code("/live"), code("/health"), code("/ready")], [200, 200, 503]);
+    (2..=3).for_each(|id| nodes.start(id, "--peer 1=@1"));
+    nodes.ok("cluster init --pd-addr @1,@2,@3");
+    let status = nodes.json("cluster status --wait --pd-addr @1");
+    assert_eq!((&status["tolerated_failures"], &status["may_stop"]), (&json!(1), &json!([1, 2, 3])));
+    until("node 1 is ready", || (code("/ready") == 200).then_some(()));
+
+    nodes.kill(3);
+    let (exit, out, _) = outcome(&nodes, "cluster status --json --pd-addr @1");
+    let status = parsed(&out);
+    assert_eq!((exit, &status["down"], &status["may_stop"]), (Some(1), &json!([3]), &json!([])), "{out}");
+    let stores = &nodes.json("cluster stores --pd-addr @1")["stores"];
+    assert_eq!(column(stores, "state"), json!(["good", "good", "down"]));
+    assert_eq!((&stores[2]["leads"], &stores[2]["free_bytes"]), (&json!(0), &Json::Null));
+
+    nodes.kill(2);
+    for (command, shown) in
+        [("status", "answers come from store 1"), ("stores", " down "), ("regions", "down: 2,3")]
+    {
+        let (exit, out, err) = outcome(&nodes, &format!("cluster {command} --pd-addr @1"));
+        assert!(exit == Some(2) && out.contains(shown), "{command}: {out}{err}");
+        assert!(err.contains("nodes 2, 3 are down") && err.contains("nokv cluster recover"), "{err}");
+    }
+    assert!(nodes.ok("top --once --pd-addr @1").contains("3 stores (2 down)"));
+    assert_eq!([code("/live"), code("/health"), code("/ready")], [200, 200, 503]);
+    let summary =
+        until("a summary", || Some(get(&metrics, "/health").1["cluster"].take()).filter(Json::is_object));
+    assert_eq!((&summary["available"], &summary["down"]), (&json!(false), &json!([2, 3])));
+
+    // From their directories alone, the nodes know the whole cluster.
+    nodes.kill(1);
+    nodes.start_with(1, "--metrics-addr @9");
+    assert_eq!(column(&get(&metrics, "/debug/vars").1["NoKV.Cluster"]["nodes"], "id"), json!([1, 2, 3]));
+    (2..=3).for_each(|id| drop(nodes.start_with(id, "")));
+    assert!(nodes.ok("cluster status --wait --pd-addr @3").contains("1 more node may fail"));
+    until("node 1 is ready", || (code("/ready") == 200).then_some(()));
+}
+
+#[test]
+fn a_gateway_follows_its_cluster_when_every_node_is_replaced() {
+    let mut nodes = Nodes::new("127.0.0.112");
+    let metrics = nodes.expand("@9");
+    nodes.start(1, "");
+    nodes.ok("cluster init --replicas 1 --pd-addr @1");
+    let server = Server::with_settings("--pd-addr", &nodes.expand("@1"), &["--metrics-addr", &metrics]);
+    assert_eq!(server.connect().ask("SET a 1"), "+OK");
+    nodes.start(2, "--join @1");
+    nodes.ok("cluster drain 1 --wait --timeout 3m --pd-addr @2");
+    assert_eq!(server.connect().ask("SET a 2"), "+OK");
+    nodes.kill(1);
+
+    let status = nodes.json("cluster status --wait --pd-addr @2");
+    assert_eq!((&status["stores"], &status["down"]), (&json!(1), &json!([])));
+    let drained = &nodes.json("cluster stores --pd-addr @2")["stores"][0];
+    let shown = ["state", "up", "replicas", "leads", "bytes"].map(|key| drained[key].clone());
+    assert_eq!(json!(shown), json!(["leaving", false, 0, 0, 0]));
+    let codes = || ["/live", "/health", "/ready"].map(|path| get(&metrics, path).0);
+    until("the gateway is healthy", || (codes() == [200; 3]).then_some(()));
+    assert_eq!(column(&get(&metrics, "/debug/vars").1["NoKV.Cluster"]["nodes"], "id"), json!([2]));
+    nodes.kill(2);
+    assert_eq!(codes(), [200, 503, 503]);
+}
