@@ -8,6 +8,9 @@ mod descriptors;
 mod grpc;
 #[cfg(feature = "tls")]
 pub mod pem;
+#[cfg(any(feature = "grpc", feature = "tls"))]
+#[doc(hidden)]
+pub mod reloaded;
 
 pub use descriptors::raise_descriptor_limit;
 #[cfg(feature = "grpc")]

@@ -11,6 +11,8 @@ pub mod limits;
 #[doc(hidden)]
 pub mod links;
 mod log_retention;
+#[doc(hidden)]
+pub mod memory;
 pub mod planted;
 pub mod read;
 mod refusal;

@@ -11,6 +11,7 @@ use super::cluster::{ClusterArgs, PdArgs, ServeArgs};
 use super::inspect::{RemoteArgs, StatsArgs};
 use super::key_flags;
 use super::moment;
+use super::quantity::size;
 use super::records::tsv::Escapes;
 #[cfg(feature = "redis")]
 use super::redis::RedisArgs;
@@ -29,6 +30,9 @@ use super::workload::WorkloadArgs;
 ///
 /// Results go to standard output; errors, notes, progress bars and logs go to standard error. Errors have the form
 /// `nokv: what failed: where: what to do next`. It is not an error if the reader of the output closes the pipe early.
+///
+/// A SIZE is a number of bytes, or has a unit: 64KiB, 512MiB, 1.5GiB. K, KB and KiB all mean 1024 bytes. A TIME has a
+/// unit: 500ms, 90s, 1h30m.
 #[derive(Debug, Parser)]
 #[command(name = "nokv", version, max_term_width = 100, subcommands = [super::offsite::restore_command()])]
 #[command(after_help = "\
@@ -53,16 +57,20 @@ pub struct Cli {
     /// Use a cluster instead of a directory: the address of any of its nodes
     ///
     /// Separate several addresses with commas. Applies to get, set, del, scan, import, export, workload, redis, top and
-    /// the subcommands of `nokv cluster`. For `serve`, this is the address of `nokv pd`.
-    #[arg(long, global = true, value_name = "HOST:PORT")]
+    /// the subcommands of `nokv cluster`. These commands use $NOKV_CLUSTER if neither this flag nor a directory is given.
+    /// For `serve`, this is the address of `nokv pd`. The flag's other name is --pd-addr.
+    #[arg(long = "cluster", visible_alias = "pd-addr", global = true, value_name = "HOST:PORT")]
     pub pd_addr: Option<String>,
 
     /// Database options file, as printed by `nokv options --toml`
     ///
     /// Commands that write to the database apply all options; the others use only work_dir. --workdir overrides
-    /// work_dir. `redis` also accepts a redis.conf (any file whose name does not end in .toml). `pd` and `config`
-    /// expect a topology file instead.
+    /// work_dir. For `serve`, the file can also set every flag and, below a line [redis], Redis settings. `redis` also
+    /// accepts a redis.conf (any file whose name does not end in .toml). `pd` and `config` expect a topology file
+    /// instead.
     #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    // The service `nokv-node` names a file, and its `node.env` may name another.
+    #[arg(overrides_with = "config")]
     pub config: Option<PathBuf>,
 
     /// Print JSON instead of text
@@ -154,6 +162,7 @@ Examples:
 Example:
   nokv redis --workdir db
   redis-cli -p 6380 set hello world")]
+    #[command(arg = super::cluster::memory_flag())]
     Redis(RedisArgs),
 
     /// Run a local cluster, or manage a running cluster
@@ -173,6 +182,9 @@ Example:
     ///
     /// A node with a new directory waits until `nokv cluster init` bootstraps a cluster, or joins an existing cluster
     /// with --join. To run all nodes on this machine, use `nokv cluster`. To serve a single database, use `nokv redis`.
+    ///
+    /// Every flag is also a key of the TOML file of --config, such as redis_addr for --redis-addr. Flags override the
+    /// file. SIGTERM stops the node; SIGHUP does not.
     ///
     /// With --pd-addr or --raft-config, the node starts like a NoKV 0.7 store: the nodes bootstrap the cluster
     /// automatically, from the regions in the topology file or those recorded by `nokv config manifest`.
@@ -401,14 +413,14 @@ pub struct Import {
     #[arg(long, value_enum)]
     pub escapes: Option<Escapes>,
 
-    /// Maximum size of one line, row, object or stanza, in bytes
+    /// Maximum size of one line, row, object or stanza
     ///
     /// Parsing a record needs several times its size in memory. The limit does not apply to rdb.
     #[arg(
         long,
-        value_name = "N",
+        value_name = "SIZE",
         default_value_t = super::records::limits::RECORD_BYTES_DEFAULT,
-        value_parser = clap::value_parser!(u64).range(1..)
+        value_parser = size::<u64>(1..)
     )]
     pub max_record_bytes: u64,
 
@@ -573,7 +585,7 @@ pub struct WalAppend {
     pub sync: bool,
 
     /// Size of new segments in bytes, a multiple of 8
-    #[arg(long, value_name = "N", default_value_t = 16 << 20)]
+    #[arg(long, value_name = "SIZE", default_value = "16MiB", value_parser = size::<u64>(..))]
     pub segment_bytes: u64,
 }
 
@@ -604,7 +616,7 @@ fn extension(text: &str) -> Result<String, String> {
 fn of_databases() -> [Arg; 3] {
     let flag =
         |name: &'static str| Arg::new(name).long(name).hide(true).value_parser(clap::value_parser!(PathBuf));
-    [flag("workdir"), flag("config"), Arg::new("pd_addr").long("pd-addr").hide(true)]
+    [flag("workdir"), flag("config"), Arg::new("pd_addr").long("cluster").alias("pd-addr").hide(true)]
 }
 
 fn position(text: &str) -> Result<(u32, u64), String> {

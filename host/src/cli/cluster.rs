@@ -1,21 +1,27 @@
-//! Cluster support in the command line: `nokv cluster`, `nokv serve`, and the `--pd-addr` flag of other commands.
+//! Cluster support in the command line: `nokv cluster`, `nokv serve`, and the `--cluster` flag of other commands.
 //!
 //! Needs the Cargo feature `cluster`. Without the feature the arguments still parse, and the commands fail with an
 //! error.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args;
 use clap::builder::RangedU64ValueParser;
+use clap::{Args, ValueHint};
 
 use super::args::{Cli, Command};
+use super::quantity::size;
 use super::service::ServiceArgs;
 use super::store::Result;
 
 #[cfg(feature = "cluster")]
+mod advertise;
+#[cfg(feature = "cluster")]
 mod bootstrap;
 pub(super) mod certs;
 mod commands;
+#[cfg(all(feature = "cluster", feature = "redis"))]
+mod gateway;
 #[cfg(feature = "cluster")]
 mod launch;
 mod legacy_args;
@@ -60,6 +66,11 @@ pub use security::{AccessArgs, CredentialArgs, TokenArgs};
 /// The default directory of `nokv cluster`.
 pub(super) const DIR: &str = "nokv-cluster";
 
+const GATEWAY: &str = "Redis gateway";
+
+/// The environment variable with the default of `--cluster`.
+const VARIABLE: &str = "NOKV_CLUSTER";
+
 /// Lower bound of `--split-bytes`: the per-region overhead would dominate in smaller regions.
 const SPLIT_BYTES_MIN: u64 = 1 << 20;
 
@@ -79,6 +90,10 @@ pub struct ClusterArgs {
     /// Listen address of the Redis server
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:6380")]
     pub redis_addr: String,
+
+    /// The memory budget.
+    #[command(flatten)]
+    pub budget: MemoryArgs,
 
     /// Metrics and log.
     #[command(flatten)]
@@ -106,8 +121,8 @@ pub struct ServeArgs {
     #[arg(long, value_name = "[N=]HOST:PORT", value_delimiter = ',')]
     pub peer: Vec<String>,
 
-    /// Split regions larger than this many bytes; at least 1 MiB [default: 256 MiB]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(SPLIT_BYTES_MIN..))]
+    /// Split regions larger than this; at least 1MiB [default: 256MiB]
+    #[arg(long, value_name = "SIZE", value_parser = size::<u64>(SPLIT_BYTES_MIN..))]
     pub split_bytes: Option<u64>,
 
     /// Split regions that receive more requests per second than this; 0 disables load-based splitting [default: 3000]
@@ -117,6 +132,10 @@ pub struct ServeArgs {
     /// Flags shared with `nokv pd`.
     #[command(flatten)]
     pub node: NodeArgs,
+
+    /// The Redis gateway.
+    #[command(flatten)]
+    pub gateway: GatewayArgs,
 
     /// NoKV 0.7 topology flags.
     #[command(flatten)]
@@ -131,6 +150,9 @@ pub struct ServeArgs {
 #[derive(Debug, Args)]
 pub struct NodeArgs {
     /// Address that clients and other nodes use to reach this node [default: --addr]
+    ///
+    /// If --addr is for all interfaces, such as :20160, the default is the address in --join that belongs to this
+    /// machine.
     #[arg(long, value_name = "HOST:PORT")]
     pub advertise: Option<String>,
 
@@ -155,8 +177,8 @@ pub struct NodeArgs {
     #[arg(long, value_name = "TIME", value_parser = history)]
     pub history: Option<Duration>,
 
-    /// Treat the disk as full when fewer than this many bytes are free [default: 512 MiB]
-    #[arg(long, value_name = "N")]
+    /// Treat the disk as full when less than this is free [default: 512MiB]
+    #[arg(long, value_name = "SIZE", value_parser = size::<u64>(..))]
     pub reserve_bytes: Option<u64>,
 
     /// Cap the cluster version, so that an upgrade can be rolled back [default: the newest supported]
@@ -169,17 +191,21 @@ pub struct NodeArgs {
     #[arg(long)]
     pub insecure: bool,
 
-    /// Limit for Raft snapshot traffic in bytes per second, sent plus received; at least 1 MiB [default: 100 MiB]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1 << 20..))]
+    /// Limit for Raft snapshot traffic per second, sent plus received; at least 1MiB [default: 100MiB]
+    #[arg(long, value_name = "SIZE", value_parser = size::<u64>(1 << 20..))]
     pub snapshot_rate: Option<u64>,
 
-    /// Maximum number of client connections; at the limit, the longest-idle one is closed [default: 4096]
+    /// Maximum number of client connections; at the limit, the longest-idle one is closed [default: by --memory, up to 4096]
     #[arg(long, value_name = "N", value_parser = RangedU64ValueParser::<usize>::new().range(16..))]
     pub max_clients: Option<usize>,
 
-    /// Memory limit in bytes for the requests and responses of all clients; at least 128 MiB [default: 1 GiB]
-    #[arg(long, value_name = "N", value_parser = RangedU64ValueParser::<usize>::new().range(128 << 20..))]
+    /// Memory limit for the requests and responses of all clients; at least 128MiB [default: by --memory, up to 1GiB]
+    #[arg(long, value_name = "SIZE", value_parser = size::<usize>(128 << 20..))]
     pub client_bytes: Option<usize>,
+
+    /// The memory budget.
+    #[command(flatten)]
+    pub budget: MemoryArgs,
 
     /// Accept node directories restored from older copies; newer writes may be lost
     ///
@@ -200,6 +226,50 @@ pub struct NodeArgs {
     /// Metrics and log.
     #[command(flatten)]
     pub service: ServiceArgs,
+
+    /// Append the log to this file instead of standard error; it can be rotated at any time
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, help_heading = "Metrics and log")]
+    pub log_file: Option<PathBuf>,
+}
+
+/// `--memory`.
+#[derive(Debug, Args)]
+pub struct MemoryArgs {
+    /// Memory budget for all caches and buffers, such as 4GiB [default: 3/4 of the cgroup's limit]
+    ///
+    /// Options that size one cache or buffer override the budget. Without a cgroup limit, each part has its default
+    /// size, or less if they would exceed 3/4 of the machine's memory. `nokv cluster` divides the budget among its
+    /// processes.
+    #[arg(long, value_name = "SIZE", value_parser = size::<u64>(..))]
+    pub memory: Option<u64>,
+}
+
+/// Returns `--memory` for `nokv redis`, whose public arguments cannot get another field.
+#[cfg(feature = "redis")]
+pub(super) fn memory_flag() -> clap::Arg {
+    let command = MemoryArgs::augment_args(clap::Command::new("redis"));
+    command.get_arguments().next().cloned().unwrap_or_default()
+}
+
+/// The flags of the Redis gateway inside `nokv serve`.
+#[derive(Debug, Default, Args)]
+pub struct GatewayArgs {
+    /// Also serve the cluster to Redis clients at this address
+    ///
+    /// An address that other machines can reach needs --redis-tls, a password or --insecure. Further Redis settings go
+    /// below a line [redis] in the file of --config.
+    #[arg(long, value_name = "HOST:PORT", help_heading = GATEWAY)]
+    pub redis_addr: Option<String>,
+
+    /// Accept only TLS from Redis clients, with the certificate of the node
+    ///
+    /// Clients need a certificate from the cluster's CA, unless tls-auth-clients is set to no.
+    #[arg(long, help_heading = GATEWAY)]
+    pub redis_tls: bool,
+
+    /// Require the password in this file from Redis clients
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, help_heading = GATEWAY)]
+    pub redis_password_file: Option<PathBuf>,
 }
 
 /// Parses `--store-id`. The empty default value becomes 0, which means that the flag was omitted.
@@ -218,17 +288,28 @@ fn history(text: &str) -> std::result::Result<Duration, String> {
 
 /// Returns the comma-separated addresses of the cluster that the command is a client of, or `None` for a local command.
 pub(super) fn addresses(cli: &Cli) -> Result<Option<String>> {
-    match &cli.command {
+    let given = match &cli.command {
         #[cfg(feature = "redis")]
-        Command::Redis(args) => args.cluster(cli.pd_addr.as_ref()),
+        Command::Redis(args) => args.cluster(cli.pd_addr.as_ref())?,
         // For `serve`, `--pd-addr` names the node's PD; the node is not a client.
-        Command::Serve(_) => Ok(None),
-        _ => Ok(cli.pd_addr.clone()),
-    }
+        Command::Serve(_) => None,
+        _ => cli.pd_addr.clone(),
+    };
+    let variable = || std::env::var(VARIABLE).ok().filter(|addresses| !addresses.trim().is_empty());
+    Ok(given.or_else(|| variable().filter(|_| takes_cluster(&cli.command) && !names_database(cli))))
 }
 
-/// Returns whether the command accepts `--pd-addr`.
-#[cfg(feature = "cluster")]
+/// Returns whether the arguments, or their configuration file, name a directory or a process to work on.
+fn names_database(cli: &Cli) -> bool {
+    let is_process = matches!(&cli.command, Command::Top(args) if args.expvar.is_some());
+    // The command reads the file again and reports its errors, which a pipe would not allow.
+    let is_pipe = cli.config.as_deref().is_some_and(|path| !path.is_file());
+    let (mut out, mut err) = (std::io::sink(), std::io::sink());
+    let mut session = super::Session::new(&super::db::Files, (&mut out, &mut err), false, false);
+    cli.workdir.is_some() || is_process || is_pipe || session.load_config(cli) != Ok(None)
+}
+
+/// Returns whether the command accepts `--cluster`.
 fn takes_cluster(command: &Command) -> bool {
     #[cfg(feature = "redis")]
     if matches!(command, Command::Redis(_)) {

@@ -5,6 +5,8 @@ use std::ffi::OsString;
 
 use clap::{Arg, Command};
 
+use super::help::long_names;
+
 /// The commands that accept Go-style flags.
 const COMMANDS: [&str; 8] = ["config", "manifest", "pd", "redis", "regions", "serve", "stats", "vlog"];
 /// The only Go-style flags of `redis`. Other words, such as `-sync`, may be ACL rules.
@@ -12,7 +14,7 @@ const OF_REDIS: [&str; 6] = ["addr", "addr-scope", "metrics-addr", "pd-addr", "r
 
 /// Finds the long flag `name` in `command` or its subcommands.
 fn find<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
-    let own = command.get_arguments().find(|arg| arg.get_long() == Some(name));
+    let own = command.get_arguments().find(|arg| long_names(arg).any(|long| long == name));
     own.or_else(|| command.get_subcommands().find_map(|sub| find(sub, name)))
 }
 
@@ -34,7 +36,8 @@ pub(super) fn take(command: &Command, args: impl IntoIterator<Item = OsString>) 
     let sub = sub.filter(|sub| COMMANDS.contains(&sub.get_name()));
     let flag = |name: &str| {
         let sub = sub.filter(|sub| sub.get_name() != "redis" || OF_REDIS.contains(&name))?;
-        find(sub, name).or_else(|| command.get_arguments().find(|arg| arg.get_long() == Some(name)))
+        find(sub, name)
+            .or_else(|| command.get_arguments().find(|arg| long_names(arg).any(|long| long == name)))
     };
     while let Some(arg) = args.next() {
         let text = arg.to_str().and_then(|text| text.strip_prefix("--").or_else(|| text.strip_prefix('-')));

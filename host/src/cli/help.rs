@@ -24,6 +24,11 @@ pub(super) fn is_command(command: &Command) -> bool {
     !command.has_subcommands() || !command.is_subcommand_required_set()
 }
 
+/// Returns the long name of a flag and its aliases.
+pub(super) fn long_names(arg: &clap::Arg) -> impl Iterator<Item = &str> {
+    arg.get_long().into_iter().chain(arg.get_all_aliases().unwrap_or_default())
+}
+
 /// Returns the parser, with a help template that lists the commands by group.
 pub(super) fn command() -> Command {
     let command = Cli::command();

@@ -12,6 +12,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::reload::{Handle, Layer};
 
 mod lines;
+pub(super) mod stderr;
 
 pub use lines::Format;
 pub(super) use lines::Lines;
@@ -21,16 +22,19 @@ pub(super) use lines::set_node;
 /// The handle for changing the log level at run time.
 static LEVEL: OnceLock<Handle<Targets, Registry>> = OnceLock::new();
 
-/// A log file, or standard error if `None`. The file is reopened for each line, so it can be rotated at any time.
-struct Destination(Option<PathBuf>);
+/// The log file, if there is one.
+static FILE: OnceLock<PathBuf> = OnceLock::new();
+
+/// The log file, or else standard error. The file is reopened for each line, so it can be rotated at any time.
+struct Destination;
 
 impl<'a> MakeWriter<'a> for Destination {
     type Writer = Box<dyn Write + 'a>;
 
     fn make_writer(&'a self) -> Self::Writer {
-        match self.0.as_deref().map(open) {
+        match FILE.get().map(|file| open(file)) {
             Some(Ok(file)) => Box::new(file),
-            _ => Box::new(io::stderr()),
+            _ => Box::new(stderr::Stderr),
         }
     }
 }
@@ -43,18 +47,27 @@ fn open(file: &Path) -> io::Result<File> {
 ///
 /// # Errors
 /// Returns the error of the open.
-#[cfg(feature = "redis")]
 pub(super) fn check(file: &Path) -> io::Result<()> {
     open(file).map(drop)
+}
+
+/// Creates the log file if it has been moved away.
+///
+/// # Errors
+/// Returns the error of the open.
+#[cfg(unix)]
+pub(super) fn reopen() -> io::Result<()> {
+    FILE.get().map_or(Ok(()), |file| check(file))
 }
 
 /// Installs the global log subscriber, unless the embedding program already has one.
 pub(super) fn start(level: Targets, file: Option<PathBuf>, lines: Lines) {
     let (level, handle) = Layer::new(level);
     let lines =
-        tracing_subscriber::fmt::layer().with_writer(Destination(file)).with_ansi(false).event_format(lines);
+        tracing_subscriber::fmt::layer().with_writer(Destination).with_ansi(false).event_format(lines);
     if tracing::subscriber::set_global_default(Registry::default().with(level).with(lines)).is_ok() {
         let _ = LEVEL.set(handle);
+        let _ = file.map(|file| FILE.set(file));
     }
 }
 

@@ -9,6 +9,7 @@ pub mod args;
 mod cluster;
 pub mod db;
 mod go_flags;
+mod hangup;
 mod help;
 pub mod import;
 pub mod inspect;
@@ -18,15 +19,17 @@ mod keys;
 mod location;
 mod log;
 mod man;
+#[cfg(any(feature = "redis", feature = "cluster"))]
+mod memory;
 mod meter;
 mod moment;
 mod names;
+mod node_file;
 mod offsite;
 mod options;
 pub mod output;
 pub mod page;
 pub mod progress;
-#[cfg(feature = "cluster")]
 mod quantity;
 #[cfg(feature = "redis")]
 mod rdb;
@@ -70,7 +73,8 @@ pub fn main() -> ExitCode {
     let stdout = io::stdout();
     let draw = !stdout.is_terminal();
     let mut out = BufWriter::with_capacity(256 << 10, stdout.lock());
-    let exit = run(&db::Files, std::env::args_os(), &mut out, &mut io::stderr(), draw);
+    let exit = run(&db::Files, std::env::args_os(), &mut out, &mut log::stderr::Stderr, draw);
+    log::stderr::finish();
     ExitCode::from(exit.code())
 }
 
@@ -89,20 +93,32 @@ pub fn run(
     let has_go_flags = args != typed;
     #[cfg(feature = "redis")]
     let args = redis::settings::take(&command, args);
+    let mut args = args;
+    let file = match node_file::apply(&command, &typed, &mut args) {
+        Ok(file) => file,
+        Err(failure) => return name.report_failure(&failure, err),
+    };
     let parsed = command.try_get_matches_from(args);
     if let Some(args) = parsed.as_ref().ok().and_then(offsite::restore_args) {
         let result = Session::new(backend, (out, err), false, draw).restore_checkpoint(args);
         return finish(&name, result, out, err);
     }
+    let of_command = parsed.as_ref().ok().and_then(|matches| matches.subcommand());
+    let memory = of_command.and_then(|(_, flags)| flags.try_get_one::<u64>("memory").ok()?.copied());
     let parsed = parsed.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, KeyFlags::of(&matches))));
     let (mut cli, key_flags) = match parsed {
         Ok(parsed) => parsed,
         Err(usage) => return name.usage(&help::suggest(usage), out, err),
     };
+    let is_server = hangup::is_server(&cli.command);
+    let out: &mut dyn Write = if is_server { &mut hangup::Output(Some(out)) } else { out };
     let result = cluster::addresses(&cli).and_then(|addresses| {
         // This command creates the credential files, so it must run before they are loaded.
         if let Some(args) = cluster::certs::requested(&cli.command) {
             return Session::new(backend, (out, err), cli.json, draw).certs(args);
+        }
+        if is_server {
+            hangup::survive()?;
         }
         if addresses.is_some()
             || matches!(cli.command, Command::Serve(_) | Command::Pd(_) | Command::Cluster(_))
@@ -111,10 +127,12 @@ pub fn run(
         }
         name.complete(&mut cli, addresses.is_some());
         match addresses {
-            Some(addresses) => cluster::run(&addresses, &cli, key_flags, (out, err), draw),
+            Some(addresses) => cluster::run(&addresses, &cli, key_flags, (out, err), draw, memory),
             None if key_flags.at.is_some() => Err(moment::needs_cluster()),
-            None => Session { has_go_flags, key_flags, ..Session::new(backend, (out, err), cli.json, draw) }
-                .run(&cli),
+            None => {
+                Session { has_go_flags, key_flags, file, memory, ..Session::new(backend, (out, err), cli.json, draw) }
+                    .run(&cli)
+            }
         }
     });
     finish(&name, result, out, err)
@@ -144,6 +162,17 @@ struct Session<'a, B> {
     key_flags: KeyFlags,
     /// The database options loaded from `--config`.
     config: Option<Options>,
+    /// The TOML file that they came from.
+    file: Option<options::Loaded>,
+    /// `--memory` of `nokv redis`.
+    #[cfg_attr(
+        not(feature = "redis"),
+        expect(dead_code, reason = "only `nokv redis` has no field for the flag")
+    )]
+    memory: Option<u64>,
+    /// The Redis server runs on a cluster.
+    #[cfg(feature = "redis")]
+    is_gateway: bool,
     #[cfg(feature = "cluster")]
     config_path: Option<PathBuf>,
     /// The Redis settings loaded from `--config` and the arguments.
@@ -167,6 +196,10 @@ impl<'a, B: Backend> Session<'a, B> {
             has_go_flags: false,
             key_flags: KeyFlags::default(),
             config: None,
+            file: None,
+            memory: None,
+            #[cfg(feature = "redis")]
+            is_gateway: false,
             #[cfg(feature = "cluster")]
             config_path: None,
             #[cfg(feature = "redis")]
@@ -231,21 +264,33 @@ impl<B: Backend> Session<'_, B> {
         {
             let mut dir = redis::database_of(&config);
             if let Some(path) = &config.options_file {
-                let options::Loaded { options, work_dir } = options::load(path)?;
-                self.config = Some(options);
-                dir = dir.or(work_dir);
+                dir = dir.or(self.load_options(path, &cli.command)?);
             }
             self.redis_config = Some(config);
             return Ok(dir);
         }
         let Some(path) = cli.config.as_deref() else { return Ok(None) };
-        let options::Loaded { options, work_dir } = options::load(path)?;
-        self.config = Some(options);
         #[cfg(feature = "cluster")]
         {
             self.config_path = Some(path.to_owned());
         }
-        Ok(work_dir)
+        self.load_options(path, &cli.command)
+    }
+
+    /// Loads a TOML file, unless that has been done, and returns the database directory that it names.
+    fn load_options(&mut self, path: &Path, command: &Command) -> Result<Option<PathBuf>> {
+        let file = self.file.take().map_or_else(|| options::load(path), Ok)?;
+        if hangup::is_server(command) && !matches!(command, Command::Serve(_)) {
+            file.node.refuse()?;
+        }
+        self.config = Some(file.options.clone());
+        Ok(self.file.insert(file).work_dir.clone())
+    }
+
+    /// Returns the names of the database options that the user has set.
+    #[cfg(any(feature = "redis", feature = "cluster"))]
+    fn explicit_options(&self) -> std::collections::BTreeSet<String> {
+        self.file.as_ref().map(|file| file.keys.clone()).unwrap_or_default()
     }
 
     /// Runs a command that needs a database directory.

@@ -1,11 +1,14 @@
 //! `nokv options`, and the options file that other commands take with `--config`.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value as Json, json};
+use toml::de::DeTable;
 
+use super::node_file::{self, NodeKeys};
 use super::output;
 use super::store::{Failure, Result};
 use crate::{Error, OPTION_FIELDS, OptionField, OptionKind, Options};
@@ -22,6 +25,11 @@ pub(super) struct Loaded {
     pub(super) options: Options,
     /// `work_dir`, only if the file sets it explicitly.
     pub(super) work_dir: Option<PathBuf>,
+    /// The names of the options that the file sets.
+    #[cfg(any(feature = "redis", feature = "cluster"))]
+    pub(super) keys: BTreeSet<String>,
+    /// The keys for `nokv serve`.
+    pub(super) node: NodeKeys,
 }
 
 /// Reads the options file, which may be a pipe.
@@ -35,6 +43,7 @@ pub(super) fn load(path: &Path) -> Result<Loaded> {
     let text = text_of(path).map_err(|what| {
         Failure::new(what, name.clone(), "pass an options file; nokv options --toml prints one")
     })?;
+    let (node, text) = node_file::split(&text, &name)?;
     let options = Options::from_toml_str(&text, &name).map_err(|error| {
         let text = match error {
             Error::InvalidArgument(text) => text,
@@ -43,16 +52,31 @@ pub(super) fn load(path: &Path) -> Result<Loaded> {
         // The message starts with the file and, mostly, the line.
         let rest = text.strip_prefix(&name).and_then(|rest| rest.strip_prefix(':')).unwrap_or(&text);
         match rest.split_once(": ").filter(|(line, _)| line.bytes().all(|b| b.is_ascii_digit())) {
-            Some((line, what)) => Failure::new(what, format!("{name} line {line}"), next),
+            Some((line, what)) => {
+                // The engine knows only its own names, and a flag may be nearer.
+                let unknown = what.split_once(" is not an option").map(|(key, _)| node_file::unknown(key));
+                Failure::new(unknown.as_deref().unwrap_or(what), format!("{name} line {line}"), next)
+            }
             None => Failure::new(rest.trim(), name.clone(), next),
         }
     })?;
-    let names_dir = text.parse::<toml::Table>().is_ok_and(|table| table.contains_key("work_dir"));
-    let work_dir = names_dir.then(|| options.work_dir.clone());
-    Ok(Loaded { options, work_dir })
+    let keys: BTreeSet<String> = match DeTable::parse(&text) {
+        Ok(table) => table.get_ref().keys().map(|key| key.get_ref().to_string()).collect(),
+        Err(error) => return Err(Failure::new(error.message(), name, next)),
+    };
+    let work_dir =
+        keys.contains("work_dir").then(|| options.work_dir.clone()).or_else(|| node.workdir.clone());
+    Ok(Loaded {
+        options,
+        work_dir,
+        #[cfg(any(feature = "redis", feature = "cluster"))]
+        keys,
+        node,
+    })
 }
 
-fn text_of(path: &Path) -> std::result::Result<String, String> {
+/// Reads a small text file in any supported encoding.
+pub(super) fn text_of(path: &Path) -> std::result::Result<String, String> {
     let mut bytes = Vec::new();
     File::open(path)
         .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))

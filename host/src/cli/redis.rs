@@ -15,6 +15,7 @@ mod process;
 pub(super) mod settings;
 
 use super::Session;
+use super::memory::{self, Budget, Parts};
 use super::service::ServiceArgs;
 use super::store::{Access, Backend, Failure, Result, Store};
 use super::topology::{Scope, Topology};
@@ -69,8 +70,8 @@ pub struct RedisArgs {
     #[arg(long, value_name = "SCOPE", default_value = "host")]
     pub addr_scope: String,
 
-    /// Serve a cluster instead of a directory: the address of any of its nodes
-    #[arg(long, value_name = "HOST:PORT")]
+    /// Serve a cluster instead of a directory: the address of any of its nodes [env: NOKV_CLUSTER]
+    #[arg(long = "cluster", visible_alias = "pd-addr", value_name = "HOST:PORT")]
     pub pd_addr: Option<String>,
 
     /// One `redis.conf` line. The module `settings` rewrites `--NAME VALUE` arguments to this flag.
@@ -139,7 +140,7 @@ pub(super) fn load(path: Option<&Path>, lines: &[String]) -> Result<Option<Confi
     if path.is_none() && lines.is_empty() {
         return Ok(None);
     }
-    let mut config = Config { options_file: toml, ..Config::default() };
+    let mut config = Config { options_file: toml, ..memory::redis_defaults() };
     let wrong = |name: &dyn std::fmt::Display, error: conf_file::ConfError| {
         let place = |error: &conf_file::ConfError| match (&error.file, error.line) {
             (Some(file), line) => format!("{} line {line}", file.display()),
@@ -177,7 +178,7 @@ pub(super) fn database_of(config: &Config) -> Option<PathBuf> {
 }
 
 /// Sets the bind address and port from `HOST:PORT`.
-fn set_address(config: &mut Config, addr: &str) -> Result<()> {
+pub(super) fn set_address(config: &mut Config, addr: &str) -> Result<()> {
     let wrong =
         |what: &str| Failure::new(what, format!("address {addr}"), "use HOST:PORT, such as 127.0.0.1:6380");
     let (host, port) = addr.rsplit_once(':').ok_or_else(|| wrong("the port is missing"))?;
@@ -192,17 +193,20 @@ fn set_address(config: &mut Config, addr: &str) -> Result<()> {
     Ok(())
 }
 
-fn bind_with(config: Config) -> Result<Bound> {
+pub(super) fn bind_with(config: Config) -> Result<Bound> {
     let wanted = format!("{}:{}", config.bind.join(","), config.port);
     Bound::bind(config).map_err(|error| Failure::new(error.to_string(), wanted, listen_hint(&error)))
 }
 
-/// Binds a server with default settings to `addr`.
+/// Binds a gateway with default settings to `addr`.
 #[cfg(feature = "cluster")]
-pub(super) fn bind(addr: &str) -> Result<Bound> {
-    let mut config = Config::default();
+pub(super) fn bind(addr: &str, budget: Budget) -> Result<Bound> {
+    let mut config = memory::redis_defaults();
     set_address(&mut config, addr)?;
-    bind_with(config)
+    let request_bytes = Parts::default().redis(&config).divide(budget)?.size_redis(&mut config);
+    let mut bound = bind_with(config)?;
+    bound.limit_requests(request_bytes);
+    Ok(bound)
 }
 
 impl RedisArgs {
@@ -261,7 +265,7 @@ impl RedisArgs {
 fn listen_hint(error: &std::io::Error) -> &'static str {
     match error.kind() {
         std::io::ErrorKind::AddrInUse => {
-            "another program uses this port: choose another one with --addr HOST:PORT (--redis-addr for nokv cluster)"
+            "another program uses this port: choose another one with --addr HOST:PORT (--redis-addr for nokv cluster and nokv serve)"
         }
         std::io::ErrorKind::InvalidInput => "docs/redis-compatibility.md lists the settings",
         std::io::ErrorKind::PermissionDenied => {
@@ -293,8 +297,21 @@ pub(super) fn serve_until_signal(
 }
 
 impl<B: Backend> Session<'_, B> {
+    /// Sizes the database and the client buffers by the memory budget. Returns the limit for one request.
+    fn divide_memory(&mut self, config: &mut Config) -> Result<usize> {
+        let (parts, budget) = (Parts::default().redis(config), Budget::new(self.memory));
+        if self.is_gateway {
+            return Ok(parts.divide(budget)?.size_redis(config));
+        }
+        let explicit = self.explicit_options();
+        let options = self.config.get_or_insert_default();
+        let shares = parts.database(options, explicit).divide(budget)?;
+        shares.size_engine(options);
+        Ok(shares.size_redis(config))
+    }
+
     pub(super) fn redis(&mut self, dir: &Path, args: &RedisArgs) -> Result<()> {
-        let mut config = self.redis_config.take().unwrap_or_default();
+        let mut config = self.redis_config.take().unwrap_or_else(memory::redis_defaults);
         args.apply(&mut config)?;
         let is_by_settings = database_of(&config).is_some_and(|by_settings| by_settings == dir);
         let home = if is_by_settings { config.dir.clone() } else { dir.to_owned() };
@@ -305,10 +322,12 @@ impl<B: Backend> Session<'_, B> {
         }
         let wanted = config.port;
         args.service.start_log_of(&mut config)?;
+        let request_bytes = self.divide_memory(&mut config)?;
         let pid_file = config.pid_file.clone();
         let has_log_file = config.log_file.is_some();
         // Bind first, so that a server that cannot start does not create a database.
-        let bound = bind_with(config)?;
+        let mut bound = bind_with(config)?;
+        bound.limit_requests(request_bytes);
         let store = self.open_records(dir, Access::Serve)?;
         let metrics = self.serve(&store, &args.service)?;
         let backend = store.redis()?;

@@ -51,9 +51,20 @@ impl ServiceArgs {
 
     /// Initializes logging for a node, adding its store id to every line. `raft` enables Raft debug logging.
     #[cfg(feature = "cluster")]
-    pub(super) fn start_log_of_node(&self, node: u64, raft: bool) -> Result<()> {
+    pub(super) fn start_log_of_node(
+        &self,
+        node: u64,
+        raft: bool,
+        file: Option<&std::path::Path>,
+    ) -> Result<()> {
+        if let Some(file) = file {
+            log::check(file).map_err(|error| {
+                let next = "choose another file, or let this user write there";
+                Failure::new(error.to_string(), format!("--log-file {}", file.display()), next)
+            })?;
+        }
         let level = self.level()?.with_targets(raft.then_some(("nokv_raftstore", LevelFilter::DEBUG)));
-        log::start(level, None, log::Lines { format: self.log_format, node: Some(node) });
+        log::start(level, file.map(Into::into), log::Lines { format: self.log_format, node: Some(node) });
         Ok(())
     }
 

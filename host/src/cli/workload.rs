@@ -41,8 +41,8 @@ pub struct WorkloadArgs {
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..))]
     pub keys: u64,
 
-    /// Size of each value in bytes
-    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(..=1 << 24))]
+    /// Size of each value
+    #[arg(long, value_name = "SIZE", default_value_t = 100, value_parser = super::quantity::size::<u32>(..=1 << 24))]
     pub value_bytes: u32,
 
     /// Random seed

@@ -79,6 +79,8 @@ pub struct Local {
     program: PathBuf,
     /// Command-line arguments passed to every node.
     config: Vec<OsString>,
+    /// The memory budget of each node.
+    memory: Option<u64>,
     nodes: Vec<Process>,
     redis: Option<String>,
     _lock: <StdFs as Vfs>::Lock,
@@ -110,6 +112,31 @@ fn addresses(dir: &Path) -> Vec<(u64, String)> {
     read_nodes(dir).iter().filter_map(address).collect()
 }
 
+fn wrong(what: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidInput, what)
+}
+
+/// Returns the size of the cluster in `dir`, given the size that was asked for. See [`Local::start`].
+pub(crate) fn node_count(dir: &Path, nodes: Option<u64>) -> io::Result<u64> {
+    let before = addresses(dir);
+    // A power failure can leave `cluster.json` empty. In that case, count the node directories.
+    let on_disk = (1..).take_while(|id| dir.join(format!("node-{id}")).is_dir()).count();
+    let there = if before.is_empty() && !on_disk.is_multiple_of(2) { on_disk } else { before.len() };
+    Ok(match (nodes, there as u64) {
+        (Some(nodes), 0) if nodes.is_multiple_of(2) => {
+            return Err(wrong(format!(
+                "{nodes} nodes tolerate no more failures than {}: use an odd number",
+                nodes - 1
+            )));
+        }
+        (Some(nodes), there) if there != 0 && nodes != there => {
+            return Err(wrong(format!("the cluster in this directory has {there} nodes, not {nodes}")));
+        }
+        (nodes, 0) => nodes.unwrap_or(NODES),
+        (_, there) => there,
+    })
+}
+
 impl Local {
     /// Starts `nodes` processes of `program`, with their data under `dir`. If `nodes` is `None`, an existing cluster
     /// keeps its size and a new one gets three nodes. `config` is an options file that is passed to every node.
@@ -132,31 +159,27 @@ impl Local {
         config: Option<&Path>,
         metrics: bool,
     ) -> io::Result<Self> {
+        Self::start_within(dir, nodes, program, config, metrics, None)
+    }
+
+    /// Like [`Local::start_with`], with `memory` as the budget of each node.
+    pub(crate) fn start_within(
+        dir: &Path,
+        nodes: Option<u64>,
+        program: &Path,
+        config: Option<&Path>,
+        metrics: bool,
+        memory: Option<u64>,
+    ) -> io::Result<Self> {
         fs::create_dir_all(dir)?;
         let dir = std::path::absolute(dir)?;
-        let wrong = |what: String| io::Error::new(io::ErrorKind::InvalidInput, what);
         let lock =
             StdFs::new().lock(&dir.join("LOCK").to_string_lossy()).map_err(|error| match error.kind {
                 IoErrorKind::WouldBlock => wrong("another nokv cluster runs in this directory".to_owned()),
                 _ => io::Error::other(error.to_string()),
             })?;
         let before = addresses(&dir);
-        // A power failure can leave `cluster.json` empty. In that case, count the node directories.
-        let on_disk = (1..).take_while(|id| dir.join(format!("node-{id}")).is_dir()).count();
-        let there = if before.is_empty() && !on_disk.is_multiple_of(2) { on_disk } else { before.len() };
-        let nodes = match (nodes, there as u64) {
-            (Some(nodes), 0) if nodes.is_multiple_of(2) => {
-                return Err(wrong(format!(
-                    "{nodes} nodes tolerate no more failures than {}: use an odd number",
-                    nodes - 1
-                )));
-            }
-            (Some(nodes), there) if there != 0 && nodes != there => {
-                return Err(wrong(format!("the cluster in this directory has {there} nodes, not {nodes}")));
-            }
-            (nodes, 0) => nodes.unwrap_or(NODES),
-            (_, there) => there,
-        };
+        let nodes = node_count(&dir, nodes)?;
         let mut taken = Vec::new();
         for id in 1..=nodes {
             let old = before.iter().find(|(of, _)| *of == id).map(|(_, addr)| addr.as_str());
@@ -175,6 +198,7 @@ impl Local {
             dir,
             program: program.to_owned(),
             config: config.collect(),
+            memory,
             nodes: nodes.collect(),
             redis: None,
             _lock: lock,
@@ -213,6 +237,9 @@ impl Local {
             &node.spec.addr,
             "--end-with-stdin",
         ]);
+        // Unlike standard error, `--log-file` follows a rotation of the file.
+        command.arg("--log-file").arg(node.spec.log());
+        command.args(self.memory.map(|bytes| format!("--memory={bytes}")));
         if let Some(addr) = &node.spec.metrics {
             command.args(["--metrics-addr", addr]);
         }

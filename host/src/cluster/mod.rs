@@ -6,7 +6,7 @@
 pub mod backup;
 mod join;
 pub mod local;
-mod node;
+pub(crate) mod node;
 #[cfg(feature = "cli")]
 pub(crate) mod overwrite;
 #[cfg(feature = "redis")]

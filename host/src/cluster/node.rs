@@ -8,6 +8,7 @@ use std::time::Duration;
 use nokv_client::{Cluster, Wire};
 use nokv_net::{Authenticator, TokenFile};
 use nokv_raftstore::limits::SNAPSHOT_RATE;
+use nokv_raftstore::memory::RaftMemory;
 use nokv_raftstore::rows;
 use nokv_raftstore::server::{Server, ServerOptions, StartError};
 
@@ -183,6 +184,11 @@ impl Node {
     /// Returns a [`NodeError`] if the security settings are invalid, the database or the listening socket cannot be
     /// opened, or joining fails.
     pub fn start(options: NodeOptions) -> Result<Self, NodeError> {
+        Self::start_within(options, RaftMemory::default())
+    }
+
+    /// Like [`Node::start`], with explicit limits for the memory that [`NodeOptions`] does not cover.
+    pub(crate) fn start_within(options: NodeOptions, memory: RaftMemory) -> Result<Self, NodeError> {
         let gate = options.gate()?;
         let credentials = gate.credentials().clone();
         let to_join = Seeds::of(&options);
@@ -225,7 +231,7 @@ impl Node {
             raft: options.raft.unwrap_or(server.raft),
             ..server
         };
-        let server = Server::start_with(db.clone(), server, |runtime, address| {
+        let server = Server::start_within(db.clone(), server, memory, |runtime, address| {
             let wire = || Wire::with_credentials(runtime.clone(), credentials.clone());
             let own = self_address(address);
             let all: Vec<String> = [own.clone()].into_iter().chain(seeds).collect();
@@ -294,7 +300,7 @@ impl Node {
 }
 
 /// The address at which a node that listens on `address` can connect to itself.
-pub(super) fn self_address(address: SocketAddr) -> String {
+pub(crate) fn self_address(address: SocketAddr) -> String {
     let own = match address.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => SocketAddr::new(Ipv4Addr::LOCALHOST.into(), address.port()),
         IpAddr::V6(ip) if ip.is_unspecified() => SocketAddr::new(Ipv6Addr::LOCALHOST.into(), address.port()),
@@ -304,7 +310,7 @@ pub(super) fn self_address(address: SocketAddr) -> String {
 }
 
 /// A memtable must hold the largest command together with the rest of its apply batch.
-const MEM_TABLE_BYTES_MIN: usize = 32 << 20;
+pub(crate) const MEM_TABLE_BYTES_MIN: usize = 32 << 20;
 
 /// Overrides the engine options that a Raft store depends on.
 pub(super) fn database(options: Options) -> Options {

@@ -135,7 +135,7 @@ fn every_shell_example_of_the_pages_runs() {
             let needs_cluster = lines
                 .iter()
                 .map(|l| line_of(l))
-                .any(|l| l.contains("nokv cluster") || l.contains("--pd-addr"));
+                .any(|l| ["nokv cluster", "--cluster", "--pd-addr"].iter().any(|word| l.contains(word)));
             if is_for_tests || (needs_cluster && cfg!(not(feature = "cluster"))) {
                 continue;
             }
@@ -175,7 +175,8 @@ fn every_shell_example_of_the_pages_runs() {
 
 /// Names of a command's long flags, those of every command included.
 fn flags(command: &clap::Command) -> BTreeSet<String> {
-    command.get_arguments().filter_map(|arg| arg.get_long()).map(|long| format!("--{long}")).collect()
+    let names = command.get_arguments().filter_map(clap::Arg::get_long_and_visible_aliases).flatten();
+    names.map(|long| format!("--{long}")).collect()
 }
 
 /// Flags in a piece of a line, up to where another program begins.

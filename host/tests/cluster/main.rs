@@ -18,6 +18,7 @@ mod recovery;
 mod redis;
 #[cfg(feature = "tls")]
 mod security;
+mod serving;
 mod settings;
 mod simulated;
 mod snapshots;

@@ -65,6 +65,11 @@ impl Cluster {
         nodes.iter().map(of).collect()
     }
 
+    /// The process id of the supervisor.
+    pub fn pid(&self) -> u64 {
+        self.parent.id().into()
+    }
+
     pub fn redis(&self) -> String {
         self.file()["redis"].as_str().expect("redis").to_owned()
     }

@@ -17,8 +17,8 @@ use sha2::{Digest, Sha256};
 use tokio::sync::{Notify, watch};
 use tonic::codegen::http::HeaderMap;
 
-use super::reloaded::Reloaded;
 use super::{Caller, CredentialFiles, Credentials, Grant, PeerIdentity, invalid};
+use crate::reloaded::Reloaded;
 
 /// Interval at which certificate and token files are checked for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);

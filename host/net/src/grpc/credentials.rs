@@ -20,9 +20,9 @@ use tonic::service::Interceptor;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Code, Request, Status};
 
-use super::reloaded::Reloaded;
 use super::tls::Tls;
 use super::{CONNECTION_WINDOW_BYTES, Io, STREAM_WINDOW_BYTES, invalid};
+use crate::reloaded::Reloaded;
 
 /// Timeouts for the TCP connection and for the TLS handshake.
 const CONNECT: Duration = Duration::from_secs(1);

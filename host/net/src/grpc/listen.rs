@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::authenticator::Peer;
 use super::connection::Server;
-use super::quota::ConnectionQuota;
+use super::quota::{ConnectionQuota, StoreLimits};
 use super::{Account, Authenticator, ConnectionLimits, Io, PeerIdentity, Service};
 
 const AUTH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -31,10 +31,22 @@ pub async fn serve(
     services: Vec<Box<dyn Service>>,
     limits: ConnectionLimits,
 ) {
+    serve_within(listener, authenticator, services, limits, StoreLimits::default()).await;
+}
+
+/// Like [`serve`], with explicit limits for the connections from other stores.
+#[doc(hidden)]
+pub async fn serve_within(
+    listener: TcpListener,
+    authenticator: Authenticator,
+    services: Vec<Box<dyn Service>>,
+    limits: ConnectionLimits,
+    stores: StoreLimits,
+) {
     let (changed, changes) = watch::channel(());
     tokio::spawn(authenticator.clone().watch(changed));
     let (server, quota) =
-        (Arc::new(Server::new(authenticator, services, limits)), ConnectionQuota::new(limits));
+        (Arc::new(Server::new(authenticator, services, limits)), ConnectionQuota::new(limits, stores));
     loop {
         let Ok((socket, from)) = listener.accept().await else {
             tokio::time::sleep(ACCEPT_BACKOFF).await;

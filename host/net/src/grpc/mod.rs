@@ -26,7 +26,6 @@ mod headers;
 mod inbound;
 mod listen;
 mod quota;
-mod reloaded;
 mod rights;
 #[cfg_attr(not(feature = "tls"), path = "no_tls.rs")]
 mod tls;
@@ -36,8 +35,8 @@ pub use call::{Call, ResponseBuffer, Service, Serving};
 pub use credentials::{ConnectError, Connection, CredentialFiles, Credentials};
 #[expect(deprecated, reason = "re-exports the aliases")]
 pub use deprecated::{Bounds, Gate, Held, Parcel};
-pub use listen::serve;
-pub use quota::{Account, ConnectionLimits, MemoryCharge};
+pub use listen::{serve, serve_within};
+pub use quota::{Account, ConnectionLimits, MemoryCharge, StoreLimits};
 pub use rights::{Caller, Grant, Level, Right};
 
 /// The DNS name that identifies a certificate as a store's. It has a single label, so no wildcard matches it.

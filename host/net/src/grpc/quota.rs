@@ -17,9 +17,6 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-/// Limits on the number and total memory of connections from other stores.
-const STORES_MAX: usize = 512;
-const STORE_BYTES_MAX: usize = 512 << 20;
 /// Slots reserved for connections that have not authenticated yet.
 const UNAUTHENTICATED_MIN: usize = 256;
 /// Memory for the calls of those connections to public services.
@@ -37,6 +34,22 @@ pub struct ConnectionLimits {
     pub client_bytes: usize,
     /// Number of file descriptors reserved for the rest of the process.
     pub files: usize,
+}
+
+/// Resource limits for the connections from other stores.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+pub struct StoreLimits {
+    /// Maximum number of connections.
+    pub connections: usize,
+    /// Maximum total memory of their messages, in bytes.
+    pub bytes: usize,
+}
+
+impl Default for StoreLimits {
+    fn default() -> Self {
+        Self { connections: 512, bytes: 512 << 20 }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -92,8 +105,8 @@ pub(super) struct ConnectionQuota {
 
 /// Returns the connection limit of each class. If file descriptors are short, the limits shrink proportionally, but
 /// connections always get at least a quarter of the descriptors.
-fn slot_limits(limits: ConnectionLimits) -> [usize; 3] {
-    let counts = [UNAUTHENTICATED_MIN, limits.clients.min(1 << 20), STORES_MAX].map(|count| count as u64);
+fn slot_limits(limits: ConnectionLimits, stores: usize) -> [usize; 3] {
+    let counts = [UNAUTHENTICATED_MIN, limits.clients.min(1 << 20), stores].map(|count| count as u64);
     let (wanted, files) = (counts.iter().sum::<u64>(), limits.files as u64);
     let limit = crate::raise_descriptor_limit(wanted.saturating_add(files));
     let available = limit.saturating_sub(files).max(limit / 4).min(wanted);
@@ -106,10 +119,10 @@ fn slot_limits(limits: ConnectionLimits) -> [usize; 3] {
 }
 
 impl ConnectionQuota {
-    pub fn new(limits: ConnectionLimits) -> Arc<Self> {
+    pub fn new(limits: ConnectionLimits, stores: StoreLimits) -> Arc<Self> {
         Arc::new(Self {
-            counts_max: slot_limits(limits),
-            bytes_max: [UNAUTHENTICATED_BYTES_MAX, limits.client_bytes, STORE_BYTES_MAX],
+            counts_max: slot_limits(limits, stores.connections),
+            bytes_max: [UNAUTHENTICATED_BYTES_MAX, limits.client_bytes, stores.bytes],
             table: Mutex::default(),
             closing: AtomicUsize::new(0),
         })

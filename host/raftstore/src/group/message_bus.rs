@@ -15,12 +15,12 @@ use nokv_proto::v1::{Heard, Listen, Member, Notice, Post};
 
 use super::{Reply, Ticket};
 use crate::limits;
+use crate::memory::RaftMemory;
 use crate::refusal::refused;
 
 /// How long the message bus keeps an event, in milliseconds.
 const KEPT_MS: u64 = 10_000;
-/// The message bus's memory limit for all events, and the overhead charged for each, both in bytes.
-const BYTES_MAX: usize = 64 << 20;
+/// The overhead charged for each event, in bytes.
 const NOTICE_BYTES: usize = 64;
 /// Timeout of a gateway's long poll on the message bus, in milliseconds.
 const WAIT_MS: u64 = 1000;
@@ -48,11 +48,20 @@ pub(super) struct MessageBus {
     notices: VecDeque<(u64, Notice)>,
     first: u64,
     bytes: usize,
+    /// The memory limit for all events.
+    memory: RaftMemory,
     /// Each member's info, and the time at which its last poll started.
     members: BTreeMap<u64, (Bytes, u64)>,
     members_version: u64,
     listeners: Vec<Listener>,
     cluster_version: u32,
+}
+
+impl super::Group {
+    /// Sets the memory limit of the region's message bus.
+    pub(crate) const fn limit_message_bus(&mut self, memory: RaftMemory) {
+        self.message_bus.memory = memory;
+    }
 }
 
 impl MessageBus {
@@ -103,7 +112,7 @@ impl MessageBus {
 
     fn drop_old(&mut self, now_ms: u64) {
         while let Some((came_ms, notice)) = self.notices.front()
-            && (came_ms + KEPT_MS <= now_ms || self.bytes > BYTES_MAX)
+            && (came_ms + KEPT_MS <= now_ms || self.bytes > self.memory.bus_bytes())
         {
             self.bytes -= NOTICE_BYTES + notice.body.len();
             self.first += 1;

@@ -10,7 +10,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use super::calls::ReplyTo;
 use super::health::{Health, Phase};
-use crate::limits;
 use crate::store::Event;
 
 /// A semaphore permit for bytes or slots of a [`Pool`]. Dropping it returns them.
@@ -75,11 +74,11 @@ pub(super) struct Inputs {
     pub traffic: super::Traffic,
 }
 
-pub(super) fn channel(cluster: u64, store: u64) -> (Inputs, mpsc::UnboundedReceiver<Input>) {
+pub(super) fn channel(cluster: u64, store: u64, waiting_bytes: usize) -> (Inputs, mpsc::UnboundedReceiver<Input>) {
     let (sender, receiver) = mpsc::unbounded_channel();
     let inputs = Inputs {
         sender,
-        messages: Pool::new(limits::RAFT_BYTES_WAITING),
+        messages: Pool::new(waiting_bytes),
         traffic: super::Traffic::default(),
         stopping: Arc::default(),
         cluster: Arc::default(),

@@ -33,7 +33,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nokv_db::{Db, Error, MemIndex, Result, Vfs};
-use nokv_net::{Authenticator, ConnectionLimits};
+use nokv_net::{Authenticator, ConnectionLimits, StoreLimits};
 use nokv_proto::v1::{Lock, StoreInfo};
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Handle};
@@ -41,6 +41,7 @@ use tokio::sync::mpsc;
 
 use crate::group::raft::RaftOptions;
 use crate::limits;
+use crate::memory::RaftMemory;
 use crate::store::{CLUSTER_VERSION, Store, StoreOptions};
 
 mod authorize;
@@ -210,6 +211,20 @@ impl Server {
         options: ServerOptions,
         more: impl FnOnce(Handle, SocketAddr) -> Vec<Box<dyn nokv_net::Service>>,
     ) -> std::result::Result<Self, StartError> {
+        Self::start_within(db, options, RaftMemory::default(), more)
+    }
+
+    /// Like [`Server::start_with`], with explicit memory limits.
+    ///
+    /// # Errors
+    /// See [`Server::start`].
+    #[doc(hidden)]
+    pub fn start_within<V: Vfs, I: MemIndex>(
+        db: Db<V, I>,
+        options: ServerOptions,
+        memory: RaftMemory,
+        more: impl FnOnce(Handle, SocketAddr) -> Vec<Box<dyn nokv_net::Service>>,
+    ) -> std::result::Result<Self, StartError> {
         let listen = |source| StartError::Listen { address: options.listen, source };
         let runtime = Builder::new_current_thread().enable_all().build().map_err(StartError::Threads)?;
         let listener = runtime.block_on(TcpListener::bind(options.listen)).map_err(listen)?;
@@ -218,7 +233,8 @@ impl Server {
             if options.address.is_empty() { address.to_string() } else { options.address.clone() };
         let mut store = Store::open(db.clone(), options.store(advertised))?;
         store.set_default_snapshot_rate(options.snapshot_rate);
-        let (inputs, receiver) = input::channel(store.cluster(), store.id());
+        store.limit_memory(memory);
+        let (inputs, receiver) = input::channel(store.cluster(), store.id(), memory.waiting_bytes());
         let budget = Arc::new(Budget::new(options.snapshot_rate, options.snapshot_patience));
         let (parts, snapshots) = (Parts::new(db.clone(), budget.clone()), budget.counters.clone());
         runtime.spawn(parts.clone().sweep());
@@ -235,7 +251,8 @@ impl Server {
         services.push(Box::new(health::HealthService::new(health.clone(), &services)));
         let own = inputs.clone();
         let run = move || {
-            runtime.spawn(nokv_net::serve(listener, options.gate, services, bounds));
+            let stores = StoreLimits { connections: memory.store_connections(), bytes: memory.store_bytes() };
+            runtime.spawn(nokv_net::serve_within(listener, options.gate, services, bounds, stores));
             let result = runtime.block_on(event_loop::run(store, receiver, own, links, options.tick));
             runtime.block_on(health.finish());
             runtime.shutdown_timeout(Duration::from_secs(1));

@@ -26,7 +26,7 @@ const GC_ROWS_PER_TICK: usize = 1000;
 const LOGS_KEPT: usize = 4;
 /// Hard memory limit for all in-memory Raft logs together, as a multiple of the limit for one region. It applies
 /// however far followers lag.
-const LOGS_KEPT_MAX: usize = 16;
+pub(crate) const LOGS_KEPT_MAX: usize = 16;
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     pub(super) fn tick(&mut self, now: Now, out: &mut Outbox<V, I>) -> Result<()> {

@@ -38,9 +38,11 @@ use crate::group::coprocessor::CacheMemory;
 use crate::group::raft::Work;
 use crate::group::{Group, Now, Reply, Ticket, control};
 use crate::log_retention::LogRetention;
+use crate::memory::RaftMemory;
 use crate::refusal::refused;
 use crate::region::covers;
 use crate::snapshot::{Export, Install};
+pub(crate) use housekeeping::LOGS_KEPT_MAX;
 
 /// Builds the `StoreContext` for a call into a group. It is a macro because a method would also borrow the groups.
 macro_rules! context {
@@ -221,6 +223,7 @@ pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     clocks: BTreeMap<u64, Now>,
     clock: Clock,
     cache_memory: CacheMemory,
+    memory: RaftMemory,
     sync_counters: SyncCounters,
     /// Region hibernation: `running` maps each region that is not hibernating to the tick of its last activity, `idle`
     /// holds the hibernating regions, and `needed` lists those that are due to be woken.
@@ -269,6 +272,12 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Returns the store's database.
     pub const fn db(&self) -> &Db<V, I> {
         &self.db
+    }
+
+    /// Sets the limits of the leader caches and the message bus. Call it before the first request.
+    #[doc(hidden)]
+    pub fn limit_memory(&mut self, memory: RaftMemory) {
+        (self.memory, self.cache_memory) = (memory, CacheMemory::new(memory.cache_bytes()));
     }
 
     /// Returns the cluster id; 0 if the store has not joined a cluster.
@@ -414,6 +423,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             group.set_time_ms(estimate.time_ms);
         }
         group.cache().share(&self.cache_memory);
+        group.limit_message_bus(self.memory);
         group.call(ticket, request, &ctx)
     }
 

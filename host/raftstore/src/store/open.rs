@@ -176,6 +176,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             clocks: BTreeMap::new(),
             clock: Default::default(),
             cache_memory: Default::default(),
+            memory: Default::default(),
             sync_counters: SyncCounters::new(options.id, options.seed, sync_counters),
             unused_files: Vec::new(),
             groups: BTreeMap::new(),

@@ -63,6 +63,7 @@ pub struct Bound {
     unix: Option<UnixSocket>,
     tls: Option<Tls>,
     config: Config,
+    request_bytes: usize,
 }
 
 /// Why a server does not run.
@@ -151,7 +152,13 @@ impl Bound {
         let listeners = if has_plain { listen(config.port)? } else { Vec::new() };
         let encrypted = if tls.is_some() { listen(config.tls.port)? } else { Vec::new() };
         let unix = UnixSocket::listen(&config)?;
-        Ok(Self { listeners, encrypted, unix, tls, config })
+        Ok(Self { listeners, encrypted, unix, tls, config, request_bytes: crate::budget::REQUEST_BYTES })
+    }
+
+    /// Lowers the memory that one request may use. It can always use an eighth of `maxmemory-clients`.
+    #[doc(hidden)]
+    pub fn limit_requests(&mut self, bytes: usize) {
+        self.request_bytes = self.request_bytes.min(bytes);
     }
 
     /// Where it listens; where it expects encryption comes last.
@@ -197,6 +204,7 @@ impl Bound {
         let mut keys = Keyspace::open(backend.clone(), now_ms())?;
         let syncer = Syncer::start(backend.clone(), self.config.sync)?;
         let mut state = State::new(self.config).map_err(ServeError::Store)?;
+        state.request_bytes_min = self.request_bytes;
         state.loading = to_load.is_some().then(Arc::default);
         state.config.tell_noted();
         super::oom::follow_role(&state.config);

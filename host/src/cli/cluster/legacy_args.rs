@@ -8,6 +8,7 @@ use std::time::Duration;
 use clap::{Args, value_parser};
 
 use super::NodeArgs;
+use crate::cli::quantity::size;
 use crate::cli::topology::Scope;
 
 const TOPOLOGY: &str = "Topology of NoKV 0.7";
@@ -48,8 +49,8 @@ pub struct RaftArgs {
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, help_heading = RAFT)]
     pub raft_tick_interval: Option<Duration>,
 
-    /// Maximum size of the log entries in one Raft message, in bytes [default: 1048576]
-    #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=16 << 20), help_heading = RAFT)]
+    /// Maximum size of the log entries in one Raft message [default: 1MiB]
+    #[arg(long, value_name = "SIZE", value_parser = size::<u64>(1..=16 << 20), help_heading = RAFT)]
     pub raft_max_msg_bytes: Option<u64>,
 
     /// Maximum in-flight append messages per follower [default: 64; with PD or a topology file 256]

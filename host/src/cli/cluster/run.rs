@@ -16,8 +16,9 @@ use crate::cli::Session;
 use crate::cli::args::{Cli, Command};
 use crate::cli::db::Files;
 use crate::cli::key_flags::KeyFlags;
+use crate::cli::memory::Budget;
 use crate::cli::store::{Backend, Exit, Failure, Result};
-use crate::cluster::local::{FILE, Local, read_nodes};
+use crate::cluster::local::{FILE, Local, node_count, read_nodes};
 use crate::cluster::{Client, ClusterError, ClusterOptions, StoreInfo};
 
 /// How often a node checks for shutdown, and `nokv cluster` checks its child processes.
@@ -32,6 +33,7 @@ pub(in crate::cli) fn run(
     key_flags: KeyFlags,
     (out, err): (&mut dyn Write, &mut dyn Write),
     draw: bool,
+    memory: Option<u64>,
 ) -> Result<()> {
     if !takes_cluster(&cli.command) {
         let next = "pass a directory with --workdir instead";
@@ -57,7 +59,13 @@ pub(in crate::cli) fn run(
         Command::Redis(args) => Clusters::new(true).with_tries(args.max_retries()?),
         _ => Clusters::new(false).at(key_flags.at),
     };
-    let mut session = Session { key_flags, ..Session::new(&clusters, (out, err), cli.json, draw) };
+    let mut session = Session {
+        key_flags,
+        memory,
+        #[cfg(feature = "redis")]
+        is_gateway: true,
+        ..Session::new(&clusters, (out, err), cli.json, draw)
+    };
     session.load_config(cli)?;
     session.run_in(Path::new(addresses), &cli.command)
 }
@@ -71,7 +79,7 @@ fn nodes_in(dir: &Path) -> Result<Vec<String>> {
     let nodes = read_nodes(dir).into_iter().filter_map(|node| node["addr"].as_str().map(str::to_owned));
     let nodes: Vec<String> = nodes.collect();
     if nodes.is_empty() {
-        let next = "pass the address of a node with --pd-addr HOST:PORT, or the directory of nokv cluster with --workdir";
+        let next = "pass the address of a node with --cluster (--pd-addr) or in NOKV_CLUSTER, or the directory of nokv cluster with --workdir";
         return Err(Failure::new("no cluster specified", dir.display().to_string(), next));
     }
     Ok(nodes)
@@ -131,8 +139,6 @@ impl<B: Backend> Session<'_, B> {
         args.service.start_log()?;
         let mut signals = signals()?;
         let page = page::listener(&args.service)?;
-        #[cfg(feature = "redis")]
-        let bound = crate::cli::redis::bind(&args.redis_addr)?;
         let location = || dir.display().to_string();
         let system = |error: std::io::Error| {
             let is_own = error.kind() == std::io::ErrorKind::InvalidInput;
@@ -140,9 +146,13 @@ impl<B: Backend> Session<'_, B> {
             Failure::new(error.to_string(), location(), next)
         };
         let program = std::env::current_exe().map_err(system)?;
+        let budgets = Budget::new(args.budget.memory).among(node_count(dir, args.nodes).map_err(system)?)?;
+        #[cfg(feature = "redis")]
+        let bound = crate::cli::redis::bind(&args.redis_addr, budgets.gateway)?;
         let config = self.config_path.clone();
-        let mut local = Local::start_with(dir, args.nodes, &program, config.as_deref(), page.is_some())
-            .map_err(system)?;
+        let mut local =
+            Local::start_within(dir, args.nodes, &program, config.as_deref(), page.is_some(), budgets.node)
+                .map_err(system)?;
         let addresses: Vec<String> = local.nodes().map(|node| node.addr.clone()).collect();
         let client = Client::new(&addresses, ClusterOptions::default())
             .map_err(|error| Failure::new(error.to_string(), location(), ""))?;

@@ -5,13 +5,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use nokv_raftstore::memory::RaftMemory;
+
 use super::bootstrap::{self, Bootstrapper};
+#[cfg(feature = "redis")]
+use super::gateway::{self, Gateway};
 use super::launch::{self, Launch};
 use super::run::{POLL_INTERVAL, signals, split_list};
-use super::{NodeArgs, PdArgs, ServeArgs, page};
+use super::{GatewayArgs, NodeArgs, PdArgs, ServeArgs, advertise, page};
 use crate::cli::Session;
 use crate::cli::args::Cli;
 use crate::cli::db::failure;
+use crate::cli::memory::{Budget, Parts};
 use crate::cli::store::{Backend, Failure, Result};
 use crate::cluster::{Client, ClusterError, ClusterOptions, Node, NodeError, NodeOptions, StoreInfo};
 use crate::{Error, Options};
@@ -67,13 +72,14 @@ fn end_of_input() -> Arc<AtomicBool> {
 /// On a full disk, waits for free space, as a running node does. Returns `None` if `must_stop` becomes true meanwhile.
 fn start(
     options: NodeOptions,
+    memory: RaftMemory,
     may_follow_another: bool,
     mut must_stop: impl FnMut() -> bool,
 ) -> std::result::Result<Option<Node>, NodeError> {
     let mut is_logged = false;
     let end = Instant::now() + LOCK_TIMEOUT;
     loop {
-        match Node::start(options.clone()) {
+        match Node::start_within(options.clone(), memory) {
             Err(NodeError::Database(Error::Locked { .. })) if may_follow_another && Instant::now() < end => {
                 std::thread::sleep(POLL_INTERVAL);
             }
@@ -124,6 +130,14 @@ fn contact_pd(launch: &mut Launch, address: &str) -> std::result::Result<(), Clu
     Ok(())
 }
 
+/// Copies the error that ends a node to its log file, because nobody may be reading standard error.
+fn logged(result: Result<()>, args: &NodeArgs) -> Result<()> {
+    if let (Err(failure), Some(_)) = (&result, &args.log_file) {
+        tracing::error!("{failure}");
+    }
+    result
+}
+
 impl<B: Backend> Session<'_, B> {
     pub(in crate::cli) fn serve_node(
         &mut self,
@@ -132,16 +146,25 @@ impl<B: Backend> Session<'_, B> {
         args: &ServeArgs,
     ) -> Result<()> {
         let identity = launch::identity(dir, args)?;
-        args.node.service.start_log_of_node(identity.0, args.raft.raft_debug_log)?;
-        self.run_node(Launch::of_store(identity, dir, pd, args)?, &args.node)
+        args.node.service.start_log_of_node(
+            identity.0,
+            args.raft.raft_debug_log,
+            args.node.log_file.as_deref(),
+        )?;
+        let launch = Launch::of_store(identity, dir, pd, args);
+        logged(launch.and_then(|launch| self.run_node(launch, &args.node, &args.gateway)), &args.node)
     }
 
     pub(in crate::cli) fn serve_pd(&mut self, cli: &Cli, args: &PdArgs) -> Result<()> {
-        args.node.service.start_log_of_node(args.store_id, false)?;
-        self.run_node(Launch::of_pd(cli, args)?, &args.node)
+        args.node.service.start_log_of_node(args.store_id, false, args.node.log_file.as_deref())?;
+        let launch = Launch::of_pd(cli, args);
+        logged(
+            launch.and_then(|launch| self.run_node(launch, &args.node, &GatewayArgs::default())),
+            &args.node,
+        )
     }
 
-    fn run_node(&mut self, mut launch: Launch, args: &NodeArgs) -> Result<()> {
+    fn run_node(&mut self, mut launch: Launch, args: &NodeArgs, redis: &GatewayArgs) -> Result<()> {
         let dir = launch.options.database.work_dir.clone();
         launch.options = NodeOptions {
             address: args.advertise.clone().unwrap_or(launch.options.address),
@@ -153,13 +176,33 @@ impl<B: Backend> Session<'_, B> {
             max_clients: args.max_clients,
             client_bytes: args.client_bytes,
             trust_disks: args.trust_disks,
-            join: args.join.clone(),
+            join: split_list(&args.join.join(",")),
             zone: args.zone.clone(),
             history: args.history,
             reserve_bytes: args.reserve_bytes,
             level: args.level,
             ..launch.options
         };
+        let options = &mut launch.options;
+        if options.listen.ip().is_unspecified() && options.address.is_empty() {
+            options.address =
+                advertise::own_address(&options.join, options.listen.port()).unwrap_or_default();
+        }
+        let parts = Parts::default().node(options, self.explicit_options());
+        #[cfg(feature = "redis")]
+        let redis =
+            gateway::config(redis, self.file.as_mut().and_then(|file| file.node.redis.take()), options)?;
+        #[cfg(feature = "redis")]
+        let parts = redis.iter().fold(parts, Parts::redis);
+        #[cfg(not(feature = "redis"))]
+        if redis.redis_addr.is_some() || redis.redis_tls || redis.redis_password_file.is_some() {
+            let next = "build nokv with the feature redis";
+            return Err(Failure::new("this build of nokv has no Redis gateway", "--redis-addr", next));
+        }
+        let shares = parts.divide(Budget::new(args.budget.memory))?;
+        let memory = shares.size_node(options);
+        #[cfg(feature = "redis")]
+        let mut gateway = redis.map(|config| Gateway::bind(config, &shares)).transpose()?;
         for pd in split_list(launch.pd.as_deref().unwrap_or_default()) {
             let next = "start nokv pd first, or check --pd-addr";
             contact_pd(&mut launch, &pd).map_err(|error| Failure::new(error.to_string(), pd, next))?;
@@ -168,7 +211,7 @@ impl<B: Backend> Session<'_, B> {
         let page = page::listener(&args.service)?;
         let input = if args.end_with_stdin { end_of_input() } else { Arc::default() };
         let mut must_stop = || signals.pending().next().is_some() || input.load(Ordering::Acquire);
-        let started = start(launch.options.clone(), args.end_with_stdin, &mut must_stop);
+        let started = start(launch.options.clone(), memory, args.end_with_stdin, &mut must_stop);
         let Some(node) = started.map_err(|error| node_failure(&dir, &error))? else { return Ok(()) };
         let (id, at, others) = (node.id(), node.address(), &launch.options.others);
         crate::cli::log::set_node(id);
@@ -200,13 +243,19 @@ impl<B: Backend> Session<'_, B> {
             bootstrapper = Some(Bootstrapper::new(client, stores.collect(), launch.seeds, launch.leaders));
         }
         self.print(&(launch.banner)(at, id))?;
+        #[cfg(feature = "redis")]
+        self.print(gateway.as_ref().map(|gateway| gateway.banner.clone()).as_slice())?;
         self.out.flush().map_err(|error| Failure::output(&error))?;
         while !must_stop() && !node.has_ended() {
             crate::cli::log::set_node(node.id());
+            #[cfg(feature = "redis")]
+            gateway.iter_mut().for_each(|gateway| gateway.step(&node));
             bootstrapper.as_mut().map(Bootstrapper::step).transpose().map_err(not_formed)?;
             // Poll slowly: each wakeup costs CPU time on an otherwise idle node.
             std::thread::sleep(5 * POLL_INTERVAL);
         }
+        #[cfg(feature = "redis")]
+        gateway.into_iter().for_each(Gateway::stop);
         node.stop().map_err(|error| node_failure(&dir, &error))
     }
 }

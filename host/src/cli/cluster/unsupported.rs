@@ -20,8 +20,9 @@ pub(in crate::cli) fn run(
     _: KeyFlags,
     _: (&mut dyn Write, &mut dyn Write),
     _: bool,
+    _: Option<u64>,
 ) -> Result<()> {
-    missing("--pd-addr")
+    missing("--cluster or NOKV_CLUSTER")
 }
 
 impl<B: Backend> Session<'_, B> {

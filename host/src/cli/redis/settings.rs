@@ -7,6 +7,7 @@ use std::ffi::{OsStr, OsString};
 
 use clap::Command;
 
+use crate::cli::help::long_names;
 use crate::redis::{conf_file, settings};
 
 /// The hidden flag.
@@ -14,8 +15,8 @@ const FLAG: &str = "--setting";
 
 /// The long flags of a command, each with whether it takes a value.
 fn flags(command: &Command) -> Vec<(String, bool)> {
-    let of = |arg: &clap::Arg| Some((arg.get_long()?.to_owned(), arg.get_action().takes_values()));
-    command.get_arguments().filter_map(of).collect()
+    let of = |arg| long_names(arg).map(|name| (name.to_owned(), arg.get_action().takes_values()));
+    command.get_arguments().flat_map(of).collect()
 }
 
 /// Returns whether `name` is a setting or another `redis.conf` directive.

@@ -48,20 +48,10 @@ pub struct TopArgs {
 
 /// Parses a duration with the unit `ms`, `s` or `m`, from 100 ms to 24 hours.
 pub(super) fn interval(text: &str) -> std::result::Result<Duration, String> {
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let (number, unit) = text.split_at(digits);
-    let number: u64 =
-        number.parse().map_err(|_| "write a number with its unit, such as 500ms, 1s or 1m".to_owned())?;
-    let ms = match unit {
-        "ms" => Some(number),
-        "s" => number.checked_mul(1_000),
-        "m" => number.checked_mul(60_000),
-        _ => return Err("the unit must be ms, s or m".to_owned()),
-    };
-    match ms {
-        Some(ms @ 100..=86_400_000) => Ok(Duration::from_millis(ms)),
-        _ => Err("it must be between 100ms and 1440m".to_owned()),
-    }
+    let time = humantime::parse_duration(text)
+        .map_err(|_| "write a number with its unit, such as 500ms, 1s or 1m".to_owned())?;
+    let is_sound = (100..=86_400_000).contains(&time.as_millis());
+    is_sound.then_some(time).ok_or_else(|| "it must be between 100ms and 24h".to_owned())
 }
 
 /// The next action of the main loop.
@@ -171,7 +161,8 @@ mod tests {
         assert_eq!(interval("500ms"), Ok(Duration::from_millis(500)));
         assert_eq!(interval("2s"), Ok(Duration::from_secs(2)));
         assert_eq!(interval("1m"), Ok(Duration::from_secs(60)));
-        for text in ["", "1", "s", "0s", "99ms", "1441m", "1h", "-1s", "1.5s", "99999999999999999999s"] {
+        assert_eq!(interval("1h 1.5s"), Ok(Duration::from_millis(3_601_500)));
+        for text in ["", "1", "s", "0s", "99ms", "1441m", "25h", "-1s", "99999999999999999999s"] {
             assert!(interval(text).is_err(), "{text}");
         }
     }

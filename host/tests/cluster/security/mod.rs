@@ -15,6 +15,7 @@ use tempfile::TempDir;
 mod certificates;
 mod commands;
 mod formats;
+mod gateway;
 mod health;
 mod issuing;
 mod rights;

@@ -3,7 +3,7 @@
 //! 1. The cache shows the newest proposed state. The overlay passes every proposed version and lock on to it, whichever
 //!    command wrote it.
 //! 2. The cache is dropped when the leadership or the region's range changes, and when a proposal is dropped.
-//! 3. The caches of a store share [`STORE_BYTES_MAX`]. An index in use is never evicted for another one, so indexes
+//! 3. The caches of a store share one [`CacheMemory`]. An index in use is never evicted for another one, so indexes
 //!    that do not fit together cannot keep each other from completing.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,10 +18,9 @@ use nokv_proto::v1::{Region, Value};
 use super::range_index::{Progress, RangeIndex};
 use crate::data::Data;
 use crate::group::overlay::Overlay;
+use crate::memory::RaftMemory;
 use crate::region::upper;
 
-/// The memory of all caches of one store.
-const STORE_BYTES_MAX: usize = 128 << 20;
 /// An index is dropped when it has not been used for this long.
 const IDLE_MS: u64 = 300_000;
 /// The same limit while three quarters of the store's cache memory are in use.
@@ -32,13 +31,26 @@ const LOCK_BYTES: usize = 64;
 /// How long a region with too many locks waits before it reads them again.
 const LOCKS_RETRY_MS: u64 = 100;
 
-/// The bytes that the caches of one store use.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct CacheMemory(Arc<AtomicUsize>);
+/// The bytes that the caches of one store use, and their limit.
+#[derive(Debug, Clone)]
+pub(crate) struct CacheMemory {
+    used: Arc<AtomicUsize>,
+    max: usize,
+}
+
+impl Default for CacheMemory {
+    fn default() -> Self {
+        Self::new(RaftMemory::default().cache_bytes())
+    }
+}
 
 impl CacheMemory {
+    pub(crate) fn new(max: usize) -> Self {
+        Self { used: Arc::default(), max }
+    }
+
     pub(crate) fn used(&self) -> usize {
-        self.0.load(Ordering::Relaxed)
+        self.used.load(Ordering::Relaxed)
     }
 
     fn reservation(&self) -> Reservation {
@@ -58,10 +70,10 @@ impl Reservation {
     pub(super) fn resize(&mut self, bytes: usize) -> bool {
         // Only the store's thread changes the total.
         let total = self.memory.used() - self.bytes + bytes;
-        if total > STORE_BYTES_MAX {
+        if total > self.memory.max {
             return false;
         }
-        self.memory.0.store(total, Ordering::Relaxed);
+        self.memory.used.store(total, Ordering::Relaxed);
         self.bytes = bytes;
         true
     }
@@ -122,7 +134,7 @@ impl LeaderCache {
 
     /// Drops the indexes that have not been used lately.
     pub(crate) fn evict(&mut self, now_ms: u64) {
-        let idle_ms = if self.memory.used() > STORE_BYTES_MAX / 4 * 3 { IDLE_MS_WHEN_FULL } else { IDLE_MS };
+        let idle_ms = if self.memory.used() > self.memory.max / 4 * 3 { IDLE_MS_WHEN_FULL } else { IDLE_MS };
         self.indexes.retain(|_, index| now_ms < index.used_ms + idle_ms);
     }
 
@@ -237,10 +249,10 @@ mod tests {
         cache.write(b"a", &version(1));
         assert!(cache.open((b"a", b"b")).is_none());
         let mut others = cache.memory.reservation();
-        assert!(others.resize(STORE_BYTES_MAX - cache.memory.used()));
+        assert!(others.resize(cache.memory.max - cache.memory.used()));
         cache.write(b"b", &version(0));
         assert!(cache.open((b"b", b"c")).is_none() && cache.open((b"c", b"d")).is_none());
-        assert_eq!(cache.memory.used(), STORE_BYTES_MAX);
+        assert_eq!(cache.memory.used(), cache.memory.max);
         cache.evict(IDLE_MS_WHEN_FULL);
         assert!(cache.open((b"b", b"c")).is_some());
     }

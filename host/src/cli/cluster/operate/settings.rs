@@ -11,7 +11,8 @@ use serde_json::{Value as Json, json};
 
 use super::Admin;
 use crate::cli::cluster::commands::SetArgs;
-use crate::cli::cluster::overview::{Overview, table};
+use crate::cli::cluster::overview::Overview;
+use crate::cli::cluster::table::table;
 use crate::cli::store::{Backend, Failure, Result};
 use crate::cli::{Session, quantity};
 

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
-pub(super) struct Reloaded<T> {
+/// The value that was last loaded successfully.
+pub struct Reloaded<T> {
     paths: Vec<PathBuf>,
     load: Box<dyn Fn() -> io::Result<T> + Send + Sync>,
     /// The state of the last reload. This lock is held while the files are read, and is taken before the lock on
@@ -31,6 +32,10 @@ fn digests(paths: &[PathBuf]) -> Vec<Option<[u8; 32]>> {
 }
 
 impl<T: Send + Sync + 'static> Reloaded<T> {
+    /// Loads the value. `load` runs again when the content of one of `paths` has changed.
+    ///
+    /// # Errors
+    /// Returns the error of `load`.
     pub fn new(
         paths: Vec<PathBuf>,
         load: impl Fn() -> io::Result<T> + Send + Sync + 'static,

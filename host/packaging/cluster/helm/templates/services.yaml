@@ -1,0 +1,29 @@
+# Gives each pod its name. Nodes must find each other before any of them is ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "nokv.name" . }}-nodes
+  namespace: {{ .Release.Namespace }}
+  labels: {{- include "nokv.labels" . | nindent 4 }}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {{- include "nokv.selector" . | nindent 4 }}
+  ports:
+    - {name: nokv, port: 20160, targetPort: nokv}
+    - {name: metrics, port: 9090, targetPort: metrics}
+---
+# For clients: reaches only the pods that are ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "nokv.name" . }}
+  namespace: {{ .Release.Namespace }}
+  labels: {{- include "nokv.labels" . | nindent 4 }}
+spec:
+  selector: {{- include "nokv.selector" . | nindent 4 }}
+  ports:
+    - {name: nokv, port: 20160, targetPort: nokv}
+    {{- if .Values.redis.enabled }}
+    - {name: redis, port: 6380, targetPort: redis}
+    {{- end }}

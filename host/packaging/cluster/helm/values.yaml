@@ -1,0 +1,57 @@
+# Build the image from host/packaging/Containerfile, and push it to a registry that your cluster can reach.
+image:
+  repository: nokv
+  # Default: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# Three nodes tolerate one failure, and five tolerate two. Before you lower the number, drain the pods with the highest
+# ordinals with `nokv cluster drain`.
+nodes: 3
+
+storage:
+  size: 20Gi
+  # Default: the cluster's default storage class.
+  className: ""
+
+# The memory request and limit of a pod. The node sizes its caches and buffers by it. At least 768Mi.
+memory: 4Gi
+# The CPU request of a pod.
+cpu: "1"
+
+tls:
+  # Without TLS, whoever can reach a pod can read and destroy all data.
+  enabled: true
+  # The Secret with the files of `nokv cluster certs`. Default: NAME-tls, where NAME is that of the StatefulSet.
+  secretName: ""
+  # The keys in the Secret. cert-manager uses ca.crt, tls.crt and tls.key.
+  ca: ca.pem
+  cert: node.pem
+  key: node.key
+
+redis:
+  enabled: true
+  # Accept only TLS, with the node's certificate. Needs tls.enabled.
+  tls: true
+  # A Secret with the key `password`. Required if the nodes use TLS and Redis clients need no certificate.
+  passwordSecretName: ""
+  # Settings of redis.conf, such as {maxclients: 1000, tls-auth-clients: "no"}.
+  settings: {}
+
+# Further keys of the node's file: flags of `nokv serve` and engine options, such as {history: 1h}.
+config: {}
+
+# Use "[::]" in a cluster with IPv6.
+listenHost: 0.0.0.0
+clusterDomain: cluster.local
+
+# Creates the cluster at the first installation.
+init:
+  enabled: true
+
+# By default, no two pods share a machine. Set this to false for a trial on fewer machines.
+spread: true
+nodeSelector: {}
+tolerations: []
+podAnnotations: {}
