@@ -20,6 +20,8 @@ mod advertise;
 mod bootstrap;
 pub(super) mod certs;
 mod commands;
+#[cfg(feature = "cluster")]
+mod diagnostics;
 #[cfg(all(feature = "cluster", feature = "redis"))]
 mod gateway;
 #[cfg(feature = "cluster")]

@@ -129,10 +129,14 @@ pub fn run(
         match addresses {
             Some(addresses) => cluster::run(&addresses, &cli, key_flags, (out, err), draw, memory),
             None if key_flags.at.is_some() => Err(moment::needs_cluster()),
-            None => {
-                Session { has_go_flags, key_flags, file, memory, ..Session::new(backend, (out, err), cli.json, draw) }
-                    .run(&cli)
+            None => Session {
+                has_go_flags,
+                key_flags,
+                file,
+                memory,
+                ..Session::new(backend, (out, err), cli.json, draw)
             }
+            .run(&cli),
         }
     });
     finish(&name, result, out, err)

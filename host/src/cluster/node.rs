@@ -277,6 +277,12 @@ impl Node {
         self.server.traffic()
     }
 
+    /// The node's latency histograms and event counters.
+    #[cfg(feature = "cli")]
+    pub(crate) fn diagnostics(&self) -> nokv_raftstore::server::Diagnostics {
+        self.server.diagnostics()
+    }
+
     /// Returns whether the node has stopped on its own. [`Node::stop`] then returns the cause.
     pub fn has_ended(&self) -> bool {
         self.server.has_ended()

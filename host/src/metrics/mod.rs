@@ -29,6 +29,7 @@
 //! ```
 
 mod address;
+pub(crate) mod histogram;
 mod page;
 pub mod prometheus;
 mod server;

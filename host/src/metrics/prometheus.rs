@@ -44,7 +44,13 @@ pub fn render_process(text: &mut String, process: &Json, is_healthy: bool) {
 
 /// Appends a gauge whose samples have one label, or no label if `label` is empty.
 #[cfg(all(feature = "cli", feature = "cluster"))]
-pub(crate) fn gauge(text: &mut String, name: &str, help: &str, label: &str, samples: &[(u64, f64)]) {
+pub(crate) fn gauge(
+    text: &mut String,
+    name: &str,
+    help: &str,
+    label: &str,
+    samples: &[(impl ToString, f64)],
+) {
     head(text, name, Kind::Gauge, help);
     for (of, value) in samples {
         let labels = [(label, of.to_string())];
@@ -104,7 +110,7 @@ fn head(text: &mut String, name: &str, kind: Kind, help: &str) {
     let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}");
 }
 
-fn sample(text: &mut String, name: &str, suffix: &str, labels: &[(&str, String)], value: &str) {
+pub(super) fn sample(text: &mut String, name: &str, suffix: &str, labels: &[(&str, String)], value: &str) {
     text.push_str(name);
     text.push_str(suffix);
     for (at, (label, value)) in labels.iter().enumerate() {

@@ -115,6 +115,10 @@ impl<V: Vfs, I: MemIndex> Source for Handle<V, I> {
         process(self.db.engine().dir(), self.since)
     }
 
+    fn add_metrics(&self, text: &mut String) {
+        super::histogram::render_redis(text, &self.db.info().redis_histograms());
+    }
+
     fn more(&self) -> Vec<(&'static str, Json)> {
         let redis = self.db.info().redis_commands().and_then(|redis| serde_json::to_value(redis).ok());
         redis.map(|redis| (REDIS_KEY, redis)).into_iter().collect()

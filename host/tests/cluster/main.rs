@@ -3,6 +3,7 @@
 
 mod copies;
 #[cfg(target_os = "linux")]
+mod diagnostics;
 mod edges;
 mod forming;
 mod golden;

@@ -169,7 +169,7 @@ fn the_commands_of_the_original_form_one_cluster_and_never_a_second() {
     assert_eq!(BufReader::new(stream).lines().next().and_then(Result::ok).as_deref(), Some("+OK"));
     // Counters are published at the next tick.
     assert_eq!(until(|| redis.stats()["redis"]["commands_total"].as_u64().filter(|total| *total > 0)), 1);
-    dashboard_and_alerts_name_what_is_served(&second);
+    dashboard_and_alerts_name_what_is_served(&second, &redis);
     let top = site.ends(0, "nokv top --once --interval 100ms --pd-addr $PD");
     assert!(top.contains("4 stores") && top.contains(&site.addresses[3]), "{top}");
 
@@ -199,10 +199,13 @@ fn the_commands_of_the_original_form_one_cluster_and_never_a_second() {
     assert_eq!(site.ends(0, "nokv get --pd-addr $PD z"), "2\n");
 }
 
-fn dashboard_and_alerts_name_what_is_served(node: &Running) {
+fn dashboard_and_alerts_name_what_is_served(node: &Running, gateway: &Running) {
     let served =
         until(|| Some(node.get("/metrics")).filter(|text| text.contains("\nnokv_cluster_available 1")));
-    let served: BTreeSet<&str> = served.lines().filter_map(|line| line.split([' ', '{']).next()).collect();
+    let served = served + &gateway.get("/metrics");
+    // A metric without samples, such as that of busy keys, has only its `TYPE` line.
+    let names = served.lines().filter_map(|line| line.trim_start_matches("# TYPE ").split([' ', '{']).next());
+    let served: BTreeSet<&str> = names.collect();
     for file in ["alerts.yaml", "dashboard.json"] {
         let text = fs::read_to_string(format!("{FILES}/{file}")).expect("a file");
         let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');

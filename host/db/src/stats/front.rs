@@ -49,3 +49,15 @@ pub struct SlowCommand {
     /// The number of arguments that were omitted.
     pub hidden: u64,
 }
+
+/// The durations of one kind of operation since the start of a server.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct LatencyHistogram {
+    /// The kind of operation.
+    pub name: String,
+    /// For each non-empty bucket in ascending order: its upper bound in nanoseconds, and the count up to that bound.
+    pub cumulative: Vec<(u64, u64)>,
+    /// The sum of the durations, in nanoseconds.
+    pub sum_ns: u64,
+}

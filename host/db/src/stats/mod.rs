@@ -27,7 +27,7 @@ pub use extra::{
     MemtableSnapshot, PinSnapshot, PinsSnapshot, RecoverySnapshot, SegmentBytes, SeqSnapshot, SpaceSnapshot,
     StallSnapshot, ValueLogHotSnapshot,
 };
-pub use front::{CommandTimes, RedisCommands, SlowCommand};
+pub use front::{CommandTimes, LatencyHistogram, RedisCommands, SlowCommand};
 pub use health::Health;
 pub use hot_key::HotKeyStat;
 pub use snapshot::{
@@ -58,6 +58,12 @@ pub trait RedisMetrics: Send + Sync {
     /// The most frequent commands and recent slow ones. Empty by default.
     fn commands(&self) -> RedisCommands {
         RedisCommands::default()
+    }
+
+    /// The latencies of each command that has been called. Empty by default.
+    #[doc(hidden)]
+    fn histograms(&self) -> Vec<LatencyHistogram> {
+        Vec::new()
     }
 }
 
@@ -97,6 +103,13 @@ impl<V: Vfs, I: MemIndex> StatsCollector<V, I> {
     pub fn redis_commands(&self) -> Option<RedisCommands> {
         let redis = self.db.inner.stats.redis.read().clone();
         redis.map(|redis| redis.commands())
+    }
+
+    /// The latencies of the Redis server's commands; empty without a Redis server.
+    #[doc(hidden)]
+    pub fn redis_histograms(&self) -> Vec<LatencyHistogram> {
+        let redis = self.db.inner.stats.redis.read().clone();
+        redis.map(|redis| redis.histograms()).unwrap_or_default()
     }
 
     /// Registers the source of the `redis.*` statistics, replacing any previous one.

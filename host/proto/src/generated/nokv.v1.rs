@@ -796,6 +796,51 @@ pub struct SnapshotEntry {
     #[prost(bytes = "bytes", tag = "5")]
     pub value: ::prost::bytes::Bytes,
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Diagnostics {
+    /// The length of the period that the figures cover.
+    #[prost(uint64, tag = "1")]
+    pub window_ms: u64,
+    /// One for each kind of request and each stage of a write that occurred in the period.
+    #[prost(message, repeated, tag = "2")]
+    pub timings: ::prost::alloc::vec::Vec<Timing>,
+    /// One for each kind of event that occurred in the period, such as an election or a write conflict.
+    #[prost(message, repeated, tag = "3")]
+    pub events: ::prost::alloc::vec::Vec<EventCount>,
+    /// The most requested keys, in descending order. Empty unless the caller may read all keys.
+    #[prost(message, repeated, tag = "4")]
+    pub busy_keys: ::prost::alloc::vec::Vec<BusyKey>,
+}
+/// Percentiles are at most 25% too high.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Timing {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub count: u64,
+    #[prost(uint64, tag = "3")]
+    pub p50_ns: u64,
+    #[prost(uint64, tag = "4")]
+    pub p99_ns: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EventCount {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub count: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BusyKey {
+    /// The cluster key; a long key is truncated.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub region: u64,
+    /// A lower bound on the number of accesses.
+    #[prost(uint64, tag = "3")]
+    pub count: u64,
+}
 /// A coprocessor request, executed by a region's leader. Its writes commit in one phase, like a Write.
 /// A store without a coprocessor rejects it as invalid.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1016,6 +1061,9 @@ pub struct Request {
     /// For Write and Prewrite: the id of the range lease that the transaction owns; 0 = none.
     #[prost(uint64, tag = "72")]
     pub lease: u64,
+    /// For Status: also return `replicas`, `members` and `replication_factor`. Older stores ignore this field.
+    #[prost(bool, tag = "90")]
+    pub with_details: bool,
     #[prost(
         oneof = "request::Command",
         tags = "10, 11, 50, 12, 13, 14, 15, 16, 40, 73, 74, 20, 21, 41, 42, 22, 75, 23, 24, 25, 26, 27, 28, 29, 120, 121, 30, 31, 45, 122"
@@ -1682,6 +1730,9 @@ pub struct StatusAnswer {
     pub cluster: u64,
     #[prost(message, optional, tag = "2")]
     pub store: ::core::option::Option<StoreInfo>,
+    /// Absent in earlier releases.
+    #[prost(message, optional, tag = "130")]
+    pub diagnostics: ::core::option::Option<Diagnostics>,
     /// True if the store has never belonged to a cluster.
     #[prost(bool, tag = "3")]
     pub empty: bool,
@@ -1693,12 +1744,75 @@ pub struct StatusAnswer {
     /// The peer ids of the learners in `regions`.
     #[prost(uint64, repeated, tag = "40")]
     pub learners: ::prost::alloc::vec::Vec<u64>,
+    /// With `with_details`: the state of each replica in `regions`, in the same order.
+    #[prost(message, repeated, tag = "90")]
+    pub replicas: ::prost::alloc::vec::Vec<ReplicaStatus>,
+    /// With `with_details`: the stores that this store knows, including itself.
+    #[prost(message, repeated, tag = "91")]
+    pub members: ::prost::alloc::vec::Vec<MemberStatus>,
+    /// With `with_details`: the replication factor in the store's replica of the control region; 0 = unknown.
+    #[prost(uint64, tag = "92")]
+    pub replication_factor: u64,
     /// The cluster settings that an administrator has set, as far as this store knows.
     #[prost(message, optional, tag = "120")]
     pub settings: ::core::option::Option<Settings>,
     /// The values from the store's own configuration, which apply to the other settings.
     #[prost(message, optional, tag = "121")]
     pub defaults: ::core::option::Option<Settings>,
+}
+/// The Raft state of one replica.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReplicaStatus {
+    #[prost(uint64, tag = "1")]
+    pub peer: u64,
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    /// The peer id of the leader that this replica follows, or its own; 0 = none.
+    #[prost(uint64, tag = "3")]
+    pub leader: u64,
+    /// True if the replica is the leader and has applied an entry of its own term.
+    #[prost(bool, tag = "4")]
+    pub serves: bool,
+    /// True while a snapshot replaces the replica's data.
+    #[prost(bool, tag = "5")]
+    pub installing: bool,
+    #[prost(uint64, tag = "6")]
+    pub last_index: u64,
+    #[prost(uint64, tag = "7")]
+    pub committed: u64,
+    #[prost(uint64, tag = "8")]
+    pub applied: u64,
+    #[prost(message, optional, tag = "9")]
+    pub members: ::core::option::Option<RaftMembers>,
+    /// Approximate size of the region on disk; 0 while the replica follows another one.
+    #[prost(uint64, tag = "10")]
+    pub bytes: u64,
+    /// Commands that this replica has recently served per second.
+    #[prost(uint64, tag = "11")]
+    pub commands_per_second: u64,
+}
+/// What a store knows about one store of its cluster.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MemberStatus {
+    #[prost(message, optional, tag = "1")]
+    pub store: ::core::option::Option<StoreInfo>,
+    /// True if the store is in the local replica of the cluster map. Otherwise only its id and address are known.
+    #[prost(bool, tag = "2")]
+    pub mapped: bool,
+    /// The state that an administrator has set.
+    #[prost(enumeration = "StoreState", tag = "3")]
+    pub state: i32,
+    /// True if the store's heartbeats arrive.
+    #[prost(bool, tag = "4")]
+    pub heard: bool,
+    /// Milliseconds since the store's last message; unset if none has arrived since the start.
+    #[prost(uint64, optional, tag = "5")]
+    pub silent_ms: ::core::option::Option<u64>,
+    /// Only for the answering store itself: its disk health, and its free disk space in bytes (0 = unknown).
+    #[prost(enumeration = "Sickness", tag = "6")]
+    pub sick: i32,
+    #[prost(uint64, tag = "7")]
+    pub free_bytes: u64,
 }
 /// Asks a store that belongs to no cluster to vote for a founder, the only store that may accept Init. The vote is
 /// durable.

@@ -49,6 +49,9 @@ impl Group {
         if !matches!(command, Command::Run(_)) {
             self.load.count(&keys_of(command).collect::<Vec<_>>());
         }
+        if matches!(command, Command::Get(_) | Command::Write(_) | Command::Prewrite(_)) {
+            keys_of(command).for_each(|key| self.busy_keys.count(key));
+        }
         planted::instead!(
             ExpiredKeysAreRenewed
                 | NewLeadersTrustThemselves

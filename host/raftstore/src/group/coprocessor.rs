@@ -160,6 +160,7 @@ impl Group {
         let Some(((effects, cache), reply)) = result else { return declined() };
         self.overlay.cache = cache;
         self.load.count_units(&effects.touched);
+        effects.touched.iter().for_each(|(lowest, _)| self.busy_keys.count(lowest));
         if reply.len() > REPLY_BYTES_MAX || !(run.writes || effects.writes.is_empty()) {
             return declined();
         }

@@ -39,6 +39,7 @@ use crate::limits;
 use crate::refusal::refused;
 
 mod apply;
+mod busy_keys;
 mod call;
 pub mod control;
 mod control_leader;
@@ -192,6 +193,7 @@ pub struct Group {
     /// Ticks since the last message from a leader.
     ticks_without_leader: u64,
     gc: GcState,
+    pub(crate) busy_keys: busy_keys::BusyKeys,
     load: Load,
     readers: FollowerReads,
     /// Outgoing non-Raft messages, each with the id of the receiving peer.
@@ -231,6 +233,7 @@ impl Group {
             applied,
             ticks_without_leader: 0,
             gc: GcState::default(),
+            busy_keys: busy_keys::BusyKeys::default(),
             load: Load::default(),
             readers: FollowerReads::default(),
             notes: Vec::new(),

@@ -19,6 +19,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinSet, spawn_blocking};
 
 use super::authorize::{self, ResponseFilter};
+use super::diagnostics::Timed;
 use super::input::{Input, Inputs, Pool, Quota};
 use super::messages::{OVERHEAD_BYTES, RawMessage, pack};
 use crate::group::{Permit, Read, Reply};
@@ -46,6 +47,8 @@ pub(super) struct Calls<V: Vfs, I: MemIndex> {
 /// The stream resources that a command holds until its response is sent.
 struct Share {
     id: u64,
+    /// The kind of request and its time of arrival, if its latency is recorded.
+    timed: Option<(Timed, Instant)>,
     held: MemoryCharge,
     /// The client stream's counter of bytes in large responses not yet sent; `None` if this command's response does not
     /// count towards it.
@@ -103,7 +106,9 @@ impl<V: Vfs, I: MemIndex> Calls<V, I> {
             request.compare_only |= !authorize::covers_all(call.caller(), Level::Write);
             let is_large =
                 matches!(request.command, Some(Command::Run(_) | Command::Status(_) | Command::Overview(_)));
-            let share = Share { id: request.id, held, backlog: is_large.then(|| backlog.clone()), _quota };
+            let timed = request.command.as_ref().and_then(Timed::of).map(|kind| (kind, came));
+            let share =
+                Share { id: request.id, timed, held, backlog: is_large.then(|| backlog.clone()), _quota };
             let to = ReplyTo { stream: stream.clone(), share };
             if let Some(Err(lack)) =
                 request.command.as_ref().map(|command| authorize::check(call.caller(), command))
@@ -145,14 +150,16 @@ impl<V: Vfs, I: MemIndex> Calls<V, I> {
                 if let Some(backlog) = &share.backlog {
                     backlog.send_modify(|bytes| *bytes -= share.held.bytes());
                 }
-                let mut give =
-                    |id, answer| pack(&mut parcel, &Response { id, answer: Some(filter.pass(answer)) });
+                let mut give = |answer| {
+                    let answer = filter.pass(self.diagnose(call, share.timed, answer));
+                    pack(&mut parcel, &Response { id: share.id, answer: Some(answer) });
+                };
                 match reply {
-                    Reply::Answer(answer) => give(share.id, answer),
+                    Reply::Answer(answer) => give(answer),
                     // Small point reads usually hit memory, so run them on this thread.
                     Reply::Read(permit) if matches!(&permit.read, Read::Get(get) if get.keys.len() <= INLINE_KEYS_MAX) =>
                     {
-                        give(share.id, find(&self.db, &permit));
+                        give(find(&self.db, &permit));
                     }
                     Reply::Read(permit) => {
                         drop(reads.spawn(self.read(permit, Share { backlog: None, ..share })))
@@ -166,6 +173,18 @@ impl<V: Vfs, I: MemIndex> Calls<V, I> {
                 call.drained().await?;
             }
         }
+    }
+
+    /// Records a response in the diagnostics, and adds their recent figures to a status response.
+    fn diagnose(&self, call: &Call, timed: Option<(Timed, Instant)>, mut answer: Answer) -> Answer {
+        let diagnostics = &self.inputs.diagnostics;
+        if let Some((kind, came)) = timed {
+            diagnostics.answered(kind, came.elapsed(), &answer);
+        } else if let Answer::StatusAnswer(status) = &mut answer {
+            let with_keys = authorize::covers_all(call.caller(), Level::Read);
+            status.diagnostics = Some(diagnostics.recent(Instant::now(), with_keys));
+        }
+        answer
     }
 
     /// Runs a large read on a blocking thread.

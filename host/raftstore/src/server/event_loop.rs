@@ -17,6 +17,7 @@ use super::input::{Input, Inputs, Quotas};
 use super::links::Links;
 use super::region_stats::RegionStats;
 use super::snapshots;
+use super::stage_timer::StageTimer;
 use crate::group::{Now, Reply, Ticket};
 use crate::refusal::refused;
 use crate::store::{Event, Outbox, Store};
@@ -98,6 +99,7 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
 
     async fn run(&mut self, receiver: &mut UnboundedReceiver<Input>, tick: Duration) -> Result<()> {
         let mut region_stats = RegionStats::new(&self.store);
+        let mut stages = StageTimer::new(self.inputs.diagnostics.clone());
         let mut next_tick = Instant::now() + tick;
         loop {
             let mut next = if self.store.is_busy() {
@@ -133,18 +135,22 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
             }
             let now = self.now();
             self.store.work(now, &mut out)?;
+            stages.proposed(&self.store);
             self.dispatch(now, out);
             if self.store.has_to_persist() {
                 // Let the outgoing messages leave before the sync blocks this thread, so that followers write in
                 // parallel with the leader.
                 yield_now().await;
+                let start = Instant::now();
                 if !self.persist().await? {
                     return Ok(());
                 }
+                stages.synced(start);
             }
             let mut out = Outbox::default();
             let now = self.now();
             self.store.finish(now, &mut out)?;
+            stages.finished(&mut self.store);
             self.dispatch(now, out);
             if self.store.is_shut_down(now) {
                 return Ok(());

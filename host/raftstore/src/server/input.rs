@@ -72,14 +72,20 @@ pub(super) struct Inputs {
     pub health: Health,
     /// Counters of outgoing Raft traffic.
     pub traffic: super::Traffic,
+    pub diagnostics: super::Diagnostics,
 }
 
-pub(super) fn channel(cluster: u64, store: u64, waiting_bytes: usize) -> (Inputs, mpsc::UnboundedReceiver<Input>) {
+pub(super) fn channel(
+    cluster: u64,
+    store: u64,
+    waiting_bytes: usize,
+) -> (Inputs, mpsc::UnboundedReceiver<Input>) {
     let (sender, receiver) = mpsc::unbounded_channel();
     let inputs = Inputs {
         sender,
         messages: Pool::new(waiting_bytes),
         traffic: super::Traffic::default(),
+        diagnostics: super::Diagnostics::new(Instant::now()),
         stopping: Arc::default(),
         cluster: Arc::default(),
         store: Arc::default(),

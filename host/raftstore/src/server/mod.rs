@@ -13,6 +13,8 @@
 //! transfer       sends and receives snapshot data
 //! snapshots      installs received snapshots
 //! region_stats   replica counts, and log lines for region changes
+//! diagnostics    latency histograms, event counters and the most requested keys
+//! stage_timer    times the event loop's syncs, commits and applies
 //! traffic        counters of outgoing Raft traffic
 //! ```
 //! Networking and the event loop share one thread, so a command needs no thread switch. Large reads and snapshots run
@@ -46,6 +48,7 @@ use crate::store::{CLUSTER_VERSION, Store, StoreOptions};
 
 mod authorize;
 mod calls;
+mod diagnostics;
 mod event_loop;
 mod health;
 mod input;
@@ -54,11 +57,14 @@ pub mod messages;
 mod region_stats;
 mod service;
 mod snapshots;
+mod stage_timer;
 mod traffic;
 mod transfer;
 mod validate;
 
 use calls::Calls;
+#[doc(hidden)]
+pub use diagnostics::Diagnostics;
 use input::Inputs;
 use links::Links;
 use service::Service;
@@ -282,6 +288,12 @@ impl Server {
     /// Returns the counters of snapshot transfers.
     pub const fn snapshots(&self) -> &Arc<SnapshotCounters> {
         &self.snapshots
+    }
+
+    /// Returns the latency histograms and event counters.
+    #[doc(hidden)]
+    pub fn diagnostics(&self) -> Diagnostics {
+        self.inputs.diagnostics.clone()
     }
 
     /// Returns the counters of outgoing Raft traffic.

@@ -63,6 +63,7 @@ macro_rules! context {
     };
 }
 
+mod activity;
 mod addresses;
 mod clock;
 mod cluster_version;
@@ -231,6 +232,7 @@ pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     idle: BTreeMap<u64, IdleGroup>,
     needed: Vec<u64>,
     health: Health,
+    activity: activity::Activity,
     /// True if a store heartbeat should be sent at the next tick, ahead of schedule.
     heartbeat_is_due: bool,
     /// The store's tick count at which the active memtable is to be flushed; `None` if no flush is scheduled.

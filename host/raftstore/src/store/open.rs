@@ -190,6 +190,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             running: BTreeMap::new(),
             idle: BTreeMap::new(),
             needed: Vec::new(),
+            activity: super::activity::Activity::default(),
             health: Default::default(),
             heartbeat_is_due: true,
             flush_at: None,

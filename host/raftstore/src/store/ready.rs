@@ -76,6 +76,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let Some(group) = self.groups.get(&region) else { return };
         let (peer, vote, generation) = (group.peer(), group.vote(), group.state().generation);
         if vote != before {
+            self.activity.elections += u64::from(vote.term > before.term && vote.vote == peer);
             let bytes = vote.encode_to_vec();
             self.records.push(Record { kind: RecordKind::RaftState, peer, bytes, last: None });
         }
@@ -237,6 +238,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             // The engine is stalled or the disk is full. The entries stay in the log, and the next tick retries.
             let Some(seq) = written else { return Ok(()) };
             batch.clear();
+            self.activity.applied_batches += 1;
             self.log.applied(peer, seq, last.index, true);
             if region == control::REGION {
                 self.raise_cluster_version(control::map::cluster_version(&self.db)?)?;

@@ -15,6 +15,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             cluster: self.cluster(),
             store: Some(self.info()),
             empty: self.identity.is_none(),
+            diagnostics: None,
             settings: Some(self.settings.set),
             defaults: Some(self.settings.defaults),
             regions: self.groups().map(|group| group.region().clone()).collect(),

@@ -143,6 +143,11 @@ impl Histogram {
         self.buckets.value_at_rank(wanted).map_or(0.0, |nanos| nanos as f64 / 1000.0)
     }
 
+    /// For each non-empty bucket: its upper bound in nanoseconds, and the count up to that bound.
+    pub(super) fn cumulative(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.buckets.cumulative()
+    }
+
     /// Powers of two in microseconds, and how many took at most so long.
     pub fn by_power(&self) -> Vec<(u64, u64)> {
         let mut out: Vec<(u64, u64)> = Vec::new();

@@ -35,7 +35,7 @@ use crate::rdb::start::Progress;
 use crate::replication::Replication;
 use crate::resp::reply::Reply;
 use crate::scripts::Scripts;
-use nokv_db::stats::{CommandTimes, RedisCommands, RedisMetrics, RedisSnapshot};
+use nokv_db::stats::{CommandTimes, LatencyHistogram, RedisCommands, RedisMetrics, RedisSnapshot};
 use nokv_redis_data::unit::Calls;
 
 /// Longest time that a client which is to end may take to read its last replies.
@@ -153,7 +153,7 @@ pub struct Pause {
 
 /// Counters as other threads read them.
 #[derive(Debug, Default)]
-pub struct Shared(Mutex<RedisSnapshot>, Mutex<RedisCommands>);
+pub struct Shared(Mutex<RedisSnapshot>, Mutex<RedisCommands>, Mutex<Vec<LatencyHistogram>>);
 
 impl RedisMetrics for Shared {
     fn counts(&self) -> RedisSnapshot {
@@ -162,6 +162,10 @@ impl RedisMetrics for Shared {
 
     fn commands(&self) -> RedisCommands {
         self.1.lock().clone()
+    }
+
+    fn histograms(&self) -> Vec<LatencyHistogram> {
+        self.2.lock().clone()
     }
 }
 
@@ -568,6 +572,12 @@ impl State {
             let (p50_ns, p99_ns) = (ns(50.0), ns(99.0));
             CommandTimes { command: entry.full.clone(), calls: counters.calls, p50_ns, p99_ns }
         };
+        let histogram = |(entry, counters): &(&Entry, &CommandCounters)| LatencyHistogram {
+            name: entry.full.clone(),
+            cumulative: counters.times.cumulative().collect(),
+            sum_ns: counters.nanos,
+        };
+        *self.shared.2.lock() = called.iter().map(histogram).collect();
         let slow_from = u64::try_from(self.config.slow_micros).ok();
         *self.shared.1.lock() = RedisCommands {
             calls: called.iter().map(|(_, counters)| counters.calls).sum(),

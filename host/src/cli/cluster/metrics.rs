@@ -6,6 +6,7 @@ use std::cmp::Reverse;
 
 use nokv_client::{Sickness, StoreState};
 
+use super::table::boundary;
 use crate::cluster::survey::{StoreView, Survey};
 use crate::metrics::prometheus::gauge;
 
@@ -125,4 +126,7 @@ pub(super) fn render(survey: &Survey, text: &mut String) {
         loads.iter().take(BUSIEST_REGIONS).map(|(id, rate)| (*id, *rate as f64)).collect();
     let help = "Commands that the region serves, for the ten busiest regions.";
     gauge(text, "nokv_cluster_region_commands_per_second", help, "region", &busiest);
+    let keys = survey.busy_keys().into_iter().map(|busy| (boundary(&busy.key), busy.per_second as f64));
+    let help = "A lower bound on the accesses to the key, for up to ten keys with at least five per second.";
+    gauge(text, "nokv_cluster_key_accesses_per_second", help, "key", &keys.collect::<Vec<_>>());
 }

@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use serde_json::{Value as Json, json};
 
+use super::diagnostics;
 use super::view::{View, hot};
 use crate::BuiltinIndex;
 use crate::cli::service::{ServiceArgs, not_served};
@@ -15,6 +16,7 @@ use crate::cli::store::{Failure, Result};
 use crate::cluster::local::read_nodes;
 use crate::cluster::survey::Survey;
 use crate::cluster::{Client, ClusterError, Node, SnapshotCounters};
+use crate::metrics::histogram::render_redis;
 use crate::metrics::prometheus::total;
 use crate::metrics::{
     CLUSTER_KEY, Condition, Handle, Listener, MetricsOptions, MetricsServer, Need, REDIS_KEY, Source, process,
@@ -47,6 +49,7 @@ pub(super) fn serve_node(listener: Listener, node: &Node, id: u64) -> Result<Met
         NodeSource {
             own: Handle::new(node.db().clone()),
             traffic: node.traffic(),
+            diagnostics: node.diagnostics(),
             snapshots: node.snapshots().clone(),
             view,
             id,
@@ -88,6 +91,7 @@ type Later<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 struct NodeSource {
     own: Handle<nokv_vfs_std::StdFs, BuiltinIndex>,
     traffic: nokv_raftstore::server::Traffic,
+    diagnostics: nokv_raftstore::server::Diagnostics,
     snapshots: Arc<SnapshotCounters>,
     view: View,
     id: u64,
@@ -137,6 +141,8 @@ impl Source for NodeSource {
 
     fn add_metrics(&self, text: &mut String) {
         self.view.add_metrics(text);
+        self.own.add_metrics(text);
+        diagnostics::render(&self.diagnostics, text);
         let moved = &self.snapshots;
         total(
             text,
@@ -195,6 +201,7 @@ impl Source for ClusterSource {
 
     fn add_metrics(&self, text: &mut String) {
         self.view.add_metrics(text);
+        render_redis(text, &(self.redis)().map(|redis| redis.histograms()).unwrap_or_default());
     }
 
     /// Only the Redis counters: this process has no database.

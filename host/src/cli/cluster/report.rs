@@ -1,5 +1,5 @@
 //! Describes the health of a cluster, from a [`Survey`]: as the text and JSON of `nokv cluster status`, and for the web
-//! page. [`lists`] has the tables of stores and regions.
+//! page. [`lists`] has the tables of stores and regions, and [`activity`] those of latencies and keys.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -11,6 +11,7 @@ use crate::cli::output::plural;
 use crate::cli::units::{Unit, amount, whole_seconds};
 use crate::cluster::survey::{RegionView, StoreView, Survey};
 
+pub(super) mod activity;
 mod lists;
 
 /// A survey, and the ways to show it.

@@ -1,4 +1,4 @@
-//! `nokv top --pd-addr`: shows a cluster's problems, its stores and its busiest regions on one screen.
+//! `nokv top --pd-addr`: shows a cluster's problems, its stores, their latencies, and its busiest keys and regions on one screen.
 
 use std::io::{self, Write};
 
@@ -7,6 +7,8 @@ use crate::cli::Session;
 use crate::cli::screen::WIDTH;
 use crate::cli::store::{Backend, Result};
 use crate::cli::top::{self, Line, ONCE_ROWS, Screen, Style, TopArgs};
+
+const BUSY_KEYS: usize = 3;
 
 /// The latest report, and the error of the last refresh if it failed.
 struct Watched<'a> {
@@ -36,10 +38,16 @@ impl Screen for Watched<'_> {
         if let Some(missed) = &self.missed {
             lines.splice(1.., [(format!("no answer: {missed}"), Style::Alarm)]);
         }
-        lines.push((String::new(), Style::Plain));
-        lines.extend(part(Style::Plain, |out| report.loads(out)));
-        lines.push((String::new(), Style::Plain));
-        lines.extend(part(Style::Plain, |out| report.busiest(rows, out)));
+        let tables = [
+            part(Style::Plain, |out| report.loads(out)),
+            part(Style::Plain, |out| report.latencies(out)),
+            part(Style::Plain, |out| report.busy_keys(BUSY_KEYS, out)),
+            part(Style::Plain, |out| report.busiest(rows, out)),
+        ];
+        for table in tables.into_iter().filter(|table| !table.is_empty()) {
+            lines.push((String::new(), Style::Plain));
+            lines.extend(table);
+        }
         let fit = |text: String| text.chars().filter(|c| !c.is_control()).take(columns).collect();
         lines.into_iter().take(rows).map(|(text, style)| (fit(text), style)).collect()
     }

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
 use super::metrics;
+use super::report::activity::recent_json;
 use super::report::{Report, state};
 use crate::cli::remote::Endpoint;
 use crate::cluster::survey::{RegionView, StoreView, Survey, Surveyor};
@@ -162,6 +163,7 @@ impl View {
         shown["regions"] = ids(&|view| view.replica_on(id).is_some()).into();
         shown["leads"] = ids(&|view| view.leader == Some(id)).into();
         shown["behind"] = (store.totals.voters_behind + store.totals.learners_behind).into();
+        shown["recent"] = recent_json(store);
         shown["hot"] = vars.as_ref().map(|vars| hot(&vars[STATS_KEY])).into();
         shown["vars"] = vars.into();
         shown
@@ -175,6 +177,7 @@ impl View {
         json!({
             "regions": survey.regions.iter().map(region_json).collect::<Vec<_>>(),
             "nodes": nodes.map(|store| self.node_json(survey, store, &members)).collect::<Vec<_>>(),
+            "busy_keys": report.busy_keys_json(),
             "unavailable": report.why_unavailable(),
             "troubles": report.problems(),
             "tolerated_failures": survey.tolerated_failures(),

@@ -6,6 +6,7 @@
 //! facts      their answers
 //! assemble   turns the answers into a Survey (pure)
 //! verdict    fault tolerance, which nodes may be stopped, readiness (pure)
+//! busy_keys  the most requested keys (pure)
 //! ```
 //! 1. A node is up only if it has answered during the survey. No leader and no majority is needed.
 //! 2. A replica has *caught up* if it follows the leader, its store exchanges heartbeats with those of the other such
@@ -16,9 +17,10 @@
 //!    report decides.
 
 use nokv_client::{ClusterError, Sickness, StoreInfo, StoreState};
-use nokv_proto::v1::Region;
+use nokv_proto::v1::{Diagnostics, Region};
 
 mod assemble;
+mod busy_keys;
 mod facts;
 mod poll;
 mod verdict;
@@ -65,6 +67,8 @@ pub struct StoreView {
     pub clock_skew_ms: i64,
     /// Totals over the regions that have a replica on it.
     pub totals: Totals,
+    /// Its latencies, events and busiest keys; `None` if it is down or runs an older release.
+    pub recent: Option<Diagnostics>,
 }
 
 /// What one store holds.

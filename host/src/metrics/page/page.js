@@ -266,6 +266,23 @@ function cluster({ nodes, regions, tolerated_failures: spare, may_stop }, shown)
     ])));
 }
 
+/** Compares the nodes' latencies and events, and lists the most requested keys. */
+function activity({ nodes, busy_keys }) {
+  const timings = { sync: "Log sync", commit: "Raft commit", apply: "Apply", read: "Read", write: "Write",
+    transaction: "Transaction step", redis: "Redis batch", timestamp: "Timestamp" };
+  const events = { election: "Elections", conflict: "Write conflicts", locked: "Met a lock", busy: "Refused as busy", timeout: "Timeouts" };
+  const compare = (title, names, cell) => nodes.some((node) => node.recent) &&
+    table(null, [[title, "wrap"], ...nodes.map(({ id }) => [`node ${id}`, "wrap"])], Object.entries(names).map(([id, name]) =>
+      [name, ...nodes.map(({ recent }) => (recent ? cell(recent, id) : "–"))]));
+  return [
+    compare("Latency, p99", timings, ({ latency }, id) => (latency[id] ? nanos(latency[id].p99_ns) : "–")),
+    compare("Events", events, (recent, id) => count(recent.events[id] ?? 0)),
+    busy_keys.length === 0 ? empty("No key is busy.") :
+      table(null, [["Busiest keys", "wrap"], ["region"], ["accesses/s"]], busy_keys.map((busy) =>
+        [h("code", null, name(busy)), busy.region, count(busy.per_second)])),
+  ].map((part) => h("div", null, part));
+}
+
 const called = (command) => command.toUpperCase().replace("|", " ");
 
 function commands({ top }) {
@@ -387,8 +404,11 @@ function render() {
   const of = (title) => (node ? `${title} of node ${node.id}` : title);
   fill(place("name"), vars["NoKV.Stats"].engine ? "NoKV" : "NoKV cluster");
   fill(place("about"), `${about.work_dir}, version ${about.version}, process ${about.pid}, up ${time(about.served_ms / 1000)}`);
-  place("cluster").hidden = !vars["NoKV.Cluster"];
-  if (vars["NoKV.Cluster"]) cluster(vars["NoKV.Cluster"], node?.id);
+  place("cluster").hidden = place("activity").hidden = !vars["NoKV.Cluster"];
+  if (vars["NoKV.Cluster"]) {
+    cluster(vars["NoKV.Cluster"], node?.id);
+    fill(place("stages"), activity(vars["NoKV.Cluster"]));
+  }
 
   const own = state.curves.get("own").points;
   const chosen = node ? state.curves.get(node.id).points : own;

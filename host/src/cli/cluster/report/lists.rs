@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use nokv_client::StoreState;
 use serde_json::{Value as Json, json};
 
+use super::activity::recent_json;
 use super::{Report, disk_problem, size, state};
 use crate::cli::cluster::table::{boundary, cell, table};
 use crate::cli::units::whole_seconds;
@@ -91,6 +92,7 @@ impl Report {
                 "free_bytes": store.free_bytes,
                 "sick": disk_problem(store).map(|(word, _)| word),
                 "no_data": store.info.no_data,
+            "recent": recent_json(store),
             })
         };
         json!({ "stores": self.0.stores.iter().map(store).collect::<Vec<_>>() })

@@ -1,0 +1,72 @@
+//! Times the stages of the event loop's writes, and passes the store's counts to its [`Diagnostics`].
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use nokv_db::{MemIndex, Vfs};
+
+use super::diagnostics::{Diagnostics, Event, Timed};
+use crate::group::raft::LogPosition;
+use crate::store::Store;
+
+/// At most this many commits are timed at once, because each is checked in every iteration.
+const COMMITS_MAX: usize = 32;
+/// Interval between collections of the regions' most requested keys.
+const KEYS_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) struct StageTimer {
+    diagnostics: Diagnostics,
+    /// For each region, the one entry whose commit is being timed, and when it was proposed.
+    commits: BTreeMap<u64, (LogPosition, Instant)>,
+    /// The start of the current stage.
+    since: Instant,
+    next_keys: Instant,
+}
+
+impl StageTimer {
+    pub fn new(diagnostics: Diagnostics) -> Self {
+        Self { diagnostics, commits: BTreeMap::new(), since: Instant::now(), next_keys: Instant::now() }
+    }
+
+    /// Call after [`Store::work`].
+    pub fn proposed<V: Vfs, I: MemIndex>(&mut self, store: &Store<V, I>) {
+        self.since = Instant::now();
+        // Entries that a message of this iteration has committed must not be charged for the coming sync.
+        self.end_commits(store);
+        for (region, entry) in store.proposals().take(COMMITS_MAX - self.commits.len()) {
+            self.commits.entry(region).or_insert((entry, self.since));
+        }
+    }
+
+    /// Call after [`Store::persist`], which began at `start`.
+    pub fn synced(&mut self, start: Instant) {
+        self.since = Instant::now();
+        self.diagnostics.record(Timed::Sync, self.since - start);
+    }
+
+    /// Call after [`Store::finish`].
+    pub fn finished<V: Vfs, I: MemIndex>(&mut self, store: &mut Store<V, I>) {
+        self.end_commits(store);
+        let activity = store.take_activity();
+        if activity.applied_batches > 0 {
+            self.diagnostics.record(Timed::Apply, self.since.elapsed());
+        }
+        if activity.elections > 0 {
+            self.diagnostics.count(Event::Election, activity.elections);
+        }
+        if self.since >= self.next_keys {
+            self.next_keys = self.since + KEYS_INTERVAL;
+            self.diagnostics.update(self.since, store.take_busy_keys());
+        }
+    }
+
+    fn end_commits<V: Vfs, I: MemIndex>(&mut self, store: &Store<V, I>) {
+        self.commits.retain(|region, (entry, start)| {
+            let is_committed = store.is_committed(*region, *entry);
+            if is_committed == Some(true) {
+                self.diagnostics.record(Timed::Commit, self.since - *start);
+            }
+            is_committed == Some(false)
+        });
+    }
+}

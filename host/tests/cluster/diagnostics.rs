@@ -1,0 +1,61 @@
+//! What real nodes report about latencies, events and busy keys: in `stores`, `top`, the page's data and the metrics.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+use crate::nodes::Nodes;
+use crate::page::get;
+use crate::redis::world::{Server, until};
+
+fn metrics(at: &str) -> String {
+    let mut stream = TcpStream::connect(at).expect("a connection");
+    write!(stream, "GET /metrics HTTP/1.1\r\nHost: {at}\r\nConnection: close\r\n\r\n").expect("a request");
+    let mut text = String::new();
+    stream.read_to_string(&mut text).expect("a response");
+    text
+}
+
+fn value(text: &str, series: &str) -> u64 {
+    let found = text.lines().find_map(|line| line.strip_prefix(series)?.trim().parse().ok());
+    found.unwrap_or_else(|| panic!("no {series} in {text}"))
+}
+
+#[test]
+fn a_hot_key_and_the_stages_of_its_writes_are_reported() {
+    let mut nodes = Nodes::new("127.0.0.141");
+    let (of_node, of_gateway) = (nodes.expand("@8"), nodes.expand("@9"));
+    nodes.start(1, "--metrics-addr @8");
+    nodes.ok("cluster init --replicas 1 --pd-addr @1");
+    let server = Server::with_settings("--pd-addr", &nodes.expand("@1"), &["--metrics-addr", &of_gateway]);
+    let (mut client, mut sent) = (server.connect(), 0);
+    // The figures cover only the last seconds, so every look follows new writes.
+    let mut write = || {
+        (0..100).for_each(|_| assert!(client.ask("INCR hot").starts_with(':')));
+        sent += 100;
+    };
+    until("the page has the key", || {
+        write();
+        (get(&of_gateway, "/debug/vars").1["NoKV.Cluster"]["busy_keys"][0]["key"] == "hot").then_some(())
+    });
+    until("top has the key", || {
+        write();
+        let top = nodes.ok("top --once --pd-addr @1");
+        (top.contains("\np99 ") && top.contains("\nhot ")).then_some(())
+    });
+    until("stores has the stages", || {
+        write();
+        let latency = nodes.json("cluster stores --pd-addr @1")["stores"][0]["recent"]["latency"].take();
+        let is_timed = |name: &&str| latency[name]["p99_ns"].as_u64() > Some(0);
+        ["sync", "commit", "apply", "redis"].iter().all(is_timed).then_some(())
+    });
+    let text = until("the metrics have the key", || {
+        write();
+        Some(metrics(&of_node))
+            .filter(|text| text.contains("nokv_cluster_key_accesses_per_second{key=\"hot\"}"))
+    });
+    assert!(value(&text, "nokv_node_request_duration_seconds_count{request=\"redis\"}") >= sent);
+    assert!(value(&text, "nokv_node_stage_duration_seconds_count{stage=\"sync\"}") >= sent);
+    assert!(value(&text, "nokv_node_events_total{event=\"election\"}") >= 1);
+    let series = format!("nokv_redis_command_duration_seconds_count{{command=\"incr\"}} {sent}\n");
+    until("the gateway has counted every command", || metrics(&of_gateway).contains(&series).then_some(()));
+}
