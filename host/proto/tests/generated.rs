@@ -12,7 +12,10 @@ fn check(package: &str, files: &[&str]) {
     let files = files.iter().map(|name| include.join(format!("{name}.proto")));
     let set = protox::compile(files, [&include]).expect("the files are valid");
     let out = tempfile_dir(package);
-    tonic_prost_build::configure().bytes(".").out_dir(&out).compile_fds(set).expect("code is generated");
+    // Unboxed, these rarely sent fields would enlarge every response.
+    let boxed = ["diagnostics", "settings", "defaults"].map(|field| format!(".nokv.v1.StatusAnswer.{field}"));
+    let builder = boxed.into_iter().fold(tonic_prost_build::configure(), tonic_prost_build::Builder::boxed);
+    builder.bytes(".").out_dir(&out).compile_fds(set).expect("code is generated");
     let made = fs::read_to_string(out.join(format!("{package}.rs"))).expect("the package has this name");
     fs::remove_dir_all(&out).expect("the folder is ours");
     compare(package, &made);

@@ -1731,8 +1731,8 @@ pub struct StatusAnswer {
     #[prost(message, optional, tag = "2")]
     pub store: ::core::option::Option<StoreInfo>,
     /// Absent in earlier releases.
-    #[prost(message, optional, tag = "130")]
-    pub diagnostics: ::core::option::Option<Diagnostics>,
+    #[prost(message, optional, boxed, tag = "130")]
+    pub diagnostics: ::core::option::Option<::prost::alloc::boxed::Box<Diagnostics>>,
     /// True if the store has never belonged to a cluster.
     #[prost(bool, tag = "3")]
     pub empty: bool,
@@ -1754,11 +1754,11 @@ pub struct StatusAnswer {
     #[prost(uint64, tag = "92")]
     pub replication_factor: u64,
     /// The cluster settings that an administrator has set, as far as this store knows.
-    #[prost(message, optional, tag = "120")]
-    pub settings: ::core::option::Option<Settings>,
+    #[prost(message, optional, boxed, tag = "120")]
+    pub settings: ::core::option::Option<::prost::alloc::boxed::Box<Settings>>,
     /// The values from the store's own configuration, which apply to the other settings.
-    #[prost(message, optional, tag = "121")]
-    pub defaults: ::core::option::Option<Settings>,
+    #[prost(message, optional, boxed, tag = "121")]
+    pub defaults: ::core::option::Option<::prost::alloc::boxed::Box<Settings>>,
 }
 /// The Raft state of one replica.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -182,7 +182,7 @@ impl<V: Vfs, I: MemIndex> Calls<V, I> {
             diagnostics.answered(kind, came.elapsed(), &answer);
         } else if let Answer::StatusAnswer(status) = &mut answer {
             let with_keys = authorize::covers_all(call.caller(), Level::Read);
-            status.diagnostics = Some(diagnostics.recent(Instant::now(), with_keys));
+            status.diagnostics = Some(diagnostics.recent(Instant::now(), with_keys).into());
         }
         answer
     }

@@ -13,7 +13,6 @@ use serde_json::Value as Json;
 use super::page;
 use super::past::Past;
 use super::waiting::Waiting;
-use crate::CfId;
 use crate::cli::moment::Moment;
 use crate::cli::progress::Progress;
 use crate::cli::service::not_served;

@@ -108,7 +108,7 @@ fn store(facts: &Facts, map: Option<&Answered>, info: &StoreInfo) -> StoreView {
     StoreView {
         info: node.status.store.clone().unwrap_or_default(),
         is_old: node.is_old(),
-        recent: node.status.diagnostics.clone(),
+        recent: node.status.diagnostics.as_deref().cloned(),
         unheard: facts.nodes.keys().copied().filter(|other| !node.hears(*other)).collect(),
         met: node
             .members()

@@ -121,7 +121,7 @@ pub(crate) struct LeaderCache {
 impl LeaderCache {
     /// Makes this cache count towards `memory`.
     pub(crate) fn share(&mut self, memory: &CacheMemory) {
-        if !Arc::ptr_eq(&self.memory.0, &memory.0) {
+        if !Arc::ptr_eq(&self.memory.used, &memory.used) {
             *self = Self { memory: memory.clone(), ..Self::default() };
         }
     }

@@ -124,7 +124,7 @@ impl<'a> Roles<'a> {
             // Keep the voter: without it, the caught-up voters would not be a majority.
             return None;
         }
-        let stays = self.is_good(extra) && count + self.learners.len() <= self.copies;
+        let stays = self.is_good(&extra) && count + self.learners.len() <= self.copies;
         Some(if stays { Action::Demote(extra) } else { Action::Members(Vec::new(), vec![extra.id]) })
     }
 

@@ -143,7 +143,11 @@ fn rows(admin: &Admin) -> Result<Vec<Row>> {
     let stores = overview.0.stores.iter().filter(|store| store.state() != StoreState::Gone);
     let asked = stores.flat_map(|store| &store.store).map(|store| async {
         let status = admin.client.cluster().status(&store.address).await.ok()?;
-        status.store.filter(|found| found.id == store.id).map(|found| found.id).zip(status.defaults)
+        status
+            .store
+            .filter(|found| found.id == store.id)
+            .map(|found| found.id)
+            .zip(status.defaults.map(|set| *set))
     });
     let defaults: Vec<_> = admin.wait(async { Ok(join_all(asked).await) })?.into_iter().flatten().collect();
     Ok(Setting::ALL.into_iter().map(|setting| Row::new(setting, &overview, &defaults)).collect())

@@ -90,7 +90,8 @@ impl Server {
     pub fn start() -> Option<Self> {
         let Some(weed) = std::env::var_os("NOKV_TEST_WEED") else {
             // Unlike `eprintln!`, this is not captured.
-            writeln!(std::io::stderr(), "NOKV_TEST_WEED names no SeaweedFS: the S3 test was NOT run")
+            std::io::stderr()
+                .write_all(b"NOKV_TEST_WEED names no SeaweedFS: the S3 test was NOT run\n")
                 .unwrap();
             return None;
         };
