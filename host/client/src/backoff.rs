@@ -2,10 +2,14 @@
 //!
 //! 1. If a backoff would pass the deadline, the operation fails immediately with its last error.
 //! 2. Backoff has random jitter, so that clients that failed together do not retry together.
+//! 3. A timeout of a last attempt that had little time left does not replace the error of the attempt before it.
 
-use crate::error::ClusterError;
+use crate::error::{ClusterError, NextStep};
 use crate::net::Net;
 use crate::options::{BACKOFF_MS_MAX, BACKOFF_MS_MIN, DENIALS_MAX, REDIRECTS_MAX};
+
+/// An attempt that has less time than this may time out although all stores are healthy.
+const SHORT_ATTEMPT_MS: u64 = 500;
 
 /// The deadline and retry state of one operation.
 #[derive(Debug, Clone)]
@@ -16,6 +20,8 @@ pub(crate) struct Backoff {
     /// Multiplier for the timeout of a single attempt.
     timeout_factor: u64,
     denials: u32,
+    /// The cause of the last retry, if that began less than [`SHORT_ATTEMPT_MS`] before the deadline.
+    late_cause: Option<Box<ClusterError>>,
 }
 
 impl Backoff {
@@ -27,6 +33,7 @@ impl Backoff {
             redirects: 0,
             timeout_factor: 1,
             denials: 0,
+            late_cause: None,
         }
     }
 
@@ -45,7 +52,7 @@ impl Backoff {
     }
 
     /// Lets a single attempt use all the time until the deadline.
-    pub(crate) const fn for_single_attempt(self) -> Self {
+    pub(crate) fn for_single_attempt(self) -> Self {
         Self { timeout_factor: u64::MAX, ..self }
     }
 
@@ -57,6 +64,18 @@ impl Backoff {
     /// Returns the number of backoffs so far.
     pub(crate) const fn retries(&self) -> usize {
         self.retries as usize
+    }
+
+    /// Returns the error to give up with: `error`, unless that is only a short attempt running into the deadline.
+    pub(crate) fn final_error<N: Net>(&self, net: &N, error: ClusterError) -> ClusterError {
+        let may_be_timeout = matches!(
+            error,
+            ClusterError::Unreachable { .. } | ClusterError::Busy(_) | ClusterError::NoTime(_)
+        );
+        match &self.late_cause {
+            Some(earlier) if may_be_timeout && self.left_ms(net) == 0 => (**earlier).clone(),
+            _ => error,
+        }
     }
 
     /// Sleeps for `at_least` milliseconds plus the next backoff. Returns `cause` instead if the sleep would pass the
@@ -71,10 +90,13 @@ impl Backoff {
         let ms = at_least.saturating_add(longest / 2 + net.random() % (longest / 2 + 1));
         self.denials += u32::from(matches!(cause, ClusterError::Denied { .. }));
         if ms >= self.left_ms(net) || self.denials >= DENIALS_MAX {
-            return Err(cause);
+            return Err(self.final_error(net, cause));
         }
+        // Callers take a conflict as proof that nothing was written, which it is not for the next attempt.
+        let is_lasting = cause.next_step() != NextStep::BeginAgain;
         self.retries = self.retries.saturating_add(1);
         net.sleep(ms).await;
+        self.late_cause = (is_lasting && self.left_ms(net) < SHORT_ATTEMPT_MS).then(|| Box::new(cause));
         Ok(())
     }
 

@@ -117,7 +117,13 @@ impl<N: Net> Cluster<N> {
         let first = backoff.retries() % addresses.len().max(1);
         let mut open = addresses.iter().cycle().skip(first).take(addresses.len());
         let mut asked = FuturesUnordered::new();
-        let mut error = ClusterError::Invalid("a client needs the address of at least one store".to_string());
+        let mut error = match addresses.get(first) {
+            Some(address) => ClusterError::Unreachable {
+                address: address.to_string(),
+                why: "no answer before the deadline".to_owned(),
+            },
+            None => ClusterError::Invalid("a client needs the address of at least one store".to_string()),
+        };
         loop {
             let next = open.next();
             if let Some(address) = next {

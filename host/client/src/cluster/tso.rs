@@ -96,7 +96,14 @@ impl<N: Net> Cluster<N> {
             Some(Err(oneshot::Canceled)) => Err(ClusterError::Closed),
             None => {
                 let last_error = self.inner.tso.0.lock().last_error.clone();
-                Err(ClusterError::NoTime(Box::new(last_error.unwrap_or(ClusterError::NoLeader(1)))))
+                // Without an error of its own, the TSO may only have had too little time.
+                Err(match last_error {
+                    Some(error) => ClusterError::NoTime(Box::new(error)),
+                    None => {
+                        let silent = ClusterError::NoTime(Box::new(ClusterError::NoLeader(1)));
+                        backoff.final_error(&self.inner.net, silent)
+                    }
+                })
             }
         }
     }

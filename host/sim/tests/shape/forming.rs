@@ -188,3 +188,17 @@ fn stores_that_are_down_count_for_the_default_replicas() {
     let overview = clients.wait(60_000, async move { cluster.overview().await }).expect("an end");
     assert_eq!(overview.expect("an overview").replicas, 5);
 }
+
+/// With some of these deadlines, the last attempt ends before even the running store has answered.
+#[test]
+fn init_names_the_missing_majority_wherever_its_deadline_falls() {
+    let mut clients = empty(1, 3);
+    (2..=3).for_each(|store| clients.world.kill(store));
+    for deadline_ms in 1_000..1_200 {
+        let cluster = clients.client(ClusterOptions { deadline_ms, ..ClusterOptions::default() });
+        let addresses = [info(&clients.world, 1).address];
+        let formed = clients.wait(60_000, async move { cluster.form(&addresses, 0).await }).expect("an end");
+        let error = formed.expect_err("two of three stores are down").to_string();
+        assert!(error.contains("needs a majority"), "deadline {deadline_ms} ms: {error}");
+    }
+}
