@@ -111,7 +111,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             }
             Work::PrepareLog => {
                 let result = match &self.batch_log {
-                    Some(batch_log) => batch_log.prepare_next().map(|_| ()),
+                    Some(batch_log) => batch_log.prepare_next_if_wanted().map(|_| ()),
                     None => Ok(()),
                 };
                 self.log_busy.store(false, Ordering::Release);

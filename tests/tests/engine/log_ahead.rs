@@ -48,6 +48,20 @@ fn a_host_that_takes_log_steps_when_it_is_told_spares_writers_all_segments() {
 }
 
 #[test]
+fn a_log_step_that_a_writer_has_overtaken_makes_no_segment() {
+    let fs = MemFs::new();
+    let mut options = tiny(());
+    (options.memtable_bytes, options.wal_segment_bytes) = (64 << 20, 256 << 10);
+    let engine = Engine::<_, Skiplist>::open(fs.clone(), "db", options, environment()).unwrap();
+    let segments = || fs.list("db/wal").unwrap().len();
+    let mut writes = (0..10_000).map(|key| put(&engine, key));
+    let step = writes.find_map(|()| engine.next_log_work()).expect("a segment is due");
+    assert!(writes.any(|()| segments() == 2), "a writer makes the segment");
+    engine.run_work(step).unwrap();
+    assert_eq!(segments(), 2);
+}
+
+#[test]
 fn the_log_does_not_take_back_the_space_that_it_gave_to_a_flush() {
     const DISK_BYTES: u64 = 1 << 40;
     let fs = MemFs::new();

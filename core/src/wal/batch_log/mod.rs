@@ -374,6 +374,11 @@ impl<V: Vfs> BatchLog<V> {
         self.tail.prepare_next()
     }
 
+    /// As [`BatchLog::prepare_next`], if [`BatchLog::wants_next`] still holds.
+    pub(crate) fn prepare_next_if_wanted(&self) -> Result<bool> {
+        self.tail.prepare_next_if_wanted()
+    }
+
     /// Removes the segments before `segment`, never the active one; gives the bytes of their files.
     ///
     /// # Errors

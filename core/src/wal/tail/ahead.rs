@@ -22,7 +22,7 @@ impl<V: Vfs> Tail<V> {
     pub fn wants_next(&self) -> bool {
         let half_full = {
             let state = self.state.lock();
-            state.dead.is_none() && !state.closed && state.free_bytes() < state.active.segment.capacity / 2
+            state.dead.is_none() && !state.closed && is_half_full(&state)
         };
         half_full && self.next.try_lock().is_some_and(|next| next.is_empty())
     }
@@ -54,12 +54,28 @@ impl<V: Vfs> Tail<V> {
     /// Makes the next segment ahead of time. Does nothing if it is there.
     pub fn prepare_next(&self) -> Result<bool> {
         self.state.lock().alive()?;
+        self.prepare_behind(None)
+    }
+
+    /// As [`Tail::prepare_next`], but only behind a segment that is half full. An append may have rotated since
+    /// [`Tail::wants_next`] was true.
+    pub fn prepare_next_if_wanted(&self) -> Result<bool> {
+        let state = self.state.lock();
+        state.alive()?;
+        let half_full = is_half_full(&state).then_some(state.active.segment.number);
+        drop(state);
+        if half_full.is_none() { Ok(false) } else { self.prepare_behind(half_full) }
+    }
+
+    /// Makes the next segment, unless it is there or the active one is another than `expected`.
+    fn prepare_behind(&self, expected: Option<u32>) -> Result<bool> {
         let mut next = self.next.lock();
-        if !next.is_empty() {
+        // Stable while `next` is held.
+        let active = self.active_number.load(Ordering::Acquire);
+        if !next.is_empty() || expected.is_some_and(|expected| expected != active) {
             return Ok(false);
         }
-        // Stable while `next` is held.
-        let number = next_number(self.active_number.load(Ordering::Acquire))?;
+        let number = next_number(active)?;
         match self.config.create_segment(&self.fs, number, 0) {
             Ok(segment) => {
                 next.push_back(segment);
@@ -72,6 +88,10 @@ impl<V: Vfs> Tail<V> {
             }
         }
     }
+}
+
+fn is_half_full<V: Vfs>(state: &State<V>) -> bool {
+    state.free_bytes() < state.active.segment.capacity / 2
 }
 
 fn next_number(number: u32) -> Result<u32> {
