@@ -26,14 +26,14 @@ use crate::error::{from_errno, from_io};
 use crate::fs::NO_FOLLOW;
 
 /// How often a lock file that is being replaced, or looked at by others, is tried again.
-const ATTEMPTS: u32 = 64;
+const ATTEMPTS: u32 = 116;
 
 /// Where a note starts: the bytes before it are the process id.
 const NOTE_AT: usize = 16;
 /// A longer note is cut when it is read.
 const NOTE_BYTES_MAX: usize = 256;
 
-/// So many of these tries follow at once, the others after a pause.
+/// So many of these tries follow at once, the others after a pause that grows by `PAUSE` each time: 5 s in all.
 const YIELDS: u32 = 16;
 const PAUSE: Duration = Duration::from_millis(1);
 
@@ -64,7 +64,7 @@ impl StdLock {
                     // On a busy machine the looking thread may not run for a while.
                     match attempt {
                         ..YIELDS => std::thread::yield_now(),
-                        _ => std::thread::sleep(PAUSE),
+                        _ => std::thread::sleep(PAUSE * (attempt - YIELDS + 1)),
                     }
                     continue;
                 }
@@ -164,5 +164,20 @@ mod tests {
         drop(lock);
         StdLock::take(path).unwrap();
         drop(inherited);
+    }
+
+    #[test]
+    fn a_probe_whose_thread_does_not_run_for_a_while_keeps_nobody_out() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("LOCK");
+        let probed = File::create(&path).unwrap();
+        probe_open(&probed).unwrap();
+        std::thread::scope(|scope| {
+            scope.spawn(move || {
+                std::thread::sleep(Duration::from_millis(200));
+                drop(probed);
+            });
+            StdLock::take(path.to_str().unwrap()).unwrap();
+        });
     }
 }
