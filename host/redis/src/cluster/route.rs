@@ -15,6 +15,7 @@ use nokv_redis_data::router::Router;
 use crate::commands::{Entry, Flags};
 use crate::executor::borrowed;
 use crate::fail::Answer;
+use crate::scripts::run::Source;
 use crate::server::client::ClientRef;
 use crate::server::dispatch::{Mode, Pending, Response, Task, declared_keys};
 use crate::server::exec::Server;
@@ -101,7 +102,9 @@ impl Task {
         client: &ClientRef,
         mut units: Vec<Pending>,
     ) -> Option<()> {
-        let (mut next, mut is_fresh) = (Next::Any, false);
+        let mut next = Next::Any;
+        // Whether the shared state has all changes from before these units arrived, once that was asked.
+        let mut is_current = None;
         // The number of units left, and when the grace period of the first one ends.
         let mut grace = (0, 0);
         while !units.is_empty() && client.borrow().close.is_none() {
@@ -117,9 +120,13 @@ impl Task {
             let deadline_ms = deadline_ms.max(grace.1);
             // Such a script may need no row, and then nothing else would check the version.
             let tries_inline = next == Next::Any && self.server().state.is_keyless_script(&units[0]);
-            if tries_inline && !std::mem::replace(&mut is_fresh, true) {
-                self.update_shared_state(router, FRESH_WAIT_MS).await;
+            if tries_inline && is_current.is_none() {
+                is_current = Some(self.update_shared_state(router, FRESH_WAIT_MS).await);
             }
+            // A script is named by its text, but a function may have been loaded, replaced or deleted elsewhere. So if
+            // the cluster is slow, a function takes a route that checks the version.
+            let tries_inline = tries_inline
+                && (is_current == Some(true) || Source::of(units[0].entry.command) != Source::Function);
             match self.prepare(router, client, &mut units, deadline_ms).await {
                 Ok(true) => {}
                 Ok(false) => continue,

@@ -129,7 +129,10 @@ fn refresh(call: &mut Call<'_>) -> Answer<()> {
     }
     txn.require(Unchanged { table: Table::System, key: GUARD.to_vec(), since: txn.since() });
     txn.delete(Table::System, GUARD);
-    libraries.restore(txn.backend().as_ref())
+    libraries.restore(txn.backend().as_ref())?;
+    // The snapshot may be older than the cached libraries, so these have to come back even if the command fails.
+    libraries.is_changed = true;
+    Ok(())
 }
 
 /// The row of a library becomes this text, or goes. Replicas are told.

@@ -120,6 +120,12 @@ impl Connection {
         self.pipeline(&[command]).await.remove(0)
     }
 
+    /// Gives the first line of the reply, which may be any error.
+    pub async fn ask_for_line(&mut self, command: &str) -> Answer<String> {
+        self.0.write_all(format!("{command}\n").as_bytes()).await.map_err(|_| Failed::Refused)?;
+        self.line().await
+    }
+
     /// Gives the reply of `EXEC`.
     pub async fn multi(&mut self, commands: &[String]) -> Answer {
         let all = [&["MULTI".to_owned()], commands, &["EXEC".to_owned()]].concat();

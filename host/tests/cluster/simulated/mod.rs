@@ -5,6 +5,7 @@ mod backups;
 mod commands;
 mod databases;
 mod found;
+mod functions;
 mod gateway;
 mod history;
 mod lab;

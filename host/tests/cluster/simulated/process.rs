@@ -42,6 +42,10 @@ struct Life {
     lag_ms: AtomicU64,
     /// The same for news of the message bus.
     bus_lag_ms: AtomicU64,
+    /// The same for timestamps.
+    time_lag_ms: AtomicU64,
+    /// The same for scans.
+    scan_lag_ms: AtomicU64,
     trace: Mutex<Option<Trace>>,
 }
 
@@ -104,6 +108,8 @@ impl Process {
             delayed: Mutex::default(),
             lag_ms: AtomicU64::new(0),
             bus_lag_ms: AtomicU64::new(0),
+            time_lag_ms: AtomicU64::new(0),
+            scan_lag_ms: AtomicU64::new(0),
             trace: Mutex::default(),
         }));
         let client = Client::on(Cluster::new(process.clone(), addresses, options()));
@@ -144,6 +150,14 @@ impl Process {
 
     pub fn set_bus_lag(&self, ms: u64) {
         self.0.bus_lag_ms.store(ms, Ordering::Relaxed);
+    }
+
+    pub fn set_time_lag(&self, ms: u64) {
+        self.0.time_lag_ms.store(ms, Ordering::Relaxed);
+    }
+
+    pub fn set_scan_lag(&self, ms: u64) {
+        self.0.scan_lag_ms.store(ms, Ordering::Relaxed);
     }
 
     pub fn delay_writes(&self) {
@@ -198,6 +212,8 @@ impl Net for Process {
         let lag_ms = match request.command {
             Some(Command::Run(_)) => self.0.lag_ms.load(Ordering::Relaxed),
             Some(Command::Listen(_)) => self.0.bus_lag_ms.load(Ordering::Relaxed),
+            Some(Command::Time(_)) => self.0.time_lag_ms.load(Ordering::Relaxed),
+            Some(Command::Scan(_)) => self.0.scan_lag_ms.load(Ordering::Relaxed),
             _ => 0,
         };
         let round = self.0.trace.lock().as_mut().and_then(|trace| trace.note(request.command.as_ref()?));
