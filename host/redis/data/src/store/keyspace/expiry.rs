@@ -37,8 +37,8 @@ pub(super) struct Due {
     next: [(u64, Vec<u8>); SPACES],
     /// The first time of all.
     first: u64,
-    /// The transaction under way moved some of them on.
-    has_moved: bool,
+    /// Where each space stood before the open transaction moved it: space, time and key.
+    moved_from: Vec<(u8, u64, Vec<u8>)>,
     /// What the store was told to keep.
     kept_from: u64,
     /// While a fork continues the scan: the rows that were added here since.
@@ -51,7 +51,7 @@ impl Due {
         Self {
             next: std::array::from_fn(|_| (time, Vec::new())),
             first: time,
-            has_moved: false,
+            moved_from: Vec::new(),
             kept_from: u64::MAX,
             added: None,
         }
@@ -59,8 +59,6 @@ impl Due {
 
     /// A copy for a fork that continues the scan. See [`Due::take_back`].
     pub(super) fn lend(&mut self) -> Self {
-        // An attempt that would have blocked may have moved past rows that it never deleted.
-        self.not_committed();
         self.added = Some(Box::new(Self::from(u64::MAX)));
         Self { next: self.next.clone(), first: self.first, ..Self::from(0) }
     }
@@ -104,22 +102,21 @@ impl Due {
 
     /// There is nothing before this place.
     pub(super) fn move_to(&mut self, space: u8, next: (u64, Vec<u8>)) {
-        self.next[usize::from(space) % SPACES] = next;
+        let (time, key) = std::mem::replace(&mut self.next[usize::from(space) % SPACES], next);
+        self.moved_from.push((space, time, key));
         self.first = self.next.iter().map(|(time, _)| *time).min().unwrap_or(u64::MAX);
-        self.has_moved = true;
     }
 
     /// Keys were to go in a transaction that did not commit: what was due still is.
     pub(super) fn not_committed(&mut self) {
-        if std::mem::take(&mut self.has_moved) {
-            self.next.iter_mut().for_each(|next| *next = (0, Vec::new()));
-            self.first = 0;
+        while let Some((space, time, key)) = self.moved_from.pop() {
+            self.add(space, time, &key);
         }
     }
 
     /// The transaction committed; gives what the store is to keep from now on, if it does not know.
     pub(super) fn committed(&mut self) -> Option<u64> {
-        self.has_moved = false;
+        self.moved_from.clear();
         let before = std::mem::replace(&mut self.kept_from, self.first);
         (before != self.first).then_some(self.first)
     }
@@ -150,12 +147,12 @@ impl Keyspace {
     /// `limit`, all that are due at `now` are out.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns the store's error. The caller abandons the transaction then, so all keys that were due still are.
     pub fn expire_due(&mut self, limit: usize) -> Answer<usize> {
         let mut done = 0;
         for space in 0..SPACES as u8 {
             if self.due.next[usize::from(space)].0 <= self.now && done < limit {
-                done += self.expire_due_of(space, limit - done)?;
+                done += self.expire_due_of(space, limit - done).inspect_err(|_| self.due.not_committed())?;
             }
         }
         Ok(done)

@@ -201,13 +201,31 @@ fn two_servers_of_one_store_never_give_two_collections_one_number() {
 fn a_cleanup_deletes_the_expired_keys_of_an_abandoned_attempt() {
     let mut keys = keyspace(&MemFs::new());
     set(&mut keys, 1_000, "brief", 2_000);
+    assert_eq!(expire(&mut keys, 1_500).0, 0);
     keys.begin(3_000);
-    assert_eq!(keys.expire_due(10).expect("keys that expire"), 1);
+    // The attempt fails in space 1, after it has passed the key in space 0.
+    keys.txn().set(Table::Expiries, &nokv_core::formats::redis::expiry_key(1, 2_500, b"damaged"), Vec::new());
+    keys.expect_expiry(1, 2_500);
+    keys.expire_due(10).expect_err("a damaged row");
+    assert_eq!(keys.next_due(), 2_000);
 
     let snapshot = keys.txn().backend().snapshot().expect("no error").expect("a snapshot");
     let mut fork = keys.fork_for_cleanup(snapshot, 3_000);
     assert_eq!(fork.expire_due(10).expect("keys that expire"), 1);
     fork.commit().expect("a commit");
     keys.absorb(&mut fork);
-    assert_eq!(count(&mut keys), 0);
+    assert_eq!((count(&mut keys), keys.next_due()), (0, u64::MAX));
+}
+
+#[test]
+fn a_cleanup_that_does_not_commit_leaves_the_expiry_scan_where_it_was() {
+    let mut keys = keyspace(&MemFs::new());
+    set(&mut keys, 1_000, "brief", 2_000);
+    assert_eq!(expire(&mut keys, 1_500).0, 0);
+    let snapshot = keys.txn().backend().snapshot().expect("no error").expect("a snapshot");
+    let mut fork = keys.fork_for_cleanup(snapshot, 3_000);
+    assert_eq!(fork.expire_due(10).expect("keys that expire"), 1);
+    keys.absorb(&mut fork);
+    assert_eq!(keys.next_due(), 2_000);
+    assert_eq!(expire(&mut keys, 3_000).0, 1);
 }
