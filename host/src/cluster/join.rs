@@ -207,7 +207,8 @@ impl Joiner<'_> {
         let cluster = self.client.cluster();
         if id == 0 {
             id = match cluster.new_store_id().await {
-                Ok(new) => self.enlist(new, Vec::new()).await?,
+                // The control region allocates an id only once, so the store can announce itself at once.
+                Ok(new) => self.enlist(new, members.clone()).await?,
                 Err(ClusterError::Invalid(why)) => {
                     let why = format!("it cannot assign a store id ({why}), so pass --store-id");
                     return Err(self.seeds.refused(why));
@@ -219,11 +220,7 @@ impl Joiner<'_> {
                 }
             };
         }
-        // The store list is unavailable without a quorum, which this node may be needed for. An assigned id is unique, so
-        // it can be announced without checking that list.
-        if !self.seeds.has_chosen_id {
-            self.enlist(0, members.clone()).await?;
-        }
+        // The store list is unavailable without a quorum, which this node may be needed for.
         let overview = cluster.overview().await.unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot fetch the cluster's list of nodes; joining through the seed addresses");
             Default::default()
@@ -237,9 +234,32 @@ impl Joiner<'_> {
             }
             members.push(info);
         }
+        if !self.seeds.has_chosen_id
+            && let Some(address) = self.other_member_with(id, &members).await?
+        {
+            cluster.withdraw_store_id(&self.own, id).await.map_err(|error| self.seeds.refused(error))?;
+            return Ok(Attempt::Waiting(format!(
+                "store id {id} was also assigned to the node at {address}: asking the cluster for another"
+            )));
+        }
         members.retain(|member| member.id != id);
         self.enlist(0, members).await?;
         self.await_admission(id).await.map(|()| Attempt::Joined)
+    }
+
+    /// Returns the address of another node that answers as the member `id`. The store list alone proves nothing: it may
+    /// hold an earlier address of this node.
+    async fn other_member_with(&self, id: u64, stores: &[StoreInfo]) -> Result<Option<String>, NodeError> {
+        for StoreInfo { address, .. } in stores.iter().filter(|store| store.id == id) {
+            // A node that does not answer is asked again by the next attempt.
+            let Ok(found) = self.client.cluster().status(address).await else { continue };
+            let is_member = found.cluster != 0 && found.store.is_some_and(|store| store.id == id);
+            // ORDER: ask this store last. If it is no member even then, the answer came from another node.
+            if is_member && self.own_status().await?.cluster == 0 {
+                return Ok(Some(address.clone()));
+            }
+        }
+        Ok(None)
     }
 
     async fn await_admission(&self, id: u64) -> Result<(), NodeError> {

@@ -288,6 +288,12 @@ impl Node {
         self.server.has_ended()
     }
 
+    /// Tells the cluster and health checks that [`Node::stop`] will follow. The node keeps serving.
+    #[cfg(feature = "cli")]
+    pub(crate) fn announce_stop(&self) {
+        self.server.announce_stop();
+    }
+
     /// Stops the node and closes its database. The node first transfers its leaders to other nodes and completes the
     /// commands in flight, for at most five seconds.
     ///

@@ -3,6 +3,7 @@
 //! 1. A connection carries one request and is closed after [`CONNECTION_MAX`]. At [`CONNECTIONS_MAX`] open connections
 //!    the oldest is closed, so idle clients cannot lock others out.
 //! 2. A request's line and headers take at most [`REQUEST_BYTES_MAX`]; its body is not read.
+//! 3. Responses are built one at a time. A request that waits for other processes delays no other.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -22,15 +23,14 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use serde_json::{Map, Value as Json};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
 
 use super::page::{self, PAGE, PARTS};
 use super::source::{HEALTH_KEY, Need, PROCESS_KEY, STATS_KEY, Source};
 use super::{MetricsOptions, ServeError, address, prometheus};
 
-/// Maximum open connections. `ANSWERS_MAX` limits the responses being built concurrently.
+/// Maximum open connections.
 const CONNECTIONS_MAX: usize = 128;
-const ANSWERS_MAX: usize = 16;
 /// Maximum size of the request line and headers, in bytes.
 const REQUEST_BYTES_MAX: usize = 16 << 10;
 /// Maximum number of request headers.
@@ -89,11 +89,7 @@ impl MetricsServer {
             .build()
             .map_err(listen)?;
         let (stop, stopped) = oneshot::channel();
-        let state = Arc::new(State {
-            source,
-            allow_remote: options.allow_remote,
-            permits: Semaphore::new(ANSWERS_MAX),
-        });
+        let state = Arc::new(State { source, allow_remote: options.allow_remote });
         let run = move || runtime.block_on(accept_until(stopped, listener, state));
         let thread =
             std::thread::Builder::new().name("nokv-metrics".to_owned()).spawn(run).map_err(listen)?;
@@ -122,7 +118,6 @@ impl Drop for MetricsServer {
 struct State {
     source: Box<dyn Source>,
     allow_remote: bool,
-    permits: Semaphore,
 }
 
 async fn accept_until(stopped: oneshot::Receiver<()>, listener: TcpListener, state: Arc<State>) {
@@ -163,7 +158,6 @@ async fn accept(listener: TcpListener, state: Arc<State>) -> io::Error {
             let service = service_fn(move |request| {
                 let state = state.clone();
                 async move {
-                    let _permit = state.permits.acquire().await;
                     let route = state.route(&request);
                     Ok::<_, Infallible>(state.answer(route).await)
                 }

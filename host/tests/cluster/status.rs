@@ -5,7 +5,7 @@ use serde_json::{Value as Json, json};
 use crate::nodes::Nodes;
 use crate::page::get;
 use crate::process::nokv;
-use crate::redis::world::{Server, until};
+use crate::redis::world::{Redis, Server, until};
 
 /// The exit code, standard output and standard error of a command.
 fn outcome(nodes: &Nodes, line: &str) -> (Option<i32>, String, String) {
@@ -64,6 +64,36 @@ fn failures_show_at_once_also_without_a_majority() {
     (2..=3).for_each(|id| drop(nodes.start_with(id, "")));
     assert!(nodes.ok("cluster status --wait --pd-addr @3").contains("1 more node may fail"));
     until("node 1 is ready", || (code("/ready") == 200).then_some(()));
+}
+
+#[test]
+fn a_node_is_ready_once_it_is_assigned_an_id_and_while_its_gateway_serves() {
+    let mut nodes = Nodes::new("127.0.0.113");
+    let (metrics, gateway) = (nodes.expand("@9"), nodes.expand("@8"));
+    let await_cause = |cause: Json| {
+        let code = if cause.is_null() { 200 } else { 503 };
+        let what = format!("/ready has the cause {cause}");
+        until(&what, || {
+            Some(get(&metrics, "/ready")).filter(|(got, body)| *got == code && body["cause"] == cause)
+        });
+    };
+    let (sockets, file) = (nodes.dir.path().join("sockets"), nodes.dir.path().join("node.toml"));
+    std::fs::create_dir(&sockets).expect("a directory");
+    std::fs::write(&file, format!("[redis]\nunixsocket = '{}/redis'\n", sockets.display())).expect("a file");
+    nodes.start_with(1, &format!("--addr @1 --redis-addr @8 --metrics-addr @9 --config {}", file.display()));
+    await_cause(json!("this node belongs to no cluster yet"));
+    nodes.ok("cluster init --pd-addr @1");
+    await_cause(Json::Null);
+
+    // Without the directory of its socket, the gateway cannot start again.
+    std::fs::remove_dir_all(&sockets).expect("removed");
+    let mut client = Redis::connect(&gateway);
+    client.send("SHUTDOWN");
+    await_cause(json!("the Redis gateway of this node is not serving"));
+    assert_eq!([get(&metrics, "/live").0, get(&metrics, "/health").0], [200, 200]);
+    std::fs::create_dir(&sockets).expect("a directory");
+    await_cause(Json::Null);
+    assert_eq!(Redis::connect(&gateway).ask("SET a 1"), "+OK");
 }
 
 #[test]

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use nokv::cluster::{Client, ClusterOptions, StoreInfo};
+
 use crate::nodes::Nodes;
 use crate::redis::world::until;
 
@@ -68,4 +70,22 @@ fn init_assigns_the_ids_that_the_peer_list_gives() {
     }
     nodes.ok("cluster init --pd-addr @1");
     assert_eq!(in_service(&nodes), BTreeSet::from([1, 20, 30]));
+}
+
+#[test]
+fn a_node_gives_up_an_id_that_an_interrupted_init_assigned_twice() {
+    let mut nodes = Nodes::new("127.0.0.126");
+    let (founder, late) = (nodes.expand("@1"), nodes.start_with(2, "--addr @2 --join @1"));
+    let client = Client::new(&[&late], ClusterOptions::default()).expect("a client");
+    let store = |id, address: &String| StoreInfo { id, address: address.clone(), ..StoreInfo::default() };
+    let enlisted = client.wait(client.cluster().enlist(&late, 1, vec![store(1, &late), store(2, &founder)]));
+    assert_eq!(enlisted, Ok(1));
+
+    nodes.start_with(1, "--addr @1");
+    assert_eq!(nodes.ok("cluster init --pd-addr @1"), "a cluster of 1 store\n");
+    nodes.await_roles("@1", &[1], &[2]);
+    // A member keeps its id.
+    client.wait(client.cluster().withdraw_store_id(&late, 2)).expect("an answer");
+    let status = client.wait(client.cluster().status(&late)).expect("a status");
+    assert_eq!(status.store.map(|store| store.id), Some(2));
 }

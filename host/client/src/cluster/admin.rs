@@ -128,7 +128,17 @@ impl<N: Net> Cluster<N> {
     /// that the store has now, which differs if it had one before.
     #[doc(hidden)]
     pub async fn enlist(&self, address: &str, id: u64, peers: Vec<StoreInfo>) -> Result<u64> {
-        match self.ask(address, Command::Enlist(Enlist { id, peers }), &self.backoff()).await? {
+        self.send_enlist(address, Enlist { id, peers, duplicate_id: 0 }).await
+    }
+
+    /// Has the store at `address` give up the assigned id `id`, unless it belongs to a cluster.
+    #[doc(hidden)]
+    pub async fn withdraw_store_id(&self, address: &str, id: u64) -> Result<()> {
+        self.send_enlist(address, Enlist { duplicate_id: id, ..Enlist::default() }).await.map(drop)
+    }
+
+    async fn send_enlist(&self, address: &str, enlist: Enlist) -> Result<u64> {
+        match self.ask(address, Command::Enlist(enlist), &self.backoff()).await? {
             Answer::StatusAnswer(status) => Ok(status.store.map_or(0, |store| store.id)),
             _ => Err(protocol(address, "expected a store status")),
         }

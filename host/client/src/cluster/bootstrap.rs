@@ -15,8 +15,9 @@
 //!    candidate therefore blocks the bootstrap: it may already have founded the cluster.
 //! 4. Votes are durable. A new attempt completes an interrupted one, because it adopts the candidate with the lowest
 //!    id.
-//! 5. Stores without an id get the lowest unused ids in the order of their addresses. Concurrent and repeated attempts
-//!    therefore choose the same ids.
+//! 5. Stores without an id get the lowest unused ids in the order of their addresses. Attempts that discover the same
+//!    stores therefore choose the same ids. A store that only an unsuccessful attempt discovered may be left with the id
+//!    of a member, and gives it up when it joins.
 //!
 //! Stores of older releases neither vote nor list peers. They count as responding.
 

@@ -1721,6 +1721,9 @@ pub struct Enlist {
     /// Stores to which it announces itself.
     #[prost(message, repeated, tag = "2")]
     pub peers: ::prost::alloc::vec::Vec<StoreInfo>,
+    /// If this id was assigned to the store, the store first gives it up, because another store has it too.
+    #[prost(uint64, tag = "3")]
+    pub duplicate_id: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Status {}
@@ -1813,6 +1816,9 @@ pub struct MemberStatus {
     pub sick: i32,
     #[prost(uint64, tag = "7")]
     pub free_bytes: u64,
+    /// Only for the answering store itself: true if it has been asked to stop.
+    #[prost(bool, tag = "8")]
+    pub stopping: bool,
 }
 /// Asks a store that belongs to no cluster to vote for a founder, the only store that may accept Init. The vote is
 /// durable.

@@ -180,7 +180,7 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
         match input {
             Input::Stop => return Ok(false),
             Input::Shutdown => self.store.begin_shutdown(now, out)?,
-            Input::Hints(hints) => self.store.add_hints(hints),
+            Input::AnnounceShutdown => self.store.announce_shutdown(),
             // Use a fresh clock reading instead of `now`: this event may have arrived after the event loop iteration
             // began.
             Input::Event(event, _quota) => self.store.step(self.now(), event, out)?,

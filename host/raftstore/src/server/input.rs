@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use nokv_net::MemoryCharge;
-use nokv_proto::v1::{Request, StoreInfo};
+use nokv_proto::v1::Request;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use super::calls::ReplyTo;
@@ -49,7 +49,8 @@ pub(super) enum Input {
         deadline: Instant,
     },
     Event(Event, Option<(Quota, MemoryCharge)>),
-    Hints(Vec<StoreInfo>),
+    /// Announces that a shutdown will follow.
+    AnnounceShutdown,
     /// Starts a graceful shutdown.
     Shutdown,
     /// Ends the event loop at once.

@@ -278,11 +278,12 @@ impl Server {
         self.address
     }
 
-    /// Adds address hints for other stores, like [`ServerOptions::others`]. Hints without a store id are ignored.
-    pub fn add_hints(&self, mut hints: Vec<StoreInfo>) {
-        hints.retain(|hint| hint.id != 0 && !hint.address.is_empty());
-        // Sending to the event loop fails only if the store has stopped, and then it needs no address hints.
-        self.inputs.send(input::Input::Hints(hints));
+    /// Tells other stores, status requests and health checks that [`Server::stop`] will follow. The store keeps serving.
+    #[doc(hidden)]
+    pub fn announce_stop(&self) {
+        self.inputs.health.advance(health::Phase::Stopping);
+        // Sending fails only if the store has already stopped.
+        self.inputs.send(input::Input::AnnounceShutdown);
     }
 
     /// Returns the counters of snapshot transfers.

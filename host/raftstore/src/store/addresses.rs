@@ -69,13 +69,20 @@ impl AddressBook {
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Adds address hints, like those of [`StoreOptions::others`].
-    pub(crate) fn add_hints(&mut self, hints: Vec<StoreInfo>) {
+    pub(super) fn add_hints(&mut self, hints: Vec<StoreInfo>) {
         for StoreInfo { id, address, .. } in hints {
             self.book.hints.remove(&(0, address.clone()));
             self.addresses.entry(id).or_insert_with(|| address.clone());
             self.book.hints.insert((id, address));
         }
         (self.heartbeat_is_due, self.book.changed) = (true, self.ticks);
+    }
+
+    /// Forgets which store is at which address. Only for a store that belongs to no cluster.
+    pub(super) fn forget_store_ids(&mut self) {
+        self.addresses.clear();
+        self.book.reported.clear();
+        self.book.hints.retain(|(id, _)| *id == 0);
     }
 
     /// Records an unconfirmed network address for `store`. Raft messages use it only if no address is known for that

@@ -53,14 +53,16 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     fn report(&mut self, region: u64, heartbeat: &mut Beat) -> Result<()> {
         let (bytes, by_size) = self.size(region)?;
         let Some(group) = self.groups.get_mut(&region) else { return Ok(()) };
+        // The split thresholds are not known before the control region's leader has sent the cluster settings.
+        let has_settings = self.control_store.is_some();
         // Merge only up to half the split size, so that merges and splits do not undo each other.
-        let merge_bytes = if group.load().is_busy() { 0 } else { self.options.split_bytes / 2 };
+        let merge_bytes =
+            if has_settings && !group.load().is_busy() { self.options.split_bytes / 2 } else { 0 };
         let mut report = RegionReport { bytes, merge_bytes, ..group.report() };
         if !by_size.is_empty() {
             report.cut = by_size;
         }
-        // The split thresholds are not known before the control region's leader has sent the cluster settings.
-        report.cut.truncate(if self.control_store.is_some() { BOUNDARY_BYTES_MAX } else { 0 });
+        report.cut.truncate(if has_settings { BOUNDARY_BYTES_MAX } else { 0 });
         heartbeat.verdicts.extend(group.verdicts());
         let range = group.region().clone();
         // The leader may withhold Raft entries from a store with a full disk. A lagging peer there cannot catch up,
@@ -96,7 +98,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             brief: !is_full && self.control_knows_all_regions && !self.idle.is_empty(),
             knows_all: self.groups.get(&control::REGION).is_some_and(Group::knows_all_regions),
             settings: self.settings_to_send(),
-            stopping: self.shutdown.is_some(),
+            stopping: self.is_stopping,
             ..self.health.heartbeat(&self.options)
         };
         let mut led = Vec::new();

@@ -267,6 +267,8 @@ pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     log: LogRetention,
     ticks: u64,
     settings: settings::StoreSettings,
+    /// Whether a shutdown has been announced. It may not have begun yet.
+    is_stopping: bool,
     shutdown: Option<shutdown::Shutdown>,
 }
 

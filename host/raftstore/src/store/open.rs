@@ -212,6 +212,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             log,
             ticks: 0,
             settings: super::settings::StoreSettings::new(&options),
+            is_stopping: false,
             shutdown: None,
             options,
             db,

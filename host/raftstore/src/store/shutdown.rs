@@ -34,6 +34,11 @@ pub(super) struct Shutdown {
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
+    /// Reports in heartbeats and in the status that the store is about to stop. It continues to serve as before.
+    pub(crate) const fn announce_shutdown(&mut self) {
+        (self.is_stopping, self.heartbeat_is_due) = (true, true);
+    }
+
     /// Starts a graceful shutdown. The driver continues to run the store until [`Store::is_shut_down`] returns true.
     ///
     /// # Errors
@@ -44,7 +49,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
         let until_ms = now.mono_ms + SHUTDOWN_MS_MAX;
         self.shutdown = Some(Shutdown { until_ms, has_transfers: false, quiet_ticks: 0 });
-        self.heartbeat_is_due = true;
+        self.announce_shutdown();
         self.heartbeat(now, out)?;
         self.continue_shutdown();
         Ok(())

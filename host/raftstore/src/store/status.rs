@@ -81,7 +81,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let (own, health) =
             (members.entry(self.options.id).or_default(), self.health.heartbeat(&self.options));
         (own.store, own.heard) = (Some(self.info()), true);
-        (own.sick, own.free_bytes) = (health.sick, health.free_bytes);
+        (own.sick, own.free_bytes, own.stopping) = (health.sick, health.free_bytes, self.is_stopping);
         Ok(members.into_values().collect())
     }
 }

@@ -187,6 +187,11 @@ impl Gateway {
         Ok(Running { stop, thread, backend, has_metrics: false })
     }
 
+    /// Whether the gateway answers clients. It does not before it has reached the cluster, or if it cannot start.
+    pub(super) fn is_serving(&self) -> bool {
+        self.running.as_ref().is_some_and(|running| running.backend.get().is_some())
+    }
+
     /// Sends the last replies, closes the connections and waits for the thread.
     pub(super) fn stop(self) {
         if let Some(Err(error)) = self.running.map(Running::finish) {

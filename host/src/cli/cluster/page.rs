@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use serde_json::{Value as Json, json};
@@ -41,8 +41,24 @@ fn no_client(error: ClusterError) -> Failure {
     Failure::new(error.to_string(), "--metrics-addr", "leave it out")
 }
 
-/// Serves the metrics of the node with store id `id`.
-pub(super) fn serve_node(listener: Listener, node: &Node, id: u64) -> Result<MetricsServer> {
+/// What `/ready` needs to know from the thread that runs a node.
+#[derive(Default)]
+pub(super) struct Progress {
+    /// The store id; 0 until one has been assigned, and before the first update.
+    id: AtomicU64,
+    lacks_gateway: AtomicBool,
+}
+
+impl Progress {
+    /// Call it periodically. `lacks_gateway`: the node is configured with a Redis gateway, which is not serving.
+    pub(super) fn update(&self, node: &Node, lacks_gateway: bool) {
+        self.lacks_gateway.store(lacks_gateway, Ordering::Relaxed);
+        self.id.store(node.id(), Ordering::Release);
+    }
+}
+
+/// Serves the metrics of `node`.
+pub(super) fn serve_node(listener: Listener, node: &Node, progress: Arc<Progress>) -> Result<MetricsServer> {
     let view = View::new(&[node.own_address()], 0, Box::new(Vec::new)).map_err(no_client)?;
     start(
         listener,
@@ -52,7 +68,7 @@ pub(super) fn serve_node(listener: Listener, node: &Node, id: u64) -> Result<Met
             diagnostics: node.diagnostics(),
             snapshots: node.snapshots().clone(),
             view,
-            id,
+            progress,
             was_ready: AtomicBool::new(false),
         },
     )
@@ -94,14 +110,25 @@ struct NodeSource {
     diagnostics: nokv_raftstore::server::Diagnostics,
     snapshots: Arc<SnapshotCounters>,
     view: View,
-    id: u64,
-    /// Whether `/ready` has returned 200 since the start.
+    progress: Arc<Progress>,
+    /// Whether any survey since the start has found the store ready.
     was_ready: AtomicBool,
 }
 
 impl NodeSource {
     fn why_unready_in(&self, survey: &Survey) -> Option<String> {
-        survey.why_unready(self.id, !self.was_ready.load(Ordering::Relaxed))
+        let why = match self.progress.id.load(Ordering::Acquire) {
+            0 => Some("this node belongs to no cluster yet".to_owned()),
+            id => survey.why_unready(id, !self.was_ready.load(Ordering::Relaxed)),
+        };
+        self.was_ready.fetch_or(why.is_none(), Ordering::Relaxed);
+        why
+    }
+
+    /// Returns a condition that ends a survey once the store is ready if `may_end`, and otherwise never. Either way the
+    /// survey shows whether the store has finished starting.
+    fn ends_when_ready(&self, may_end: bool) -> impl Fn(&Survey) -> bool + Send {
+        move |survey| self.why_unready_in(survey).is_none() && may_end
     }
 }
 
@@ -109,9 +136,9 @@ impl Source for NodeSource {
     fn refresh(&self, need: Need) -> Later<'_> {
         match need {
             Need::Health => Box::pin(self.view.glance()),
-            Need::Ready => Box::pin(self.view.refresh_until(|survey| self.why_unready_in(survey).is_none())),
-            Need::Metrics => Box::pin(self.view.refresh_until(|_| false)),
-            Need::More => Box::pin(self.view.refresh_with_vars(|_| false)),
+            Need::Ready => Box::pin(self.view.refresh_until(need, self.ends_when_ready(true))),
+            Need::Metrics => Box::pin(self.view.refresh_until(need, self.ends_when_ready(false))),
+            Need::More => Box::pin(self.view.refresh_with_vars(need, self.ends_when_ready(false))),
         }
     }
 
@@ -120,9 +147,10 @@ impl Source for NodeSource {
     }
 
     fn why_unready(&self) -> Option<String> {
-        let why = self.why_dead().or_else(|| self.why_unready_in(&self.view.report().0));
-        self.was_ready.fetch_or(why.is_none(), Ordering::Relaxed);
-        why
+        self.why_dead().or_else(|| self.why_unready_in(&self.view.report().0)).or_else(|| {
+            let lacks_gateway = self.progress.lacks_gateway.load(Ordering::Relaxed);
+            lacks_gateway.then(|| "the Redis gateway of this node is not serving".to_owned())
+        })
     }
 
     fn stats(&self) -> Option<Json> {
@@ -182,9 +210,9 @@ struct ClusterSource {
 impl Source for ClusterSource {
     fn refresh(&self, need: Need) -> Later<'_> {
         match need {
-            Need::Health => Box::pin(self.view.refresh_with_vars(Survey::is_available)),
-            Need::Ready => Box::pin(self.view.refresh_until(|_| true)),
-            Need::Metrics | Need::More => Box::pin(self.view.refresh_with_vars(|_| false)),
+            Need::Health => Box::pin(self.view.refresh_with_vars(need, Survey::is_available)),
+            Need::Ready => Box::pin(self.view.refresh_until(need, |_| true)),
+            Need::Metrics | Need::More => Box::pin(self.view.refresh_with_vars(need, |_| false)),
         }
     }
 

@@ -110,6 +110,9 @@ impl Report {
         }
         let mut problems: Vec<String> =
             disk_problem(store).map(|(_, what)| what.to_owned()).into_iter().collect();
+        if store.is_stopping {
+            problems.push("is shutting down".to_owned());
+        }
         let unheard = self.ids(|other| store.unheard.contains(&other.id()));
         if !unheard.is_empty() {
             problems.push(format!("gets no heartbeats from {}", stores(&unheard)));

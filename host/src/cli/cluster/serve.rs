@@ -218,7 +218,8 @@ impl<B: Backend> Session<'_, B> {
         // Record the address in the lock file, so that commands that find the directory locked can suggest `--pd-addr`.
         crate::cli::db::announce(&dir.to_string_lossy(), &format!("nokv://{at}"));
         let own = StoreInfo { id, address: at.to_string(), ..StoreInfo::default() };
-        let page = page.map(|listener| page::serve_node(listener, &node, id)).transpose()?;
+        let progress = Arc::<page::Progress>::default();
+        let page = page.map(|listener| page::serve_node(listener, &node, progress.clone())).transpose()?;
         if let Some(server) = &page {
             self.announce_metrics(server)?;
         }
@@ -250,10 +251,16 @@ impl<B: Backend> Session<'_, B> {
             crate::cli::log::set_node(node.id());
             #[cfg(feature = "redis")]
             gateway.iter_mut().for_each(|gateway| gateway.step(&node));
+            #[cfg(feature = "redis")]
+            progress.update(&node, gateway.as_ref().is_some_and(|gateway| !gateway.is_serving()));
+            #[cfg(not(feature = "redis"))]
+            progress.update(&node, false);
             bootstrapper.as_mut().map(Bootstrapper::step).transpose().map_err(not_formed)?;
             // Poll slowly: each wakeup costs CPU time on an otherwise idle node.
             std::thread::sleep(5 * POLL_INTERVAL);
         }
+        // Stopping the gateway can take long, and meanwhile nobody must count on this node.
+        node.announce_stop();
         #[cfg(feature = "redis")]
         gateway.into_iter().for_each(Gateway::stop);
         node.stop().map_err(|error| node_failure(&dir, &error))

@@ -1,7 +1,8 @@
 //! The cluster as a process with a metrics endpoint sees it: for the web page, the health endpoints and the metrics.
 //!
 //! Used by [`super::page`]. The nodes are asked only when an HTTP request needs the data. A node that does not respond
-//! within [`NODE_TIMEOUT_MS`] counts as down.
+//! within [`NODE_TIMEOUT_MS`] counts as down. Concurrent requests for one endpoint share a survey. Different endpoints do
+//! not, so that a probe never waits for the longer survey of a scrape.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,8 +19,12 @@ use super::report::{Report, state};
 use crate::cli::remote::Endpoint;
 use crate::cluster::survey::{RegionView, StoreView, Survey, Surveyor};
 use crate::cluster::{Client, ClusterError, ClusterOptions};
-use crate::metrics::{HEALTH_KEY, STATS_KEY};
+use crate::metrics::{HEALTH_KEY, Need, STATS_KEY};
 use crate::stats::HotKeyStat;
+
+mod shared;
+
+use shared::Shared;
 
 /// A node that does not respond within this time counts as down.
 const NODE_TIMEOUT_MS: u64 = 1_000;
@@ -36,6 +41,9 @@ pub(super) struct View {
     /// Owns the thread that drives the surveyor's connections.
     _client: Client,
     members: Members,
+    /// The surveys of each [`Need`].
+    surveys: [Shared<Arc<Report>>; 4],
+    glances: Shared<Json>,
     report: Mutex<Arc<Report>>,
     /// The result of the last [`View::glance`].
     summary: Mutex<Json>,
@@ -91,6 +99,8 @@ impl View {
             surveyor: Surveyor::new(client.cluster().clone(), NODE_TIMEOUT_MS),
             _client: client,
             members,
+            surveys: Default::default(),
+            glances: Shared::default(),
             report: Mutex::default(),
             summary: Mutex::default(),
             vars: Mutex::default(),
@@ -103,14 +113,19 @@ impl View {
         Report(self.surveyor.survey_until(hints, is_enough).await)
     }
 
-    /// Takes a new survey. It ends early once `is_enough` holds.
-    pub(super) async fn refresh_until(&self, is_enough: impl Fn(&Survey) -> bool + Send) {
-        let report = self.survey(is_enough).await;
-        *self.report.lock() = Arc::new(report);
+    /// Takes a new survey, or awaits the one that is running for the same `need`. It ends early once `is_enough` holds.
+    pub(super) async fn refresh_until(&self, need: Need, is_enough: impl Fn(&Survey) -> bool + Send) {
+        let report = self.surveys[need as usize].get(async { Arc::new(self.survey(is_enough).await) }).await;
+        *self.report.lock() = report;
     }
 
     /// The same, and also fetches the statistics of the nodes whose metrics address is known.
-    pub(super) async fn refresh_with_vars(&self, is_enough: impl Fn(&Survey) -> bool + Send) {
+    pub(super) async fn refresh_with_vars(&self, need: Need, is_enough: impl Fn(&Survey) -> bool + Send) {
+        let report = self.surveys[need as usize].get(self.survey_with_vars(is_enough)).await;
+        *self.report.lock() = report;
+    }
+
+    async fn survey_with_vars(&self, is_enough: impl Fn(&Survey) -> bool + Send) -> Arc<Report> {
         let (report, mut asked) = (self.survey(is_enough).await, Vec::new());
         for member in (self.members)() {
             let store = member["id"].as_u64().and_then(|id| report.0.store(id)).filter(|store| store.is_up());
@@ -120,17 +135,20 @@ impl View {
         }
         let vars = join_all(asked).await.into_iter().flatten().collect();
         *self.vars.lock() = vars;
-        *self.report.lock() = Arc::new(report);
+        Arc::new(report)
     }
 
     /// Updates [`View::summary`] within [`GLANCE`], so that a node that hangs cannot fail the health checks of others.
     pub(super) async fn glance(&self) {
-        let report = tokio::time::timeout(GLANCE, self.survey(Survey::is_available)).await.ok();
-        let summary = report.map(|report| {
-            let cause = report.why_unavailable();
-            json!({"available": cause.is_none(), "cause": cause, "down": report.down()})
-        });
-        *self.summary.lock() = summary.into();
+        let summarize = async {
+            let report = tokio::time::timeout(GLANCE, self.survey(Survey::is_available)).await;
+            report.map_or(Json::Null, |report| {
+                let cause = report.why_unavailable();
+                json!({"available": cause.is_none(), "cause": cause, "down": report.down()})
+            })
+        };
+        let summary = self.glances.get(summarize).await;
+        *self.summary.lock() = summary;
     }
 
     /// Whether all keys can be written, and which nodes are down. `null` if the nodes took too long to answer.

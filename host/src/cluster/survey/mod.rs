@@ -51,6 +51,8 @@ pub struct StoreView {
     pub state: StoreState,
     /// Why it has not answered; `None` if it is up.
     pub why_down: Option<String>,
+    /// It still answers, but has been asked to stop.
+    pub is_stopping: bool,
     /// It runs a release that reports no log positions.
     pub is_old: bool,
     /// The stores that are up, but whose heartbeats do not reach this one.

@@ -1,7 +1,7 @@
 //! Answers the operator's questions from a [`Survey`]: how many nodes may fail, which may be stopped, and whether one
 //! is ready.
 
-use nokv_client::{Bytes, StoreState};
+use nokv_client::{Bytes, Sickness, StoreState};
 use nokv_raftstore::group::control;
 
 use super::{RegionView, ReplicaView, StoreView, Survey};
@@ -26,8 +26,14 @@ impl StoreView {
 
     /// Whether the store has left the cluster: it holds nothing, and is given up, or drained and stopped.
     pub fn is_retired(&self) -> bool {
-        let has_left = self.state == StoreState::Gone || self.state == StoreState::Leaving && !self.is_up();
+        let is_stopped = !self.is_up() || self.is_stopping;
+        let has_left = self.state == StoreState::Gone || self.state == StoreState::Leaving && is_stopped;
         has_left && self.totals.replicas == 0
+    }
+
+    /// Whether the store could stand in for one that fails: it is not about to stop, and its disk takes writes.
+    const fn is_dependable(&self) -> bool {
+        !self.is_stopping && !matches!(self.sick, Sickness::Stalled | Sickness::Exhausted)
     }
 
     /// Whether the scheduler may give the store a replica of the region. A PD node holds only the control region.
@@ -136,14 +142,19 @@ impl Survey {
         self.gaps().is_empty() && self.regions.iter().all(RegionView::is_available)
     }
 
-    /// How many more nodes may fail, whichever they are, with every region keeping a majority of caught-up voters.
+    /// Whether a replica counts toward fault tolerance: it has caught up, and its store is dependable.
+    fn counts(&self, replica: &ReplicaView) -> bool {
+        replica.is_caught_up && self.store(replica.store).is_some_and(StoreView::is_dependable)
+    }
+
+    /// How many more nodes may fail, whichever they are, with every region keeping a majority of voters that count.
     pub fn tolerated_failures(&self) -> usize {
-        let spare = |view: &RegionView| view.spare(|replica| replica.is_caught_up).unwrap_or(0);
+        let spare = |view: &RegionView| view.spare(|replica| self.counts(replica)).unwrap_or(0);
         self.regions.iter().map(spare).min().filter(|_| self.gaps().is_empty()).unwrap_or(0)
     }
 
     /// The running stores of which any one may be stopped now: each region in which it votes has a majority of
-    /// caught-up voters without it.
+    /// voters that count without it.
     pub fn may_stop(&self) -> Vec<u64> {
         if !self.gaps().is_empty() {
             return Vec::new();
@@ -152,7 +163,7 @@ impl Survey {
             self.stores.iter().filter(|store| store.is_up()).map(StoreView::id).collect();
         for view in &self.regions {
             for voter in view.replicas.iter().filter(|replica| replica.is_voter()) {
-                if !view.has_majority(|other| other.is_caught_up && other.store != voter.store) {
+                if !view.has_majority(|other| other.store != voter.store && self.counts(other)) {
                     stores.retain(|store| *store != voter.store);
                 }
             }
@@ -195,6 +206,9 @@ impl Survey {
         let Some(store) = self.store(id).filter(|store| store.is_up()) else {
             return Some("this node does not answer on its cluster port".to_owned());
         };
+        if store.is_stopping {
+            return Some("this node is shutting down".to_owned());
+        }
         if self.cluster == 0 {
             return Some("this node belongs to no cluster yet".to_owned());
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use nokv::cluster::survey::{RegionView, Survey, Surveyor};
-use nokv_client::{ClusterOptions, Net, StoreState, put};
+use nokv_client::{ClusterOptions, Net, Sickness, StoreState, put};
 use nokv_sim::{Clients, Disk, World, WorldOptions};
 
 /// Three data regions: the key `a` is in region 2.
@@ -118,6 +118,33 @@ fn a_store_that_answers_but_is_cut_off_does_not_count() {
     assert!(found.regions.iter().all(|view| view.leader != Some(2)), "{found:#?}");
     assert!(found.why_unready(2, false).is_some() && found.why_unready(1, false).is_none());
     clients.world.heal();
+    until(&mut clients, |found| found.tolerated_failures() == 1);
+}
+
+#[test]
+fn a_store_that_is_shutting_down_does_not_count_although_it_answers() {
+    let mut clients = cluster(WorldOptions::default());
+    let leads = |store: &&nokv::cluster::survey::StoreView| store.totals.leads;
+    let id = survey(&mut clients).stores.iter().min_by_key(leads).expect("a store").id();
+    clients.world.terminate(id);
+    // The other stores have taken its leaders over, and it has not exited yet.
+    clients.run(60);
+    let found = survey(&mut clients);
+    assert!(found.store(id).is_some_and(|store| store.is_up() && store.is_stopping), "{found:#?}");
+    assert_eq!((found.is_available(), found.tolerated_failures(), found.may_stop()), (true, 0, vec![id]));
+    assert_eq!(found.why_unready(id, false).as_deref(), Some("this node is shutting down"));
+}
+
+#[test]
+fn a_store_with_an_exhausted_disk_does_not_count() {
+    let mut clients = cluster(WorldOptions::default());
+    clients.world.set_disk(3, Disk::Free(10));
+    let found = until(&mut clients, |found| {
+        let store = &found.stores[2];
+        store.sick == Sickness::Exhausted && store.totals.leads == 0 && found.is_available()
+    });
+    assert_eq!((found.tolerated_failures(), found.may_stop()), (0, vec![3]));
+    clients.world.set_disk(3, Disk::Well);
     until(&mut clients, |found| found.tolerated_failures() == 1);
 }
 

@@ -86,7 +86,7 @@ struct Row {
     value: Option<u64>,
     /// `set`, `init`, `flag` or `default`.
     source: &'static str,
-    /// The stores that were started with each value. Empty if the setting has no flag.
+    /// The stores that were started with each value. Empty if the setting has no flag, or they were not asked.
     by_flag: BTreeMap<u64, Vec<u64>>,
 }
 
@@ -181,11 +181,19 @@ impl<B: Backend> Session<'_, B> {
             ),
             error => admin.fail(&error),
         })?;
-        let rows = rows(&admin)?;
-        for row in rows.iter().filter(|row| row.setting == setting) {
-            let cells = row.cells();
-            self.done(format!("{} is {} ({})", cells[0], cells[1], cells[2]), row.json())?;
+        // The change is stored, so the command succeeds even if the nodes cannot be asked for the default.
+        let mut row = Row { setting, value, source: "set", by_flag: BTreeMap::new() };
+        if value.is_none() {
+            row.source = "default";
+            match rows(&admin) {
+                Ok(rows) => row = rows.into_iter().find(|row| row.setting == setting).unwrap_or(row),
+                Err(error) => {
+                    self.note(&format!("the setting is reset, but its default is unknown: {}", error.what))?
+                }
+            }
         }
+        let cells = row.cells();
+        self.done(format!("{} is {} ({})", cells[0], cells[1], cells[2]), row.json())?;
         match (setting, value) {
             (Setting::Replicas, Some(1)) => self.note("with one replica, the loss of any disk loses data"),
             (Setting::GcLifetime, _) => {

@@ -77,7 +77,7 @@ impl Admin {
         loop {
             let report = Report(self.survey(&surveyor)?);
             let is_healthy = report.0.cluster != 0 && report.problems().is_empty();
-            // A node that was told to stop a moment ago may still answer, so one healthy survey is not enough.
+            // A node takes a moment to notice SIGTERM, so one healthy survey is not enough.
             if is_healthy && was_healthy || Instant::now() >= self.until {
                 return self.report(report.0);
             }

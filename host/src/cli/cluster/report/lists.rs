@@ -25,6 +25,7 @@ fn store_notes(store: &StoreView) -> Vec<String> {
     let is_drained = store.state == StoreState::Leaving && store.totals.replicas == 0;
     let words = [
         (!store.is_up() && store.state != StoreState::Good).then_some("down"),
+        store.is_stopping.then_some("stopping"),
         is_drained.then_some("drained"),
         disk_problem(store).map(|(word, _)| word),
         store.info.no_data.then_some("no data"),
@@ -92,7 +93,8 @@ impl Report {
                 "free_bytes": store.free_bytes,
                 "sick": disk_problem(store).map(|(word, _)| word),
                 "no_data": store.info.no_data,
-            "recent": recent_json(store),
+                "stopping": store.is_stopping,
+                "recent": recent_json(store),
             })
         };
         json!({ "stores": self.0.stores.iter().map(store).collect::<Vec<_>>() })

@@ -126,6 +126,25 @@ store 2 at 10.0.0.2:20160 does not answer, and was last heard of 0 s ago: refuse
 }
 
 #[test]
+fn a_store_that_is_stopping_or_takes_no_writes_does_not_count() {
+    let tolerance = |report: &Report| (report.0.tolerated_failures(), report.0.may_stop());
+    let mut report = four();
+    for (sick, expected) in [
+        (Sickness::Slow, (1, vec![1, 2, 3, 4])),
+        (Sickness::Stalled, (0, vec![2, 4])),
+        (Sickness::Exhausted, (0, vec![2, 4])),
+    ] {
+        report.0.stores[1].sick = sick;
+        assert_eq!(tolerance(&report), expected, "{sick:?}");
+    }
+    let mut report = four();
+    (report.0.stores[1].is_stopping, report.0.stores[3].is_stopping) = (true, true);
+    report.0.stores[3].state = StoreState::Leaving;
+    assert_eq!(report.problems(), ["store 2 at 10.0.0.2:20160 is shutting down"], "store 4 was drained");
+    assert_eq!(tolerance(&report), (0, vec![2, 4]));
+}
+
+#[test]
 fn a_joint_configuration_needs_both_majorities() {
     let mut report = four();
     // Store 4 replaces store 2, and has not caught up.
