@@ -484,8 +484,13 @@ fn every_metric_in_the_manual_exists() {
     nokv::metrics::prometheus::render(&mut text, &full());
     let samples: Vec<&str> = text.lines().filter(|line| !line.starts_with('#')).collect();
     let mut known = names_in(&samples.join("\n"));
-    // Only cluster processes export these, so their names are taken from the source. Crate names are not metrics.
-    for file in ["src/cli/cluster/metrics.rs", "src/cli/cluster/page.rs"] {
+    // Only nodes and servers export these, so their names are taken from the source. Crate names are not metrics.
+    for file in [
+        "src/cli/cluster/metrics.rs",
+        "src/cli/cluster/page.rs",
+        "src/cli/cluster/diagnostics.rs",
+        "src/metrics/histogram.rs",
+    ] {
         known.extend(names_in(&read(file)));
     }
     let is_crate = |name: &str| ["nokv_raftstore", "nokv_client", "nokv_redis", "nokv_db"].contains(&name);
