@@ -47,7 +47,7 @@ fn node_failure(dir: &Path, error: &NodeError) -> Failure {
             Failure::new(error.to_string(), place, next)
         }
         NodeError::Taken { .. } => {
-            let next = "omit --store-id to have one assigned; nokv cluster stores lists those in use";
+            let next = "choose another --store-id, or omit it; nokv cluster stores lists those in use";
             Failure::new(error.to_string(), place, next)
         }
         NodeError::Start(_) => Failure::new(error.to_string(), place, "choose another port with --addr"),
