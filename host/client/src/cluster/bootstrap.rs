@@ -200,6 +200,7 @@ impl<N: Net> Cluster<N> {
         // Cluster id 0 means "no cluster".
         init.cluster = self.inner.net.random().max(1);
         let (mut backoff, replicas) = (self.backoff(), init.replicas);
+        let mut last_error = None;
         loop {
             let attempt = async {
                 let discovery = self.discover_named(seeds, required, &backoff).await?;
@@ -225,6 +226,10 @@ impl<N: Net> Cluster<N> {
                     return Ok(init.stores);
                 }
                 Err(error) if error.next_step() == NextStep::TryAgain => {
+                    // An attempt that the deadline cut short blames whichever store it was asking.
+                    let is_cut_short = backoff.left_ms(&self.inner.net) == 0;
+                    let error = last_error.take().filter(|_| is_cut_short).unwrap_or(error);
+                    last_error = Some(error.clone());
                     backoff.wait(&self.inner.net, RETRY_MS, error).await?;
                 }
                 Err(error) => return Err(error),

@@ -178,6 +178,12 @@ impl Survey {
         usize::try_from(self.replicas).unwrap_or(usize::MAX).min(odd)
     }
 
+    /// Whether the region is in a joint configuration, or has yet to remove a surplus voter.
+    fn is_changing_voters(&self, view: &RegionView) -> bool {
+        let has_surplus = self.replicas != 0 && view.voters() as u64 == self.replicas + 1;
+        has_surplus || view.replicas.iter().any(|replica| replica.votes[1])
+    }
+
     /// Counts the regions with fewer voters than their target. Voters on stores that are given up do not count.
     pub fn under_replicated_regions(&self) -> usize {
         let is_kept = |id| self.store(id).is_some_and(|store| store.state != StoreState::Gone);
@@ -237,6 +243,8 @@ impl Survey {
                 }
                 _ if votes && !view.is_reachable() => "has no majority",
                 Some(_) if is_starting && view.leader.is_none() => "has no leader",
+                // Until the change ends, the voter that this one replaces may still be needed for a majority.
+                _ if is_starting && votes && self.is_changing_voters(view) => "is changing its voters",
                 _ if is_starting && !votes && is_needed() => "lacks a voter, and has none here yet",
                 _ => return None,
             };

@@ -107,8 +107,8 @@ fn idle_regions_stay_asleep_and_busy_ones_show_their_load() {
 fn a_store_that_answers_but_is_cut_off_does_not_count() {
     let mut clients = cluster(WorldOptions::default());
     clients.world.cut(1, 2);
-    let found = until(&mut clients, |found| found.tolerated_failures() == 0);
-    assert_eq!(found.store(2).map(|store| store.unheard.clone()), Some(vec![1]));
+    let found = until(&mut clients, |found| found.store(2).is_some_and(|store| store.unheard == [1]));
+    assert_eq!(found.tolerated_failures(), 0);
     assert!(!found.may_stop().contains(&3), "stores 1 and 2 form no majority");
 
     for (from, to) in [(2, 1), (2, 3), (3, 2)] {
@@ -201,7 +201,7 @@ fn a_replacement_is_ready_once_it_votes_and_the_removed_store_holds_nothing() {
         .expect("an end")
         .expect("done");
     let found = until(&mut clients, |found| found.why_unready(4, true).is_none());
-    assert_eq!(found.tolerated_failures(), 1);
+    assert_eq!(found.tolerated_failures(), 1, "{found:#?}");
     let found = until(&mut clients, |found| found.stores[0].is_retired());
     assert_eq!(found.stores[0].totals, Default::default());
 }
