@@ -5,7 +5,7 @@
 //! tells the two kinds from other status records:
 //!
 //! ```text
-//! link := status of a committed transaction, (length u16, key)*
+//! link := status of a committed transaction, (length u16, key)*      an empty key stands for keys that did not fit
 //! meta 1   the status record at the primary key; lists one written key of each other prewrite
 //! meta 2   at the first key that a commit without the primary key writes; lists the primary key
 //! ```
@@ -26,9 +26,9 @@ pub const AT_SECONDARY: u8 = 2;
 const STATUS_BYTES: usize = 9;
 const LENGTH_BYTES: usize = 2;
 
-/// Encodes a link. Keys beyond [`SECONDARIES_BYTES_MAX`] are left out.
+/// Encodes a link. Keys beyond [`SECONDARIES_BYTES_MAX`] are replaced by one empty key.
 pub(crate) fn encode(commit: u64, keys: &[Bytes]) -> Vec<u8> {
-    let mut row = Vec::new();
+    let (mut row, mut is_cut) = (Vec::new(), false);
     encode_outcome(Some(commit), &mut row);
     for key in keys {
         let fits = row.len() + LENGTH_BYTES + key.len() <= STATUS_BYTES + SECONDARIES_BYTES_MAX;
@@ -37,7 +37,12 @@ pub(crate) fn encode(commit: u64, keys: &[Bytes]) -> Vec<u8> {
         {
             row.extend_from_slice(&length.to_le_bytes());
             row.extend_from_slice(key);
+        } else {
+            is_cut = true;
         }
+    }
+    if is_cut {
+        row.extend_from_slice(&[0; LENGTH_BYTES]);
     }
     row
 }
@@ -69,7 +74,7 @@ mod tests {
     fn a_link_is_bounded_and_a_truncated_one_is_refused() {
         let long = Bytes::from(vec![7; u16::MAX.into()]);
         let row = encode(5, &["a".into(), long.clone(), long.clone(), long.clone(), "bc".into()]);
-        assert_eq!(decode(&row).expect("a link"), (5, vec![&b"a"[..], &long[..], b"bc"]));
+        assert_eq!(decode(&row).expect("a link"), (5, vec![&b"a"[..], &long[..], b"bc", b""]));
         assert_eq!(encode(5, &["a".into()]), b"\x01\x05\0\0\0\0\0\0\0\x01\0a");
         for length in [0, 8, 10, 11, row.len() - 1] {
             assert!(decode(&row[..length]).is_err(), "{length}");

@@ -6,7 +6,8 @@ use std::path::Path;
 
 use serde_json::json;
 
-use super::progress::{Progress, Unit};
+use super::meter::Meter;
+use super::progress::Unit;
 use super::records::limits::RECORD_BYTES_DEFAULT;
 use super::records::{RecordWriter, jsonl, spreadsheet, tsv};
 use super::store::{Access, Backend, Exit, Failure, Result, Store, Walk};
@@ -92,7 +93,7 @@ impl<B: Backend> Session<'_, B> {
             return Err(Failure::new("an empty prefix would delete every key", "--prefix", "pass a prefix"));
         }
         let store = self.open_records(dir, Access::Write)?;
-        let progress = Progress::on_stderr("del", Unit::Records);
+        let mut progress = Meter::new("del", Unit::Records);
         let (mut batch, mut bytes, mut deleted) = (Vec::new(), 0, 0);
         let range = IterOptions { prefix: Some(prefix), key_only: true, ..IterOptions::default() };
         store.scan_range(range, &mut |key, _| {
@@ -173,7 +174,7 @@ impl<B: Backend> Session<'_, B> {
     ) -> Result<u64> {
         // A progress bar would garble records that are printed to the same terminal.
         let draws = self.draw || self.key_flags.count;
-        let progress = if draws { Progress::on_stderr(what, Unit::Records) } else { Progress::hidden() };
+        let mut progress = draws.then(|| Meter::new(what, Unit::Records));
         let is_all = range.prefix.is_none() && range.lower.is_none() && range.upper.is_none();
         let total = limit.or_else(|| if is_all { store.entries_about() } else { None });
         let mut printed = 0;
@@ -181,7 +182,7 @@ impl<B: Backend> Session<'_, B> {
             store.scan_range(range, &mut |key, value| {
                 writer.write(self.out, key, value).map_err(|e| Failure::output(&e))?;
                 printed += 1;
-                if printed % RECORDS_PER_TICK == 0 {
+                if let Some(progress) = progress.as_mut().filter(|_| printed % RECORDS_PER_TICK == 0) {
                     progress.at(printed, total.map(|total| total.max(printed)));
                 }
                 Ok(if limit == Some(printed) { Walk::Stop } else { Walk::On })

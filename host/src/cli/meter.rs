@@ -26,17 +26,56 @@ impl Meter {
     pub(super) fn at(&mut self, done: u64, total: Option<u64>) {
         self.done = done;
         self.bar.at(done, total);
-        if self.line_due.is_some_and(|due| Instant::now() >= due) {
-            self.line_due = Some(Instant::now() + LINE_INTERVAL);
-            let amount = |n: u64| if self.unit == Unit::Bytes { output::bytes(n) } else { n.to_string() };
-            let total = total.map(|total| format!(" of {}", amount(total))).unwrap_or_default();
-            // Failing to print a note is not an error.
-            let _ = writeln!(io::stderr(), "nokv: note: {}: {}{total}", self.what, amount(done));
+        if let Some(line) = self.line(Instant::now(), total) {
+            note(&line);
         }
+    }
+
+    /// Returns the line for a log, if one is due.
+    fn line(&mut self, now: Instant, total: Option<u64>) -> Option<String> {
+        *self.line_due.as_mut().filter(|due| now >= **due)? = now + LINE_INTERVAL;
+        let amount = |n: u64| if self.unit == Unit::Bytes { output::bytes(n) } else { n.to_string() };
+        let total = total.map(|total| format!(" of {}", amount(total))).unwrap_or_default();
+        Some(format!("{}: {}{total}", self.what, amount(self.done)))
     }
 
     /// Removes the bar, and returns the amount that was done.
     pub(super) fn finish(self) -> u64 {
         self.done
+    }
+}
+
+fn note(line: &str) {
+    // Failing to print a note is not an error.
+    let _ = writeln!(io::stderr(), "nokv: note: {line}");
+}
+
+/// Runs `work`, which cannot tell how far it is, and shows that it is still running.
+#[cfg(feature = "cluster")]
+pub(super) fn during<T>(what: &'static str, work: impl FnOnce() -> T) -> T {
+    use std::sync::mpsc::{RecvTimeoutError, channel};
+    let _bar = Progress::on_stderr(what, Unit::Steps);
+    let (_running, ended) = channel::<()>();
+    if !io::stderr().is_terminal() {
+        std::thread::spawn(move || {
+            while ended.recv_timeout(LINE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                note(&format!("still {what}"));
+            }
+        });
+    }
+    work()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_gets_one_line_in_each_interval() {
+        let start = Instant::now();
+        let mut meter = Meter { done: 7, line_due: Some(start), ..Meter::new("keys", Unit::Records) };
+        assert_eq!(meter.line(start, None).as_deref(), Some("keys: 7"));
+        assert_eq!(meter.line(start + LINE_INTERVAL / 2, None), None);
+        assert_eq!(meter.line(start + LINE_INTERVAL, Some(9)).as_deref(), Some("keys: 7 of 9"));
     }
 }

@@ -101,7 +101,8 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    /// Locks all keys. Returns one written key of each prewrite, as many as a status record keeps.
+    /// Locks all keys. Returns one written key of each prewrite, as many as a status record keeps. An empty key stands
+    /// for the rest.
     async fn prewrite(&self, pending: &PendingWrite, backoff: &mut Backoff) -> Result<Vec<Bytes>> {
         let net = &self.inner.net;
         let age_ms = net.now_ms().saturating_sub(pending.begun_ms);
@@ -157,6 +158,7 @@ impl<N: Net> Cluster<N> {
                 self.prepare_retry(retry, backoff).await?;
             }
         }
+        prewritten.extend((bytes > SECONDARIES_BYTES_MAX).then(Bytes::new));
         Ok(prewritten)
     }
 

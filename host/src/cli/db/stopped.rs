@@ -11,7 +11,8 @@ use super::failures::not_a_database;
 use super::{failure, is_database, node_failure, text_of};
 use crate::cli::Session;
 use crate::cli::args::Command;
-use crate::cli::progress::{Progress, Unit};
+use crate::cli::meter;
+use crate::cli::progress::Progress;
 use crate::cli::store::{
     Access, Backend, CheckReport, Failure, RepairReport, Result, Store, Visit, WalEnd, WalRecord, Walk,
 };
@@ -33,8 +34,7 @@ pub(in crate::cli) fn open_survivors(dirs: &[impl AsRef<Path>]) -> Result<Surviv
             return Err(Failure::new(what, name, next));
         }
     }
-    let _bar = Progress::on_stderr("replaying logs", Unit::Steps);
-    Survivors::open(dirs).map_err(|error| match error {
+    meter::during("replaying logs", || Survivors::open(dirs)).map_err(|error| match error {
         BackupError::Files(Error::Io { op, source, .. })
             if source.kind == IoErrorKind::NoSpace || op.contains("scratch") =>
         {

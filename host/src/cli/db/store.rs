@@ -7,7 +7,7 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
 use nokv_core::engine::table_name;
-use nokv_core::formats::redis::{FAMILY_ELEMENTS, Kind};
+use nokv_core::formats::redis::{self, FAMILY_ELEMENTS, Head, Kind};
 use nokv_core::formats::vlog::SEGMENT_HEADER_BYTES;
 use nokv_core::vlog::segment_path;
 use serde_json::{Value as Json, json};
@@ -109,24 +109,20 @@ impl Store for FileStore {
     }
 
     fn set(&self, key: &[u8], value: &[u8]) -> Result<()> {
-        self.synced(|batch| batch.put(CfId::DEFAULT, key, value))
+        self.replace(key, true, |batch| batch.put(CfId::DEFAULT, key, value))
     }
 
     fn set_with_ttl(&self, key: &[u8], value: &[u8], ttl: Duration) -> Result<()> {
         let at = self.db.expires_at(Expiry::In(ttl));
-        self.synced(|batch| batch.put_expiring(CfId::DEFAULT, key, value, at))
+        self.replace(key, true, |batch| batch.put_expiring(CfId::DEFAULT, key, value, at))
     }
 
     fn del(&self, key: &[u8]) -> Result<()> {
-        self.synced(|batch| batch.delete(CfId::DEFAULT, key))
+        self.replace(key, true, |batch| batch.delete(CfId::DEFAULT, key))
     }
 
     fn remove(&self, key: &[u8]) -> Result<()> {
-        let mut batch = WriteBatch::new();
-        batch.delete(CfId::DEFAULT, key).map_err(|e| self.fail(&e))?;
-        let unsynced = WriteOptions { sync: Some(false), ..WriteOptions::default() };
-        self.db.write(batch, &unsynced).map_err(|e| self.fail(&e))?;
-        Ok(())
+        self.replace(key, false, |batch| batch.delete(CfId::DEFAULT, key))
     }
 
     fn write(&self, pairs: &mut dyn Iterator<Item = (&[u8], &[u8])>) -> Result<()> {
@@ -356,11 +352,40 @@ impl Store for FileStore {
 }
 
 impl FileStore {
-    fn synced(&self, fill: impl FnOnce(&mut WriteBatch) -> crate::Result<()>) -> Result<()> {
+    /// Writes or deletes `key` by `fill`, atomically with the removal of the Redis rows of its old value.
+    fn replace(
+        &self,
+        key: &[u8],
+        sync: bool,
+        fill: impl FnOnce(&mut WriteBatch) -> crate::Result<()>,
+    ) -> Result<()> {
         let mut batch = WriteBatch::new();
-        fill(&mut batch).map_err(|e| self.fail(&e))?;
-        let synced = WriteOptions { sync: Some(true), ..WriteOptions::default() };
-        self.db.write(batch, &synced).map_err(|e| self.fail(&e))?;
+        fill(&mut batch).and_then(|()| self.delete_redis_rows(key, &mut batch)).map_err(|e| self.fail(&e))?;
+        let options = WriteOptions { sync: Some(sync), ..WriteOptions::default() };
+        self.db.write(batch, &options).map_err(|e| self.fail(&e))?;
+        Ok(())
+    }
+
+    /// Deletes the elements and the expiry row that belong to `key`. Nothing could find them once its value is gone.
+    fn delete_redis_rows(&self, key: &[u8], batch: &mut WriteBatch) -> crate::Result<()> {
+        /// The Redis key space of the column family `default`.
+        const SPACE: u8 = 0;
+        let families =
+            [FAMILY_ELEMENTS, redis::FAMILY_SCORES, redis::FAMILY_EXPIRIES].map(|name| self.db.cf(name));
+        let [Some(elements), Some(scores), Some(expiries)] = families else { return Ok(()) };
+        let Some(old) = self.db.get_entry(CfId::DEFAULT, key)? else { return Ok(()) };
+        if let Some(at) = old.expires_at.filter(|_| key.len() <= redis::NAME_BYTES_MAX) {
+            batch.delete(expiries, &redis::expiry_key(SPACE, at, key))?;
+        }
+        // Another program may use the same meta byte for a value that is no head.
+        if self.collection(old.meta).is_some()
+            && let Ok(Head { collection, .. }) = Head::decode(&old.value)
+            && let Some(next) = collection.checked_add(1)
+        {
+            let [lower, upper] = [collection, next].map(|number| redis::collection_prefix(SPACE, number));
+            batch.delete_range(elements, &lower, &upper)?;
+            batch.delete_range(scores, &lower, &upper)?;
+        }
         Ok(())
     }
 }

@@ -3,11 +3,14 @@
 //! Segments with consecutive numbers form a *run* without gaps. The state at a timestamp is the newest backup at or below
 //! it, plus all commits between the two, which must lie in one run. All changes of a transaction have one commit
 //! timestamp, so that state holds whole transactions only.
+//!
+//! Segments may overlap: on an object store, a follower's last write can land after its successor has read that file.
 
 use nokv_client::{Change, ClockOffset, Position, unix_ms};
 use nokv_core::vfs::{IoErrorKind, Vfs, join};
 
 use super::segment::{Name, Segment};
+use super::take::is_damage;
 use super::{Backup, BackupError, Backups, Result, last_timestamp_of, read_file};
 use crate::Error;
 
@@ -50,7 +53,7 @@ impl Point {
     }
 }
 
-fn runs(names: &[Name]) -> impl DoubleEndedIterator<Item = &[Name]> {
+pub(super) fn runs(names: &[Name]) -> impl DoubleEndedIterator<Item = &[Name]> {
     names.chunk_by(|left, right| left.number + 1 == right.number)
 }
 
@@ -85,6 +88,12 @@ impl<V: Vfs> Backups<V> {
         Ok(!self.segments()?.is_empty())
     }
 
+    /// The timestamp at which the stored changes end; 0 if there are none.
+    #[cfg(feature = "cli")]
+    pub(crate) fn end_of_changes(&self) -> Result<u64> {
+        self.segments()?.last().map_or(Ok(0), |name| Ok(self.segment(*name)?.to.timestamp()))
+    }
+
     pub(super) fn segment(&self, name: Name) -> Result<Segment> {
         let path = self.segment_path(name);
         Ok(Segment::decode(&read_file(&self.fs, &path, SEGMENT_BYTES_MAX)?, name, &path)?)
@@ -95,21 +104,38 @@ impl<V: Vfs> Backups<V> {
     /// # Errors
     /// Returns [`BackupError::Files`] if the directory, a manifest or the last file of a period is unreadable or corrupt.
     pub fn periods(&self) -> Result<Vec<Period>> {
-        let (names, mut periods) = (self.segments()?, Vec::new());
+        let (periods, damage) = self.sound_periods()?;
+        damage.map_or(Ok(periods), Err)
+    }
+
+    /// Like [`Backups::periods`], but a period whose last files are corrupt ends before them. Also returns the error of
+    /// one such file.
+    pub(crate) fn sound_periods(&self) -> Result<(Vec<Period>, Option<BackupError>)> {
+        let (names, mut periods, mut damage) = (self.segments()?, Vec::new(), None);
         let backups = if names.is_empty() { Vec::new() } else { self.list()? };
         for run in runs(&names) {
-            let last = self.segment(run[run.len() - 1])?;
-            let to = last.to.timestamp();
-            let is_base =
-                |b: &&Backup| b.cluster == last.cluster && (run[0].start..=to).contains(&b.timestamp);
-            periods.extend(backups.iter().find(is_base).map(|base| Period {
-                from: base.timestamp,
-                to,
-                from_unix_ms: base.unix_ms(),
-                to_unix_ms: last.name.offset().to_wall(unix_ms(to)),
-            }));
+            let mut limit = u64::MAX;
+            for name in run.iter().rev() {
+                let last = match self.segment(*name) {
+                    Err(error) if is_damage(&error) => {
+                        (damage, limit) = (Some(error), name.start.saturating_sub(1));
+                        continue;
+                    }
+                    last => last?,
+                };
+                let to = last.to.timestamp().min(limit);
+                let is_base =
+                    |b: &&Backup| b.cluster == last.cluster && (run[0].start..=to).contains(&b.timestamp);
+                periods.extend(backups.iter().find(is_base).map(|base| Period {
+                    from: base.timestamp,
+                    to,
+                    from_unix_ms: base.unix_ms(),
+                    to_unix_ms: name.offset().to_wall(unix_ms(to)),
+                }));
+                break;
+            }
         }
-        Ok(periods)
+        Ok((periods, damage))
     }
 
     /// Converts a wall time in Unix milliseconds to a timestamp of the cluster that was backed up, with the clock offset
@@ -176,12 +202,13 @@ impl<V: Vfs> Backups<V> {
         let (mut end, mut colocated) = (None::<Position>, false);
         for name in run {
             let (segment, path) = (self.segment(*name)?, self.segment_path(*name));
-            if segment.cluster != cluster || end.is_some_and(|end| end != segment.from) {
+            if segment.cluster != cluster || end.as_ref().is_some_and(|end| *end < segment.from) {
                 return Err(Error::corrupt(path, 0, "changes that continue the files before them").into());
             }
-            segment.changes(&path)?.into_iter().try_for_each(&mut visit)?;
+            let is_new = |change: &Change| end.as_ref().is_none_or(|end| *end < Position::behind(change));
+            segment.changes(&path)?.into_iter().filter(is_new).try_for_each(&mut visit)?;
             colocated |= segment.colocated;
-            end = Some(segment.to);
+            end = end.max(Some(segment.to));
         }
         Ok(colocated)
     }

@@ -5,21 +5,23 @@
 //!
 //! | step | state after a crash following this step |
 //! |---|---|
-//! | a. take a backup | a backup; the stored changes end where they did |
+//! | a. take a backup, unless the stored changes can be continued | a backup; the stored changes end where they did |
 //! | b. write and sync the temporary file of the newest segment | as before; the next run removes that file |
 //! | c. rename it into place, and sync the directory | the stored changes reach the segment's end |
 //! | d. move the snapshot pin to that end | as after c |
 //!
-//! The next run continues at the end of the newest segment. If the cluster no longer has the changes since then, it
-//! skips a segment number and continues at the backup of its step a.
+//! The next run continues at the end of the newest segment. If that is corrupt, or the cluster no longer has the changes
+//! since then, it skips a segment number and continues at the backup of its step a.
 
 use std::collections::VecDeque;
 
 use nokv_client::{BlockingNet, Change, Client, ClusterError, Feed, Position, SnapshotPin, Span, unix_ms};
 use nokv_core::vfs::{Vfs, join};
 
-use super::segment::Segment;
+use super::archive::runs;
+use super::segment::{Name, Segment};
 use super::separate::has_fence;
+use super::take::is_damage;
 use super::{Backup, BackupError, Backups, Progress, Result, create_dir, lock, write_file};
 use crate::Error;
 
@@ -43,9 +45,21 @@ pub struct Follower<'a, V: Vfs, N: BlockingNet> {
     _lock: V::Lock,
 }
 
+/// The end of the stored changes.
+struct Tail {
+    /// The timestamp since which they have no gap.
+    run_start: u64,
+    name: Name,
+    /// `None` if the newest segment is corrupt.
+    segment: Option<Segment>,
+}
+
 impl<V: Vfs> Backups<V> {
-    /// Takes a backup as [`Backups::take`] does, or as [`Backups::take_full`] if `is_full` is set, and prepares to store
-    /// the change feed. Call [`Follower::catch_up`] periodically. Other backups can be taken meanwhile.
+    /// Prepares to store the change feed, from where the stored changes end. Call [`Follower::catch_up`] periodically.
+    /// Other backups can be taken meanwhile.
+    ///
+    /// If the stored changes cannot be continued, it first takes a backup as [`Backups::take`] does. If `is_full` is set,
+    /// it always takes one, as [`Backups::take_full`] does.
     ///
     /// # Errors
     /// The same as for [`Backups::take`]. [`BackupError::Files`] if the directory already has a follower.
@@ -57,17 +71,13 @@ impl<V: Vfs> Backups<V> {
     ) -> Result<Follower<'a, V, N>> {
         let (cluster, dir) = (client.cluster(), self.changes_dir());
         create_dir(&self.fs, &dir)?;
-        let last = || self.segments()?.last().map(|name| self.segment(*name)).transpose();
         // Check before taking the lock, which on an object store would stop the rightful follower.
-        let (stored, now) = (last()?, client.wait(cluster.timestamps(1))?);
+        let stored = self.tail()?.and_then(|tail| tail.segment);
+        let (now, _pin, newest) = self.admit(client, None, is_full)?;
         if stored.is_some_and(|stored| stored.cluster != cluster.id() || stored.to.timestamp() >= now) {
             return Err(BackupError::OtherCluster);
         }
         let _lock = lock(&self.fs, &dir)?;
-        let last = last()?;
-        let _pin = cluster.pin_snapshot(now);
-        let _earlier_pin = last.as_ref().map(|last| cluster.pin_snapshot(last.to.timestamp()));
-        let backup = if is_full { self.take_full(client, progress) } else { self.take(client, progress) }?;
         for entry in self.fs.list(&dir).map_err(|e| Error::io("list", &dir, e))? {
             if entry.name.ends_with(".feed.tmp") {
                 let path = join(&dir, &entry.name);
@@ -75,36 +85,57 @@ impl<V: Vfs> Backups<V> {
             }
         }
         let open = |number, from: Position| {
+            let pin = cluster.pin_snapshot(from.timestamp());
             let mut feed = client.wait(cluster.changes_since(&Span::default(), from.clone()))?;
             // Only a read shows whether the cluster still has the changes.
             let pending = client.wait(feed.next())?.into();
-            Ok((feed, pending, Segment::empty(number, cluster.id(), from, cluster.clock_offset())))
+            Ok((feed, pending, Segment::empty(number, cluster.id(), from, cluster.clock_offset()), pin))
         };
-        let at_backup = Position::after(backup.timestamp).in_cluster(cluster.id());
-        let mut gap = None;
-        let (feed, pending, segment) = match last {
-            None => open(1, at_backup),
-            Some(last) => match open(last.name.number + 1, last.to.clone()) {
-                Err(ClusterError::HistoryGone(_)) => {
-                    gap = Some(last.name.offset().to_wall(unix_ms(last.to.timestamp())));
-                    open(last.name.number + 2, at_backup)
-                }
-                opened => opened,
-            },
-        }?;
-        let pin = cluster.pin_snapshot(segment.from.timestamp());
+        let tail = self.tail()?;
+        let last = tail.as_ref().and_then(|tail| tail.segment.as_ref());
+        let continued = match last.map(|last| open(last.name.number + 1, last.to.clone())) {
+            Some(Err(ClusterError::HistoryGone(_))) => None,
+            continued => continued.transpose()?,
+        };
+        let is_base = |backup: &Backup| tail.as_ref().is_some_and(|tail| tail.run_start <= backup.timestamp);
+        let backup = match newest.filter(|newest| continued.is_some() && is_base(newest)) {
+            Some(newest) => newest,
+            None if is_full => self.take_full(client, progress)?,
+            None => self.take(client, progress)?,
+        };
+        let gap = tail.as_ref().filter(|_| continued.is_none()).map(|Tail { name, .. }| {
+            name.offset().to_wall(unix_ms(last.map_or(name.start, |last| last.to.timestamp())))
+        });
+        let (feed, pending, segment, pin) = match continued {
+            Some(continued) => continued,
+            None => {
+                let number = tail.as_ref().map_or(1, |tail| tail.name.number + 2);
+                open(number, Position::after(backup.timestamp).in_cluster(cluster.id()))?
+            }
+        };
         Ok(Follower { backups: self, client, backup, gap, feed, pending, segment, pin, _lock })
+    }
+
+    fn tail(&self) -> Result<Option<Tail>> {
+        let names = self.segments()?;
+        let Some(run) = runs(&names).next_back() else { return Ok(None) };
+        let name = run[run.len() - 1];
+        let segment = match self.segment(name) {
+            Err(error) if is_damage(&error) => None,
+            segment => Some(segment?),
+        };
+        Ok(Some(Tail { run_start: run[0].start, name, segment }))
     }
 }
 
 impl<V: Vfs, N: BlockingNet> Follower<'_, V, N> {
-    /// The backup that was taken at the start.
+    /// The newest backup when this follower started, which it may have taken itself.
     pub const fn backup(&self) -> &Backup {
         &self.backup
     }
 
-    /// If the changes between an earlier run and [`Follower::backup`] were lost to garbage collection: the wall time at
-    /// which the earlier run's changes end, in Unix milliseconds.
+    /// If the changes between an earlier run and [`Follower::backup`] were lost to garbage collection or corruption: the
+    /// wall time at which the earlier run's changes end, in Unix milliseconds.
     pub const fn gap_since_unix_ms(&self) -> Option<u64> {
         self.gap
     }

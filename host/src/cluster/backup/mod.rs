@@ -38,7 +38,9 @@ pub use export::{export, export_at};
 pub use follow::Follower;
 pub use manifest::Backup;
 pub use promote::{EMBEDDED_DIR, PROMOTED_STORE, promote, promote_on};
-pub use recover::{KeyRange, Losses, PartialTransaction, Recovery, Survivors, UndecidedLock};
+pub use recover::{
+    KeyRange, Losses, PartialTransaction, Recovery, Survivors, UncheckedTransaction, UndecidedLock,
+};
 pub use restore::is_being_restored;
 
 /// A write batch is closed once it reaches this size.

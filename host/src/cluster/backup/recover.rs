@@ -15,13 +15,12 @@
 
 use nokv_client::Bytes;
 use nokv_client::space::{FIRST_KEY, RESTORE_MARK};
-use nokv_core::vfs::{Vfs, join};
+use nokv_core::vfs::Vfs;
 use nokv_proto::attached;
 
-use super::manifest::{FORMAT_COLOCATED, file_name};
+use super::manifest::FORMAT_COLOCATED;
 use super::tables::Writer;
-use super::{Backup, BackupError, Backups, Progress, Result, create_dir, lock, sync_dir};
-use crate::Error;
+use super::{Backup, BackupError, Backups, Progress, Result, create_dir, last_timestamp_of, lock, sync_dir};
 
 mod audit;
 mod overlay;
@@ -29,10 +28,6 @@ mod read;
 mod survivors;
 
 pub use survivors::Survivors;
-
-/// A timestamp has this many bits below its milliseconds.
-const COUNTER_BITS: u32 = 18;
-const _: () = assert!(nokv_client::unix_ms(1 << COUNTER_BITS) == 1);
 
 /// A range of cluster keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,7 +64,7 @@ fn push_range(ranges: &mut Vec<KeyRange>, range: &KeyRange) {
     }
 }
 
-/// A write that is not in the backup, because no survivor knows whether its transaction committed.
+/// A write that is not in the backup, because no survivor has the outcome at its transaction's primary key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct UndecidedLock {
@@ -81,6 +76,18 @@ pub struct UndecidedLock {
     pub primary: Bytes,
     /// The transaction's start timestamp.
     pub start: u64,
+    /// Whether another key shows that the transaction committed. It is then among the partial transactions.
+    pub is_committed: bool,
+}
+
+/// A committed transaction that may be partial: it wrote to more regions than its status record can list.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct UncheckedTransaction {
+    /// The transaction's start timestamp.
+    pub start: u64,
+    /// The transaction's primary key.
+    pub primary: Bytes,
 }
 
 /// A committed transaction of which the backup has only a part. Each listed key stands for all keys that the
@@ -115,6 +122,8 @@ pub struct Losses {
     /// The ranges in which transactions may be partial without being listed: the copy is much older than the others,
     /// or the cluster ran a release that did not record the parts of a transaction.
     pub unchecked: Vec<KeyRange>,
+    /// The transactions that are too large to be checked.
+    pub unchecked_transactions: Vec<UncheckedTransaction>,
     /// Whether a restore into the cluster was unfinished, as far as the survivors know.
     pub was_restoring: bool,
 }
@@ -144,17 +153,14 @@ impl<V: Vfs> Backups<V> {
         if !self.numbers()?.is_empty() {
             return Err(BackupError::Occupied(self.dir.clone()));
         }
-        for name in self.names()?.iter().filter(|name| name.starts_with(&file_name(1, ""))) {
-            let path = join(&self.dir, name);
-            self.fs.unlink(&path).map_err(|e| Error::io("remove", &path, e))?;
-        }
+        self.remove_unfinished(1, 0)?;
         let mut rows = 0;
         let mut tick = || {
             rows += 1;
             progress(rows);
         };
         let mut losses = survivors.audit(&mut tick)?;
-        let mut timestamp = survivors.window.time_ms << COUNTER_BITS;
+        let mut timestamp = last_timestamp_of(survivors.window.time_ms);
         let mut tables = Writer::new(self, Backup::empty(1, survivors.cluster, timestamp, None));
         let mut pairs = survivors.pairs(&KeyRange { start: FIRST_KEY, end: Bytes::new() }, false);
         let mut is_colocated = false;

@@ -13,7 +13,7 @@
 //! A run that finds such tables takes a new snapshot too. It treats them like a previous backup, and stores the
 //! difference as a further layer. So an interrupted backup can be resumed after any time.
 
-use nokv_client::{BlockingNet, Client, Pair, Span};
+use nokv_client::{BlockingNet, Client, Pair, SnapshotPin, Span};
 use nokv_core::vfs::{IoErrorKind, Vfs};
 
 use super::manifest::{FORMAT_COLOCATED, LAYERS_MAX};
@@ -27,7 +27,7 @@ use crate::Error;
 const CHAIN_MAX: usize = 64;
 
 /// Returns whether a file is corrupt or missing.
-fn is_damage(error: &BackupError) -> bool {
+pub(super) fn is_damage(error: &BackupError) -> bool {
     match error {
         BackupError::Files(Error::Io { source, .. }) => source.kind == IoErrorKind::NotFound,
         BackupError::Files(error) => error.is_corrupt(),
@@ -71,6 +71,31 @@ impl<V: Vfs> Backups<V> {
         self.add(client, Some(at), is_full, progress)
     }
 
+    /// Pins the snapshot to back up, and checks that it can follow the newest backup. Returns its timestamp, its pin and,
+    /// unless `is_full` is set, that backup.
+    pub(super) fn admit<N: BlockingNet>(
+        &self,
+        client: &Client<N>,
+        given: Option<u64>,
+        is_full: bool,
+    ) -> Result<(u64, SnapshotPin<N>, Option<Backup>)> {
+        // ORDER: before the timestamp, so that a backup which finishes meanwhile does not seem to be from the future.
+        let last = self.get(None);
+        let (at, pin) = pin(client, given)?;
+        check_not_restoring(client, at)?;
+        let cluster = client.cluster().id();
+        match last {
+            Ok(last) if last.cluster == cluster && last.timestamp >= at && given.is_some() => {
+                Err(BackupError::Superseded(last.number))
+            }
+            Ok(last) if last.cluster != cluster || last.timestamp >= at => Err(BackupError::OtherCluster),
+            // A full backup ignores errors in the previous one, so backups can resume after corruption.
+            _ if is_full => Ok((at, pin, None)),
+            Err(BackupError::NoBackup(_)) => Ok((at, pin, None)),
+            last => Ok((at, pin, Some(last?))),
+        }
+    }
+
     fn add(
         &self,
         client: &Client<impl BlockingNet>,
@@ -79,26 +104,13 @@ impl<V: Vfs> Backups<V> {
         progress: Progress<'_>,
     ) -> Result<Backup> {
         create_dir(&self.fs, &self.dir)?;
+        // On an object store, taking the lock stops a running backup. A mistaken command must not get that far.
+        let _admitted = self.admit(client, given, is_full)?;
         let _lock = lock(&self.fs, &self.dir)?;
-        let (at, _hold) = pin(client, given)?;
-        check_not_restoring(client, at)?;
-        let cluster = client.cluster().id();
-        let base = match self.get(None) {
-            Ok(last) if last.cluster == cluster && last.timestamp >= at && given.is_some() => {
-                return Err(BackupError::Superseded(last.number));
-            }
-            Ok(last) if last.cluster != cluster || last.timestamp >= at => {
-                return Err(BackupError::OtherCluster);
-            }
-            // A full backup ignores errors in the previous one, so backups can resume after corruption.
-            _ if is_full => None,
-            Ok(last) => {
-                let layers: usize = self.chain(&last)?.iter().map(|backup| backup.layers.len() + 1).sum();
-                (layers < CHAIN_MAX).then_some(last)
-            }
-            Err(BackupError::NoBackup(_)) => None,
-            Err(error) => return Err(error),
-        };
+        let (at, _pin, last) = self.admit(client, given, is_full)?;
+        let chain = last.as_ref().map_or(Ok(Vec::new()), |last| self.chain(last))?;
+        let layers: usize = chain.iter().map(|backup| backup.layers.len() + 1).sum();
+        let (cluster, base) = (client.cluster().id(), last.filter(|_| layers < CHAIN_MAX));
         let number = self.numbers()?.last().map_or(1, |last| last + 1);
         let backup = Backup::empty(number, cluster, at, base.as_ref().map(|base| base.timestamp));
         let backup = Backup { clock_offset_ms: client.cluster().clock_offset().0, ..backup };

@@ -15,6 +15,7 @@ mod backup;
 mod embedded;
 mod feed;
 mod points;
+mod recovered;
 mod restored;
 #[cfg(feature = "s3")]
 mod s3;

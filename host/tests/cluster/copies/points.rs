@@ -94,6 +94,9 @@ fn every_command_with_at_sees_the_earlier_state() {
     assert_eq!(read(&["get", "key-0001", "--at", "0s ago"]), "new\n");
     assert_eq!(nokv(&["get", "key-0003", "--at", &at, "--pd-addr", &address]).status.code(), Some(1));
     assert_eq!(read(&["scan", "--reverse", "--limit", "1", "--at", &at]), "key-0200\tgone\n");
+    assert_eq!(read(&["scan", "--start", "key-0002", "--end", "key-0201", "--at", &at]), "key-0200\tgone\n");
+    assert_eq!(read(&["scan", "--end", "key-0200", "--count", "--at", &at]), "1\n");
+    assert_eq!(read(&["scan", "--keys-only", "--at", &at]), "key-0001\nkey-0200\n");
     assert_eq!(world.export(&["--at", &at]), old);
     assert_eq!(world.json(&["export", &copy, "--at", &at])[0]["timestamp"], at);
     assert_eq!(ok(&["scan", "--workdir", &copy]), old.as_bytes());
@@ -167,7 +170,7 @@ fn a_restore_to_a_second_equals_the_snapshot_at_that_second() {
     assert!(target.export(&[]) == source.export(&["--at", date]) && target.export(&[]) != source.export(&[]));
 
     let target = World::start(1, None);
-    assert_eq!(target.json(&["restore", &dir, "--at", "latest"])[0]["number"], 3);
+    assert_eq!(target.json(&["restore", &dir, "--at", "latest"])[0]["number"], 2);
     assert!(target.content(0) == source.content(0));
     target.refuses(&["backup", &dir, "--follow"], "another cluster");
 }
@@ -205,6 +208,38 @@ fn a_crash_of_the_follower_loses_no_change_and_damage_is_found() {
     }
     on(&images[0]).restore_at(&target.client, at, &mut |_| {}).unwrap();
     assert_eq!(target.content(0), source.content(at));
+}
+
+#[test]
+fn a_follower_continues_without_a_backup_and_after_a_corrupt_file() {
+    let world = World::start(1, None);
+    let dir = world.path("backups");
+    let backups = Backups::new(&dir);
+    let follow = |is_full| {
+        let mut follower = backups.follow(&world.client, is_full, &mut |_| {}).unwrap();
+        world.write(mutations(4));
+        (follower.backup().number, follower.gap_since_unix_ms().is_some(), follower.catch_up().unwrap())
+    };
+    world.write(mutations(9));
+    let (_, _, first_end) = follow(false);
+    // Another backup would fail on this table.
+    std::fs::write(format!("{dir}/backup-000001.000000.sst"), "corrupt").unwrap();
+    assert!(matches!(follow(false), (1, false, _)));
+
+    let files = std::fs::read_dir(format!("{dir}/changes")).unwrap().map(|entry| entry.unwrap().path());
+    let newest = files.filter(|path| path.extension().is_some_and(|end| end == "feed")).max().unwrap();
+    std::fs::write(&newest, "corrupt").unwrap();
+    let target = World::start(1, None);
+    target.refuses(&["restore", &dir, "--at", "latest"], "checksum");
+    assert!(matches!(follow(true), (2, true, _)));
+    let listed = nokv(&["cluster", "backups", &dir, "--verify", "--json"]);
+    let said = String::from_utf8_lossy(&listed.stderr);
+    assert!(listed.status.code() == Some(2) && said.contains(newest.to_str().unwrap()), "{said}");
+    let list: Json = serde_json::from_slice(&listed.stdout).unwrap();
+    assert!(list["verified"] == 2 && list["periods"].as_array().unwrap().len() == 2, "{list}");
+    assert_eq!(timestamp(&list["periods"][0]["to_timestamp"]), first_end - 1);
+    target.json(&["restore", &dir, "--at", "latest"]);
+    assert!(target.content(0) == world.content(0));
 }
 
 #[test]

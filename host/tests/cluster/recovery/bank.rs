@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! account-NN         the balance; an account starts at 0
-//! account-NN/START   the amount, the number of accounts in the transfer, padding
+//! account-NN/START   the amount, the number of each account in the transfer, padding
 //! ```
 //! Regions must be split only at accounts.
 
@@ -24,11 +24,13 @@ fn text(bytes: &[u8]) -> &str {
 
 /// Moves money among two or three accounts. Returns the transaction's start timestamp.
 pub async fn transfer<N: Net>(cluster: &Cluster<N>, rng: &mut Rng) -> Result<u64> {
-    let (count, mut keys) = (2 + rng.below(2) as usize, Vec::new());
-    while keys.len() < count {
-        let key = account(rng.below(ACCOUNTS));
-        keys.extend((!keys.contains(&key)).then_some(key));
+    let (count, mut numbers) = (2 + rng.below(2) as usize, Vec::new());
+    while numbers.len() < count {
+        let number = rng.below(ACCOUNTS);
+        numbers.extend((!numbers.contains(&number)).then_some(number));
     }
+    let keys: Vec<Bytes> = numbers.iter().copied().map(account).collect();
+    let numbers = numbers.iter().map(u64::to_string).collect::<Vec<_>>().join(" ");
     let mut txn = cluster.begin().await?;
     let (balances, start) = (txn.get_many(&keys).await?, txn.start());
     let share = 1 + rng.below(9) as i64;
@@ -37,7 +39,7 @@ pub async fn transfer<N: Net>(cluster: &Cluster<N>, rng: &mut Rng) -> Result<u64
         let old: i64 = old.map_or(0, |old| text(&old.value).parse().expect("a balance"));
         // A few receipts are large enough for the value log.
         let padding = "x".repeat(if rng.chance(20) { 9_000 } else { 100 });
-        txn.put(format!("{}/{start}", text(&key)).into(), format!("{amount} {count} {padding}").into());
+        txn.put(format!("{}/{start}", text(&key)).into(), format!("{amount} {numbers} {padding}").into());
         txn.put(key, (old + amount).to_string().into());
     }
     txn.commit().await.map(|_| start)
@@ -48,6 +50,8 @@ pub async fn transfer<N: Net>(cluster: &Cluster<N>, rng: &mut Rng) -> Result<u64
 pub struct Books {
     pub whole: BTreeSet<u64>,
     pub partial: BTreeSet<u64>,
+    /// The accounts that lack their part of each transfer.
+    pub lacking: BTreeMap<u64, Vec<Bytes>>,
     pub receipts: BTreeSet<Bytes>,
     pub sum: i64,
 }
@@ -61,9 +65,11 @@ pub async fn books<N: Net>(cluster: &Cluster<N>) -> Books {
         for pair in page.pairs {
             let (key, value) = (text(&pair.key), pair.value.expect("a value").value);
             let numbers: Vec<i64> = text(&value).split(' ').map_while(|word| word.parse().ok()).collect();
-            if let Some((account, start)) = key.split_once('/') {
-                *unexplained.entry(account.to_owned()).or_insert(0) -= numbers[0];
-                *parts.entry(start.parse::<u64>().expect("a timestamp")).or_insert(numbers[1]) -= 1;
+            if let Some((name, start)) = key.split_once('/') {
+                *unexplained.entry(name.to_owned()).or_insert(0) -= numbers[0];
+                let all = || numbers[1..].iter().map(|number| account(*number as u64)).collect::<Vec<_>>();
+                let lacking = parts.entry(start.parse::<u64>().expect("a timestamp")).or_insert_with(all);
+                lacking.retain(|key| text(key) != name);
                 books.receipts.insert(pair.key.clone());
             } else {
                 *unexplained.entry(key.to_owned()).or_insert(0) += numbers[0];
@@ -74,7 +80,8 @@ pub async fn books<N: Net>(cluster: &Cluster<N>) -> Books {
     }
     assert!(unexplained.values().all(|rest| *rest == 0), "balances differ from receipts: {unexplained:?}");
     for (start, lacking) in parts {
-        if lacking == 0 { &mut books.whole } else { &mut books.partial }.insert(start);
+        if lacking.is_empty() { &mut books.whole } else { &mut books.partial }.insert(start);
+        books.lacking.insert(start, lacking);
     }
     assert!(books.sum == 0 || !books.partial.is_empty(), "whole transfers add up to {}", books.sum);
     books

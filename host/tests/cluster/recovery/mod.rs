@@ -199,14 +199,17 @@ fn a_stopped_node_is_read_with_locks_decided_by_their_primary() {
     assert_eq!(run(&format!("scan --reverse --limit 4 --workdir {dir}")).1, "later\t1\nf\t1\nc\t2\nb\t2\n");
     assert_eq!(run(&format!("scan --prefix l --workdir {dir}")).1, "later\t1\n");
     assert_eq!(run(&format!("scan --start b --end f --keys-only --workdir {dir}")).1, "b\nc\n");
+    assert_eq!(run(&format!("scan --start b --end later --count --workdir {dir}")).1, "3\n");
+    assert_eq!(run(&format!("scan --start b --end f --reverse --workdir {dir}")).1, "c\t2\nb\t2\n");
+    refuses(&format!("scan --at 2026-01-01 --workdir {dir}"), "only a running cluster");
     let (_, exported, said) = run(&format!("export --format tsv --workdir {dir}"));
     assert!(exported == all && said.contains("not other families"), "{exported}: {said}");
 
     refuses(&format!("cluster recover {dir} --backup {dir}/x/y"), "must stay unchanged");
     let report = nodes.json(&format!("cluster recover {dir} --backup {out}"));
     let locks = json!([
-        {"start": open, "primary": "e", "key": "e", "value_hex": "ff"},
-        {"start": open, "primary": "e", "key": "f", "value": "3"},
+        {"start": open, "primary": "e", "key": "e", "value_hex": "ff", "committed": false},
+        {"start": open, "primary": "e", "key": "f", "value": "3", "committed": false},
     ]);
     assert_eq!((&report["locks"], &report["partial"], &report["keys"]), (&locks, &json!([]), &json!(7)));
     refuses(&format!("cluster recover {dir} --backup {out}"), "is not empty");

@@ -1,6 +1,7 @@
 //! Redis servers on a cluster.
 
 mod colocated;
+mod command_line;
 mod commands;
 mod plain;
 mod programs;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use nokv::cluster::backup::{Backups, Losses, Survivors};
-use nokv_client::{Cluster, Net};
+use nokv_client::{Bytes, Cluster, Net};
 use nokv_sim::{Clients, Faults, Rng, SimNet, World, WorldOptions};
 use nokv_vfs_mem::MemFs;
 use parking_lot::Mutex;
@@ -127,6 +127,14 @@ fn check_seeds(seeds: impl Iterator<Item = u64>) {
             } else {
                 assert!(seed.is_multiple_of(5), "only a short GC lifetime loses links: {what}");
                 assert!(named.is_subset(&books.partial), "{:?}, {what}", books.partial);
+                for start in books.partial.difference(&named) {
+                    let ranges = || losses.unchecked.iter().chain(&losses.missing);
+                    let is_reported = |key: &Bytes| ranges().any(|range| range.contains(key));
+                    assert!(books.lacking[start].iter().any(is_reported), "transfer {start}, {what}");
+                }
+            }
+            for lock in &losses.locks {
+                assert_eq!(lock.is_committed, named.contains(&lock.start), "{what}");
             }
             assert!(
                 losses.locks.iter().all(|lock| lock.value.is_some() && !books.receipts.contains(&lock.key)),
@@ -135,11 +143,16 @@ fn check_seeds(seeds: impl Iterator<Item = u64>) {
             count("single survivors", 1);
             count("single survivors with the right sum", (books.sum == 0).into());
             count("single survivors with partial transfers", (!books.partial.is_empty()).into());
+            count("single survivors with an exact list", (named == books.partial).into());
             count("single survivors with missing ranges", (!losses.missing.is_empty()).into());
             count("single survivors with unchecked ranges", (!losses.unchecked.is_empty()).into());
             count("partial transfers", books.partial.len());
             count("partial transfers that were named", named.len());
             count("undecided locks", losses.locks.len());
+            count(
+                "locks known to be committed",
+                losses.locks.iter().filter(|lock| lock.is_committed).count(),
+            );
 
             let others: Vec<&MemFs> = (1..disks.len()).map(|n| &disks[(index + n) % disks.len()]).collect();
             let (losses, books) = recover_and_restore(&others);
@@ -160,7 +173,7 @@ fn check_seeds(seeds: impl Iterator<Item = u64>) {
 
 #[test]
 fn the_report_names_exactly_the_partial_transfers() {
-    check_seeds(1..=4);
+    check_seeds(1..=5);
 }
 
 #[test]

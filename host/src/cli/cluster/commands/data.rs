@@ -63,7 +63,7 @@ Example:
         /// Directories of the stopped nodes, or copies of them
         #[arg(required = true, value_name = "DIR")]
         dirs: Vec<PathBuf>,
-        /// Directory for the backup; it must not hold another one
+        /// Directory or s3://BUCKET/PREFIX for the backup; it must not hold another one
         #[arg(long, value_name = "OUT")]
         backup: String,
     },
@@ -131,9 +131,10 @@ pub struct BackupArgs {
     #[arg(long, value_name = "TIME", value_parser = moment::parse, allow_hyphen_values = true)]
     pub at: Option<Moment>,
 
-    /// After the backup, keep storing all changes until Ctrl-C or SIGTERM, for `restore --at`
+    /// Keep storing all changes until Ctrl-C or SIGTERM, for `restore --at`
     ///
-    /// A restart within the GC lifetime leaves no gap. Other backups can be taken into the directory meanwhile.
+    /// The first run begins with a backup. A restart within the GC lifetime leaves no gap, and takes a backup only with
+    /// --full. Other backups can be taken into the directory meanwhile.
     #[arg(long, conflicts_with = "at")]
     pub follow: bool,
 

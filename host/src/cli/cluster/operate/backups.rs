@@ -11,7 +11,7 @@ use serde_json::{Value as Json, json};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag::{register, register_conditional_shutdown};
 
-use super::data::{failure, failure_at};
+use super::data::{counted, failure, failure_at};
 use super::{Admin, POLL_INTERVAL};
 use crate::Error;
 use crate::cli::cluster::commands::data::BackupArgs;
@@ -23,22 +23,22 @@ use crate::cli::progress::Unit;
 use crate::cli::store::{Backend, Exit, Failure, Result};
 use crate::cli::units::whole_seconds;
 use crate::cli::{Session, output};
-use crate::cluster::backup::{self, Backup, BackupError, Backups, Follower, Period, Point};
+use crate::cluster::backup::{Backup, BackupError, Backups, Follower, Period, Point};
 
 /// The backups at one address.
-struct Place<'a> {
+pub(super) struct Place<'a> {
     address: &'a str,
     location: Location,
-    backups: Backups<Location>,
+    pub(super) backups: Backups<Location>,
 }
 
 impl<'a> Place<'a> {
-    fn open(address: &'a str) -> Result<Self> {
+    pub(super) fn open(address: &'a str) -> Result<Self> {
         let location = Location::of(address)?;
         Ok(Self { address, backups: Backups::on(location.clone(), address), location })
     }
 
-    fn fail(&self, error: &BackupError) -> Failure {
+    pub(super) fn fail(&self, error: &BackupError) -> Failure {
         let explained =
             if let BackupError::Files(error) = error { self.location.explain(error) } else { None };
         explained.unwrap_or_else(|| failure(error, self.address.as_ref()))
@@ -48,7 +48,6 @@ impl<'a> Place<'a> {
     fn point(&self, moment: Moment) -> Result<Point> {
         let (backups, fail) = (&self.backups, |error| self.fail(&error));
         let newest = backups.get(None).map_err(fail)?;
-        let periods = || backups.periods().map_err(fail);
         let wall_ms = match moment {
             Moment::Ago(ms) => Some(now_unix_ms().saturating_sub(ms)),
             Moment::UnixMs(ms) => Some(ms),
@@ -57,12 +56,13 @@ impl<'a> Place<'a> {
         let at = match (moment, wall_ms) {
             (Moment::Timestamp(at), _) => at,
             (_, Some(ms)) => backups.timestamp_of(ms).map_err(fail)?,
-            (_, None) => periods()?.iter().map(|period| period.to).fold(newest.timestamp, u64::max),
+            (_, None) => backups.end_of_changes().map_err(fail)?.max(newest.timestamp),
         };
         match backups.point(at) {
             Err(BackupError::NotCovered(_)) => {
                 let asked = wall_ms.map_or_else(|| format!("timestamp {at}"), date);
-                let covered: Vec<String> = periods()?.iter().map(text_of_period).collect();
+                let (periods, _) = backups.sound_periods().map_err(fail)?;
+                let covered: Vec<String> = periods.iter().map(text_of_period).collect();
                 let next = match covered.is_empty() {
                     true => "only nokv cluster backup --follow stores them; choose a backup with --number"
                         .to_owned(),
@@ -77,12 +77,6 @@ impl<'a> Place<'a> {
 
 fn now_unix_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
-}
-
-/// Runs `work` with a progress bar.
-fn counted<T>(what: &'static str, work: impl FnOnce(backup::Progress<'_>) -> T) -> T {
-    let mut meter = Meter::new(what, Unit::Records);
-    work(&mut |done| meter.at(done, None))
 }
 
 fn text_of(backup: &Backup) -> String {
@@ -181,34 +175,34 @@ impl<B: Backend> Session<'_, B> {
         self.done(text_of(&backup), json_of(&backup))
     }
 
-    fn start_follower<'a>(
-        &mut self,
-        admin: &'a Admin,
-        place: &'a Place<'_>,
-        is_full: bool,
-    ) -> Result<Follower<'a, Location, Wire>> {
-        let follower = counted("keys", |progress| place.backups.follow(&admin.client, is_full, progress));
-        let follower = follower.map_err(|error| place.fail(&error))?;
+    /// Reports the start of a follower, once it has stored its first changes.
+    fn announce_follower(&mut self, follower: &Follower<'_, Location, Wire>) -> Result<()> {
         if let Some(since) = follower.gap_since_unix_ms() {
             self.note(&format!(
-                "the changes between {} and this backup are beyond the GC lifetime: that period cannot be restored",
+                "the changes between {} and this backup are beyond the GC lifetime, or their file is corrupt: that \
+                 period cannot be restored",
                 date(since)
             ))?;
         }
-        Ok(follower)
+        self.done(text_of(follower.backup()), json_of(follower.backup()))?;
+        self.note("storing all changes until Ctrl-C or SIGTERM")
     }
 
     fn follow(&mut self, admin: &Admin, place: &Place<'_>, args: &BackupArgs) -> Result<()> {
-        let mut follower = self.start_follower(admin, place, args.full)?;
+        let start =
+            |is_full| counted("keys", |progress| place.backups.follow(&admin.client, is_full, progress));
+        // An error at the first start is not retried: it is most likely a mistake in the command.
+        let mut follower = Some(start(args.full).map_err(|error| place.fail(&error))?);
         let stop = stop_flag()?;
         let (mut is_announced, mut is_failing) = (false, false);
         loop {
             let is_last = stop.load(Ordering::Relaxed);
-            match follower.catch_up() {
+            let started = follower.take().map_or_else(|| start(false), Ok);
+            match started.and_then(|started| follower.insert(started).catch_up()) {
                 Ok(at) => {
-                    if !std::mem::replace(&mut is_announced, true) {
-                        self.done(text_of(follower.backup()), json_of(follower.backup()))?;
-                        self.note("storing all changes until Ctrl-C or SIGTERM")?;
+                    if let Some(follower) = follower.as_ref().filter(|_| !is_announced) {
+                        self.announce_follower(follower)?;
+                        is_announced = true;
                     }
                     if std::mem::take(&mut is_failing) || is_last {
                         let wall_ms = admin.client.cluster().clock_offset().to_wall(nokv_client::unix_ms(at));
@@ -222,10 +216,7 @@ impl<B: Backend> Session<'_, B> {
                     }
                 }
                 Err(BackupError::Cluster(ClusterError::HistoryGone(_))) if !is_last => {
-                    // Release the lock before the next follower takes it.
-                    drop(follower);
-                    follower = self.start_follower(admin, place, false)?;
-                    is_announced = false;
+                    (follower, is_announced) = (None, false);
                 }
                 Err(error) if is_transient(&error) && !is_last => {
                     self.note(&format!("{}; trying again", place.fail(&error).what))?;
@@ -240,11 +231,12 @@ impl<B: Backend> Session<'_, B> {
     pub(super) fn backups(&mut self, dir: &str, verify: bool) -> Result<()> {
         let place = Place::open(dir)?;
         let (backups, fail) = (&place.backups, |error| place.fail(&error));
-        let (list, periods) = (backups.list().map_err(fail)?, backups.periods().map_err(fail)?);
+        let list = backups.list().map_err(fail)?;
+        let (periods, mut damage) = backups.sound_periods().map_err(fail)?;
         let mut verified = None;
         if verify {
             verified = Some(counted("keys", |progress| backups.verify(None, progress)).map_err(fail)?.number);
-            counted("changes", |progress| backups.verify_changes(progress)).map_err(fail)?;
+            damage = counted("changes", |progress| backups.verify_changes(progress)).err().or(damage);
         }
         let age = |backup: &Backup| whole_seconds(now_unix_ms().saturating_sub(backup.unix_ms()) / 1000);
         let mut lines: Vec<String> = list.iter().map(|b| format!("{}; {} ago", text_of(b), age(b))).collect();
@@ -254,7 +246,9 @@ impl<B: Backend> Session<'_, B> {
         lines.extend(list.is_empty().then(|| "no backups".to_owned()));
         let list: Vec<Json> = list.iter().map(json_of).collect();
         let periods: Vec<Json> = periods.iter().map(json_of_period).collect();
-        self.done(lines.join("\n"), json!({"backups": list, "periods": periods, "verified": verified}))
+        self.done(lines.join("\n"), json!({"backups": list, "periods": periods, "verified": verified}))?;
+        // Backups do not depend on the stored changes, so they are listed first.
+        damage.map_or(Ok(()), |error| Err(fail(error)))
     }
 
     pub(super) fn restore(

@@ -14,7 +14,7 @@ use crate::cli::cluster::past::Past;
 use crate::cli::cluster::store::next_step;
 use crate::cli::meter::Meter;
 use crate::cli::moment::Moment;
-use crate::cli::progress::{Progress, Unit};
+use crate::cli::progress::Unit;
 use crate::cli::store::{Backend, Failure, Result};
 use crate::cli::{Session, bytes_of, location, output};
 use crate::cluster::backup::{self, BackupError, EMBEDDED_DIR, PROMOTED_STORE};
@@ -64,14 +64,10 @@ pub(super) fn failure(error: &BackupError, dir: &Path) -> Failure {
     Failure::new(error.to_string(), dir.display().to_string(), next)
 }
 
-/// Runs `work` with a progress bar. Returns its result and the number of keys processed.
-pub(super) fn counted<T>(
-    dir: impl AsRef<Path>,
-    work: impl FnOnce(backup::Progress<'_>) -> backup::Result<T>,
-) -> Result<(T, u64)> {
-    let mut meter = Meter::new("keys", Unit::Records);
-    let result = work(&mut |keys| meter.at(keys, None));
-    result.map(|result| (result, meter.finish())).map_err(|error| failure(&error, dir.as_ref()))
+/// Runs `work` with a progress bar.
+pub(super) fn counted<T>(what: &'static str, work: impl FnOnce(backup::Progress<'_>) -> T) -> T {
+    let mut meter = Meter::new(what, Unit::Records);
+    work(&mut |done| meter.at(done, None))
 }
 
 impl<B: Backend> Session<'_, B> {
@@ -135,9 +131,7 @@ impl<B: Backend> Session<'_, B> {
     }
 
     fn convert_ttl(&mut self, admin: &Admin) -> Result<()> {
-        let bar = Progress::on_stderr("keys", Unit::Records);
-        let report = ttl_keys::convert(&admin.client, &mut |done| bar.at(done, None));
-        drop(bar);
+        let report = counted("keys", |progress| ttl_keys::convert(&admin.client, progress));
         admin.client.close();
         let ttl_keys::Report { converted, expired, unused, malformed } = report.map_err(|error| {
             Failure::new(
@@ -154,7 +148,8 @@ impl<B: Backend> Session<'_, B> {
 
     fn promote(&mut self, dir: &Path) -> Result<()> {
         let options = Options { work_dir: dir.to_owned(), ..self.config.clone().unwrap_or_default() };
-        counted(dir, |progress| backup::promote(&options, progress))?;
+        counted("keys", |progress| backup::promote(&options, progress))
+            .map_err(|error| failure(&error, dir))?;
         let (old, dir) = (dir.join(EMBEDDED_DIR).display().to_string(), dir.display());
         let text = format!(
             "{dir} is node {PROMOTED_STORE} of a new cluster. Start it, then let others --join it:\n  \

@@ -1,28 +1,33 @@
 //! `nokv cluster recover` and its report.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, UNIX_EPOCH};
 
 use nokv_client::{Bytes, space};
 use serde_json::{Value as Json, json};
 
-use super::backups::json_of;
+use super::backups::{Place, json_of};
 use super::data::counted;
 use crate::cli::Session;
 use crate::cli::db::{key_text, open_survivors, range_text};
+use crate::cli::location::is_url;
+use crate::cli::moment::date;
 use crate::cli::output::plural;
 use crate::cli::records::push_hex;
 use crate::cli::store::{Backend, Failure, Result};
-use crate::cluster::backup::{Backups, KeyRange, Losses, PartialTransaction, Recovery, UndecidedLock};
+use crate::cluster::backup::{
+    KeyRange, Losses, PartialTransaction, Recovery, UncheckedTransaction, UndecidedLock,
+};
 
 impl<B: Backend> Session<'_, B> {
     pub(super) fn recover(&mut self, dirs: &[PathBuf], out: &str) -> Result<()> {
-        if let Some(dir) = dirs.iter().find(|dir| is_inside(out.as_ref(), dir)) {
+        let place = Place::open(out)?;
+        if let Some(dir) = dirs.iter().find(|dir| !is_url(out.as_ref()) && is_inside(out.as_ref(), dir)) {
             let what = format!("the backup would be inside {}, which must stay unchanged", dir.display());
             return Err(Failure::new(what, out, "use another directory"));
         }
         let survivors = open_survivors(dirs)?;
-        let (recovery, _) = counted(out, |progress| Backups::new(out).recover(&survivors, progress))?;
+        let recovery = counted("rows", |progress| place.backups.recover(&survivors, progress));
+        let recovery = recovery.map_err(|error| place.fail(&error))?;
         self.done(text_report(&recovery, out), json_report(&recovery))
     }
 }
@@ -58,28 +63,37 @@ fn text_report(Recovery { backup, stores, losses, .. }: &Recovery, out: &str) ->
             "ranges where other transactions may be partial (an old copy, or data of an earlier release)";
         section(title, unchecked.iter().map(range_text).collect(), 0);
     }
+    if !losses.unchecked_transactions.is_empty() {
+        let text = |UncheckedTransaction { start, primary, .. }: &UncheckedTransaction| {
+            format!("transaction {start}, which wrote {}", key_text(primary))
+        };
+        let title = "transactions that may be partial (too many regions to check)";
+        section(title, losses.unchecked_transactions.iter().map(text).collect(), 0);
+    }
     if *was_restoring {
         lines.push(
             "a restore into the cluster was unfinished: prefer the backup that it was reading".to_owned(),
         );
     }
-    // The formatter accepts no date after the year 9999.
-    let last = UNIX_EPOCH + Duration::from_millis(backup.unix_ms().min(253_402_300_799_000));
     lines.push(format!(
-        "the survivors' logs end at about {}: later writes, and earlier ones that had not reached them, may be missing",
-        humantime::format_rfc3339_seconds(last)
+        "the newest surviving log ends at about {}, and others may end earlier: later writes may be missing",
+        date(backup.unix_ms())
     ));
     lines.push(format!(
-        "next, start an empty cluster and run: nokv cluster restore {out} --pd-addr HOST:PORT"
+        "next, start an empty cluster and run: nokv cluster restore {out} --cluster HOST:PORT"
     ));
     lines.join("\n")
 }
 
-fn lock_text(UndecidedLock { key, value, start, .. }: &UndecidedLock) -> String {
-    match value {
-        Some(value) => format!("transaction {start} set {} to \"{}\"", key_text(key), value.escape_ascii()),
-        None => format!("transaction {start} deleted {}", key_text(key)),
-    }
+fn lock_text(UndecidedLock { key, value, start, is_committed, .. }: &UndecidedLock) -> String {
+    let write = match value {
+        Some(value) => format!("set {} to \"{}\"", key_text(key), value.escape_ascii()),
+        None => format!("deleted {}", key_text(key)),
+    };
+    format!(
+        "transaction {start} {write}{}",
+        if *is_committed { " (it committed: repeat this write)" } else { "" }
+    )
 }
 
 fn partial_text(PartialTransaction { start, present, missing, .. }: &PartialTransaction) -> String {
@@ -108,14 +122,17 @@ fn json_report(Recovery { backup, stores, losses, .. }: &Recovery) -> Json {
     report["partial"] = losses.partial.iter().map(partial).collect();
     report["partial_omitted"] = losses.partial_omitted.into();
     report["unchecked_ranges"] = ranges(&losses.unchecked);
+    let unchecked = |txn: &UncheckedTransaction| json!({"start": txn.start.to_string(), "primary": space::describe(&txn.primary)});
+    report["unchecked_transactions"] = losses.unchecked_transactions.iter().map(unchecked).collect();
     report["was_restoring"] = losses.was_restoring.into();
     report["later_writes_may_be_missing"] = true.into();
     report
 }
 
-fn lock_json(UndecidedLock { key, value, primary, start, .. }: &UndecidedLock) -> Json {
+fn lock_json(UndecidedLock { key, value, primary, start, is_committed, .. }: &UndecidedLock) -> Json {
     let mut lock =
         json!({"start": start.to_string(), "primary": space::describe(primary), "key": space::describe(key)});
+    lock["committed"] = (*is_committed).into();
     match value.as_deref().map(|value| std::str::from_utf8(value).map_err(|_| value)).transpose() {
         Ok(text) => lock["value"] = text.into(),
         Err(bytes) => {

@@ -7,7 +7,8 @@
 use std::env;
 
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
-use object_store::{ClientConfigKey, RetryConfig};
+use object_store::{ClientConfigKey, ClientOptions, RetryConfig};
+use reqwest::header::{HeaderMap, HeaderValue, IF_NONE_MATCH};
 
 use crate::cli::store::{Failure, Result};
 
@@ -20,9 +21,43 @@ fn variable(name: &str) -> Option<String> {
     env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-pub(super) fn store(bucket: &str, address: &str) -> Result<AmazonS3> {
-    let mut builder =
-        AmazonS3Builder::new().with_config(Key::Client(ClientConfigKey::Timeout), REQUEST_TIMEOUT);
+/// Clients of one bucket. The crate fixes retries and headers when it builds a client.
+pub(super) struct Clients {
+    pub(super) store: AmazonS3,
+    /// Sends each request once.
+    pub(super) once: AmazonS3,
+    /// Like `once`, but does not complete a multipart upload over an existing object.
+    pub(super) creating: AmazonS3,
+    pub(super) retry: RetryConfig,
+    /// False for a server without conditional writes.
+    pub(super) is_conditional: bool,
+}
+
+pub(super) fn clients(bucket: &str, address: &str) -> Result<Clients> {
+    let attempts = variable("AWS_MAX_ATTEMPTS").map_or(Some(ATTEMPTS), |text| text.parse().ok());
+    let max_retries = attempts.and_then(|attempts| attempts.checked_sub(1));
+    let max_retries =
+        max_retries.ok_or_else(|| Failure::new("not a positive number", "AWS_MAX_ATTEMPTS", ""))?;
+    let is_conditional = variable("AWS_CONDITIONAL_PUT").is_none_or(|value| value.trim() != "disabled");
+    // This fails only if a provider is installed already, which serves as well.
+    let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
+    let build = |builder: AmazonS3Builder, max_retries| {
+        let retry = RetryConfig { max_retries, ..RetryConfig::default() };
+        let built = builder.with_bucket_name(bucket).with_retry(retry).build();
+        built.map_err(|error| Failure::new(super::cause_of(&error), address, "check the AWS_ variables"))
+    };
+    let store = build(builder(address, HeaderMap::new())?, max_retries)?;
+    let once = |headers| build(builder(address, headers)?.with_credentials(store.credentials().clone()), 0);
+    let if_absent = is_conditional.then(|| (IF_NONE_MATCH, HeaderValue::from_static("*")));
+    let (once, creating) = (once(HeaderMap::new())?, once(if_absent.into_iter().collect())?);
+    let retry = RetryConfig { max_retries, ..RetryConfig::default() };
+    Ok(Clients { store, once, creating, retry, is_conditional })
+}
+
+fn builder(address: &str, headers: HeaderMap) -> Result<AmazonS3Builder> {
+    let mut builder = AmazonS3Builder::new()
+        .with_client_options(ClientOptions::new().with_default_headers(headers))
+        .with_config(Key::Client(ClientConfigKey::Timeout), REQUEST_TIMEOUT);
     // Unlike `from_env`, this treats an empty variable as unset.
     for name in
         env::vars_os().filter_map(|(name, _)| name.into_string().ok()).filter(|n| n.starts_with("AWS_"))
@@ -76,15 +111,5 @@ pub(super) fn store(bucket: &str, address: &str) -> Result<AmazonS3> {
             return Err(Failure::new(what, key.as_ref().to_ascii_uppercase(), "remove it"));
         }
     }
-    let attempts = variable("AWS_MAX_ATTEMPTS").map_or(Some(ATTEMPTS), |text| text.parse().ok());
-    let max_retries = attempts.and_then(|attempts| attempts.checked_sub(1));
-    let max_retries =
-        max_retries.ok_or_else(|| Failure::new("not a positive number", "AWS_MAX_ATTEMPTS", ""))?;
-    // This fails only if a provider is installed already, which serves as well.
-    let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
-    let builder =
-        builder.with_bucket_name(bucket).with_retry(RetryConfig { max_retries, ..RetryConfig::default() });
-    builder
-        .build()
-        .map_err(|error| Failure::new(super::cause_of(&error), address, "check the AWS_ variables"))
+    Ok(builder)
 }

@@ -1,16 +1,16 @@
 //! An open S3 object: either read in windows, or written in the parts of a multipart upload.
 //!
-//! A reader holds at most [`WINDOWS`] windows, and a writer [`PARTS_IN_FLIGHT`] parts and the one that it fills.
+//! A reader holds at most [`WINDOWS`] windows, and a writer one part besides those of its [`Upload`].
 
 use std::collections::VecDeque;
-use std::time::Duration;
 
 use bytes::Bytes;
 use nokv_core::vfs::{IoResult, Vfs, VfsFile, VfsMap};
 use object_store::path::Path;
-use object_store::{GetOptions, ObjectStore, ObjectStoreExt, WriteMultipart};
+use object_store::{GetOptions, ObjectStore};
 use parking_lot::Mutex;
 
+use super::upload::Upload;
 use super::{Bucket, TEMPORARY, UNSUPPORTED};
 
 /// Opening an object reads this much. Files that are replaced while they may be read are smaller, so that one request
@@ -20,9 +20,6 @@ const WINDOW_BYTES: u64 = 4 << 20;
 /// A table is read in two places: its data, and its index at the end.
 const WINDOWS: usize = 2;
 const PART_BYTES: usize = 8 << 20;
-const PARTS_IN_FLIGHT: usize = 4;
-/// How long a failed writer tries to make the server discard its parts.
-const ABORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(in crate::cli) struct Object {
     bucket: Bucket,
@@ -33,13 +30,9 @@ pub(in crate::cli) struct Object {
 
 enum State {
     /// `windows` holds offsets and bytes, the most recently used first.
-    Reading {
-        e_tag: Option<String>,
-        windows: VecDeque<(u64, Bytes)>,
-    },
-    /// Less than one part has been written.
-    Buffering(Vec<u8>),
-    Uploading(WriteMultipart),
+    Reading { e_tag: Option<String>, windows: VecDeque<(u64, Bytes)> },
+    /// `buffer` holds what has not been sent. The upload begins when it exceeds one part.
+    Writing { buffer: Vec<u8>, upload: Option<Upload> },
     /// The object was synced, or writing it failed.
     Closed,
 }
@@ -51,13 +44,13 @@ impl Object {
     }
 
     pub(super) fn create(bucket: &Bucket, path: &str) -> IoResult<Self> {
-        Self::new(bucket, path, 0, State::Buffering(Vec::new()))
+        Self::new(bucket, path, 0, State::Writing { buffer: Vec::new(), upload: None })
     }
 
     pub(super) fn open(bucket: &Bucket, path: &str) -> IoResult<Self> {
         let (key, options) = (bucket.key(path)?, GetOptions::new().with_range(Some(0..FIRST_WINDOW_BYTES)));
         let found = bucket.wait(async {
-            match bucket.0.store.get_opts(&key, options).await {
+            match bucket.0.clients.store.get_opts(&key, options).await {
                 Ok(found) => Ok(Some((found.meta.clone(), found.bytes().await?))),
                 // An empty object satisfies no range.
                 Err(error) if error.to_string().contains("416 Range Not Satisfiable") => Ok(None),
@@ -71,58 +64,17 @@ impl Object {
         Self::new(bucket, path, size, State::Reading { e_tag, windows: [(0, first)].into() })
     }
 
-    fn append(&self, state: &mut State, bytes: &[u8]) -> IoResult<()> {
-        match state {
-            State::Buffering(buffer)
-                if buffer.len() + bytes.len() <= PART_BYTES || self.path.ends_with(TEMPORARY) =>
-            {
-                buffer.extend_from_slice(bytes);
-                Ok(())
-            }
-            State::Buffering(buffer) => {
-                let first = std::mem::take(buffer);
-                let upload = self.bucket.wait(self.bucket.0.store.put_multipart(&self.key))?;
-                *state = State::Uploading(WriteMultipart::new_with_chunk_size(upload, PART_BYTES));
-                self.append(state, &first).and_then(|()| self.append(state, bytes))
-            }
-            State::Uploading(upload) => self.bucket.wait(async {
-                for part in bytes.chunks(PART_BYTES) {
-                    upload.wait_for_capacity(PARTS_IN_FLIGHT).await?;
-                    upload.write(part);
-                }
-                Ok(())
-            }),
-            State::Reading { .. } | State::Closed => Err(UNSUPPORTED),
+    fn append(&self, state: &mut State, mut bytes: &[u8]) -> IoResult<()> {
+        let State::Writing { buffer, upload } = state else { return Err(UNSUPPORTED) };
+        while buffer.len() + bytes.len() > PART_BYTES && !self.path.ends_with(TEMPORARY) {
+            let (fill, rest) = bytes.split_at(PART_BYTES - buffer.len());
+            buffer.extend_from_slice(fill);
+            bytes = rest;
+            let begun = upload.take().map_or_else(|| Upload::begin(&self.bucket, &self.key), Ok)?;
+            upload.insert(begun).send(std::mem::take(buffer))?;
         }
-    }
-
-    fn close(&self, state: &mut State) {
-        if let State::Uploading(upload) = std::mem::replace(state, State::Closed) {
-            // The error that ended the upload has been reported. Parts that remain are invisible.
-            let _ = self
-                .bucket
-                .0
-                .runtime
-                .block_on(async { tokio::time::timeout(ABORT_TIMEOUT, upload.abort()).await });
-        }
-    }
-
-    fn finish(&self, state: &mut State) -> IoResult<()> {
-        if let State::Uploading(upload) = state {
-            self.bucket.wait(upload.wait_for_capacity(0))?;
-            self.bucket.check_lock(&self.path)?;
-        }
-        match std::mem::replace(state, State::Closed) {
-            State::Buffering(bytes) => self.bucket.put(&self.path, bytes),
-            State::Uploading(upload) => self.bucket.wait(upload.finish()).map(drop),
-            State::Reading { .. } | State::Closed => Err(UNSUPPORTED),
-        }
-    }
-}
-
-impl Drop for Object {
-    fn drop(&mut self) {
-        self.close(&mut self.state.lock().1);
+        buffer.extend_from_slice(bytes);
+        Ok(())
     }
 }
 
@@ -141,8 +93,9 @@ impl VfsFile for Object {
                 None => {
                     let range = at..at.saturating_add(WINDOW_BYTES).min(*size);
                     let options = GetOptions::new().with_range(Some(range)).with_if_match(e_tag.clone());
-                    let read =
-                        async { self.bucket.0.store.get_opts(&self.key, options).await?.bytes().await };
+                    let read = async {
+                        self.bucket.0.clients.store.get_opts(&self.key, options).await?.bytes().await
+                    };
                     (at, self.bucket.wait(read)?)
                 }
             };
@@ -165,7 +118,7 @@ impl VfsFile for Object {
             return Err(UNSUPPORTED);
         }
         *size += bytes.len() as u64;
-        self.append(state, bytes).inspect_err(|_| self.close(state))
+        self.append(state, bytes).inspect_err(|_| *state = State::Closed)
     }
 
     fn set_len(&self, _: u64) -> IoResult<()> {
@@ -177,8 +130,15 @@ impl VfsFile for Object {
     }
 
     fn sync(&self) -> IoResult<()> {
-        let state = &mut self.state.lock().1;
-        self.finish(state).inspect_err(|_| self.close(state))
+        let state = std::mem::replace(&mut self.state.lock().1, State::Closed);
+        match state {
+            State::Writing { buffer, upload: None } => self.bucket.put(&self.path, buffer),
+            State::Writing { buffer, upload: Some(mut upload) } => {
+                upload.send(buffer)?;
+                upload.complete(&self.path)
+            }
+            State::Reading { .. } | State::Closed => Err(UNSUPPORTED),
+        }
     }
 
     fn size(&self) -> IoResult<u64> {

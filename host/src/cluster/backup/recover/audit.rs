@@ -7,8 +7,11 @@
 //! |---|---|---|
 //! | the commit of the primary key | the prewrite of another key | the keys listed in the status record |
 //! | the commit of another key | the commit of the primary key | the link at that key |
+//!
+//! In the second case the primary's lock may have survived. It is still not applied: only the lost status record lists
+//! the transaction's other regions, so a transaction that was completed from its locks could be partial unnoticed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use nokv_client::Bytes;
 use nokv_percolator::{FinalStatus, MutationKind};
@@ -17,7 +20,9 @@ use nokv_raftstore::links;
 
 use super::read::cursor;
 use super::survivors::Replica;
-use super::{KeyRange, Losses, PartialTransaction, Survivors, UndecidedLock, push_range};
+use super::{
+    KeyRange, Losses, PartialTransaction, Survivors, UncheckedTransaction, UndecidedLock, push_range,
+};
 use crate::{CfId, Result, Version};
 
 /// The memory for each list of the report, in bytes. Further items are only counted.
@@ -51,6 +56,8 @@ impl Survivors {
             audit.locks(replica, range, tick)?;
             audit.links(replica, range, tick)?;
         }
+        let committed: BTreeSet<u64> = audit.partial.keys().map(|(start, _)| *start).collect();
+        audit.losses.locks.iter_mut().for_each(|lock| lock.is_committed = committed.contains(&lock.start));
         Ok(Losses { partial: audit.partial.into_values().collect(), ..audit.losses })
     }
 
@@ -94,7 +101,7 @@ impl Audit<'_> {
             }
             let value = (lock.kind == MutationKind::Put).then(|| lock.value.into());
             let (key, primary, start) = (key.into(), lock.primary.into(), lock.start);
-            self.losses.locks.push(UndecidedLock { key, value, primary, start });
+            self.losses.locks.push(UndecidedLock { key, value, primary, start, is_committed: false });
         }
         Ok(())
     }
@@ -108,7 +115,7 @@ impl Audit<'_> {
             }
             let (start, (commit, others)) = (row.version.0, links::decode(&row.value)?);
             let (mut present, mut missing) = (vec![&row.key[..]], Vec::new());
-            for &other in &others {
+            for &other in others.iter().filter(|other| !other.is_empty()) {
                 let is_there = match row.meta {
                     links::AT_PRIMARY => self.survivors.has_write(other, start, commit)?,
                     _ => self.survivors.has_commit(other, start)?,
@@ -118,9 +125,21 @@ impl Audit<'_> {
             if let Some(first) = missing.first() {
                 let primary = if row.meta == links::AT_PRIMARY { &row.key[..] } else { first };
                 self.add_partial(primary, (start, commit), &present, &missing);
+            } else if others.iter().any(|other| other.is_empty()) {
+                self.add_unchecked(&row.key, start);
             }
         }
         Ok(())
+    }
+
+    fn add_unchecked(&mut self, primary: &[u8], start: u64) {
+        self.partial_bytes += ITEM_BYTES + primary.len();
+        if self.partial_bytes > LIST_BYTES_MAX {
+            self.losses.partial_omitted += 1;
+            return;
+        }
+        let primary = Bytes::copy_from_slice(primary);
+        self.losses.unchecked_transactions.push(UncheckedTransaction { start, primary });
     }
 
     fn add_partial(

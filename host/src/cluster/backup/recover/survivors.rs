@@ -5,13 +5,14 @@ use std::path::Path;
 
 use nokv_client::space::FIRST_KEY;
 use nokv_client::{Bytes, ClockOffset};
-use nokv_core::vfs::{IoErrorKind, Vfs, join};
+use nokv_core::vfs::{IoError, IoErrorKind, Vfs, join};
 use nokv_proto::v1::TimeWindow;
 use nokv_raftstore::group::control;
 use nokv_raftstore::server::ServerOptions;
 use nokv_raftstore::store::{Store, trust_disks};
 use nokv_raftstore::{links, rows};
 use rustix::fs::{FlockOperation, flock};
+use rustix::io::Errno;
 
 use super::super::{BackupError, Result};
 use super::overlay::Overlay;
@@ -164,11 +165,18 @@ fn share_lock(dir: &str) -> crate::Result<Option<File>> {
         }
         _ => Error::io("open", &path, error),
     })?;
-    // The probe has reported every error but a missing file.
-    let Ok(file) = File::open(&path) else { return Ok(None) };
-    flock(&file, FlockOperation::NonBlockingLockShared)
-        .map_err(|_| Error::Locked { file: path, pid: None })?;
-    Ok(Some(file))
+    let failed = |op, error: std::io::Error| {
+        Error::io(op, &path, IoError { kind: IoErrorKind::Other, code: error.raw_os_error().unwrap_or(0) })
+    };
+    let file = match File::open(&path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+        file => file.map_err(|error| failed("open", error))?,
+    };
+    match flock(&file, FlockOperation::NonBlockingLockShared) {
+        Ok(()) => Ok(Some(file)),
+        Err(Errno::WOULDBLOCK) => Err(Error::Locked { file: path, pid: None }),
+        Err(error) => Err(failed("lock", error.into())),
+    }
 }
 
 /// Opens a store as a restart would, which also completes an interrupted snapshot installation.

@@ -1,7 +1,7 @@
 //! Backups and checkpoints on a real S3 server.
 
 use std::net::TcpListener;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use nokv::{Db, Options};
 use nokv_client::put;
@@ -69,6 +69,8 @@ fn backups_and_checkpoints_go_to_s3_and_come_back() {
     let Some(server) = Server::start() else { return };
     a_checkpoint_resumes_in_both_directions(&server);
     a_restore_to_a_second_survives_throttling_and_cuts(&server);
+    a_late_write_of_a_replaced_command_does_no_harm(&server);
+    a_recovered_backup_is_restored(&server);
 }
 
 fn a_checkpoint_resumes_in_both_directions(server: &Server) {
@@ -131,7 +133,9 @@ fn a_restore_to_a_second_survives_throttling_and_cuts(server: &Server) {
     server.set_rule(|_| Fault::None);
     let list = || json(server.nokv(), &["cluster", "backups", to]);
     until(|| (timestamp(&list()["periods"][0]["to_timestamp"]) >= last).then_some(()));
-    following.stop();
+    // It does not wait for an error to pass that never will.
+    server.set_rule(|_| Fault::Expired);
+    assert_eq!(following.wait(), Some(2));
 
     // These sort before the backups, and fill the first page of a listing.
     (0..1000).for_each(|n| server.create_empty(&format!("orders/a-{n}")));
@@ -143,6 +147,58 @@ fn a_restore_to_a_second_survives_throttling_and_cuts(server: &Server) {
     assert!(
         target.export(&[]) == source.export(&["--at", &second]) && target.export(&[]) != source.export(&[])
     );
+}
+
+fn a_late_write_of_a_replaced_command_does_no_harm(server: &Server) {
+    let (source, target, to) = (World::start(1, None), World::start(1, None), "s3://bucket/late");
+    let address = source.address();
+    let backup = ["cluster", "backup", to, "--cluster", &address];
+    let verify = || json(server.nokv(), &["cluster", "backups", to, "--verify"]);
+    (0..9).for_each(|n| _ = source.write(vec![put(key(500 + n), noise(n, 1 << 20))]));
+    for (number, request) in (1..).zip([["POST", "uploadId"], ["PUT", ".sst"], ["PUT", ".manifest"]]) {
+        source.write(vec![put(key(number), "for both runs")]);
+        let start = || server.nokv().args(backup).stderr(Stdio::null()).spawn().unwrap();
+        let (mut replaced, release) = server.delay(request, start);
+        source.write(vec![put(key(number), "for the later run")]);
+        let taken = json(server.nokv(), &backup);
+        drop(release);
+        assert_eq!(replaced.wait().unwrap().code(), Some(2), "{request:?}");
+        let list = verify();
+        assert!(list["verified"] == number && list["backups"][number as usize - 1] == taken, "{list}");
+    }
+
+    let replaced = Following::start(server.nokv(), &source, to);
+    let ((), release) = server.delay(["PUT", ".feed"], || ());
+    source.write(vec![put(key(1), "before the takeover")]);
+    let following = Following::start(server.nokv(), &source, to);
+    drop(release);
+    assert_eq!(replaced.wait(), Some(2));
+    source.write(vec![put(key(2), "after the takeover")]);
+    following.stop();
+    assert_eq!(verify()["periods"].as_array().unwrap().len(), 1);
+
+    // A command that is refused takes no lock.
+    server.set_rule(|_| Fault::None);
+    for flag in ["--full", "--follow"] {
+        fails(
+            &mut server.nokv(),
+            &["cluster", "backup", to, flag, "--cluster", &target.address()],
+            "another cluster",
+        );
+    }
+    assert_eq!(server.requests("PUT"), 0);
+    json(server.nokv(), &["cluster", "restore", to, "--at", "latest", "--cluster", &target.address()]);
+    assert!(target.content(0) == source.content(0));
+}
+
+fn a_recovered_backup_is_restored(server: &Server) {
+    let (mut source, target, to) = (World::start(1, None), World::start(1, None), "s3://bucket/rescue");
+    source.write(vec![put(key(1), "one"), put(key(200), "two")]);
+    let content = source.content(0);
+    source.nodes.clear();
+    assert_eq!(json(server.nokv(), &["cluster", "recover", &source.path("1"), "--backup", to])["keys"], 2);
+    json(server.nokv(), &["cluster", "restore", to, "--cluster", &target.address()]);
+    assert_eq!(target.content(0), content);
 }
 
 #[test]

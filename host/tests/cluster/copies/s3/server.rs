@@ -3,6 +3,7 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 
 use tempfile::TempDir;
@@ -30,6 +31,10 @@ pub enum Fault {
     Throttle,
     /// Closes the connection in the middle of the response's body.
     Cut,
+    /// Answers 400 ExpiredToken.
+    Expired,
+    /// Forwards the request once the sender is dropped.
+    Delay(Receiver<()>),
 }
 
 /// Chooses the fault from the first line of a request.
@@ -69,10 +74,16 @@ fn relay(client: TcpStream, port: u16, traffic: &Traffic) -> std::io::Result<()>
         seen.push(line.to_owned());
         rule(line)
     };
-    if matches!(fault, Fault::Throttle) {
-        let xml = "<Error><Code>SlowDown</Code><Message>Reduce your request rate.</Message></Error>";
-        let head = format!("HTTP/1.1 503 Slow Down\r\nconnection: close\r\ncontent-length: {}", xml.len());
-        return client.get_mut().write_all(format!("{head}\r\n\r\n{xml}").as_bytes());
+    let mut refuse = |status: &str, code: &str| {
+        let xml = format!("<Error><Code>{code}</Code><Message>Refused by the test.</Message></Error>");
+        let head = format!("HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {}", xml.len());
+        client.get_mut().write_all(format!("{head}\r\n\r\n{xml}").as_bytes())
+    };
+    match &fault {
+        Fault::Throttle => return refuse("503 Slow Down", "SlowDown"),
+        Fault::Expired => return refuse("400 Bad Request", "ExpiredToken"),
+        Fault::Delay(released) => released.iter().for_each(drop),
+        Fault::None | Fault::Cut => {}
     }
     let (mut server, mut response) = (TcpStream::connect(("127.0.0.1", port))?, Vec::new());
     server.write_all(format!("{head}connection: close\r\n\r\n").as_bytes())?;
@@ -147,6 +158,17 @@ impl Server {
 
     pub fn set_rule(&self, rule: impl FnMut(&str) -> Fault + Send + 'static) {
         *self.traffic.lock().unwrap() = (Box::new(rule), Vec::new());
+    }
+
+    /// Runs `start`, and waits for a request whose first line has all of `words`. Delays it until the sender is dropped.
+    pub fn delay<T>(&self, words: [&'static str; 2], start: impl FnOnce() -> T) -> (T, Sender<()>) {
+        let (release, released) = channel();
+        let (mut released, is_it) =
+            (Some(released), move |line: &str| words.iter().all(|word| line.contains(word)));
+        self.set_rule(move |line| released.take_if(|_| is_it(line)).map_or(Fault::None, Fault::Delay));
+        let started = start();
+        until(|| self.traffic.lock().unwrap().1.iter().any(|line| is_it(line)).then_some(()));
+        (started, release)
     }
 
     /// The number of requests since the last rule was set whose first line contains `text`.

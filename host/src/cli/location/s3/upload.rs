@@ -1,0 +1,73 @@
+//! A multipart upload. It holds at most [`PARTS_IN_FLIGHT`] parts, and is aborted if it is dropped unfinished.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use nokv_core::vfs::IoResult;
+use object_store::MultipartId;
+use object_store::multipart::{MultipartStore, PartId};
+use object_store::path::Path;
+use tokio::task::JoinHandle;
+
+use super::Bucket;
+
+const PARTS_IN_FLIGHT: usize = 4;
+/// How long a failed writer tries to make the server discard its parts.
+const ABORT_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(super) struct Upload {
+    bucket: Bucket,
+    key: Path,
+    id: MultipartId,
+    sent: Vec<PartId>,
+    in_flight: VecDeque<JoinHandle<object_store::Result<PartId>>>,
+    is_complete: bool,
+}
+
+impl Upload {
+    pub(super) fn begin(bucket: &Bucket, key: &Path) -> IoResult<Self> {
+        let id = bucket.wait(bucket.0.clients.store.create_multipart(key))?;
+        let (bucket, key) = (bucket.clone(), key.clone());
+        Ok(Self { bucket, key, id, sent: Vec::new(), in_flight: VecDeque::new(), is_complete: false })
+    }
+
+    /// Starts to send the next part.
+    pub(super) fn send(&mut self, part: Vec<u8>) -> IoResult<()> {
+        self.wait_until_in_flight(PARTS_IN_FLIGHT - 1)?;
+        let (store, key, id) = (self.bucket.0.clients.store.clone(), self.key.clone(), self.id.clone());
+        let index = self.sent.len() + self.in_flight.len();
+        let request = async move { store.put_part(&key, &id, index, part.into()).await };
+        self.in_flight.push_back(self.bucket.0.runtime.spawn(request));
+        Ok(())
+    }
+
+    fn wait_until_in_flight(&mut self, parts: usize) -> IoResult<()> {
+        while self.in_flight.len() > parts
+            && let Some(oldest) = self.in_flight.pop_front()
+        {
+            self.sent.push(self.bucket.wait(async { oldest.await? })?);
+        }
+        Ok(())
+    }
+
+    /// Makes the object appear. `path` is its address.
+    pub(super) fn complete(mut self, path: &str) -> IoResult<()> {
+        self.wait_until_in_flight(0)?;
+        let creating = &self.bucket.0.clients.creating;
+        self.bucket.change(path, || creating.complete_multipart(&self.key, &self.id, self.sent.clone()))?;
+        self.is_complete = true;
+        Ok(())
+    }
+}
+
+impl Drop for Upload {
+    fn drop(&mut self) {
+        if !self.is_complete {
+            self.in_flight.iter().for_each(JoinHandle::abort);
+            let abort = self.bucket.0.clients.store.abort_multipart(&self.key, &self.id);
+            // The error that ended the upload has been reported. Parts that remain are invisible.
+            let _ =
+                self.bucket.0.runtime.block_on(async { tokio::time::timeout(ABORT_TIMEOUT, abort).await });
+        }
+    }
+}
