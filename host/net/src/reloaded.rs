@@ -6,9 +6,28 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
+use tokio::sync::Notify;
+
+/// The interval at which a server checks its files for changes.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Process-wide, like the signal that it relays.
+static REQUESTED: Notify = Notify::const_new();
+
+/// Waits until a server should check its files again.
+pub async fn next_check() {
+    // The timeout is the regular case.
+    let _ = tokio::time::timeout(CHECK_INTERVAL, REQUESTED.notified()).await;
+}
+
+/// Ends the wait of every [`next_check`] in this process.
+pub fn check_now() {
+    REQUESTED.notify_waiters();
+}
 
 /// The value that was last loaded successfully.
 pub struct Reloaded<T> {

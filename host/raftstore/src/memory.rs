@@ -47,7 +47,7 @@ impl RaftMemory {
     }
 
     /// Connections from other stores.
-    pub(crate) fn store_connections(self) -> usize {
+    pub fn store_connections(self) -> usize {
         (16 * (self.unit / MIB)).max(128)
     }
 

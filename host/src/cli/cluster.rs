@@ -102,6 +102,16 @@ pub struct ClusterArgs {
     pub service: ServiceArgs,
 }
 
+impl ClusterArgs {
+    /// Returns whether the command is a local cluster or `backup --follow`, which run as services.
+    pub(super) const fn is_server(&self) -> bool {
+        match &self.command {
+            Some(ClusterCommand::Data(commands::data::DataCommand::Backup(args))) => args.follow,
+            command => command.is_none(),
+        }
+    }
+}
+
 /// `nokv serve`.
 #[derive(Debug, Args)]
 pub struct ServeArgs {
@@ -118,8 +128,9 @@ pub struct ServeArgs {
 
     /// Address of another node, optionally with its store id; can be repeated
     ///
-    /// Separate several nodes with commas. The list may include this node. Once this node is a member, it uses the flag only to find nodes whose address has changed. With --pd-addr, N may
-    /// also be the peer id of a replica on that node.
+    /// Separate several nodes with commas. The list may include this node. Once this node is a member, it uses the flag
+    /// only to find nodes whose address has changed. With --pd-addr, N may also be the peer id of a replica on that
+    /// node.
     #[arg(long, value_name = "[N=]HOST:PORT", value_delimiter = ',')]
     pub peer: Vec<String>,
 
@@ -153,8 +164,8 @@ pub struct ServeArgs {
 pub struct NodeArgs {
     /// Address that clients and other nodes use to reach this node [default: --addr]
     ///
-    /// If --addr is for all interfaces, such as :20160, the default is the address in --join that belongs to this
-    /// machine.
+    /// If --addr is for all interfaces, such as :20160, the default is the address in --join or --peer that
+    /// belongs to this machine, or else the node's last address, or else the one from which it reaches those nodes.
     #[arg(long, value_name = "HOST:PORT")]
     pub advertise: Option<String>,
 

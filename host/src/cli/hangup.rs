@@ -1,7 +1,7 @@
 //! Keeps a server running when its terminal, or the reader of its output, goes away.
 //!
-//! 1. SIGHUP ends nothing. It creates the log file if that was moved away. Nothing else is left for it to do: the log
-//!    file is opened for each line, and certificate files are reloaded whenever they change.
+//! 1. SIGHUP ends nothing. It creates the log file if that was moved away, and has the certificate and token files
+//!    checked at once.
 //! 2. A failed write to standard output is logged, and is not an error.
 //! 3. Standard error never blocks: see [`log::stderr`].
 
@@ -17,7 +17,7 @@ pub(super) fn is_server(command: &Command) -> bool {
         #[cfg(feature = "redis")]
         Command::Redis(_) => true,
         Command::Serve(_) | Command::Pd(_) => true,
-        Command::Cluster(args) => args.command.is_none(),
+        Command::Cluster(args) => args.is_server(),
         Command::Workload(args) => args.hold,
         _ => false,
     }
@@ -35,6 +35,8 @@ fn handle_signal() -> io::Result<()> {
     let mut signals = signal_hook::iterator::Signals::new([signal_hook::consts::SIGHUP])?;
     let handle = move || {
         for _ in signals.forever() {
+            #[cfg(any(feature = "cluster", feature = "tls"))]
+            nokv_net::reloaded::check_now();
             match log::reopen() {
                 Ok(()) => tracing::info!("received SIGHUP; the server keeps running"),
                 Err(error) => {

@@ -192,21 +192,23 @@ impl Parts {
         let engine = engine_wants.min((spare / 2).max(spare.saturating_sub(buffers_want)));
         let buffers = buffers_want.min(spare - engine);
         let surplus = spare - engine - buffers;
+        let weight = |part: &Part, range: &Range| match part {
+            _ if range.min == range.default => 0,
+            Part::BlockCache => 7,
+            Part::BloomCache => 1,
+            _ => 0,
+        };
+        let weights = sum(self.ranges.iter().map(|(part, range)| weight(part, range))).max(1);
         let share = |(part, range): (&Part, &Range)| {
             let (got, wanted) =
                 if is_engine(part) { (engine, engine_wants) } else { (buffers, buffers_want) };
-            let extra = match part {
-                _ if range.min == range.default => 0,
-                Part::BlockCache => fraction(surplus, 7, 8),
-                Part::BloomCache => fraction(surplus, 1, 8),
-                _ => 0,
-            };
+            let extra = fraction(surplus, weight(part, range), weights);
             (*part, range.min + fraction(range.default - range.min, got, wanted) + extra)
         };
         let bytes: BTreeMap<Part, u64> = self.ranges.iter().map(share).collect();
         let parts: Vec<String> =
             bytes.iter().map(|(part, bytes)| format!("{part:?}={}", show(*bytes))).collect();
-        tracing::info!(
+        tracing::debug!(
             budget = show(total / MIB * MIB),
             parts = parts.join(" "),
             "divided the memory budget"

@@ -214,6 +214,20 @@ fn a_node_serves_redis_from_one_file() {
 }
 
 #[test]
+fn redis_clients_leave_the_node_its_file_descriptors() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let serve = "ulimit -n 4000 && exec \"$0\" serve --workdir n --addr 127.0.71.7:0 --redis-addr 127.0.71.7:0 \
+                 --max-clients 100";
+    let mut shell = Command::new("sh");
+    let mut node = Server::spawn(shell.args(["-c", serve, NOKV]).current_dir(&dir).stdout(Stdio::piped()));
+    let (address, gateway) = (node.address(), node.address());
+    run(dir.path(), &address, "cluster init").expect("a cluster");
+    let clients = setting(&mut Redis::connect(&gateway), "maxclients");
+    // The node has 1,024 files, 100 clients and 256 unauthenticated connections, and more for its peers.
+    assert!((2000..4000 - 1024 - 100 - 256).contains(&clients), "{clients}");
+}
+
+#[test]
 fn the_budget_sizes_an_embedded_server() {
     let dir = tempfile::tempdir().expect("a directory");
     let (dir, metrics) = (dir.path(), free("127.0.71.3"));

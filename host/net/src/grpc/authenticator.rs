@@ -9,7 +9,6 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 use std::{fmt, io};
 
 use parking_lot::Mutex;
@@ -18,10 +17,7 @@ use tokio::sync::{Notify, watch};
 use tonic::codegen::http::HeaderMap;
 
 use super::{Caller, CredentialFiles, Credentials, Grant, PeerIdentity, invalid};
-use crate::reloaded::Reloaded;
-
-/// Interval at which certificate and token files are checked for changes.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+use crate::reloaded::{self, Reloaded};
 
 /// The SHA-256 of a token.
 pub type TokenHash = [u8; 32];
@@ -148,7 +144,7 @@ impl Authenticator {
         let Some(tls) = &self.credentials.tls else { return };
         let (mut last_tls, mut last_tokens) = (tls.get(), self.tokens.as_ref().map(|tokens| tokens.get()));
         loop {
-            tokio::time::sleep(RELOAD_INTERVAL).await;
+            reloaded::next_check().await;
             let mut is_changed = has_changed(tls, &mut last_tls).await;
             if let Some((tokens, last)) = self.tokens.as_ref().zip(last_tokens.as_mut()) {
                 is_changed |= has_changed(tokens, last).await;

@@ -36,7 +36,7 @@ pub use credentials::{ConnectError, Connection, CredentialFiles, Credentials};
 #[expect(deprecated, reason = "re-exports the aliases")]
 pub use deprecated::{Bounds, Gate, Held, Parcel};
 pub use listen::{serve, serve_within};
-pub use quota::{Account, ConnectionLimits, MemoryCharge, StoreLimits};
+pub use quota::{Account, ConnectionLimits, MemoryCharge, StoreLimits, UNAUTHENTICATED_MIN};
 pub use rights::{Caller, Grant, Level, Right};
 
 /// The DNS name that identifies a certificate as a store's. It has a single label, so no wildcard matches it.

@@ -18,7 +18,8 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 /// Slots reserved for connections that have not authenticated yet.
-const UNAUTHENTICATED_MIN: usize = 256;
+#[doc(hidden)]
+pub const UNAUTHENTICATED_MIN: usize = 256;
 /// Memory for the calls of those connections to public services.
 const UNAUTHENTICATED_BYTES_MAX: usize = 16 << 20;
 /// Milliseconds added to each connection's idle time in its eviction score (bytes held times idle time). Among active

@@ -137,7 +137,7 @@ pub(crate) fn describe(error: &Error) -> String {
             }
             Some(webpki::Error::CaUsedAsEndEntity) => {
                 "is marked as a CA (CA:TRUE), which is accepted only if it is trusted itself, or a trusted CA signed it \
-                 directly"
+                 directly, and its key usage allows digitalSignature"
                     .to_owned()
             }
             Some(webpki::Error::EndEntityUsedAsCa) => "has an issuer that is not marked as a CA".to_owned(),

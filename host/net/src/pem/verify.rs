@@ -1,7 +1,8 @@
 //! Verifies the certificates of peers with webpki, and also accepts two forms that RFC 5280 and OpenSSL allow but
 //! webpki does not: X.509 version 1, and `CA:TRUE` in a peer's own certificate. `openssl` produces both by default.
 //!
-//! 1. Such a certificate must be within its validity period and allow the usage.
+//! 1. Such a certificate must be within its validity period and allow the usage. If it has a key usage, that must
+//!    include `digitalSignature`: a CA that may only issue certificates is not a peer.
 //! 2. A trusted CA without name constraints must have signed it directly, or it must have that CA's own name and key.
 //!    The holder of that key could sign any certificate, so this grants nothing new.
 //! 3. Signatures are checked by webpki, with the algorithms of all other certificates. The peer's key always comes from
@@ -24,6 +25,7 @@ use tokio_rustls::rustls::{
 use x509_cert::Version;
 use x509_cert::der::asn1::AnyRef;
 use x509_cert::der::{Encode, Tag};
+use x509_cert::ext::pkix::KeyUsage;
 
 use super::flaws::{self, Usage};
 use super::x509::{Certificate, is_signed, wrap_key};
@@ -83,7 +85,9 @@ impl Verifier {
                 fields.version() == Version::V1 && fields.extensions().is_none()
             }
             // webpki reports this only after it has parsed the certificate and its critical extensions.
-            Some(webpki::Error::CaUsedAsEndEntity) => true,
+            Some(webpki::Error::CaUsedAsEndEntity) => fields
+                .get_extension::<KeyUsage>()
+                .is_ok_and(|usage| usage.is_none_or(|(_, usage)| usage.digital_signature())),
             _ => false,
         };
         if !is_eligible {

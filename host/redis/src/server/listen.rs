@@ -64,6 +64,8 @@ pub struct Bound {
     tls: Option<Tls>,
     config: Config,
     request_bytes: usize,
+    /// File descriptors that the rest of the process needs.
+    descriptors_kept: usize,
 }
 
 /// Why a server does not run.
@@ -152,13 +154,27 @@ impl Bound {
         let listeners = if has_plain { listen(config.port)? } else { Vec::new() };
         let encrypted = if tls.is_some() { listen(config.tls.port)? } else { Vec::new() };
         let unix = UnixSocket::listen(&config)?;
-        Ok(Self { listeners, encrypted, unix, tls, config, request_bytes: crate::budget::REQUEST_BYTES })
+        Ok(Self {
+            listeners,
+            encrypted,
+            unix,
+            tls,
+            config,
+            request_bytes: crate::budget::REQUEST_BYTES,
+            descriptors_kept: 0,
+        })
     }
 
     /// Lowers the memory that one request may use. It can always use an eighth of `maxmemory-clients`.
     #[doc(hidden)]
     pub fn limit_requests(&mut self, bytes: usize) {
         self.request_bytes = self.request_bytes.min(bytes);
+    }
+
+    /// Reserves `count` file descriptors for the rest of the process. Clients get fewer if the limit cannot be raised.
+    #[doc(hidden)]
+    pub fn keep_descriptors(&mut self, count: usize) {
+        self.descriptors_kept = count;
     }
 
     /// Where it listens; where it expects encryption comes last.
@@ -211,7 +227,7 @@ impl Bound {
         room::check(&*backend, &state.config.eviction)?;
         room::follow(&mut keys, &state.config.eviction)?;
         state.sync = Some(syncer.handle());
-        state.leave_files(descriptors::needed_by(&*backend));
+        state.leave_files(descriptors::needed_by(&*backend).saturating_add(self.descriptors_kept));
         state.tcp_port = self.listeners.first().and_then(|l| l.local_addr().ok()).map_or(0, |at| at.port());
         backend.attach(state.shared.clone());
         state.recall_master(&mut keys)?;
@@ -242,6 +258,7 @@ impl Bound {
             let listening = Listening::new(listener)?;
             accepting.push(tokio::task::spawn_local(accept(shared.clone(), listening, self.tls.clone())));
         }
+        accepting.extend(self.tls.map(|tls| tokio::task::spawn_local(tls.watch())));
         accepting.extend(self.unix.map(|unix| tokio::task::spawn_local(unix.accept(shared.clone()))));
         let mut stop = stop;
         let mut ticks = tokio::time::interval(TICK);

@@ -23,6 +23,11 @@ impl Tls {
     }
 
     /// Never called.
+    pub(super) async fn watch(self) {
+        match self {}
+    }
+
+    /// Never called.
     pub(super) async fn accept(&self, _: Socket) -> io::Result<Socket> {
         match *self {}
     }

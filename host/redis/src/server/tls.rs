@@ -1,6 +1,6 @@
 //! Encrypted connections, by rustls: TLS 1.2 and 1.3.
 //!
-//! New connections use the current content of the files; if that is invalid, the last valid one.
+//! The files are checked every second and on SIGHUP. New connections use their last valid content.
 //! `no_tls.rs` stands for this one in a build without the feature `tls`.
 
 use std::io;
@@ -8,8 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use nokv_net::pem::{self, PemFile};
-use nokv_net::reloaded::Reloaded;
-use tokio::sync::Semaphore;
+use nokv_net::reloaded::{self, Reloaded};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
@@ -20,8 +19,6 @@ use crate::config::{TlsClients, TlsConfig};
 #[derive(Clone)]
 pub(super) struct Tls {
     acceptor: Arc<Reloaded<TlsAcceptor>>,
-    /// Held while the files are checked, so that a flood of connections occupies only one thread.
-    checking: Arc<Semaphore>,
 }
 
 impl Tls {
@@ -33,15 +30,24 @@ impl Tls {
         if config.port == 0 {
             return Ok(None);
         }
-        let mut paths: Vec<PathBuf> =
-            [&config.cert, &config.key, &config.ca_cert].into_iter().flatten().cloned().collect();
+        let ca = config.ca_cert.iter().filter(|_| config.clients != TlsClients::No);
+        let mut paths: Vec<PathBuf> = config.cert.iter().chain(&config.key).chain(ca).cloned().collect();
         // A pipe can be read only once.
-        if !paths.iter().all(|path| path.is_file()) {
+        if let Some(file) = paths.iter().find(|path| path.metadata().is_ok_and(|file| !file.is_file())) {
+            tracing::warn!(?file, "not a regular file: the certificates will not be reloaded");
             paths.clear();
         }
         let config = config.clone();
         let acceptor = Reloaded::new(paths, move || Self::read(&config))?;
-        Ok(Some(Self { acceptor, checking: Arc::new(Semaphore::new(1)) }))
+        Ok(Some(Self { acceptor }))
+    }
+
+    /// Reloads the files whenever they change. Never returns.
+    pub(super) async fn watch(self) {
+        loop {
+            self.acceptor.fresh().await;
+            reloaded::next_check().await;
+        }
     }
 
     fn read(config: &TlsConfig) -> io::Result<TlsAcceptor> {
@@ -67,11 +73,7 @@ impl Tls {
     /// # Errors
     /// The other side does not speak TLS, or shows no good certificate.
     pub(super) async fn accept(&self, stream: Socket) -> io::Result<TlsStream<Socket>> {
-        let acceptor = match self.checking.try_acquire() {
-            Ok(_checking) => self.acceptor.fresh().await,
-            Err(_) => self.acceptor.get(),
-        };
-        acceptor.accept(stream).await.map_err(pem::explain_handshake)
+        self.acceptor.get().accept(stream).await.map_err(pem::explain_handshake)
     }
 }
 

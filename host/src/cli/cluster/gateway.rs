@@ -12,6 +12,8 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use futures_util::future::{Either, select};
+use nokv_raftstore::limits;
+use nokv_raftstore::memory::RaftMemory;
 use tokio::sync::oneshot;
 
 use super::GatewayArgs;
@@ -47,13 +49,21 @@ pub(super) fn config(args: &GatewayArgs, file: Option<Config>, node: &NodeOption
     if args.redis_tls {
         encrypt(&mut config, node)?;
     }
-    config.is_protected &= !node.insecure;
+    // With TLS the flag does not open the node's own port, and may be left over from before TLS was enabled.
+    match (node.insecure, &node.credentials.ca) {
+        (true, None) => config.is_protected = false,
+        (true, Some(_)) => tracing::warn!(
+            "--insecure has no effect on a node with TLS: to open its Redis gateway, set protected-mode = false below \
+             [redis]"
+        ),
+        (false, _) => {}
+    }
     if config.dir.as_os_str().is_empty() {
         let dir = &node.database.work_dir;
         config.dir = std::path::absolute(dir).unwrap_or_else(|_| dir.clone());
     }
     // The gateway has the node's rights, so a client that needs no password would bypass the tokens.
-    if node.tokens.is_some() && config.is_protected && Acl::new(&config).is_ok_and(|acl| !acl.is_closed()) {
+    if node.tokens.is_some() && Acl::new(&config).is_ok_and(|acl| !acl.is_closed()) {
         let what = "the node requires tokens, but its Redis gateway would admit clients without a password";
         return Err(Failure::new(
             what,
@@ -73,6 +83,14 @@ pub(super) fn config(args: &GatewayArgs, file: Option<Config>, node: &NodeOption
         }
     }
     Ok(Some(config))
+}
+
+/// Returns the number of file descriptors that a node needs for its files and connections.
+pub(super) fn descriptors_of(node: &NodeOptions, memory: RaftMemory) -> usize {
+    let (clients, stores) = (node.max_clients.unwrap_or(limits::CLIENTS), memory.store_connections());
+    [node.database.open_files_max, limits::OWN_FILES, nokv_net::UNAUTHENTICATED_MIN, clients, stores]
+        .into_iter()
+        .fold(0, usize::saturating_add)
 }
 
 fn password(path: &Path) -> Result<String> {
@@ -119,6 +137,8 @@ pub(super) struct Gateway {
     config: Config,
     /// The memory limit of one request.
     request_bytes: usize,
+    /// The file descriptors that its clients must leave to the node.
+    descriptors_kept: usize,
     /// The sockets, until the first start.
     bound: Option<Bound>,
     running: Option<Running>,
@@ -129,7 +149,7 @@ pub(super) struct Gateway {
 
 impl Gateway {
     /// Listens at the addresses of `config`, and sizes the buffers by their share of the memory budget.
-    pub(super) fn bind(mut config: Config, shares: &memory::Shares) -> Result<Self> {
+    pub(super) fn bind(mut config: Config, shares: &memory::Shares, descriptors_kept: usize) -> Result<Self> {
         let request_bytes = shares.size_redis(&mut config);
         let bound = redis::bind_with(config.clone())?;
         let first = bound.local_addrs().first().copied();
@@ -143,6 +163,7 @@ impl Gateway {
         Ok(Self {
             config,
             request_bytes,
+            descriptors_kept,
             bound: Some(bound),
             running: None,
             next_start: Instant::now(),
@@ -180,6 +201,7 @@ impl Gateway {
     fn start(&mut self, node: String) -> std::io::Result<Running> {
         let mut bound = self.bound.take().map_or_else(|| Bound::bind(self.config.clone()), Ok)?;
         bound.limit_requests(self.request_bytes);
+        bound.keep_descriptors(self.descriptors_kept);
         let ((stop, stopped), backend) = (oneshot::channel(), Backend::default());
         let shared = backend.clone();
         let thread = std::thread::Builder::new().name("nokv-redis".to_owned()).stack_size(STACK_BYTES);

@@ -91,6 +91,11 @@ pub(super) fn identity(dir: Option<&Path>, args: &ServeArgs) -> Result<(u64, Opt
     Ok(own.map_or((0, None), |(id, address)| (id, given(address))))
 }
 
+/// Returns the address that the node in `dir` advertised last.
+pub(super) fn stored_address(dir: &Path) -> Result<Option<String>> {
+    Ok(StoredState::read(dir)?.own.and_then(|(_, address)| given(address)))
+}
+
 /// Resolves `HOST:PORT`, or `:PORT` for all interfaces. Prefers IPv4.
 fn address(text: &str) -> Result<SocketAddr> {
     let whole = if text.starts_with(':') { format!("0.0.0.0{text}") } else { text.to_owned() };

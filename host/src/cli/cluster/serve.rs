@@ -184,10 +184,7 @@ impl<B: Backend> Session<'_, B> {
             ..launch.options
         };
         let options = &mut launch.options;
-        if options.listen.ip().is_unspecified() && options.address.is_empty() {
-            options.address =
-                advertise::own_address(&options.join, options.listen.port()).unwrap_or_default();
-        }
+        advertise::complete(options)?;
         let parts = Parts::default().node(options, self.explicit_options());
         #[cfg(feature = "redis")]
         let redis =
@@ -202,7 +199,9 @@ impl<B: Backend> Session<'_, B> {
         let shares = parts.divide(Budget::new(args.budget.memory))?;
         let memory = shares.size_node(options);
         #[cfg(feature = "redis")]
-        let mut gateway = redis.map(|config| Gateway::bind(config, &shares)).transpose()?;
+        let kept = gateway::descriptors_of(options, memory);
+        #[cfg(feature = "redis")]
+        let mut gateway = redis.map(|config| Gateway::bind(config, &shares, kept)).transpose()?;
         for pd in split_list(launch.pd.as_deref().unwrap_or_default()) {
             let next = "start nokv pd first, or check --pd-addr";
             contact_pd(&mut launch, &pd).map_err(|error| Failure::new(error.to_string(), pd, next))?;

@@ -87,6 +87,13 @@ fn explicit_sizes_win_and_the_rest_makes_room() {
 }
 
 #[test]
+fn the_surplus_goes_to_the_cache_that_the_user_has_not_sized() {
+    for explicit in ["block_cache_bytes", "bloom_cache_bytes"] {
+        assert_eq!(Sized::new(Budget::Given(64 * GIB), node(), &[explicit]).unwrap().total() / MIB, 64 << 10);
+    }
+}
+
+#[test]
 fn only_a_given_budget_is_refused_as_too_small() {
     let refused = Sized::new(Budget::Given(528 * MIB - 1), node(), &[]).err().unwrap();
     assert_eq!(refused.next, "use at least 528MiB");

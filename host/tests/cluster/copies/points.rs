@@ -32,6 +32,10 @@ impl Following {
         let (mut following, mut line) = (Self(nokv.stdout(Stdio::piped()).spawn().unwrap()), String::new());
         BufReader::new(following.0.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
         assert!(line.starts_with("backup "), "{line}");
+        // A closed terminal must not end it.
+        assert!(
+            Command::new("kill").args(["-HUP", &following.0.id().to_string()]).status().unwrap().success()
+        );
         following
     }
 

@@ -194,6 +194,8 @@ fn version_1_is_accepted_from_clients_that_a_trusted_ca_signed() {
     certs.request("limited", "-x509 -addext nameConstraints=permitted;DNS:example.com -out limited.pem");
     certs.version_1("unchecked", P256, "limited", "");
     certs.issue("server", P256, "ca", "basicConstraints=CA:TRUE\nextendedKeyUsage=serverAuth", "");
+    certs.issue("issuer", P256, "ca", "basicConstraints=CA:TRUE\nkeyUsage=keyCertSign", "");
+    certs.issue("signer", P256, "ca", "basicConstraints=CA:TRUE\nkeyUsage=keyCertSign,digitalSignature", "");
     certs.issue("critical", P256, "ca", "basicConstraints=CA:TRUE\n1.2.3.4=critical,ASN1:NULL", "");
     certs.issue("p521", P521, "ca", STORE, "");
     certs.request("past", "-out csr");
@@ -202,10 +204,10 @@ fn version_1_is_accepted_from_clients_that_a_trusted_ca_signed() {
     let redis = Redis::start(&certs, "old", "trusted").expect("a server");
     until("it expires", || !redis.answers("past", "ca", ""));
     for version in ["-tls1_2", "-tls1_3"] {
-        for name in ["old", "rsa"] {
+        for name in ["old", "rsa", "signer"] {
             assert!(redis.answers(name, "ca", version), "{name} {version}");
         }
-        for name in ["forged", "sha1", "unchecked", "server", "critical", "p521"] {
+        for name in ["forged", "sha1", "unchecked", "server", "issuer", "critical", "p521"] {
             assert!(!redis.answers(name, "ca", version), "{name} {version}");
         }
         assert!(!redis.answers("nested", "ca", &format!("{version} -cert_chain client.pem")));

@@ -30,7 +30,11 @@ fn a_nodes_gateway_uses_its_certificate_and_does_not_bypass_tokens() {
     assert!(run(dir, "", &serve).expect_err("no certificate").contains("the node has no certificate"));
     certs.token("app", &["read"]);
     let serve = format!("{serve} {identity} --tokens tokens");
-    assert!(run(dir, "", &serve).expect_err("no password").contains("without a password"));
+    certs.write("open.toml", "[redis]\nprotected-mode = false\n");
+    for more in ["", " --insecure", " --config open.toml"] {
+        let refused = run(dir, "", &format!("{serve}{more}")).expect_err("no password");
+        assert!(refused.contains("without a password"), "{more}: {refused}");
+    }
     certs.write("password", "secret\n");
     let mut node = Server::start(dir, &format!("{serve} --redis-password-file password"));
     run(dir, &node.address(), &format!("cluster init {identity}")).expect("a cluster");
@@ -43,12 +47,25 @@ fn a_nodes_gateway_uses_its_certificate_and_does_not_bypass_tokens() {
 }
 
 #[test]
+fn insecure_does_not_open_the_gateway_of_a_node_with_tls() {
+    let certs = CertDir::new();
+    let serve = "serve --workdir n --addr 127.0.71.6:0 --redis-addr 0.0.0.0:0 --insecure \
+                 --cluster-ca ca.pem --cluster-cert node.pem --cluster-key node.key";
+    let refused = run(certs.0.path(), "", serve).expect_err("no password");
+    assert!(refused.contains("there is no password") && refused.contains("protected-mode"), "{refused}");
+}
+
+#[test]
 fn a_redis_server_reloads_its_certificate_and_keeps_the_last_valid_one() {
     let certs = CertDir::new();
     let address = free("127.0.71.5");
     let (host, port) = address.split_once(':').expect("a port");
-    let tls = "--tls-cert-file node.pem --tls-key-file node.key --tls-auth-clients no";
-    let line = format!("redis --workdir db --addr {host}:0 --tls-port {port} {tls} --logfile log");
+    // The file of the CA is not used, so its absence must not stop the reloading.
+    let tls =
+        "--tls-cert-file node.pem --tls-key-file node.key --tls-auth-clients no --tls-ca-cert-file absent";
+    let line = format!(
+        "redis --workdir db --addr {host}:0 --tls-port {port} {tls} --logfile log --loglevel verbose"
+    );
     let mut server = Server::start(certs.0.path(), &line);
     server.address();
     let shows = |name: &str| {
@@ -58,10 +75,10 @@ fn a_redis_server_reloads_its_certificate_and_keeps_the_last_valid_one() {
     shows("node");
     certs.write("node.pem", &certs.read("client.pem"));
     server.signal("HUP");
-    shows("node");
     until("an error in the log", || certs.read("log").contains("cannot reload").then_some(()));
+    shows("node");
     certs.write("node.key", &certs.read("client.key"));
-    server.signal("HUP");
+    until("a reload without a signal", || certs.read("log").contains("reloaded changed").then_some(()));
     shows("client");
     assert_eq!(server.stop(), Some(0));
 }

@@ -114,9 +114,11 @@ fn an_interrupted_run_is_completed() {
     certs.remove("ca.pem");
     certs.remove("client.pem");
     certs.write("node.key", &certs.read("client.key"));
-    assert_eq!(certs.actions(""), "ca:created node:renewed client:created");
+    assert_eq!(certs.actions(""), "ca:created node:rekeyed client:created");
     certs.remove("node.key");
-    assert_eq!(certs.actions(""), "ca:kept node:renewed client:kept");
+    assert_eq!(certs.actions(""), "ca:kept node:rekeyed client:kept");
+    certs.remove("node.key");
+    assert!(certs.certs("").expect("a new pair").contains("copy the new ./node.key"));
     certs.verify("-verify_hostname one.test node.pem");
     let (nodes, _root) = certs.cluster(1);
     set(&client(&nodes[0], certs.files("ca", "client", "")), &["a"], "1").expect("a write");

@@ -26,6 +26,8 @@ use crate::cli::store::{Failure, Result};
 
 /// The name of the CA's pair of files.
 pub(super) const CA: &str = "ca";
+/// The action for a certificate that was reissued with another key.
+pub(super) const REKEYED: &str = "rekeyed";
 /// The names in every node certificate. The first identifies a node to its cluster.
 const NODE_HOSTS: [&str; 4] = ["nokv-store", "localhost", "127.0.0.1", "::1"];
 const CA_LIFETIME_MIN: Duration = Duration::from_secs(7305 * DAY_SECONDS);
@@ -53,7 +55,7 @@ impl Role {
 pub(super) struct Entry {
     pub name: String,
     pub role: Role,
-    /// `created`, `renewed` or `kept`.
+    /// `created`, `renewed`, `kept` or [`REKEYED`].
     pub action: &'static str,
     /// In seconds since the Unix epoch.
     pub expires: u64,
@@ -218,7 +220,9 @@ impl<'a> Authority<'a> {
             _ => {
                 let expires = from_now(lifetime).min(self.certificate.expires());
                 self.issue(name, role, &key, parameters(name, &all, expires)?)?;
-                (if old.is_some() { "renewed" } else { "created" }, expires)
+                let is_same_key = |old: &Certificate| old.public_key() == key.public_key_raw();
+                let reissued = |old| if is_same_key(old) { "renewed" } else { REKEYED };
+                (old.as_ref().map_or("created", reissued), expires)
             }
         };
         Ok(Entry { name: name.to_owned(), role, action, expires, hosts: all })

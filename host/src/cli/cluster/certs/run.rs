@@ -7,7 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use serde_json::{Value as Json, json};
 
 use super::CertsArgs;
-use super::authority::{Authority, CA, Entry, Role};
+use super::authority::{Authority, CA, Entry, REKEYED, Role};
 use super::directory::Directory;
 use crate::cli::Session;
 use crate::cli::store::{Backend, Failure, Result};
@@ -78,6 +78,9 @@ fn print(out: &mut dyn Write, directory: &Directory, entries: &[Entry]) -> io::R
     for Entry { name, action, expires, hosts, .. } in entries {
         let hosts = if hosts.is_empty() { String::new() } else { format!(" for {}", hosts.join(" ")) };
         writeln!(out, "{action:7} {}, valid until {}{hosts}", pair(name).0, date(*expires))?;
+    }
+    for (cert, key) in entries.iter().filter(|entry| entry.action == REKEYED).map(|entry| pair(&entry.name)) {
+        writeln!(out, "{cert} does not work with its previous key: copy the new {key} together with it.")?;
     }
     let (ca, ca_key) = pair(CA);
     let first = |role| entries.iter().find(|entry| entry.role == role).map(|entry| pair(&entry.name));
