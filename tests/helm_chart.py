@@ -100,7 +100,7 @@ def start_api_server(site: Site) -> None:
     flags = f"""--etcd-servers={etcd} --bind-address=127.0.0.1 --advertise-address=127.0.0.1 --secure-port={port}
         --endpoint-reconciler-type=none --tls-cert-file=api/node.pem --tls-private-key-file=api/node.key
         --token-auth-file=tokens.csv --authorization-mode=RBAC --service-cluster-ip-range=10.96.0.0/24
-        --service-account-issuer=https://127.0.0.1:{port} --service-account-key-file=api/client.key
+        --service-account-issuer=https://127.0.0.1:{port} --service-account-key-file=api/client.pem
         --service-account-signing-key-file=api/client.key"""
     server = site.start("kube-apiserver", ["kube-apiserver", *flags.split()], {})
     cluster = {"server": f"https://127.0.0.1:{port}", "certificate-authority": "api/ca.pem"}
@@ -131,8 +131,13 @@ def stored(site: Site) -> dict[tuple[str, str], Any]:
     return {(item["kind"], item["metadata"]["name"]): item for item in items}
 
 
+def job_in(objects: dict[tuple[str, str], Any]) -> tuple[str, str]:
+    (job,) = (key for key in objects if key[0] == "Job")
+    return job
+
+
 def check_selectors(objects: dict[tuple[str, str], Any]) -> None:
-    nodes, job = (objects[key]["spec"]["template"] for key in [("StatefulSet", "nokv"), ("Job", "nokv-init")])
+    nodes, job = (objects[key]["spec"]["template"] for key in [("StatefulSet", "nokv"), job_in(objects)])
     services = [objects["Service", name]["spec"] for name in ("nokv", "nokv-nodes")]
     budget = objects["PodDisruptionBudget", "nokv"]["spec"]
     for selector in [service["selector"] for service in services] + [budget["selector"]["matchLabels"]]:
@@ -195,7 +200,9 @@ class Pod:
         how = self.container[probe]
         try:
             if "tcpSocket" in how:
-                socket.create_connection((self.host, self.port(how["tcpSocket"]["port"])), how["timeoutSeconds"]).close()
+                socket.create_connection(
+                    (self.host, self.port(how["tcpSocket"]["port"])), how["timeoutSeconds"]
+                ).close()
                 return True
             client = http.client.HTTPConnection(self.host, self.port(how["httpGet"]["port"]), how["timeoutSeconds"])
             with contextlib.closing(client):
@@ -237,9 +244,12 @@ def run_pods(site: Site, objects: dict[tuple[str, str], Any]) -> None:
         assert replies == [f":{rounds}"] * KEYS, set(replies)
 
     def stores() -> dict[int, Any]:
-        return {store["id"]: store for store in json.loads(nodes[0].execute("nokv", "cluster", "stores", "--json"))["stores"]}
+        return {
+            store["id"]: store
+            for store in json.loads(nodes[0].execute("nokv", "cluster", "stores", "--json"))["stores"]
+        }
 
-    job = Pod(site, objects, ("Job", "nokv-init"), 0)
+    job = Pod(site, objects, job_in(objects), 0)
     nodes = [Pod(site, objects, ("StatefulSet", "nokv"), 0)]
     until("the first pod is alive", lambda: nodes[0].passes("livenessProbe"))
     assert not nodes[0].passes("readinessProbe")
@@ -283,7 +293,9 @@ def test(site: Site) -> None:
     start_api_server(site)
     site.helm("lint", "--strict", CHART)
     for values in ("tls.enabled=false", "redis.enabled=false,nodes=5,spread=false,storage.className=fast"):
-        site.kubectl("create", "--dry-run=server", "--filename=-", text=site.helm("template", "a", CHART, "--set", values))
+        site.kubectl(
+            "create", "--dry-run=server", "--filename=-", text=site.helm("template", "a", CHART, "--set", values)
+        )
     for values in ("nodes=0", "node=3", "redis.tls=false"):
         assert site.attempt("helm", "--kubeconfig=kubeconfig", "template", CHART, "--set", values).returncode, values
 
@@ -299,8 +311,11 @@ def test(site: Site) -> None:
     check_selectors(objects)
     site.helm("upgrade", "nokv", CHART, "--reuse-values", "--set=config.zone=a")
     upgraded = stored(site)
-    before, after = (all["StatefulSet", "nokv"]["spec"]["template"] for all in (objects, upgraded))
-    assert before != after and ("Job", "nokv-init") not in upgraded
+    before, after = (each["StatefulSet", "nokv"]["spec"]["template"] for each in (objects, upgraded))
+    assert before != after and all(kind != "Job" for kind, _ in upgraded)
+    # Tools that apply rendered manifests must be able to change the image.
+    for tag in ("1", "2"):
+        site.kubectl("apply", "--filename=-", text=site.helm("template", "b", CHART, f"--set=image.tag=v{tag}"))
     print("the API server accepted an installation and an upgrade")
     site.stop()
     run_pods(site, objects)

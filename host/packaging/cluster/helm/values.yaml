@@ -23,7 +23,9 @@ cpu: "1"
 tls:
   # Without TLS, whoever can reach a pod can read and destroy all data.
   enabled: true
-  # The Secret with the files of `nokv cluster certs`. Default: NAME-tls, where NAME is that of the StatefulSet.
+  # The Secret with the files of `nokv cluster certs DIR NAME.NAMESPACE.svc`, where NAME is that of the StatefulSet.
+  # Default: NAME-tls. A certificate from cert-manager needs the DNS names nokv-store (for nodes) and NAME.NAMESPACE.svc
+  # (for Redis clients), and the usages `server auth` and `client auth`.
   secretName: ""
   # The keys in the Secret. cert-manager uses ca.crt, tls.crt and tls.key.
   ca: ca.pem
@@ -35,6 +37,7 @@ redis:
   # Accept only TLS, with the node's certificate. Needs tls.enabled.
   tls: true
   # A Secret with the key `password`. Required if the nodes use TLS and Redis clients need no certificate.
+  # Restart the pods after you change it.
   passwordSecretName: ""
   # Settings of redis.conf, such as {maxclients: 1000, tls-auth-clients: "no"}.
   settings: {}

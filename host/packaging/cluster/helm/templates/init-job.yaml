@@ -3,7 +3,8 @@
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ include "nokv.name" . }}-init
+  # A job is immutable, and `helm template` always renders it: other values must give it another name.
+  name: {{ include "nokv.name" . }}-init-{{ toJson (list .Values .Chart.Version .Chart.AppVersion) | sha256sum | trunc 7 }}
   namespace: {{ .Release.Namespace }}
   labels: {{- include "nokv.labels" . | nindent 4 }}
 spec:
