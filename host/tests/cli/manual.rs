@@ -18,9 +18,12 @@ use nokv::cli::args::Cli;
 const CALLS: [&str; 4] =
     ["cargo run --release --features cluster -- ", "cargo run --release -- ", "cargo run -- ", "nokv "];
 /// Ports that pages use.
-const PORTS: [&str; 9] = ["6380", "7000", "9090", "9321", "20161", "20162", "20163", "20164", "20165"];
+const PORTS: [&str; 10] =
+    ["6380", "7000", "9090", "9321", "20160", "20161", "20162", "20163", "20164", "20165"];
+/// The network of the examples for several machines, and the loopback addresses that replace it.
+const MACHINES: (&str, &str) = ("10.0.0.", "127.0.73.");
 /// Long flags of other programs that pages name by themselves.
-const FOREIGN: [&str; 11] = [
+const FOREIGN: [&str; 12] = [
     "--release",
     "--example",
     "--exclude",
@@ -29,6 +32,7 @@ const FOREIGN: [&str; 11] = [
     "--git",
     "--locked",
     "--path",
+    "--skip-old-files",
     "--slice",
     "--trees",
     "--workspace",
@@ -122,14 +126,59 @@ fn has(program: &str) -> bool {
     Command::new(program).arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok()
 }
 
-#[test]
-fn every_shell_example_of_the_pages_runs() {
+/// Runs the lines in an empty directory. Returns their output, which is the error if one of them fails.
+fn run(lines: &[String]) -> Result<String, String> {
     let program = Path::new(env!("CARGO_BIN_EXE_nokv"));
     let path =
         format!("{}:{}", program.parent().expect("its folder").display(), env::var("PATH").expect("PATH"));
+    let free: Vec<TcpListener> = PORTS.map(|_| TcpListener::bind("127.0.0.1:0").expect("a free port")).into();
+    let ports: Vec<(&str, u16)> =
+        PORTS.into_iter().zip(free.iter().map(|l| l.local_addr().expect("an address").port())).collect();
+    drop(free);
+    let dir = tempfile::tempdir().expect("a directory");
+    let output = Command::new("timeout")
+        .args(["120", "bash", "-c", &script(lines, &ports)])
+        .env("PATH", &path)
+        .current_dir(&dir)
+        .stdin(Stdio::null())
+        .output()
+        .expect("bash runs");
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    if output.status.success() { Ok(text) } else { Err(format!("{}\n{text}", output.status)) }
+}
+
+fn needs_machines(lines: &[String]) -> bool {
+    lines.iter().any(|line| line.contains(MACHINES.0))
+}
+
+#[cfg(all(feature = "cluster", feature = "tls", target_os = "linux"))]
+#[test]
+fn ten_lines_deploy_a_secure_cluster_with_redis() {
+    if !has("redis-cli") {
+        return eprintln!("the deployment was not run: redis-cli is missing");
+    }
+    let page = &pages()["deploy.md"];
+    let all: Vec<_> = examples(page).into_iter().filter(|(_, lines)| needs_machines(lines)).collect();
+    assert!(page.lines().skip(all[0].0 - 1).take_while(|line| *line != "```").count() <= 10);
+    let mut lines = vec![format!("source '{}/tests/cli/machines.sh'", env!("CARGO_MANIFEST_DIR"))];
+    lines.extend(all.iter().flat_map(|(_, lines)| lines).map(|line| line.replace(MACHINES.0, MACHINES.1)));
+    // Neither port answers a client without a certificate.
+    lines.push(format!("redis-cli -h {}1 -p 6380 --tls --cacert certs/ca.pem ping && exit 1", MACHINES.1));
+    lines.push("NOKV_CLUSTER_CERT= NOKV_CLUSTER_KEY= nokv get hello && exit 1".to_owned());
+    lines.push("echo \"read $(nokv get hello) on $(nokv cluster stores --json | grep -o '\"address\"' | wc -l) nodes\"".to_owned());
+    let said = run(&lines).unwrap_or_else(|said| panic!("{said}"));
+    assert!(said.contains("read world on 3 nodes") && !said.contains("PONG"), "{said}");
+}
+
+#[test]
+fn every_shell_example_of_the_pages_runs() {
     let (mut ran, mut failed) = (0, Vec::new());
     for (name, page) in pages() {
         for (at, lines) in examples(&page) {
+            if needs_machines(&lines) {
+                assert_eq!(name, "deploy.md", "no test runs the example in line {at}");
+                continue;
+            }
             let is_for_tests =
                 lines.iter().any(|line| line.starts_with("cargo test") || line.starts_with("cargo install"));
             let needs_cluster = lines
@@ -146,27 +195,8 @@ fn every_shell_example_of_the_pages_runs() {
                 eprintln!("{name}:{at} was not run: redis-cli is missing");
                 continue;
             }
-            let free: Vec<TcpListener> =
-                PORTS.map(|_| TcpListener::bind("127.0.0.1:0").expect("a free port")).into();
-            let ports: Vec<(&str, u16)> = PORTS
-                .into_iter()
-                .zip(free.iter().map(|l| l.local_addr().expect("an address").port()))
-                .collect();
-            drop(free);
-            let dir = tempfile::tempdir().expect("a directory");
-            let output = Command::new("timeout")
-                .args(["120", "bash", "-c", &script(&lines, &ports)])
-                .env("PATH", &path)
-                .current_dir(&dir)
-                .stdin(Stdio::null())
-                .output()
-                .expect("bash runs");
             ran += 1;
-            if !output.status.success() {
-                let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-                let (out, err) = (text(&output.stdout), text(&output.stderr));
-                failed.push(format!("{name}:{at}: {}\n{out}{err}", output.status));
-            }
+            failed.extend(run(&lines).err().map(|said| format!("{name}:{at}: {said}")));
         }
     }
     assert!(failed.is_empty(), "{}", failed.join("\n"));
