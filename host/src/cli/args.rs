@@ -224,7 +224,7 @@ Examples:
     /// Monitor a running process or cluster; q quits
     ///
     /// Shows rates, LSM levels, cache hit rates, write stalls and hot keys. With --workdir instead of --expvar, polls
-    /// the files, which gives levels and sizes but no rates. With --pd-addr, shows the stores and regions of a cluster.
+    /// the files, which gives levels and sizes but no rates. With --cluster, shows the stores and regions of a cluster.
     #[command(after_help = "\
 Examples:
   nokv top --expvar 9090

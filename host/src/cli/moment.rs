@@ -44,7 +44,7 @@ pub(super) fn read_flag() -> Arg {
 /// The error for `--at` on a directory.
 pub(super) fn needs_cluster() -> Failure {
     let what = "only a running cluster keeps earlier states, a database directory does not";
-    Failure::new(what, "--at", "pass the address of a node with --pd-addr, or omit --at")
+    Failure::new(what, "--at", "pass the address of a node with --cluster, or omit --at")
 }
 
 pub(super) fn parse(text: &str) -> Result<Moment, String> {

@@ -91,7 +91,7 @@ impl<B: Backend> Session<'_, B> {
     pub(super) fn restore_checkpoint(&mut self, args: &ArgMatches) -> Result<()> {
         if args.get_one::<String>("pd_addr").is_some() {
             let what = "this command restores an embedded database";
-            return Err(Failure::new(what, "--pd-addr", "for a cluster, use nokv cluster restore"));
+            return Err(Failure::new(what, "--cluster", "for a cluster, use nokv cluster restore"));
         }
         let config = args.get_one::<PathBuf>("config").map(|path| super::options::load(path)).transpose()?;
         let dir = args.get_one::<PathBuf>("workdir").cloned().or(config.and_then(|config| config.work_dir));

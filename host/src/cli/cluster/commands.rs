@@ -16,12 +16,12 @@ pub mod data;
 pub enum ClusterCommand {
     /// Show the health of a running cluster and list its problems
     ///
-    /// Like the other subcommands, queries the cluster at --pd-addr or, without that flag, the local cluster that `nokv
+    /// Like the other subcommands, queries the cluster at --cluster or, without that flag, the local cluster that `nokv
     /// cluster` runs in --workdir. Asks every node, and says how many more nodes may fail and which may be stopped
     /// now. The exit code is 1 if the cluster is degraded, and 2 if the control region has no leader.
     #[command(after_help = "\
 Examples:
-  nokv cluster status --pd-addr 10.0.0.1:20160
+  nokv cluster status --cluster 10.0.0.1:20160
   nokv cluster status --wait --timeout 5m")]
     Status(StatusArgs),
 
@@ -38,13 +38,13 @@ Examples:
 
     /// Bootstrap a cluster from new nodes
     ///
-    /// The cluster consists of the nodes at --pd-addr and the nodes that those name in `nokv serve --peer` or --join. A
+    /// The cluster consists of the nodes at --cluster and the nodes that those name in `nokv serve --peer` or --join. A
     /// majority must be running; the others join when they start. Running the command repeatedly or concurrently is
     /// safe: nodes that name each other form exactly one cluster, one run succeeds, and the others report that the
     /// cluster exists. A local cluster started by `nokv cluster` is bootstrapped automatically.
     #[command(after_help = "\
 Example:
-  nokv cluster init --pd-addr 10.0.0.1:20160,10.0.0.2:20160,10.0.0.3:20160")]
+  nokv cluster init --cluster 10.0.0.1:20160,10.0.0.2:20160,10.0.0.3:20160")]
     Init(InitArgs),
 
     /// Create a certificate authority and TLS certificates for nodes and clients

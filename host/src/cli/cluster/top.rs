@@ -1,4 +1,4 @@
-//! `nokv top --pd-addr`: shows a cluster's problems, its stores, their latencies, and its busiest keys and regions on one screen.
+//! `nokv top --cluster`: a cluster's problems, stores, latencies, and busiest keys and regions on one screen.
 
 use std::io::{self, Write};
 

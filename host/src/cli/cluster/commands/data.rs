@@ -18,8 +18,8 @@ pub enum DataCommand {
     /// is full; later ones are incremental. If the command is interrupted, run it again: it keeps what it has stored.
     #[command(after_help = "\
 Examples:
-  nokv cluster backup /backups/orders --pd-addr 10.0.0.1:20160
-  nokv cluster backup s3://bucket/orders --follow --pd-addr 10.0.0.1:20160")]
+  nokv cluster backup /backups/orders --cluster 10.0.0.1:20160
+  nokv cluster backup s3://bucket/orders --follow --cluster 10.0.0.1:20160")]
     Backup(BackupArgs),
 
     /// List the completed backups, and the periods that the stored changes cover
@@ -73,7 +73,7 @@ Example:
     /// Each line starts with a position. To resume the change feed, pass the last position to --since.
     #[command(after_help = "\
 Example:
-  nokv cluster changes --prefix user: --follow --json --pd-addr 10.0.0.1:20160")]
+  nokv cluster changes --prefix user: --follow --json --cluster 10.0.0.1:20160")]
     Changes(ChangesArgs),
 
     /// Copy a cluster, a key range or a region into a new embedded database
