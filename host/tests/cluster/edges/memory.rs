@@ -149,9 +149,11 @@ fn honest_heavy_load_gets_back_pressure_and_no_error() {
     // A repeated write passes the same queues, and adds nothing to the database's memory.
     let mut loads: Vec<_> = (0..24).map(|_| (framed(&write().encode_to_vec()), 8)).collect();
     loads.push((framed(&get(&site, WITNESS, 1)), 10_000));
-    run(join_all(loads.iter().map(async |(request, count)| {
-        let (code, answers) = Raw::connect(&site.address).await.call(CALLS, request.repeat(*count)).await;
-        assert_eq!((code, answers.len()), (Code::Ok, *count));
+    // Copy before connecting: the node closes a connection whose handshake is delayed for five seconds.
+    let loads: Vec<_> = loads.into_iter().map(|(request, count)| (request.repeat(count), count)).collect();
+    run(join_all(loads.into_iter().map(async |(requests, count)| {
+        let (code, answers) = Raw::connect(&site.address).await.call(CALLS, requests).await;
+        assert_eq!((code, answers.len()), (Code::Ok, count));
         for bytes in answers {
             match Response::decode(bytes).expect("an answer").answer {
                 Some(Answer::Written(_) | Answer::Values(_)) => {}
