@@ -15,6 +15,9 @@ between opens. For server settings, see [Redis server](redis.md) and [Deploy a c
 file; load it with `--config FILE` or `Options::from_toml_file`. Environment variables are not read. The clock, the event
 listener, the file system, `background_threads` and `seed` can only be set in code.
 
+A node's file takes these keys too. A server sizes the memtables and caches that you do not set by its
+[memory budget](operate.md#memory), so they can differ from the defaults below.
+
 - **bytes**: an integer, or a string with a unit: `\"64KiB\"`, `\"64MiB\"`, `\"1GiB\"`.
 - **duration**: a string with a unit: `\"250ms\"`, `\"30s\"`, `\"5m\"`, `\"1h\"`.
 - **ratio**: a finite, non-negative number.
