@@ -56,29 +56,50 @@ pub struct Books {
     pub sum: i64,
 }
 
-/// Reads all accounts, and checks that each balance is the sum of its receipts.
-pub async fn books<N: Net>(cluster: &Cluster<N>) -> Books {
-    let (mut books, mut unexplained, mut parts) = (Books::default(), BTreeMap::new(), BTreeMap::new());
-    let mut rest = Some(Span { start: FIRST_KEY, ..Span::default() });
+/// The start timestamp and the value of each lock that a report lists as committed, by key.
+pub type CommittedLocks = BTreeMap<String, (u64, String)>;
+
+async fn read_all<N: Net>(cluster: &Cluster<N>) -> BTreeMap<String, String> {
+    let (mut rows, mut rest) = (BTreeMap::new(), Some(Span { start: FIRST_KEY, ..Span::default() }));
     while let Some(span) = rest {
         let page = cluster.scan(0, &span, 0).await.expect("a scan");
         for pair in page.pairs {
-            let (key, value) = (text(&pair.key), pair.value.expect("a value").value);
-            let numbers: Vec<i64> = text(&value).split(' ').map_while(|word| word.parse().ok()).collect();
-            if let Some((name, start)) = key.split_once('/') {
-                *unexplained.entry(name.to_owned()).or_insert(0) -= numbers[0];
-                let all = || numbers[1..].iter().map(|number| account(*number as u64)).collect::<Vec<_>>();
-                let lacking = parts.entry(start.parse::<u64>().expect("a timestamp")).or_insert_with(all);
-                lacking.retain(|key| text(key) != name);
-                books.receipts.insert(pair.key.clone());
-            } else {
-                *unexplained.entry(key.to_owned()).or_insert(0) += numbers[0];
-                books.sum += numbers[0];
-            }
+            rows.insert(text(&pair.key).to_owned(), text(&pair.value.expect("a value").value).to_owned());
         }
         rest = page.rest;
     }
-    assert!(unexplained.values().all(|rest| *rest == 0), "balances differ from receipts: {unexplained:?}");
+    rows
+}
+
+/// Reads all accounts, and checks that each balance is the sum of its receipts.
+///
+/// A reader commits only the lock that it meets. So a transfer may have reached a balance but not its receipt, or the
+/// reverse. The report must then list the other one in `locks`.
+pub async fn books<N: Net>(cluster: &Cluster<N>, locks: &CommittedLocks) -> Books {
+    let (mut books, mut unexplained, mut parts) = (Books::default(), BTreeMap::new(), BTreeMap::new());
+    let numbers = |value: &str| value.split(' ').map_while(|word| word.parse().ok()).collect::<Vec<i64>>();
+    let mut rows = read_all(cluster).await;
+    books.sum = rows.iter().filter(|(key, _)| !key.contains('/')).map(|(_, value)| numbers(value)[0]).sum();
+    books.receipts = rows.keys().filter(|key| key.contains('/')).cloned().map(Bytes::from).collect();
+    for (key, (start, value)) in locks {
+        let other = key.split_once('/').map_or_else(|| format!("{key}/{start}"), |(name, _)| name.to_owned());
+        if locks.get(&other).is_none_or(|(locked_by, _)| locked_by != start) {
+            rows.insert(key.clone(), value.clone());
+        }
+    }
+    for (key, value) in &rows {
+        let numbers = numbers(value);
+        if let Some((name, start)) = key.split_once('/') {
+            *unexplained.entry(name).or_insert(0) -= numbers[0];
+            let all = || numbers[1..].iter().map(|number| account(*number as u64)).collect::<Vec<_>>();
+            let lacking = parts.entry(start.parse::<u64>().expect("a timestamp")).or_insert_with(all);
+            lacking.retain(|key| text(key) != name);
+        } else {
+            *unexplained.entry(key.as_str()).or_insert(0) += numbers[0];
+        }
+    }
+    unexplained.retain(|_, rest| *rest != 0);
+    assert!(unexplained.is_empty(), "balances differ from receipts: {unexplained:?}");
     for (start, lacking) in parts {
         if lacking.is_empty() { &mut books.whole } else { &mut books.partial }.insert(start);
         books.lacking.insert(start, lacking);

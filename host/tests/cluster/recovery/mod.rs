@@ -102,8 +102,15 @@ fn lose_two_disks(host: &str, seed: u64) {
     start_alone(&mut nodes, 4);
     nodes.ok(&format!("cluster restore {out} --pd-addr @4"));
     let restored = connect(&nodes, "@4", 60_000);
-    let books = restored.wait(async { Ok(books(restored.cluster()).await) }).expect("the books");
-    let start = |txn: &Json| txn["start"].as_str().and_then(|start| start.parse().ok()).expect("a timestamp");
+    let start =
+        |txn: &Json| txn["start"].as_str().and_then(|start| start.parse::<u64>().ok()).expect("a timestamp");
+    let text = |json: &Json| json.as_str().expect("text").to_owned();
+    let committed =
+        report["locks"].as_array().expect("a list").iter().filter(|lock| lock["committed"] == true);
+    let committed = committed
+        .map(|lock| (format!("\x01{}", text(&lock["key"])), (start(lock), text(&lock["value"]))))
+        .collect();
+    let books = restored.wait(async { Ok(books(restored.cluster(), &committed).await) }).expect("the books");
     let named: BTreeSet<u64> = report["partial"].as_array().expect("a list").iter().map(start).collect();
     assert_eq!(named, books.partial, "seed {seed}: {report}");
     assert!(!books.whole.is_empty());
@@ -258,15 +265,13 @@ fn a_node_names_the_ranges_that_it_lacks() {
             client.wait(client.cluster().move_replica(right.id, store, 3 - store)).ok()?;
             return None;
         }
-        // Until the removal of a replica is flushed, a killed node still has the old copy.
-        let on_disk =
-            nodes.run(&format!("regions --json --workdir {}", nodes.workdir(kept as usize).display()));
-        let on_disk: Json = serde_json::from_str(&on_disk.ok()?).expect("JSON");
-        let ids: Vec<&Json> = on_disk["regions"].as_array()?.iter().map(|region| &region["id"]).collect();
-        (ids == [&json!(left.id)] && on_disk["regions"][0]["end_key"] != "").then_some(())
+        // A store keeps a moved replica for a while.
+        let status = client.wait(client.cluster().status(&nodes.expand(&format!("@{kept}")))).ok()?;
+        status.regions.iter().all(|region| region.id != right.id).then_some(())
     });
     client.wait(client.cluster().write(vec![put("\x01a", "1"), put("\x01z", "1")])).expect("a write");
-    nodes.kill_all();
+    // A killed node may still have the moved replica, whose removal is not synced.
+    (1..=2).for_each(|id| nodes.terminate(id));
     let dirs = [1, 2].map(|id| nodes.workdir(id).display().to_string());
     let left =
         dirs.iter().find(|dir| run(&format!("get a --workdir {dir}")).0 == 0).expect("a node has the key");

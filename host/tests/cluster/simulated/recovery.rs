@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use super::HealthyCluster;
 use super::process::options;
-use crate::recovery::bank::{ACCOUNTS, Books, account, books, transfer};
+use crate::recovery::bank::{ACCOUNTS, Books, CommittedLocks, account, books, transfer};
 
 /// Splits and merges regions, and moves their leaders and replicas.
 async fn operate(cluster: Cluster<SimNet>, mut rng: Rng, stores: u64) {
@@ -104,10 +104,14 @@ fn recover_and_restore(disks: &[&MemFs]) -> (Losses, Books) {
     let backups = Backups::on(MemFs::new(), "recovered");
     let survivors = Survivors::open_on(&dirs, (scratch, "")).expect("the survivors open");
     let losses = backups.recover(&survivors, &mut |_| {}).expect("a backup").losses;
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    let committed: CommittedLocks = (losses.locks.iter().filter(|lock| lock.is_committed))
+        .map(|lock| (text(&lock.key), (lock.start, text(lock.value.as_deref().unwrap_or_default()))))
+        .collect();
     let books =
         HealthyCluster::run(WorldOptions { stores: 1, ..WorldOptions::default() }, |calm| async move {
             calm.process(move |client| backups.restore(&client, None, &mut |_| {})).await.expect("a restore");
-            books(&calm.cluster).await
+            books(&calm.cluster, &committed).await
         });
     (losses, books)
 }
@@ -115,6 +119,7 @@ fn recover_and_restore(disks: &[&MemFs]) -> (Losses, Books) {
 fn check_seeds(seeds: impl Iterator<Item = u64>) {
     let mut seen: BTreeMap<&str, usize> = BTreeMap::new();
     for seed in seeds {
+        println!("seed {seed}");
         let (disks, acknowledged) = run_until_disaster(seed);
         let mut count = |what, count: usize| *seen.entry(what).or_default() += count;
         count("acknowledged transfers", acknowledged.len());

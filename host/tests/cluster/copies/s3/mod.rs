@@ -75,7 +75,8 @@ fn backups_and_checkpoints_go_to_s3_and_come_back() {
 
 fn a_checkpoint_resumes_in_both_directions(server: &Server) {
     let (dir, copy, to) = (server.path("db"), server.path("copy"), "s3://bucket/all of/db+1/");
-    let db = Db::open(Options::new(&dir)).unwrap();
+    // One file must be large enough for a multipart upload.
+    let db = Db::open(Options { value_log_bucket_count: 1, ..Options::new(&dir) }).unwrap();
     let values: Vec<Vec<u8>> = (0..12).map(|n| noise(n, 1 << 20)).collect();
     (0..).zip(&values).for_each(|(n, value): (u8, _)| db.set(&[n], value).unwrap());
     db.close().unwrap();
