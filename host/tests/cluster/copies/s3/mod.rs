@@ -139,7 +139,7 @@ fn a_restore_to_a_second_survives_throttling_and_cuts(server: &Server) {
     assert_eq!(following.wait(), Some(2));
 
     // These sort before the backups, and fill the first page of a listing.
-    (0..1000).for_each(|n| server.create_empty(&format!("orders/a-{n}")));
+    (0..1000).for_each(|n| server.create_object(&format!("orders/a-{n}")));
     server.set_rule(unreliable());
     let restored =
         json(server.nokv(), &["cluster", "restore", to, "--at", &second, "--pd-addr", &target.address()]);

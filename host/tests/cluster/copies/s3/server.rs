@@ -141,19 +141,18 @@ impl Server {
             }
         });
         until(|| TcpStream::connect(("127.0.0.1", ports[0])).ok());
-        server.create_empty("first");
+        server.create_object("first");
         Some(server)
     }
 
-    /// Creates an empty object in `s3://bucket`, through SeaweedFS's own interface.
-    pub fn create_empty(&self, key: &str) {
-        let (mut filer, mut response) =
+    /// Creates an object of one byte in `s3://bucket`, through SeaweedFS's own interface.
+    pub fn create_object(&self, key: &str) {
+        let (mut filer, mut status) =
             (TcpStream::connect(("127.0.0.1", self.ports[1])).unwrap(), String::new());
-        filer
-            .write_all(format!("PUT /buckets/bucket/{key} HTTP/1.0\r\ncontent-length: 0\r\n\r\n").as_bytes())
-            .unwrap();
-        filer.read_to_string(&mut response).unwrap();
-        assert!(response.starts_with("HTTP/1.0 201"), "{response}");
+        let request = format!("PUT /buckets/bucket/{key} HTTP/1.0\r\ncontent-length: 1\r\n\r\nx");
+        filer.write_all(request.as_bytes()).unwrap();
+        BufReader::new(filer).read_line(&mut status).unwrap();
+        assert!(status.starts_with("HTTP/1.0 201"), "{status}");
     }
 
     pub fn set_rule(&self, rule: impl FnMut(&str) -> Fault + Send + 'static) {
