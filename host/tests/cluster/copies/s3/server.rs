@@ -1,6 +1,6 @@
 //! SeaweedFS on loopback, behind a proxy that throttles and cuts requests.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -55,19 +55,35 @@ fn listen() -> TcpListener {
     TcpListener::bind("127.0.0.1:0").unwrap()
 }
 
-/// Handles one request, and closes the connection.
-fn relay(client: TcpStream, port: u16, traffic: &Traffic) -> std::io::Result<()> {
-    let (mut client, mut head, mut length) = (BufReader::new(client), String::new(), 0);
+/// Reads an HTTP message: its head without the empty line, and its body as it was sent.
+///
+/// It never waits for the end of the stream, because SeaweedFS may keep a finished connection open.
+fn read_message(stream: &mut impl BufRead, has_body: bool) -> std::io::Result<(String, Vec<u8>)> {
+    let (mut head, mut length, mut is_chunked) = (String::new(), 0, false);
     loop {
         let mut line = String::new();
-        if client.read_line(&mut line)? <= 2 {
+        if stream.read_line(&mut line)? <= 2 {
             break;
         }
-        length = line.strip_prefix("content-length:").map_or(length, |n| n.trim().parse().unwrap());
         head += &line;
+        line.make_ascii_lowercase();
+        length = line.strip_prefix("content-length:").map_or(length, |n| n.trim().parse().unwrap());
+        is_chunked |= line.starts_with("transfer-encoding: chunked");
     }
-    let mut body = vec![0; length];
-    client.read_exact(&mut body)?;
+    let mut body = vec![0; if has_body { length } else { 0 }];
+    stream.read_exact(&mut body)?;
+    while has_body
+        && is_chunked
+        && !body.ends_with(b"\r\n0\r\n\r\n")
+        && stream.read_until(b'\n', &mut body)? > 0
+    {}
+    Ok((head, body))
+}
+
+/// Handles one request, and closes the connection.
+fn relay(client: TcpStream, port: u16, traffic: &Traffic) -> std::io::Result<()> {
+    let mut client = BufReader::new(client);
+    let (head, body) = read_message(&mut client, true)?;
     let Some(line) = head.lines().next() else { return Ok(()) };
     let fault = {
         let (rule, seen) = &mut *traffic.lock().unwrap();
@@ -85,15 +101,14 @@ fn relay(client: TcpStream, port: u16, traffic: &Traffic) -> std::io::Result<()>
         Fault::Delay(released) => released.iter().for_each(drop),
         Fault::None | Fault::Cut => {}
     }
-    let (mut server, mut response) = (TcpStream::connect(("127.0.0.1", port))?, Vec::new());
+    let mut server = TcpStream::connect(("127.0.0.1", port))?;
     server.write_all(format!("{head}connection: close\r\n\r\n").as_bytes())?;
     server.write_all(&body)?;
-    server.read_to_end(&mut response)?;
+    let (head, mut body) = read_message(&mut BufReader::new(server), !line.starts_with("HEAD"))?;
     if matches!(fault, Fault::Cut) {
-        let body = response.windows(4).position(|end| end == b"\r\n\r\n").map_or(0, |at| at + 4);
-        response.truncate(body.midpoint(response.len()));
+        body.truncate(body.len() / 2);
     }
-    client.get_mut().write_all(&response)
+    client.get_mut().write_all(&[head.as_bytes(), b"\r\n", &body].concat())
 }
 
 impl Server {
@@ -112,6 +127,7 @@ impl Server {
             (listen(), PORTS.map(|_| listen()).map(|free| free.local_addr().unwrap().port()));
         let process = Command::new(weed)
             .env_clear()
+            .env("TMPDIR", dir.path())
             .current_dir(dir.path())
             .args(["server", "-dir=.", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false"])
             .args([
