@@ -1453,6 +1453,7 @@ pub struct Commit {
     pub at_least: bool,
     /// Optional, with the primary among `keys`: one written key of each prewrite that this command does not commit. The
     /// status record keeps up to 96 KiB of them, so that `nokv cluster recover` can tell whether a transaction is whole.
+    /// An empty key stands for keys that were left out.
     #[prost(bytes = "bytes", repeated, tag = "6")]
     pub secondaries: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
