@@ -13,6 +13,7 @@ fn known_to(clients: &mut Clients, store: u64) -> Settings {
     with(clients, async move |cluster| cluster.status(&address).await)
         .expect("a status")
         .settings
+        .map(|set| *set)
         .expect("settings")
 }
 
