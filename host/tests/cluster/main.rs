@@ -2,8 +2,8 @@
 #![allow(missing_docs)]
 
 mod copies;
-#[cfg(target_os = "linux")]
 mod diagnostics;
+#[cfg(target_os = "linux")]
 mod edges;
 mod forming;
 mod golden;

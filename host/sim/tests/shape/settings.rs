@@ -20,7 +20,11 @@ fn known_to(clients: &mut Clients, store: u64) -> Settings {
 #[test]
 fn settings_reach_stores_that_were_down_or_join_later_and_survive_a_blackout() {
     let mut clients = regions(1, WorldOptions { stores: 5, founders: 3, ..WorldOptions::default() });
-    [1, 5].into_iter().for_each(|store| clients.world.kill(store));
+    // One store with a replica of the control region goes down, and one without.
+    let has_control =
+        |store: &u64| clients.world.store(*store).expect("up").groups().any(|group| group.region().id == 1);
+    let (with, without): (Vec<u64>, Vec<u64>) = (1..=5).partition(has_control);
+    [with[0], without[0]].into_iter().for_each(|store| clients.world.kill(store));
     configure(&mut clients, "split-load", Some(7)).expect("set");
     configure(&mut clients, "snapshot-rate", Some(2 << 20)).expect("set");
     (1..=5).for_each(|store| clients.world.power_cut(store));

@@ -75,7 +75,15 @@ fn find(network: &impl Network, listen: SocketAddr, seeds: &[&str], stored: Opti
     let seeds: Vec<_> = seeds.iter().map(|seed| (*seed, network.resolve(seed))).collect();
     let mut own = seeds.iter().filter(|(_, all)| !all.is_empty() && is_own(all)).map(|(seed, _)| *seed);
     let listed = own.next().filter(|first| own.all(|other| other == *first));
-    let last = || stored.filter(|at| at.ends_with(&format!(":{port}")) && is_own(&network.resolve(at)));
+    // A node that used to listen on loopback must not send other machines there.
+    let is_loopback = |at: &str| {
+        at.starts_with("localhost:") || at.parse().is_ok_and(|at: SocketAddr| at.ip().is_loopback())
+    };
+    let last = || {
+        stored.filter(|at| {
+            at.ends_with(&format!(":{port}")) && !is_loopback(at) && is_own(&network.resolve(at))
+        })
+    };
     let routed = || {
         let remote = seeds.iter().flat_map(|(_, all)| all).filter(|at| !network.is_local(at.ip()));
         let mut sources = remote.filter_map(|at| network.source_of_route(*at));
@@ -98,7 +106,7 @@ mod tests {
         }
 
         fn is_local(&self, ip: IpAddr) -> bool {
-            ["10.0.0.2", "10.0.1.2"].contains(&ip.to_string().as_str())
+            ip.is_loopback() || ["10.0.0.2", "10.0.1.2"].contains(&ip.to_string().as_str())
         }
 
         fn source_of_route(&self, to: SocketAddr) -> Option<IpAddr> {
@@ -115,6 +123,8 @@ mod tests {
             ("10.0.0.1:7", Some("10.0.1.2:7"), Some("10.0.1.2:7")),
             ("10.0.0.1:7", Some("10.0.0.9:7"), Some("10.0.0.2:7")),
             ("10.0.0.1:7", Some("0.0.0.0:7"), Some("10.0.0.2:7")),
+            ("10.0.0.1:7", Some("127.0.0.1:7"), Some("10.0.0.2:7")),
+            ("db1:7", Some("localhost:7"), None),
             ("10.9.0.1:7 10.0.0.1:8", None, Some("10.0.0.2:7")),
             ("db1:7 10.9.0.1:7", Some("db2:8"), None),
         ] {

@@ -10,6 +10,7 @@ use nokv_core::engine::table_name;
 use nokv_core::formats::redis::{self, FAMILY_ELEMENTS, Head, Kind};
 use nokv_core::formats::vlog::SEGMENT_HEADER_BYTES;
 use nokv_core::vlog::segment_path;
+use nokv_vfs_std::StdFs;
 use serde_json::{Value as Json, json};
 
 use super::failures::{NODE_FAMILY, announce, failure, notes_of, text_of};
@@ -17,7 +18,7 @@ use crate::cli::progress::Progress;
 use crate::cli::service::not_served;
 use crate::cli::store::{Failure, Result, Store, Visit, Walk};
 use crate::metrics::{self, MetricsOptions, MetricsServer};
-use crate::{CfId, Db, Error, Expiry, IterOptions, Seq, WriteBatch, WriteOptions};
+use crate::{BuiltinIndex, CfId, Db, Error, Expiry, Iter, IterOptions, Seq, WriteBatch, WriteOptions};
 
 /// `nokv compact` garbage-collects value-log segments with at least this fraction of dead bytes.
 const COMPACT_DISCARD_RATIO: f64 = 0.1;
@@ -373,19 +374,44 @@ impl FileStore {
         let families =
             [FAMILY_ELEMENTS, redis::FAMILY_SCORES, redis::FAMILY_EXPIRIES].map(|name| self.db.cf(name));
         let [Some(elements), Some(scores), Some(expiries)] = families else { return Ok(()) };
-        let Some(old) = self.db.get_entry(CfId::DEFAULT, key)? else { return Ok(()) };
-        if let Some(at) = old.expires_at.filter(|_| key.len() <= redis::NAME_BYTES_MAX) {
-            batch.delete(expiries, &redis::expiry_key(SPACE, at, key))?;
+        // The value of a string is not read, so that a corrupt one can be replaced.
+        let old = self.rows(CfId::DEFAULT, key, &[key, &[0]].concat())?;
+        let Some(meta) = old.meta() else { return Ok(()) };
+        if old.expires_at() != 0 && key.len() <= redis::NAME_BYTES_MAX {
+            batch.delete(expiries, &redis::expiry_key(SPACE, old.expires_at(), key))?;
         }
         // Another program may use the same meta byte for a value that is no head.
-        if self.collection(old.meta).is_some()
-            && let Ok(Head { collection, .. }) = Head::decode(&old.value)
+        if self.collection(meta).is_some()
+            && let Some(head) = self.db.get(key)?
+            && let Ok(Head { collection, .. }) = Head::decode(&head)
             && let Some(next) = collection.checked_add(1)
         {
             let [lower, upper] = [collection, next].map(|number| redis::collection_prefix(SPACE, number));
-            batch.delete_range(elements, &lower, &upper)?;
-            batch.delete_range(scores, &lower, &upper)?;
+            self.delete_rows(elements, &lower, &upper, batch)?;
+            self.delete_rows(scores, &lower, &upper, batch)?;
         }
         Ok(())
+    }
+
+    /// Deletes the first rows of `lower..upper` one by one, and any others as a range. Each range tombstone slows down
+    /// later writes, so small collections must not leave one.
+    fn delete_rows(&self, cf: CfId, lower: &[u8], upper: &[u8], batch: &mut WriteBatch) -> crate::Result<()> {
+        const POINT_DELETES_MAX: usize = 128;
+        let mut rows = self.rows(cf, lower, upper)?;
+        for _ in 0..POINT_DELETES_MAX {
+            let Some(key) = rows.key() else { break };
+            batch.delete(cf, key)?;
+            rows.next_entry()?;
+        }
+        rows.key().map_or(Ok(()), |rest| batch.delete_range(cf, rest, upper))
+    }
+
+    /// Returns an iterator over the keys of `lower..upper`, positioned at the first.
+    fn rows(&self, cf: CfId, lower: &[u8], upper: &[u8]) -> crate::Result<Iter<StdFs, BuiltinIndex>> {
+        let (lower, upper) = (Some(lower.to_vec()), Some(upper.to_vec()));
+        let mut iter =
+            self.db.iter(IterOptions { cf, lower, upper, key_only: true, ..IterOptions::default() })?;
+        iter.rewind()?;
+        Ok(iter)
     }
 }

@@ -34,7 +34,7 @@ pub(super) fn check_unused(fs: &impl Vfs, dir: &str) -> Result<HashSet<String>> 
 }
 
 /// Lists the directories and files below `root`, without their hashes.
-fn survey(fs: &impl Vfs, root: &str) -> Result<Manifest> {
+fn list_files(fs: &impl Vfs, root: &str) -> Result<Manifest> {
     let (mut manifest, mut pending) = (Manifest::empty(), vec![String::new()]);
     while let Some(relative) = pending.pop() {
         let dir = join(root, &relative);
@@ -66,7 +66,7 @@ pub(super) fn upload(
         stored.map_err(|e| Error::io("write", &path, e))
     };
     let (stored, mut needed) = (check_unused(target, to)?, HashSet::new());
-    let mut manifest = survey(source, from)?;
+    let mut manifest = list_files(source, from)?;
     let (total, mut done, mut sent) = (manifest.bytes(), 0, 0);
     for file in &mut manifest.files {
         let path = join(from, &file.path);

@@ -2,7 +2,6 @@
 
 use std::io::{self, Write};
 use std::path::Path;
-use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::{Value as Json, json};
 
@@ -10,6 +9,7 @@ use super::CertsArgs;
 use super::authority::{Authority, CA, Entry, REKEYED, Role};
 use super::directory::Directory;
 use crate::cli::Session;
+use crate::cli::moment::date;
 use crate::cli::store::{Backend, Failure, Result};
 
 impl<B: Backend> Session<'_, B> {
@@ -48,10 +48,6 @@ impl<B: Backend> Session<'_, B> {
     }
 }
 
-fn date(seconds: u64) -> String {
-    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(seconds)).to_string()
-}
-
 fn json_of(directory: &Directory, entry: &Entry) -> Json {
     json!({
         "name": entry.name,
@@ -59,7 +55,7 @@ fn json_of(directory: &Directory, entry: &Entry) -> Json {
         "action": entry.action,
         "certificate": directory.certificate_path(&entry.name).to_string_lossy(),
         "key": directory.key_path(&entry.name).to_string_lossy(),
-        "expires": date(entry.expires),
+        "expires": date(entry.expires * 1000),
         "hosts": entry.hosts,
     })
 }
@@ -77,7 +73,7 @@ fn print(out: &mut dyn Write, directory: &Directory, entries: &[Entry]) -> io::R
     let pair = |name: &str| (quoted(&directory.certificate_path(name)), quoted(&directory.key_path(name)));
     for Entry { name, action, expires, hosts, .. } in entries {
         let hosts = if hosts.is_empty() { String::new() } else { format!(" for {}", hosts.join(" ")) };
-        writeln!(out, "{action:7} {}, valid until {}{hosts}", pair(name).0, date(*expires))?;
+        writeln!(out, "{action:7} {}, valid until {}{hosts}", pair(name).0, date(expires * 1000))?;
     }
     for (cert, key) in entries.iter().filter(|entry| entry.action == REKEYED).map(|entry| pair(&entry.name)) {
         writeln!(out, "{cert} does not work with its previous key: copy the new {key} together with it.")?;

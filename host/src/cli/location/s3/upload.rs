@@ -1,12 +1,14 @@
 //! A multipart upload. It holds at most [`PARTS_IN_FLIGHT`] parts, and is aborted if it is dropped unfinished.
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
+use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 use nokv_core::vfs::IoResult;
-use object_store::MultipartId;
 use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path;
+use object_store::{Attribute, AttributeValue, Attributes, GetOptions, MultipartId, ObjectStore};
 use tokio::task::JoinHandle;
 
 use super::Bucket;
@@ -14,11 +16,14 @@ use super::Bucket;
 const PARTS_IN_FLIGHT: usize = 4;
 /// How long a failed writer tries to make the server discard its parts.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(3);
+const MARK: Attribute = Attribute::Metadata(Cow::Borrowed("nokv-upload"));
 
 pub(super) struct Upload {
     bucket: Bucket,
     key: Path,
     id: MultipartId,
+    /// A random value in the object's metadata, by which the upload recognizes its own result.
+    mark: AttributeValue,
     sent: Vec<PartId>,
     in_flight: VecDeque<JoinHandle<object_store::Result<PartId>>>,
     is_complete: bool,
@@ -26,9 +31,11 @@ pub(super) struct Upload {
 
 impl Upload {
     pub(super) fn begin(bucket: &Bucket, key: &Path) -> IoResult<Self> {
-        let id = bucket.wait(bucket.0.clients.store.create_multipart(key))?;
+        let mark = AttributeValue::from(format!("{:016x}", RandomState::new().hash_one(key)));
+        let metadata = Attributes::from_iter([(MARK, mark.clone())]);
+        let id = bucket.wait(bucket.0.clients.store.create_multipart_opts(key, metadata.into()))?;
         let (bucket, key) = (bucket.clone(), key.clone());
-        Ok(Self { bucket, key, id, sent: Vec::new(), in_flight: VecDeque::new(), is_complete: false })
+        Ok(Self { bucket, key, id, mark, sent: Vec::new(), in_flight: VecDeque::new(), is_complete: false })
     }
 
     /// Starts to send the next part.
@@ -54,9 +61,26 @@ impl Upload {
     pub(super) fn complete(mut self, path: &str) -> IoResult<()> {
         self.wait_until_in_flight(0)?;
         let creating = &self.bucket.0.clients.creating;
-        self.bucket.change(path, || creating.complete_multipart(&self.key, &self.id, self.sent.clone()))?;
-        self.is_complete = true;
-        Ok(())
+        let completed =
+            self.bucket.change(path, || creating.complete_multipart(&self.key, &self.id, self.sent.clone()));
+        // If the response to an attempt is lost, its retry fails although the object is there.
+        self.is_complete = completed.is_ok() || self.has_appeared();
+        if self.is_complete { self.bucket.check_lock(path) } else { completed.map(drop) }
+    }
+
+    fn has_appeared(&self) -> bool {
+        let head = self
+            .bucket
+            .0
+            .clients
+            .once
+            .get_opts(&self.key, GetOptions { head: true, ..GetOptions::default() });
+        // After an error, the caller reports that of the completion.
+        self.bucket
+            .0
+            .runtime
+            .block_on(head)
+            .is_ok_and(|object| object.attributes.get(&MARK) == Some(&self.mark))
     }
 }
 

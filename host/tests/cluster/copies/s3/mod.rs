@@ -71,6 +71,7 @@ fn backups_and_checkpoints_go_to_s3_and_come_back() {
     a_restore_to_a_second_survives_throttling_and_cuts(&server);
     a_late_write_of_a_replaced_command_does_no_harm(&server);
     a_recovered_backup_is_restored(&server);
+    an_upload_survives_the_loss_of_its_last_response(&server);
 }
 
 fn a_checkpoint_resumes_in_both_directions(server: &Server) {
@@ -190,6 +191,18 @@ fn a_late_write_of_a_replaced_command_does_no_harm(server: &Server) {
     assert_eq!(server.requests("PUT"), 0);
     json(server.nokv(), &["cluster", "restore", to, "--at", "latest", "--cluster", &target.address()]);
     assert!(target.content(0) == source.content(0));
+}
+
+fn an_upload_survives_the_loss_of_its_last_response(server: &Server) {
+    let (source, to, mut is_lost) = (World::start(1, None), "s3://bucket/lost", false);
+    (0..9).for_each(|n| _ = source.write(vec![put(key(500 + n), noise(n, 1 << 20))]));
+    server.set_rule(move |line| {
+        let completes = line.starts_with("POST") && line.contains("uploadId");
+        if completes && !std::mem::replace(&mut is_lost, true) { Fault::Cut } else { Fault::None }
+    });
+    json(server.nokv(), &["cluster", "backup", to, "--cluster", &source.address()]);
+    assert!(server.requests("uploadId") > server.requests("partNumber"));
+    assert_eq!(json(server.nokv(), &["cluster", "backups", to, "--verify"])["verified"], 1);
 }
 
 fn a_recovered_backup_is_restored(server: &Server) {
