@@ -120,3 +120,16 @@ fn a_gateway_follows_its_cluster_when_every_node_is_replaced() {
     nodes.kill(2);
     assert_eq!(codes(), [200, 503, 503]);
 }
+
+#[test]
+fn sizes_include_an_import_that_fills_no_memtable() {
+    let mut nodes = Nodes::new("127.0.0.113");
+    nodes.start(1, "");
+    nodes.ok("cluster init --replicas 1 --pd-addr @1");
+    let file = nodes.workdir(1).with_extension("tsv");
+    let row = |n: u64| format!("k{n}\t{:016x}\n", n.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    std::fs::write(&file, (0..10_000).map(row).collect::<String>()).expect("a file");
+    nodes.ok(&format!("import {} --pd-addr @1", file.display()));
+    let bytes = || nodes.json("cluster status --wait --pd-addr @1")["bytes"].as_u64();
+    until("the size has grown", || bytes().filter(|bytes| *bytes > 80_000));
+}

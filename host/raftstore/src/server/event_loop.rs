@@ -13,6 +13,7 @@ use tokio::task::{spawn_blocking, yield_now};
 use tokio::time::timeout_at;
 
 use super::calls::ReplyTo;
+use super::idle_flush::IdleFlush;
 use super::input::{Input, Inputs, Quotas};
 use super::links::Links;
 use super::region_stats::RegionStats;
@@ -100,6 +101,7 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
     async fn run(&mut self, receiver: &mut UnboundedReceiver<Input>, tick: Duration) -> Result<()> {
         let mut region_stats = RegionStats::new(&self.store);
         let mut stages = StageTimer::new(self.inputs.diagnostics.clone());
+        let mut idle_flush = IdleFlush::new(Instant::now());
         let mut next_tick = Instant::now() + tick;
         loop {
             let mut next = if self.store.is_busy() {
@@ -150,7 +152,11 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
             let mut out = Outbox::default();
             let now = self.now();
             self.store.finish(now, &mut out)?;
-            stages.finished(&mut self.store);
+            let activity = self.store.take_activity();
+            stages.finished(&mut self.store, &activity);
+            if idle_flush.is_due(Instant::now(), activity.applied_bytes) {
+                self.store.flush_at_next_tick();
+            }
             self.dispatch(now, out);
             if self.store.is_shut_down(now) {
                 return Ok(());

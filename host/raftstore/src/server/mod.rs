@@ -51,6 +51,7 @@ mod calls;
 mod diagnostics;
 mod event_loop;
 mod health;
+mod idle_flush;
 mod input;
 mod links;
 pub mod messages;

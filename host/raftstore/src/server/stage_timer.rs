@@ -8,6 +8,7 @@ use nokv_db::{MemIndex, Vfs};
 use super::diagnostics::{Diagnostics, Event, Timed};
 use crate::group::raft::LogPosition;
 use crate::store::Store;
+use crate::store::activity::Activity;
 
 /// At most this many commits are timed at once, because each is checked in every iteration.
 const COMMITS_MAX: usize = 32;
@@ -45,10 +46,9 @@ impl StageTimer {
     }
 
     /// Call after [`Store::finish`].
-    pub fn finished<V: Vfs, I: MemIndex>(&mut self, store: &mut Store<V, I>) {
+    pub fn finished<V: Vfs, I: MemIndex>(&mut self, store: &mut Store<V, I>, activity: &Activity) {
         self.end_commits(store);
-        let activity = store.take_activity();
-        if activity.applied_batches > 0 {
+        if activity.applied_bytes > 0 {
             self.diagnostics.record(Timed::Apply, self.since.elapsed());
         }
         if activity.elections > 0 {

@@ -15,8 +15,8 @@ use crate::group::{control, raft::LogPosition};
 pub(crate) struct Activity {
     /// Raft elections in which a replica on this store was a candidate.
     pub elections: u64,
-    /// Write batches of committed entries that the engine accepted.
-    pub applied_batches: u64,
+    /// The size of the committed writes that the engine accepted.
+    pub applied_bytes: u64,
 }
 
 #[cfg(feature = "server")]

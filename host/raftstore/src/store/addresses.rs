@@ -174,7 +174,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         // If the engine cannot accept the write now, the addresses are saved at the next store heartbeat.
         if !changed.is_empty() && self.try_write(&batch)?.is_some() {
             changed.into_iter().for_each(|known| self.address_is_stored(known));
-            self.flush_at = Some(self.ticks);
+            self.flush_at_next_tick();
         }
         Ok(())
     }

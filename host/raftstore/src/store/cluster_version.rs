@@ -33,7 +33,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
         tracing::info!(level, "raised the cluster version");
         self.cluster_version = level;
-        self.flush_at = Some(self.ticks);
+        self.flush_at_next_tick();
         Ok(true)
     }
 }

@@ -82,6 +82,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.flush_at.get_or_insert(self.ticks + FLUSH_TICKS);
     }
 
+    pub(crate) const fn flush_at_next_tick(&mut self) {
+        self.flush_at = Some(self.ticks);
+    }
+
     fn tick_groups(&mut self, now: Now) -> Result<()> {
         let (campaigns, mut collecting) = (std::mem::take(&mut self.campaigns), Vec::new());
         for region in self.running.keys().filter(|region| !self.installing.contains_key(region)) {

@@ -63,7 +63,7 @@ macro_rules! context {
     };
 }
 
-mod activity;
+pub(crate) mod activity;
 mod addresses;
 mod clock;
 mod cluster_version;

@@ -237,8 +237,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.health.applied(written.is_some(), now.mono_ms);
             // The engine is stalled or the disk is full. The entries stay in the log, and the next tick retries.
             let Some(seq) = written else { return Ok(()) };
+            self.activity.applied_bytes += batch.bytes() as u64;
             batch.clear();
-            self.activity.applied_batches += 1;
             self.log.applied(peer, seq, last.index, true);
             if region == control::REGION {
                 self.raise_cluster_version(control::map::cluster_version(&self.db)?)?;
