@@ -1,8 +1,8 @@
 //! Keeps a server running when its terminal, or the reader of its output, goes away.
 //!
 //! 1. SIGHUP ends nothing. It creates the log file if that was moved away, and has the certificate and token files
-//!    checked at once.
-//! 2. A failed write to standard output is logged, and is not an error.
+//!    checked at once. SIGUSR1, which many log rotation scripts send, does the same.
+//! 2. A failed write to standard output is logged, and is not an error. Output that is blocked at the start is discarded.
 //! 3. Standard error never blocks: see [`log::stderr`].
 
 use std::io::{self, Write};
@@ -32,13 +32,15 @@ pub(super) fn survive() -> Result<()> {
 
 #[cfg(unix)]
 fn handle_signal() -> io::Result<()> {
-    let mut signals = signal_hook::iterator::Signals::new([signal_hook::consts::SIGHUP])?;
+    let mut signals =
+        signal_hook::iterator::Signals::new([signal_hook::consts::SIGHUP, signal_hook::consts::SIGUSR1])?;
     let handle = move || {
-        for _ in signals.forever() {
+        for signal in signals.forever() {
+            let name = if signal == signal_hook::consts::SIGHUP { "SIGHUP" } else { "SIGUSR1" };
             #[cfg(any(feature = "cluster", feature = "tls"))]
             nokv_net::reloaded::check_now();
             match log::reopen() {
-                Ok(()) => tracing::info!("received SIGHUP; the server keeps running"),
+                Ok(()) => tracing::info!("received {name}; the server keeps running"),
                 Err(error) => {
                     tracing::error!(%error, "cannot reopen the log file; logging to standard error")
                 }
@@ -53,10 +55,41 @@ fn handle_signal() -> io::Result<()> {
     Ok(())
 }
 
-/// The standard output of a server. After the first failure it discards everything.
-pub(super) struct Output<'a>(pub Option<&'a mut dyn Write>);
+/// Returns whether standard output is a full pipe or a paused terminal, and stays so for a second.
+#[cfg(unix)]
+fn is_stdout_blocked() -> bool {
+    use std::os::fd::AsFd;
+    use std::time::Duration;
 
-impl Output<'_> {
+    use tokio::net::unix::pipe::Sender;
+
+    let check = || {
+        tokio::runtime::Builder::new_current_thread().enable_all().build().is_ok_and(|runtime| {
+            runtime.block_on(async {
+                // The sender only polls, so the descriptor keeps its mode. A regular file is refused, and never blocks.
+                let out = io::stdout().as_fd().try_clone_to_owned().and_then(Sender::from_owned_fd_unchecked);
+                let Ok(out) = out else { return false };
+                tokio::time::timeout(Duration::from_secs(1), out.writable()).await.is_err()
+            })
+        })
+    };
+    // On its own thread, because the caller may be inside another runtime.
+    std::thread::Builder::new().spawn(check).is_ok_and(|thread| thread.join().unwrap_or(false))
+}
+
+#[cfg(not(unix))]
+fn is_stdout_blocked() -> bool {
+    false
+}
+
+/// The standard output of a server. After the first failure it discards everything.
+pub(super) struct Output<'a>(Option<&'a mut dyn Write>);
+
+impl<'a> Output<'a> {
+    pub(super) fn new(out: &'a mut dyn Write) -> Self {
+        Self((!is_stdout_blocked()).then_some(out))
+    }
+
     fn attempt(&mut self, step: impl FnOnce(&mut dyn Write) -> io::Result<()>) {
         if let Some(Err(error)) = self.0.as_mut().map(|out| step(*out)) {
             tracing::warn!(%error, "cannot write to standard output");

@@ -111,7 +111,7 @@ pub fn run(
         Err(usage) => return name.usage(&help::suggest(usage), out, err),
     };
     let is_server = hangup::is_server(&cli.command);
-    let out: &mut dyn Write = if is_server { &mut hangup::Output(Some(out)) } else { out };
+    let out: &mut dyn Write = if is_server { &mut hangup::Output::new(out) } else { out };
     let result = cluster::addresses(&cli).and_then(|addresses| {
         // This command creates the credential files, so it must run before they are loaded.
         if let Some(args) = cluster::certs::requested(&cli.command) {

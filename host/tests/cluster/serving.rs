@@ -97,6 +97,29 @@ fn setting(redis: &mut Redis, name: &str) -> u64 {
 }
 
 #[test]
+fn a_server_starts_although_its_output_is_blocked() {
+    use std::os::unix::net::UnixStream;
+
+    let dir = tempfile::tempdir().expect("a directory");
+    let (mut full, _unread) = UnixStream::pair().expect("a socket pair");
+    full.set_nonblocking(true).expect("a mode");
+    while full.write(&[0; 4096]).is_ok() {}
+    full.set_nonblocking(false).expect("a mode");
+    let mut server = Command::new(NOKV)
+        .args(["redis", "--workdir", "db", "--addr", "127.0.0.1:0", "--unixsocket", "socket"])
+        .current_dir(dir.path())
+        .stdout(std::os::fd::OwnedFd::from(full))
+        .spawn()
+        .expect("a server");
+    let mut client = until("it listens", || UnixStream::connect(dir.path().join("socket")).ok());
+    client.set_read_timeout(Some(std::time::Duration::from_secs(60))).expect("a timeout");
+    client.write_all(b"PING\r\n").expect("a command");
+    let reply = BufReader::new(client).lines().next();
+    server.kill().and_then(|()| server.wait()).expect("it ends");
+    assert_eq!(reply.and_then(Result::ok).as_deref(), Some("+PONG"));
+}
+
+#[test]
 fn sighup_ends_no_server_and_reopens_its_log() {
     for line in [
         "redis --workdir db --addr 127.0.0.1:0 --logfile log",
@@ -110,6 +133,8 @@ fn sighup_ends_no_server_and_reopens_its_log() {
         fs::rename(&log, dir.path().join("log.1")).expect("a log file");
         server.signal("HUP");
         until(line, || fs::read_to_string(&log).ok().filter(|text| text.contains("received SIGHUP")));
+        server.signal("USR1");
+        until(line, || fs::read_to_string(&log).ok().filter(|text| text.contains("received SIGUSR1")));
         assert_eq!(server.stop(), Some(0), "{line}");
     }
     let dir = tempfile::tempdir().expect("a directory");

@@ -104,8 +104,12 @@ impl Report {
 
     fn problems_of(&self, store: &StoreView) -> Vec<String> {
         if let Some(why) = &store.why_down {
-            let heard =
-                store.silent_ms.map(|ms| format!(", and was last heard of {} ago", whole_seconds(ms / 1000)));
+            // Stores that have never met it know only how long they have been running without it.
+            let is_exact = self.0.stores.iter().any(|other| other.met.contains(&store.id()));
+            let bound = if is_exact { "" } else { "at least " };
+            let heard = store
+                .silent_ms
+                .map(|ms| format!(", and was last heard of {bound}{} ago", whole_seconds(ms / 1000)));
             return vec![format!("does not answer{}: {why}", heard.unwrap_or_default())];
         }
         let mut problems: Vec<String> =

@@ -57,6 +57,19 @@ pub(super) fn runs(names: &[Name]) -> impl DoubleEndedIterator<Item = &[Name]> {
     names.chunk_by(|left, right| left.number + 1 == right.number)
 }
 
+/// Returns those of `all`, which is in order, that have every earlier backup that they depend on.
+pub(crate) fn with_bases(all: &[Backup]) -> Vec<Backup> {
+    let mut kept: Vec<Backup> = Vec::new();
+    for backup in all {
+        let is_base =
+            |base: &Backup| base.number + 1 == backup.number && backup.since == Some(base.timestamp);
+        if backup.since.is_none() || kept.last().is_some_and(is_base) {
+            kept.push(backup.clone());
+        }
+    }
+    kept
+}
+
 /// The offset of the last segment in `names` that starts at or before `at`, or else of the first one.
 fn offset_at(names: &[Name], at: u64) -> ClockOffset {
     names.iter().rfind(|name| name.start <= at).or(names.first()).map(Name::offset).unwrap_or_default()
@@ -112,7 +125,7 @@ impl<V: Vfs> Backups<V> {
     /// one such file.
     pub(crate) fn sound_periods(&self) -> Result<(Vec<Period>, Option<BackupError>)> {
         let (names, mut periods, mut damage) = (self.segments()?, Vec::new(), None);
-        let backups = if names.is_empty() { Vec::new() } else { self.list()? };
+        let backups = if names.is_empty() { Vec::new() } else { with_bases(&self.list()?) };
         for run in runs(&names) {
             let mut limit = u64::MAX;
             for name in run.iter().rev() {

@@ -33,7 +33,7 @@ mod take;
 
 pub use archive::Period;
 #[cfg(feature = "cli")]
-pub(crate) use archive::Point;
+pub(crate) use archive::{Point, with_bases};
 pub use export::{export, export_at};
 pub use follow::Follower;
 pub use manifest::Backup;

@@ -177,6 +177,12 @@ fn a_restore_to_a_second_equals_the_snapshot_at_that_second() {
     assert_eq!(target.json(&["restore", &dir, "--at", "latest"])[0]["number"], 2);
     assert!(target.content(0) == source.content(0));
     target.refuses(&["backup", &dir, "--follow"], "another cluster");
+
+    // Without the full backup, the incremental one is useless, and so are the changes.
+    std::fs::remove_file(format!("{dir}/backup-000001.manifest")).unwrap();
+    let listed = nokv(&["cluster", "backups", &dir]);
+    let [out, notes] = [listed.stdout, listed.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
+    assert!(notes.contains("backup 2 cannot be restored") && !out.contains("restore --at"), "{out}{notes}");
 }
 
 #[test]

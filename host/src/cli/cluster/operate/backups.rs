@@ -23,7 +23,7 @@ use crate::cli::progress::Unit;
 use crate::cli::store::{Backend, Exit, Failure, Result};
 use crate::cli::units::whole_seconds;
 use crate::cli::{Session, output};
-use crate::cluster::backup::{Backup, BackupError, Backups, Follower, Period, Point};
+use crate::cluster::backup::{Backup, BackupError, Backups, Follower, Period, Point, with_bases};
 
 /// The backups at one address.
 pub(super) struct Place<'a> {
@@ -233,6 +233,13 @@ impl<B: Backend> Session<'_, B> {
         let (backups, fail) = (&place.backups, |error| place.fail(&error));
         let list = backups.list().map_err(fail)?;
         let (periods, mut damage) = backups.sound_periods().map_err(fail)?;
+        let usable = with_bases(&list);
+        for lost in list.iter().filter(|listed| usable.iter().all(|kept| kept.number != listed.number)) {
+            self.note(&format!(
+                "backup {} cannot be restored: an earlier backup that it needs is missing",
+                lost.number
+            ))?;
+        }
         let mut verified = None;
         if verify {
             verified = Some(counted("keys", |progress| backups.verify(None, progress)).map_err(fail)?.number);

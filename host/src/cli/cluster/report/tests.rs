@@ -100,6 +100,8 @@ all is well
 fn troubles_name_what_is_missing() {
     let mut report = four();
     stop(&mut report, 2);
+    assert!(report.problems()[0].contains("last heard of at least 0 s ago"));
+    report.0.stores[0].met.push(2);
     assert_eq!(
         text(|out| report.status(out)),
         "4 stores (1 down), 3 regions with 3 replicas each, 4.50 KiB
