@@ -53,7 +53,13 @@ fn a_hot_key_and_the_stages_of_its_writes_are_reported() {
         Some(metrics(&of_node))
             .filter(|text| text.contains("nokv_cluster_key_accesses_per_second{key=\"hot\"}"))
     });
-    assert!(value(&text, "nokv_node_request_duration_seconds_count{request=\"redis\"}") >= sent);
+    // Commands that ran as transactions are other kinds of requests.
+    let at_leaders = value(&client.ask("INFO stats"), "commands_at_leaders:");
+    let requests = value(&text, "nokv_node_request_duration_seconds_count{request=\"redis\"}");
+    assert!(
+        at_leaders > 0 && requests >= at_leaders,
+        "{requests} requests, {at_leaders} of {sent} at the leader"
+    );
     assert!(value(&text, "nokv_node_stage_duration_seconds_count{stage=\"sync\"}") >= sent);
     assert!(value(&text, "nokv_node_events_total{event=\"election\"}") >= 1);
     let series = format!("nokv_redis_command_duration_seconds_count{{command=\"incr\"}} {sent}\n");
