@@ -32,6 +32,7 @@ scenarios! {
     a_manifest_that_lost_its_end_makes_no_majority
     a_damaged_disk_gives_no_wrong_answer
     timestamps_do_not_jump_with_a_clock
+    a_timestamp_waits_until_cluster_time_reaches_it
     timestamps_do_not_jump_with_a_new_leader
     what_was_applied_outlives_its_log
     what_was_applied_late_outlives_its_log

@@ -239,3 +239,25 @@ pub fn a_commit_counts_as_a_read() -> Outcome {
     }
     Ok(())
 }
+
+/// A request asks for a timestamp above one that lies ahead of cluster time, but within the reserved window. Issuing it
+/// at once would let keys expire early.
+pub fn a_timestamp_waits_until_cluster_time_reaches_it() -> Outcome {
+    const AHEAD_MS: u64 = 100;
+    let mut lab = Lab::new();
+    let leader = lab.leader(CONTROL);
+    // Several rounds, because only some find enough of the window left.
+    for _ in 0..10 {
+        let asked = lab.0.world.time();
+        let above = lab.times(1) + (AHEAD_MS << 18);
+        let answer = lab.ask(leader, CONTROL, Command::Time(Time { count: 1, above }));
+        let passed = lab.0.world.time() - asked;
+        if !matches!(&answer, Some(Answer::TimeRange(range)) if range.first > above) || passed < AHEAD_MS - 1
+        {
+            return Err(format!(
+                "after {passed} ms, a timestamp {AHEAD_MS} ms ahead was answered {answer:?}"
+            ));
+        }
+    }
+    Ok(())
+}
