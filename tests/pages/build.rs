@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 fn main() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let root = Path::new(&env::var("CARGO_MANIFEST_DIR").expect("Cargo sets it")).join("../..");
     let mut pages: Vec<PathBuf> = fs::read_dir(root.join("docs"))
         .expect("docs")
         .map(|entry| entry.expect("an entry").path())
