@@ -202,7 +202,9 @@ fn the_commands_of_the_original_form_one_cluster_and_never_a_second() {
 fn dashboard_and_alerts_name_what_is_served(node: &Running, gateway: &Running) {
     let served =
         until(|| Some(node.get("/metrics")).filter(|text| text.contains("\nnokv_cluster_available 1")));
-    let served = served + &gateway.get("/metrics");
+    // A gateway publishes its histograms less often than its counters.
+    let timed = until(|| Some(gateway.get("/metrics")).filter(|text| text.contains("{command=\"mset\"")));
+    let served = served + &timed;
     let mut served: BTreeSet<&str> =
         served.lines().filter_map(|line| line.split([' ', '{']).next()).collect();
     // No key is busy here. The test in `diagnostics` checks this metric.
