@@ -8,11 +8,12 @@ use nokv_db::{BuiltinIndex, Clock, Db, ManualClock, Options, Result};
 use nokv_proto::v1::StoreInfo;
 use nokv_raftstore::group::Now;
 use nokv_raftstore::group::raft::RaftOptions;
-use nokv_raftstore::store::{CLUSTER_VERSION, Event, Store, StoreOptions};
+use nokv_raftstore::store::{CLUSTER_VERSION, Event, LogBatch, Store, StoreOptions};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
 use crate::faults::Disk;
 use crate::world::WorldOptions;
+use crate::world::workers::SimWorkers;
 
 /// The disk space in bytes that a store keeps free. With less, the store treats its disk as full.
 const RESERVE_BYTES: u64 = 16 << 20;
@@ -34,8 +35,11 @@ pub(crate) struct Node {
     /// The number of times the store has started. Events addressed to an earlier incarnation are dropped.
     pub(crate) incarnation: u64,
     pub(crate) inbox: VecDeque<Box<Event>>,
-    /// Whether the store's event loop is waiting for its Raft log records to be synced.
-    pub(crate) syncing: bool,
+    /// The durable log batch that the event loop takes in its next iteration.
+    pub(crate) written: Option<Box<LogBatch>>,
+    pub(crate) workers: SimWorkers,
+    /// Whether an iteration of the store's event loop is in progress.
+    pub(crate) is_in_turn: bool,
     /// Whether a graceful shutdown is to begin in the next iteration of the event loop.
     pub(crate) is_terminated: bool,
     /// Whether the simulated store process is suspended, as by SIGSTOP.
@@ -85,7 +89,9 @@ impl Node {
             store: None,
             incarnation: 0,
             inbox: VecDeque::new(),
-            syncing: false,
+            written: None,
+            workers: SimWorkers::new(id),
+            is_in_turn: false,
             is_terminated: false,
             paused: false,
             frozen_since: None,
@@ -115,6 +121,7 @@ impl Node {
         // A store needs free disk space to start, so clear any injected disk fault first.
         self.set_disk(Disk::Well);
         self.incarnation += 1;
+        self.workers = SimWorkers::new(seed);
         let db: Db<MemFs, BuiltinIndex> =
             Db::open_on(self.fs.clone(), options(self.clock.clone(), seed, world.mem_table_bytes))?;
         // Keep so little Raft log that a replica needs a snapshot after a short outage.
@@ -161,7 +168,7 @@ impl Node {
         self.store = None;
         self.fs = fs;
         self.inbox.clear();
-        (self.syncing, self.is_terminated) = (false, false);
+        (self.written, self.is_in_turn, self.is_terminated) = (None, false, false);
         (self.paused, self.frozen_since) = (false, None);
     }
 

@@ -30,6 +30,8 @@ const fn scenario_of(bug: Bug) -> Option<fn() -> cases::Outcome> {
         Bug::TimeFollowsTheClock => cases::timestamps_do_not_jump_with_a_clock,
         Bug::NewLeadersTrustThemselves => cases::a_new_leader_respects_what_the_old_one_served,
         Bug::OldLogJoinsSnapshot => cases::a_snapshot_leaves_no_old_log_behind_it,
+        Bug::ResponsesPassTheLog => cases::a_write_is_acknowledged_only_after_a_followers_sync,
+        Bug::AppliedBeforeSync => cases::an_entry_is_applied_only_after_the_local_sync,
         Bug::VotesAreNotStored => cases::a_vote_outlives_a_loss_of_power,
         Bug::OutcomesAreForgotten => cases::a_write_of_a_deposed_leader_is_sent_again,
         Bug::RollbacksAreForgotten => cases::a_lock_that_comes_after_its_rollback_is_refused,

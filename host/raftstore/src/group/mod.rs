@@ -7,8 +7,8 @@
 //! call, message, tick    inputs; commands are evaluated at once, against proposed and applied data
 //! propose                the writes of all these commands become one Raft entry
 //! work                   returns what to persist and send; the store makes it durable
-//! stored                 returns the messages that had to wait for that, and advances the commit index
-//! batch, applied         committed entries are written to the engine; their requests are answered
+//! batch, applied         committed, durable entries are written to the engine; their requests are answered
+//! stored                 in a later iteration: returns the messages that had to wait for the log
 //! ```
 //! 1. The log holds the results of commands, never the commands. Applying an entry reads nothing and cannot be refused.
 //! 2. An entry records the term and index for which it was evaluated. Every replica skips an entry that ends up at
@@ -48,6 +48,7 @@ mod evaluate;
 mod follower_read;
 mod gc;
 mod idle;
+mod inbox;
 mod leases;
 mod linking;
 pub(crate) mod load;
@@ -155,6 +156,7 @@ pub struct Group {
     /// The state that the replica will have once the engine has accepted the current batch of committed entries.
     next_state: Option<PeerState>,
     raft: Raft,
+    inbox: inbox::Inbox,
     overlay: Overlay,
     contended: coprocessor::Contended,
     leases: leases::Leases,
@@ -210,6 +212,7 @@ impl Group {
             state,
             next_state: None,
             raft,
+            inbox: inbox::Inbox::default(),
             overlay: Overlay::default(),
             contended: coprocessor::Contended::default(),
             leases: leases::Leases::default(),
@@ -330,6 +333,12 @@ impl Group {
     pub fn tick(&mut self) {
         self.ticks_without_leader =
             if self.raft.role() == Role::Leader { 0 } else { self.ticks_without_leader + 1 };
+        if !self.raft.members().voters_outgoing.is_empty() {
+            // The tick may append the entry that leaves joint consensus. Commands that are already evaluated assume the
+            // next log index, so they must be proposed first.
+            self.check_leadership();
+            self.propose_change();
+        }
         self.raft.tick();
         self.tick_readers();
         self.tick_transfer();
@@ -362,6 +371,7 @@ impl Group {
             + self.readers.read_queue.len()
             + self.proposed.len()
             + self.staged.len()
+            + self.inbox.tickets().count()
             + timestamps
     }
 

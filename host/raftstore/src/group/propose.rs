@@ -9,7 +9,7 @@ use nokv_proto::v1::{self, RaftMessage, RaftVote};
 
 use super::control::{self, Control};
 use super::gc::GcState;
-use super::raft::{AfterPersist, Work};
+use super::raft::{AfterPersist, LogProgress, Work};
 use super::{AfterReadIndex, Group, INTERNAL_TICKET, Now, Permit, Reply, StoreContext, Ticket};
 use crate::planted::{self, Bug};
 use crate::refusal::refused;
@@ -20,8 +20,15 @@ impl Group {
     /// # Errors
     /// None at present.
     pub fn propose(&mut self, ctx: &StoreContext<'_>) -> Result<()> {
+        self.propose_at(ctx, LogProgress::default());
+        Ok(())
+    }
+
+    /// Like [`Group::propose`], but leaves the writes in the pending entry while the log writer is busy. They could not
+    /// become durable any sooner, and one larger entry costs less than several small ones.
+    pub(crate) fn propose_at(&mut self, ctx: &StoreContext<'_>, log: LogProgress) {
         self.check_leadership();
-        if self.serves() {
+        if self.serves() && !log.is_writing() {
             if !self.is_transfer_sent()
                 && let Some(control) = &mut self.control
             {
@@ -41,7 +48,6 @@ impl Group {
         self.raft.announce_commits(self.barrier.is_some() || self.region().id == control::REGION);
         let raft = &mut self.raft;
         self.read_queue.start(|| raft.read_index());
-        Ok(())
     }
 
     /// Whether another iteration of the event loop has work for this replica even without new input.
@@ -116,7 +122,12 @@ impl Group {
 
     /// Takes the Raft state to persist and the messages to send. Call [`Group::stored`] once that state is durable.
     pub fn work(&mut self) -> Option<Work> {
-        let work = self.raft.work()?;
+        self.work_at(LogProgress::default())
+    }
+
+    /// Like [`Group::work`], for a store that reports durable log batches to [`Group::stored_up_to`].
+    pub(crate) fn work_at(&mut self, log: LogProgress) -> Option<Work> {
+        let work = self.raft.work_at(log)?;
         if let Some(hard) = &work.hard {
             let vote = if planted::is(Bug::VotesAreNotStored) { 0 } else { hard.vote };
             self.vote = RaftVote { term: hard.term, vote, ..RaftVote::default() };
@@ -124,14 +135,33 @@ impl Group {
         Some(work)
     }
 
-    /// Reports that the last [`Work`] (raft-rs's `Ready`) is durable. Returns the messages that had to wait for it.
+    /// Reports that every [`Work`] (raft-rs's `Ready`) taken so far is durable. Returns the messages that had to wait for
+    /// it.
     pub fn stored(&mut self) -> Vec<RaftMessage> {
-        let AfterPersist { messages, reads, .. } = self.raft.stored();
+        let after = self.raft.stored();
+        self.after_persist(after)
+    }
+
+    /// Reports that the log batches up to `durable` are durable. Returns the messages that had to wait for them.
+    pub(crate) fn stored_up_to(&mut self, durable: u64) -> Vec<RaftMessage> {
+        if !self.raft.waits_for_log() {
+            return Vec::new();
+        }
+        let after = self.raft.stored_up_to(durable);
+        self.after_persist(after)
+    }
+
+    fn after_persist(&mut self, AfterPersist { messages, reads, .. }: AfterPersist) -> Vec<RaftMessage> {
         for (round, index) in reads {
             self.read_queue.done(round, index);
         }
         self.check_leadership();
         messages
+    }
+
+    /// Whether this replica has more to do once the log writer has finished its batch.
+    pub(crate) fn waits_for_log(&self) -> bool {
+        self.raft.waits_for_log() || !self.change.is_empty() || self.control.is_some()
     }
 
     /// Takes the replies that are ready, each with its request's ticket.

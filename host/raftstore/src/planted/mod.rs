@@ -161,6 +161,10 @@ bugs! {
     ValidatedCommitsMove,
     /// Injected bug: scans do not raise `max_read_ts`, so a key can appear in a range below a commit that validated it.
     ScansAreNoReaders,
+    /// Injected bug: a follower acknowledges entries while the log writer is still syncing them.
+    ResponsesPassTheLog,
+    /// Injected bug: a replica applies committed entries before they are durable in its own log.
+    AppliedBeforeSync,
 }
 
 #[cfg(feature = "planted")]

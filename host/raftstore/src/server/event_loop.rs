@@ -1,5 +1,5 @@
-//! The store's event loop: each iteration takes inputs, writes and syncs the log once, and dispatches messages and
-//! replies.
+//! The store's event loop. Each iteration takes inputs, runs the groups, hands a batch to the log writer, applies
+//! committed entries, and dispatches messages and replies.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,9 +16,11 @@ use super::calls::ReplyTo;
 use super::idle_flush::IdleFlush;
 use super::input::{Input, Inputs, Quotas};
 use super::links::Links;
+use super::log_writer::LogWriter;
 use super::region_stats::RegionStats;
 use super::snapshots;
 use super::stage_timer::StageTimer;
+use super::workers::WorkerPool;
 use crate::group::{Now, Reply, Ticket};
 use crate::refusal::refused;
 use crate::store::{Event, Outbox, Store};
@@ -30,6 +32,8 @@ struct EventLoop<V: Vfs, I: MemIndex> {
     store: Store<V, I>,
     inputs: Inputs,
     links: Links,
+    log_writer: LogWriter,
+    workers: WorkerPool,
     /// Serialises the compactions that reclaim the space of removed replicas.
     reclaiming: Arc<Mutex<()>>,
     since: Duration,
@@ -41,8 +45,6 @@ struct EventLoop<V: Vfs, I: MemIndex> {
     last: Ticket,
 }
 
-/// Interval between attempts to write the log on a full disk.
-const FULL_DISK_PAUSE: Duration = Duration::from_millis(200);
 /// How long a timed-out command keeps its quota. The replica still holds the command, so short timeouts must not bypass
 /// the limit. A leader without a quorum drops it within about this time.
 const LATE_QUOTA_TIME: Duration = Duration::from_secs(2);
@@ -69,11 +71,14 @@ pub(super) async fn run<V: Vfs, I: MemIndex>(
     inputs: Inputs,
     links: Links,
     tick: Duration,
+    (log_writer, workers): (LogWriter, WorkerPool),
 ) -> Result<()> {
     let mut event_loop = EventLoop {
         store,
         inputs,
         links,
+        log_writer,
+        workers,
         reclaiming: Arc::default(),
         since: uptime(),
         waiting: BTreeMap::new(),
@@ -136,22 +141,14 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
                 next = if inputs < INPUTS_MAX { receiver.try_recv().ok() } else { None };
             }
             let now = self.now();
-            self.store.work(now, &mut out)?;
+            self.store.work_on(&mut self.workers, now, &mut out)?;
+            if let Some(batch) = self.store.take_log_batch() {
+                self.log_writer.submit(batch)?;
+            }
             stages.proposed(&self.store);
             self.dispatch(now, out);
-            if self.store.has_to_persist() {
-                // Let the outgoing messages leave before the sync blocks this thread, so that followers write in
-                // parallel with the leader.
-                yield_now().await;
-                let start = Instant::now();
-                if !self.persist().await? {
-                    return Ok(());
-                }
-                stages.synced(start);
-            }
             let mut out = Outbox::default();
-            let now = self.now();
-            self.store.finish(now, &mut out)?;
+            self.store.apply_on(&mut self.workers, now, &mut out)?;
             let activity = self.store.take_activity();
             stages.finished(&mut self.store, &activity);
             if idle_flush.is_due(Instant::now(), activity.applied_bytes) {
@@ -164,27 +161,11 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
         }
     }
 
-    /// Persists the iteration's log records. On a full disk it waits for free space, while other stores take over
-    /// leadership. Returns false if the store is stopped while waiting.
-    async fn persist(&mut self) -> Result<bool> {
-        let mut is_logged = false;
-        while !self.store.persist()? {
-            if self.inputs.is_stopping() {
-                return Ok(false);
-            }
-            if !is_logged {
-                tracing::error!("the disk is full: the store is paused until space is freed");
-                is_logged = true;
-            }
-            tokio::time::sleep(FULL_DISK_PAUSE).await;
-        }
-        Ok(true)
-    }
-
     /// Passes an input to the store. Returns false for the stop signal.
     fn take(&mut self, now: Now, input: Input, out: &mut Outbox<V, I>) -> Result<bool> {
         match input {
             Input::Stop => return Ok(false),
+            Input::LogWritten(batch) => self.store.log_written(self.now(), batch?),
             Input::Shutdown => self.store.begin_shutdown(now, out)?,
             Input::AnnounceShutdown => self.store.announce_shutdown(),
             // Use a fresh clock reading instead of `now`: this event may have arrived after the event loop iteration

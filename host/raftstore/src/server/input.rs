@@ -10,7 +10,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use super::calls::ReplyTo;
 use super::health::{Health, Phase};
-use crate::store::Event;
+use crate::store::{Event, LogBatch};
 
 /// A semaphore permit for bytes or slots of a [`Pool`]. Dropping it returns them.
 pub(super) type Quota = OwnedSemaphorePermit;
@@ -49,6 +49,8 @@ pub(super) enum Input {
         deadline: Instant,
     },
     Event(Event, Option<(Quota, MemoryCharge)>),
+    /// The log writer has made a batch durable, or has failed.
+    LogWritten(nokv_db::Result<LogBatch>),
     /// Announces that a shutdown will follow.
     AnnounceShutdown,
     /// Starts a graceful shutdown.

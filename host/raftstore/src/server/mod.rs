@@ -54,6 +54,7 @@ mod health;
 mod idle_flush;
 mod input;
 mod links;
+mod log_writer;
 pub mod messages;
 mod region_stats;
 mod service;
@@ -62,6 +63,7 @@ mod stage_timer;
 mod traffic;
 mod transfer;
 mod validate;
+mod workers;
 
 use calls::Calls;
 #[doc(hidden)]
@@ -251,6 +253,9 @@ impl Server {
             client_bytes: options.client_bytes.max(limits::CLIENT_BYTES_MIN),
             files: db.options().open_files_max.saturating_add(limits::OWN_FILES),
         };
+        let log_writer =
+            log_writer::LogWriter::start(db.clone(), inputs.clone()).map_err(StartError::Threads)?;
+        let stages = (log_writer, workers::WorkerPool::start(1).map_err(StartError::Threads)?);
         let calls = Calls::new(db, inputs.clone(), options.resolver, bounds.client_bytes);
         let mut services = more(runtime.handle().clone(), address);
         services.push(Box::new(Service { inputs: inputs.clone(), parts, calls }));
@@ -260,7 +265,7 @@ impl Server {
         let run = move || {
             let stores = StoreLimits { connections: memory.store_connections(), bytes: memory.store_bytes() };
             runtime.spawn(nokv_net::serve_within(listener, options.gate, services, bounds, stores));
-            let result = runtime.block_on(event_loop::run(store, receiver, own, links, options.tick));
+            let result = runtime.block_on(event_loop::run(store, receiver, own, links, options.tick, stages));
             runtime.block_on(health.finish());
             runtime.shutdown_timeout(Duration::from_secs(1));
             result

@@ -29,25 +29,17 @@ impl StageTimer {
         Self { diagnostics, commits: BTreeMap::new(), since: Instant::now(), next_keys: Instant::now() }
     }
 
-    /// Call after [`Store::work`].
+    /// Call after [`Store::work_on`].
     pub fn proposed<V: Vfs, I: MemIndex>(&mut self, store: &Store<V, I>) {
         self.since = Instant::now();
-        // Entries that a message of this iteration has committed must not be charged for the coming sync.
         self.end_commits(store);
         for (region, entry) in store.proposals().take(COMMITS_MAX - self.commits.len()) {
             self.commits.entry(region).or_insert((entry, self.since));
         }
     }
 
-    /// Call after [`Store::persist`], which began at `start`.
-    pub fn synced(&mut self, start: Instant) {
-        self.since = Instant::now();
-        self.diagnostics.record(Timed::Sync, self.since - start);
-    }
-
-    /// Call after [`Store::finish`].
+    /// Call after [`Store::apply_on`].
     pub fn finished<V: Vfs, I: MemIndex>(&mut self, store: &mut Store<V, I>, activity: &Activity) {
-        self.end_commits(store);
         if activity.applied_bytes > 0 {
             self.diagnostics.record(Timed::Apply, self.since.elapsed());
         }

@@ -25,9 +25,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         std::mem::take(&mut self.activity)
     }
 
-    /// The regions whose leader is persisting entries in this iteration, each with its last entry.
+    /// The regions of this iteration whose leader has uncommitted entries, each with its last entry.
     pub(crate) fn proposals(&self) -> impl Iterator<Item = (u64, LogPosition)> {
-        self.storing.iter().filter_map(|region| {
+        self.active.keys().filter_map(|region| {
             let group = self.groups.get(region)?;
             let (term, index) = (group.leader_term()?, group.raft().last_index());
             (index > group.raft().committed()).then_some((*region, LogPosition { term, index }))

@@ -3,7 +3,7 @@
 //!
 //! | disk fault | detection | response |
 //! |---|---|---|
-//! | hangs in a sync | the store's heartbeats stop | the other stores elect new leaders |
+//! | hangs in a sync | the [watchdog](super::watchdog) | leaders move away; then the store's heartbeats stop |
 //! | slow | for seconds, syncs take several times as long as on other stores | leaders move away |
 //! | flushes stall | for seconds, no entries can be applied | leaders move away |
 //! | full | only the reserve is free | leaders and replicas move away; a region without a majority that has space accepts only deletes |
@@ -163,7 +163,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Checks free disk space, updates this store's health, and expires the state of stores whose heartbeats have
     /// stopped.
     pub(super) fn check_health(&mut self, now: Now) {
-        let (engine, health) = (self.db.engine(), &mut self.health);
+        let (hangs, engine, health) = (self.disk_hangs(), self.db.engine(), &mut self.health);
         let heard = health.others.len();
         health.others.retain(|_, other| self.ticks < other.tick + SILENT_TICKS);
         if health.others.len() < heard {
@@ -174,6 +174,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             (Some(free), _) if free < self.options.reserve_bytes / 2 => Sickness::Exhausted,
             (Some(free), _) if free < self.options.reserve_bytes => Sickness::Full,
             (_, Some((state, until_ms))) if now.mono_ms < until_ms => state,
+            _ if hangs => Sickness::Slow,
             _ => Sickness::Well,
         };
         if state != health.state {

@@ -103,7 +103,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         };
         let mut led = Vec::new();
         let idle = self.idle.keys().take_while(|_| !heartbeat.brief);
-        for (region, group) in self.running.keys().chain(idle).filter_map(|id| self.groups.get_key_value(id))
+        for (region, group) in
+            self.running.keys().chain(idle).filter_map(|id| Some((id, self.groups.get(id)?)))
         {
             // Report the region even while an admin command is pending. GC safe point updates are admin commands and
             // can coincide with every heartbeat, so the region might otherwise never be reported.

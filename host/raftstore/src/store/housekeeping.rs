@@ -1,12 +1,10 @@
 //! Periodic work: Raft ticks, MVCC garbage collection, log truncation and file cleanup.
 
-use nokv_db::{Error, MemIndex, Position, RecordKind, Result, Vfs};
-use nokv_proto::Message;
-use nokv_proto::v1::RaftVote;
+use nokv_db::{Error, MemIndex, Result, Vfs};
 use nokv_proto::v1::group_message::Note;
 
 use super::heartbeat::HEARTBEAT_TICKS;
-use super::{Outbox, Record, Store, sync_counters};
+use super::{Outbox, Store};
 use crate::group::Now;
 use crate::group::raft::Role;
 use crate::planted::{self, Bug};
@@ -30,6 +28,10 @@ pub(crate) const LOGS_KEPT_MAX: usize = 16;
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     pub(super) fn tick(&mut self, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
+        self.watch_log(now);
+        if self.is_silenced() {
+            return Ok(());
+        }
         self.ticks += 1;
         if self.ticks.is_multiple_of(HEALTH_TICKS) {
             self.check_health(now);
@@ -55,8 +57,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if self.ticks.is_multiple_of(LOG_TICKS) {
             self.trim_logs(LOGS_KEPT, true);
             self.trim_logs(LOGS_KEPT_MAX, false);
-            self.clean_log()?;
-            self.sync_counters.is_due = self.identity.is_some();
+            self.log.cleanup_is_due = true;
+            self.log.is_due |= self.identity.is_some();
         }
         if self.ticks.is_multiple_of(FILE_TICKS) && !planted::is(Bug::SnapshotFilesStay) {
             self.remove_unused_files();
@@ -136,47 +138,5 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             shortest.trim_log(share, waits);
             left -= share;
         }
-    }
-
-    /// Releases the WAL segments whose records all replicas have flushed.
-    fn clean_log(&mut self) -> Result<()> {
-        self.drop_logs_of_removed();
-        let is_hasty = planted::is(Bug::LogGoesBeforeFlush);
-        self.log.flushed(if is_hasty { self.db.published_seq() } else { self.db.engine().flushed_seq() });
-        let Some(end) = self.db.wal().end() else { return Ok(()) };
-        match self.db.wal().release_typed_before(self.log.first().unwrap_or(end)) {
-            // Releasing WAL segments writes a record, which fails on a full disk. Retry later.
-            Err(error) if error.is_no_space() => return Ok(()),
-            released => released?,
-        };
-        // An inactive replica must not pin old segments: rewrite the records it still needs at the end of the log.
-        for peer in self.log.behind(Position { segment: end.segment, offset: 0 }) {
-            let group = self.groups.values().find(|group| group.peer() == peer);
-            if peer == sync_counters::PEER
-                || group.is_some_and(|group| self.installing.contains_key(&group.region().id))
-            {
-                continue;
-            }
-            let uninitialized = || {
-                let logged = self.uninitialized.get(&peer)?;
-                let vote = RaftVote { commit: logged.commit, ..logged.vote.unwrap_or_default() };
-                Some((vote, 0, logged.entries.clone()))
-            };
-            let alive = group.map(|group| {
-                let vote = RaftVote { commit: group.raft().committed(), ..group.vote() };
-                (vote, group.state().generation, group.raft().unapplied())
-            });
-            let needed = alive.or_else(uninitialized);
-            if needed.is_none() && self.tombstoned.iter().any(|(_, tombstoned)| *tombstoned == peer) {
-                continue;
-            }
-            self.log.forget(peer);
-            let Some((vote, generation, entries)) = needed else { continue };
-            self.log_entries(peer, generation, entries);
-            // ORDER: write the commit index after the entries that it covers.
-            let bytes = vote.encode_to_vec();
-            self.records.push(Record { kind: RecordKind::RaftState, peer, bytes, last: None });
-        }
-        Ok(())
     }
 }

@@ -14,6 +14,7 @@ use nokv_db::{MemIndex, Seq, Vfs};
 use nokv_proto::v1::{Epoch, Order, PeerState, Region, RemovedPeer};
 
 use super::Store;
+use super::snapshots::Installing;
 use crate::group::Group;
 use crate::planted::{self, Bug};
 use crate::region::{epoch, replaces};
@@ -32,7 +33,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         };
         // ORDER: the merge must wait until the Raft log durably records that the last admin command of each of the two
         // replicas is committed.
-        self.records.iter().all(|record| ![left.peer(), right.peer()].contains(&record.peer))
+        !self.log.has_pending_vote(left.peer()) && !self.log.has_pending_vote(right.peer())
     }
 
     pub(super) fn handle_merge_operator(&mut self, operator: &Order, right: Epoch) {
@@ -79,9 +80,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let Some(range) = self.coming.get(&region) else { return Vec::new() };
         let mut states = Vec::new();
         for (id, group) in self.groups.iter().filter(|(_, group)| replaces(range, group.region())) {
-            self.storing.remove(id);
             self.active.remove(id);
-            self.installing.insert(*id, Default::default());
+            self.installing.insert(*id, Installing::Replaced);
             states.push(group.state().clone());
         }
         states

@@ -1,24 +1,34 @@
 //! A store: all replicas of one process, sharing one engine and one log. It is a state machine without threads, clocks
 //! or sockets.
 //!
-//! A driver calls it from one thread. One iteration of the driver's loop is:
+//! A driver calls it from one thread. The simplest loop does everything there:
 //!
 //! ```text
 //! step*     feed events: Raft batches, commands, ticks, task results
-//! work      collect each group's Ready; emit messages that may precede the sync
-//! persist   write one log record for all groups, and sync once
+//! work      run the groups; emit messages that may precede the sync
+//! persist   write one log batch for all groups, and sync once
 //! finish    apply committed entries; emit replies and messages that had to wait for the sync
 //! ```
+//! The server and the simulator run the same stages without waiting for the disk:
+//!
+//! | stage | runs on | file |
+//! |---|---|---|
+//! | route events to the groups' inboxes; ticks, heartbeats, operators | the driver's thread (the coordinator) | this one |
+//! | Raft: evaluate commands, step messages, propose, encode log records | workers | `ready.rs` |
+//! | append and sync one log batch | the log writer, while the loop continues | `log.rs` |
+//! | apply data entries, collect replies | workers | `apply.rs` |
+//! | splits, merges, membership changes, snapshots | the coordinator | `apply.rs`, `snapshots.rs` |
+//!
 //! 1. The WAL holds only Raft records. All other writes bypass it: they can be replayed from the Raft log, or are
 //!    flushed before anything relies on them.
-//! 2. A vote or entry is durable before it is acknowledged.
+//! 2. A vote or entry is durable before it is acknowledged, and an entry before it is applied.
 //! 3. Any error is fatal: the driver drops the store, and the next open recovers it. A full disk is not an error.
 //! 4. The `now` passed with a Raft batch must be read after the batch arrived. The estimate of cluster time depends on
 //!    that.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use nokv_db::{BuiltinIndex, Db, MemIndex, RecordKind, Result, Seq, Vfs};
+use nokv_db::{BuiltinIndex, Db, MemIndex, Result, Seq, Vfs};
 use nokv_proto::Bytes;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
@@ -35,45 +45,52 @@ use self::idle::IdleGroup;
 use self::open::ReplayedLog;
 use self::sync_counters::SyncCounters;
 use crate::group::coprocessor::CacheMemory;
-use crate::group::raft::Work;
 use crate::group::{Group, Now, Reply, Ticket, control};
-use crate::log_retention::LogRetention;
 use crate::memory::RaftMemory;
 use crate::refusal::refused;
 use crate::region::covers;
 use crate::snapshot::{Export, Install};
 pub(crate) use housekeeping::LOGS_KEPT_MAX;
 
-/// Builds the `StoreContext` for a call into a group. It is a macro because a method would also borrow the groups.
-macro_rules! context {
+/// Borrows the state that groups may read. It is a macro because a method would also borrow the groups.
+macro_rules! shared {
     ($store:ident, $now:expr) => {
-        $crate::group::StoreContext {
+        $crate::store::shared::Shared {
+            db: &$store.db,
+            options: &$store.options,
+            health: &$store.health,
+            heard: &$store.clocks,
             now: $now,
             time_limit: $store
                 .clock
                 .timestamp_bound($now.mono_ms, $store.cluster_version)
                 .min($store.time_limit),
-            level: $store.cluster_version,
-            full: &$store.health.full,
-            heard: &$store.clocks,
-            data: &$store.db,
-            evaluator: $store.options.evaluator.as_deref(),
-            history_ms: $store.options.history_ms,
+            cluster_version: $store.cluster_version,
         }
+    };
+}
+
+/// Builds the `StoreContext` for a call into a group.
+macro_rules! context {
+    ($store:ident, $now:expr) => {
+        shared!($store, $now).context()
     };
 }
 
 pub(crate) mod activity;
 mod addresses;
+mod apply;
 mod clock;
 mod cluster_version;
 mod counts;
 mod enlist;
+mod groups;
 mod health;
 mod heartbeat;
 mod housekeeping;
 mod idle;
 mod init;
+mod log;
 mod merges;
 mod offline;
 mod open;
@@ -82,14 +99,22 @@ mod raft_batch;
 mod ready;
 mod removal;
 mod settings;
+mod shared;
 mod shutdown;
+mod snapshots;
 mod split_key;
 mod status;
 mod sync_counters;
+mod watchdog;
+mod workers;
 
 pub use self::cluster_version::CLUSTER_VERSION;
+#[doc(hidden)]
+pub use self::log::LogBatch;
 pub use self::removal::Reclaim;
 pub use self::sync_counters::trust_disks;
+#[doc(hidden)]
+pub use self::workers::{Job, Workers};
 pub use crate::deprecated::store::*;
 
 /// Configuration of a [`Store`].
@@ -186,21 +211,12 @@ impl<V: Vfs, I: MemIndex> Default for Outbox<V, I> {
     }
 }
 
-/// A Raft record to be written to the WAL in the current iteration of the event loop.
-struct Record {
-    kind: RecordKind,
-    peer: u64,
-    bytes: Vec<u8>,
-    /// The index of the last Raft entry in the record, if it has entries.
-    last: Option<u64>,
-}
-
 /// All replicas of one process, as a state machine. The [module documentation](self) describes how to drive it.
 pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     db: Db<V, I>,
     options: StoreOptions,
     identity: Option<StoreIdentity>,
-    groups: BTreeMap<u64, Group>,
+    groups: groups::Groups,
     /// Raft logs recovered from the WAL for peers that have no persisted region state. Such a peer voted before it
     /// received any data, or the split that created it has not been reapplied yet.
     uninitialized: BTreeMap<u64, ReplayedLog>,
@@ -241,12 +257,11 @@ pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     read_index_id: u64,
     /// Regions that may have a Raft Ready to process.
     awake: BTreeSet<u64>,
-    /// Regions whose Ready is being persisted.
-    storing: BTreeSet<u64>,
     /// Regions handled in the current iteration of the event loop, which may have entries to apply or replies to send.
-    active: BTreeSet<u64>,
-    /// Regions that are installing a snapshot, with the Ready that waits for the installation.
-    installing: BTreeMap<u64, Work>,
+    /// The value is true if the region has made progress in this iteration.
+    active: BTreeMap<u64, bool>,
+    /// Regions that are paused for the installation of a snapshot.
+    installing: BTreeMap<u64, snapshots::Installing>,
     /// The ranges of incoming snapshots, reserved until they are installed.
     coming: BTreeMap<u64, Region>,
     /// Newly split regions that campaign at the next tick. The delay lets the other stores create their replicas.
@@ -255,7 +270,6 @@ pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     /// the region whose size was refreshed last.
     sizes: BTreeMap<u64, (u64, Bytes)>,
     sized: u64,
-    records: Vec<Record>,
     /// Exported region snapshots for which Raft has not yet emitted the snapshot message, by region and receiving peer.
     exports: BTreeMap<(u64, u64), Export<V, I>>,
     next_file: u64,
@@ -264,7 +278,7 @@ pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     time_limit: u64,
     /// The cluster version: the highest version that all stores support.
     cluster_version: u32,
-    log: LogRetention,
+    log: log::LogQueue,
     ticks: u64,
     settings: settings::StoreSettings,
     /// Whether a shutdown has been announced. It may not have begun yet.
@@ -321,7 +335,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     /// Returns whether the store has work to do without a new event.
     pub fn is_busy(&self) -> bool {
-        !self.awake.is_empty() || !self.records.is_empty()
+        !self.awake.is_empty() || self.log.is_ready()
     }
 
     /// Wraps `messages` in a Raft batch addressed to `store`. The batch also carries the sender's cluster, store and
@@ -400,7 +414,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
             Some(Command::Locate(locate)) => self.locate(&locate.key)?,
             _ => match self.admit(&mut request) {
-                Ok(()) => return self.call_group(now, ticket, request, out),
+                Ok(()) => {
+                    self.call_group(now, ticket, request, out);
+                    return Ok(());
+                }
                 Err(why) => refused(why),
             },
         };
@@ -408,27 +425,23 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(())
     }
 
-    fn call_group(
-        &mut self,
-        now: Now,
-        ticket: Ticket,
-        request: Request,
-        out: &mut Outbox<V, I>,
-    ) -> Result<()> {
+    fn call_group(&mut self, now: Now, ticket: Ticket, request: Request, out: &mut Outbox<V, I>) {
         let region = request.region;
+        if self.is_silenced() {
+            let why = Why::NotLeader(NotLeader { region, leader: None, store: None });
+            return out.replies.push((ticket, Reply::Answer(refused(why))));
+        }
         let is_here = self.wake_all(region);
-        let ctx = context!(self, now);
         let Some(group) = self.groups.get_mut(&region).filter(|group| is_here && group.region().version > 0)
         else {
-            out.replies.push((ticket, Reply::Answer(refused(Why::UnknownRegion(region)))));
-            return Ok(());
+            return out.replies.push((ticket, Reply::Answer(refused(Why::UnknownRegion(region)))));
         };
         if let Some(estimate) = self.clock.reading(now.mono_ms) {
             group.set_time_ms(estimate.time_ms);
         }
         group.cache().share(&self.cache_memory);
         group.limit_message_bus(self.memory);
-        group.call(ticket, request, &ctx)
+        group.queue_call(ticket, request);
     }
 
     fn locate(&self, key: &[u8]) -> Result<Answer> {

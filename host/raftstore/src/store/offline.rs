@@ -42,7 +42,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// See [`Store::apply_committed`].
     #[doc(hidden)]
     pub fn apply_uncommitted(&mut self, last_term: impl Fn(u64) -> u64) -> Result<()> {
-        for (region, group) in &mut self.groups {
+        for (region, group) in self.groups.iter_mut() {
             let raft = group.raft();
             let is_step = |entry: &RaftEntry| {
                 entry.index > raft.committed()

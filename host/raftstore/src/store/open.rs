@@ -15,6 +15,7 @@ use nokv_proto::Message;
 use nokv_proto::v1::{AppliedState, PeerState, RaftEntry, RaftRecord, RaftVote, StoredMarks};
 
 use super::addresses::AddressBook;
+use super::log::LogQueue;
 use super::removal::last_known;
 use super::sync_counters::{self, SyncCounters};
 use super::{CLUSTER_VERSION, Store, StoreOptions};
@@ -179,7 +180,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             memory: Default::default(),
             sync_counters: SyncCounters::new(options.id, options.seed, sync_counters),
             unused_files: Vec::new(),
-            groups: BTreeMap::new(),
+            groups: Default::default(),
             uninitialized: BTreeMap::new(),
             tombstoned: Vec::new(),
             control_store: None,
@@ -195,21 +196,19 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             heartbeat_is_due: true,
             flush_at: None,
             read_index_id: options.seed,
-            storing: BTreeSet::new(),
-            active: BTreeSet::new(),
+            active: BTreeMap::new(),
             installing: BTreeMap::new(),
             coming: BTreeMap::new(),
             campaigns: Vec::new(),
             sizes: BTreeMap::new(),
             sized: 0,
-            records: Vec::new(),
             exports: BTreeMap::new(),
             // Start at a random id, so that snapshot files of different senders or restarts do not collide at a
             // receiver.
             next_file: options.seed,
             time_limit: 0,
             cluster_version: identity.map_or(rows::FORM, |identity| identity.form),
-            log,
+            log: LogQueue::new(log),
             ticks: 0,
             settings: super::settings::StoreSettings::new(&options),
             is_stopping: false,
@@ -225,7 +224,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         // removal.
         for peer in store.removed.values() {
             if logged.remove(peer).is_some() {
-                store.log.forget(*peer);
+                store.log.retention.forget(*peer);
             }
         }
         store.uninitialized = logged;
@@ -239,7 +238,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let vote = newer(stored, logged.vote);
         // The replica's applied state was read from an SSTable, since memtables do not survive a restart, so report it
         // to the Raft log as already flushed.
-        self.log.applied(peer, Seq(0), applied.index, vote == stored);
+        self.log.retention.applied(peer, Seq(0), applied.index, vote == stored);
         let commit = logged.commit.max(applied.index);
         let (before, entries) = logged.log_of(applied);
         let commit = last_known(commit, &entries, applied.index);

@@ -127,6 +127,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.receive_note(now, region, from, note);
         }
         let Some(raft) = message.message else { return Ok(()) };
+        // Responses and entries that wait for the log take memory. The sender repeats what is dropped here.
+        if self.is_silenced() && !Raft::is_response(&raft) || self.log.is_full() && !raft.entries.is_empty() {
+            return Ok(());
+        }
         if !self.groups.contains_key(&region)
             && !self.make_peer(to, message.range.clone().unwrap_or_default())?
         {
@@ -158,7 +162,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
         if let Some(group) = self.groups.get_mut(&region).filter(|group| group.peer() == to.id) {
             let is_heartbeat_response = group.raft().is_heartbeat_response(&raft);
-            group.message(raft)?;
+            group.queue_message(raft);
             self.awake.insert(region);
             if !is_heartbeat_response {
                 self.wake(region);
@@ -291,7 +295,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let vote = RaftVote { term: start.hard.term, vote: start.hard.vote, ..RaftVote::default() };
         let raft =
             Raft::new(start).map_err(|bad| Error::corrupt(format!("replica {peer}"), 0, bad.to_string()))?;
-        self.groups.insert(region, Group::new(state, raft, vote, applied));
+        self.groups.insert(region, Box::new(Group::new(state, raft, vote, applied)));
         self.wake(region);
         Ok(())
     }

@@ -10,16 +10,18 @@
 //! 2. After a crash the split is reapplied, and the new replica continues with the log it had. So the parent's log must
 //!    record the split as committed before anything relies on the new replica's log.
 
-use nokv_db::{CfId, Db, MemIndex, RecordKind, Result, Seq, Vfs, WriteBatch};
-use nokv_proto::Message;
+use nokv_db::{CfId, Db, MemIndex, Result, Seq, Vfs, WriteBatch};
+use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::{AppliedState, PeerState, RaftEntry, RaftVote, Region, RemovedPeer};
 
 use super::heartbeat::LOST_TICKS;
 use super::init::LOG_START;
+use super::log::Record;
 use super::open::ReplayedLog;
-use super::{Outbox, Record, Store};
-use crate::group::Group;
+use super::{Outbox, Store};
 use crate::group::raft::Start;
+use crate::group::{Group, Reply};
+use crate::refusal::refused;
 use crate::region::upper;
 use crate::{rows, snapshot};
 
@@ -76,7 +78,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             logged.vote = vote;
             start.hard.commit = last_known(commit, &start.entries, LOG_START.index);
         }
-        self.log.applied(peer, seq, LOG_START.index, false);
+        self.log.retention.applied(peer, seq, LOG_START.index, false);
         self.start_group(state, LOG_START, start)?;
         if leads {
             self.campaigns.push(region);
@@ -105,6 +107,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         rows::remove_peer(&mut batch, RemovedPeer { region, peer })?;
         let Some(seq) = self.try_write(&batch)? else { return Ok(()) };
         tracing::info!(region, peer, "a replica was removed");
+        let unknown = |ticket| (ticket, Reply::Answer(refused(Why::UnknownRegion(region))));
+        out.replies.extend(group.queued_calls().map(unknown));
         out.reclaims.push(Reclaim { db: self.db.clone(), range: group.region().clone() });
         self.tombstone(region, seq);
         self.flush_soon();
@@ -120,13 +124,12 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 
     /// Removes a replica from all in-memory indexes.
-    fn forget_group(&mut self, region: u64) -> Option<Group> {
+    fn forget_group(&mut self, region: u64) -> Option<Box<Group>> {
         self.awake.remove(&region);
         self.running.remove(&region);
         self.idle.remove(&region);
         self.coming.remove(&region);
         self.active.remove(&region);
-        self.storing.remove(&region);
         self.sizes.remove(&region);
         self.exports.retain(|(of, _), _| *of != region);
         self.groups.remove(&region)
@@ -136,9 +139,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     pub(super) fn drop_logs_of_removed(&mut self) {
         let flushed = self.db.engine().flushed_seq();
         for (_, peer) in self.tombstoned.extract_if(.., |(seq, _)| *seq <= flushed) {
-            self.log.forget(peer);
-            let bytes = RaftVote { gone: true, ..RaftVote::default() }.encode_to_vec();
-            self.records.push(Record { kind: RecordKind::RaftState, peer, bytes, last: None });
+            self.log.retention.forget(peer);
+            self.log.push(Record::vote(peer, RaftVote { gone: true, ..RaftVote::default() }));
         }
     }
 

@@ -36,8 +36,6 @@ pub(super) struct SyncCounters {
     written: u64,
     others: BTreeMap<u64, Mark>,
     is_confirmed: bool,
-    /// True if the next event loop iteration must write the counts of log syncs even if it has no other log records.
-    pub is_due: bool,
 }
 
 impl SyncCounters {
@@ -48,7 +46,6 @@ impl SyncCounters {
             written: stored.syncs,
             others: others.map(|mark| (mark.store, mark)).collect(),
             is_confirmed: false,
-            is_due: false,
         }
     }
 
@@ -88,7 +85,6 @@ impl SyncCounters {
     /// Returns the record to write with the next log sync: this store's count of log syncs, the counts seen from other
     /// stores, and the flushed sequence number.
     pub fn next(&mut self, flushed: Seq) -> StoredMarks {
-        self.is_due = false;
         self.written += u64::from(self.is_confirmed);
         StoredMarks {
             flushed: flushed.0,

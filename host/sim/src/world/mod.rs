@@ -10,7 +10,7 @@ use nokv_proto::{Bytes, Message};
 use nokv_raftstore::group::coprocessor::Evaluator;
 use nokv_raftstore::group::{Permit, Ticket};
 use nokv_raftstore::snapshot::Install;
-use nokv_raftstore::store::{Event, Store};
+use nokv_raftstore::store::{Event, LogBatch, Store};
 use nokv_vfs_mem::MemFs;
 
 use crate::faults::Faults;
@@ -22,6 +22,7 @@ mod clocks;
 mod injection;
 mod network;
 mod turns;
+pub(crate) mod workers;
 
 /// The wall time at which a simulation begins, in Unix milliseconds.
 pub(crate) const EPOCH_MS: u64 = 1_700_000_000_000;
@@ -53,7 +54,7 @@ pub struct WorldOptions {
     pub old_builds: Vec<u64>,
     /// The highest cluster version supported by the simulated stores that run an older build.
     pub old_level: u32,
-    /// The duration in milliseconds of one event loop iteration of a store, including its disk sync. Longer iterations
+    /// The duration in milliseconds of one event loop iteration of a store, and of one log sync. Longer iterations
     /// produce larger batches.
     pub turn_ms: u64,
     /// The GC lifetime: how long a snapshot stays readable, in milliseconds.
@@ -129,8 +130,12 @@ pub type Call = u64;
 /// An event in the simulator's queue.
 enum Scheduled {
     Tick,
-    /// The disk sync of an event loop iteration has completed.
-    Synced,
+    /// An event loop iteration reaches its apply stage.
+    Apply,
+    /// The log writer appends and syncs a batch.
+    WriteLog(Box<LogBatch>),
+    /// The log writer reports a durable batch to the event loop.
+    LogWritten(Box<LogBatch>),
     Event(Box<Event>),
     Read(Ticket, Box<Permit>),
     /// A Raft snapshot arrives: the Raft message and the data frames.
@@ -147,7 +152,9 @@ impl Scheduled {
     fn fingerprint(&self) -> u64 {
         match self {
             Self::Tick => 1,
-            Self::Synced => 2,
+            Self::Apply => 2,
+            Self::WriteLog(_) => 20,
+            Self::LogWritten(_) => 21,
             Self::Event(event) => match &**event {
                 Event::Raft(batch) => {
                     let entries = batch

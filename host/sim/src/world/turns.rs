@@ -1,4 +1,7 @@
 //! Drives a store's event loop as the real server does. A *turn* is one iteration of that loop.
+//!
+//! The log writer runs beside the turns. Its write and its report are separate events, so a turn, a message or a crash can
+//! come before, between or after them.
 
 use nokv_db::Result;
 use nokv_proto::Bytes;
@@ -55,14 +58,24 @@ impl World {
                     node.inbox.push_back(Box::new(Event::Installed(region, result)));
                 }
             },
-            Scheduled::Synced if !store.persist()? => self.push(200, id, Scheduled::Synced),
-            Scheduled::Synced => {
-                node.syncing = false;
+            Scheduled::WriteLog(mut batch) => {
+                if !batch.write(store.db())? {
+                    self.push(200, id, Scheduled::WriteLog(batch));
+                } else if self.rng.chance(self.options.faults.slow_sync) {
+                    // The writer's thread is preempted between the sync and its report.
+                    let after = self.rng.below(TICK_MS);
+                    self.push(after, id, Scheduled::LogWritten(batch));
+                } else {
+                    node.written = Some(batch);
+                }
+            }
+            Scheduled::LogWritten(batch) => node.written = Some(batch),
+            Scheduled::Apply => {
+                node.is_in_turn = false;
                 let now = node.now(self.time);
                 let store = node.store.as_mut().expect("the store is running");
                 let mut out = Outbox::default();
-
-                store.finish(now, &mut out)?;
+                store.apply_on(&mut node.workers, now, &mut out)?;
                 let is_shut_down = store.is_shut_down(now);
                 self.send(id, out)?;
                 if is_shut_down && !self.nodes.get(&id).is_some_and(Node::has_crashed) {
@@ -73,12 +86,12 @@ impl World {
         self.turn(id)
     }
 
-    /// Starts an event loop iteration if the store has work and is not waiting for a sync.
+    /// Starts an event loop iteration if the store has work and the previous iteration has ended.
     fn turn(&mut self, id: u64) -> Result<()> {
         let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };
         let now = node.now(self.time);
-        let Some(store) = node.store.as_mut().filter(|_| !node.syncing) else { return Ok(()) };
-        if node.inbox.is_empty() && !store.is_busy() {
+        let Some(store) = node.store.as_mut().filter(|_| !node.is_in_turn) else { return Ok(()) };
+        if node.inbox.is_empty() && node.written.is_none() && !store.is_busy() {
             return Ok(());
         }
         let mut out = Outbox::default();
@@ -87,13 +100,22 @@ impl World {
         if std::mem::take(&mut node.is_terminated) {
             store.begin_shutdown(now, &mut out)?;
         }
+        // The log writer's report has no fixed place among the other inputs.
+        let mut written = node.written.take();
         for event in node.inbox.drain(..) {
+            if let Some(batch) = written.take_if(|_| node.workers.coin()) {
+                store.log_written(now, *batch);
+            }
             let is_tick = matches!(*event, Event::Tick);
             store.step(now, *event, &mut out)?;
             if is_tick {
                 probes = store.probes(now);
             }
         }
+        if let Some(batch) = written {
+            store.log_written(now, *batch);
+        }
+        store.work_on(&mut node.workers, now, &mut out)?;
         if store.cluster_version() > level {
             self.phase = Some(("an upgrade", id));
         }
@@ -127,21 +149,22 @@ impl World {
                 self.ended.push(format!("region {region} has two leaders in term {term}: {leader} and {id}"));
             }
         }
-        store.work(now, &mut out)?;
-        node.syncing = true;
-        let (faults, syncs) = (self.options.faults, store.has_to_persist());
-        let sync_ms = match node.disk {
-            _ if !syncs => self.options.turn_ms,
-            Disk::Slow(ms) => ms,
-            _ if self.rng.chance(faults.slow_sync) => {
-                self.counts.slow_syncs += 1;
-                self.rng.below(faults.slow_sync_ms)
-            }
-            _ => self.options.turn_ms,
-        };
+        node.is_in_turn = true;
+        if let Some(batch) = store.take_log_batch() {
+            let faults = self.options.faults;
+            let sync_ms = match node.disk {
+                Disk::Slow(ms) => ms,
+                _ if self.rng.chance(faults.slow_sync) => {
+                    self.counts.slow_syncs += 1;
+                    self.rng.below(faults.slow_sync_ms)
+                }
+                _ => self.options.turn_ms,
+            };
+            self.push(sync_ms, id, Scheduled::WriteLog(Box::new(batch)));
+        }
         self.send_probes(id, probes);
         self.send(id, out)?;
-        self.push(sync_ms, id, Scheduled::Synced);
+        self.push(self.options.turn_ms, id, Scheduled::Apply);
         Ok(())
     }
 }

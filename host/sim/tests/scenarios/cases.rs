@@ -15,6 +15,8 @@ use nokv_vfs_mem::MemFs;
 
 #[path = "leaders.rs"]
 mod leaders;
+#[path = "log_writer.rs"]
+mod log_writer;
 #[path = "old_disks.rs"]
 mod old_disks;
 #[path = "ranges.rs"]
@@ -33,6 +35,7 @@ mod tap;
 mod time;
 
 pub use self::leaders::*;
+pub use self::log_writer::*;
 pub use self::old_disks::*;
 pub use self::ranges::*;
 pub use self::regions::*;

@@ -25,6 +25,11 @@ scenarios! {
     an_uncommitted_write_is_never_reported
     a_write_of_a_deposed_leader_is_sent_again
     a_vote_outlives_a_loss_of_power
+    a_write_is_acknowledged_only_after_a_followers_sync
+    an_entry_is_applied_only_after_the_local_sync
+    a_sync_delays_no_read
+    a_hanging_disk_loses_its_leaders_and_then_falls_silent
+    a_hanging_store_that_cannot_hand_over_stops_its_heartbeats
     an_emptied_disk_makes_no_majority
     an_older_disk_makes_no_majority
     a_refused_disk_stays_refused_until_all_are_trusted

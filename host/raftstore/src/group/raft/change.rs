@@ -74,7 +74,7 @@ impl Raft {
         let mut change = ConfChangeV2::default();
         if entry.kind() == RaftEntryKind::ChangeV2
             && change.merge_from_bytes(&entry.data).is_ok()
-            && let Ok(members) = self.node().apply_conf_change(&change)
+            && let Ok(members) = self.node.apply_conf_change(&change)
         {
             self.members = convert::members_out(&members);
         }

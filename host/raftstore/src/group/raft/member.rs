@@ -1,8 +1,12 @@
 //! The [`Raft`] node: its inputs (ticks, messages, proposals) and its accessors.
 
+use std::collections::VecDeque;
+
+use nokv_db::core::formats::versions::CLUSTER_STEP;
 use nokv_proto::Bytes;
 use nokv_proto::v1::{RaftEntry, RaftMembers, RaftMessage};
-use raft::eraftpb::{Entry, Message, MessageType};
+use raft::eraftpb::{Entry, EntryType, Message, MessageType};
+use raft::util::entry_approximate_size;
 use raft::{Progress, ProgressState, RaftState, RawNode, StateRole};
 
 use super::check::check;
@@ -18,12 +22,14 @@ pub struct Raft {
     pub(super) node: RawNode<Log>,
     /// The membership as of the applied index.
     pub(super) members: RaftMembers,
-    /// The commit index as of the last persisted raft-rs `Ready`. Entries up to this index may be applied.
+    /// The last index that is both committed and durable in this member's log. Entries up to it may be applied.
     pub(super) committed: u64,
     /// The persisted term and vote.
     pub(super) durable: (u64, u64),
-    /// The raft-rs `Ready` that was handed out for persisting and is not yet confirmed as durable.
-    pub(super) pending_ready: Option<PendingReady>,
+    /// The raft-rs `Ready`s that were handed out for persisting and are not yet reported as durable, oldest first.
+    pub(super) pending: VecDeque<PendingReady>,
+    /// The ReadIndex rounds that raft-rs has confirmed since the last report.
+    pub(super) confirmed_reads: Vec<(u64, u64)>,
     pub(super) reads: Reads,
     pub(super) sent: Sent,
     election: ElectionTimeout,
@@ -97,7 +103,8 @@ impl Raft {
             node,
             committed: hard.commit,
             durable,
-            pending_ready: None,
+            pending: VecDeque::new(),
+            confirmed_reads: Vec::new(),
             reads: Reads::default(),
             sent: Sent::default(),
             election: ElectionTimeout::new(start.seed, start.id, config.election_tick),
@@ -107,19 +114,13 @@ impl Raft {
         })
     }
 
-    /// Mutable access to the `RawNode`. Panics while a `Ready` is outstanding; raft-rs would panic too, but later.
-    pub(super) fn node(&mut self) -> &mut RawNode<Log> {
-        assert!(self.pending_ready.is_none(), "`stored` must be the next call after `work`");
-        &mut self.node
-    }
-
     /// Advances the election and heartbeat timers by one tick.
     pub fn tick(&mut self) {
         if !self.leads() && !self.log_is_stored() {
             // A member must not win an election with entries that it has not persisted.
             return;
         }
-        let election_elapsed = self.node().raft.election_elapsed;
+        let election_elapsed = self.node.raft.election_elapsed;
         let ticks = self.election.ticks(election_elapsed);
         self.node.raft.set_randomized_election_timeout(ticks);
         if self.leads() && election_elapsed + 1 >= self.node.raft.election_timeout() {
@@ -137,7 +138,7 @@ impl Raft {
     /// # Errors
     /// Returns [`BadMessage`] for a message that no correct member would send. The state is unchanged.
     pub fn step(&mut self, message: RaftMessage) -> Result<(), BadMessage> {
-        let Some(kind) = check(&self.node().raft, &message)? else { return Ok(()) };
+        let Some(kind) = check(&self.node.raft, &message)? else { return Ok(()) };
         let reported = self.is_from_leader(&message).then_some(message.everywhere);
         // The only remaining errors are responses from members that have been removed.
         let _ = self.node.step(convert::message_in(kind, message));
@@ -170,7 +171,6 @@ impl Raft {
     }
 
     pub(super) fn append(&mut self, entry: Entry) -> Result<LogPosition, Dropped> {
-        self.node();
         let position = self.next_position().ok_or(if self.leads() {
             Dropped::Transferring
         } else {
@@ -189,18 +189,18 @@ impl Raft {
     /// times out after `election_ticks`.
     pub fn transfer(&mut self, to: u64) {
         if self.leads() {
-            self.node().transfer_leader(to);
+            self.node.transfer_leader(to);
         }
     }
 
     /// Abandons the leader transfer in progress, if there is one.
     pub(crate) fn abort_transfer(&mut self) {
-        self.node().raft.abort_leader_transfer();
+        self.node.raft.abort_leader_transfer();
     }
 
     /// Starts an election now if this member is a voter and its log is persisted.
     pub fn campaign(&mut self) {
-        if self.node().raft.promotable() && self.log_is_stored() {
+        if self.node.raft.promotable() && self.log_is_stored() {
             // raft-rs returns an error only for other message types.
             let _ = self.node.campaign();
         }
@@ -212,7 +212,7 @@ impl Raft {
     /// Panics if `index` is above the commit index.
     pub fn applied(&mut self, index: u64) {
         assert!(index <= self.committed, "{index} is applied, but only {} committed", self.committed);
-        if index > self.node().raft.raft_log.applied {
+        if index > self.node.raft.raft_log.applied {
             self.node.advance_apply_to(index);
             let needed = self.first_needed().min(index);
             let kept = self.log_bytes_kept;
@@ -228,7 +228,7 @@ impl Raft {
     /// entries that active followers still need.
     pub fn trim(&mut self, bytes: usize, waits: bool) {
         let needed = if waits { self.first_needed() } else { u64::MAX }.min(self.applied_index());
-        self.node().mut_store().keep(bytes, needed);
+        self.node.mut_store().keep(bytes, needed);
     }
 
     /// Size of the in-memory log in bytes.
@@ -271,6 +271,16 @@ impl Raft {
             .collect()
     }
 
+    /// The size of the committed entries that are not yet applied, if it is at most `bytes_max` and they only write data.
+    pub(crate) fn committed_data_bytes(&self, bytes_max: usize) -> Option<usize> {
+        let mut entries = self.node.store().read(self.applied_index() + 1, self.committed, u64::MAX);
+        entries.try_fold(0, |bytes, entry| {
+            let is_data =
+                entry.get_entry_type() == EntryType::EntryNormal && entry.data.first() != Some(&CLUSTER_STEP);
+            Some(bytes + entry_approximate_size(entry)).filter(|bytes| is_data && *bytes <= bytes_max)
+        })
+    }
+
     /// All unapplied entries, committed or not.
     #[must_use]
     pub fn unapplied(&self) -> Vec<RaftEntry> {
@@ -280,7 +290,7 @@ impl Raft {
     /// Discards applied entries up to `up_to`. A member that still needs one of them will need a snapshot.
     pub fn compact(&mut self, up_to: u64) {
         let applied = self.applied_index();
-        self.node().mut_store().compact(up_to.min(applied));
+        self.node.mut_store().compact(up_to.min(applied));
     }
 
     /// Raises the commit index to `index` without a quorum. Only for offline recovery: the member must not run again.
@@ -291,7 +301,7 @@ impl Raft {
 
     /// Reports that the last messages to member `to` were not delivered.
     pub fn unreachable(&mut self, to: u64) {
-        self.node().report_unreachable(to);
+        self.node.report_unreachable(to);
     }
 }
 
@@ -336,7 +346,7 @@ impl Raft {
         Some(self.node.raft.leader_id).filter(|id| *id != 0)
     }
 
-    /// The commit index. Entries up to it may be applied.
+    /// The commit index, but at most the last durable index of this member's log. Entries up to it may be applied.
     #[must_use]
     pub fn committed(&self) -> u64 {
         self.committed
@@ -401,6 +411,19 @@ impl Raft {
     /// Whether `message` asks this member to take over from the leader.
     pub(crate) fn is_transfer(message: &RaftMessage) -> bool {
         convert::kind_in(message.kind) == Some(MessageType::MsgTimeoutNow)
+    }
+
+    /// Whether `message` answers an append, a heartbeat or a vote request.
+    pub(crate) fn is_response(message: &RaftMessage) -> bool {
+        use MessageType::{
+            MsgAppendResponse, MsgHeartbeatResponse, MsgRequestPreVoteResponse, MsgRequestVoteResponse,
+        };
+        matches!(
+            convert::kind_in(message.kind),
+            Some(
+                MsgAppendResponse | MsgHeartbeatResponse | MsgRequestVoteResponse | MsgRequestPreVoteResponse
+            )
+        )
     }
 
     /// Whether `message` is a heartbeat response of the current term.

@@ -11,7 +11,7 @@
 //! applied, compact                       at any later time
 //! ```
 //!
-//! 1. Any other mutating call between `work` and `stored` panics.
+//! 1. Inputs are accepted between `work` and `stored`. An entry is applied only once it is durable in this member's log.
 //! 2. No message is sent before the term, vote and entries that it promises are durable.
 //! 3. Bad input returns a typed error. raft-rs panics on many invalid messages and logs, so all are validated first.
 //! 4. The same calls with the same seed give the same results on every machine.
@@ -32,6 +32,7 @@ pub use change::{Change, MEMBERS_MAX};
 pub use check::BadMessage;
 pub use member::{Dropped, Raft, Role};
 pub use start::{BadLog, RaftOptions, Start};
+pub(crate) use work::LogProgress;
 pub use work::{AfterPersist, Work};
 
 pub use crate::deprecated::group_raft::*;

@@ -57,7 +57,7 @@ impl Raft {
         }
         self.reads.asked += 1;
         let context = self.reads.ask();
-        self.node().read_index(context);
+        self.node.read_index(context);
         Some(self.reads.asked)
     }
 
@@ -68,7 +68,7 @@ impl Raft {
         if self.reads.confirmed < self.reads.asked && !is_waiting && self.can_confirm() {
             self.reads.open.clear();
             let context = self.reads.ask();
-            self.node().read_index(context);
+            self.node.read_index(context);
         }
     }
 

@@ -51,7 +51,7 @@ impl Raft {
     /// Panics if the snapshot's index is not committed, or its term differs from the log's.
     pub fn offer_snapshot(&mut self, to: u64, snapshot: &RaftSnapshot) -> bool {
         assert!(snapshot.index <= self.committed, "a snapshot must not be ahead of the commit index");
-        if !self.leads() || self.node().raft.prs().get(to).is_none() || to == self.id() {
+        if !self.leads() || self.node.raft.prs().get(to).is_none() || to == self.id() {
             return false;
         }
         let Some(term) = self.node.store().term_of(snapshot.index) else { return false };
@@ -71,7 +71,7 @@ impl Raft {
     /// Reports that sending the snapshot to member `to` failed.
     pub fn snapshot_lost(&mut self, to: u64) {
         self.sent.0.remove(&to);
-        self.node().report_snapshot(to, SnapshotStatus::Failure);
+        self.node.report_snapshot(to, SnapshotStatus::Failure);
     }
 
     /// Detects lost snapshot messages. A member is silent while it installs a snapshot, so one that still answers

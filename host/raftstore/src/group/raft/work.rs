@@ -4,12 +4,16 @@
 //! - A follower's responses and a candidate's requests promise a vote, a term or entries, so they are sent afterwards.
 //! - A leader's appends promise nothing about its own disk, so they may be sent first. But its term must be durable, or
 //!   after a crash it could lead the same term again with other entries. That can happen only if it is the sole voter.
+//! - A heartbeat response promises only the term, so it may be sent first once the term is durable.
+//!
+//! The member keeps running while its state is written. raft-rs reports an entry as committed only once it is also durable
+//! in the member's own log.
 
-use nokv_proto::v1::{RaftEntry, RaftMessage, RaftSnapshot};
-use raft::Ready;
+use nokv_proto::v1::{RaftEntry, RaftMembers, RaftMessage, RaftSnapshot};
 use raft::eraftpb::{Message, MessageType};
 
 use super::{HardState, LogPosition, Raft, convert};
+use crate::planted::{self, Bug};
 
 /// What a member must persist and send: raft-rs's `Ready`. Everything except the messages must be persisted in one
 /// atomic record.
@@ -47,10 +51,35 @@ pub struct AfterPersist {
     pub reads: Vec<(u64, u64)>,
 }
 
-/// The outstanding `Ready`, and the messages that wait until it is persisted.
+/// The state of the log that a member writes to, as numbers of log batches. Batches become durable in order.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct LogProgress {
+    /// The last batch that is durable.
+    pub durable: u64,
+    /// The last batch that has any records.
+    pub last: u64,
+    /// The batch that receives new records.
+    pub next: u64,
+}
+
+impl LogProgress {
+    /// Whether a batch is being written.
+    pub const fn is_writing(self) -> bool {
+        self.next > self.durable + 1
+    }
+}
+
+/// A `Ready` that is not yet durable.
 pub(super) struct PendingReady {
-    ready: Ready,
+    /// The log batch that makes it durable.
+    batch: u64,
+    /// raft-rs's number of the `Ready`.
+    number: u64,
+    /// The member's term and vote when the `Ready` was taken.
+    vote: (u64, u64),
     messages: Vec<Message>,
+    /// The index and the membership of the `Ready`'s snapshot.
+    snapshot: Option<(u64, RaftMembers)>,
 }
 
 impl Raft {
@@ -63,7 +92,7 @@ impl Raft {
     /// Sets whether a new commit index is broadcast at once. Otherwise followers learn it from the next append or
     /// heartbeat. The commit of a membership change is always broadcast.
     pub fn announce_commits(&mut self, announces: bool) {
-        self.node().skip_bcast_commit(!announces);
+        self.node.skip_bcast_commit(!announces);
     }
 
     /// Sends the commit index to member `to` now, unless it already knows that `index` is committed.
@@ -71,28 +100,42 @@ impl Raft {
         if self.leads()
             && self.node.raft.prs().get(to).is_some_and(|progress| progress.committed_index < index)
         {
-            self.node().raft.send_append(to);
+            self.node.raft.send_append(to);
         }
     }
 
-    /// Takes the state to persist and the messages to send, or `None` if there are none. After `Some`,
-    /// [`stored`](Self::stored) must be the next mutating call.
+    /// Takes the state to persist and the messages to send, or `None` if there are none. Call [`stored`](Self::stored)
+    /// once that state is durable.
     pub fn work(&mut self) -> Option<Work> {
-        let node = self.node();
-        if !node.has_ready() {
+        self.work_at(LogProgress::default())
+    }
+
+    /// Like [`work`](Self::work), for a caller that writes the state with the batch `log.next`, and reports durable
+    /// batches to [`stored_up_to`](Self::stored_up_to).
+    pub(crate) fn work_at(&mut self, log: LogProgress) -> Option<Work> {
+        if !self.node.has_ready() {
             return None;
         }
-        let mut ready = node.ready();
-        // Discard raft-rs's committed entries: the caller reads them from the Raft log itself.
-        drop(ready.take_committed_entries());
-        let raft = &node.raft;
+        let mut ready = self.node.ready();
+        // Only the index is needed: the caller reads committed entries from the Raft log itself.
+        let committed = ready.committed_entries().last().map_or(0, |entry| entry.index);
+        self.committed = self.committed.max(committed);
+        let raft = &self.node.raft;
+        if planted::is(Bug::AppliedBeforeSync) && ready.snapshot().is_empty() {
+            self.committed = raft.raft_log.committed;
+        }
         let hard = HardState { term: raft.term, vote: raft.vote, commit: raft.raft_log.committed };
-        let promises = (hard.term, hard.vote) != self.durable;
+        let vote = (hard.term, hard.vote);
+        let promises = vote != self.durable;
 
-        let mut early = ready.take_messages();
-        let mut messages = ready.take_persisted_messages();
+        let (mut early, mut messages) = (ready.take_messages(), ready.take_persisted_messages());
         if promises {
             messages.append(&mut early);
+        } else {
+            early.extend(messages.extract_if(.., |message| {
+                message.get_msg_type() == MessageType::MsgHeartbeatResponse
+                    || planted::is(Bug::ResponsesPassTheLog)
+            }));
         }
         let mut work = Work {
             messages: self.send(early),
@@ -101,35 +144,68 @@ impl Raft {
             hard: None,
         };
         work.hard = (promises || work.stores()).then_some(hard);
-        self.pending_ready = Some(PendingReady { ready, messages });
+        self.confirmed_reads.extend(self.reads.confirmed(ready.take_read_states()));
+
+        // From here on raft-rs reads the entries from `Log`.
+        let snapshot = work.snapshot.as_ref().map(|snapshot| {
+            self.node.mut_store().restart(LogPosition { term: snapshot.term, index: snapshot.index });
+            (snapshot.index, convert::members_out(ready.snapshot().get_metadata().get_conf_state()))
+        });
+        self.node.mut_store().append(ready.take_entries());
+        // ORDER: a response waits for all earlier records of the log, not only for this member's. Those of a replica that
+        // this one replaced can hold its vote, and those of a parent region can hold the split that created it.
+        let batch = match (work.stores(), messages.is_empty()) {
+            (true, _) => log.next,
+            (false, false) => log.last,
+            (false, true) => log.durable,
+        };
+        self.pending.push_back(PendingReady { batch, number: ready.number(), vote, messages, snapshot });
+        self.node.advance_append_async(ready);
         Some(work)
     }
 
-    /// Reports that the last [`Work`] (raft-rs's `Ready`) is durable and its snapshot is installed.
-    ///
-    /// # Panics
-    /// Panics if no [`Work`] is outstanding.
+    /// Reports that every [`Work`] (raft-rs's `Ready`) taken so far is durable and its snapshot is installed.
     pub fn stored(&mut self) -> AfterPersist {
-        let PendingReady { mut ready, mut messages } =
-            self.pending_ready.take().expect("`work` comes before `stored`");
-        self.durable = (self.node.raft.term, self.node.raft.vote);
-        // From here on raft-rs reads the persisted entries from `Log`.
-        let log = self.node.mut_store();
-        let metadata = ready.snapshot().get_metadata();
-        let installed = LogPosition { term: metadata.term, index: metadata.index };
-        if installed.index > 0 {
-            self.members = convert::members_out(metadata.get_conf_state());
-            log.restart(installed);
+        let mut after = self.stored_up_to(u64::MAX);
+        // Entries that have just become durable may be committed now. raft-rs reports them in another `Ready`.
+        let raft = &self.node.raft;
+        let has_new_state = !raft.raft_log.unstable_entries().is_empty()
+            || self.node.snap().is_some()
+            || (raft.term, raft.vote) != self.durable;
+        if !has_new_state && let Some(work) = self.work() {
+            let more = self.stored_up_to(u64::MAX);
+            after.messages.extend(work.messages.into_iter().chain(more.messages));
+            after.reads.extend(more.reads);
+            after.committed = more.committed;
         }
-        log.append(ready.take_entries());
-        let reads = self.reads.confirmed(ready.take_read_states());
-        let mut light = self.node.advance_append(ready);
-        if installed.index > 0 {
-            self.node.advance_apply_to(installed.index);
+        after
+    }
+
+    /// Reports that the log batches up to `durable` are durable. The next [`Work`] advances the commit index.
+    pub(crate) fn stored_up_to(&mut self, durable: u64) -> AfterPersist {
+        let mut messages = Vec::new();
+        while self.pending.front().is_some_and(|ready| ready.batch <= durable)
+            && let Some(mut ready) = self.pending.pop_front()
+        {
+            self.durable = ready.vote;
+            self.node.on_persist_ready(ready.number);
+            if let Some((index, members)) = ready.snapshot {
+                (self.members, self.committed) = (members, self.committed.max(index));
+                self.node.advance_apply_to(index);
+            }
+            if messages.is_empty() {
+                messages = ready.messages;
+            } else {
+                messages.append(&mut ready.messages);
+            }
         }
-        self.committed = self.node.raft.raft_log.committed;
-        messages.append(&mut light.take_messages());
+        let reads = std::mem::take(&mut self.confirmed_reads);
         AfterPersist { messages: self.send(messages), committed: self.committed, reads }
+    }
+
+    /// Whether any [`Work`] is not yet reported as durable.
+    pub(crate) fn waits_for_log(&self) -> bool {
+        !self.pending.is_empty()
     }
 
     /// Converts outgoing messages and sorts them by receiver, because raft-rs emits them in hash map order. The sort is

@@ -1,0 +1,216 @@
+//! The apply stage: writes committed entries to the engine, and collects the groups' replies.
+//!
+//! A worker writes the data entries of many groups in one engine batch. The coordinator applies what affects the store or
+//! another group: admin entries, membership changes and the control region. It also applies long backlogs.
+
+use nokv_db::{Db, Error, MemIndex, Result, Seq, Vfs, WriteBatch};
+use nokv_proto::v1::{GroupMessage, RaftVote};
+
+use super::log::Record;
+use super::ready::{merge, send_notes};
+use super::shared::Shared;
+use super::workers::{Inline, Stage, Workers, run_stage};
+use super::{Outbox, Store};
+use crate::group::{Applying, Group, Neighbour, Now, Reply, Ticket, control};
+use crate::limits::apply_bytes;
+use crate::region::epoch;
+use crate::rows;
+
+struct ApplyStage<'a, V: Vfs, I: MemIndex> {
+    shared: Shared<'a, V, I>,
+}
+
+#[derive(Default)]
+struct Output {
+    replies: Vec<(Ticket, Reply)>,
+    messages: Vec<GroupMessage>,
+    /// For each replica that applied entries: its peer id, the engine's sequence number and the applied index.
+    applied: Vec<(u64, Seq, u64)>,
+    applied_bytes: u64,
+    /// Whether the engine accepted the last batch; `None` if there was none.
+    is_accepted: Option<bool>,
+    /// The regions whose entries the coordinator must apply.
+    left: Vec<u64>,
+    /// The regions that have more work without a new input.
+    busy: Vec<u64>,
+    /// The regions with a follower that needs a snapshot.
+    lagging: Vec<u64>,
+}
+
+impl<V: Vfs, I: MemIndex> Stage for ApplyStage<'_, V, I> {
+    type Output = Output;
+
+    fn step(&self, groups: &mut [Box<Group>], output: &mut Output) -> Result<usize> {
+        let (db, ctx) = (self.shared.db, self.shared.context());
+        let bytes_max = apply_bytes(db.options().mem_table_bytes);
+        let (mut batch, mut included, mut count) = (WriteBatch::new(), Vec::new(), 0);
+        for group in groups.iter_mut() {
+            if group.has_unapplied() {
+                let region = group.region().id;
+                match group.raft().committed_data_bytes(bytes_max).filter(|_| region != control::REGION) {
+                    None => output.left.push(region),
+                    Some(bytes) if batch.bytes() + bytes > bytes_max => break,
+                    Some(_) => {
+                        included.extend(group.batch(&mut batch, bytes_max)?.map(|all| (count, all.last)))
+                    }
+                }
+            }
+            count += 1;
+        }
+        if !included.is_empty() {
+            // If the engine is stalled or the disk is full, the entries stay in the log, and the next tick retries.
+            let written = try_write(db, &batch)?;
+            output.is_accepted = Some(written.is_some());
+            if let Some(seq) = written {
+                output.applied_bytes += batch.bytes() as u64;
+                for (at, last) in included {
+                    groups[at].applied(last, &ctx)?;
+                    output.applied.push((groups[at].peer(), seq, last.index));
+                }
+            }
+        }
+        for group in &mut groups[..count] {
+            output.replies.append(&mut group.replies(ctx.now));
+            send_notes(group, &mut output.messages);
+            if group.has_work() {
+                output.busy.push(group.region().id);
+            }
+            if group.raft().snapshot_wanted(|_| false).is_some() {
+                output.lagging.push(group.region().id);
+            }
+        }
+        Ok(count)
+    }
+}
+
+/// Writes a batch to the memtable without blocking. Returns `None` if writes are stalled or the disk is full.
+fn try_write<V: Vfs, I: MemIndex>(db: &Db<V, I>, batch: &WriteBatch) -> Result<Option<Seq>> {
+    match db.try_apply(batch) {
+        Err(Error::Busy(_)) => Ok(None),
+        Err(error) if error.is_no_space() => Ok(None),
+        written => written.map(Some),
+    }
+}
+
+impl<V: Vfs, I: MemIndex> Store<V, I> {
+    /// Completes an iteration after [`Store::persist`]: sends the remaining messages, applies committed entries and emits
+    /// replies.
+    ///
+    /// # Errors
+    /// Any error is fatal: the driver must drop the store.
+    pub fn finish(&mut self, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
+        self.health.synced(now.mono_ms);
+        self.run_raft_stage(&mut Inline, now, out)?;
+        self.apply_on(&mut Inline, now, out)
+    }
+
+    /// Completes an iteration after [`Store::work_on`]: applies the entries that are committed and durable, and emits
+    /// replies. It does not depend on the log batch in flight.
+    ///
+    /// # Errors
+    /// Any error is fatal: the driver must drop the store.
+    #[doc(hidden)]
+    pub fn apply_on(&mut self, workers: &mut dyn Workers, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
+        let mut left = self.run_apply_stage(workers, now, out)?;
+        if !left.is_empty() {
+            left.sort_unstable();
+            left.into_iter().try_for_each(|region| self.apply(region, now))?;
+            self.run_apply_stage(&mut Inline, now, out)?;
+        }
+        for (_, reply) in &mut out.replies {
+            self.report_skews(now, reply);
+            self.address_redirect(reply);
+        }
+        Ok(())
+    }
+
+    /// Runs the stage for the active regions. Returns those whose entries the coordinator must apply.
+    fn run_apply_stage(
+        &mut self,
+        workers: &mut dyn Workers,
+        now: Now,
+        out: &mut Outbox<V, I>,
+    ) -> Result<Vec<u64>> {
+        let (active, mut left) = (std::mem::take(&mut self.active), Vec::new());
+        let stage = ApplyStage { shared: shared!(self, now) };
+        for output in run_stage(&stage, &mut self.groups, active.keys().copied(), workers)? {
+            merge(&mut out.replies, output.replies);
+            merge(&mut out.messages, output.messages);
+            for (peer, seq, index) in output.applied {
+                self.log.retention.applied(peer, seq, index, true);
+            }
+            self.activity.applied_bytes += output.applied_bytes;
+            if let Some(is_accepted) = output.is_accepted {
+                self.health.applied(is_accepted, now.mono_ms);
+            }
+            // A group that made no progress waits for something else, such as a tick. Running it again would spin.
+            let has_progressed = |region: &u64| active.get(region) == Some(&true);
+            self.awake.extend(output.busy.into_iter().filter(has_progressed));
+            output.lagging.into_iter().try_for_each(|region| self.offer_snapshot(region))?;
+            left.extend(output.left);
+        }
+        Ok(left)
+    }
+
+    pub(super) fn try_write(&self, batch: &WriteBatch) -> Result<Option<Seq>> {
+        try_write(&self.db, batch)
+    }
+
+    /// Applies a region's committed entries on the coordinator, and carries out their effects on the store.
+    pub(super) fn apply(&mut self, region: u64, now: Now) -> Result<()> {
+        let (mut batch, bytes_max) = (WriteBatch::new(), apply_bytes(self.db.options().mem_table_bytes));
+        while let Some(group) = self.groups.get_mut(&region)
+            && let Some(Applying { last, changes_region, neighbour }) = group.batch(&mut batch, bytes_max)?
+        {
+            let (peer, before, readable_from) =
+                (group.peer(), epoch(group.region()), group.state().readable_from);
+            let (mut child, mut merged) = (None, None);
+            match neighbour {
+                Some(Neighbour::Born(state)) => child = self.child(*state, &mut batch)?,
+                Some(Neighbour::Merged(right)) => {
+                    let Some(right) = self.merged(right) else { return Ok(()) };
+                    rows::remove_peer(&mut batch, right)?;
+                    merged = Some(right.region);
+                }
+                None => {}
+            }
+            let written = self.try_write(&batch)?;
+            self.health.applied(written.is_some(), now.mono_ms);
+            let Some(seq) = written else { return Ok(()) };
+            self.activity.applied_bytes += batch.bytes() as u64;
+            batch.clear();
+            self.log.retention.applied(peer, seq, last.index, true);
+            if region == control::REGION {
+                self.raise_cluster_version(control::map::cluster_version(&self.db)?)?;
+                self.time_limit = self.time_limit.max(control::time_limit(&self.db)?);
+                self.reload_settings()?;
+            }
+            let Some(group) = self.groups.get_mut(&region) else { return Ok(()) };
+            group.applied(last, &context!(self, now))?;
+            let leads = group.leader_term().is_some();
+            let gc_follows = group.state().readable_from > readable_from;
+            if epoch(group.region()) != before {
+                self.sizes.remove(&region);
+                self.heartbeat_is_due = true;
+            }
+            if changes_region {
+                // ORDER: after applying a change to the region's membership or range, persist the commit index before
+                // the next membership change and before any WAL record of a newly split region. Otherwise a replica
+                // could forget in a crash that the change is committed, and elect a leader with an outdated membership.
+                self.log.push(Record::vote(peer, RaftVote { commit: last.index, ..group.vote() }));
+            }
+            self.active.insert(region, true);
+            if gc_follows {
+                self.flush_soon();
+            }
+            if let Some(right) = merged {
+                tracing::info!(region, right, "two regions were merged");
+                self.tombstone(right, seq);
+            }
+            if let Some(child) = child {
+                self.start_child(child, seq, leads)?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,35 @@
+//! The store's state that groups and workers may read.
+
+use std::collections::BTreeMap;
+
+use nokv_db::{Db, MemIndex, Vfs};
+
+use super::StoreOptions;
+use super::health::Health;
+use crate::group::{Now, StoreContext};
+
+/// Unlike a [`StoreContext`], it can be shared between threads.
+pub(super) struct Shared<'a, V: Vfs, I: MemIndex> {
+    pub db: &'a Db<V, I>,
+    pub options: &'a StoreOptions,
+    pub health: &'a Health,
+    pub heard: &'a BTreeMap<u64, Now>,
+    pub now: Now,
+    pub time_limit: u64,
+    pub cluster_version: u32,
+}
+
+impl<'a, V: Vfs, I: MemIndex> Shared<'a, V, I> {
+    pub fn context(&self) -> StoreContext<'a> {
+        StoreContext {
+            now: self.now,
+            time_limit: self.time_limit,
+            level: self.cluster_version,
+            full: &self.health.full,
+            heard: self.heard,
+            data: self.db,
+            evaluator: self.options.evaluator.as_deref(),
+            history_ms: self.options.history_ms,
+        }
+    }
+}
