@@ -10,6 +10,13 @@ use crate::faults::Disk;
 use crate::node::Node;
 
 impl World {
+    /// Adds `ms` milliseconds to the transit time of each later Raft batch and request. Without this, a batch takes
+    /// 1 ms and a request 1 or 2 ms. Responses arrive at once in either case.
+    #[doc(hidden)]
+    pub const fn delay_messages(&mut self, ms: u64) {
+        self.message_delay_ms = ms;
+    }
+
     /// Starts a store that is down. If the store is running, only cancels a scheduled power failure.
     ///
     /// # Panics

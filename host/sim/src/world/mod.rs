@@ -203,6 +203,8 @@ pub struct World {
     /// id of the store that began it.
     phase: Option<(&'static str, u64)>,
     control: clocks::ControlWatch,
+    /// See [`World::delay_messages`].
+    message_delay_ms: u64,
 }
 
 impl World {
@@ -252,6 +254,7 @@ impl World {
             regions: BTreeMap::new(),
             phase: None,
             control: Default::default(),
+            message_delay_ms: 0,
             options,
         };
         for id in 1..=world.options.stores {

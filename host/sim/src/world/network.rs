@@ -100,7 +100,7 @@ impl World {
             }
             let late = if self.rng.chance(faults.late) { self.rng.below(faults.late_ms) } else { 0 };
             self.counts.late += u64::from(late > 0);
-            Some(late)
+            Some(self.message_delay_ms + late)
         })
     }
 

@@ -4,6 +4,7 @@
 mod cases;
 mod found;
 mod phantoms;
+mod round_trips;
 
 use nokv_sim::simulation::{Part, Plan};
 
