@@ -14,7 +14,7 @@ use tonic_prost::ProstCodec;
 
 use crate::Result;
 use crate::nodes::{NODES, Process, addresses, metrics};
-use crate::system::{Counter, Running, System, patiently};
+use crate::system::{BackgroundTotals, Counter, Running, System, patiently};
 
 /// The fields of `etcdserverpb` that are used here. A request for a range is a `Put` without a value.
 #[derive(Message)]
@@ -60,8 +60,8 @@ struct Operation {
 struct Txn {
     #[prost(message, optional, tag = "1")]
     compare: Option<Compare>,
-    #[prost(message, optional, tag = "2")]
-    success: Option<Operation>,
+    #[prost(message, repeated, tag = "2")]
+    success: Vec<Operation>,
     #[prost(message, optional, tag = "3")]
     failure: Option<Operation>,
 }
@@ -140,6 +140,12 @@ impl System for Etcd {
         Ok(())
     }
 
+    async fn put_all(&self, pairs: Vec<(Bytes, Bytes)>) -> Result<()> {
+        let put = |(key, value)| Operation { range: None, put: Some(Put { key, value }) };
+        let txn = Txn { compare: None, success: pairs.into_iter().map(put).collect(), failure: None };
+        call(&self.channels[self.at.get()], "/etcdserverpb.KV/Txn", txn).await
+    }
+
     async fn get(&self, key: Bytes) -> Result<Option<usize>> {
         let request = Put { key, value: Bytes::new() };
         let range: Range = call(&self.channels[self.at.get()], "/etcdserverpb.KV/Range", request).await?;
@@ -155,21 +161,27 @@ impl System for Etcd {
     }
 
     async fn leader(&self, _: &[u8]) -> Result<usize> {
-        let leads = self.addresses.iter().map(|address| metrics(address, &["etcd_server_is_leader"]));
+        let leads = self.addresses.chunks(1).map(|one| Ok(metrics(one, ["etcd_server_is_leader"])?[0]));
         let leads = leads.collect::<Result<Vec<f64>>>()?;
         self.at.set(leads.iter().position(|leads| *leads > 0.0).ok_or("nobody leads")?);
         Ok(self.at.get())
     }
 
     fn syncs(&self) -> Result<f64> {
-        self.addresses
-            .iter()
-            .map(|address| metrics(address, &["etcd_disk_wal_fsync_duration_seconds_count"]))
-            .sum()
+        Ok(metrics(&self.addresses, ["etcd_disk_wal_fsync_duration_seconds_count"])?[0])
     }
 
     async fn regions(&self) -> Result<usize> {
         Ok(1)
+    }
+
+    async fn unsettled(&self) -> Result<Option<String>> {
+        let [pending] = metrics(&self.addresses, ["etcd_server_proposals_pending"])?;
+        Ok((pending > 0.0).then(|| format!("{pending} proposals are pending")))
+    }
+
+    fn background_totals(&self) -> Result<Option<BackgroundTotals>> {
+        Ok(None)
     }
 }
 
@@ -187,7 +199,7 @@ impl Counter for Swapper {
             let put = Put { key: key(), value: (self.version + 1).to_string().into() };
             let txn = Txn {
                 compare: Some(Compare { key: key(), version: Some(self.version) }),
-                success: Some(Operation { range: None, put: Some(put) }),
+                success: vec![Operation { range: None, put: Some(put) }],
                 failure: Some(Operation { range: Some(Put { key: key(), value: Bytes::new() }), put: None }),
             };
             let answer: TxnAnswer = call(&self.channel, "/etcdserverpb.KV/Txn", txn).await?;

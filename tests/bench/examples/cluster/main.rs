@@ -1,24 +1,53 @@
-//! `cluster NOKV`: three nodes of NoKV and three of etcd on loopback, in turns, under the same clients. Prints one table.
+//! `cluster NOKV`: three nodes of NoKV and three of etcd on loopback, in turns, under the same clients. Prints one table and its ratios.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, ValueEnum};
 
-use crate::measure::Figures;
+use crate::table::Column;
 
+mod compaction;
+mod data;
 mod etcd;
 mod measure;
 mod nodes;
 mod nokv;
+mod settle;
+mod stages;
 mod system;
+mod table;
+mod threads;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
-#[derive(Debug, Clone, Copy, ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Name {
     Nokv,
     Etcd,
+}
+
+/// The measurements, in the order in which they run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Measurement {
+    /// Writes of one client.
+    Latency,
+    /// Writes of all clients.
+    Writes,
+    /// Writes with 1024 requests in flight.
+    Pipelined,
+    /// Reads of all clients.
+    Reads,
+    /// Reads at a fixed rate: at rest, and while flushes and compactions run. NoKV only.
+    Compaction,
+    /// Increments of one key.
+    Increments,
+    /// NoKV only.
+    Timestamps,
+    /// Of the empty nodes, and after --writes writes.
+    Memory,
+    /// The time from killing a leader to the next write.
+    Kills,
 }
 
 /// A cluster of NoKV beside one of etcd: values of 1 KiB, synced writes, linearizable reads.
@@ -39,9 +68,24 @@ struct Args {
     /// All of them are written before the measurements.
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..))]
     keys: u64,
-    /// Regions that NoKV starts with.
-    #[arg(long, default_value_t = 1)]
-    regions: u64,
+    /// Regions of NoKV. Each of several numbers, such as 1,30,300, gets its own cluster and column.
+    #[arg(long, value_delimiter = ',', default_value = "1", value_parser = clap::value_parser!(u64).range(1..))]
+    regions: Vec<u64>,
+    /// Runs only these measurements [default: all].
+    #[arg(long, value_delimiter = ',')]
+    only: Vec<Measurement>,
+    /// Also prints NoKV's CPU time by stage for writes and reads, and a projection to more cores.
+    #[arg(long)]
+    stages: bool,
+    /// More flags for each `nokv serve`, between spaces.
+    #[arg(long, default_value = "", allow_hyphen_values = true)]
+    serve_flags: String,
+    /// Reads a second in the measurement `compaction`.
+    #[arg(long, default_value_t = 4_000, value_parser = clap::value_parser!(u64).range(1..))]
+    read_rate: u64,
+    /// Keys written a second in the measurement `compaction`.
+    #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..))]
+    write_rate: u64,
     /// The last round goes on to so many writes, and measures the memory; 0: it does not.
     #[arg(long, default_value_t = 1_000_000)]
     writes: u64,
@@ -53,57 +97,56 @@ struct Args {
     dir: PathBuf,
 }
 
-async fn round(name: Name, args: &Args, last: bool) -> Result<Figures> {
-    let dir = args.dir.join(format!("nokv-bench-cluster-{}", std::process::id()));
-    std::fs::create_dir(&dir)?;
-    let figures = match name {
-        Name::Nokv => {
-            let cuts: Vec<_> =
-                (1..args.regions).map(|n| measure::key(n * args.keys / args.regions)).collect();
-            let program = std::path::absolute(&args.nokv)?;
-            measure::round(nokv::start(&program, &dir, &cuts).await?, args, last).await
-        }
-        Name::Etcd => measure::round(etcd::start("etcd".as_ref(), &dir).await?, args, last).await,
-    };
-    let figures = figures.map_err(|error| format!("{name:?}: {error}; its logs are in {}", dir.display()))?;
-    std::fs::remove_dir_all(&dir)?;
-    Ok(figures)
+impl Args {
+    fn measures(&self, measurement: Measurement) -> bool {
+        self.only.is_empty() || self.only.contains(&measurement)
+    }
 }
 
-async fn run(args: &Args) -> Result<()> {
-    let mut columns = vec![Figures::new(); args.systems.len()];
+/// Adds the figures of one round to `column`.
+async fn round(column: &mut Column, args: &Args, last: bool) -> Result<()> {
+    let dir = args.dir.join(format!("nokv-bench-cluster-{}", std::process::id()));
+    std::fs::create_dir(&dir)?;
+    let measured = async {
+        match column.name {
+            Name::Nokv => {
+                let cuts: Vec<_> =
+                    (1..column.regions).map(|n| data::key(n * args.keys / column.regions)).collect();
+                let program = std::path::absolute(&args.nokv)?;
+                measure::round(nokv::start(&program, &dir, &cuts, args).await?, args, last).await
+            }
+            Name::Etcd => measure::round(etcd::start("etcd".as_ref(), &dir).await?, args, last).await,
+        }
+    };
+    let (figures, stages) = measured
+        .await
+        .map_err(|error| format!("{}: {error}; its logs are in {}", column.title, dir.display()))?;
+    column.figures.extend(figures);
+    column.stages = stages;
+    Ok(std::fs::remove_dir_all(&dir)?)
+}
+
+async fn rounds(columns: &mut [Column], args: &Args) -> Result<()> {
     for number in 1..=args.rounds {
-        for (name, column) in args.systems.iter().zip(&mut columns) {
-            eprintln!("round {number}: {name:?}");
-            column.extend(round(*name, args, number == args.rounds).await?);
+        for column in &mut *columns {
+            eprintln!("round {number}: {}", column.title);
+            round(column, args, number == args.rounds).await?;
         }
-    }
-    let mut rows: Vec<&str> = Vec::new();
-    for (what, _) in columns.iter().flatten() {
-        if !rows.contains(&what.as_str()) {
-            rows.push(what);
-        }
-    }
-    let width = rows.iter().map(|row| row.len()).max().unwrap_or(0);
-    let names: String =
-        args.systems.iter().map(|name| format!("{:>10}", format!("{name:?}").to_lowercase())).collect();
-    println!("{:width$}{names}", "");
-    for row in rows {
-        println!("{row:width$}{}", columns.iter().map(|column| cell(column, row)).collect::<String>());
     }
     Ok(())
 }
 
-/// The median of a row's figures.
-fn cell(column: &Figures, row: &str) -> String {
-    let mut all: Vec<f64> =
-        column.iter().filter(|(what, _)| what == row).map(|(_, figure)| *figure).collect();
-    all.sort_by(f64::total_cmp);
-    match all.get(all.len() / 2) {
-        None => format!("{:>10}", "-"),
-        Some(median) if *median >= 10.0 || median.fract() == 0.0 => format!("{median:>10.0}"),
-        Some(median) => format!("{median:>10.3}"),
+async fn run(args: &Args) -> Result<()> {
+    if args.regions.iter().any(|regions| *regions > args.keys) {
+        return Err("--regions must not exceed --keys".into());
     }
+    let mut columns = table::columns(args);
+    let result = rounds(&mut columns, args).await;
+    // A failed round does not discard the rounds before it.
+    if columns.iter().any(|column| !column.figures.is_empty()) {
+        table::print(&columns, args);
+    }
+    result
 }
 
 fn main() -> ExitCode {

@@ -5,42 +5,41 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use nokv_bench::histogram::Histogram;
-use nokv_client::Bytes;
+use rustix::time::{ClockId, clock_gettime};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use crate::data::{BATCH_KEYS, batch, key, mix, read, values};
 use crate::nodes::{NODES, Process};
+use crate::settle::settle;
+use crate::stages::Stages;
 use crate::system::{Counter, Running, System, patiently};
-use crate::{Args, Result};
+use crate::threads::{self, Thread};
+use crate::{Args, Measurement, Result, compaction};
 
-const VALUE_BYTES: usize = 1024;
+/// Batches in flight during the initial load.
+const LOADERS: usize = 32;
+/// Reads run for so long before they are measured, to fill the caches.
+const WARM_UP: Duration = Duration::from_secs(1);
 /// Requests in flight where clients do not wait for one answer before the next request.
 const PIPELINED: usize = 1024;
-/// After a restart or a load, the nodes have so long to catch up.
+/// After a restart, a node has so long to catch up.
 const RECOVERY: Duration = Duration::from_secs(2);
 
 /// Rows of the table.
 pub type Figures = Vec<(String, f64)>;
 
-pub fn key(number: u64) -> Bytes {
-    format!("key-{number:010}").into()
+pub const WRITE_CPU: &str = "  processor time of all nodes for one, us";
+pub const WRITE_FOREGROUND_CPU: &str = "    without flushes and compactions, us";
+pub const WRITE_P99: &str = "  p99 of one, ms";
+pub const READ_CPU: &str = "  processor time of all nodes for a read, us";
+
+pub fn writes_row(clients: usize) -> String {
+    format!("writes a second, {clients} clients")
 }
 
-/// SplitMix64.
-fn mix(from: u64) -> u64 {
-    let z = from.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    let z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    z ^ (z >> 31)
-}
-
-/// Random bytes, and other ones for each write of a block: nobody gains by compression.
-fn values() -> impl Fn(u64) -> Bytes + Clone {
-    let pool: Bytes = (0..1 << 18).flat_map(|n| mix(n).to_le_bytes()).collect();
-    move |n| {
-        let at = mix(!n) as usize % (pool.len() - VALUE_BYTES);
-        pool.slice(at..at + VALUE_BYTES)
-    }
+pub fn reads_row(clients: usize) -> String {
+    format!("linearizable reads a second, {clients} clients")
 }
 
 #[derive(Clone, Copy)]
@@ -54,6 +53,9 @@ struct Load {
     seconds: f64,
     /// Of all nodes.
     cpu_seconds: f64,
+    client_cpu_seconds: f64,
+    /// Of each node, with their CPU time during the load.
+    threads: Vec<Vec<Thread>>,
 }
 
 impl Load {
@@ -61,8 +63,13 @@ impl Load {
         self.times.count() as f64 / self.seconds
     }
 
-    fn cpu_micros(&self) -> f64 {
-        self.cpu_seconds * 1e6 / self.times.count() as f64
+    fn micros_each(&self, seconds: f64) -> f64 {
+        seconds * 1e6 / self.times.count() as f64
+    }
+
+    fn background_seconds(&self) -> f64 {
+        let background = self.threads.iter().flatten().filter(|thread| thread.stage.is_background());
+        background.map(|thread| thread.cpu_seconds).sum()
     }
 
     fn millis(&self, share: f64) -> f64 {
@@ -70,14 +77,19 @@ impl Load {
     }
 }
 
+fn client_cpu_seconds() -> f64 {
+    let time = clock_gettime(ClockId::ProcessCPUTime);
+    time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
+}
+
 /// Each client repeats its operation, which is told how many were begun before it.
-async fn load(
-    nodes: &[Process],
+async fn load<S>(
+    running: &Running<S>,
     until: Until,
     clients: Vec<impl AsyncFnMut(u64) -> Result<()> + 'static>,
 ) -> Result<Load> {
-    let cpu_seconds = || nodes.iter().map(Process::cpu_seconds).sum::<Result<f64>>();
-    let (before, since) = (cpu_seconds()?, Instant::now());
+    let (threads, before) = (running.threads()?, running.cpu_seconds()?);
+    let (client_before, since) = (client_cpu_seconds(), Instant::now());
     let (begun, times) = (Rc::new(Cell::new(0)), Rc::new(RefCell::new(Histogram::default())));
     let mut tasks = JoinSet::<Result<()>>::new();
     for mut operation in clients {
@@ -99,7 +111,9 @@ async fn load(
     Ok(Load {
         times: times.take(),
         seconds: since.elapsed().as_secs_f64(),
-        cpu_seconds: cpu_seconds()? - before,
+        client_cpu_seconds: client_cpu_seconds() - client_before,
+        cpu_seconds: running.cpu_seconds()? - before,
+        threads: threads.iter().zip(running.threads()?).map(|(old, new)| threads::since(old, new)).collect(),
     })
 }
 
@@ -107,34 +121,60 @@ struct Round<'a, S> {
     running: Running<S>,
     args: &'a Args,
     figures: Figures,
-    /// So far.
+    stages: Vec<Stages>,
+    /// Keys written so far.
     writes: u64,
+    /// Nothing was written since the cluster last settled.
+    is_settled: bool,
+    /// Reads have filled the caches since the last write.
+    is_warm: bool,
 }
 
-/// Runs everything. Only the `last` round fills the cluster up and kills its leaders.
-pub async fn round<S: System>(running: Running<S>, args: &Args, last: bool) -> Result<Figures> {
-    let mut round = Round { running, args, figures: Vec::new(), writes: 0 };
+/// Runs the selected measurements. Only the `last` round fills the cluster up and kills its leaders.
+pub async fn round<S: System>(
+    running: Running<S>,
+    args: &Args,
+    last: bool,
+) -> Result<(Figures, Vec<Stages>)> {
+    let (figures, stages) = (Vec::new(), Vec::new());
+    let mut round = Round { running, args, figures, stages, writes: 0, is_settled: false, is_warm: false };
     patiently(async || round.running.system.get(key(0)).await).await?;
-    sleep(RECOVERY).await;
-    round.memory("empty");
-    round.write(PIPELINED, Until::Count(args.keys), |n| n).await?;
-    round.writes().await?;
-    round.reads().await?;
-    round.increments().await?;
-    round.timestamps().await?;
+    if args.measures(Measurement::Memory) {
+        round.settle().await?;
+        round.memory("empty");
+    }
+    round.fill().await?;
+    if args.measures(Measurement::Latency) {
+        round.latency().await?;
+    }
+    if args.measures(Measurement::Writes) {
+        round.writes().await?;
+    }
+    if args.measures(Measurement::Pipelined) {
+        round.pipelined().await?;
+    }
+    if args.measures(Measurement::Reads) {
+        round.reads().await?;
+    }
+    if args.measures(Measurement::Compaction) {
+        round.reads_under_compaction().await?;
+    }
+    if args.measures(Measurement::Increments) {
+        round.increments().await?;
+    }
+    if args.measures(Measurement::Timestamps) {
+        round.timestamps().await?;
+    }
     let regions = round.running.system.regions().await?;
     round.note("regions", regions as f64);
-    if last && args.writes > 0 {
-        let keys = args.keys;
-        round
-            .write(PIPELINED, Until::Count(args.writes.saturating_sub(round.writes)), move |n| mix(n) % keys)
-            .await?;
-        round.memory(&format!("after at least {} writes of {keys} keys", args.writes));
+    if last && args.writes > 0 && args.measures(Measurement::Memory) {
+        round.write(PIPELINED, Until::Count(args.writes.saturating_sub(round.writes))).await?;
+        round.memory(&format!("after at least {} writes of {} keys", args.writes, args.keys));
     }
-    if last && args.kills > 0 {
+    if last && args.kills > 0 && args.measures(Measurement::Kills) {
         round.kills().await?;
     }
-    Ok(round.figures)
+    Ok((round.figures, round.stages))
 }
 
 impl<S: System> Round<'_, S> {
@@ -157,58 +197,128 @@ impl<S: System> Round<'_, S> {
         }
     }
 
-    /// Writes the keys that `pick` names.
-    async fn write(
-        &mut self,
-        clients: usize,
-        until: Until,
-        pick: impl Fn(u64) -> u64 + Copy + 'static,
-    ) -> Result<Load> {
-        let (values, before) = (values(), self.writes);
+    async fn settle(&mut self) -> Result<()> {
+        if !self.is_settled {
+            let since = Instant::now();
+            settle(&self.running).await?;
+            eprintln!("  settled after {:.1?}", since.elapsed());
+            self.is_settled = true;
+        }
+        Ok(())
+    }
+
+    fn count_writes(&mut self, keys: u64) {
+        (self.writes, self.is_settled, self.is_warm) = (self.writes + keys, false, false);
+    }
+
+    async fn note_stages(&mut self, what: &'static str, load: Load) -> Result<()> {
+        if load.threads.iter().flatten().any(|thread| thread.stage != threads::Stage::Other) {
+            let regions = self.running.system.regions().await?;
+            self.stages.push(Stages { what, nodes: load.threads, operations: load.times.count(), regions });
+        }
+        Ok(())
+    }
+
+    /// Writes every key once.
+    async fn fill(&mut self) -> Result<()> {
+        let (values, keys) = (values(), self.args.keys);
         let client = |_| {
             let (system, values) = (self.running.system.clone(), values.clone());
-            async move |n| system.put(key(pick(before + n)), values(before + n)).await
+            async move |n| system.put_all(batch(n, keys, &values)).await
         };
-        let load = load(&self.running.nodes, until, (0..clients).map(client).collect()).await?;
-        self.writes += load.times.count();
+        let batches = Until::Count(keys.div_ceil(BATCH_KEYS));
+        let load = load(&self.running, batches, (0..LOADERS).map(client).collect()).await?;
+        eprintln!("  loaded {keys} keys in {:.1}s", load.seconds);
+        self.count_writes(keys);
+        Ok(())
+    }
+
+    /// Writes random keys, one in each request.
+    async fn write(&mut self, clients: usize, until: Until) -> Result<Load> {
+        let (values, before, keys) = (values(), self.writes, self.args.keys);
+        let client = |_| {
+            let (system, values) = (self.running.system.clone(), values.clone());
+            async move |n| system.put(key(mix(before + n) % keys), values(before + n)).await
+        };
+        let load = load(&self.running, until, (0..clients).map(client).collect()).await?;
+        self.count_writes(load.times.count());
         Ok(load)
     }
 
-    async fn writes(&mut self) -> Result<()> {
-        let &Args { clients, keys, .. } = self.args;
-        let any = move |n| mix(n) % keys;
-        // One client has the nodes to itself, without the compactions of the load before.
-        sleep(RECOVERY).await;
-        let one = self.write(1, self.time(), any).await?;
+    async fn latency(&mut self) -> Result<()> {
+        self.settle().await?;
+        let one = self.write(1, self.time()).await?;
         self.note("p50 of a write, 1 client, ms", one.millis(0.5));
+        Ok(())
+    }
+
+    async fn writes(&mut self) -> Result<()> {
+        self.settle().await?;
         let syncs = self.running.system.syncs()?;
-        let many = self.write(clients, self.time(), any).await?;
+        let many = self.write(self.args.clients, self.time()).await?;
         let syncs = (self.running.system.syncs()? - syncs) / NODES as f64;
-        self.note(format!("writes a second, {clients} clients"), many.rate());
-        self.note("  processor time of all nodes for one, us", many.cpu_micros());
+        self.note(writes_row(self.args.clients), many.rate());
+        self.note(WRITE_CPU, many.micros_each(many.cpu_seconds));
+        if self.running.system.background_totals()?.is_some() {
+            self.note(WRITE_FOREGROUND_CPU, many.micros_each(many.cpu_seconds - many.background_seconds()));
+        }
+        self.note("  processor time of the client for one, us", many.micros_each(many.client_cpu_seconds));
         self.note("  syncs of a node for one", syncs / many.times.count() as f64);
-        self.note("  p99 of one, ms", many.millis(0.99));
-        let pipelined = self.write(PIPELINED, self.time(), any).await?;
+        self.note(WRITE_P99, many.millis(0.99));
+        self.note_stages("writes", many).await
+    }
+
+    async fn pipelined(&mut self) -> Result<()> {
+        self.settle().await?;
+        let pipelined = self.write(PIPELINED, self.time()).await?;
         self.note(format!("writes a second, {PIPELINED} in flight"), pipelined.rate());
         Ok(())
     }
 
-    async fn reads(&mut self) -> Result<()> {
+    /// Reads random keys. Loads with different values of `seed` read different sequences.
+    async fn read(&self, until: Until, seed: u64) -> Result<Load> {
         let &Args { clients, keys, .. } = self.args;
         let client = |_| {
             let system = self.running.system.clone();
-            async move |n| match system.get(key(mix(n) % keys)).await? {
-                Some(VALUE_BYTES) => Ok(()),
-                other => Err(format!("a read found {other:?} bytes").into()),
-            }
+            async move |n| read(system.clone(), mix(mix(seed) ^ n) % keys).await
         };
-        let reads = load(&self.running.nodes, self.time(), (0..clients).map(client).collect()).await?;
-        self.note(format!("linearizable reads a second, {clients} clients"), reads.rate());
-        self.note("  processor time of all nodes for a read, us", reads.cpu_micros());
+        load(&self.running, until, (0..clients).map(client).collect()).await
+    }
+
+    async fn warm_up(&mut self) -> Result<()> {
+        self.settle().await?;
+        if !std::mem::replace(&mut self.is_warm, true) {
+            self.read(Until::Time(WARM_UP), 0).await?;
+        }
+        Ok(())
+    }
+
+    async fn reads(&mut self) -> Result<()> {
+        self.warm_up().await?;
+        let reads = self.read(self.time(), 1).await?;
+        self.note(reads_row(self.args.clients), reads.rate());
+        self.note(READ_CPU, reads.micros_each(reads.cpu_seconds));
+        self.note(
+            "  processor time of the client for a read, us",
+            reads.micros_each(reads.client_cpu_seconds),
+        );
+        self.note("  p99 of a read, ms", reads.millis(0.99));
+        self.note_stages("reads", reads).await
+    }
+
+    async fn reads_under_compaction(&mut self) -> Result<()> {
+        if self.running.system.background_totals()?.is_none() {
+            return Ok(());
+        }
+        self.warm_up().await?;
+        let (rows, written) = compaction::measure(&self.running, self.args, self.writes).await?;
+        self.figures.extend(rows);
+        self.count_writes(written);
         Ok(())
     }
 
     async fn increments(&mut self) -> Result<()> {
+        self.settle().await?;
         let (highest, mut clients) = (Rc::new(Cell::new(0)), Vec::new());
         for _ in 0..self.args.clients {
             let (mut counter, highest) = (self.running.system.counter().await?, highest.clone());
@@ -216,10 +326,11 @@ impl<S: System> Round<'_, S> {
                 counter.increment().await.map(|sum| highest.set(sum.max(highest.get())))
             });
         }
-        let increments = load(&self.running.nodes, self.time(), clients).await?;
+        let increments = load(&self.running, self.time(), clients).await?;
         if highest.get() != increments.times.count() {
             return Err(format!("{} increments gave {}", increments.times.count(), highest.get()).into());
         }
+        self.count_writes(0);
         self.note(
             format!("increments of one key a second, {} clients", self.args.clients),
             increments.rate(),
@@ -231,16 +342,18 @@ impl<S: System> Round<'_, S> {
         if self.running.system.timestamp().await.is_none() {
             return Ok(());
         }
+        self.settle().await?;
         let client = |_| {
             let system = self.running.system.clone();
             async move |_| system.timestamp().await.transpose().map(drop)
         };
-        let timestamps = load(&self.running.nodes, self.time(), (0..PIPELINED).map(client).collect()).await?;
+        let timestamps = load(&self.running, self.time(), (0..PIPELINED).map(client).collect()).await?;
         self.note(format!("timestamps a second, {PIPELINED} callers of one each"), timestamps.rate());
         Ok(())
     }
 
     async fn kills(&mut self) -> Result<()> {
+        self.settle().await?;
         let (system, value, mut pauses) = (self.running.system.clone(), values()(0), Vec::new());
         for _ in 0..self.args.kills {
             system.put(key(0), value.clone()).await?;

@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 use nokv_bench::process::Memory;
 
 use crate::Result;
+use crate::threads::{self, Thread};
 
 pub const NODES: usize = 3;
 
@@ -61,6 +62,10 @@ impl Process {
         Ok(ticks / rustix::param::clock_ticks_per_second() as f64)
     }
 
+    pub fn threads(&self) -> Result<Vec<Thread>> {
+        threads::list(&self.file("task"))
+    }
+
     pub fn memory(&self) -> Memory {
         Memory::of(&self.file("status"))
     }
@@ -72,15 +77,18 @@ impl Drop for Process {
     }
 }
 
-/// The sum of the metrics `names` that the process at `address` serves.
-pub fn metrics(address: &str, names: &[&str]) -> Result<f64> {
-    let (mut stream, mut text) = (TcpStream::connect(address)?, String::new());
-    write!(stream, "GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n")?;
-    stream.read_to_string(&mut text)?;
-    let value = |name: &&str| {
-        let found =
-            text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse::<f64>().ok());
-        found.ok_or_else(|| format!("{address} has no metric {name}").into())
-    };
-    names.iter().map(value).sum()
+/// The metrics `names`, each summed over the processes at `addresses`.
+pub fn metrics<const N: usize>(addresses: &[String], names: [&str; N]) -> Result<[f64; N]> {
+    let mut sums = [0.0; N];
+    for address in addresses {
+        let (mut stream, mut text) = (TcpStream::connect(address)?, String::new());
+        write!(stream, "GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n")?;
+        stream.read_to_string(&mut text)?;
+        for (sum, name) in sums.iter_mut().zip(names) {
+            let found =
+                text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse::<f64>().ok());
+            *sum += found.ok_or_else(|| format!("{address} has no metric {name}"))?;
+        }
+    }
+    Ok(sums)
 }

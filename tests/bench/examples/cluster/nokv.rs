@@ -1,4 +1,4 @@
-//! NoKV with its defaults, through its Rust client. The counter is `INCR` at a Redis server.
+//! NoKV with its defaults but for splits, through its Rust client. The counter is `INCR` at a Redis server.
 
 use std::path::Path;
 
@@ -6,10 +6,16 @@ use nokv_client::space::Space;
 use nokv_client::{Bytes, Cluster, ClusterOptions, StoreInfo, Wire, put};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
+use tokio::task::JoinSet;
 
-use crate::Result;
 use crate::nodes::{NODES, Process, addresses, metrics};
-use crate::system::{Counter, Running, System, patiently};
+use crate::system::{BackgroundTotals, Counter, Running, System, patiently};
+use crate::{Args, Measurement, Result};
+
+/// These flags keep the number of regions. Regions that the cluster did not split itself are never merged.
+const NO_SPLITS: [(&str, &str); 2] = [("--split-load", "0"), ("--split-bytes", "1024GiB")];
+/// A bootstrap accepts only a limited number of cuts.
+const INITIAL_REGIONS_MAX: usize = 100;
 
 pub struct Nokv {
     cluster: Cluster<Wire>,
@@ -20,15 +26,19 @@ pub struct Nokv {
 }
 
 /// Starts a cluster whose regions begin at `cuts`.
-pub async fn start(program: &Path, dir: &Path, cuts: &[Bytes]) -> Result<Running<Nokv>> {
+pub async fn start(program: &Path, dir: &Path, cuts: &[Bytes], args: &Args) -> Result<Running<Nokv>> {
+    let no_splits = NO_SPLITS.iter().filter(|(flag, _)| !args.serve_flags.contains(flag));
+    let flags =
+        no_splits.fold(args.serve_flags.clone(), |all, (flag, value)| format!("{all} {flag} {value}"));
     let [stores, metrics, others] = addresses()?;
     let mut nodes = Vec::new();
     for at in 0..NODES {
         let peers = (0..NODES).filter(|other| *other != at);
         let peers: String = peers.map(|other| format!(" --peer {}={}", other + 1, stores[other])).collect();
         let (id, address, metrics) = (at + 1, &stores[at], &metrics[at]);
-        let words =
-            format!("serve --store-id {id} --workdir {id} --addr {address} --metrics-addr {metrics}{peers}");
+        let words = format!(
+            "serve --store-id {id} --workdir {id} --addr {address} --metrics-addr {metrics}{peers} {flags}"
+        );
         nodes.push(Process::start(program, &words, dir, &format!("{id}.log"))?);
     }
     let cluster =
@@ -39,18 +49,42 @@ pub async fn start(program: &Path, dir: &Path, cuts: &[Bytes]) -> Result<Running
         founders.push(StoreInfo { id, address: address.clone(), ..StoreInfo::default() });
     }
     let space = Space::of_family(Default::default())?;
-    cluster
-        .init(founders, cuts.iter().map(|cut| space.key(cut)).collect::<nokv_client::Result<_>>()?)
-        .await?;
+    let cuts: Vec<_> = cuts.iter().map(|cut| space.key(cut)).collect::<nokv_client::Result<_>>()?;
+    create_regions(&cluster, founders, &cuts).await?;
     let redis = others[0].clone();
     let words = format!("redis --pd-addr {} --addr {redis}", stores.join(","));
-    let _gateway = Some(Process::start(program, &words, dir, "redis.log")?);
+    let gateway = || Process::start(program, &words, dir, "redis.log");
+    let _gateway = args.measures(Measurement::Increments).then(gateway).transpose()?;
     Ok(Running { system: Nokv { cluster, space, stores, metrics, redis }.into(), nodes, _gateway })
+}
+
+/// Bootstraps the cluster with every n-th cut, and splits those regions concurrently at the other cuts.
+async fn create_regions(cluster: &Cluster<Wire>, founders: Vec<StoreInfo>, cuts: &[Bytes]) -> Result<()> {
+    let step = (cuts.len() + 1).div_ceil(INITIAL_REGIONS_MAX);
+    cluster.init(founders, cuts.iter().skip(step - 1).step_by(step).cloned().collect()).await?;
+    let mut tasks = JoinSet::<Result<()>>::new();
+    for chunk in cuts.chunks(step) {
+        let (cluster, inner) = (cluster.clone(), chunk[..chunk.len().min(step - 1)].to_vec());
+        tasks.spawn_local(async move {
+            // From the right, because the scheduler leaves the left half of a split unbalanced for some seconds.
+            for cut in inner.into_iter().rev() {
+                patiently(async || Ok(cluster.split_at(cut.clone()).await?)).await?;
+            }
+            Ok(())
+        });
+    }
+    tasks.join_all().await.into_iter().collect()
 }
 
 impl System for Nokv {
     async fn put(&self, key: Bytes, value: Bytes) -> Result<()> {
         self.cluster.write(vec![put(self.space.key(&key)?, value)]).await?;
+        Ok(())
+    }
+
+    async fn put_all(&self, pairs: Vec<(Bytes, Bytes)>) -> Result<()> {
+        let puts = pairs.into_iter().map(|(key, value)| Ok(put(self.space.key(&key)?, value)));
+        self.cluster.write(puts.collect::<Result<_>>()?).await?;
         Ok(())
     }
 
@@ -81,12 +115,35 @@ impl System for Nokv {
     }
 
     fn syncs(&self) -> Result<f64> {
-        self.metrics.iter().map(|address| metrics(address, &["nokv_syncs_total"])).sum()
+        Ok(metrics(&self.metrics, ["nokv_syncs_total"])?[0])
     }
 
     async fn regions(&self) -> Result<usize> {
         // Without the control region.
         Ok(self.cluster.status(&self.stores[0]).await?.regions.len().saturating_sub(1))
+    }
+
+    async fn unsettled(&self) -> Result<Option<String>> {
+        let (mut led, mut regions) = (Vec::new(), 0);
+        for address in &self.stores {
+            let status = self.cluster.status(address).await?;
+            led.push(status.led.len());
+            regions = regions.max(status.regions.len());
+        }
+        let even = regions / NODES..=regions.div_ceil(NODES);
+        if led.iter().sum::<usize>() != regions || !led.iter().all(|count| even.contains(count)) {
+            return Ok(Some(format!("the nodes lead {led:?} of {regions} regions")));
+        }
+        let names = ["nokv_flush_pending_memtables", "nokv_compaction_backlog"];
+        let [flushes, compactions] = metrics(&self.metrics, names)?;
+        Ok((flushes + compactions > 0.0)
+            .then(|| format!("{flushes} flushes and {compactions} compactions are due")))
+    }
+
+    fn background_totals(&self) -> Result<Option<BackgroundTotals>> {
+        let names = ["nokv_flushes_total", "nokv_compaction_written_bytes_total"];
+        let [flushes, compacted_bytes] = metrics(&self.metrics, names)?;
+        Ok(Some(BackgroundTotals { flushes, compacted_bytes }))
     }
 }
 

@@ -4,11 +4,15 @@ use nokv_client::Bytes;
 
 use crate::Result;
 use crate::nodes::Process;
+use crate::threads::Thread;
 
 /// Three nodes, and one client process's connections to them.
 pub trait System: 'static {
     /// Returns when a majority has the value on its disks.
     async fn put(&self, key: Bytes, value: Bytes) -> Result<()>;
+
+    /// Like [`System::put`], for several pairs in one atomic write.
+    async fn put_all(&self, pairs: Vec<(Bytes, Bytes)>) -> Result<()>;
 
     /// The length of a value, read linearizably.
     async fn get(&self, key: Bytes) -> Result<Option<usize>>;
@@ -27,6 +31,20 @@ pub trait System: 'static {
 
     /// Regions with data.
     async fn regions(&self) -> Result<usize>;
+
+    /// Says which background work is still due according to the nodes' statistics, if any.
+    async fn unsettled(&self) -> Result<Option<String>>;
+
+    /// `None` if the system has no flushes and compactions.
+    fn background_totals(&self) -> Result<Option<BackgroundTotals>>;
+}
+
+/// The completed background work of all nodes.
+#[derive(Default)]
+pub struct BackgroundTotals {
+    pub flushes: f64,
+    /// Bytes that compactions wrote. Moving a table to another level writes none.
+    pub compacted_bytes: f64,
 }
 
 pub trait Counter {
@@ -40,6 +58,18 @@ pub struct Running<S> {
     pub nodes: Vec<Process>,
     /// What else it needs.
     pub _gateway: Option<Process>,
+}
+
+impl<S> Running<S> {
+    /// Of all nodes so far.
+    pub fn cpu_seconds(&self) -> Result<f64> {
+        self.nodes.iter().map(Process::cpu_seconds).sum()
+    }
+
+    /// Of each node.
+    pub fn threads(&self) -> Result<Vec<Vec<Thread>>> {
+        self.nodes.iter().map(Process::threads).collect()
+    }
 }
 
 /// Tries for half a minute.
