@@ -25,7 +25,7 @@ impl Stage {
     /// Each stage and the prefix of its threads' names. The first match counts.
     pub const ALL: [(Self, &str); 8] = [
         (Self::Coordinator, "nokv-store"),
-        (Self::Log, "nokv-log"),
+        (Self::Log, "nokv-wal"),
         (Self::Raft, "nokv-raft"),
         (Self::Network, "nokv-net"),
         (Self::Read, "nokv-read"),
