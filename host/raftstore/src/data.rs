@@ -14,6 +14,10 @@ use nokv_proto::{Message, attached};
 use crate::group::coprocessor::Applied;
 use crate::planted::{self, Bug};
 
+mod cached;
+
+pub(crate) use self::cached::{CachedRows, NonBlocking};
+
 /// The applied state that a replica reads when it evaluates commands and collects garbage.
 pub trait Data {
     /// Returns an owned handle to the replica's applied state, for a coprocessor request to read.

@@ -6,12 +6,12 @@
 //! 3. Range reads return [co-located rows](attached) only on request.
 
 use nokv_db::core::formats::cluster;
-use nokv_db::{CfId, Db, Error, IterOptions, MemIndex, Result, Snapshot, Version, Vfs};
+use nokv_db::{CfId, Db, Entry, Error, IterOptions, MemIndex, Result, Snapshot, Version, Vfs};
 use nokv_percolator::{Reader, blocks_read};
-use nokv_proto::attached;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::response::Answer;
-use nokv_proto::v1::{self, Pair, Pairs, Region, RegionChanged, Values};
+use nokv_proto::v1::{self, Pair, Pairs, PeerState, Region, RegionChanged};
+use nokv_proto::{Bytes, attached};
 
 use crate::data::decode_lock;
 use crate::group::{Permit, Read};
@@ -22,10 +22,16 @@ use crate::rows;
 
 mod changes;
 mod origin;
+pub(crate) mod point;
+
+#[doc(hidden)]
+pub use self::point::try_run;
 
 /// After this many consecutive co-located rows (elements of a Redis collection), seeking past the rest is cheaper than
 /// stepping.
 const ATTACHED_STEPS: usize = 4;
+/// Copying a smaller value is cheaper than sharing its buffer.
+const SHARED_BYTES_MIN: usize = 512;
 
 /// Executes a permitted read and returns the response.
 ///
@@ -33,7 +39,25 @@ const ATTACHED_STEPS: usize = 4;
 /// Returns the engine's error if the read fails.
 pub fn run<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Result<Answer> {
     let snapshot = db.snapshot()?;
-    let state = rows::state_at(db, &snapshot, permit.peer)?;
+    let region = match region_for(permit, rows::state_at(db, &snapshot, permit.peer)?) {
+        Ok(region) => region,
+        Err(why) => return Ok(refused(why)),
+    };
+    let look = SnapshotReader { db, snapshot: &snapshot };
+    if look.is_foreign(&permit.read)? {
+        return Ok(refused(Why::RolledBack(true)));
+    }
+    match &permit.read {
+        Read::Get(get) => {
+            point::get(get, permit.handed, |_| true, &|cf, key, at| db.get_at(&snapshot, cf, key, at))
+        }
+        Read::Scan(scan) => look.scan(scan, &region),
+        Read::Changes(changes) => look.changes(changes, &region, permit.peer),
+    }
+}
+
+/// Returns the region of the replica with this stored state, or the reason why it cannot serve the read any more.
+fn region_for(permit: &Permit, state: Option<PeerState>) -> std::result::Result<Region, Why> {
     let at = match &permit.read {
         Read::Get(get) => get.at,
         Read::Scan(scan) => scan.at,
@@ -44,29 +68,19 @@ pub fn run<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Result<Answer
         && state.as_ref().is_some_and(|state| at < state.readable_from)
         && !planted::is(Bug::OldReadsAreServed)
     {
-        return Ok(refused(Why::RolledBack(true)));
+        return Err(Why::RolledBack(true));
     }
     // While a snapshot is being installed, the replica's data is incomplete and must not be read.
-    let region = match state.filter(|state| state.installing == 0).and_then(|state| state.region) {
-        Some(region) if (region.id, region.version) == permit.region => region,
-        Some(region) => return Ok(refused(Why::RegionChanged(RegionChanged { regions: vec![region] }))),
-        None => return Ok(refused(Why::UnknownRegion(permit.region.0))),
-    };
-    let look = SnapshotReader { db, snapshot: &snapshot, max_issued_ts: permit.handed };
-    if look.is_foreign(&permit.read)? {
-        return Ok(refused(Why::RolledBack(true)));
-    }
-    match &permit.read {
-        Read::Get(get) => look.get(get),
-        Read::Scan(scan) => look.scan(scan, &region),
-        Read::Changes(changes) => look.changes(changes, &region, permit.peer),
+    match state.filter(|state| state.installing == 0).and_then(|state| state.region) {
+        Some(region) if (region.id, region.version) == permit.region => Ok(region),
+        Some(region) => Err(Why::RegionChanged(RegionChanged { regions: vec![region] })),
+        None => Err(Why::UnknownRegion(permit.region.0)),
     }
 }
 
 struct SnapshotReader<'a, V: Vfs, I: MemIndex> {
     db: &'a Db<V, I>,
     snapshot: &'a Snapshot<V, I>,
-    max_issued_ts: u64,
 }
 
 /// Decodes a row of the column family `default`.
@@ -75,12 +89,31 @@ struct SnapshotReader<'a, V: Vfs, I: MemIndex> {
 /// [`Error::Corrupt`] if the row is not a version.
 #[doc(hidden)]
 pub fn value_of(stored: &[u8], version: u64, meta: u8) -> Result<v1::Value> {
+    decode_value(stored, version, meta, Bytes::copy_from_slice)
+}
+
+/// Like [`value_of`], but takes over the entry's buffer. A value in a cached block is copied, so that a slow client
+/// cannot hold on to the block.
+pub(crate) fn value_of_entry(entry: Entry) -> Result<v1::Value> {
+    if entry.value.is_pinned() || entry.value.len() < SHARED_BYTES_MIN {
+        return value_of(&entry.value, entry.version.0, entry.meta);
+    }
+    let stored = Bytes::from(entry.value.into_vec());
+    decode_value(&stored, entry.version.0, entry.meta, |value| stored.slice_ref(value))
+}
+
+fn decode_value(
+    stored: &[u8],
+    version: u64,
+    meta: u8,
+    keep: impl FnOnce(&[u8]) -> Bytes,
+) -> Result<v1::Value> {
     let what = cluster::Version::decode(stored).map_err(|m| Error::malformed("family default", 0, m))?;
     let meta = meta.into();
     Ok(match what {
         cluster::Version::Deleted => v1::Value { version, deleted: true, ..Default::default() },
         cluster::Version::Value { value, expires_at } => {
-            v1::Value { value: value.to_vec().into(), version, meta, expires_at, deleted: false }
+            v1::Value { value: keep(value), version, meta, expires_at, deleted: false }
         }
     })
 }
@@ -97,35 +130,6 @@ const fn bound(at: u64) -> Version {
 }
 
 impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
-    fn get(&self, get: &v1::Get) -> Result<Answer> {
-        let reader = Reader { at: (get.at != 0).then_some(get.at), pushed: &get.pushed };
-        let mut values = Values::default();
-        let mut bytes = 0;
-        for key in &get.keys {
-            // The response is full. The client requests the remaining keys again.
-            if bytes >= limits::ANSWER_BYTES {
-                break;
-            }
-            if let Some(entry) = self.db.get_at(self.snapshot, CfId::LOCK, key, Version::MAX)? {
-                let lock = decode_lock(&entry.value)?;
-                if blocks_read(&lock, &reader) && !planted::is(Bug::LocksAreIgnored) {
-                    return Ok(refused(Why::Locked(lock_of(key, &lock))));
-                }
-            }
-            let entry = self.db.get_at(self.snapshot, CfId::DEFAULT, key, bound(get.at))?;
-            let value = entry
-                .map(|entry| value_of(&entry.value, entry.version.0, entry.meta))
-                .transpose()?
-                .unwrap_or_default();
-            if value.version > self.max_issued_ts && !planted::is(Bug::NobodyPasses) {
-                values.pass = values.pass.max(value.version);
-            }
-            bytes += limits::ROW_BYTES + value.value.len();
-            values.values.push(value);
-        }
-        Ok(Answer::Values(values))
-    }
-
     /// Rejects an older client's scan across the marker key [`attached::FENCE`], if that key exists. Such a client's
     /// backup would silently miss co-located rows (elements of Redis collections).
     fn fence(&self, with_attached: Option<bool>, range: &IterOptions) -> Result<Option<Answer>> {

@@ -186,7 +186,11 @@ pub fn state_at<V: Vfs, I: MemIndex>(
     snapshot: &nokv_db::Snapshot<V, I>,
     peer: u64,
 ) -> Result<Option<PeerState>> {
-    let entry = db.get_at(snapshot, FAMILY, &state_key(peer), nokv_db::Version::MAX)?;
+    state_of(db.get_at(snapshot, FAMILY, &state_key(peer), nokv_db::Version::MAX)?)
+}
+
+/// Decodes the entry under a [`state_key`].
+pub(crate) fn state_of(entry: Option<nokv_db::Entry>) -> Result<Option<PeerState>> {
     entry.map(|entry| decode(&entry.value)).transpose()
 }
 

@@ -17,6 +17,8 @@ use crate::world::workers::SimWorkers;
 
 /// The disk space in bytes that a store keeps free. With less, the store treats its disk as full.
 const RESERVE_BYTES: u64 = 16 << 20;
+/// Memtables up to this size mark a world with little memory.
+const SMALL_MEM_TABLE_BYTES: usize = 256 << 10;
 
 /// A simulated machine. Its disk and clock outlive restarts of the store process.
 pub(crate) struct Node {
@@ -143,8 +145,22 @@ impl Node {
             reserve_bytes: RESERVE_BYTES,
             split_load,
         };
-        self.store = Some(Store::open(db, options)?);
+        let mut store = Store::open(db, options)?;
+        if self.level == CLUSTER_VERSION {
+            store.enable_read_pool(self.cached_rows(world));
+        }
+        self.store = Some(store);
         Ok(())
+    }
+
+    /// The number of rows that one command finds in memory. The simulated disk never makes a read wait, so in a world
+    /// with little memory two of the stores imitate a cache that admits nothing, or next to nothing.
+    const fn cached_rows(&self, world: &WorldOptions) -> u64 {
+        match self.id {
+            1 if world.mem_table_bytes <= SMALL_MEM_TABLE_BYTES => 0,
+            2 if world.mem_table_bytes <= SMALL_MEM_TABLE_BYTES => 2,
+            _ => u64::MAX,
+        }
     }
 
     /// The store's current network address.

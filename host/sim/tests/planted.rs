@@ -56,6 +56,8 @@ const fn scenario_of(bug: Bug) -> Option<fn() -> cases::Outcome> {
         Bug::LogGoesBeforeFlush => cases::what_was_applied_late_outlives_its_log,
         Bug::StepsHideRegions | Bug::MovingLeadersAreMiscounted => cases::leaders_come_to_rest,
         Bug::LearnersDoNotCall => cases::a_learner_wakes_an_idle_group,
+        Bug::EarlierWritesAreForgotten => cases::a_new_leader_finds_what_the_old_one_wrote,
+        Bug::ReadsPassProposedUnlocks => cases::a_read_does_not_overtake_the_commit_of_a_lock,
         Bug::CommitsAreNoReads => cases::a_commit_counts_as_a_read,
         Bug::StaleStateIsAccepted => cases::a_read_under_a_new_version_stops_delayed_writes,
         Bug::NewLeadersForgetSharedVersion => cases::a_new_leader_learns_the_shared_version_before_it_writes,

@@ -46,10 +46,11 @@ impl Group {
         self.max_issued_ts = self.max_issued_ts.max(self.max_request_ts.min(self.cluster_time_ts));
         // Record the command's keys in the region's load statistics. A coprocessor request is recorded later, because
         // its keys are known only after it has run.
-        if !matches!(command, Command::Run(_)) {
-            self.load.count(&keys_of(command).collect::<Vec<_>>());
+        let is_new = !self.cold.is_retry();
+        if is_new && !matches!(command, Command::Run(_)) {
+            self.load.count_keys(keys_of(command));
         }
-        if matches!(command, Command::Get(_) | Command::Write(_) | Command::Prewrite(_)) {
+        if is_new && matches!(command, Command::Get(_) | Command::Write(_) | Command::Prewrite(_)) {
             keys_of(command).for_each(|key| self.busy_keys.count(key));
         }
         planted::instead!(
@@ -87,7 +88,10 @@ impl Group {
             return Ok(());
         }
         match command {
-            Command::Get(get) => self.read(ticket, get.at, Read::Get(get)),
+            Command::Get(get) => {
+                self.load_locks(ctx);
+                self.read(ticket, get.at, Read::Get(get));
+            }
             Command::Scan(scan) => self.read(ticket, scan.at, Read::Scan(scan)),
             Command::Changes(changes) => self.read(ticket, changes.at, Read::Changes(changes)),
             Command::Time(time) => {
@@ -119,7 +123,9 @@ impl Group {
                 let refusal = self.message_bus.listen(ticket, listen, self.leadership.1, ctx.now.mono_ms);
                 self.replies.extend(refusal.map(|answer| (ticket, Reply::Answer(answer))));
             }
-            command => self.evaluate(ticket, &command, options, ctx)?,
+            command => {
+                self.evaluate_or_park(ticket, Request { command: Some(command), ..request }, options, ctx)?
+            }
         }
         Ok(())
     }

@@ -19,15 +19,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use nokv_db::Result;
+use nokv_db::{Error, Result};
 use nokv_percolator::{self as rules, FinalStatus, Rows, unix_ms};
 use nokv_proto::Bytes;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::response::Answer;
-use nokv_proto::v1::{Mutation, MutationKind, Ran, Run};
+use nokv_proto::v1::{Mutation, MutationKind, PeerState, Ran, Run};
 
 use self::rows::Effects;
-use super::evaluate::Evaluation;
+use super::evaluate::{Evaluation, Writing};
 use super::txn::{count_as_read, mutations};
 use super::{Group, StoreContext, control};
 use crate::refusal::{refusal_of, refused};
@@ -35,10 +35,12 @@ use crate::refusal::{refusal_of, refused};
 mod applied;
 mod cache;
 mod range_index;
+mod recent;
 mod rows;
 mod sorted_rows;
 
 pub use self::applied::Applied;
+pub(crate) use self::applied::outcome_of;
 pub(crate) use self::cache::{CacheMemory, LeaderCache};
 pub use self::rows::{CoprocessorRows, NeedsTransaction, Obstacle, Page};
 
@@ -53,7 +55,8 @@ const YIELD_MS_MAX: u64 = 1000;
 /// Maximum number of contended keys tracked per region.
 const CONTENDED_MAX: usize = 64;
 
-/// Executes coprocessor requests on the store's thread. The result must depend only on the arguments.
+/// Executes coprocessor requests. The result must depend only on the arguments. A request may run more than once and on
+/// any thread; only one run takes effect.
 pub trait Evaluator: std::fmt::Debug + Send + Sync {
     /// Runs `program`. Returns `rows`, which now holds its writes, and the reply. Returns `None` if the program is not
     /// supported.
@@ -114,6 +117,19 @@ impl<R: Rows<Error = nokv_db::Error>> Rows for Admitted<'_, R> {
     }
 }
 
+/// Runs a request against the applied rows and discards the result, so that the rows it reads are in memory afterwards.
+pub(super) fn rehearse(
+    evaluator: &dyn Evaluator,
+    run: &Run,
+    data: &Arc<dyn Applied>,
+    state: &PeerState,
+    time: (u64, i64),
+) -> Result<()> {
+    let rows = CoprocessorRows::new(data.clone(), Default::default(), state, time, false);
+    let Some((rows, _)) = evaluator.run(&run.program, run.start, rows) else { return Ok(()) };
+    rows.finish().0.unread.iter().try_for_each(|key| data.newest(key).map(drop))
+}
+
 impl Group {
     /// What this replica keeps between coprocessor requests while it is the leader.
     pub(crate) const fn cache(&mut self) -> &mut LeaderCache {
@@ -150,15 +166,21 @@ impl Group {
         // The coprocessor takes ownership of its view of the rows, so move the overlay (the proposed but unapplied
         // writes) and the cache out of `self` during the call. The cache is lost if the view is not returned.
         let mut cache = std::mem::take(&mut self.overlay.cache);
-        cache.prepare(self.region(), ctx.data, &self.overlay, ctx.now.mono_ms)?;
+        cache.prepare(ctx.now.mono_ms);
         let overlay = Arc::new(std::mem::take(&mut self.overlay));
         let proposed = (overlay.clone(), cache);
         let rows =
             CoprocessorRows::new(ctx.data.applied(), proposed, &self.state, (at, clock_offset_ms), is_full);
         let result = evaluator.run(&run.program, run.start, rows).map(|(rows, reply)| (rows.finish(), reply));
         self.overlay = Arc::try_unwrap(overlay).unwrap_or_else(|shared| shared.without_cache());
-        let Some(((effects, cache), reply)) = result else { return declined() };
-        self.overlay.cache = cache;
+        let result = result.map(|((effects, cache), reply)| {
+            self.overlay.cache = cache;
+            (effects, reply)
+        });
+        if self.cold.take_miss() {
+            return Err(Error::WouldBlock);
+        }
+        let Some((effects, reply)) = result else { return declined() };
         self.load.count_units(&effects.touched);
         effects.touched.iter().for_each(|(lowest, _)| self.busy_keys.count(lowest));
         if reply.len() > REPLY_BYTES_MAX || !(run.writes || effects.writes.is_empty()) {
@@ -174,7 +196,7 @@ impl Group {
     /// Returns the stored response if this coprocessor request is a retry of one that already committed or was rolled
     /// back.
     fn earlier_answer(&mut self, run: &Run, ctx: &StoreContext<'_>) -> Result<Option<Answer>> {
-        if !run.writes {
+        if !run.writes || !self.overlay.cache.recent.may_have_outcome(&run.key, run.start) {
             return Ok(None);
         }
         let outcome = match self.overlay.outcome(&run.key, run.start) {
@@ -210,7 +232,7 @@ impl Group {
             return Ok(refused(Why::Busy(2)));
         }
         for key in &unread {
-            newest = newest.max(rows.newest(key)?);
+            newest = newest.max(rows.newest_above(key, self.max_read_ts.max(run.start))?);
         }
         self.gc.written = self.gc.written.max(Some(ctx.time_limit));
         // The status record is stored under the first mutation's key, so put the request's key first.
@@ -220,7 +242,7 @@ impl Group {
         );
         let written = mutations(&writes).map_err(rules::Refusal::Invalid).and_then(|list| {
             rules::write_before(
-                &mut Admitted(rows),
+                &mut Admitted(&mut Writing::new(rows, &writes, u64::MAX)),
                 run.start,
                 &list,
                 true,

@@ -3,15 +3,20 @@
 
 use nokv_db::core::formats::batch::Op;
 use nokv_db::core::formats::cluster::{self, encode_outcome};
-use nokv_db::core::formats::{CfId, KeyRef, Kind, NEVER, Version};
+use nokv_db::core::formats::{CfId, KeyRef, Kind, NEVER, Version, varint};
 use nokv_db::{Error, Result};
 use nokv_percolator::{Change, FinalStatus, Lock, Rows};
 use nokv_proto::Bytes;
-use nokv_proto::v1::Value;
+use nokv_proto::v1::{Mutation, Value};
 
 use super::overlay::Overlay;
 use crate::data::{Data, encode_lock};
 use crate::planted::{self, Bug};
+
+/// The size of the tag that starts a stored version or status record.
+const TAG_BYTES: usize = 1;
+/// About the size of an operation without its key and value.
+const OP_BYTES: usize = 32;
 
 /// A command's view of the region's rows, and the Raft entry that collects its writes.
 pub struct Evaluation<'a> {
@@ -39,29 +44,35 @@ pub fn push_op(
     Op { kind, key: KeyRef::new(cf, key), version, meta, expires_at: NEVER, value }.encode(ops);
 }
 
-impl Rows for Evaluation<'_> {
-    type Error = Error;
+/// Appends a put to `ops` whose value of `len` bytes is encoded in place, by `encode`.
+fn push_put(
+    ops: &mut Vec<u8>,
+    row: (CfId, &[u8]),
+    (version, meta): (u64, u8),
+    len: usize,
+    encode: impl FnOnce(&mut Vec<u8>),
+) {
+    // A put ends with the length of its value and the value, so an empty one ends with a zero byte.
+    push_op(ops, Kind::Put, row, Version(version), meta, &[]);
+    assert_eq!(ops.pop(), Some(0));
+    varint::encode(len as u64, ops);
+    let end = ops.len() + len;
+    encode(ops);
+    assert_eq!(ops.len(), end);
+}
 
-    fn lock(&self, key: &[u8]) -> Result<Option<Lock>> {
-        let proposed = self.overlay.lock(key).filter(|_| !planted::is(Bug::ProposedLocksAreUnseen));
-        proposed.map_or_else(|| self.data.lock(key), |lock| Ok(lock.clone()))
+impl Evaluation<'_> {
+    /// Like [`Rows::newest`], but may return 0 if the newest version is at most `timestamp`.
+    pub fn newest_above(&self, key: &[u8], timestamp: u64) -> Result<u64> {
+        if self.overlay.cache.recent.may_have_version_above(key, timestamp) {
+            self.newest(key)
+        } else {
+            Ok(0)
+        }
     }
 
-    fn newest(&self, key: &[u8]) -> Result<u64> {
-        let proposed = self.overlay.newest(key).filter(|_| !planted::is(Bug::ProposedVersionsAreUnseen));
-        proposed.map_or_else(|| self.data.newest(key), |value| Ok(value.version))
-    }
-
-    fn outcome(&self, first_key: &[u8], start: u64) -> Result<Option<FinalStatus>> {
-        let outcome = match self.overlay.outcome(first_key, start) {
-            Some((outcome, _)) => Some(outcome),
-            None => self.data.outcome(first_key, start)?,
-        };
-        planted::instead!(OutcomesAreForgotten | RollbacksAreForgotten, Ok(Self::wrong_outcome(outcome)));
-        Ok(outcome)
-    }
-
-    fn change(&mut self, change: Change<'_>) {
+    /// Makes one change. `keep` returns the bytes of a new version's value for the overlay.
+    fn change_with(&mut self, change: Change<'_>, keep: impl FnOnce(&[u8]) -> Bytes) {
         match change {
             Change::Version { key, commit, value, meta, expires_at } => {
                 planted::instead!(DeletesRemoveHistory if value.is_none(), self.wrong_delete(key, commit, meta, expires_at));
@@ -69,10 +80,10 @@ impl Rows for Evaluation<'_> {
                     Some(value) => cluster::Version::Value { value, expires_at },
                     None => cluster::Version::Deleted,
                 };
-                let mut stored = Vec::new();
-                version.encode(&mut stored);
-                push_op(self.ops, Kind::Put, (CfId::DEFAULT, key), Version(commit), meta, &stored);
-                let (deleted, value) = (value.is_none(), Bytes::copy_from_slice(value.unwrap_or_default()));
+                let expiry_len = if expires_at == 0 { 0 } else { size_of::<u64>() };
+                let len = TAG_BYTES + value.map_or(0, |value| expiry_len + value.len());
+                push_put(self.ops, (CfId::DEFAULT, key), (commit, meta), len, |ops| version.encode(ops));
+                let (deleted, value) = (value.is_none(), value.map(keep).unwrap_or_default());
                 let version = Value { value, version: commit, meta: meta.into(), expires_at, deleted };
                 self.overlay.set_newest(key, self.index, version);
             }
@@ -89,12 +100,90 @@ impl Rows for Evaluation<'_> {
                     FinalStatus::Committed(commit) => Some(commit),
                     FinalStatus::RolledBack => None,
                 };
-                let mut stored = Vec::new();
-                encode_outcome(commit, &mut stored);
-                stored.extend_from_slice(&self.reply);
-                push_op(self.ops, Kind::Put, (CfId::WRITE, key), Version(start), 0, &stored);
+                let len = TAG_BYTES + commit.map_or(0, |commit| size_of_val(&commit)) + self.reply.len();
+                push_put(self.ops, (CfId::WRITE, key), (start, 0), len, |ops| {
+                    encode_outcome(commit, ops);
+                    ops.extend_from_slice(&self.reply);
+                });
                 self.overlay.set_outcome(key, self.index, start, outcome, self.reply.clone());
             }
         }
+    }
+}
+
+impl Rows for Evaluation<'_> {
+    type Error = Error;
+
+    fn lock(&self, key: &[u8]) -> Result<Option<Lock>> {
+        if !self.overlay.cache.may_be_locked(key) {
+            return Ok(None);
+        }
+        let proposed = self.overlay.lock(key).filter(|_| !planted::is(Bug::ProposedLocksAreUnseen));
+        proposed.map_or_else(|| self.data.lock(key), |lock| Ok(lock.clone()))
+    }
+
+    fn newest(&self, key: &[u8]) -> Result<u64> {
+        let proposed = self.overlay.newest(key).filter(|_| !planted::is(Bug::ProposedVersionsAreUnseen));
+        proposed.map_or_else(|| self.data.newest(key), |value| Ok(value.version))
+    }
+
+    fn outcome(&self, first_key: &[u8], start: u64) -> Result<Option<FinalStatus>> {
+        if !self.overlay.cache.recent.may_have_outcome(first_key, start) {
+            return Ok(None);
+        }
+        let outcome = match self.overlay.outcome(first_key, start) {
+            Some((outcome, _)) => Some(outcome),
+            None => self.data.outcome(first_key, start)?,
+        };
+        planted::instead!(OutcomesAreForgotten | RollbacksAreForgotten, Ok(Self::wrong_outcome(outcome)));
+        Ok(outcome)
+    }
+
+    fn change(&mut self, change: Change<'_>) {
+        self.change_with(change, Bytes::copy_from_slice);
+    }
+}
+
+/// The rows as a command with mutations reads and changes them. It overlooks versions that cannot matter to the
+/// command, and shares the mutations' values with the overlay instead of copying them.
+pub(super) struct Writing<'a, 'b> {
+    rows: &'a mut Evaluation<'b>,
+    /// The mutations that follow the last one written. The rules write them in order.
+    rest: std::slice::Iter<'a, Mutation>,
+    /// The bytes to reserve in the Raft entry at the first change.
+    bytes: usize,
+    above: u64,
+}
+
+impl<'a, 'b> Writing<'a, 'b> {
+    /// Only versions above the timestamp `above` may affect the command's result.
+    pub(super) fn new(rows: &'a mut Evaluation<'b>, mutations: &'a [Mutation], above: u64) -> Self {
+        let status = mutations.first().map_or(0, |first| OP_BYTES + first.key.len() + rows.reply.len());
+        let puts = mutations.iter().map(|mutation| OP_BYTES + mutation.key.len() + mutation.value.len());
+        Self { rows, rest: mutations.iter(), bytes: status + puts.sum::<usize>(), above }
+    }
+}
+
+impl Rows for Writing<'_, '_> {
+    type Error = Error;
+
+    fn lock(&self, key: &[u8]) -> Result<Option<Lock>> {
+        self.rows.lock(key)
+    }
+
+    fn newest(&self, key: &[u8]) -> Result<u64> {
+        self.rows.newest_above(key, self.above)
+    }
+
+    fn outcome(&self, first_key: &[u8], start: u64) -> Result<Option<FinalStatus>> {
+        self.rows.outcome(first_key, start)
+    }
+
+    fn change(&mut self, change: Change<'_>) {
+        self.rows.ops.reserve(std::mem::take(&mut self.bytes));
+        self.rows.change_with(change, |value| {
+            let source = self.rest.find(|mutation| std::ptr::eq(&mutation.value[..], value));
+            source.map_or_else(|| Bytes::copy_from_slice(value), |mutation| mutation.value.clone())
+        });
     }
 }

@@ -38,13 +38,20 @@ pub struct Load {
 impl Load {
     /// Counts one command that accesses `keys`.
     pub fn count(&mut self, keys: &[&[u8]]) {
-        let Some(first) = keys.first() else { return };
+        self.count_keys(keys.iter().copied());
+    }
+
+    pub(super) fn count_keys<'a>(&mut self, mut keys: impl Iterator<Item = &'a [u8]>) {
+        let Some(first) = keys.next() else { return };
         let split_key =
             &self.split_key.get_or_insert_with(|| Bytes::copy_from_slice(attached::owner(first)))[..];
         self.requests += 1;
         self.all += 1;
-        self.left += u64::from(keys.iter().all(|key| *key < split_key));
-        self.right += u64::from(keys.iter().all(|key| *key >= split_key));
+        let is_left = first < split_key;
+        if keys.all(|key| (key < split_key) == is_left) {
+            self.left += u64::from(is_left);
+            self.right += u64::from(!is_left);
+        }
     }
 
     /// Counts one coprocessor request, given the lowest and highest key of each of its units.

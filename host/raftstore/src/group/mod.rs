@@ -41,6 +41,7 @@ use crate::refusal::refused;
 mod apply;
 mod busy_keys;
 mod call;
+mod cold_reads;
 pub mod control;
 mod control_leader;
 pub mod coprocessor;
@@ -69,6 +70,9 @@ mod validate;
 mod wrong;
 
 pub use self::apply::{Applying, Neighbour};
+pub(crate) use self::cold_reads::ReadPool;
+#[doc(hidden)]
+pub use self::cold_reads::{ColdRead, ColdReadId};
 pub use crate::deprecated::group::*;
 
 /// A request id chosen by the driver. The reply carries the same id.
@@ -158,6 +162,7 @@ pub struct Group {
     raft: Raft,
     inbox: inbox::Inbox,
     overlay: Overlay,
+    cold: cold_reads::ColdReads,
     contended: coprocessor::Contended,
     leases: leases::Leases,
     shared: shared_version::SharedVersion,
@@ -214,6 +219,7 @@ impl Group {
             raft,
             inbox: inbox::Inbox::default(),
             overlay: Overlay::default(),
+            cold: cold_reads::ColdReads::default(),
             contended: coprocessor::Contended::default(),
             leases: leases::Leases::default(),
             shared: shared_version::SharedVersion::default(),
@@ -372,6 +378,7 @@ impl Group {
             + self.proposed.len()
             + self.staged.len()
             + self.inbox.tickets().count()
+            + self.cold.len()
             + timestamps
     }
 
@@ -439,6 +446,7 @@ impl Group {
         let mut open: Vec<Ticket> = self.staged.drain(..).map(|(ticket, _)| ticket).collect();
         open.extend(self.read_queue.take_from(0));
         open.extend(self.message_bus.close());
+        open.extend(self.cold.close());
         open.extend(self.control.take().map(Control::step_down).unwrap_or_default());
         for ticket in open {
             if !self.hold(ticket) {

@@ -3,8 +3,9 @@
 //!
 //! 1. A key is in the overlay from the proposal that writes it until that entry is applied.
 //! 2. The overlay is cleared when the term or the leader changes, or when a proposal is dropped.
-//! 3. Every proposed version and lock also updates the leader's cache, which outlives the entry.
+//! 3. Every proposed version, lock and status record also updates the leader's cache, which outlives the entry.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound::{Excluded, Included};
 
@@ -13,6 +14,7 @@ use nokv_proto::Bytes;
 use nokv_proto::v1::Value;
 
 use super::coprocessor::LeaderCache;
+use crate::planted::{self, Bug};
 
 /// The unapplied writes to one key. For an unset field, the engine has the current value.
 #[derive(Debug, Clone, Default)]
@@ -68,6 +70,12 @@ impl Overlay {
         self.keys.get(key)?.lock.as_ref()
     }
 
+    /// Whether the engine may have a lock on `key`. The cache alone cannot tell, because it shows proposed removals.
+    pub fn may_have_applied_lock(&self, key: &[u8]) -> bool {
+        self.cache.may_be_locked(key)
+            || self.lock(key).is_some() && !planted::is(Bug::ReadsPassProposedUnlocks)
+    }
+
     /// Returns a transaction's proposed but unapplied status (committed or rolled back), and the reply to its
     /// coprocessor request.
     pub fn outcome(&self, first_key: &[u8], start: u64) -> Option<(FinalStatus, Bytes)> {
@@ -78,15 +86,17 @@ impl Overlay {
     /// Returns the unapplied writes to `key` for updating, and records `index` as the last log entry that writes the
     /// key.
     fn pending(&mut self, key: &[u8], index: u64) -> &mut Pending {
-        if self.keys.get(key).is_none_or(|pending| pending.until != index) {
-            let name = match self.keys.get_key_value(key) {
-                Some((name, _)) => name.clone(),
-                None => Bytes::copy_from_slice(key),
-            };
-            self.order.push_back((index, name.clone()));
-            self.keys.entry(name).or_default().until = index;
+        // A transaction's status record often follows a version of the same key.
+        if self.order.back().is_some_and(|(at, last)| *at == index && last == key) {
+            return self.keys.get_mut(key).expect("every key in `order` is in `keys`");
         }
-        self.keys.get_mut(key).expect("the key was just inserted")
+        let entry = self.keys.entry(Bytes::copy_from_slice(key));
+        if !matches!(&entry, Entry::Occupied(known) if known.get().until == index) {
+            self.order.push_back((index, entry.key().clone()));
+        }
+        let pending = entry.or_default();
+        pending.until = index;
+        pending
     }
 
     /// Records that the entry at `index` writes a new version of `key`.
@@ -110,6 +120,7 @@ impl Overlay {
         outcome: FinalStatus,
         reply: Bytes,
     ) {
+        self.cache.set_outcome(first_key, start);
         self.pending(first_key, index).outcomes.push((index, start, outcome, reply));
     }
 
@@ -117,12 +128,12 @@ impl Overlay {
     pub fn applied(&mut self, index: u64) {
         while self.order.front().is_some_and(|(at, _)| *at <= index) {
             let Some((at, key)) = self.order.pop_front() else { return };
-            match self.keys.get_mut(&key) {
-                Some(pending) if pending.until == at => drop(self.keys.remove(&key)),
+            match self.keys.entry(key) {
+                Entry::Occupied(pending) if pending.get().until == at => drop(pending.remove()),
                 // A continuously written key is never removed from the map of unapplied writes, so drop its applied
                 // transaction status records here.
-                Some(pending) => pending.outcomes.retain(|(of, ..)| *of > index),
-                None => {}
+                Entry::Occupied(mut pending) => pending.get_mut().outcomes.retain(|(of, ..)| *of > index),
+                Entry::Vacant(_) => {}
             }
         }
     }

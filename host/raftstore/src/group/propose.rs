@@ -18,16 +18,16 @@ impl Group {
     /// Proposes the batched writes as one Raft entry, and starts a ReadIndex round if requests wait for one.
     ///
     /// # Errors
-    /// None at present.
+    /// Returns the engine's error if a read fails or a row is corrupt. The store must then stop.
     pub fn propose(&mut self, ctx: &StoreContext<'_>) -> Result<()> {
-        self.propose_at(ctx, LogProgress::default());
-        Ok(())
+        self.propose_at(ctx, LogProgress::default())
     }
 
     /// Like [`Group::propose`], but leaves the writes in the pending entry while the log writer is busy. They could not
     /// become durable any sooner, and one larger entry costs less than several small ones.
-    pub(crate) fn propose_at(&mut self, ctx: &StoreContext<'_>, log: LogProgress) {
+    pub(crate) fn propose_at(&mut self, ctx: &StoreContext<'_>, log: LogProgress) -> Result<()> {
         self.check_leadership();
+        self.retry_parked(ctx)?;
         if self.serves() && !log.is_writing() {
             if !self.is_transfer_sent()
                 && let Some(control) = &mut self.control
@@ -48,6 +48,7 @@ impl Group {
         self.raft.announce_commits(self.barrier.is_some() || self.region().id == control::REGION);
         let raft = &mut self.raft;
         self.read_queue.start(|| raft.read_index());
+        Ok(())
     }
 
     /// Whether another iteration of the event loop has work for this replica even without new input.
@@ -55,6 +56,7 @@ impl Group {
         let controls = self.region().id == control::REGION && self.serves() && !self.is_transfer_sent();
         self.raft.has_work()
             || self.is_transfer_due()
+            || self.cold.is_due()
             || self.read_queue.is_due()
             || self.readers.read_queue.is_due()
             || controls && self.control.as_ref().is_none_or(Control::has_waiters)
@@ -189,7 +191,7 @@ impl Group {
                 AfterReadIndex::Read(read, version) => {
                     let region = (self.region().id, version);
                     let permit = Permit { region, peer: self.peer(), read, handed: self.max_issued_ts };
-                    self.replies.push((waiter.ticket, Reply::Read(permit)));
+                    self.replies.push((waiter.ticket, self.serve_read(permit)));
                 }
             }
         }

@@ -11,7 +11,7 @@ use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{self, Prewritten, TxnStatus, txn_status};
 
 use super::call::RequestOptions;
-use super::evaluate::Evaluation;
+use super::evaluate::{Evaluation, Writing};
 use super::linking::Linking;
 use super::validate::timestamp_of;
 use super::{Group, StoreContext, leases};
@@ -26,6 +26,9 @@ impl Group {
         options: RequestOptions,
         ctx: &StoreContext<'_>,
     ) -> Result<Answer> {
+        let token = self.time_token();
+        let highest = self.max_read_ts.max(self.max_request_ts).max(ctx.time_limit);
+        self.overlay.cache.recent.prepare(token, (self.fresh_token == token).then_some(highest));
         if let Some(highest) = options.superseded_by
             && let Some(answer) = self.refuse_stale(command, highest, ctx)?
         {
@@ -44,7 +47,6 @@ impl Group {
             return Ok(refused(Why::Busy(leases::RETRY_MS)));
         }
         self.gc.written = self.gc.written.max(Some(ctx.time_limit));
-        let token = self.time_token();
         let index = self.next_index();
         let rows = &mut Evaluation {
             overlay: &mut self.overlay,
@@ -70,7 +72,9 @@ impl Group {
                 self.fresh_token = token;
                 let max_read_ts = if planted::is(Bug::CommitsBelowReads) { 0 } else { self.max_read_ts };
                 let blind = write.blind || planted::is(Bug::ConflictsAreIgnored);
-                rules::write_before(rows, write.start, &list, blind, (max_read_ts, options.deadline_ms))
+                let above = if blind { write.start.max(max_read_ts) } else { write.start };
+                let writing = &mut Writing::new(rows, &write.mutations, above);
+                rules::write_before(writing, write.start, &list, blind, (max_read_ts, options.deadline_ms))
                     .and_then(|written| {
                         let Some(rules::Written { commit, .. }) = written else {
                             return expire(rows, write.start, list[0].key);
@@ -87,7 +91,8 @@ impl Group {
                     Ok(list) => list,
                     Err(what) => return invalid(what),
                 };
-                rules::prewrite(rows, prewrite.start, &prewrite.primary, &list, prewrite.ttl_ms)
+                let writing = &mut Writing::new(rows, &prewrite.mutations, prewrite.start);
+                rules::prewrite(writing, prewrite.start, &prewrite.primary, &list, prewrite.ttl_ms)
                     .map(|()| Answer::Prewritten(Prewritten {}))
             }
             Command::Commit(commit) => {

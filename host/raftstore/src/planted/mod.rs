@@ -23,6 +23,11 @@ bugs! {
     /// Injected bug: a read at a timestamp does not wait for earlier proposals, so it misses a write that a repeated
     /// read finds.
     ReadsPassProposals,
+    /// Injected bug: a leader's summary of recent writes omits those of earlier leaders, so it overlooks their versions
+    /// and status records.
+    EarlierWritesAreForgotten,
+    /// Injected bug: a point read ignores a lock whose removal is proposed but not applied, and misses a committed write.
+    ReadsPassProposedUnlocks,
     /// Injected bug: a delete also removes the key's older versions, so an older snapshot loses its value.
     DeletesRemoveHistory,
     /// Injected bug: timestamps are issued without ReadIndex, so a deposed leader issues stale ones and readers miss

@@ -18,13 +18,18 @@ use super::{SnapshotReader, value_of};
 use crate::group::Read;
 use crate::rows;
 
+/// Returns whether the read timestamp `at` precedes a finished restore. `mark` reads the marker key's newest version.
+pub(super) fn precedes_restore(at: u64, mark: impl FnOnce() -> Result<Option<Value>>) -> Result<bool> {
+    // Allow the read while the restore marker key still exists, because a running restore reads that key.
+    Ok(at != 0 && mark()?.is_some_and(|mark| mark.deleted && at < mark.version))
+}
+
 impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
     /// Returns whether the read's timestamp or change feed position belongs to another cluster, or precedes a restore.
     pub(super) fn is_foreign(&self, read: &Read) -> Result<bool> {
         Ok(match read {
             Read::Get(Get { at, .. }) | Read::Scan(Scan { at, .. }) => {
-                // Allow the read while the restore marker key still exists, because a running restore reads that key.
-                *at != 0 && self.restore_mark()?.is_some_and(|mark| mark.deleted && *at < mark.version)
+                precedes_restore(*at, || self.restore_mark())?
             }
             Read::Changes(Changes { from: None, .. }) => false,
             // A change feed consumer at position 0 has no state yet, so its position is valid in any cluster.

@@ -17,6 +17,7 @@ use super::idle_flush::IdleFlush;
 use super::input::{Input, Inputs, Quotas};
 use super::links::Links;
 use super::log_writer::LogWriter;
+use super::read_pool::ReadPool;
 use super::region_stats::RegionStats;
 use super::snapshots;
 use super::stage_timer::StageTimer;
@@ -34,6 +35,7 @@ struct EventLoop<V: Vfs, I: MemIndex> {
     links: Links,
     log_writer: LogWriter,
     workers: WorkerPool,
+    read_pool: ReadPool,
     /// Serialises the compactions that reclaim the space of removed replicas.
     reclaiming: Arc<Mutex<()>>,
     since: Duration,
@@ -66,15 +68,17 @@ fn uptime() -> Duration {
 
 /// Runs the store until it is stopped or hits a fatal error.
 pub(super) async fn run<V: Vfs, I: MemIndex>(
-    store: Store<V, I>,
+    mut store: Store<V, I>,
     mut receiver: UnboundedReceiver<Input>,
     inputs: Inputs,
     links: Links,
     tick: Duration,
     (log_writer, workers): (LogWriter, WorkerPool),
 ) -> Result<()> {
+    store.enable_read_pool(u64::MAX);
     let mut event_loop = EventLoop {
         store,
+        read_pool: ReadPool::new(inputs.clone()),
         inputs,
         links,
         log_writer,
@@ -167,6 +171,7 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
             Input::Stop => return Ok(false),
             Input::LogWritten(batch) => self.store.log_written(self.now(), batch?),
             Input::Shutdown => self.store.begin_shutdown(now, out)?,
+            Input::ColdReadEnded(id) => self.store.cold_read_ended(id),
             Input::AnnounceShutdown => self.store.announce_shutdown(),
             // Use a fresh clock reading instead of `now`: this event may have arrived after the event loop iteration
             // began.
@@ -204,6 +209,7 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
                 None => drop(self.late.remove(&ticket)),
             }
         }
+        self.read_pool.start(self.store.take_cold_reads());
         for (region, install) in out.installs {
             snapshots::install(self.inputs.clone(), region, install);
         }

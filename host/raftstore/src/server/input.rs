@@ -51,6 +51,8 @@ pub(super) enum Input {
     Event(Event, Option<(Quota, MemoryCharge)>),
     /// The log writer has made a batch durable, or has failed.
     LogWritten(nokv_db::Result<LogBatch>),
+    /// A job of the read pool has ended.
+    ColdReadEnded(crate::group::ColdReadId),
     /// Announces that a shutdown will follow.
     AnnounceShutdown,
     /// Starts a graceful shutdown.

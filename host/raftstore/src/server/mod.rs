@@ -56,6 +56,7 @@ mod input;
 mod links;
 mod log_writer;
 pub mod messages;
+mod read_pool;
 mod region_stats;
 mod service;
 mod snapshots;

@@ -96,6 +96,7 @@ mod offline;
 mod open;
 mod peers;
 mod raft_batch;
+mod read_pool;
 mod ready;
 mod removal;
 mod settings;
@@ -240,6 +241,7 @@ pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     clocks: BTreeMap<u64, Now>,
     clock: Clock,
     cache_memory: CacheMemory,
+    read_pool: Option<std::sync::Arc<crate::group::ReadPool>>,
     memory: RaftMemory,
     sync_counters: SyncCounters,
     /// Region hibernation: `running` maps each region that is not hibernating to the tick of its last activity, `idle`
@@ -441,6 +443,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
         group.cache().share(&self.cache_memory);
         group.limit_message_bus(self.memory);
+        group.use_read_pool(self.read_pool.as_ref());
         group.queue_call(ticket, request);
     }
 

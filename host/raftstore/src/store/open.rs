@@ -207,6 +207,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             // receiver.
             next_file: options.seed,
             time_limit: 0,
+            read_pool: None,
             cluster_version: identity.map_or(rows::FORM, |identity| identity.form),
             log: LogQueue::new(log),
             ticks: 0,

@@ -56,7 +56,7 @@ impl<V: Vfs, I: MemIndex> Stage for RaftStage<'_, V, I> {
         if region == control::REGION {
             ctx.now = self.control_now;
         }
-        group.propose_at(&ctx, self.log);
+        group.propose_at(&ctx, self.log)?;
         group.request_read_index(|| self.read_index_id);
         send_notes(group, &mut output.messages);
 

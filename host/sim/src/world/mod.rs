@@ -8,7 +8,7 @@ use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{Form, Init, RaftBatch, Region, Request, StoreInfo};
 use nokv_proto::{Bytes, Message};
 use nokv_raftstore::group::coprocessor::Evaluator;
-use nokv_raftstore::group::{Permit, Ticket};
+use nokv_raftstore::group::{ColdRead, ColdReadId, Permit, Ticket};
 use nokv_raftstore::snapshot::Install;
 use nokv_raftstore::store::{Event, LogBatch, Store};
 use nokv_vfs_mem::MemFs;
@@ -138,6 +138,9 @@ enum Scheduled {
     LogWritten(Box<LogBatch>),
     Event(Box<Event>),
     Read(Ticket, Box<Permit>),
+    /// A job of the read pool runs, and then its end is reported.
+    ColdRead(Box<ColdRead>),
+    ColdReadEnded(ColdReadId),
     /// A Raft snapshot arrives: the Raft message and the data frames.
     Snapshot(Box<RaftBatch>, Vec<Bytes>),
     Install(u64, Box<Install<MemFs, nokv_db::BuiltinIndex>>),
@@ -170,6 +173,8 @@ impl Scheduled {
             },
             Self::Read(ticket, permit) => 6 ^ ticket << 8 ^ permit.handed << 32,
             Self::Snapshot(_, frames) => 7 ^ (frames.iter().map(Bytes::len).sum::<usize>() as u64) << 8,
+            Self::ColdRead(_) => 20,
+            Self::ColdReadEnded(_) => 21,
             Self::Install(region, _) => 8 ^ region << 8,
         }
     }

@@ -35,6 +35,12 @@ impl World {
                 }
             }
         }
+        for job in self.store(from).map(|store| store.take_cold_reads()).unwrap_or_default() {
+            let faults = self.options.faults;
+            let slowest = if self.rng.chance(faults.slow_sync) { faults.slow_sync_ms } else { 3 };
+            let after = self.rng.below(slowest);
+            self.push(after, from, Scheduled::ColdRead(Box::new(job)));
+        }
         out.reclaims.into_iter().for_each(Reclaim::run);
         for (region, install) in out.installs {
             self.phase = Some(("a snapshot", from));

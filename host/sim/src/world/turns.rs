@@ -40,12 +40,19 @@ impl World {
             }
             Scheduled::Event(event) => node.inbox.push_back(event),
             Scheduled::Read(ticket, permit) => {
-                let answer = read::run(store.db(), &permit)?;
+                let quick = if self.rng.chance(500) { read::try_run(store.db(), &permit)? } else { None };
+                let answer = quick.map_or_else(|| read::run(store.db(), &permit), Ok)?;
                 self.counts.follower_reads += u64::from(
                     store.groups().any(|group| group.peer() == permit.peer && group.leader_term().is_none()),
                 );
                 self.reply(ticket, answer);
             }
+            Scheduled::ColdRead(job) => {
+                let (ended, after) = (Scheduled::ColdReadEnded(job.id()), self.rng.below(2));
+                job.run();
+                self.push(after, id, ended);
+            }
+            Scheduled::ColdReadEnded(job) => store.cold_read_ended(job),
             Scheduled::Snapshot(batch, frames) => match receive(store, &batch, &frames) {
                 Ok(()) => node.inbox.push_back(Box::new(Event::Raft(*batch))),
                 Err(error) if error.is_no_space() => {}

@@ -17,6 +17,8 @@ use nokv_vfs_mem::MemFs;
 mod leaders;
 #[path = "log_writer.rs"]
 mod log_writer;
+#[path = "lookups.rs"]
+mod lookups;
 #[path = "old_disks.rs"]
 mod old_disks;
 #[path = "ranges.rs"]
@@ -36,6 +38,7 @@ mod time;
 
 pub use self::leaders::*;
 pub use self::log_writer::*;
+pub use self::lookups::*;
 pub use self::old_disks::*;
 pub use self::ranges::*;
 pub use self::regions::*;

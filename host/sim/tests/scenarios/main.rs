@@ -72,6 +72,11 @@ scenarios! {
     a_lone_voter_does_not_go_by_its_own_clock
     an_expired_key_is_not_renewed
     a_commit_counts_as_a_read
+    a_blind_write_needs_no_lookup_and_a_read_one
+    a_settled_leader_finds_its_own_conflicts_and_outcomes
+    a_new_leader_finds_what_the_old_one_wrote
+    a_read_does_not_overtake_the_commit_of_a_lock
+    commands_finish_once_although_the_cache_admits_nothing
     a_range_check_sees_the_changes_that_count
     a_range_is_compared_with_the_snapshot_that_was_read
     a_validated_commit_keeps_its_deadline

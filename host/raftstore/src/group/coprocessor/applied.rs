@@ -1,7 +1,7 @@
 //! A coprocessor request's read access to the engine. No entry is applied while a request runs.
 
 use nokv_db::core::formats::cluster::decode_outcome;
-use nokv_db::{CfId, Db, Error, IterOptions, MemIndex, Result, Version, Vfs};
+use nokv_db::{CfId, Db, Entry, Error, IterOptions, MemIndex, Result, Version, Vfs};
 use nokv_percolator::FinalStatus;
 use nokv_proto::Bytes;
 use nokv_proto::v1::Value;
@@ -53,6 +53,17 @@ fn split_outcome(row: &[u8]) -> Result<(FinalStatus, &[u8])> {
     Ok((commit.map_or(FinalStatus::RolledBack, FinalStatus::Committed), reply))
 }
 
+/// Decodes the result of looking up the status record of the transaction that started at `start`.
+pub(crate) fn outcome_of(entry: Option<Entry>, start: u64) -> Result<Option<(FinalStatus, Bytes)>> {
+    let Some(entry) = entry.filter(|entry| entry.version.0 == start && entry.meta != links::AT_SECONDARY)
+    else {
+        return Ok(None);
+    };
+    let (outcome, reply) = split_outcome(&entry.value)?;
+    let reply = if entry.meta == links::AT_PRIMARY { &[] } else { reply };
+    Ok(Some((outcome, Bytes::copy_from_slice(reply))))
+}
+
 fn between((start, end): (&[u8], &[u8])) -> IterOptions {
     IterOptions { lower: Some(start.to_vec()), upper: Some(end.to_vec()), ..Default::default() }
 }
@@ -88,13 +99,6 @@ impl<V: Vfs, I: MemIndex> Applied for Db<V, I> {
     }
 
     fn outcome_with_reply(&self, first_key: &[u8], start: u64) -> Result<Option<(FinalStatus, Bytes)>> {
-        let entry = self.get_versioned_entry(CfId::WRITE, first_key, Version(start))?;
-        let Some(entry) = entry.filter(|entry| entry.version.0 == start && entry.meta != links::AT_SECONDARY)
-        else {
-            return Ok(None);
-        };
-        let (outcome, reply) = split_outcome(&entry.value)?;
-        let reply = if entry.meta == links::AT_PRIMARY { &[] } else { reply };
-        Ok(Some((outcome, Bytes::copy_from_slice(reply))))
+        outcome_of(self.get_versioned_entry(CfId::WRITE, first_key, Version(start))?, start)
     }
 }

@@ -1,8 +1,9 @@
-//! What a leader keeps in memory between coprocessor requests: the region's locked keys, and range indexes.
+//! What a leader keeps in memory between commands: the region's locked keys, its recent writes, and range indexes.
 //!
 //! 1. The cache shows the newest proposed state. The overlay passes every proposed version and lock on to it, whichever
 //!    command wrote it.
 //! 2. The cache is dropped when the leadership or the region's range changes, and when a proposal is dropped.
+//!    [`RecentWrites`] has its own rules.
 //! 3. The caches of a store share one [`CacheMemory`]. An index in use is never evicted for another one, so indexes
 //!    that do not fit together cannot keep each other from completing.
 
@@ -16,6 +17,7 @@ use nokv_proto::Bytes;
 use nokv_proto::v1::{Region, Value};
 
 use super::range_index::{Progress, RangeIndex};
+use super::recent::RecentWrites;
 use crate::data::Data;
 use crate::group::overlay::Overlay;
 use crate::memory::RaftMemory;
@@ -28,8 +30,9 @@ const IDLE_MS_WHEN_FULL: u64 = 10_000;
 /// The memory of one region's locked keys, and that of each key beside its bytes.
 const LOCKS_BYTES_MAX: usize = 256 << 10;
 const LOCK_BYTES: usize = 64;
-/// How long a region with too many locks waits before it reads them again.
+/// How long a region that failed to load its locks waits before it reads them again, and how often that time doubles.
 const LOCKS_RETRY_MS: u64 = 100;
+const LOCKS_RETRY_DOUBLINGS: u32 = 5;
 
 /// The bytes that the caches of one store use, and their limit.
 #[derive(Debug, Clone)]
@@ -53,7 +56,7 @@ impl CacheMemory {
         self.used.load(Ordering::Relaxed)
     }
 
-    fn reservation(&self) -> Reservation {
+    pub(super) fn reservation(&self) -> Reservation {
         Reservation { memory: self.clone(), bytes: 0 }
     }
 }
@@ -68,12 +71,15 @@ pub(super) struct Reservation {
 impl Reservation {
     /// Changes the size. Returns false, and changes nothing, if the store's limit does not allow it.
     pub(super) fn resize(&mut self, bytes: usize) -> bool {
-        // Only the store's thread changes the total.
-        let total = self.memory.used() - self.bytes + bytes;
-        if total > self.memory.max {
+        let CacheMemory { used, max } = &self.memory;
+        if bytes < self.bytes {
+            used.fetch_sub(self.bytes - bytes, Ordering::Relaxed);
+        } else if let more @ 1.. = bytes - self.bytes
+            && used.fetch_add(more, Ordering::Relaxed) + more > *max
+        {
+            used.fetch_sub(more, Ordering::Relaxed);
             return false;
         }
-        self.memory.used.store(total, Ordering::Relaxed);
         self.bytes = bytes;
         true
     }
@@ -114,6 +120,9 @@ pub(crate) struct LeaderCache {
     /// `None` if the locks are not known.
     locks: Option<Locks>,
     locks_retry_ms: u64,
+    /// The attempts in a row that have not loaded the locks.
+    locks_attempts: u32,
+    pub(crate) recent: RecentWrites,
     /// Indexes of disjoint ranges, by start key.
     indexes: BTreeMap<Bytes, RangeIndex>,
 }
@@ -126,23 +135,30 @@ impl LeaderCache {
         }
     }
 
-    /// Forgets everything.
+    /// Forgets the locks and the indexes.
     pub(crate) fn clear(&mut self) {
-        self.locks = None;
+        (self.locks, self.locks_retry_ms, self.locks_attempts) = (None, 0, 0);
         self.indexes.clear();
     }
 
-    /// Drops the indexes that have not been used lately.
+    /// Drops what has not been used lately.
     pub(crate) fn evict(&mut self, now_ms: u64) {
         let idle_ms = if self.memory.used() > self.memory.max / 4 * 3 { IDLE_MS_WHEN_FULL } else { IDLE_MS };
         self.indexes.retain(|_, index| now_ms < index.used_ms + idle_ms);
+        self.recent.evict();
     }
 
     /// Records a proposed version.
     pub(crate) fn write(&mut self, key: &[u8], version: &Value) {
+        self.recent.add_version(key, version.version, || self.memory.reservation());
         if let Some(index) = self.index_of(key) {
             index.write(key, version);
         }
+    }
+
+    /// Records a proposed status record.
+    pub(crate) fn set_outcome(&mut self, key: &[u8], start: u64) {
+        self.recent.add_outcome(key, start, || self.memory.reservation());
     }
 
     /// Records that a lock is proposed, or its removal.
@@ -150,28 +166,39 @@ impl LeaderCache {
         self.locks.take_if(|locks| !locks.set(key, is_locked));
     }
 
-    /// Prepares for a coprocessor request: reads the region's locks, unless they are known or were too many just now.
+    /// Prepares for a coprocessor request.
+    pub(super) const fn prepare(&mut self, now_ms: u64) {
+        self.now_ms = now_ms;
+    }
+
+    /// Whether the region's locks are unknown, and it is time to read them.
+    pub(crate) const fn wants_locks(&self, now_ms: u64) -> bool {
+        self.locks.is_none() && now_ms >= self.locks_retry_ms
+    }
+
+    /// Whether `key` may be locked in the newest proposed state.
+    pub(crate) fn may_be_locked(&self, key: &[u8]) -> bool {
+        self.locked().is_none_or(|locked| locked.contains(key))
+    }
+
+    /// Reads the region's locks, and keeps them unless they are too many.
     ///
     /// # Errors
     /// Returns the engine's error if a read fails or a row is corrupt.
-    pub(super) fn prepare(
+    pub(crate) fn load_locks(
         &mut self,
         region: &Region,
         data: &dyn Data,
         overlay: &Overlay,
         now_ms: u64,
     ) -> Result<()> {
-        self.now_ms = now_ms;
-        if self.locks.is_some() || now_ms < self.locks_retry_ms {
-            return Ok(());
-        }
+        self.locks_retry_ms = now_ms + (LOCKS_RETRY_MS << self.locks_attempts.min(LOCKS_RETRY_DOUBLINGS));
+        self.locks_attempts = self.locks_attempts.saturating_add(1);
         let page = data.locks(&region.start, upper(region))?;
         let mut locks = Locks { keys: BTreeSet::new(), reservation: self.memory.reservation() };
         let mut all = page.found.iter().map(|lock| (&lock.key, true)).chain(overlay.locks());
         if page.next.is_none() && all.all(|(key, is_locked)| locks.set(key, is_locked)) {
-            self.locks = Some(locks);
-        } else {
-            self.locks_retry_ms = now_ms + LOCKS_RETRY_MS;
+            (self.locks, self.locks_attempts) = (Some(locks), 0);
         }
         Ok(())
     }

@@ -88,7 +88,7 @@ impl RangeIndex {
     /// Reads further rows into the index, until it is complete or `budget` bytes are spent.
     ///
     /// # Errors
-    /// Returns the engine's error if a read fails. The index is then abandoned.
+    /// Returns the engine's error if a read fails. The index is then abandoned, unless a row was not in memory.
     pub(super) fn build(
         &mut self,
         applied: &dyn Applied,
@@ -109,6 +109,11 @@ impl RangeIndex {
             self.write(&key, &version);
             self.progress != Progress::Abandoned
         });
+        if matches!(read, Err(nokv_db::Error::WouldBlock)) {
+            // A later request reads this part again. Until then, the rows read so far must not hide proposed ones.
+            overlay.versions(&from, &end).for_each(|(key, version)| self.write(key, version));
+            return read;
+        }
         read.inspect_err(|_| self.abandon())?;
         for (key, version) in overlay.versions(&from, next.as_ref().unwrap_or(&end)) {
             self.write(key, version);

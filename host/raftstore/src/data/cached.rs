@@ -1,0 +1,222 @@
+//! Read access to a store's rows that never waits for the disk.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use nokv_db::core::engine::ReadMode;
+use nokv_db::core::formats::KeyRef;
+use nokv_db::core::read::ReadBudget;
+use nokv_db::{CfId, Db, Entry, Error, IterOptions, MemIndex, Result, Version, Vfs};
+use nokv_percolator::{FinalStatus, Lock};
+use nokv_proto::v1::{OldLock, Value};
+use nokv_proto::{Bytes, RESTORE_MARK};
+
+use super::{Data, Page, Row, decode_lock};
+use crate::group::coprocessor::{Applied, outcome_of};
+use crate::read::value_of_entry;
+
+type Visitor<'a> = &'a mut dyn FnMut(&[u8], Entry) -> Result<bool>;
+
+/// The engine's non-blocking reads. They fail with [`Error::WouldBlock`] instead of waiting or exceeding `budget`.
+pub(crate) trait NonBlocking: Applied {
+    /// The newest entry of `key` at or below `version`.
+    fn try_entry(
+        &self,
+        budget: &Arc<ReadBudget>,
+        cf: CfId,
+        key: &[u8],
+        version: Version,
+    ) -> Result<Option<Entry>>;
+
+    /// Like [`Data::newest`].
+    fn try_newest(&self, budget: &Arc<ReadBudget>, key: &[u8]) -> Result<u64>;
+
+    /// Calls `visit` with the newest entry of each key in a range, until it returns false.
+    fn try_scan(&self, budget: &Arc<ReadBudget>, range: IterOptions, visit: Visitor<'_>) -> Result<()>;
+}
+
+impl<V: Vfs, I: MemIndex> NonBlocking for Db<V, I> {
+    fn try_entry(
+        &self,
+        budget: &Arc<ReadBudget>,
+        cf: CfId,
+        key: &[u8],
+        version: Version,
+    ) -> Result<Option<Entry>> {
+        let mode = ReadMode::NonBlocking(budget);
+        let uncounted = || self.engine().get_with_expired_in(mode, KeyRef::new(cf, key), version);
+        if cf == CfId::WRITE || key == RESTORE_MARK {
+            return Ok(uncounted()?.map(Entry::from));
+        }
+        // Only the lookup of the newest entry feeds the hot-key statistics, and that entry is usually the wanted one.
+        match self.get_stored_in(mode, cf, key)? {
+            Some(newest) if newest.version > version => Ok(uncounted()?.map(Entry::from)),
+            newest => Ok(newest),
+        }
+    }
+
+    fn try_newest(&self, budget: &Arc<ReadBudget>, key: &[u8]) -> Result<u64> {
+        let (mode, key) = (ReadMode::NonBlocking(budget), KeyRef::new(CfId::DEFAULT, key));
+        Ok(self.engine().get_unread_in(mode, key, Version::MAX)?.map_or(0, |hit| hit.version.0))
+    }
+
+    fn try_scan(&self, budget: &Arc<ReadBudget>, range: IterOptions, visit: Visitor<'_>) -> Result<()> {
+        let reverse = range.reverse;
+        let mut iter = self.iter_stored_in(ReadMode::NonBlocking(budget), range)?;
+        iter.rewind()?;
+        while iter.valid() {
+            if let (Some(key), Some(entry)) = (iter.key(), iter.entry()?)
+                && !visit(key, entry)?
+            {
+                break;
+            }
+            if reverse { iter.prev_entry()? } else { iter.next_entry()? }
+        }
+        Ok(())
+    }
+}
+
+/// The rows that are in memory, for one thread at a time. Reading any other row fails with [`Error::WouldBlock`]. The
+/// scans of garbage collection and the rows of the control region are exceptions: they wait.
+#[derive(Clone)]
+pub(crate) struct CachedRows(Arc<Shared>);
+
+struct Shared {
+    db: Arc<dyn NonBlocking>,
+    budget: Arc<ReadBudget>,
+    has_missed: AtomicBool,
+}
+
+impl CachedRows {
+    pub(crate) fn new(db: Arc<dyn NonBlocking>, budget: ReadBudget) -> Self {
+        Self(Arc::new(Shared { db, budget: Arc::new(budget), has_missed: AtomicBool::new(false) }))
+    }
+
+    /// Starts the reads of one command.
+    pub(crate) fn begin(&self) {
+        self.0.budget.refill();
+        self.0.has_missed.store(false, Ordering::Relaxed);
+    }
+
+    /// Whether a read has failed with [`Error::WouldBlock`] since the last call. A coprocessor hides that error.
+    pub(crate) fn take_miss(&self) -> bool {
+        self.0.has_missed.swap(false, Ordering::Relaxed)
+    }
+
+    fn watch<T>(&self, result: Result<T>) -> Result<T> {
+        if matches!(result, Err(Error::WouldBlock)) {
+            self.0.has_missed.store(true, Ordering::Relaxed);
+        }
+        result
+    }
+
+    /// The newest entry of `key` at or below `version`.
+    pub(crate) fn entry(&self, cf: CfId, key: &[u8], version: Version) -> Result<Option<Entry>> {
+        self.watch(self.0.db.try_entry(&self.0.budget, cf, key, version))
+    }
+
+    fn scan(
+        &self,
+        cf: CfId,
+        (start, end): (&[u8], Option<&[u8]>),
+        reverse: bool,
+        visit: Visitor<'_>,
+    ) -> Result<()> {
+        let (lower, upper) = (Some(start.to_vec()), end.map(<[u8]>::to_vec));
+        let range = IterOptions { cf, lower, upper, reverse, ..Default::default() };
+        self.watch(self.0.db.try_scan(&self.0.budget, range, visit))
+    }
+}
+
+impl Data for CachedRows {
+    fn applied(&self) -> Arc<dyn Applied> {
+        Arc::new(self.clone())
+    }
+
+    fn lock(&self, key: &[u8]) -> Result<Option<Lock>> {
+        self.entry(CfId::LOCK, key, Version::MAX)?.map(|entry| decode_lock(&entry.value)).transpose()
+    }
+
+    fn newest(&self, key: &[u8]) -> Result<u64> {
+        self.watch(self.0.db.try_newest(&self.0.budget, key))
+    }
+
+    fn outcome(&self, first_key: &[u8], start: u64) -> Result<Option<FinalStatus>> {
+        Ok(self.outcome_with_reply(first_key, start)?.map(|(outcome, _)| outcome))
+    }
+
+    fn locks(&self, start: &[u8], end: Option<&[u8]>) -> Result<Page<OldLock>> {
+        let mut page = Page { found: Vec::new(), work: 0, next: None };
+        self.scan(CfId::LOCK, (start, end), false, &mut |key, entry| {
+            if page.work >= super::PAGE_ROWS {
+                page.next = Some(key.to_vec());
+                return Ok(false);
+            }
+            page.work += 1 + (key.len() + entry.value.len()) / super::ROW_BYTES;
+            let Lock { primary, start, .. } = decode_lock(&entry.value)?;
+            page.found.push(OldLock { key: Bytes::copy_from_slice(key), primary: primary.into(), start });
+            Ok(true)
+        })?;
+        Ok(page)
+    }
+
+    fn hidden(
+        &self,
+        start: &[u8],
+        end: Option<&[u8]>,
+        since_and_from: (u64, u64),
+        expires_at: &mut u64,
+    ) -> Result<Page<(Vec<u8>, u64)>> {
+        self.0.db.hidden(start, end, since_and_from, expires_at)
+    }
+
+    fn outcomes_below(&self, start: &[u8], end: Option<&[u8]>, from: u64) -> Result<Page<(Vec<u8>, u64)>> {
+        self.0.db.outcomes_below(start, end, from)
+    }
+
+    fn plain(&self, key: &[u8]) -> Result<Option<Vec<u8>>> {
+        self.0.db.plain(key)
+    }
+
+    fn plain_rows(&self, prefix: &[u8]) -> Result<Vec<Row>> {
+        self.0.db.plain_rows(prefix)
+    }
+
+    fn plain_between(&self, start: &[u8], end: &[u8]) -> Result<Vec<Row>> {
+        self.0.db.plain_between(start, end)
+    }
+
+    fn last_plain(&self, start: &[u8], end: &[u8]) -> Result<Option<Row>> {
+        self.0.db.last_plain(start, end)
+    }
+}
+
+impl Applied for CachedRows {
+    fn value(&self, key: &[u8]) -> Result<Option<Value>> {
+        self.entry(CfId::DEFAULT, key, Version::MAX)?.map(value_of_entry).transpose()
+    }
+
+    fn values(
+        &self,
+        (start, end): (&[u8], &[u8]),
+        reverse: bool,
+        take: &mut dyn FnMut(Bytes, Value) -> bool,
+    ) -> Result<()> {
+        self.scan(CfId::DEFAULT, (start, Some(end)), reverse, &mut |key, entry| {
+            Ok(take(Bytes::copy_from_slice(key), value_of_entry(entry)?))
+        })
+    }
+
+    fn locked(&self, (start, end): (&[u8], &[u8]), most: usize) -> Result<Vec<Vec<u8>>> {
+        let mut keys = Vec::new();
+        self.scan(CfId::LOCK, (start, Some(end)), false, &mut |key, _| {
+            keys.extend((keys.len() < most).then(|| key.to_vec()));
+            Ok(keys.len() < most)
+        })?;
+        Ok(keys)
+    }
+
+    fn outcome_with_reply(&self, first_key: &[u8], start: u64) -> Result<Option<(FinalStatus, Bytes)>> {
+        outcome_of(self.entry(CfId::WRITE, first_key, Version(start))?, start)
+    }
+}

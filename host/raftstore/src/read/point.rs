@@ -1,0 +1,108 @@
+//! Point reads, on top of any consistent way to look up rows.
+
+use std::sync::Arc;
+
+use nokv_db::core::read::ReadBudget;
+use nokv_db::{CfId, Db, Entry, Error, MemIndex, Result, Version, Vfs};
+use nokv_percolator::{Reader, blocks_read};
+use nokv_proto::RESTORE_MARK;
+use nokv_proto::v1::refusal::Why;
+use nokv_proto::v1::response::Answer;
+use nokv_proto::v1::{Get, Values};
+
+use super::{bound, origin, region_for, value_of_entry};
+use crate::data::{NonBlocking, decode_lock};
+use crate::group::{Permit, Read};
+use crate::planted::{self, Bug};
+use crate::refusal::{lock_of, refused};
+use crate::{limits, rows};
+
+/// The most keys of a read that runs on a thread which must not wait.
+pub(crate) const QUICK_KEYS_MAX: usize = 16;
+/// The most bytes that [`try_run`] reads.
+const QUICK_BYTES_MAX: u64 = 256 << 10;
+/// How often [`try_run`] starts over because the engine was written meanwhile.
+const ATTEMPTS: usize = 3;
+
+/// Returns the newest entry of a key at or below a version. All calls of one read must see the same state.
+pub(crate) type Lookup<'a> = &'a dyn Fn(CfId, &[u8], Version) -> Result<Option<Entry>>;
+
+/// Executes a permitted read like [`run`](super::run), but returns `None` instead of waiting for the disk or doing more
+/// than a little work. The caller then passes the permit to `run`, on a thread that may wait.
+///
+/// # Errors
+/// Returns the engine's error if the read fails.
+#[doc(hidden)]
+pub fn try_run<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Result<Option<Answer>> {
+    let Read::Get(get) = &permit.read else { return Ok(None) };
+    if get.keys.len() > QUICK_KEYS_MAX {
+        return Ok(None);
+    }
+    let budget = Arc::new(ReadBudget::new(u64::MAX, QUICK_BYTES_MAX));
+    let lookup: Lookup<'_> = &|cf, key, version| db.try_entry(&budget, cf, key, version);
+    let attempt = || {
+        let state = rows::state_of(lookup(rows::FAMILY, &rows::state_key(permit.peer), Version::MAX)?)?;
+        match region_for(permit, state) {
+            Ok(_) => get_unless_foreign(get, permit.handed, |_| true, lookup),
+            Err(why) => Ok(refused(why)),
+        }
+    };
+    // A non-blocking read cannot use a snapshot. Lookups between which no write was published are as good as one.
+    for _ in 0..ATTEMPTS {
+        let before = db.published_seq();
+        match attempt() {
+            Err(Error::WouldBlock) => break,
+            Ok(_) if db.published_seq() != before => budget.refill(),
+            answer => return answer.map(Some),
+        }
+    }
+    Ok(None)
+}
+
+/// Like [`get`], but refuses a timestamp that precedes a restore.
+pub(crate) fn get_unless_foreign(
+    request: &Get,
+    max_issued_ts: u64,
+    may_be_locked: impl Fn(&[u8]) -> bool,
+    lookup: Lookup<'_>,
+) -> Result<Answer> {
+    let mark = || lookup(CfId::DEFAULT, RESTORE_MARK, Version::MAX)?.map(value_of_entry).transpose();
+    if origin::precedes_restore(request.at, mark)? {
+        return Ok(refused(Why::RolledBack(true)));
+    }
+    get(request, max_issued_ts, may_be_locked, lookup)
+}
+
+/// Reads the keys of `get`. Looks for a lock only on those that `may_be_locked`.
+pub(super) fn get(
+    get: &Get,
+    max_issued_ts: u64,
+    may_be_locked: impl Fn(&[u8]) -> bool,
+    lookup: Lookup<'_>,
+) -> Result<Answer> {
+    let reader = Reader { at: (get.at != 0).then_some(get.at), pushed: &get.pushed };
+    let mut values = Values { values: Vec::with_capacity(get.keys.len().min(QUICK_KEYS_MAX)), pass: 0 };
+    let mut bytes = 0;
+    for key in &get.keys {
+        // The response is full. The client requests the remaining keys again.
+        if bytes >= limits::ANSWER_BYTES {
+            break;
+        }
+        if may_be_locked(key)
+            && let Some(entry) = lookup(CfId::LOCK, key, Version::MAX)?
+        {
+            let lock = decode_lock(&entry.value)?;
+            if blocks_read(&lock, &reader) && !planted::is(Bug::LocksAreIgnored) {
+                return Ok(refused(Why::Locked(lock_of(key, &lock))));
+            }
+        }
+        let value = lookup(CfId::DEFAULT, key, bound(get.at))?.map(value_of_entry).transpose()?;
+        let value = value.unwrap_or_default();
+        if value.version > max_issued_ts && !planted::is(Bug::NobodyPasses) {
+            values.pass = values.pass.max(value.version);
+        }
+        bytes += limits::ROW_BYTES + value.value.len();
+        values.values.push(value);
+    }
+    Ok(Answer::Values(values))
+}

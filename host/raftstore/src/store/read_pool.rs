@@ -1,0 +1,35 @@
+//! The driver's side of the read pool. Without one, commands wait for the disk on the store's thread.
+
+use std::sync::Arc;
+
+use nokv_db::{MemIndex, Vfs};
+
+use super::Store;
+use crate::group::{ColdRead, ColdReadId, ReadPool};
+
+impl<V: Vfs, I: MemIndex> Store<V, I> {
+    /// Promises that the driver runs the jobs of [`Store::take_cold_reads`]. Call it once, before the first request.
+    ///
+    /// A command that reads more than `rows_max` rows is treated as if it had missed the cache. A simulator imitates a
+    /// small cache with that; other drivers pass `u64::MAX`.
+    #[doc(hidden)]
+    pub fn enable_read_pool(&mut self, rows_max: u64) {
+        let pool = ReadPool::new(Arc::new(self.db.clone()), self.options.evaluator.clone(), rows_max);
+        self.read_pool.get_or_insert(Arc::new(pool));
+    }
+
+    /// Takes the new jobs. Call it after [`Store::work`], and report each job with [`Store::cold_read_ended`].
+    #[doc(hidden)]
+    pub fn take_cold_reads(&self) -> Vec<ColdRead> {
+        self.read_pool.as_ref().map(|pool| std::mem::take(&mut *pool.jobs())).unwrap_or_default()
+    }
+
+    /// Reports that a job has ended. The next [`Store::work`] retries its request.
+    #[doc(hidden)]
+    pub fn cold_read_ended(&mut self, id: ColdReadId) {
+        if let Some(group) = self.groups.get_mut(&id.region) {
+            group.cold_read_ended(id);
+            self.wake(id.region);
+        }
+    }
+}
