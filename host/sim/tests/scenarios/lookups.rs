@@ -68,10 +68,13 @@ pub fn a_blind_write_needs_no_lookup_and_a_read_one() -> Outcome {
     };
     let get = |round| Command::Get(Get { keys: keys(round).collect(), ..Get::default() });
     let run = |round: u64| append(first + 40 + 2 * round);
-    let commands: [(&str, &dyn Fn(u64) -> Command, u64); 3] =
-        [("writes", &write, 0), ("reads", &get, 320), ("coprocessor requests", &run, 20)];
-    for (what, command, wanted) in commands {
-        let [versions, others @ ..] = lab.lookups_of((0..20).map(command).collect())?;
+    let steps = [
+        ("writes", (0..20).map(write).collect(), 0),
+        ("reads", (0..20).map(get).collect(), 320),
+        ("coprocessor requests", (0..20).map(run).collect(), 20),
+    ];
+    for (what, commands, wanted) in steps {
+        let [versions, others @ ..] = lab.lookups_of(commands)?;
         same(what, others, [0; 3])?;
         // The control region keeps its rows in the same column family as versions, and reads a few meanwhile.
         if !(wanted..wanted + 20).contains(&versions) {
