@@ -170,7 +170,7 @@ impl Call {
                 return Poll::Ready(Err(too_late()));
             }
             self.inbound.lock().fill(cx, &self.account)?;
-            if self.account.quota.is_evicting() {
+            if self.account.quota().is_evicting() {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }

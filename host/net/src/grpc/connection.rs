@@ -27,13 +27,18 @@ use super::call::refuse;
 use super::quota::Class;
 use super::{
     Account, Authenticator, CONNECTION_WINDOW_BYTES, Call, Caller, ConnectionLimits, Grant, Io,
-    STREAM_WINDOW_BYTES, Service, headers,
+    LARGE_FRAME_BYTES, STREAM_WINDOW_BYTES, Service, headers,
 };
 
 /// Maximum number of concurrent calls per connection. gRPC clients queue further calls.
 const STREAMS_MAX: u32 = 256;
 const HEADER_BYTES_MAX: u32 = 16 << 10;
 const NARROW_WINDOW_BYTES: u32 = 256 << 10;
+/// HTTP/2's default limit for the size of a frame.
+const SMALL_FRAME_BYTES: u32 = 16 << 10;
+/// One connection may send large frames for each this many bytes of the client memory limit. Its read buffer, which is
+/// not charged, grows to at most two frames.
+const CLIENT_BYTES_PER_LARGE_FRAME: usize = 64 * LARGE_FRAME_BYTES as usize;
 /// How long a client keeps its large HTTP/2 flow-control window after it last needed it. A client needs the large
 /// window while its memory use is at least half the size of the small one.
 const WIDE_FOR: Duration = Duration::from_secs(5);
@@ -49,6 +54,7 @@ pub(super) struct Server {
     pub authenticator: Authenticator,
     services: Vec<Box<dyn Service>>,
     wide_windows: Semaphore,
+    large_frames: Semaphore,
     anonymous: Semaphore,
 }
 
@@ -74,10 +80,11 @@ async fn keepalive(pings: Option<PingPong>) {
     }
 }
 
-async fn handshake(io: Box<dyn Io>) -> Result<Connection<Box<dyn Io>, Bytes>, h2::Error> {
+async fn handshake(io: Box<dyn Io>, frame_bytes: u32) -> Result<Connection<Box<dyn Io>, Bytes>, h2::Error> {
     Builder::new()
         .initial_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(NARROW_WINDOW_BYTES)
+        .max_frame_size(frame_bytes)
         .max_concurrent_streams(STREAMS_MAX)
         .max_header_list_size(HEADER_BYTES_MAX)
         // Raise h2's flood limits: small frames and cancelled calls of legitimate clients pile up while the store waits
@@ -95,12 +102,15 @@ impl Server {
         limits: ConnectionLimits,
     ) -> Self {
         let wide_windows = Semaphore::new(limits.client_bytes / 4 / STREAM_WINDOW_BYTES as usize);
-        Self { authenticator, services, wide_windows, anonymous: Semaphore::new(ANONYMOUS_MAX) }
+        let large_frames = Semaphore::new(limits.client_bytes / CLIENT_BYTES_PER_LARGE_FRAME);
+        Self { authenticator, services, wide_windows, large_frames, anonymous: Semaphore::new(ANONYMOUS_MAX) }
     }
 
     /// Serves a connection until it ends.
     pub async fn run(&self, io: Box<dyn Io>, peer: &Peer, account: &Account) -> Result<(), h2::Error> {
-        let mut closing = Closing(handshake(io).await?);
+        let large_frames = self.large_frames.try_acquire();
+        let frame_bytes = if large_frames.is_ok() { LARGE_FRAME_BYTES } else { SMALL_FRAME_BYTES };
+        let mut closing = Closing(handshake(io, frame_bytes).await?);
         let connection = &mut closing.0;
         if self.authenticator.is_open() {
             peer.authenticated.notify_one();
@@ -109,7 +119,7 @@ impl Server {
         let mut calls = FuturesUnordered::new();
         let (mut window, mut wide, mut anonymous) = (NARROW_WINDOW_BYTES, None, None);
         poll_fn(|cx| {
-            if account.quota.is_evicting() {
+            if account.quota().is_evicting() {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }

@@ -21,7 +21,7 @@ use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Code, Request, Status};
 
 use super::tls::Tls;
-use super::{CONNECTION_WINDOW_BYTES, Io, STREAM_WINDOW_BYTES, invalid};
+use super::{CONNECTION_WINDOW_BYTES, Io, LARGE_FRAME_BYTES, STREAM_WINDOW_BYTES, invalid};
 use crate::reloaded::Reloaded;
 
 /// Timeouts for the TCP connection and for the TLS handshake.
@@ -163,6 +163,7 @@ impl Credentials {
             .map_err(|_| unreachable("invalid address: expected HOST:PORT"))?
             .http2_keep_alive_interval(keep_alive)
             .keep_alive_timeout(keep_alive)
+            .max_frame_size(LARGE_FRAME_BYTES)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
         let socket = dial(address).await.map_err(unreachable)?;

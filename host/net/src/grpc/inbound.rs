@@ -133,7 +133,10 @@ impl Inbound {
             self.complete.shrink_to(QUEUE_KEPT);
         }
         self.waiting -= HEAD_BYTES + message.len();
-        self.update_accounting();
+        // Account for a run of small messages at once. Until then they stay charged.
+        if self.complete.is_empty() || self.used.saturating_sub(self.waiting) >= RELEASE_BYTES {
+            self.update_accounting();
+        }
         Poll::Ready(Some(message.into()))
     }
 }

@@ -10,12 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout_at};
 
 use super::authenticator::Peer;
 use super::connection::Server;
-use super::quota::{ConnectionQuota, StoreLimits};
+use super::quota::{Class, ConnectionQuota, Slot, StoreLimits};
 use super::{Account, Authenticator, ConnectionLimits, Io, PeerIdentity, Service};
 
 const AUTH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -43,29 +43,78 @@ pub async fn serve_within(
     limits: ConnectionLimits,
     stores: StoreLimits,
 ) {
-    let (changed, changes) = watch::channel(());
-    tokio::spawn(authenticator.clone().watch(changed));
-    let (server, quota) =
-        (Arc::new(Server::new(authenticator, services, limits)), ConnectionQuota::new(limits, stores));
-    loop {
-        let Ok((socket, from)) = listener.accept().await else {
-            tokio::time::sleep(ACCEPT_BACKOFF).await;
-            continue;
-        };
-        let ((slot, closed), server, changes) = (quota.take(), server.clone(), changes.clone());
-        tokio::spawn(async move {
-            let ended = tokio::select! {
-                biased;
-                _ = closed => Err(io::Error::other("evicted by the connection quota")),
-                ended = serve_connection(socket, &server, &slot.0, changes) => ended,
+    Connections::new(limits, stores).serve(listener, authenticator, services).await;
+}
+
+/// The connections of one store, which share its limits.
+#[derive(Clone)]
+pub struct Connections {
+    limits: ConnectionLimits,
+    quota: Arc<ConnectionQuota>,
+}
+
+/// The place in the quota of a client that runs in the store's own process.
+pub struct LocalConnection {
+    slot: Slot,
+    evicted: oneshot::Receiver<()>,
+}
+
+impl LocalConnection {
+    /// Returns the connection's memory account.
+    pub const fn account(&self) -> &Account {
+        &self.slot.0
+    }
+
+    /// Completes when the connection is evicted. All other connections then pause until this one is dropped.
+    pub async fn evicted(&mut self) {
+        // The signal is that the sender is dropped.
+        let _ = (&mut self.evicted).await;
+    }
+}
+
+impl Connections {
+    /// Creates the quota for clients and for other stores.
+    pub fn new(limits: ConnectionLimits, stores: StoreLimits) -> Self {
+        Self { limits, quota: ConnectionQuota::new(limits, stores) }
+    }
+
+    /// Admits a client of this process.
+    pub fn local(&self) -> LocalConnection {
+        let (slot, evicted) = self.quota.take();
+        slot.0.promote(Class::Client);
+        LocalConnection { slot, evicted }
+    }
+
+    /// See [`serve`].
+    pub async fn serve(
+        self,
+        listener: TcpListener,
+        authenticator: Authenticator,
+        services: Vec<Box<dyn Service>>,
+    ) {
+        let (changed, changes) = watch::channel(());
+        tokio::spawn(authenticator.clone().watch(changed));
+        let (server, quota) = (Arc::new(Server::new(authenticator, services, self.limits)), self.quota);
+        loop {
+            let Ok((socket, from)) = listener.accept().await else {
+                tokio::time::sleep(ACCEPT_BACKOFF).await;
+                continue;
             };
-            drop(slot);
-            if let Err(error) = ended {
-                tracing::debug!(%from, %error, "a connection failed");
+            let ((slot, closed), server, changes) = (quota.take(), server.clone(), changes.clone());
+            tokio::spawn(async move {
+                let ended = tokio::select! {
+                    biased;
+                    _ = closed => Err(io::Error::other("evicted by the connection quota")),
+                    ended = serve_connection(socket, &server, &slot.0, changes) => ended,
+                };
+                drop(slot);
+                if let Err(error) = ended {
+                    tracing::debug!(%from, %error, "a connection failed");
+                }
+            });
+            while quota.is_evicting() {
+                tokio::task::yield_now().await;
             }
-        });
-        while quota.is_evicting() {
-            tokio::task::yield_now().await;
         }
     }
 }

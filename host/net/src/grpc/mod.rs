@@ -35,6 +35,8 @@ pub use call::{Call, ResponseBuffer, Service, Serving};
 pub use credentials::{ConnectError, Connection, CredentialFiles, Credentials};
 #[expect(deprecated, reason = "re-exports the aliases")]
 pub use deprecated::{Bounds, Gate, Held, Parcel};
+#[doc(hidden)]
+pub use listen::{Connections, LocalConnection};
 pub use listen::{serve, serve_within};
 pub use quota::{Account, ConnectionLimits, MemoryCharge, StoreLimits, UNAUTHENTICATED_MIN};
 pub use rights::{Caller, Grant, Level, Right};
@@ -45,6 +47,9 @@ pub const STORE_NAME: &str = "nokv-store";
 /// Sizes in bytes of the HTTP/2 flow-control windows per stream and per connection, for both clients and servers.
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
+/// The size limit in bytes of an HTTP/2 frame where memory allows it. Each frame costs its sender one write to the socket,
+/// so a batch of messages should fit into one.
+const LARGE_FRAME_BYTES: u32 = 256 << 10;
 
 /// A socket, encrypted or not.
 trait Io: AsyncRead + AsyncWrite + Send + Unpin {}

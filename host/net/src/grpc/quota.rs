@@ -8,10 +8,11 @@
 //!    evicted. Flow control keeps clients that read their responses far below the limit.
 //! 4. Until an evicted connection has freed its memory and socket, all others pause: see
 //!    [`ConnectionQuota::is_evicting`].
+//! 5. Charging memory takes no lock below the limit, because every thread does it for every request.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::time::Instant;
 
 use parking_lot::Mutex;
@@ -62,10 +63,35 @@ pub(super) enum Class {
     Store,
 }
 
+/// The classes, by their discriminant.
+const CLASSES: [Class; 3] = [Class::Unauthenticated, Class::Client, Class::Store];
+/// The position of the class in [`Usage::state`].
+const CLASS_SHIFT: u32 = 62;
+const BYTES_MASK: u64 = (1 << CLASS_SHIFT) - 1;
+
+/// What one connection uses.
+#[derive(Default)]
+struct Usage {
+    /// The index in [`CLASSES`] (one beyond the last once the connection is closed) above the charged bytes. They share
+    /// a word, so that a charge counts towards exactly one class even while the class changes.
+    state: AtomicU64,
+    /// The time of the last activity, in microseconds since [`ConnectionQuota::since`].
+    active_us: AtomicU64,
+}
+
+/// Splits a value of [`Usage::state`] into the class, which a closed connection lacks, and the bytes.
+fn unpack(state: u64) -> (Option<Class>, usize) {
+    (CLASSES.get((state >> CLASS_SHIFT) as usize).copied(), (state & BYTES_MASK) as usize)
+}
+
+impl Usage {
+    fn get(&self) -> (Option<Class>, usize) {
+        unpack(self.state.load(Ordering::Relaxed))
+    }
+}
+
 struct Entry {
-    class: Class,
-    bytes: usize,
-    active: Instant,
+    usage: Arc<Usage>,
     /// The connection's eviction signal: dropping this channel sender closes the connection.
     _open: oneshot::Sender<()>,
 }
@@ -74,25 +100,9 @@ struct Entry {
 struct Table {
     entries: BTreeMap<u64, Entry>,
     last: u64,
-    /// Connection counts and memory totals, indexed by [`Class`].
+    /// Connection counts, indexed by [`Class`].
     counts: [usize; 3],
-    bytes: [usize; 3],
     closed: u64,
-}
-
-impl Table {
-    fn insert(&mut self, id: u64, entry: Entry) {
-        self.counts[entry.class as usize] += 1;
-        self.bytes[entry.class as usize] += entry.bytes;
-        self.entries.insert(id, entry);
-    }
-
-    fn remove(&mut self, id: u64) -> Option<Entry> {
-        let entry = self.entries.remove(&id)?;
-        self.counts[entry.class as usize] -= 1;
-        self.bytes[entry.class as usize] -= entry.bytes;
-        Some(entry)
-    }
 }
 
 /// Tracks a store's connections, and evicts some when a limit is exceeded.
@@ -100,8 +110,11 @@ pub(super) struct ConnectionQuota {
     /// Connection and memory limits, indexed by [`Class`].
     counts_max: [usize; 3],
     bytes_max: [usize; 3],
+    /// Memory totals, indexed by [`Class`]. A total follows the connection's own count, so it can be briefly negative.
+    bytes: [AtomicI64; 3],
     table: Mutex<Table>,
     closing: AtomicUsize,
+    since: Instant,
 }
 
 /// Returns the connection limit of each class. If file descriptors are short, the limits shrink proportionally, but
@@ -124,8 +137,10 @@ impl ConnectionQuota {
         Arc::new(Self {
             counts_max: slot_limits(limits, stores.connections),
             bytes_max: [UNAUTHENTICATED_BYTES_MAX, limits.client_bytes, stores.bytes],
+            bytes: Default::default(),
             table: Mutex::default(),
             closing: AtomicUsize::new(0),
+            since: Instant::now(),
         })
     }
 
@@ -137,8 +152,40 @@ impl ConnectionQuota {
         }
         table.last += 1;
         let (id, (_open, closed)) = (table.last, oneshot::channel());
-        table.insert(id, Entry { class: Class::Unauthenticated, bytes: 0, active: Instant::now(), _open });
-        (Slot(Account { quota: self.clone(), id }), closed)
+        let usage = Arc::new(Usage { active_us: self.now_us().into(), ..Usage::default() });
+        table.counts[Class::Unauthenticated as usize] += 1;
+        table.entries.insert(id, Entry { usage: usage.clone(), _open });
+        (Slot(Account { shared: Arc::new(Shared { quota: self.clone(), usage }), id }), closed)
+    }
+
+    fn now_us(&self) -> u64 {
+        self.since.elapsed().as_micros() as u64
+    }
+
+    fn bytes(&self, class: Class) -> usize {
+        usize::try_from(self.bytes[class as usize].load(Ordering::Relaxed)).unwrap_or(0)
+    }
+
+    /// Moves a connection and its bytes to another class, or with `None` out of the quota.
+    fn reclassify(&self, table: &mut Table, usage: &Usage, to: Option<Class>) {
+        let index = to.map_or(CLASSES.len(), |class| class as usize) as u64;
+        let change = |state| Some((state & BYTES_MASK) | (index << CLASS_SHIFT));
+        let (Ok(before) | Err(before)) =
+            usage.state.fetch_update(Ordering::Relaxed, Ordering::Relaxed, change);
+        let (from, bytes) = unpack(before);
+        if let Some(from) = from {
+            table.counts[from as usize] -= 1;
+            self.bytes[from as usize].fetch_sub(bytes as i64, Ordering::Relaxed);
+        }
+        if let Some(to) = to {
+            table.counts[to as usize] += 1;
+            self.bytes[to as usize].fetch_add(bytes as i64, Ordering::Relaxed);
+        }
+    }
+
+    /// Removes a connection. Returns false if it was removed before.
+    fn remove(&self, table: &mut Table, id: u64) -> bool {
+        table.entries.remove(&id).map(|entry| self.reclassify(table, &entry.usage, None)).is_some()
     }
 
     /// Returns whether an evicted connection still holds resources. It frees them when its task next runs.
@@ -146,13 +193,24 @@ impl ConnectionQuota {
         self.closing.load(Ordering::Relaxed) > 0
     }
 
-    fn evict_one(&self, table: &mut Table, class: Class, lack: &str, weight: impl Fn(&Entry) -> usize) {
-        let now = Instant::now();
-        let score = |entry: &Entry| ((now - entry.active).as_millis() + IDLE_MS_MIN) * weight(entry) as u128;
-        let of_class = table.entries.iter().rev().filter(|(_, entry)| entry.class == class);
-        let Some((&id, _)) = of_class.max_by_key(|(_, entry)| score(entry)) else { return };
+    /// Evicts the connection of `class` with the highest score; `weight` maps its bytes to a factor of the score. Returns
+    /// false if the class is empty.
+    fn evict_one(
+        &self,
+        table: &mut Table,
+        class: Class,
+        lack: &str,
+        weight: impl Fn(usize) -> usize,
+    ) -> bool {
+        let now_us = self.now_us();
+        let score = |usage: &Usage| {
+            let idle_ms = now_us.saturating_sub(usage.active_us.load(Ordering::Relaxed)) / 1000;
+            (u128::from(idle_ms) + IDLE_MS_MIN) * weight(usage.get().1) as u128
+        };
+        let of_class = table.entries.iter().rev().filter(|(_, entry)| entry.usage.get().0 == Some(class));
+        let Some((&id, _)) = of_class.max_by_key(|(_, entry)| score(&entry.usage)) else { return false };
         self.closing.fetch_add(1, Ordering::Relaxed);
-        table.remove(id);
+        self.remove(table, id);
         table.closed += 1;
         // Log with exponentially decreasing frequency, so that a connection flood cannot fill the log.
         if table.closed.is_power_of_two() {
@@ -163,6 +221,7 @@ impl ConnectionQuota {
                 "evicted a connection because a quota is exhausted"
             );
         }
+        true
     }
 }
 
@@ -171,20 +230,31 @@ pub(super) struct Slot(pub Account);
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        if self.0.quota.table.lock().remove(self.0.id).is_none() {
-            self.0.quota.closing.fetch_sub(1, Ordering::Relaxed);
+        let quota = self.0.quota();
+        if !quota.remove(&mut quota.table.lock(), self.0.id) {
+            quota.closing.fetch_sub(1, Ordering::Relaxed);
         }
     }
+}
+
+/// The state behind an [`Account`]. Each connection has its own, so that threads do not share a reference count.
+struct Shared {
+    quota: Arc<ConnectionQuota>,
+    usage: Arc<Usage>,
 }
 
 /// The memory account of one connection. Charges are ignored after the connection has closed.
 #[derive(Clone)]
 pub struct Account {
-    pub(super) quota: Arc<ConnectionQuota>,
+    shared: Arc<Shared>,
     id: u64,
 }
 
 impl Account {
+    pub(super) fn quota(&self) -> &ConnectionQuota {
+        &self.shared.quota
+    }
+
     /// Returns the connection id, which a server never reuses.
     #[doc(hidden)]
     pub const fn connection(&self) -> u64 {
@@ -201,33 +271,37 @@ impl Account {
     /// Returns whether more than half of the client memory quota is in use. Services should then stop working ahead of
     /// their clients.
     pub fn is_under_memory_pressure(&self) -> bool {
-        let class = Class::Client as usize;
-        self.quota.table.lock().bytes[class] > self.quota.bytes_max[class] / 2
+        self.quota().bytes(Class::Client) > self.quota().bytes_max[Class::Client as usize] / 2
     }
 
     /// Returns the connection's class and charged bytes; `None` once it is closed.
     pub(super) fn state(&self) -> Option<(Class, usize)> {
-        self.quota.table.lock().entries.get(&self.id).map(|entry| (entry.class, entry.bytes))
+        let (class, bytes) = self.shared.usage.get();
+        Some((class?, bytes))
     }
 
     /// Resets the connection's idle time.
-    pub(super) fn touch(&self) {
-        if let Some(entry) = self.quota.table.lock().entries.get_mut(&self.id) {
-            entry.active = Instant::now();
-        }
+    #[doc(hidden)]
+    pub fn touch(&self) {
+        self.shared.usage.active_us.store(self.quota().now_us(), Ordering::Relaxed);
     }
 
     /// Moves the connection to the quota of `class`, if that ranks higher (unauthenticated < client < store). Evicts
     /// another connection of that class if its quota is full.
     pub(super) fn promote(&self, class: Class) {
-        let mut table = self.quota.table.lock();
-        if table.entries.get(&self.id).is_some_and(|entry| entry.class < class)
-            && let Some(entry) = table.remove(self.id)
-        {
-            if table.counts[class as usize] >= self.quota.counts_max[class as usize] {
-                self.quota.evict_one(&mut table, class, "connections", |_| 1);
+        let is_lower = || self.state().is_some_and(|(own, _)| own < class);
+        if !is_lower() {
+            return;
+        }
+        let quota = self.quota();
+        let mut table = quota.table.lock();
+        // Another thread may have evicted the connection before the lock was taken.
+        if is_lower() {
+            if table.counts[class as usize] >= quota.counts_max[class as usize] {
+                quota.evict_one(&mut table, class, "connections", |_| 1);
             }
-            table.insert(self.id, Entry { class, active: Instant::now(), ..entry });
+            quota.reclassify(&mut table, &self.shared.usage, Some(class));
+            self.touch();
         }
     }
 }
@@ -246,14 +320,20 @@ impl MemoryCharge {
 
     /// Changes the size of the charge. See [`Account::charge`].
     pub fn set(&mut self, bytes: usize) {
-        let (before, quota) = (std::mem::replace(&mut self.bytes, bytes), &self.account.quota);
-        let mut table = quota.table.lock();
-        let Some(entry) = table.entries.get_mut(&self.account.id) else { return };
-        entry.bytes = entry.bytes - before + bytes;
-        let (class, at) = (entry.class, entry.class as usize);
-        table.bytes[at] = table.bytes[at] - before + bytes;
-        while table.bytes[at] > quota.bytes_max[at] {
-            quota.evict_one(&mut table, class, "memory", |entry| entry.bytes);
+        let change = bytes as i64 - std::mem::replace(&mut self.bytes, bytes) as i64;
+        if change == 0 {
+            return;
+        }
+        let Shared { quota, usage } = &*self.account.shared;
+        let (Some(class), _) = unpack(usage.state.fetch_add(change.cast_unsigned(), Ordering::Relaxed))
+        else {
+            return;
+        };
+        quota.bytes[class as usize].fetch_add(change, Ordering::Relaxed);
+        let is_exceeded = || quota.bytes(class) > quota.bytes_max[class as usize];
+        if change > 0 && is_exceeded() {
+            let mut table = quota.table.lock();
+            while is_exceeded() && quota.evict_one(&mut table, class, "memory", |bytes| bytes) {}
         }
     }
 }
@@ -261,5 +341,31 @@ impl MemoryCharge {
 impl Drop for MemoryCharge {
     fn drop(&mut self) {
         self.set(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn totals_stay_exact_while_connections_change_class_and_close() {
+        let limits = ConnectionLimits { clients: 8, client_bytes: 1 << 20, files: 0 };
+        let quota = ConnectionQuota::new(limits, StoreLimits::default());
+        for _ in 0..50 {
+            let (slot, _closed) = quota.take();
+            let account = slot.0.clone();
+            std::thread::scope(|scope| {
+                for _ in 0..2 {
+                    scope.spawn(|| (0..1000).for_each(|bytes| account.charge(bytes).set(2 * bytes)));
+                }
+                let kept = account.charge(7);
+                account.promote(Class::Client);
+                account.promote(Class::Store);
+                drop((slot, kept));
+            });
+            assert_eq!(quota.bytes.each_ref().map(|bytes| bytes.load(Ordering::Relaxed)), [0; 3]);
+        }
+        assert_eq!((quota.table.lock().counts, quota.is_evicting()), ([0; 3], false));
     }
 }
