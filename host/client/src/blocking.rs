@@ -15,7 +15,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::Thread;
 
 use nokv_net::Credentials;
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime};
 
 use crate::cluster::Cluster;
 use crate::error::{ClusterError, Result};
@@ -94,6 +94,19 @@ impl Client {
         options: ClusterOptions,
         credentials: Credentials,
     ) -> Result<Self> {
+        Self::with_wire(addresses, options, |runtime| Wire::with_credentials(runtime, credentials))
+    }
+
+    /// Like [`Client::new`], with the transport that `wire` builds on the client's I/O thread.
+    ///
+    /// # Errors
+    /// See [`Client::new`].
+    #[doc(hidden)]
+    pub fn with_wire<A: AsRef<str>>(
+        addresses: &[A],
+        options: ClusterOptions,
+        wire: impl FnOnce(Handle) -> Wire,
+    ) -> Result<Self> {
         if addresses.is_empty() {
             return Err(ClusterError::Invalid("a client needs the address of at least one store".to_owned()));
         }
@@ -105,8 +118,7 @@ impl Client {
             .map_err(|error| {
                 ClusterError::Invalid(format!("cannot start the client's I/O thread: {error}"))
             })?;
-        let cluster =
-            Cluster::new(Wire::with_credentials(runtime.handle().clone(), credentials), addresses, options);
+        let cluster = Cluster::new(wire(runtime.handle().clone()), addresses, options);
         Ok(Self { cluster, closed: Arc::default(), threads: Arc::new(Threads(Some(runtime))) })
     }
 }

@@ -37,6 +37,9 @@ pub use nokv_proto::v1::{
 pub use options::{ClusterOptions, PAIR_BYTES_MAX, ReadFrom};
 #[cfg(feature = "wire")]
 pub use wire::Wire;
+#[cfg(feature = "wire")]
+#[doc(hidden)]
+pub use wire::{LocalStore, Respond};
 
 /// A mutation that sets a key.
 pub fn put(key: impl Into<Bytes>, value: impl Into<Bytes>) -> Mutation {

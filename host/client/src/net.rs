@@ -29,6 +29,17 @@ pub trait Net: Send + Sync + 'static {
         request: Request,
     ) -> impl Future<Output = Result<Response, Unreachable>> + Send;
 
+    /// Like [`Net::call`], but returns `None` if no response arrives within `ms` milliseconds.
+    #[doc(hidden)]
+    fn call_within(
+        &self,
+        address: &str,
+        request: Request,
+        ms: u64,
+    ) -> impl Future<Output = Option<Result<Response, Unreachable>>> + Send {
+        within(self, ms, self.call(address, request))
+    }
+
     /// Returns monotonic time in milliseconds, from an arbitrary origin.
     fn now_ms(&self) -> u64;
 
@@ -60,7 +71,11 @@ impl fmt::Display for Unreachable {
 impl std::error::Error for Unreachable {}
 
 /// Runs `work` with a timeout of `ms` milliseconds. Returns `None` on timeout.
-pub(crate) async fn within<N: Net, T>(net: &N, ms: u64, work: impl Future<Output = T> + Send) -> Option<T> {
+pub(crate) async fn within<N: Net + ?Sized, T>(
+    net: &N,
+    ms: u64,
+    work: impl Future<Output = T> + Send,
+) -> Option<T> {
     match select(pin!(work), pin!(net.sleep(ms))).await {
         Either::Left((result, _)) => Some(result),
         Either::Right(_) => None,

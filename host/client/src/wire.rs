@@ -1,6 +1,8 @@
 //! The production [`Net`]: gRPC connections, the system clock and a Tokio runtime.
 //!
-//! All requests to a store are multiplexed over one stream, which is opened on first use and reopened after it ends.
+//! All requests to a store are multiplexed over one stream, which is opened on first use and reopened after it ends. The
+//! requests that are ready together leave in one write. Inside a node, the stream to the node's own store bypasses the
+//! network: see [`LocalStore`].
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
@@ -8,12 +10,17 @@
 )]
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::hash::{BuildHasher, RandomState};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use futures_channel::oneshot;
+use futures_util::StreamExt;
+use futures_util::future::{BoxFuture, Either, select};
+use futures_util::stream::BoxStream;
 use nokv_net::{ConnectError, Credentials};
 use nokv_proto::tonic::Streaming;
 use nokv_proto::v1::refusal::Why;
@@ -21,27 +28,37 @@ use nokv_proto::v1::store_client::StoreClient;
 use nokv_proto::v1::{Refusal, Request, Response, response};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 
 use crate::net::{Job, Net, Unreachable};
 
-/// Maximum number of requests queued for sending to one store.
-const REQUESTS_MAX: usize = 1024;
+mod stream;
+
+use stream::{Answer, BATCH_MAX, Requests, Stream, closed};
+
 /// Maximum size of a gRPC message in bytes, in either direction.
 const ANSWER_BYTES_MAX: usize = 128 << 20;
 /// Idle time after which a store is sent a keepalive ping.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
-type Answer = Result<Response, Unreachable>;
+type Streams = Mutex<BTreeMap<String, Arc<Stream>>>;
 
-/// Response channels of in-flight requests, by request id; `None` once the stream has ended.
-type PendingRequests = Mutex<Option<BTreeMap<u64, oneshot::Sender<Answer>>>>;
+/// Takes a batch of responses from a [`LocalStore`], and leaves it empty.
+#[doc(hidden)]
+pub type Respond = Box<dyn FnMut(&mut Vec<Response>) + Send>;
 
-struct Stream {
-    requests: mpsc::Sender<Request>,
-    waiting: PendingRequests,
-    last: AtomicU64,
+/// A store in the same process, which takes requests without a connection and without encoding.
+#[doc(hidden)]
+pub trait LocalStore: Send + Sync {
+    /// Returns whether a connection to `address` would reach this store.
+    fn is_at(&self, address: &str) -> bool;
+
+    /// Serves one stream of requests, and passes batches of responses to `respond`. The future
+    /// returns the error for the requests that are unanswered when the stream ends.
+    fn serve(
+        &self,
+        requests: BoxStream<'static, Request>,
+        respond: Respond,
+    ) -> BoxFuture<'static, Unreachable>;
 }
 
 /// A [`Net`] that talks to stores with gRPC over TCP.
@@ -51,7 +68,8 @@ pub struct Wire {
     since: Instant,
     hasher: RandomState,
     rng_counter: AtomicU64,
-    streams: Arc<Mutex<BTreeMap<String, Arc<Stream>>>>,
+    streams: Arc<Streams>,
+    local: Option<Arc<dyn LocalStore>>,
 }
 
 impl Wire {
@@ -69,91 +87,126 @@ impl Wire {
             hasher: RandomState::new(),
             rng_counter: AtomicU64::new(0),
             streams: Arc::default(),
+            local: None,
         }
+    }
+
+    /// Sends the requests for `store` to it directly.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_local(self, store: Arc<dyn LocalStore>) -> Self {
+        Self { local: Some(store), ..self }
     }
 
     /// Returns the stream to a store, opening it if necessary.
     fn stream(&self, address: &str) -> Arc<Stream> {
-        let mut streams = self.streams.lock();
-        if let Some(stream) = streams.get(address) {
-            return stream.clone();
-        }
-        let (requests, receiver) = mpsc::channel(REQUESTS_MAX);
-        let waiting = Mutex::new(Some(BTreeMap::new()));
-        let stream = Arc::new(Stream { requests, waiting, last: AtomicU64::new(0) });
-        streams.insert(address.to_owned(), stream.clone());
-        let (streams, address, own) = (self.streams.clone(), address.to_owned(), stream.clone());
-        let credentials = self.credentials.clone();
-        self.runtime.spawn(async move {
-            let last = match connect(&credentials, &address, receiver).await {
-                Ok(answers) => Err(Unreachable { sent: true, why: run(answers, &own).await }),
-                Err((sent, ConnectError::Unreachable(why))) => Err(Unreachable { sent, why }),
-                // The store denied the stream, so it has executed none of the requests.
-                Err((_, ConnectError::Denied(why))) => {
-                    let refusal = Refusal { why: Some(Why::Denied(why)) };
-                    Ok(Response { id: 0, answer: Some(response::Answer::Refusal(refusal)) })
-                }
-            };
-            streams.lock().retain(|_, stream| !Arc::ptr_eq(stream, &own));
-            let waiting = own.waiting.lock().take().unwrap_or_default();
-            for caller in waiting.into_values() {
-                // Ignore a send error: the caller may have stopped waiting for the response.
-                let _ = caller.send(last.clone());
+        let stream = {
+            let mut streams = self.streams.lock();
+            if let Some(stream) = streams.get(address) {
+                return stream.clone();
             }
-        });
+            streams.entry(address.to_owned()).or_default().clone()
+        };
+        let open = Open { streams: self.streams.clone(), stream: stream.clone(), last: Err(closed(true)) };
+        let (address, credentials) = (address.to_owned(), self.credentials.clone());
+        let local = self.local.clone().filter(|store| store.is_at(&address));
+        let own = stream.clone();
+        // ORDER: spawn after releasing the lock, because a runtime that has shut down drops the task at once.
+        self.runtime.spawn(open.run(async move {
+            let requests = Requests::new(own.clone());
+            match local {
+                Some(store) => {
+                    Err(store.serve(Box::pin(requests), Box::new(move |all| own.deliver(all))).await)
+                }
+                None => exchange(&credentials, &address, requests, &own).await,
+            }
+        }));
         stream
     }
 }
 
-/// Dispatches responses to their callers until the stream ends. Returns the reason it ended.
-async fn run(mut answers: Streaming<Response>, stream: &Stream) -> String {
-    loop {
-        match answers.message().await {
-            Ok(Some(response)) => {
-                let caller = stream.waiting.lock().as_mut().and_then(|waiting| waiting.remove(&response.id));
-                if let Some(caller) = caller {
-                    // Ignore a send error: the caller may have stopped waiting for the response.
-                    let _ = caller.send(Ok(response));
-                }
-            }
-            Ok(None) => return "the connection was closed".to_owned(),
-            Err(status) => return status.message().to_owned(),
+/// An open stream. Dropping it gives `last` to the waiting callers, also if the runtime shuts down.
+struct Open {
+    streams: Arc<Streams>,
+    stream: Arc<Stream>,
+    last: Answer,
+}
+
+impl Open {
+    async fn run(mut self, transport: impl Future<Output = Answer>) {
+        self.last = match select(pin!(transport), pin!(self.stream.expire())).await {
+            Either::Left((last, _)) => last,
+            Either::Right((never, _)) => match never {},
+        };
+    }
+}
+
+impl Drop for Open {
+    fn drop(&mut self) {
+        self.streams.lock().retain(|_, stream| !Arc::ptr_eq(stream, &self.stream));
+        self.stream.close(&self.last);
+    }
+}
+
+/// Runs a stream over the network until it ends. Returns the answer for the requests that are still waiting.
+async fn exchange(credentials: &Credentials, address: &str, requests: Requests, stream: &Stream) -> Answer {
+    match connect(credentials, address, requests).await {
+        Ok(responses) => Err(receive(responses, stream).await),
+        Err((sent, ConnectError::Unreachable(why))) => Err(Unreachable { sent, why }),
+        // The store denied the stream, so it has executed none of the requests.
+        Err((_, ConnectError::Denied(why))) => {
+            let refusal = Refusal { why: Some(Why::Denied(why)) };
+            Ok(Response { id: 0, answer: Some(response::Answer::Refusal(refusal)) })
         }
     }
+}
+
+/// Dispatches responses to their callers until the stream ends. Returns the reason it ended.
+async fn receive(mut responses: Streaming<Response>, stream: &Stream) -> Unreachable {
+    let mut batch = Vec::new();
+    poll_fn(|cx| {
+        let ended = loop {
+            match responses.poll_next_unpin(cx) {
+                Poll::Ready(Some(Ok(response))) => batch.push(response),
+                Poll::Ready(Some(Err(status))) => {
+                    break Poll::Ready(Unreachable { sent: true, why: status.message().to_owned() });
+                }
+                Poll::Ready(None) => break Poll::Ready(closed(true)),
+                Poll::Pending => break Poll::Pending,
+            }
+            if batch.len() == BATCH_MAX {
+                cx.waker().wake_by_ref();
+                break Poll::Pending;
+            }
+        };
+        stream.deliver(&mut batch);
+        ended
+    })
+    .await
 }
 
 /// Opens the request stream. The `bool` returned with an error is true if a request may have been sent.
 async fn connect(
     credentials: &Credentials,
     address: &str,
-    requests: mpsc::Receiver<Request>,
+    requests: Requests,
 ) -> Result<Streaming<Response>, (bool, ConnectError)> {
     let channel = credentials.connect(address, KEEP_ALIVE).await.map_err(|error| (false, error))?;
     let client = StoreClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
     let mut client = client.max_encoding_message_size(ANSWER_BYTES_MAX);
-    match client.calls(ReceiverStream::new(requests)).await {
+    match client.calls(requests).await {
         Ok(response) => Ok(response.into_inner()),
         Err(status) => Err((true, status.into())),
     }
 }
 
 impl Net for Wire {
-    async fn call(&self, address: &str, mut request: Request) -> Answer {
-        let stream = self.stream(address);
-        let id = stream.last.fetch_add(1, Ordering::Relaxed) + 1;
-        request.id = id;
-        let (sender, receiver) = oneshot::channel();
-        let closed = || Unreachable { sent: false, why: "the connection was closed".to_owned() };
-        match stream.waiting.lock().as_mut() {
-            Some(waiting) => waiting.insert(id, sender),
-            None => return Err(closed()),
-        };
-        // The guard unregisters this request's response channel if the caller drops the future.
-        let _guard = PendingGuard { stream: &stream, id };
-        if stream.requests.send(request).await.is_err() {
-            return receiver.await.unwrap_or_else(|_| Err(closed()));
-        }
-        receiver.await.unwrap_or_else(|_| Err(Unreachable { sent: true, ..closed() }))
+    async fn call(&self, address: &str, request: Request) -> Answer {
+        self.stream(address).call(request, None).await.unwrap_or_else(|| Err(closed(true)))
+    }
+
+    async fn call_within(&self, address: &str, request: Request, ms: u64) -> Option<Answer> {
+        self.stream(address).call(request, Instant::now().checked_add(Duration::from_millis(ms))).await
     }
 
     fn now_ms(&self) -> u64 {
@@ -174,18 +227,5 @@ impl Net for Wire {
 
     fn spawn(&self, job: Job) {
         self.runtime.spawn(job);
-    }
-}
-
-struct PendingGuard<'a> {
-    stream: &'a Stream,
-    id: u64,
-}
-
-impl Drop for PendingGuard<'_> {
-    fn drop(&mut self) {
-        if let Some(waiting) = self.stream.waiting.lock().as_mut() {
-            waiting.remove(&self.id);
-        }
     }
 }

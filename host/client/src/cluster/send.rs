@@ -19,7 +19,7 @@ use super::Cluster;
 use super::region_cache::Route;
 use crate::backoff::Backoff;
 use crate::error::{ClusterError, Result};
-use crate::net::{Net, Unreachable, within};
+use crate::net::{Net, Unreachable};
 use crate::options::CONCURRENT_REQUESTS_MAX;
 
 /// The reason one attempt failed.
@@ -186,7 +186,7 @@ impl<N: Net> Cluster<N> {
         let ms = backoff.try_ms(net, self.inner.options.try_ms);
         request.timeout_ms = u32::try_from(ms).unwrap_or(u32::MAX);
         let silent = || Err(Unreachable { sent: true, why: format!("no answer within {ms} ms") });
-        match within(net, ms, net.call(address, request)).await.unwrap_or_else(silent) {
+        match net.call_within(address, request, ms).await.unwrap_or_else(silent) {
             Ok(Response {
                 answer: Some(Answer::Refusal(Refusal { why: Some(Why::Denied(why)) })), ..
             }) => Err((ClusterError::Denied { address: address.to_string(), why }, false)),
