@@ -216,6 +216,16 @@ pub struct NodeArgs {
     #[arg(long, value_name = "SIZE", value_parser = size::<usize>(128 << 20..))]
     pub client_bytes: Option<usize>,
 
+    /// Threads for sockets, TLS and point reads [default: 0 on up to 3 cores, else half of the cores]
+    ///
+    /// With 0, the store's own thread does this work, which is fastest on few cores.
+    #[arg(long, value_name = "N", value_parser = RangedU64ValueParser::<usize>::new().range(0..=1024))]
+    pub network_threads: Option<usize>,
+
+    /// Threads that run the node's Raft groups [default: a quarter of the cores, at least 1]
+    #[arg(long, value_name = "N", value_parser = RangedU64ValueParser::<usize>::new().range(1..=1024))]
+    pub raft_workers: Option<usize>,
+
     /// The memory budget.
     #[command(flatten)]
     pub budget: MemoryArgs,

@@ -9,6 +9,7 @@ pub mod local;
 pub(crate) mod node;
 #[cfg(feature = "cli")]
 pub(crate) mod overwrite;
+mod own_store;
 #[cfg(feature = "redis")]
 pub mod redis;
 mod resolver;
@@ -23,4 +24,4 @@ pub use node::{Node, NodeError, NodeOptions};
 pub use nokv_client::{Change, Client, ClusterError, ClusterOptions, Feed, Position, ReadFrom, Span, space};
 pub use nokv_net::{CredentialFiles, Credentials};
 pub use nokv_proto::v1::StoreInfo;
-pub use nokv_raftstore::server::SnapshotCounters;
+pub use nokv_raftstore::server::{NodeThreads, SnapshotCounters};

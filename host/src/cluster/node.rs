@@ -5,14 +5,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nokv_client::{Cluster, Wire};
+use nokv_client::{Cluster, LocalStore, Wire};
 use nokv_net::{Authenticator, TokenFile};
 use nokv_raftstore::limits::SNAPSHOT_RATE;
 use nokv_raftstore::memory::RaftMemory;
 use nokv_raftstore::rows;
-use nokv_raftstore::server::{Server, ServerOptions, StartError};
+use nokv_raftstore::server::{NodeThreads, Server, ServerOptions, StartError};
 
 use super::join::{Joining, Seeds};
+use super::own_store::OwnStore;
 use super::{ClusterOptions, CredentialFiles, Credentials, SnapshotCounters, StoreInfo, resolver, tokens};
 use crate::{Db, Error, Options};
 
@@ -184,11 +185,23 @@ impl Node {
     /// Returns a [`NodeError`] if the security settings are invalid, the database or the listening socket cannot be
     /// opened, or joining fails.
     pub fn start(options: NodeOptions) -> Result<Self, NodeError> {
-        Self::start_within(options, RaftMemory::default())
+        Self::start_with_threads(options, NodeThreads::default())
     }
 
-    /// Like [`Node::start`], with explicit limits for the memory that [`NodeOptions`] does not cover.
-    pub(crate) fn start_within(options: NodeOptions, memory: RaftMemory) -> Result<Self, NodeError> {
+    /// Like [`Node::start`], with explicit thread counts.
+    ///
+    /// # Errors
+    /// See [`Node::start`].
+    pub fn start_with_threads(options: NodeOptions, threads: NodeThreads) -> Result<Self, NodeError> {
+        Self::start_within(options, RaftMemory::default(), threads)
+    }
+
+    /// Like [`Node::start_with_threads`], with explicit limits for the memory that [`NodeOptions`] does not cover.
+    pub(crate) fn start_within(
+        options: NodeOptions,
+        memory: RaftMemory,
+        threads: NodeThreads,
+    ) -> Result<Self, NodeError> {
         let gate = options.gate()?;
         let credentials = gate.credentials().clone();
         let to_join = Seeds::of(&options);
@@ -231,8 +244,10 @@ impl Node {
             raft: options.raft.unwrap_or(server.raft),
             ..server
         };
-        let server = Server::start_within(db.clone(), server, memory, |runtime, address| {
-            let wire = || Wire::with_credentials(runtime.clone(), credentials.clone());
+        let server = Server::start_on(db.clone(), server, memory, threads, |runtime, address, calls| {
+            let local = OwnStore::shared(calls, address);
+            let wire =
+                || Wire::with_credentials(runtime.clone(), credentials.clone()).with_local(local.clone());
             let own = self_address(address);
             let all: Vec<String> = [own.clone()].into_iter().chain(seeds).collect();
             runtime.spawn(resolver::run(Cluster::new(wire(), &all, ClusterOptions::default()), locks));
@@ -260,6 +275,13 @@ impl Node {
     #[cfg(feature = "cli")]
     pub(crate) fn own_address(&self) -> String {
         self_address(self.address())
+    }
+
+    /// The node's store, for a client in this process: see [`Wire::with_local`]. Such a client has the node's own
+    /// permissions.
+    #[doc(hidden)]
+    pub fn local_store(&self) -> Arc<dyn LocalStore> {
+        OwnStore::shared(self.server.local(), self.address())
     }
 
     /// The node's storage engine, for inspecting statistics and files. Do not write to it.

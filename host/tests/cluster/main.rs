@@ -27,5 +27,6 @@ mod start;
 mod status;
 mod store_ids;
 mod streams;
+mod threads;
 mod tinykv;
 mod topology;

@@ -54,8 +54,12 @@ impl Server {
         address.unwrap_or_else(|| panic!("no address: {line:?}")).trim_end_matches(':').to_owned()
     }
 
+    pub fn pid(&self) -> u64 {
+        self.child.id().into()
+    }
+
     pub fn signal(&self, name: &str) {
-        signal(self.child.id().into(), name);
+        signal(self.pid(), name);
     }
 
     /// Sends SIGTERM, and returns the exit code.

@@ -53,7 +53,7 @@ fn a_snapshot_arrives_within_its_rate_though_no_connection_carries_half_of_it() 
     const RATE: u64 = 8 * MIB;
     let dir = tempfile::tempdir().expect("a directory");
     let sender = NodeOptions { snapshot_rate: Some(RATE), ..NodeOptions::new(1, dir.path().join("1")) };
-    let sender = Node::start(sender).expect("a node");
+    let sender = Node::start_with_threads(sender, crate::threads::with_network(2)).expect("a node");
     let client = cluster_of(sender.address());
     let pairs: Vec<(Bytes, Bytes)> =
         (0..16).map(|n| (vec![1, n].into(), vec![n; MIB as usize].into())).collect();

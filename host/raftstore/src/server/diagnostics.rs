@@ -90,6 +90,28 @@ struct Totals {
     events: [u64; EVENTS.len()],
 }
 
+impl Totals {
+    fn record(&mut self, what: Timed, time: Duration) {
+        let ns = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+        let (counts, sum_ns) = &mut self.timed[what as usize];
+        counts[Buckets::bucket_of(ns.min(NS_MAX))] += 1;
+        *sum_ns = sum_ns.wrapping_add(ns);
+    }
+}
+
+/// A request that has its answer, and is yet to be recorded.
+pub(super) struct Answered {
+    kind: Timed,
+    came: Instant,
+    event: Option<Event>,
+}
+
+impl Answered {
+    pub fn new(kind: Timed, came: Instant, answer: &Answer) -> Self {
+        Self { kind, came, event: Event::of(answer) }
+    }
+}
+
 #[derive(Debug)]
 struct State {
     totals: Totals,
@@ -127,23 +149,24 @@ impl Diagnostics {
     }
 
     pub(super) fn record(&self, what: Timed, time: Duration) {
-        let ns = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
-        let (counts, sum_ns) = &mut self.state().totals.timed[what as usize];
-        counts[Buckets::bucket_of(ns.min(NS_MAX))] += 1;
-        *sum_ns = sum_ns.wrapping_add(ns);
+        self.state().totals.record(what, time);
     }
 
     pub(super) fn count(&self, event: Event, count: u64) {
         self.state().totals.events[event as usize] += count;
     }
 
-    /// Records a request that was answered after `time`. A redirect is counted but not timed: it would make a node that
-    /// serves nothing look fast.
-    pub(super) fn answered(&self, request: Timed, time: Duration, answer: &Answer) {
-        let event = Event::of(answer);
-        event.into_iter().for_each(|event| self.count(event, 1));
-        if !matches!(event, Some(Event::Redirect)) {
-            self.record(request, time);
+    /// Records requests that were answered at `now`, under one lock. A redirect is counted but not timed: it would make a
+    /// node that serves nothing look fast.
+    pub(super) fn answered(&self, now: Instant, requests: impl IntoIterator<Item = Answered>) {
+        let totals = &mut self.state().totals;
+        for Answered { kind, came, event } in requests {
+            if let Some(event) = event {
+                totals.events[event as usize] += 1;
+            }
+            if !matches!(event, Some(Event::Redirect)) {
+                totals.record(kind, now.saturating_duration_since(came));
+            }
         }
     }
 
@@ -213,8 +236,9 @@ mod tests {
         let diagnostics = Diagnostics::new(start);
         let key = |count| BusyKey { key: "hot".into(), region: 2, count };
         (1..=100).for_each(|ms| diagnostics.record(Timed::Sync, Duration::from_millis(ms)));
-        diagnostics.answered(Timed::Write, Duration::from_secs(100), &refused(Why::Deadline(true)));
-        diagnostics.answered(Timed::Read, Duration::ZERO, &refused(Why::UnknownRegion(2)));
+        let answered = [(Timed::Write, Why::Deadline(true)), (Timed::Read, Why::UnknownRegion(2))]
+            .map(|(kind, why)| Answered::new(kind, start, &refused(why)));
+        diagnostics.answered(start + Duration::from_secs(100), answered);
         diagnostics.update(start + PERIOD, vec![key(5)]);
         diagnostics.update(start + PERIOD, vec![key(2)]);
 

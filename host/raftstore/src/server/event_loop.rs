@@ -29,6 +29,13 @@ use crate::store::{Event, Outbox, Store};
 /// Maximum number of inputs handled in one iteration.
 const INPUTS_MAX: usize = 4096;
 
+/// The threads to which the event loop hands work.
+pub(super) struct Stages {
+    pub log_writer: LogWriter,
+    pub workers: WorkerPool,
+    pub read_pool: ReadPool,
+}
+
 struct EventLoop<V: Vfs, I: MemIndex> {
     store: Store<V, I>,
     inputs: Inputs,
@@ -73,12 +80,12 @@ pub(super) async fn run<V: Vfs, I: MemIndex>(
     inputs: Inputs,
     links: Links,
     tick: Duration,
-    (log_writer, workers): (LogWriter, WorkerPool),
+    Stages { log_writer, workers, read_pool }: Stages,
 ) -> Result<()> {
     store.enable_read_pool(u64::MAX);
     let mut event_loop = EventLoop {
         store,
-        read_pool: ReadPool::new(inputs.clone()),
+        read_pool,
         inputs,
         links,
         log_writer,

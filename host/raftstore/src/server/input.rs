@@ -36,7 +36,13 @@ impl Pool {
     /// free.
     pub async fn take(&self, count: usize) -> Quota {
         let count = u32::try_from(count.min(self.size)).unwrap_or(u32::MAX);
-        self.free.clone().acquire_many_owned(count).await.expect("the semaphore is never closed")
+        // Trying first avoids the semaphore's lock. It overtakes nobody, because no permit is free while others wait.
+        match self.free.clone().try_acquire_many_owned(count) {
+            Ok(quota) => quota,
+            Err(_) => {
+                self.free.clone().acquire_many_owned(count).await.expect("the semaphore is never closed")
+            }
+        }
     }
 }
 
@@ -104,6 +110,16 @@ impl Inputs {
     /// Queues an input. Returns false if the event loop has stopped.
     pub fn send(&self, input: Input) -> bool {
         self.sender.send(input).is_ok()
+    }
+
+    /// Returns whether the event loop has stopped.
+    pub fn is_closed(&self) -> bool {
+        self.sender.is_closed()
+    }
+
+    /// Waits until the event loop has stopped.
+    pub async fn closed(&self) {
+        self.sender.closed().await;
     }
 
     /// Asks the event loop to end, with [`Input::Shutdown`] or [`Input::Stop`].

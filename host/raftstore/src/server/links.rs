@@ -1,17 +1,21 @@
 //! The outgoing Raft transport: one stream to each other store. Undeliverable messages are dropped and the store is
 //! reported as unreachable; Raft retransmits them.
+//!
+//! The store's thread only queues batches. Connecting, encoding and sending happen on the network's runtime.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use nokv_db::{MemIndex, Vfs};
 use nokv_net::{ConnectError, Connection, Credentials};
 use nokv_proto::v1::store_client::StoreClient;
 use nokv_proto::v1::{GroupMessage, RaftBatch};
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
-use tokio_stream::StreamExt;
-use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::{Stream, StreamExt};
 
 use super::input::{Input, Inputs};
 use super::traffic::Step;
@@ -39,6 +43,7 @@ struct Link {
 
 /// The outgoing Raft streams of a store, by target store id.
 pub(super) struct Links {
+    network: Handle,
     inputs: Inputs,
     credentials: Credentials,
     pub budget: Arc<Budget>,
@@ -57,8 +62,8 @@ pub(super) async fn connect(
 }
 
 impl Links {
-    pub fn new(inputs: Inputs, credentials: Credentials, budget: Arc<Budget>) -> Self {
-        Self { inputs, credentials, budget, links: BTreeMap::new() }
+    pub fn new(network: Handle, inputs: Inputs, credentials: Credentials, budget: Arc<Budget>) -> Self {
+        Self { network, inputs, credentials, budget, links: BTreeMap::new() }
     }
 
     /// Returns the stream to a store, replacing it if the address has changed or its task has ended.
@@ -68,7 +73,7 @@ impl Links {
         let start = || {
             let (batches, receiver) = mpsc::channel(BATCHES_MAX);
             let address = address.to_owned();
-            tokio::spawn(run(
+            self.network.spawn(run(
                 store,
                 address.clone(),
                 self.credentials.clone(),
@@ -96,9 +101,13 @@ impl Links {
         for batch in raft_batches {
             let to = batch.to_store;
             let Some(address) = addresses.get(&to).filter(|_| broken != Some(to)) else { continue };
-            let is_queued = self.link(to, address).batches.try_send(batch).is_ok();
-            self.inputs.traffic.count(to, if is_queued { Step::Queued } else { Step::Overflow });
-            if !is_queued {
+            let batches = self.link(to, address).batches.clone();
+            if let Ok(place) = batches.try_reserve() {
+                // ORDER: count first, because another thread counts the batch as sent.
+                self.inputs.traffic.count(to, Step::Queued);
+                place.send(batch);
+            } else {
+                self.inputs.traffic.count(to, Step::Overflow);
                 self.inputs.send(Input::Event(Event::Unreachable(to), None));
                 broken = Some(to);
             }
@@ -110,7 +119,7 @@ impl Links {
     pub fn probe(&self, probes: Vec<(String, RaftBatch)>) {
         for (address, batch) in probes {
             let (credentials, store) = (self.credentials.clone(), batch.to_store);
-            tokio::spawn(async move {
+            self.network.spawn(async move {
                 let send = async {
                     let mut client = connect(&credentials, &address).await?;
                     client.raft(tokio_stream::once(batch)).await.map(drop).map_err(ConnectError::from)
@@ -141,17 +150,56 @@ impl Links {
         let batches = self.link(to.store, &address).batches.clone();
         let (inputs, batch) = (self.inputs.clone(), store.batch_to(to.store, vec![message], now));
         let (credentials, budget) = (self.credentials.clone(), self.budget.clone());
-        tokio::spawn(async move {
+        self.network.spawn(async move {
             if let Err(error) = transfer::send((&address, &credentials), &budget, &batch, export).await {
                 tracing::warn!(store = to.store, %error, "failed to send a snapshot");
                 inputs.send(Input::Event(lost, None));
-            } else if batches.send(batch).await.is_err() {
-                inputs.send(Input::Event(lost, None));
-            } else {
+            } else if let Ok(place) = batches.reserve().await {
+                // ORDER: report first, so that the event precedes the other store's response.
                 inputs.traffic.count(to.store, Step::Queued);
                 inputs.send(Input::Event(Event::SnapshotLeft { region, to: to.id }, None));
+                place.send(batch);
+            } else {
+                inputs.send(Input::Event(lost, None));
             }
         });
+    }
+}
+
+/// A link's queue, lent to one gRPC call. The task that sends the call's messages may outlive the call, so the link takes
+/// the queue back.
+#[derive(Clone)]
+struct LentQueue(Arc<Mutex<Option<Loan>>>);
+
+struct Loan {
+    batches: mpsc::Receiver<RaftBatch>,
+    borrower: Waker,
+}
+
+impl LentQueue {
+    fn new(batches: mpsc::Receiver<RaftBatch>) -> Self {
+        Self(Arc::new(Mutex::new(Some(Loan { batches, borrower: Waker::noop().clone() }))))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<Loan>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the queue, and ends the borrower's stream.
+    fn take_back(&self) -> Option<mpsc::Receiver<RaftBatch>> {
+        let Loan { batches, borrower } = self.lock().take()?;
+        borrower.wake();
+        Some(batches)
+    }
+}
+
+impl Stream for LentQueue {
+    type Item = RaftBatch;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<RaftBatch>> {
+        let Some(loan) = &mut *self.lock() else { return Poll::Ready(None) };
+        loan.borrower.clone_from(cx.waker());
+        loan.batches.poll_recv(cx)
     }
 }
 
@@ -165,47 +213,25 @@ async fn run(
 ) {
     let mut was_denied = false;
     while let Some(first) = batches.recv().await {
-        // Each connection attempt gets its own channel of Raft batches. Batches still in that channel are lost when the
-        // connection breaks.
-        let (sender, receiver) = mpsc::channel(1);
-        let _ = sender.try_send(first);
-        let feed = async {
-            while let Some(batch) = batches.recv().await {
-                if sender.send(batch).await.is_err() {
-                    return true;
-                }
+        let lent = LentQueue::new(batches);
+        let (client, traffic) = (connect(&credentials, &address).await, inputs.traffic.clone());
+        traffic.count(store, Step::Dialed(client.is_ok()));
+        let counted = tokio_stream::once(first).chain(lent.clone()).map(move |batch| {
+            traffic.count(store, Step::Sent);
+            batch
+        });
+        let ended = async { client?.raft(counted).await.map_err(ConnectError::from) }.await;
+        let is_denied = matches!(ended, Err(ConnectError::Denied(_)));
+        match ended {
+            Err(error) if is_denied && !was_denied => {
+                tracing::error!(store, address, %error, "no access to a store")
             }
-            false
-        };
-        let stream = async {
-            let (client, traffic) = (connect(&credentials, &address).await, inputs.traffic.clone());
-            traffic.count(store, Step::Dialed(client.is_ok()));
-            let counted = ReceiverStream::new(receiver).map(move |batch| {
-                traffic.count(store, Step::Sent);
-                batch
-            });
-            client?.raft(counted).await.map_err(ConnectError::from)
-        };
-        let mut is_denied = false;
-        let is_open = tokio::select! {
-            // Poll the gRPC call (`stream`) before the future that feeds it (`feed`): both end when the connection
-            // breaks, but only the call returns the error.
-            biased;
-            ended = stream => {
-                is_denied = matches!(ended, Err(ConnectError::Denied(_)));
-                match ended {
-                    Err(error) if is_denied && !was_denied => tracing::error!(store, address, %error, "no access to a store"),
-                    ended => tracing::debug!(store, ?ended, "the stream to a store ended"),
-                }
-                true
-            }
-            is_open = feed => is_open,
-        };
+            ended => tracing::debug!(store, ?ended, "the stream to a store ended"),
+        }
         was_denied = is_denied;
         inputs.send(Input::Event(Event::Unreachable(store), None));
-        if !is_open {
-            return;
-        }
+        let Some(returned) = lent.take_back().filter(|batches| !batches.is_closed()) else { return };
+        batches = returned;
         tokio::time::sleep(if is_denied { DENIED_PAUSE } else { PAUSE }).await;
         // Drop the batches queued while disconnected, which are stale by now.
         while batches.try_recv().is_ok() {}

@@ -3,12 +3,17 @@
 //! ```text
 //! service        incoming streams from clients and other stores
 //! health         the standard gRPC health service
+//! threads        the network pool and the read pool
 //! calls          one client stream and its quotas
+//! local          client streams from the store's own process
 //! authorize      the permissions that each command requires
 //! messages       memory accounting before decoding
 //! validate       rejects malformed Raft batches
 //! input          the event loop's queue
-//! event_loop     takes inputs, writes one log record with one sync, dispatches messages and replies
+//! event_loop     takes inputs, runs the store's stages, dispatches messages and replies
+//! log_writer     appends and syncs the log
+//! workers        the threads that run the groups
+//! read_pool      reads rows for commands that missed the cache
 //! links          outgoing Raft streams, one to each other store
 //! transfer       sends and receives snapshot data
 //! snapshots      installs received snapshots
@@ -17,11 +22,10 @@
 //! stage_timer    times the event loop's syncs, commits and applies
 //! traffic        counters of outgoing Raft traffic
 //! ```
-//! Networking and the event loop share one thread, so a command needs no thread switch. Large reads and snapshots run
-//! on other threads.
+//! Sockets, TLS, encoding and point reads that hit memory run on the network threads. Without any (see [`NodeThreads`])
+//! they share the event loop's thread, so a command needs no thread switch. All other reads run on the read pool.
 //!
-//! 1. A sync blocks the whole thread. A store whose disk hangs therefore stops sending heartbeats, and the others
-//!    continue without it.
+//! 1. The event loop does not wait for the log. If the disk hangs, the store's watchdog gives up its leaders.
 //! 2. Every queue is bounded in bytes. A sender that exceeds its quota is not read from until quota is free.
 //! 3. A store stops at its first fatal error. Everything it has acknowledged is durable.
 #![allow(
@@ -35,10 +39,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nokv_db::{Db, Error, MemIndex, Result, Vfs};
-use nokv_net::{Authenticator, ConnectionLimits, StoreLimits};
+use nokv_net::{Authenticator, ConnectionLimits, Connections, StoreLimits};
 use nokv_proto::v1::{Lock, StoreInfo};
 use tokio::net::TcpListener;
-use tokio::runtime::{Builder, Handle};
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use crate::group::raft::RaftOptions;
@@ -54,6 +58,7 @@ mod health;
 mod idle_flush;
 mod input;
 mod links;
+mod local;
 mod log_writer;
 pub mod messages;
 mod read_pool;
@@ -61,6 +66,7 @@ mod region_stats;
 mod service;
 mod snapshots;
 mod stage_timer;
+mod threads;
 mod traffic;
 mod transfer;
 mod validate;
@@ -71,10 +77,17 @@ use calls::Calls;
 pub use diagnostics::Diagnostics;
 use input::Inputs;
 use links::Links;
+#[doc(hidden)]
+pub use local::LocalCalls;
+use log_writer::LogWriter;
+use read_pool::ReadPool;
 use service::Service;
+pub use threads::NodeThreads;
+use threads::Runtimes;
 pub use traffic::Traffic;
 pub use transfer::SnapshotCounters;
 use transfer::{Budget, Parts};
+use workers::WorkerPool;
 
 /// Configuration of a [`Server`].
 #[derive(Debug, Clone)]
@@ -197,6 +210,7 @@ pub struct Server {
     inputs: Inputs,
     address: SocketAddr,
     snapshots: Arc<SnapshotCounters>,
+    local: LocalCalls,
 }
 
 impl Server {
@@ -211,8 +225,8 @@ impl Server {
         Self::start_with(db, options, |_, _| Vec::new())
     }
 
-    /// Like [`Server::start`], with additional gRPC services on the same port. `more` builds them from the store's
-    /// runtime handle and the bound address. They run on the store's thread.
+    /// Like [`Server::start`], with additional gRPC services on the same port. `more` builds them from the handle of the
+    /// network's runtime, on which they run, and the bound address.
     ///
     /// # Errors
     /// See [`Server::start`].
@@ -235,44 +249,75 @@ impl Server {
         memory: RaftMemory,
         more: impl FnOnce(Handle, SocketAddr) -> Vec<Box<dyn nokv_net::Service>>,
     ) -> std::result::Result<Self, StartError> {
+        Self::start_on(db, options, memory, NodeThreads::default(), |network, address, _| {
+            more(network, address)
+        })
+    }
+
+    /// Like [`Server::start_within`], with explicit thread counts. `more` also gets the result of [`Server::local`].
+    ///
+    /// # Errors
+    /// See [`Server::start`].
+    #[doc(hidden)]
+    pub fn start_on<V: Vfs, I: MemIndex>(
+        db: Db<V, I>,
+        options: ServerOptions,
+        memory: RaftMemory,
+        threads: NodeThreads,
+        more: impl FnOnce(Handle, SocketAddr, &LocalCalls) -> Vec<Box<dyn nokv_net::Service>>,
+    ) -> std::result::Result<Self, StartError> {
         let listen = |source| StartError::Listen { address: options.listen, source };
-        let runtime = Builder::new_current_thread().enable_all().build().map_err(StartError::Threads)?;
-        let listener = runtime.block_on(TcpListener::bind(options.listen)).map_err(listen)?;
+        let client_bytes = options.client_bytes.max(limits::CLIENT_BYTES_MIN);
+        let runtimes = Runtimes::start(threads, client_bytes).map_err(StartError::Threads)?;
+        let network = runtimes.network().handle().clone();
+        let listener = runtimes.network().block_on(TcpListener::bind(options.listen)).map_err(listen)?;
         let address = listener.local_addr().map_err(listen)?;
         let advertised =
             if options.address.is_empty() { address.to_string() } else { options.address.clone() };
-        let mut store = Store::open(db.clone(), options.store(advertised))?;
+        let mut store = Store::open(db.clone(), options.store(advertised.clone()))?;
         store.set_default_snapshot_rate(options.snapshot_rate);
         store.limit_memory(memory);
         let (inputs, receiver) = input::channel(store.cluster(), store.id(), memory.waiting_bytes());
         let budget = Arc::new(Budget::new(options.snapshot_rate, options.snapshot_patience));
         let (parts, snapshots) = (Parts::new(db.clone(), budget.clone()), budget.counters.clone());
-        runtime.spawn(parts.clone().sweep());
-        let links = Links::new(inputs.clone(), options.gate.credentials().clone(), budget);
+        network.spawn(parts.clone().sweep());
+        let links = Links::new(network.clone(), inputs.clone(), options.gate.credentials().clone(), budget);
         let bounds = ConnectionLimits {
             clients: options.clients,
-            client_bytes: options.client_bytes.max(limits::CLIENT_BYTES_MIN),
+            client_bytes,
             files: db.options().open_files_max.saturating_add(limits::OWN_FILES),
         };
-        let log_writer =
-            log_writer::LogWriter::start(db.clone(), inputs.clone()).map_err(StartError::Threads)?;
-        let stages = (log_writer, workers::WorkerPool::start(1).map_err(StartError::Threads)?);
-        let calls = Calls::new(db, inputs.clone(), options.resolver, bounds.client_bytes);
-        let mut services = more(runtime.handle().clone(), address);
+        let stages = event_loop::Stages {
+            log_writer: LogWriter::start(db.clone(), inputs.clone()).map_err(StartError::Threads)?,
+            workers: WorkerPool::start(threads.raft_workers).map_err(StartError::Threads)?,
+            read_pool: ReadPool::new(runtimes.readers().blocking, inputs.clone()),
+        };
+        let stores = StoreLimits { connections: memory.store_connections(), bytes: memory.store_bytes() };
+        let connections = Connections::new(bounds, stores);
+        let calls =
+            Arc::new(Calls::new(db, inputs.clone(), options.resolver, client_bytes, runtimes.readers()));
+        let local = LocalCalls::new(calls.clone(), connections.clone(), advertised);
+        let mut services = more(network.clone(), address, &local);
         services.push(Box::new(Service { inputs: inputs.clone(), parts, calls }));
         let health = inputs.health.clone();
         services.push(Box::new(health::HealthService::new(health.clone(), &services)));
         let own = inputs.clone();
         let run = move || {
-            let stores = StoreLimits { connections: memory.store_connections(), bytes: memory.store_bytes() };
-            runtime.spawn(nokv_net::serve_within(listener, options.gate, services, bounds, stores));
-            let result = runtime.block_on(event_loop::run(store, receiver, own, links, options.tick, stages));
-            runtime.block_on(health.finish());
-            runtime.shutdown_timeout(Duration::from_secs(1));
+            network.spawn(connections.serve(listener, options.gate, services));
+            let result =
+                runtimes.store.block_on(event_loop::run(store, receiver, own, links, options.tick, stages));
+            runtimes.store.block_on(health.finish());
+            runtimes.stop();
             result
         };
         let thread = std::thread::Builder::new().name("nokv-store".to_owned()).spawn(run);
-        Ok(Self { thread: Some(thread.map_err(StartError::Threads)?), inputs, address, snapshots })
+        Ok(Self { thread: Some(thread.map_err(StartError::Threads)?), inputs, address, snapshots, local })
+    }
+
+    /// Returns the entry point for clients in this process.
+    #[doc(hidden)]
+    pub const fn local(&self) -> &LocalCalls {
+        &self.local
     }
 
     /// Returns the store id; 0 until one has been assigned.

@@ -19,7 +19,7 @@ use crate::store::Event;
 pub(super) struct Service<V: Vfs, I: MemIndex> {
     pub inputs: Inputs,
     pub parts: Arc<Parts<V, I>>,
-    pub calls: Calls<V, I>,
+    pub calls: Arc<Calls<V, I>>,
 }
 
 impl<V: Vfs, I: MemIndex> nokv_net::Service for Service<V, I> {
@@ -59,6 +59,8 @@ impl<V: Vfs, I: MemIndex> Service<V, I> {
             if !self.inputs.send(Input::Event(Event::Raft(batch), Some((quota, held)))) {
                 return Err(Status::unavailable("the store has stopped"));
             }
+            // Let the thread's other tasks run during a long series of batches.
+            tokio::task::coop::consume_budget().await;
         }
         send(call, &Received {})
     }

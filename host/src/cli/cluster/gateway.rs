@@ -1,4 +1,5 @@
-//! The Redis gateway inside `nokv serve`: a client of the cluster, with the node's credentials, on its own thread.
+//! The Redis gateway inside `nokv serve`: a client of the cluster, with the node's credentials, on its own thread. Its
+//! requests to the node's own store bypass the network.
 //!
 //! 1. It listens before the node starts, so that a wrong setting leaves no files behind. Clients wait until the cluster
 //!    is available.
@@ -12,6 +13,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use futures_util::future::{Either, select};
+use nokv_client::{LocalStore, Wire};
 use nokv_raftstore::limits;
 use nokv_raftstore::memory::RaftMemory;
 use tokio::sync::oneshot;
@@ -182,7 +184,7 @@ impl Gateway {
         match &mut self.running {
             None if Instant::now() >= self.next_start => {
                 self.next_start = Instant::now() + RESTART_INTERVAL;
-                let started = self.start(self_address(node.address()));
+                let started = self.start(node);
                 self.running = started
                     .inspect_err(|error| tracing::error!(%error, "cannot start the Redis gateway"))
                     .ok();
@@ -198,14 +200,14 @@ impl Gateway {
         }
     }
 
-    fn start(&mut self, node: String) -> std::io::Result<Running> {
+    fn start(&mut self, node: &Node) -> std::io::Result<Running> {
         let mut bound = self.bound.take().map_or_else(|| Bound::bind(self.config.clone()), Ok)?;
         bound.limit_requests(self.request_bytes);
         bound.keep_descriptors(self.descriptors_kept);
         let ((stop, stopped), backend) = (oneshot::channel(), Backend::default());
-        let shared = backend.clone();
+        let (shared, address, store) = (backend.clone(), self_address(node.address()), node.local_store());
         let thread = std::thread::Builder::new().name("nokv-redis".to_owned()).stack_size(STACK_BYTES);
-        let thread = thread.spawn(move || serve(bound, &node, &shared, stopped))?;
+        let thread = thread.spawn(move || serve(bound, (&address, store), &shared, stopped))?;
         Ok(Running { stop, thread, backend, has_metrics: false })
     }
 
@@ -231,11 +233,13 @@ impl Running {
 
 fn serve(
     bound: Bound,
-    node: &str,
+    (address, store): (&str, Arc<dyn LocalStore>),
     backend: &Backend,
     mut stopped: oneshot::Receiver<()>,
 ) -> std::result::Result<(), String> {
-    let client = Client::new(&[node], ClusterOptions::default()).map_err(|error| error.to_string())?;
+    let wire = |runtime| Wire::new(runtime).with_local(store);
+    let client =
+        Client::with_wire(&[address], ClusterOptions::default(), wire).map_err(|error| error.to_string())?;
     if !wait_for_cluster(&client, &mut stopped) {
         return Ok(());
     }

@@ -18,7 +18,9 @@ use crate::cli::args::Cli;
 use crate::cli::db::failure;
 use crate::cli::memory::{Budget, Parts};
 use crate::cli::store::{Backend, Failure, Result};
-use crate::cluster::{Client, ClusterError, ClusterOptions, Node, NodeError, NodeOptions, StoreInfo};
+use crate::cluster::{
+    Client, ClusterError, ClusterOptions, Node, NodeError, NodeOptions, NodeThreads, StoreInfo,
+};
 use crate::{Error, Options};
 
 /// How long a node waits for its predecessor to release the directory lock.
@@ -73,13 +75,14 @@ fn end_of_input() -> Arc<AtomicBool> {
 fn start(
     options: NodeOptions,
     memory: RaftMemory,
+    threads: NodeThreads,
     may_follow_another: bool,
     mut must_stop: impl FnMut() -> bool,
 ) -> std::result::Result<Option<Node>, NodeError> {
     let mut is_logged = false;
     let end = Instant::now() + LOCK_TIMEOUT;
     loop {
-        match Node::start_within(options.clone(), memory) {
+        match Node::start_within(options.clone(), memory, threads) {
             Err(NodeError::Database(Error::Locked { .. })) if may_follow_another && Instant::now() < end => {
                 std::thread::sleep(POLL_INTERVAL);
             }
@@ -210,7 +213,10 @@ impl<B: Backend> Session<'_, B> {
         let page = page::listener(&args.service)?;
         let input = if args.end_with_stdin { end_of_input() } else { Arc::default() };
         let mut must_stop = || signals.pending().next().is_some() || input.load(Ordering::Acquire);
-        let started = start(launch.options.clone(), memory, args.end_with_stdin, &mut must_stop);
+        let mut threads = NodeThreads::default();
+        threads.network_threads = args.network_threads.unwrap_or(threads.network_threads);
+        threads.raft_workers = args.raft_workers.unwrap_or(threads.raft_workers);
+        let started = start(launch.options.clone(), memory, threads, args.end_with_stdin, &mut must_stop);
         let Some(node) = started.map_err(|error| node_failure(&dir, &error))? else { return Ok(()) };
         let (id, at, others) = (node.id(), node.address(), &launch.options.others);
         crate::cli::log::set_node(id);

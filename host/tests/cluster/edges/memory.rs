@@ -77,7 +77,7 @@ fn messages_that_are_too_long_or_would_swell_are_refused() {
 
 #[test]
 fn messages_that_never_end_take_bounded_memory() {
-    let site = Site::start();
+    let site = Site::with_network_threads(2);
     run(async {
         let (part, mut open) = (Bytes::from([head(32 * MIB), vec![0; 30 * MIB]].concat()), Vec::new());
         for _ in 0..14 {
@@ -138,7 +138,7 @@ fn so_do_unread_answers_of_nokv_0_7() {
 /// These callers never try again, so any error would show. Together they send more than the node may hold.
 #[test]
 fn honest_heavy_load_gets_back_pressure_and_no_error() {
-    let site = Site::start();
+    let site = Site::with_network_threads(2);
     let mutations = vec![put("\x01large", vec![7; MIB])];
     let write = || {
         site.request(

@@ -105,8 +105,12 @@ fn client(address: &str) -> Client {
 
 impl Site {
     fn start() -> Self {
+        Self::with_network_threads(0)
+    }
+
+    fn with_network_threads(count: usize) -> Self {
         let node = Process::start(&format!(
-            "serve --workdir n --store-id 1 --split-load 0 --client-bytes {CLIENT_BYTES}"
+            "serve --workdir n --store-id 1 --split-load 0 --client-bytes {CLIENT_BYTES} --network-threads {count}"
         ));
         let address = node.address("listens at 127.0.0.1:");
         let client = client(&address);

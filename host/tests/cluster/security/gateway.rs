@@ -36,7 +36,7 @@ fn a_nodes_gateway_uses_its_certificate_and_does_not_bypass_tokens() {
         assert!(refused.contains("without a password"), "{more}: {refused}");
     }
     certs.write("password", "secret\n");
-    let mut node = Server::start(dir, &format!("{serve} --redis-password-file password"));
+    let mut node = Server::start(dir, &format!("{serve} --redis-password-file password --network-threads 2"));
     run(dir, &node.address(), &format!("cluster init {identity}")).expect("a cluster");
     let commands = "AUTH secret\r\nINCRBY a 4711";
     let said = talk(&certs, &gateway, "-cert client.pem -key client.key", commands);

@@ -104,12 +104,14 @@ impl CertDir {
         }
     }
 
-    /// A cluster whose keys are cut at `m`, and a client with the rights of a store.
+    /// A cluster whose keys are cut at `m`, and a client with the rights of a store. All nodes but the second
+    /// have network threads.
     fn cluster(&self, count: u64) -> (Vec<Node>, Client) {
         let (mut nodes, mut others) = (Vec::new(), Vec::new());
         for id in 1..=count {
-            let node =
-                Node::start(NodeOptions { others: others.clone(), ..self.options(id) }).expect("a node");
+            let options = NodeOptions { others: others.clone(), ..self.options(id) };
+            let threads = crate::threads::with_network(if id == 2 { 0 } else { 2 });
+            let node = Node::start_with_threads(options, threads).expect("a node");
             others.push(StoreInfo { id, address: node.address().to_string(), ..StoreInfo::default() });
             nodes.push(node);
         }

@@ -38,7 +38,8 @@ impl World {
         let mut nodes = Vec::new();
         for (id, dir) in (1..).zip(&dirs) {
             let node = NodeOptions { others: others.clone(), ..NodeOptions::new(id, dir.path()) };
-            let node = Node::start(change(node)).expect("a node");
+            let node =
+                Node::start_with_threads(change(node), crate::threads::with_network(2)).expect("a node");
             others.push(StoreInfo { id, address: node.address().to_string(), ..StoreInfo::default() });
             nodes.push(node);
         }

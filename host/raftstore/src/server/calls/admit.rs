@@ -1,0 +1,109 @@
+//! Admits the requests of one client stream.
+//!
+//! Requests that have arrived together reach the event loop together, so that they wake it once and share a Raft entry.
+//! Admitted requests are never held back during a wait, because the wait may be for the quota that they hold.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use nokv_db::{MemIndex, Vfs};
+use nokv_net::{Caller, Level};
+use nokv_proto::tonic::Status;
+use nokv_proto::v1::refusal::Why;
+use nokv_proto::v1::request::Command;
+use tokio::sync::mpsc;
+
+use super::{Backlog, Calls, ReplyTo, Requests, Share};
+use crate::group::Reply;
+use crate::limits;
+use crate::refusal::refused;
+use crate::server::authorize;
+use crate::server::diagnostics::Timed;
+use crate::server::input::{Input, Inputs, Pool};
+
+/// After this many requests without a wait, the stream lets the thread's other tasks run.
+const BATCH_MAX: usize = 256;
+
+/// Admitted requests on their way to the event loop.
+struct Batch<'a> {
+    inputs: &'a Inputs,
+    admitted: Vec<Input>,
+    /// The number of requests since the last wait, and the time at which the first of them was taken.
+    count: usize,
+    came: Option<Instant>,
+}
+
+impl Batch<'_> {
+    fn flush(&mut self) {
+        // Give up the capacity too, because an idle stream is not charged for it.
+        for input in std::mem::take(&mut self.admitted) {
+            // Sending fails only if the store has stopped, which ends the stream.
+            self.inputs.send(input);
+        }
+        (self.count, self.came) = (0, None);
+    }
+
+    /// Awaits `work`, and flushes the batch if that takes a wait.
+    async fn before<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let mut work = pin!(work);
+        poll_fn(|cx| {
+            let polled = work.as_mut().poll(cx);
+            if polled.is_pending() {
+                self.flush();
+            }
+            polled
+        })
+        .await
+    }
+}
+
+pub(super) async fn run<V: Vfs, I: MemIndex, R: Requests>(
+    calls: &Calls<V, I>,
+    caller: &Caller,
+    mut requests: R,
+    stream: mpsc::UnboundedSender<(Reply, Share)>,
+) -> Result<(), Status> {
+    let (own, backlog) = (Pool::new(limits::STREAM_BYTES_WAITING), Arc::<Backlog>::default());
+    let compare_only = !authorize::covers_all(caller, Level::Write);
+    let mut batch = Batch { inputs: &calls.inputs, admitted: Vec::new(), count: 0, came: None };
+    while let Some((arrived, weight)) = batch.before(requests.next()).await?
+        && !calls.inputs.is_closed()
+    {
+        let came = *batch.came.get_or_insert_with(Instant::now);
+        let quotas = async {
+            let own = own.take(weight.max(limits::STREAM_BYTES_WAITING / limits::STREAM_CALLS_WAITING)).await;
+            backlog.within_limit().await;
+            (own, calls.commands.take(weight).await)
+        };
+        let (quota, of_store) = batch.before(quotas).await;
+        let (mut request, held) = R::decode(arrived)?;
+        request.compare_only |= compare_only;
+        let command = request.command.as_ref();
+        let is_large = matches!(command, Some(Command::Run(_) | Command::Status(_) | Command::Overview(_)));
+        let timed = command.and_then(Timed::of).map(|kind| (kind, came));
+        let share = Share { id: request.id, timed, held, backlog: is_large.then(|| backlog.clone()), quota };
+        let to = ReplyTo { stream: stream.clone(), share };
+        if let Some(Err(lack)) = command.map(|command| authorize::check(caller, command)) {
+            to.send(Reply::Answer(refused(Why::Denied(lack))));
+        } else {
+            let slot = if is_large { Some(batch.before(calls.slots.take(1)).await) } else { None };
+            let timeout =
+                Duration::from_millis(u64::from(request.timeout_ms).clamp(1, limits::TIMEOUT_MS_MAX));
+            batch.admitted.push(Input::Call {
+                request,
+                to,
+                quotas: (of_store, slot),
+                deadline: came + timeout,
+            });
+        }
+        batch.count += 1;
+        if batch.count == BATCH_MAX {
+            batch.flush();
+            tokio::task::yield_now().await;
+        }
+    }
+    batch.flush();
+    Ok(())
+}

@@ -1,0 +1,240 @@
+//! Executes the permitted reads of one client stream, and sends its responses.
+//!
+//! | read | where it runs |
+//! |---|---|
+//! | a point read that hits memory | on the stream's thread; of many at once, most on the other network threads |
+//! | a point read that would wait for the disk, or any range read | on the read pool |
+//!
+//! Reads that wait for the pool queue beside the stream's other replies, and do not delay them.
+
+use std::collections::VecDeque;
+use std::time::Instant;
+
+use nokv_db::{Db, MemIndex, Vfs};
+use nokv_net::{Account, Caller, Level};
+use nokv_proto::tonic::Status;
+use nokv_proto::v1::Response;
+use nokv_proto::v1::refusal::Why;
+use nokv_proto::v1::response::Answer;
+use tokio::sync::mpsc;
+use tokio::task::{JoinError, JoinSet};
+
+use super::{Calls, PARCEL_BYTES, Responses, Share, weight};
+use crate::group::{Permit, Read, Reply};
+use crate::refusal::refused;
+use crate::server::authorize::{self, ResponseFilter};
+use crate::server::diagnostics::Answered;
+use crate::server::input::Quota;
+use crate::{limits, read};
+
+/// Maximum number of replies taken from the store at once.
+const BATCH_MAX: usize = 256;
+/// After reading this many keys, a stream lets the thread's other tasks run.
+const KEYS_PER_TURN: usize = 1024;
+/// The number of point reads that are worth passing to another network thread.
+const CHUNK_READS: usize = 32;
+
+type Replies = Vec<(Reply, Share)>;
+
+struct Responder<'a, V: Vfs, I: MemIndex> {
+    calls: &'a Calls<V, I>,
+    account: &'a Account,
+    filter: ResponseFilter,
+    /// The replies to send next.
+    ready: VecDeque<(Reply, Share)>,
+    /// Reads for the read pool that have not started.
+    cold: VecDeque<(Permit, Share)>,
+    /// Reads on other threads; `None` if one has panicked.
+    running: JoinSet<Option<Replies>>,
+    /// The latencies of the current batch of responses.
+    answered: Vec<Answered>,
+    /// The keys read on this thread since the stream last yielded.
+    keys: usize,
+}
+
+pub(super) async fn run<V: Vfs, I: MemIndex>(
+    calls: &Calls<V, I>,
+    caller: &Caller,
+    account: &Account,
+    mut replies: mpsc::UnboundedReceiver<(Reply, Share)>,
+    mut responses: impl Responses,
+) -> Result<(), Status> {
+    let mut responder = Responder {
+        calls,
+        account,
+        filter: ResponseFilter { caller: caller.clone(), resolver: calls.resolver.clone() },
+        ready: VecDeque::new(),
+        cold: VecDeque::new(),
+        running: JoinSet::new(),
+        answered: Vec::new(),
+        keys: 0,
+    };
+    while !responder.ready.is_empty() || responder.refill(&mut replies).await? {
+        if responder.fill_batch(&mut responses) {
+            responses.flush().await?;
+        }
+        if responder.keys >= KEYS_PER_TURN {
+            responder.keys = 0;
+            tokio::task::yield_now().await;
+        }
+    }
+    Ok(())
+}
+
+impl<V: Vfs, I: MemIndex> Responder<'_, V, I> {
+    fn may_start_read(&self) -> bool {
+        self.running.is_empty()
+            || (self.running.len() < limits::READS_AT_ONCE && !self.account.is_under_memory_pressure())
+    }
+
+    /// Starts reads, and waits for replies to send. Returns false if none can come. Reads start only here, when all
+    /// earlier results have been sent, which bounds the results in memory.
+    async fn refill(
+        &mut self,
+        replies: &mut mpsc::UnboundedReceiver<(Reply, Share)>,
+    ) -> Result<bool, Status> {
+        while self.may_start_read()
+            && let Some((permit, share)) = self.cold.pop_front()
+        {
+            self.start_cold(permit, share);
+        }
+        // An idle stream is not charged for the capacity of its queues.
+        self.ready = VecDeque::new();
+        if self.cold.is_empty() {
+            self.cold = VecDeque::new();
+        }
+        let mut fresh = Vec::new();
+        let finished = tokio::select! {
+            1.. = replies.recv_many(&mut fresh, BATCH_MAX) => None,
+            Some(finished) = self.running.join_next() => Some(finished),
+            else => return Ok(false),
+        };
+        self.spread(fresh);
+        let all = finished.into_iter().chain(std::iter::from_fn(|| self.running.try_join_next()));
+        for finished in all {
+            self.ready.extend(joined(finished)?);
+        }
+        Ok(true)
+    }
+
+    fn start_cold(&mut self, permit: Permit, mut share: Share) {
+        let readers = &self.calls.readers;
+        let (db, permits, pool) = (self.calls.db.clone(), readers.permits.clone(), readers.blocking.clone());
+        // Reserve memory quota for the response before the read runs, so that under memory pressure client streams stop
+        // starting reads before their responses exceed the limit.
+        share.held.set(share.held.bytes() + limits::ANSWER_BYTES);
+        self.running.spawn(async move {
+            let thread = permits.take(1).await;
+            let find = move || (read::run(&db, &permit).unwrap_or_else(|error| failed(&error)), thread);
+            let (answer, _thread) = pool.spawn_blocking(find).await.ok()?;
+            share.held.set(weight(&answer));
+            Some(vec![(Reply::Answer(answer), share)])
+        });
+    }
+
+    /// Queues replies for sending. Passes chunks of their point reads to other network threads, so that one connection
+    /// can use several cores.
+    fn spread(&mut self, replies: Replies) {
+        let Some(network) = &self.calls.readers.network else {
+            self.ready = replies.into();
+            return;
+        };
+        let (mut reads, others): (Replies, Replies) = replies
+            .into_iter()
+            .partition(|(reply, _)| matches!(reply, Reply::Read(Permit { read: Read::Get(_), .. })));
+        while reads.len() >= 2 * CHUNK_READS && self.may_start_read() {
+            let (db, chunk) = (self.calls.db.clone(), reads.split_off(reads.len() - CHUNK_READS));
+            let reserved = self.account.charge(limits::ANSWER_BYTES);
+            let read = async move {
+                let _reserved = reserved;
+                Some(read_chunk(&db, chunk))
+            };
+            self.running.spawn_on(read, network);
+        }
+        self.ready.extend(others.into_iter().chain(reads));
+    }
+
+    /// Moves ready replies into one batch of responses. Returns false if the batch stays empty.
+    fn fill_batch(&mut self, responses: &mut impl Responses) -> bool {
+        // The stream's quota and the diagnostics each take a lock, once for the batch.
+        let mut quota: Option<Quota> = None;
+        while self.keys < KEYS_PER_TURN
+            && let Some((reply, mut share)) = self.ready.pop_front()
+        {
+            if let Some(backlog) = share.backlog.take() {
+                backlog.remove(share.held.bytes());
+            }
+            let answer = match reply {
+                Reply::Answer(answer) => answer,
+                Reply::Read(permit) => {
+                    self.keys += keys_of(&permit);
+                    let Some(answer) = read_cached(&self.calls.db, &permit) else {
+                        self.cold.push_back((permit, share));
+                        continue;
+                    };
+                    answer
+                }
+            };
+            let answer = self.diagnose(&share, answer);
+            match &mut quota {
+                Some(quota) => quota.merge(share.quota),
+                None => quota = Some(share.quota),
+            }
+            if responses.push(Response { id: share.id, answer: Some(self.filter.pass(answer)) }) {
+                break;
+            }
+        }
+        if !self.answered.is_empty() {
+            self.calls.inputs.diagnostics.answered(Instant::now(), std::mem::take(&mut self.answered));
+        }
+        quota.is_some()
+    }
+
+    /// Notes a response for the diagnostics, and adds their recent figures to a status response.
+    fn diagnose(&mut self, share: &Share, mut answer: Answer) -> Answer {
+        if let Some((kind, came)) = share.timed {
+            self.answered.push(Answered::new(kind, came, &answer));
+        } else if let Answer::StatusAnswer(status) = &mut answer {
+            let with_keys = authorize::covers_all(&self.filter.caller, Level::Read);
+            status.diagnostics = Some(self.calls.inputs.diagnostics.recent(Instant::now(), with_keys).into());
+        }
+        answer
+    }
+}
+
+fn joined(finished: Result<Option<Replies>, JoinError>) -> Result<Replies, Status> {
+    finished.ok().flatten().ok_or_else(|| Status::internal("a read failed"))
+}
+
+fn failed(error: &nokv_db::Error) -> Answer {
+    refused(Why::Failed(error.to_string()))
+}
+
+fn keys_of(permit: &Permit) -> usize {
+    if let Read::Get(get) = &permit.read { get.keys.len() } else { 0 }
+}
+
+/// Executes a point read, unless it would wait for the disk or take long.
+fn read_cached<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Option<Answer> {
+    let Read::Get(_) = &permit.read else { return None };
+    read::try_run(db, permit).unwrap_or_else(|error| Some(failed(&error)))
+}
+
+/// Replaces the reads that hit memory by their answers. It stops at the limits of one turn, and returns the other reads
+/// as they are.
+fn read_chunk<V: Vfs, I: MemIndex>(db: &Db<V, I>, mut chunk: Replies) -> Replies {
+    let (mut bytes, mut keys) = (0, 0);
+    for (reply, share) in &mut chunk {
+        let Reply::Read(permit) = reply else { continue };
+        keys += keys_of(permit);
+        if let Some(answer) = read_cached(db, permit) {
+            share.held.set(weight(&answer));
+            bytes += share.held.bytes();
+            *reply = Reply::Answer(answer);
+        }
+        if bytes >= 2 * PARCEL_BYTES || keys >= KEYS_PER_TURN {
+            break;
+        }
+    }
+    chunk
+}

@@ -1,0 +1,38 @@
+//! The threads around a store, and the paths by which requests reach it.
+
+use std::net::SocketAddr;
+
+use nokv::cluster::{Client, ClusterOptions, NodeThreads, StoreInfo};
+
+mod local;
+#[cfg(target_os = "linux")]
+mod processes;
+mod reads;
+mod wire;
+
+/// The thread counts of a node with this many network threads.
+pub fn with_network(count: usize) -> NodeThreads {
+    let mut threads = NodeThreads::default();
+    threads.network_threads = count;
+    threads
+}
+
+/// No attempt times out, so a request that is held up makes its test fail.
+fn patient() -> ClusterOptions {
+    ClusterOptions { deadline_ms: 60_000, try_ms: 60_000, ..ClusterOptions::default() }
+}
+
+/// Makes a cluster of the one store at `address`.
+fn cluster_of(address: SocketAddr) -> Client {
+    let store = StoreInfo { id: 1, address: address.to_string(), ..StoreInfo::default() };
+    let client = Client::new(&[&store.address], patient()).expect("a client");
+    client.wait(client.cluster().init(vec![store], Vec::new())).expect("a cluster");
+    client
+}
+
+#[test]
+fn few_cores_share_one_thread() {
+    let counts =
+        [1, 3, 4, 8, 32].map(NodeThreads::for_cores).map(|all| (all.network_threads, all.raft_workers));
+    assert_eq!(counts, [(0, 1), (0, 1), (2, 1), (4, 2), (16, 8)]);
+}
