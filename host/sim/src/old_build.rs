@@ -7,7 +7,7 @@ use nokv_proto::v1::group_message::Note;
 use nokv_proto::v1::order::What;
 use nokv_proto::v1::region_step::Step;
 use nokv_proto::v1::request::Command;
-use nokv_proto::v1::{Beat, RaftBatch, RaftEntry, RegionReport, RegionStep, Request};
+use nokv_proto::v1::{Beat, GroupMessage, RaftBatch, RaftEntry, RegionReport, RegionStep, Request};
 
 /// Clears the fields of a Raft batch that a build of cluster version `level` does not know.
 pub(crate) fn strip(batch: &mut RaftBatch, level: u32) {
@@ -71,6 +71,12 @@ pub(crate) fn strip_request(request: &mut Request) {
 
 /// Returns whether a Raft batch holds data that a build of cluster version `level` would fail on or misinterpret.
 pub(crate) fn is_too_new(batch: &RaftBatch, level: u32) -> bool {
+    let is_abridged = |message: &GroupMessage| message.message.is_some() && message.range.is_none();
+    if level < 5
+        && (batch.question.is_some() || batch.answer.is_some() || batch.messages.iter().any(is_abridged))
+    {
+        return true;
+    }
     if level >= 2 {
         return batch.level > level;
     }

@@ -64,6 +64,7 @@ const fn scenario_of(bug: Bug) -> Option<fn() -> cases::Outcome> {
         Bug::StaleRetriesLoseTheirOutcome => cases::a_retry_under_an_old_version_finds_its_outcome,
         Bug::ValidatedCommitsMove => cases::a_pushed_transaction_validates_again,
         Bug::ScansAreNoReaders => cases::nothing_commits_in_a_range_below_its_validation,
+        Bug::ConfirmationsIgnoreTheTerm => cases::a_deposed_leader_is_not_confirmed,
         _ => return None,
     })
 }

@@ -37,7 +37,17 @@ fn fields_of(path: &str) -> Option<&'static [(u32, Field)]> {
                 (5, Field::Items(0, &[
                     (1, Field::Items(size_of::<crate::v1::Peer>(), &[])),
                     (2, Field::Numbers),
-                    (3, Field::Numbers),])),])),] },
+                    (3, Field::Numbers),])),])),
+            (20, Field::Items(0, &[
+                (1, Field::Numbers),
+                (2, Field::Numbers),
+                (3, Field::Numbers),
+                (4, Field::Numbers),])),
+            (21, Field::Items(0, &[
+                (1, Field::Numbers),
+                (2, Field::Numbers),
+                (3, Field::Numbers),
+                (4, Field::Numbers),])),] },
         "/nokv.v1.Store/Snapshot" => const { &[] },
         "/nokv.v1.Store/Transfer" => const { &[] },
         "/nokv.v1.Store/Calls" => const { &[

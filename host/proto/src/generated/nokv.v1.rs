@@ -67,7 +67,8 @@ pub struct StoreInfo {
     /// 1. Cluster time may differ from wall time by the clock offset; commit timestamps of NoKV 0.7 clients are lower
     ///    bounds.
     /// 1. Timestamps carry the shared-state version, and regions refuse commands that depend on an older one. Cluster
-    ///    settings can be changed, and the control region allocates store ids.
+    ///    settings can be changed, and the control region allocates store ids. Stores confirm the leaders of many regions
+    ///    in one message.
     #[prost(uint32, tag = "4")]
     pub level: u32,
     /// True if the store holds no data regions, only a replica of the control region.
@@ -173,6 +174,8 @@ pub struct RaftMessage {
 pub struct GroupMessage {
     #[prost(uint64, tag = "1")]
     pub region: u64,
+    /// From cluster version 5, both peers may be absent if `range` is. `message` then has their ids, and the batch their
+    /// stores.
     #[prost(message, optional, tag = "2")]
     pub from: ::core::option::Option<Peer>,
     #[prost(message, optional, tag = "3")]
@@ -180,6 +183,7 @@ pub struct GroupMessage {
     #[prost(message, optional, tag = "4")]
     pub message: ::core::option::Option<RaftMessage>,
     /// The sender's view of the region's range and epoch, without peers. Used to create a replica that does not exist yet.
+    /// From cluster version 5, absent in responses and in appends to a peer that has acknowledged entries.
     #[prost(message, optional, tag = "5")]
     pub range: ::core::option::Option<Region>,
     /// A control message, sent instead of `message`.
@@ -273,6 +277,30 @@ pub struct RaftBatch {
     /// The sender's estimate of cluster time; unset if it has received none since it started.
     #[prost(message, optional, tag = "14")]
     pub clock: ::core::option::Option<ClockReading>,
+    /// From cluster version 5: the sender's leaders ask the receiver's replicas to confirm them.
+    #[prost(message, optional, tag = "20")]
+    pub question: ::core::option::Option<LeaderCheck>,
+    /// The answer to a `question`: the same message, with term 0 for each replica that does not confirm.
+    #[prost(message, optional, tag = "21")]
+    pub answer: ::core::option::Option<LeaderCheck>,
+}
+/// One ReadIndex round trip for many regions. The lists are columns of equal length, with one row for each region.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LeaderCheck {
+    #[prost(uint64, repeated, tag = "1")]
+    pub regions: ::prost::alloc::vec::Vec<u64>,
+    /// The id of the peer that is asked.
+    #[prost(uint64, repeated, tag = "2")]
+    pub peers: ::prost::alloc::vec::Vec<u64>,
+    /// The leader's term. A peer confirms if that is its own term.
+    #[prost(uint64, repeated, tag = "3")]
+    pub terms: ::prost::alloc::vec::Vec<u64>,
+    /// The leader's number of the round.
+    #[prost(uint64, repeated, tag = "4")]
+    pub rounds: ::prost::alloc::vec::Vec<u64>,
+    /// When the question was sent, by the asking store's monotonic clock. Used only to choose whom to ask.
+    #[prost(uint64, tag = "5")]
+    pub sent_ms: u64,
 }
 /// A lower bound on cluster time, as kept by one leader of the control region.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -42,6 +42,8 @@ mod apply;
 mod busy_keys;
 mod call;
 mod cold_reads;
+pub(crate) mod confirm;
+mod contact;
 pub mod control;
 mod control_leader;
 pub mod coprocessor;
@@ -203,6 +205,7 @@ pub struct Group {
     pub(crate) busy_keys: busy_keys::BusyKeys,
     load: Load,
     readers: FollowerReads,
+    contact: contact::Contact,
     /// Outgoing non-Raft messages, each with the id of the receiving peer.
     notes: Vec<(u64, Note)>,
     /// Log index of the last entry that updates the cluster map.
@@ -245,6 +248,7 @@ impl Group {
             busy_keys: busy_keys::BusyKeys::default(),
             load: Load::default(),
             readers: FollowerReads::default(),
+            contact: contact::Contact::default(),
             notes: Vec::new(),
             map_index: 0,
             transfer: None,
@@ -345,7 +349,7 @@ impl Group {
             self.check_leadership();
             self.propose_change();
         }
-        self.raft.tick();
+        self.tick_contact();
         self.tick_readers();
         self.tick_transfer();
     }

@@ -46,8 +46,7 @@ impl Group {
         // Followers can wait for the next message to learn that a data write is committed. Commits that change a region
         // or the cluster map are broadcast at once, because stores act on them.
         self.raft.announce_commits(self.barrier.is_some() || self.region().id == control::REGION);
-        let raft = &mut self.raft;
-        self.read_queue.start(|| raft.read_index());
+        self.start_round(ctx);
         Ok(())
     }
 

@@ -3,10 +3,13 @@
 //! ```text
 //! waiting    arrived after the current round started     covered by the next round
 //! running    a quorum is confirming the leader           at most one round at a time
+//! asked      the same, in rounds that regions share      any number of rounds: see `confirm`
 //! confirmed  the leader was confirmed after they arrived wait until their log index is applied
 //! ```
 //! A command that writes nothing is a read of everything it saw. It is answered only after the leader is confirmed and
 //! the proposals that it saw are applied.
+
+use std::collections::VecDeque;
 
 use super::Ticket;
 
@@ -26,12 +29,14 @@ pub struct Waiter<T> {
 pub struct ReadIndexQueue<T> {
     waiting: Vec<Waiter<T>>,
     running: Option<(u64, Vec<Waiter<T>>)>,
+    /// Requests with the numbers of their shared rounds, in ascending order.
+    asked: VecDeque<(u64, Waiter<T>)>,
     confirmed: Vec<Waiter<T>>,
 }
 
 impl<T> Default for ReadIndexQueue<T> {
     fn default() -> Self {
-        Self { waiting: Vec::new(), running: None, confirmed: Vec::new() }
+        Self { waiting: Vec::new(), running: None, asked: VecDeque::new(), confirmed: Vec::new() }
     }
 }
 
@@ -43,7 +48,8 @@ impl<T> ReadIndexQueue<T> {
 
     /// The number of queued requests, in all stages.
     pub fn len(&self) -> usize {
-        self.waiting.len() + self.confirmed.len() + self.running.as_ref().map_or(0, |(_, all)| all.len())
+        let running = self.running.as_ref().map_or(0, |(_, all)| all.len());
+        self.waiting.len() + running + self.asked.len() + self.confirmed.len()
     }
 
     /// Whether requests are waiting and no ReadIndex round is in flight.
@@ -63,6 +69,28 @@ impl<T> ReadIndexQueue<T> {
         if let Some((_, waiters)) = self.running.take_if(|(running, _)| *running == round) {
             self.confirmed.extend(waiters.into_iter().map(|w| Waiter { need: w.need.max(index), ..w }));
         }
+    }
+
+    /// Whether any request is not yet part of a round.
+    pub const fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// Assigns the waiting requests to the shared round `round`, whose read index is `index`.
+    pub fn start_shared(&mut self, round: u64, index: u64) {
+        self.asked.extend(self.waiting.drain(..).map(|w| (round, Waiter { need: w.need.max(index), ..w })));
+    }
+
+    /// Whether any request waits for a shared round to complete.
+    pub fn has_asked(&self) -> bool {
+        !self.asked.is_empty()
+    }
+
+    /// Completes the shared rounds up to `round`. Returns whether a request waited for one of them.
+    pub fn done_shared(&mut self, round: u64) -> bool {
+        let count = self.asked.partition_point(|(asked, _)| *asked <= round);
+        self.confirmed.extend(self.asked.drain(..count).map(|(_, waiter)| waiter));
+        count > 0
     }
 
     /// Takes the confirmed requests whose log index is at most `applied`.
@@ -86,6 +114,8 @@ impl<T> ReadIndexQueue<T> {
         if let Some((_, running)) = &mut self.running {
             take(running);
         }
+        out.extend(self.asked.iter().filter(|(_, w)| w.need >= index).map(|(_, w)| w.ticket));
+        self.asked.retain(|(_, w)| w.need < index);
         out
     }
 }

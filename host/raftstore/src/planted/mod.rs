@@ -170,6 +170,8 @@ bugs! {
     ResponsesPassTheLog,
     /// Injected bug: a replica applies committed entries before they are durable in its own log.
     AppliedBeforeSync,
+    /// Injected bug: a peer confirms a leader without comparing their terms, so a deposed leader returns stale data.
+    ConfirmationsIgnoreTheTerm,
 }
 
 #[cfg(feature = "planted")]

@@ -5,7 +5,7 @@
 //! themselves.
 
 use nokv_proto::v1::order::What;
-use nokv_proto::v1::{Beat, GroupMessage, Order, Peer, RaftBatch, Region, Settings, StoreInfo};
+use nokv_proto::v1::{Beat, GroupMessage, LeaderCheck, Order, Peer, RaftBatch, Region, Settings, StoreInfo};
 
 use crate::limits::BOUNDARY_BYTES_MAX;
 use crate::settings::Setting;
@@ -25,6 +25,7 @@ pub(super) fn check(batch: &RaftBatch) -> Result<(), &'static str> {
         (batch.time_limit <= NUMBER_MAX && batch.unix_ms <= AMOUNT_MAX, "invalid timestamp in Raft batch"),
         (batch.clock.is_none_or(|clock| clock.time_ms <= AMOUNT_MAX), "invalid cluster time in Raft batch"),
         (batch.messages.iter().all(is_message), "invalid message in Raft batch"),
+        (batch.question.iter().chain(&batch.answer).all(is_check), "invalid leader check in Raft batch"),
         (batch.orders.iter().all(is_operator), "invalid operator in Raft batch"),
         (batch.beat.iter().all(is_heartbeat), "invalid store heartbeat in Raft batch"),
     ];
@@ -55,6 +56,10 @@ fn is_region(region: &Region) -> bool {
 fn is_message(message: &GroupMessage) -> bool {
     message.from.iter().chain(&message.to).all(is_peer)
         && message.range.iter().all(|range| range.id == message.region && is_region(range))
+}
+
+fn is_check(check: &LeaderCheck) -> bool {
+    [&check.peers, &check.terms, &check.rounds].iter().all(|column| column.len() == check.regions.len())
 }
 
 fn is_operator(operator: &Order) -> bool {

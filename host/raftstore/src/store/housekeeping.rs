@@ -38,6 +38,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
         self.watch_idle();
         self.tick_groups(now)?;
+        self.watch_suspects();
         self.continue_shutdown();
         // A deposed leader sends no snapshots, so release the engine snapshots that its exports hold.
         let groups = &self.groups;

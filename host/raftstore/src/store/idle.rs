@@ -5,7 +5,7 @@
 //! |---|---|
 //! | replica | a command, operator or Raft message arrives, or a learner without a leader sends a wake-up |
 //! | leader | a lagging store comes back, or a majority stops responding |
-//! | follower | the heartbeats of the leader's store stop, or no longer list the region |
+//! | follower | the heartbeats of the leader's store stop, or no longer list the region; that store refuses connections |
 //!
 //! A follower that wakes by itself also wakes the other members, so a dead leader is replaced as quickly as in an
 //! active region. Hibernation can only delay an election. It does not affect safety, because a majority confirms every
@@ -48,11 +48,17 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     pub(super) fn wake(&mut self, region: u64) -> bool {
         let is_here = self.groups.contains_key(&region) && !self.installing.contains_key(&region);
         if is_here {
-            self.idle.remove(&region);
-            self.running.insert(region, self.ticks);
-            self.awake.insert(region);
+            self.mark_running(region);
         }
         is_here
+    }
+
+    /// Like [`Store::wake`], for a replica that is known to exist and not to be installing a snapshot.
+    pub(super) fn mark_running(&mut self, region: u64) {
+        if self.running.insert(region, self.ticks).is_none() {
+            self.idle.remove(&region);
+        }
+        self.awake.insert(region);
     }
 
     /// Like [`Store::wake`], but a hibernating follower also wakes the other members, which do not know about the new

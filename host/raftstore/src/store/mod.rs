@@ -82,8 +82,10 @@ mod addresses;
 mod apply;
 mod clock;
 mod cluster_version;
+mod confirm;
 mod counts;
 mod enlist;
+mod failover;
 mod groups;
 mod health;
 mod heartbeat;
@@ -250,6 +252,7 @@ pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     idle: BTreeMap<u64, IdleGroup>,
     needed: Vec<u64>,
     health: Health,
+    contacts: raft_batch::Contacts,
     activity: activity::Activity,
     /// True if a store heartbeat should be sent at the next tick, ahead of schedule.
     heartbeat_is_due: bool,
@@ -356,8 +359,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             unix_ms: now.unix_ms,
             clock: self.clock.reading(now.mono_ms),
             level: self.cluster_version,
-            beat: None,
-            orders: Vec::new(),
+            ..RaftBatch::default()
         }
     }
 
@@ -372,6 +374,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             Event::Raft(batch) => self.receive(now, batch, out),
             Event::Unreachable(store) => {
                 self.health.on_unreachable(store);
+                self.suspect(store);
                 for region in self.running.keys().filter(|id| !self.installing.contains_key(id)) {
                     let Some(group) = self.groups.get_mut(region) else { continue };
                     group.unreachable(store);

@@ -193,6 +193,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             needed: Vec::new(),
             activity: super::activity::Activity::default(),
             health: Default::default(),
+            contacts: Default::default(),
             heartbeat_is_due: true,
             flush_at: None,
             read_index_id: options.seed,

@@ -65,6 +65,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if !self.raise_cluster_version(batch.level)? {
             return Ok(());
         }
+        let sender = batch.from.as_ref().map_or(0, |from| from.id);
         if let Some(from) = batch.from {
             if from.level.max(rows::FORM) < self.cluster_version {
                 if batch.beat.is_some() {
@@ -94,9 +95,12 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 self.on_store_heartbeat(now, &from, &heartbeat)?;
             }
             self.addresses.insert(from.id, from.address);
+            self.acquit(sender);
+            batch.question.into_iter().for_each(|question| self.on_question(sender, question));
+            batch.answer.iter().for_each(|answer| self.on_answer(now, sender, answer));
         }
         batch.orders.iter().try_for_each(|operator| self.handle_operator(now, operator, out))?;
-        batch.messages.into_iter().try_for_each(|message| self.receive_one(now, message))
+        batch.messages.into_iter().try_for_each(|message| self.receive_one(now, sender, message))
     }
 
     fn receive_note(&mut self, now: Now, region: u64, from: Peer, note: Note) {
@@ -113,9 +117,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
     }
 
-    fn receive_one(&mut self, now: Now, message: GroupMessage) -> Result<()> {
-        let (Some(from), Some(to)) = (message.from, message.to) else {
-            return Ok(());
+    fn receive_one(&mut self, now: Now, sender: u64, message: GroupMessage) -> Result<()> {
+        let (from, to) = match (message.from, message.to, &message.message, &message.range) {
+            (Some(from), Some(to), ..) => (from, to),
+            (None, None, Some(raft), None) => {
+                (Peer { id: raft.from, store: sender }, Peer { id: raft.to, store: self.options.id })
+            }
+            _ => return Ok(()),
         };
         let region = message.region;
         if to.store != self.options.id || self.installing.contains_key(&region) {
@@ -131,14 +139,14 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if self.is_silenced() && !Raft::is_response(&raft) || self.log.is_full() && !raft.entries.is_empty() {
             return Ok(());
         }
-        if !self.groups.contains_key(&region)
-            && !self.make_peer(to, message.range.clone().unwrap_or_default())?
-        {
-            return Ok(());
+        if let Some(range) = &message.range {
+            if !self.groups.contains_key(&region) && !self.make_peer(to, range.clone())? {
+                return Ok(());
+            }
+            self.peer_stores.insert(from.id, from.store);
         }
-        self.peer_stores.insert(from.id, from.store);
         if let Some(offer) = &raft.snapshot {
-            let range = message.range.unwrap_or_default();
+            let Some(range) = message.range else { return Ok(()) };
             // Drop a snapshot that is unsafe to install; the leader will retry. One from before a split would overwrite
             // the new region's data. One that arrives before the log is reapplied after a crash could skip a split that
             // another local replica depends on.
@@ -157,15 +165,26 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if self.shutdown.is_some() && Raft::is_transfer(&raft) {
             return Ok(());
         }
-        if Raft::is_vote_request(&raft) && !self.has_witnesses(region, from.store) {
-            return Ok(());
+        if Raft::is_vote_request(&raft) {
+            if !self.has_witnesses(region, from.store) {
+                return Ok(());
+            }
+            // The candidate may be unable to reach a hibernating leader, which must send heartbeats to stay in office.
+            self.wake_all(region);
         }
         if let Some(group) = self.groups.get_mut(&region).filter(|group| group.peer() == to.id) {
+            if group.stands_before(&raft) {
+                return Ok(());
+            }
+            if !group.region().peers.contains(&from) {
+                self.peer_stores.insert(from.id, from.store);
+            }
             let is_heartbeat_response = group.raft().is_heartbeat_response(&raft);
             group.queue_message(raft);
-            self.awake.insert(region);
-            if !is_heartbeat_response {
-                self.wake(region);
+            if is_heartbeat_response {
+                self.awake.insert(region);
+            } else {
+                self.mark_running(region);
             }
         }
         Ok(())

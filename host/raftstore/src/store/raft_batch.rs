@@ -1,48 +1,128 @@
-//! Packs outgoing Raft messages, scheduling operators and the store heartbeat into batches for each destination store.
+//! Packs outgoing Raft messages, leadership questions and answers, scheduling operators and the store heartbeat into
+//! batches for each destination store.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
 
 use nokv_db::{MemIndex, Vfs};
 use nokv_proto::Message;
-use nokv_proto::v1::{GroupMessage, Order, RaftBatch};
+use nokv_proto::v1::{GroupMessage, LeaderCheck, RaftBatch, RaftMessage, Region};
 
+use super::confirm::Questions;
+use super::failover::Suspects;
 use super::{Outbox, Store};
-use crate::group::Now;
+use crate::group::{Group, Now};
 use crate::limits::BATCH_BYTES;
 
+/// The first cluster version in which Raft messages omit what the receiver knows.
+const BRIEF_CLUSTER_VERSION: u32 = 5;
+/// Upper bounds on the encoded bytes of a message without range and entries, and of an entry without its payloads.
+const MESSAGE_BYTES: usize = 192;
+const ENTRY_BYTES: usize = 48;
+
+/// The state of a store's exchanges with other stores that span regions.
+#[derive(Default)]
+pub(super) struct Contacts {
+    pub questions: Questions,
+    pub suspects: Suspects,
+    pub outgoing: Outgoing,
+}
+
+/// What the next batches to one store must carry besides the contents of the [`Outbox`].
+#[derive(Default)]
+pub(super) struct Checks {
+    pub questions: Vec<LeaderCheck>,
+    pub answers: Vec<LeaderCheck>,
+}
+
+/// The [`Checks`] by store. The mutex is never contended: it lets [`Store::take_raft_batches`] take them through
+/// `&self`.
+#[derive(Default)]
+pub(super) struct Outgoing(Mutex<BTreeMap<u64, Checks>>);
+
+impl Outgoing {
+    /// Returns the checks for `store`, and makes sure that it is sent a batch even if they stay empty.
+    pub fn to(&mut self, store: u64) -> &mut Checks {
+        self.0.get_mut().unwrap_or_else(PoisonError::into_inner).entry(store).or_default()
+    }
+
+    fn take(&self) -> BTreeMap<u64, Checks> {
+        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+/// Returns the range to send with a group's `message`, from which the receiver can create its replica.
+pub(super) fn range_for(group: &Group, message: &RaftMessage, level: u32) -> Option<Region> {
+    let is_needed = level < BRIEF_CLUSTER_VERSION || !group.raft().is_for_known_replica(message);
+    is_needed.then(|| range_of(group.region()))
+}
+
+/// Returns a region's key range and epoch, without its peers.
+pub(super) fn range_of(region: &Region) -> Region {
+    Region { peers: Vec::new(), start: region.start.clone(), end: region.end.clone(), ..*region }
+}
+
+/// Removes the peers from a message whose Raft message and batch imply them. Returns a bound on its encoded size.
+fn abridge(message: &mut GroupMessage) -> usize {
+    let (Some(raft), None) = (&message.message, &message.range) else { return message.encoded_len() };
+    (message.from, message.to) = (None, None);
+    let entries = raft.entries.iter().map(|entry| ENTRY_BYTES + entry.data.len() + entry.context.len());
+    MESSAGE_BYTES + entries.sum::<usize>()
+}
+
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// Takes the Raft messages, operators and heartbeat from `out` and returns them as batches. Batches for the same
-    /// store must be sent in order.
+    /// Takes the Raft messages, operators and heartbeat from `out` and returns them as batches, together with the
+    /// store's leadership questions and answers. Batches for the same store must be sent in order.
     pub fn take_raft_batches(&self, now: Now, out: &mut Outbox<V, I>) -> Vec<RaftBatch> {
         let heartbeat = out.beat.take().filter(|_| self.options.id != 0);
-        if out.messages.is_empty() && out.orders.is_empty() && heartbeat.is_none() {
+        let checks = self.contacts.outgoing.take();
+        if out.messages.is_empty() && out.orders.is_empty() && heartbeat.is_none() && checks.is_empty() {
             return Vec::new();
         }
-        let mut raft_batches = Vec::new();
-        for (store, _) in self.others() {
-            let is_meant = |message: &GroupMessage| message.to.unwrap_or_default().store == store;
-            let count = out.messages.iter().filter(|message| is_meant(message)).count();
-            let orders = out.orders.extract_if(.., |(to, _)| *to == store).map(|(_, operator)| operator);
-            let orders: Vec<Order> = orders.collect();
-            if count == 0 && orders.is_empty() && heartbeat.is_none() {
-                continue;
+        // The batch that is being filled for each store, with its size. Unknown stores have no entry, so whatever is
+        // addressed to them is dropped.
+        let mut open: Vec<(u64, Option<RaftBatch>, usize)> =
+            self.others().map(|(id, _)| (id, None, 0)).collect();
+        let index = |open: &[(u64, _, _)], store: u64| open.binary_search_by_key(&store, |(id, ..)| *id).ok();
+        let empty = |store: u64| self.batch_to(store, Vec::new(), now);
+        let mut full = Vec::new();
+        if let Some(heartbeat) = &heartbeat {
+            for (store, batch, _) in &mut open {
+                *batch =
+                    Some(RaftBatch { beat: Some(self.heartbeat_for(*store, heartbeat)), ..empty(*store) });
             }
-            let mut batch = self.batch_to(store, Vec::with_capacity(count), now);
-            (batch.beat, batch.orders) =
-                (heartbeat.as_ref().map(|heartbeat| self.heartbeat_for(store, heartbeat)), orders);
-            let mut bytes = 0;
-            for message in out.messages.extract_if(.., |message| is_meant(message)) {
-                let len = if count > 1 { message.encoded_len() } else { 0 };
-                if bytes + len > BATCH_BYTES && bytes > 0 {
-                    raft_batches.push(std::mem::replace(&mut batch, self.batch_to(store, Vec::new(), now)));
-                    bytes = 0;
-                }
-                bytes += len;
-                batch.messages.push(message);
-            }
-            raft_batches.push(batch);
         }
-        // Drop whatever is addressed to stores with unknown addresses.
-        out.messages.clear();
-        out.orders.clear();
-        raft_batches
+        for (store, operator) in out.orders.drain(..) {
+            let Some(at) = index(&open, store) else { continue };
+            open[at].1.get_or_insert_with(|| empty(store)).orders.push(operator);
+        }
+        for (store, Checks { questions, answers }) in checks {
+            let Some(at) = index(&open, store) else { continue };
+            let batch = open[at].1.get_or_insert_with(|| empty(store));
+            let (mut questions, mut answers) = (questions.into_iter(), answers.into_iter());
+            (batch.question, batch.answer) = (questions.next(), answers.next());
+            while questions.len() + answers.len() > 0 {
+                let next = RaftBatch { question: questions.next(), answer: answers.next(), ..empty(store) };
+                full.push(std::mem::replace(batch, next));
+            }
+        }
+        let share = out.messages.len().div_ceil(open.len().max(1));
+        for mut message in out.messages.drain(..) {
+            let Some(at) = index(&open, message.to.unwrap_or_default().store) else { continue };
+            let (store, batch, bytes) = &mut open[at];
+            let (batch, len) = (batch.get_or_insert_with(|| empty(*store)), abridge(&mut message));
+            if *bytes == 0 {
+                batch.messages.reserve(share);
+            } else if *bytes + len > BATCH_BYTES {
+                full.push(std::mem::replace(batch, empty(*store)));
+                *bytes = 0;
+            }
+            *bytes += len;
+            batch.messages.push(message);
+        }
+        full.extend(open.into_iter().filter_map(|(_, batch, _)| batch));
+        // The sort is stable. Drivers rely on a store's batches being adjacent.
+        full.sort_by_key(|batch| batch.to_store);
+        full
     }
 }

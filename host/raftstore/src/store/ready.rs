@@ -4,12 +4,15 @@ use std::collections::BTreeMap;
 
 use nokv_db::core::formats::versions::CLUSTER_STEP;
 use nokv_db::{Db, MemIndex, Result, Vfs};
-use nokv_proto::v1::{GroupMessage, Peer, RaftEntry, RaftEntryKind, RaftMessage, RaftVote, Region};
+use nokv_proto::v1::{GroupMessage, Peer, RaftEntry, RaftEntryKind, RaftMessage, RaftVote};
 
+use super::confirm::Questions;
 use super::log::Record;
+use super::raft_batch::range_for;
 use super::shared::Shared;
 use super::workers::{Inline, Stage, Workers, run_stage};
 use super::{Outbox, Store};
+use crate::group::confirm::Question;
 use crate::group::raft::{LogProgress, Work};
 use crate::group::{Group, Now, control};
 
@@ -19,6 +22,7 @@ struct RaftStage<'a, V: Vfs, I: MemIndex> {
     control_now: Now,
     /// The store id of each peer that has sent a message.
     peer_stores: &'a BTreeMap<u64, u64>,
+    questions: &'a Questions,
     log: LogProgress,
     /// The id of the ReadIndex requests that followers send in this iteration.
     read_index_id: u64,
@@ -29,12 +33,14 @@ struct Output {
     messages: Vec<GroupMessage>,
     /// Snapshot messages, which the coordinator sends with their data.
     snapshots: Vec<GroupMessage>,
+    /// ReadIndex questions, each with the id of the store to ask.
+    questions: Vec<(u64, Question)>,
     records: Vec<Record>,
     /// True if a group waits for the next log batch.
     needs_batch: bool,
     /// The Readies that begin with a received snapshot, by region.
     installs: Vec<(u64, Work)>,
-    /// The regions that were run, each with whether it had a Ready.
+    /// The regions that were run, each with whether it had a Ready or completed a ReadIndex round.
     active: Vec<(u64, bool)>,
     /// The regions to run again after the log batch in flight, or after the next if there is none.
     waiting: Vec<u64>,
@@ -57,12 +63,13 @@ impl<V: Vfs, I: MemIndex> Stage for RaftStage<'_, V, I> {
             ctx.now = self.control_now;
         }
         group.propose_at(&ctx, self.log)?;
+        group.take_questions(|store| self.questions.delay(store), &mut output.questions);
         group.request_read_index(|| self.read_index_id);
         send_notes(group, &mut output.messages);
 
         let before = group.vote();
         let work = group.work_at(self.log);
-        let had_ready = work.is_some();
+        let has_progressed = group.take_completed_round() || work.is_some();
         if let Some(mut work) = work {
             self.send(group, std::mem::take(&mut work.messages), output);
             if work.snapshot.is_some() {
@@ -77,7 +84,7 @@ impl<V: Vfs, I: MemIndex> Stage for RaftStage<'_, V, I> {
             let messages = group.stored_up_to(self.log.durable);
             self.send(group, messages, output);
         }
-        output.active.push((region, had_ready));
+        output.active.push((region, has_progressed));
         if group.waits_for_log() {
             output.waiting.push(region);
         }
@@ -96,15 +103,11 @@ impl<V: Vfs, I: MemIndex> RaftStage<'_, V, I> {
                 continue;
             }
             let list = if message.snapshot.is_some() { &mut output.snapshots } else { &mut output.messages };
-            let (to, range) = (Some(Peer { id: message.to, store }), Some(range_of(own)));
+            let to = Some(Peer { id: message.to, store });
+            let range = range_for(group, &message, self.shared.cluster_version);
             list.push(GroupMessage { region: own.id, from, to, message: Some(message), range, note: None });
         }
     }
-}
-
-/// Returns a region's key range and epoch, without its peers.
-pub(super) fn range_of(region: &Region) -> Region {
-    Region { peers: Vec::new(), start: region.start.clone(), end: region.end.clone(), ..*region }
 }
 
 /// Adds the log records of a group's Ready. `before` is the vote that the log already has.
@@ -190,6 +193,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             shared: shared!(self, now),
             control_now,
             peer_stores: &self.peer_stores,
+            questions: &self.contacts.questions,
             log: self.log.progress(),
             read_index_id: self.read_index_id,
         };
@@ -197,6 +201,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         for output in run_stage(&stage, &mut self.groups, awake.into_iter(), workers)? {
             merge(&mut out.messages, output.messages);
             output.snapshots.into_iter().for_each(|message| self.send_snapshot(message, out));
+            self.contacts.questions.extend(output.questions);
             self.log.extend(output.records);
             self.log.is_due |= output.needs_batch;
             self.log.waiting.extend(output.waiting);
@@ -205,6 +210,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             installs.extend(output.installs);
         }
         self.start_installs(installs, out);
+        self.send_questions(now);
         Ok(())
     }
 }

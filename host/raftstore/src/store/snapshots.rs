@@ -3,7 +3,8 @@
 use nokv_db::{MemIndex, Result, Vfs};
 use nokv_proto::v1::{AppliedState, GroupMessage, PeerState};
 
-use super::ready::{add_records, range_of};
+use super::raft_batch::range_of;
+use super::ready::add_records;
 use super::{Outbox, Store};
 use crate::group::control;
 use crate::group::raft::{LogPosition, Work};

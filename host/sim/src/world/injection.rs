@@ -67,6 +67,7 @@ impl World {
             node.kill();
             self.counts.deaths += 1;
         }
+        self.reset_connections(id);
     }
 
     /// Asks a store to shut down gracefully, as SIGTERM does. Its process ends when it has done so.
@@ -195,5 +196,6 @@ impl World {
     pub fn heal(&mut self) {
         self.log("all network links are restored".to_owned());
         self.cuts.clear();
+        self.traffic.refused.clear();
     }
 }

@@ -191,6 +191,7 @@ pub struct World {
     nodes: BTreeMap<u64, Node>,
     /// Blocked network links, as (sender, receiver).
     cuts: BTreeSet<(u64, u64)>,
+    traffic: network::Traffic,
     answers: BTreeMap<Call, Answer>,
     calls: Call,
     /// A log of the most recent events, for failure reports.
@@ -249,6 +250,7 @@ impl World {
 
             nodes: (1..=options.stores).map(|id| (id, Node::new(id))).collect(),
             cuts: BTreeSet::new(),
+            traffic: network::Traffic::default(),
             answers: BTreeMap::new(),
             calls: 0,
             history: VecDeque::new(),

@@ -1,5 +1,7 @@
 //! The simulated network: delivers the stores' output, and randomly drops, duplicates and delays messages.
 
+use std::collections::BTreeSet;
+
 use nokv_db::Result;
 use nokv_proto::v1::RaftBatch;
 use nokv_proto::v1::response::Answer;
@@ -10,6 +12,14 @@ use nokv_vfs_mem::MemFs;
 use super::{Scheduled, World};
 use crate::node::Node;
 use crate::old_build;
+
+/// The state of the connections between stores.
+#[derive(Default)]
+pub(super) struct Traffic {
+    /// Links whose connections fail at once, as (sender, receiver).
+    pub refused: BTreeSet<(u64, u64)>,
+    batches: u64,
+}
 
 impl World {
     pub(super) fn reply(&mut self, ticket: Ticket, answer: Answer) {
@@ -79,6 +89,26 @@ impl World {
         Ok(())
     }
 
+    /// Tells the other stores that their connections to store `id` have broken, as its kernel does when the process ends.
+    pub(super) fn reset_connections(&mut self, id: u64) {
+        let others =
+            self.nodes.keys().copied().filter(|other| *other != id && !self.cuts.contains(&(id, *other)));
+        for other in others.collect::<Vec<_>>() {
+            self.push(1, other, Scheduled::event(Event::Unreachable(id)));
+        }
+    }
+
+    /// Makes connections from store `from` to store `to` fail at once, until [`World::heal`].
+    pub fn refuse(&mut self, from: u64, to: u64) {
+        self.log(format!("store {to} refuses the connections of store {from}"));
+        self.traffic.refused.insert((from, to));
+    }
+
+    /// The number of Raft batches sent so far.
+    pub const fn batches(&self) -> u64 {
+        self.traffic.batches
+    }
+
     fn now(&self, id: u64) -> Now {
         self.nodes.get(&id).map_or_else(Now::default, |node| node.now(self.time))
     }
@@ -118,8 +148,9 @@ impl World {
             }
             old_build::strip(&mut batch, self.options.old_level);
         }
-        if self.incarnation(to).is_none() {
-            // The receiver is down, so the connection is refused.
+        self.traffic.batches += 1;
+        if self.incarnation(to).is_none() || self.traffic.refused.contains(&(from, to)) {
+            // The connection is refused.
             return self.push(1, from, Scheduled::event(Event::Unreachable(to)));
         }
         if self.cuts.contains(&(from, to)) {

@@ -98,3 +98,41 @@ pub fn a_learner_wakes_an_idle_group() -> Outcome {
     }
     lab.until("it has its vote", |lab| learner(lab, 1).is_none())
 }
+
+/// A leader stood still while another one took over. Its peers are reachable again before it learns of the new term.
+pub fn a_deposed_leader_is_not_confirmed() -> Outcome {
+    // A heartbeat may bring the new term first, depending on when the read arrives.
+    [60, 90].into_iter().try_for_each(|ms| {
+        let mut lab = Lab::new();
+        let old = lab.leader(DATA);
+        expect(&value(lab.read(old, 0))?, "0")?;
+        lab.cut_off(old);
+        lab.0.world.pause(old);
+        lab.next_leader(DATA, old);
+        lab.write("1");
+        lab.0.world.resume(old);
+        lab.0.run(ms);
+        lab.0.world.heal();
+        match lab.read(old, 0) {
+            Some(Answer::Refusal(_)) => Ok(()),
+            other => Err(format!("a deposed leader answered {other:?}")),
+        }
+    })
+}
+
+/// A leader reaches its learner and no voter. That is no quorum.
+pub fn a_learner_confirms_no_leader() -> Outcome {
+    let mut lab = Lab::with(WorldOptions { stores: 4, founders: 3, replicas: 3, ..WorldOptions::default() });
+    let control = lab.leader(CONTROL);
+    let from_store = 1 + lab.leader(DATA) % 3;
+    lab.call(control, CONTROL, Command::MoveReplica(MoveReplica { region: DATA, from_store, to_store: 4 }));
+    lab.until("the learner has the data", |lab| {
+        lab.group(4, DATA).is_some_and(|group| group.raft().members().learners.contains(&group.peer()))
+    })?;
+    let leader = lab.leader(DATA);
+    lab.cut_off(leader);
+    match lab.read(leader, 0) {
+        Some(Answer::Values(values)) => Err(format!("a leader without a quorum answered {values:?}")),
+        _ => Ok(()),
+    }
+}

@@ -59,6 +59,8 @@ scenarios! {
     a_read_waits_for_a_write_below_its_timestamp
     a_new_leader_applies_before_it_evaluates
     a_new_leader_hands_out_higher_timestamps
+    a_deposed_leader_is_not_confirmed
+    a_learner_confirms_no_leader
     a_snapshot_brings_all_rows_and_leaves_no_others
     a_snapshot_that_nobody_installs_goes
     leaders_come_to_rest

@@ -11,12 +11,14 @@ use nokv_sim::{Clients, Rng, SimNet, World, WorldOptions};
 
 mod contention;
 mod disks;
+mod failover;
 mod forming;
 mod idle;
 mod logs;
 mod settings;
 mod shutdown;
 mod store_ids;
+mod traffic;
 mod voters;
 
 const ROWS: u64 = 3000;

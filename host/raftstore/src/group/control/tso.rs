@@ -34,7 +34,7 @@ const WINDOW: &[u8] = &[CONTROL_BYTE, b'c'];
 pub(super) const BOUND: &[u8] = &[CONTROL_BYTE, b't'];
 
 /// Length of a timestamp window: how many milliseconds ahead the TSO reserves timestamps. This bounds a new leader's
-/// wait, and is shorter than an election.
+/// wait.
 const WINDOW_MS: u64 = 250;
 /// A timestamp window that is in use is renewed this many milliseconds before it ends.
 const RENEW_MS: u64 = 150;

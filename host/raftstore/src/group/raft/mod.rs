@@ -21,6 +21,7 @@
 mod change;
 mod check;
 mod convert;
+mod liveness;
 mod log;
 mod member;
 mod reads;
@@ -30,6 +31,7 @@ mod work;
 
 pub use change::{Change, MEMBERS_MAX};
 pub use check::BadMessage;
+pub(crate) use liveness::HeartbeatFilter;
 pub use member::{Dropped, Raft, Role};
 pub use start::{BadLog, RaftOptions, Start};
 pub(crate) use work::LogProgress;

@@ -72,6 +72,24 @@ impl Raft {
         }
     }
 
+    /// The read index of a round that starts now and that the caller confirms itself. `None` unless this member is the
+    /// leader and has committed an entry of its own term.
+    pub(crate) fn commit_for_reads(&self) -> Option<u64> {
+        self.can_confirm().then_some(self.node.raft.raft_log.committed)
+    }
+
+    /// The highest number that a quorum has reached, given each voter's number. During joint consensus, both sets of
+    /// voters must have such a quorum.
+    pub(crate) fn reached_by_quorum(&self, number_of: impl Fn(u64) -> u64) -> u64 {
+        let reached = |voters: &Vec<u64>| {
+            let numbers = || voters.iter().map(|id| number_of(*id));
+            let has_majority = |least: &u64| numbers().filter(|n| n >= least).count() * 2 > voters.len();
+            numbers().filter(has_majority).max()
+        };
+        let members = self.members();
+        reached(&members.voters).unwrap_or(0).min(reached(&members.voters_outgoing).unwrap_or(u64::MAX))
+    }
+
     fn can_confirm(&self) -> bool {
         self.leads() && self.node.raft.commit_to_current_term()
     }

@@ -1,0 +1,64 @@
+//! Adjusts how raft-rs detects a live or a dead leader. Nothing here affects safety.
+
+use nokv_proto::v1::RaftMessage;
+use raft::eraftpb::MessageType;
+use raft::{ProgressState, StateRole};
+
+use super::{Raft, convert};
+
+/// For each follower, as of the last heartbeat: its id, the next index to send to it, and the last that it
+/// acknowledged.
+#[derive(Debug, Default)]
+pub(crate) struct HeartbeatFilter(Vec<(u64, u64, u64)>);
+
+impl Raft {
+    /// Ticks, but sends no heartbeat to a follower that was sent entries and has acknowledged entries since the last
+    /// one was due. Those did the heartbeat's work. When they stop, the next but one heartbeat is sent at the latest,
+    /// with the final commit index.
+    pub(crate) fn tick_filtered(&mut self, filter: &mut HeartbeatFilter) {
+        let mut at = self.node.raft.msgs.len();
+        self.tick();
+        let raft = &mut self.node.raft;
+        let before = if at < raft.msgs.len() { std::mem::take(&mut filter.0) } else { return };
+        while let Some(message) = raft.msgs.get(at) {
+            // A heartbeat with a context belongs to a ReadIndex round.
+            let is_plain = message.get_msg_type() == MessageType::MsgHeartbeat && message.context.is_empty();
+            let is_redundant = raft.prs().get(message.to).filter(|_| is_plain).is_some_and(|progress| {
+                filter.0.push((message.to, progress.next_idx, progress.matched));
+                let has_advanced = |&(id, next, matched): &(u64, u64, u64)| {
+                    id == message.to && next < progress.next_idx && matched < progress.matched
+                };
+                progress.state == ProgressState::Replicate && before.iter().any(has_advanced)
+            });
+            if is_redundant {
+                raft.msgs.remove(at);
+            } else {
+                at += 1;
+            }
+        }
+    }
+
+    /// Makes a follower forget its leader, so that it grants pre-votes before its election timeout has passed. The
+    /// leader's next message undoes this.
+    pub(crate) fn forget_leader(&mut self) {
+        let raft = &mut self.node.raft;
+        if raft.state == StateRole::Follower {
+            raft.leader_id = raft::INVALID_ID;
+        }
+    }
+
+    /// Whether `message` requests a pre-vote for a log that is not ahead of this member's.
+    pub(crate) fn is_pre_vote_of_no_better(&self, message: &RaftMessage) -> bool {
+        convert::kind_in(message.kind) == Some(MessageType::MsgRequestPreVote)
+            && (message.log_term, message.index) <= (self.last_term(), self.last_index())
+    }
+
+    /// Whether the receiver of this member's `message` is known to have a replica.
+    pub(crate) fn is_for_known_replica(&self, message: &RaftMessage) -> bool {
+        match convert::kind_in(message.kind) {
+            Some(MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse) => true,
+            Some(MessageType::MsgAppend) => self.acknowledged_by(message.to) > 0,
+            _ => false,
+        }
+    }
+}
