@@ -3,7 +3,11 @@
 //!
 //! 1. A coprocessor request keeps its start timestamp and key across retries, so it takes effect at most once.
 //! 2. A coprocessor request is reported as declined only when no earlier attempt can still take effect.
+//! 3. An untimed read does not wait for a timestamp. Its reply is shown only if one that was requested beside it
+//!    confirms the shared-state version, and that no value has expired.
 
+use futures_util::future::try_join;
+use nokv_percolator::unix_ms;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::txn_status::Status;
@@ -13,6 +17,7 @@ use nokv_proto::{Bytes, attached};
 use super::Cluster;
 use super::locate::CONTROL;
 use super::lock_resolver::{StatusQuery, locked};
+use super::region_cache::Route;
 use super::send::{AttemptError, TxnRefusal, protocol};
 use crate::backoff::Backoff;
 use crate::error::{ClusterError, Result};
@@ -38,10 +43,43 @@ impl<N: Net> Cluster<N> {
         writes: bool,
         timestamps: u32,
     ) -> Result<Option<Bytes>> {
+        let run = Run { start: 0, key, program: request, writes, repeated: false };
+        self.execute_coprocessor(run, timestamps.saturating_add(2), false).await
+    }
+
+    /// Like [`Cluster::run_coprocessor`], for a request that only reads, and uses the time only to tell whether values
+    /// have expired. In a region that is rarely written this takes one round trip instead of two.
+    ///
+    /// # Errors
+    /// Fails if the region or the TSO is unavailable until the deadline, or the shared-state version is outdated.
+    #[doc(hidden)]
+    pub async fn read_coprocessor(&self, key: Bytes, request: Bytes) -> Result<Option<Bytes>> {
+        self.execute_coprocessor(Run { key, program: request, ..Run::default() }, 2, true).await
+    }
+
+    async fn execute_coprocessor(
+        &self,
+        mut run: Run,
+        count: u32,
+        may_be_untimed: bool,
+    ) -> Result<Option<Bytes>> {
         let mut backoff = self.backoff();
-        let count = timestamps.saturating_add(2);
-        let start = self.checked_timestamps(count, &backoff).await?;
-        let mut run = Run { start, key, program: request, writes, repeated: false };
+        let route = may_be_untimed.then(|| self.inner.region_cache.lock().find(&run.key)).flatten();
+        if let Some(route) = route.filter(|route| route.admits_untimed) {
+            let attempt = async { Ok(self.try_run(&route, &run, 0, &backoff).await) };
+            let (start, answer) = try_join(self.checked_timestamps(count, &backoff), attempt).await?;
+            match answer {
+                Ok(Answer::Ran(ran)) if unix_ms(start) < ran.valid_until_ms => {
+                    return self.advance_tso(ran.pass, &backoff).await.map(|()| Some(ran.reply));
+                }
+                // The attempt had no effect. The one with the timestamp meets any lasting error again.
+                _ => self.inner.region_cache.lock().record_untimed(&route, false),
+            }
+            run.start = start;
+        } else {
+            run.start = self.checked_timestamps(count, &backoff).await?;
+        }
+        let start = run.start;
         match self.retry_coprocessor(&mut run, count, &mut backoff).await {
             // The leader has rolled the request back, so no earlier attempt can take effect.
             Err(why) if why.is_stale_state() => Err(why),
@@ -53,6 +91,21 @@ impl<N: Net> Cluster<N> {
         }
     }
 
+    fn try_run(
+        &self,
+        route: &Route,
+        run: &Run,
+        time_token: u64,
+        backoff: &Backoff,
+    ) -> impl Future<Output = std::result::Result<Answer, AttemptError>> {
+        let (command, clock_offset_ms) = (Some(Command::Run(run.clone())), self.clock_offset().0);
+        self.try_request(
+            route,
+            Request { command, clock_offset_ms, time_token, ..Request::default() },
+            backoff,
+        )
+    }
+
     async fn retry_coprocessor(
         &self,
         run: &mut Run,
@@ -62,15 +115,7 @@ impl<N: Net> Cluster<N> {
         let mut time_token = 0;
         loop {
             let route = self.locate(&run.key, backoff).await?;
-            let (command, clock_offset_ms) = (Some(Command::Run(run.clone())), self.clock_offset().0);
-            match self
-                .try_request(
-                    &route,
-                    Request { command, clock_offset_ms, time_token, ..Request::default() },
-                    backoff,
-                )
-                .await
-            {
+            match self.try_run(&route, run, time_token, backoff).await {
                 Ok(answer) => {
                     // The store has executed the coprocessor request. If the request writes, report any later error as
                     // an unknown outcome, since the write may have taken effect.
@@ -78,6 +123,10 @@ impl<N: Net> Cluster<N> {
                     let Answer::Ran(ran) = answer else {
                         return Err(protocol(&route.address, "expected a coprocessor reply"));
                     };
+                    let admits_untimed = ran.valid_until_ms != 0;
+                    if admits_untimed != route.admits_untimed {
+                        self.inner.region_cache.lock().record_untimed(&route, admits_untimed);
+                    }
                     self.advance_tso(ran.pass, backoff).await?;
                     return Ok(Some(ran.reply));
                 }
@@ -90,7 +139,7 @@ impl<N: Net> Cluster<N> {
                         run.start = self.checked_timestamps(timestamps, backoff).await?;
                         time_token = challenge.token;
                     }
-                    self.prepare_retry(retry, backoff).await?;
+                    Box::pin(self.prepare_retry(retry, backoff)).await?;
                 }
                 Err(AttemptError::Fatal(error)) if error.is_stale_state() => return Err(error),
                 Err(AttemptError::Refused(_) | AttemptError::Fatal(_)) if !run.repeated => return Ok(None),
@@ -98,7 +147,8 @@ impl<N: Net> Cluster<N> {
                 Err(AttemptError::Fatal(error)) => {
                     let query =
                         StatusQuery { now: self.get_timestamps(1, 0, backoff).await?, push: 0, ttl_ms: 0 };
-                    if let Status::RolledBack(_) = self.check_txn(&run.key, run.start, query, backoff).await?
+                    if let Status::RolledBack(_) =
+                        Box::pin(self.check_txn(&run.key, run.start, query, backoff)).await?
                     {
                         return Ok(None);
                     }

@@ -15,7 +15,7 @@ use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{Get, Value, Values};
 
 use super::Cluster;
-use super::group::Group;
+use super::group::{Group, check_key};
 use super::lock_resolver::Reader;
 use super::send::{AttemptError, TxnRefusal, protocol, run_all};
 use crate::backoff::Backoff;
@@ -39,7 +39,49 @@ impl<N: Net> Cluster<N> {
     /// # Errors
     /// Fails if the key is invalid, access is denied, or its region is unavailable until the deadline.
     pub async fn get(&self, key: Bytes) -> Result<Option<Value>> {
-        Ok(self.get_many(&[key]).await?.pop().flatten())
+        let (mut reader, mut backoff) = (Reader::default(), self.backoff());
+        if let Some((value, pass)) = self.find_one(&key, &mut reader, &mut backoff).await? {
+            if value.expires_at == 0 {
+                self.advance_tso(pass, &backoff).await?;
+                return Ok(is_visible(&value, 0).then_some(value));
+            }
+            let now = self.get_timestamps(1, pass, &backoff).await?;
+            if !is_expired(&value, now) {
+                return Ok(is_visible(&value, now).then_some(value));
+            }
+            reader.at = now;
+        }
+        Ok(Box::pin(self.read(&[key], &mut reader, &mut backoff)).await?.pop().flatten())
+    }
+
+    /// Makes one attempt to read the latest version of one key, without the bookkeeping of [`Cluster::find`]. Returns it
+    /// with the timestamp to wait for, or `None` if the read needs the general path.
+    async fn find_one(
+        &self,
+        key: &Bytes,
+        reader: &mut Reader,
+        backoff: &mut Backoff,
+    ) -> Result<Option<(Value, u64)>> {
+        if self.under.is_some() {
+            return Ok(None);
+        }
+        check_key(key)?;
+        let route = self.locate(key, backoff).await?;
+        let get = Command::Get(Get { keys: vec![key.clone()], ..Get::default() });
+        match self.try_command(&route, get, 0, backoff).await {
+            Ok(Answer::Values(mut found)) if found.values.len() == 1 => {
+                Ok(found.values.pop().map(|value| (value, found.pass)))
+            }
+            Ok(_) => Err(protocol(&route.address, "the values do not match the request")),
+            Err(AttemptError::Retry(retry)) => {
+                Box::pin(self.prepare_retry(retry, backoff)).await.map(|()| None)
+            }
+            Err(AttemptError::Refused(TxnRefusal::Locked(lock))) => {
+                Box::pin(self.resolve_for_read(vec![lock], reader, backoff)).await.map(|()| None)
+            }
+            Err(AttemptError::Refused(refused)) => Err(refused.into_error()),
+            Err(AttemptError::Fatal(error)) => Err(error),
+        }
     }
 
     /// Returns the latest values of `keys`, in the same order, from one snapshot taken after the call began.

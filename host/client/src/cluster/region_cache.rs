@@ -23,6 +23,10 @@ pub(crate) struct Route {
     /// The id of the target store, normally the leader's.
     pub(crate) store: u64,
     pub(crate) address: Arc<str>,
+    /// The leader has last said that it admits untimed reads.
+    pub(crate) admits_untimed: bool,
+    /// The last attempt in this region has failed, so a success must be recorded.
+    pub(crate) has_failed: bool,
 }
 
 impl Route {
@@ -43,6 +47,7 @@ struct CachedRegion {
     store: u64,
     /// Number of consecutive stores that failed to serve the region.
     failures: usize,
+    admits_untimed: bool,
 }
 
 #[derive(Debug, Default)]
@@ -66,6 +71,8 @@ impl RegionCache {
             region: cached.region.clone(),
             store: cached.store,
             address: address.clone(),
+            admits_untimed: cached.admits_untimed,
+            has_failed: cached.failures > 0,
         })
     }
 
@@ -145,8 +152,10 @@ impl RegionCache {
         if self.regions.len() >= REGIONS_MAX {
             self.regions.clear();
         }
-        self.regions
-            .insert(region.start.clone(), CachedRegion { region: Arc::new(region), store, failures: 0 });
+        self.regions.insert(
+            region.start.clone(),
+            CachedRegion { region: Arc::new(region), store, failures: 0, admits_untimed: false },
+        );
         true
     }
 
@@ -168,6 +177,13 @@ impl RegionCache {
     pub(crate) fn record_success(&mut self, route: &Route) {
         if let Some(cached) = self.cached(route) {
             cached.failures = 0;
+        }
+    }
+
+    /// Records whether the region's leader admits untimed reads.
+    pub(crate) fn record_untimed(&mut self, route: &Route, admits: bool) {
+        if let Some(cached) = self.cached(route) {
+            cached.admits_untimed = admits;
         }
     }
 

@@ -15,6 +15,12 @@ use crate::options::ReadFrom;
 const EXCLUSION_FACTOR: u64 = 10;
 
 impl<N: Net> Cluster<N> {
+    /// Returns whether `request` is a read that [`ReadFrom`] lets another replica than the leader serve.
+    pub(super) fn may_use_replica(&self, request: &Request) -> bool {
+        self.inner.options.read_from != ReadFrom::Leader
+            && matches!(request.command, Some(Command::Get(_) | Command::Scan(_)))
+    }
+
     /// Tries to serve a read from a non-leader replica, as [`ReadFrom`] allows. Returns `None` if the request should go
     /// to the leader.
     pub(super) async fn try_replica(
@@ -24,9 +30,6 @@ impl<N: Net> Cluster<N> {
         backoff: &Backoff,
     ) -> Option<Answer> {
         let (net, from) = (&self.inner.net, &self.inner.options.read_from);
-        if *from == ReadFrom::Leader || !matches!(request.command, Some(Command::Get(_) | Command::Scan(_))) {
-            return None;
-        }
         let began_ms = net.now_ms();
         let readers = self.inner.region_cache.lock().readers(route, from, began_ms);
         let chosen = readers.get(net.random() as usize % readers.len().max(1));

@@ -158,13 +158,17 @@ impl<N: Net> Cluster<N> {
             region_version: route.region.version,
             ..request
         };
-        if let Some(answer) = self.try_replica(route, &request, backoff).await {
+        if self.may_use_replica(&request)
+            && let Some(answer) = Box::pin(self.try_replica(route, &request, backoff)).await
+        {
             return Ok(answer);
         }
         match self.call(&route.address, request, backoff).await {
             Ok(Answer::Refusal(refusal)) => Err(self.refused(route, refusal)),
             Ok(answer) => {
-                self.inner.region_cache.lock().record_success(route);
+                if route.has_failed {
+                    self.inner.region_cache.lock().record_success(route);
+                }
                 Ok(answer)
             }
             Err((cause, lost)) => {

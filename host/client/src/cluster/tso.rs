@@ -9,6 +9,7 @@
 
 use std::mem;
 use std::sync::atomic::Ordering;
+use std::task::{Context, Waker};
 
 use futures_channel::oneshot;
 use nokv_proto::v1::request::Command;
@@ -21,7 +22,7 @@ use super::locate::CONTROL;
 use super::send::{AttemptError, protocol};
 use crate::backoff::Backoff;
 use crate::error::{ClusterError, Result};
-use crate::net::{Net, within};
+use crate::net::{Job, Net, within};
 use crate::options::TSO_BATCH_MAX;
 
 /// The offset from cluster time to the wall-clock time of most nodes (wall time minus cluster time), in milliseconds.
@@ -88,8 +89,7 @@ impl<N: Net> Cluster<N> {
             !mem::replace(&mut state.in_flight, true)
         };
         if is_first {
-            let cluster = self.detached();
-            self.inner.net.spawn(Box::pin(async move { cluster.run_tso_batches().await }));
+            self.inner.net.spawn(self.tso_job());
         }
         match within(&self.inner.net, backoff.left_ms(&self.inner.net), receiver).await {
             Some(Ok(result)) => result,
@@ -106,6 +106,27 @@ impl<N: Net> Cluster<N> {
                 })
             }
         }
+    }
+
+    /// Calls `poll`, and then sends one TSO request for all that it has asked for, unless one is in flight. That request
+    /// reaches the transport before this returns, so it can share a message with the other requests of `poll`.
+    #[doc(hidden)]
+    pub fn sharing_timestamps<T>(&self, poll: impl FnOnce() -> T) -> T {
+        let is_first = !mem::replace(&mut self.inner.tso.0.lock().in_flight, true);
+        let result = poll();
+        if is_first && self.inner.tso.keep_if_wanted() {
+            let mut job = self.tso_job();
+            // The first poll of the spawned task replaces the waker.
+            if job.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
+                self.inner.net.spawn(job);
+            }
+        }
+        result
+    }
+
+    fn tso_job(&self) -> Job {
+        let cluster = self.detached();
+        Box::pin(async move { cluster.run_tso_batches().await })
     }
 
     /// Returns the offset between wall time and cluster time, as of the latest timestamp that this client received.
@@ -189,6 +210,13 @@ fn is_above(range: &TimeRange, last: u64) -> bool {
 }
 
 impl TsoClient {
+    /// Returns whether a caller is waiting. If not, clears `in_flight`.
+    fn keep_if_wanted(&self) -> bool {
+        let mut state = self.0.lock();
+        state.in_flight = !state.waiting.is_empty();
+        state.in_flight
+    }
+
     /// Dequeues the next batch of callers waiting for timestamps. If there are none, clears `in_flight` so that the
     /// next caller starts a new task to send TSO requests.
     fn take_waiting(&self) -> Vec<Waiter> {

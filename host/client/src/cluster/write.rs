@@ -167,7 +167,7 @@ impl<N: Net> Cluster<N> {
             let step = if pending.fits_one_phase(&route) {
                 self.commit_one_phase(pending, &route, backoff).await?
             } else if pending.lost {
-                self.check_lost_write(pending, backoff).await?
+                Box::pin(self.check_lost_write(pending, backoff)).await?
             } else {
                 match Box::pin(self.commit_two_phase(pending, backoff)).await {
                     Ok(commit) => Step::Committed(commit),
@@ -217,10 +217,10 @@ impl<N: Net> Cluster<N> {
                 let retry = retry.challenged_at(pending.primary());
                 pending.lost |= retry.lost;
                 // Retry with the same start timestamp, because the previous attempt may still be in flight.
-                self.prepare_retry(retry, backoff).await.map(|()| Step::Retry)
+                Box::pin(self.prepare_retry(retry, backoff)).await.map(|()| Step::Retry)
             }
             Err(AttemptError::Refused(TxnRefusal::Locked(lock))) => {
-                if let Some(alive) = self.resolve_finished(vec![lock], backoff).await?.pop() {
+                if let Some(alive) = Box::pin(self.resolve_finished(vec![lock], backoff)).await?.pop() {
                     backoff.wait(&self.inner.net, 0, locked(alive)).await?;
                 }
                 Ok(Step::Retry)

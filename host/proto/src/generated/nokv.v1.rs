@@ -873,7 +873,8 @@ pub struct BusyKey {
 /// A store without a coprocessor rejects it as invalid.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Run {
-    /// The start timestamp, which identifies the request. `start` + 1 is reserved for it too.
+    /// The start timestamp, which identifies the request. `start` + 1 is reserved for it too. 0 makes it an untimed
+    /// read, which a region refuses as rolled back unless it admits them: see `Ran.valid_until_ms`.
     #[prost(uint64, tag = "1")]
     pub start: u64,
     /// Selects the region. The status record and the reply are stored under this key.
@@ -895,6 +896,11 @@ pub struct Ran {
     /// If non-zero, the client must advance the TSO beyond this timestamp before it exposes the reply.
     #[prost(uint64, tag = "2")]
     pub pass: u64,
+    /// Non-zero if the request only read and the region admits untimed reads: the earliest expiry among the live values
+    /// that it read, or the highest number. The reply to an untimed read holds only if cluster time was below this at some
+    /// moment after the read began.
+    #[prost(uint64, tag = "55")]
+    pub valid_until_ms: u64,
 }
 /// Publishes messages to the other gateways on the message bus ("board"), which the control region's leader keeps in
 /// memory.

@@ -71,6 +71,10 @@ impl Group {
         request: Request,
         ctx: &StoreContext<'_>,
     ) -> Result<()> {
+        if request.command.as_ref().is_some_and(|command| !self.admit_untimed(command, ctx)) {
+            self.replies.push((ticket, Reply::Answer(refused(Why::RolledBack(true)))));
+            return Ok(());
+        }
         let token = request.time_token;
         let options = RequestOptions {
             deadline_ms: request.commit_before_ms,

@@ -149,7 +149,7 @@ impl Group {
         if run.writes && run.start < self.state.outcomes_from {
             return Ok(refused(Why::Forgotten(run.start)));
         }
-        if run.start < self.state.readable_from {
+        if run.start < self.state.readable_from && (run.writes || run.start != 0) {
             return Ok(refused(Why::RolledBack(true)));
         }
         let declined =
@@ -188,7 +188,12 @@ impl Group {
         }
         if effects.writes.is_empty() && !(run.writes && run.repeated) {
             let is_ahead = unix_ms(at) > unix_ms(known);
-            return Ok(self.coprocessor_answer(reply, effects.newest.max(if is_ahead { at } else { 0 })));
+            let mut answer =
+                self.coprocessor_answer(reply, effects.newest.max(if is_ahead { at } else { 0 }));
+            if let (Answer::Ran(ran), true) = (&mut answer, self.admits_untimed_reads(ctx)) {
+                ran.valid_until_ms = if effects.deadline_ms == 0 { u64::MAX } else { effects.deadline_ms };
+            }
+            return Ok(answer);
         }
         self.commit_coprocessor(run, effects, reply, ctx)
     }
@@ -267,6 +272,10 @@ impl Group {
     /// Builds the response for a coprocessor reply that exposes versions up to `newest`. If the TSO may not have
     /// reached `newest` yet, the response tells the client to wait until it has.
     fn coprocessor_answer(&self, reply: Bytes, newest: u64) -> Answer {
-        Answer::Ran(Ran { reply, pass: if newest > self.max_issued_ts { newest } else { 0 } })
+        Answer::Ran(Ran {
+            reply,
+            pass: if newest > self.max_issued_ts { newest } else { 0 },
+            valid_until_ms: 0,
+        })
     }
 }

@@ -70,9 +70,9 @@ impl Group {
         Some(epoch(&range))
     }
 
-    /// Returns a value that changes with each Raft term and each region merge. A change means that another leader may
-    /// have served reads of this region's keys.
+    /// Returns a value that changes with each Raft term, region merge and period of untimed reads. A change means that
+    /// this region's keys may have had reads that `max_read_ts` does not cover.
     pub(super) fn time_token(&self) -> u64 {
-        self.raft.term() ^ self.merges.reverse_bits()
+        self.raft.term() ^ (self.merges + self.untimed.periods).reverse_bits()
     }
 }

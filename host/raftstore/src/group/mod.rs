@@ -66,6 +66,7 @@ mod resolve_locks;
 mod shared_version;
 mod transfer;
 mod txn;
+mod untimed_reads;
 mod validate;
 #[cfg(feature = "planted")]
 #[path = "../planted/group.rs"]
@@ -168,6 +169,7 @@ pub struct Group {
     contended: coprocessor::Contended,
     leases: leases::Leases,
     shared: shared_version::SharedVersion,
+    untimed: untimed_reads::UntimedReads,
     message_bus: message_bus::MessageBus,
     /// The pending Raft entry, and the answers to send once it is applied.
     change: Vec<u8>,
@@ -226,6 +228,7 @@ impl Group {
             contended: coprocessor::Contended::default(),
             leases: leases::Leases::default(),
             shared: shared_version::SharedVersion::default(),
+            untimed: untimed_reads::UntimedReads::default(),
             message_bus: message_bus::MessageBus::default(),
             change: Vec::new(),
             staged: Vec::new(),

@@ -1,82 +1,82 @@
 //! Sends clients' batches of units to region leaders. Batches queued for the same region are combined into one
-//! coprocessor request, and so share one timestamp and one Raft round trip.
+//! coprocessor request, and the requests of all regions leave in [waves](lane). One task drives all of them.
 //!
-//! 1. Reads have their own queue per region: they never wait for a lock, and their replies are not stored.
+//! 1. Reads have their own lane: they never wait for a lock, and their replies are not stored.
 //! 2. A client has at most one batch in flight, so `maxclients` bounds the queues.
 //! 3. A write batch that encounters a lock waits outside its queue. The server then sends it again.
-//! 4. Every batch has its own deadline, also while it is queued. A region that is down delays only its own queues.
+//! 4. Every batch has its own deadline, also while it is queued.
+//! 5. The connection thread wakes the task once for all batches of one of its turns.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::borrow::Borrow;
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll, Waker};
 
-use nokv_client::{Bytes, Cluster, ClusterError, Net, NextStep};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use nokv_client::{Bytes, Cluster, ClusterError, Job, Net, NextStep};
 use nokv_db::core::formats::redis::SPACES;
 use nokv_db::{Error, Result};
 use nokv_proto::Message;
-use nokv_proto::v1::{Lock, RedisBatch, RedisProgram, RedisReport, RedisReports};
+use nokv_proto::v1::{Lock, RedisProgram, RedisReport, RedisReports};
 use nokv_redis::cluster::Later;
 use nokv_redis::planted::{self, Bug};
 use nokv_redis_data::router::{Target, UnitBatch, UnitReport};
-use nokv_redis_data::unit::Code;
+use nokv_redis_data::unit::{Code, Unit};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use self::lane::{Lane, PACE_MS, Program};
 use crate::expiry_index::ExpiryIndex;
 use crate::layout::Layout;
 use crate::units;
 
+mod lane;
+
 /// The maximum number of units in one coprocessor request. `PROGRAM_BYTES_MAX` limits its size.
 pub(crate) const COMMANDS_MAX: usize = 1024;
 pub(crate) const PROGRAM_BYTES_MAX: usize = 512 << 10;
-/// The maximum number of timestamps of one request, for new collections.
-const NUMBERS_MAX: u32 = 32 << 10;
-/// The framing overhead of one batch or script in a coprocessor request.
-const FRAME_BYTES: usize = 64;
-/// The protobuf tag of `RedisProgram.batches`: field 1, length-delimited.
-const BATCHES_TAG: u8 = 1 << 3 | 2;
-/// Concurrent requests per queue: one can fetch its timestamp while the other is being replicated.
-const IN_FLIGHT_MAX: usize = 2;
+/// The waves in flight. A second wave of writes works while the first one waits for the disks.
+const READ_WAVES_MAX: usize = 1;
+const WRITE_WAVES_MAX: usize = 2;
 /// Forwarding is disabled for this long after a store declines a whole request, as stores of earlier releases do.
 const PAUSE_MS: u64 = 1000;
 /// How often queued batches are checked against their deadlines.
 const REAP_MS: u64 = 100;
 
-/// Identifies a queue: the region id, and whether its batches may write.
-type QueueId = (u64, bool);
-
+/// A client's batch.
 struct Waiter {
     key: Bytes,
     version: u64,
     deadline_ms: u64,
-    batch: RedisBatch,
+    needs_time: bool,
+    /// The batch as a part of a `RedisProgram`, the number of its units, and the timestamps that it needs.
+    encoded: Vec<u8>,
+    commands: usize,
+    numbers: u32,
     code: Vec<Code>,
-    /// The batch's database and its key space.
-    db: (u8, u8),
-    sender: oneshot::Sender<Result<UnitReport>>,
+    sender: oneshot::Sender<Result<RedisReport>>,
 }
 
 impl Waiter {
-    fn numbers(&self) -> u32 {
-        self.batch.caller.as_ref().map_or(0, |caller| caller.numbers)
-    }
-
     /// The Redis server may have stopped, so nobody may be listening.
-    fn answer(self, result: Result<UnitReport>) {
+    fn answer(self, result: Result<RedisReport>) {
         drop(self.sender.send(result));
     }
 }
 
-#[derive(Default)]
-struct Queue {
-    waiting: VecDeque<Waiter>,
-    running: usize,
-}
-
-#[derive(Default)]
-struct Queues {
-    by_id: BTreeMap<QueueId, Queue>,
-    is_reaping: bool,
+struct State {
+    /// The reads, and the writes.
+    lanes: [Lane; 2],
+    /// The task exists. It ends at a check of the deadlines that finds no batch.
+    is_running: bool,
+    waker: Option<Waker>,
+    /// The task has a timer for the age of waves.
+    is_pacing: bool,
+    /// A [`Flush`] exists.
+    will_flush: bool,
 }
 
 /// See the module.
@@ -84,21 +84,55 @@ pub(crate) struct Batcher<N: Net> {
     cluster: Cluster<N>,
     layout: Arc<Layout>,
     expiry_index: ExpiryIndex<N>,
-    queues: Mutex<Queues>,
+    state: Mutex<State>,
     paused_until_ms: AtomicU64,
+}
+
+/// Tells the task about new batches when it is dropped.
+struct Flush<N: Net>(Arc<Batcher<N>>);
+
+impl<N: Net> Drop for Flush<N> {
+    fn drop(&mut self) {
+        let mut state = self.0.state.lock();
+        state.will_flush = false;
+        let starts = !std::mem::replace(&mut state.is_running, true);
+        let wakes = !state.is_pacing || state.lanes.iter().any(Lane::is_due);
+        let waker = state.waker.take_if(|_| wakes);
+        drop(state);
+        if starts {
+            self.0.cluster.net().spawn(Box::pin(self.0.clone().drive()));
+        } else if let Some(waker) = waker {
+            waker.wake();
+        }
+    }
 }
 
 fn malformed() -> Error {
     Error::OutcomeUnknown("the leader's reply is malformed".to_owned())
 }
 
+/// Lets the tasks of this thread run that are ready now.
+async fn let_others_run() {
+    let mut has_yielded = false;
+    poll_fn(|context| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
 impl<N: Net> Batcher<N> {
     pub(crate) fn new(cluster: Cluster<N>, layout: Arc<Layout>, expiry_index: ExpiryIndex<N>) -> Arc<Self> {
+        let lanes = [READ_WAVES_MAX, WRITE_WAVES_MAX].map(Lane::new);
+        let state = State { lanes, is_running: false, waker: None, is_pacing: false, will_flush: false };
         Arc::new(Self {
             cluster,
             layout,
             expiry_index,
-            queues: Mutex::default(),
+            state: Mutex::new(state),
             paused_until_ms: AtomicU64::new(0),
         })
     }
@@ -109,71 +143,111 @@ impl<N: Net> Batcher<N> {
         until_ms == 0 || until_ms <= self.cluster.net().now_ms()
     }
 
-    /// Queues a batch and returns a future for its result. `key` is the cluster key by which the request is routed.
-    pub(crate) fn send(
+    /// Returns a future that queues a batch and gives its result. `key` is the cluster key by which the request is
+    /// routed.
+    pub(crate) fn send<U: Borrow<Unit>>(
         self: &Arc<Self>,
-        target: &Target,
+        target: &Target<'_>,
         key: Bytes,
-        batch: UnitBatch,
+        mut batch: UnitBatch<U>,
     ) -> Later<Result<UnitReport>> {
         let (sender, receiver) = oneshot::channel();
-        let (id, code) = ((target.region, batch.writes), batch.caller.code.clone());
         let db = (batch.caller.db, batch.caller.spaces[usize::from(batch.caller.db) % SPACES]);
-        let Target { version, deadline_ms, .. } = *target;
-        let waiter = Waiter { key, version, deadline_ms, batch: units::write_batch(batch), code, db, sender };
-        let queues = &mut *self.queues.lock();
-        let queue = queues.by_id.entry(id).or_default();
-        queue.waiting.push_back(waiter);
-        if queue.running < IN_FLIGHT_MAX {
-            queue.running += 1;
-            self.cluster.net().spawn(Box::pin(self.clone().drain(id)));
-        } else if !std::mem::replace(&mut queues.is_reaping, true) {
-            self.cluster.net().spawn(Box::pin(self.clone().reap()));
-        }
-        Box::pin(async { receiver.await.unwrap_or(Err(Error::Closed)) })
+        let Target { region, version, deadline_ms, needs_time, .. } = *target;
+        let (writes, commands) = (batch.writes, batch.units.len());
+        let numbers = u32::try_from(batch.numbers()).unwrap_or(u32::MAX);
+        let (code, encoded) = (std::mem::take(&mut batch.caller.code), units::write_batch(batch, numbers));
+        let waiter =
+            Waiter { key, version, deadline_ms, needs_time, encoded, commands, numbers, code, sender };
+        let batcher = self.clone();
+        Box::pin(async move {
+            let is_first = {
+                let mut state = batcher.state.lock();
+                state.lanes[usize::from(writes)].push(region, waiter);
+                !std::mem::replace(&mut state.will_flush, true)
+            };
+            if is_first {
+                let _flush = Flush(batcher);
+                let_others_run().await;
+            }
+            units::read_report(receiver.await.unwrap_or(Err(Error::Closed))?, db).ok_or_else(malformed)
+        })
     }
 
-    /// Fails the batches whose deadline passes while they are queued. Ends when all queues are gone.
-    async fn reap(self: Arc<Self>) {
-        loop {
-            self.cluster.net().sleep(REAP_MS).await;
-            let (now_ms, queues) = (self.cluster.net().now_ms(), &mut *self.queues.lock());
-            for ((region, _), queue) in &mut queues.by_id {
-                let (late, waiting): (VecDeque<_>, _) =
-                    queue.waiting.drain(..).partition(|waiter| waiter.deadline_ms <= now_ms);
-                queue.waiting = waiting;
-                late.into_iter()
-                    .for_each(|waiter| waiter.answer(Err(ClusterError::NoLeader(*region).into())));
-            }
-            if queues.by_id.is_empty() {
-                queues.is_reaping = false;
-                return;
-            }
-        }
+    fn timer(&self, ms: u64) -> Job {
+        let cluster = self.cluster.clone();
+        Box::pin(async move { cluster.net().sleep(ms).await })
     }
 
-    async fn drain(self: Arc<Self>, id: QueueId) {
-        while let Some((waiters, code)) = self.next_program(id) {
-            match self.run(&waiters, &code, id.1).await {
-                Ok(Some(reports)) => self.deliver(id.1, waiters, reports),
-                Ok(None) => waiters.into_iter().for_each(|waiter| waiter.answer(Err(malformed()))),
-                Err(error) => self.fail(id, waiters, &error),
+    /// Sends the waves and runs their requests. Its two timers outlive many waves, because a new timer can cost a system
+    /// call.
+    async fn drive(self: Arc<Self>) {
+        let mut requests = pin!(FuturesUnordered::new());
+        let (mut reap, mut pace) = (self.timer(REAP_MS), None::<Job>);
+        let is_over =
+            |timer: &mut Job, context: &mut Context<'_>| Pin::as_mut(timer).poll(context).is_ready();
+        poll_fn(|context| {
+            loop {
+                self.cluster.sharing_timestamps(|| {
+                    while let Poll::Ready(Some(())) = requests.poll_next_unpin(context) {}
+                });
+                if is_over(&mut reap, context) {
+                    if !self.reap() {
+                        return Poll::Ready(());
+                    }
+                    reap = self.timer(REAP_MS);
+                    continue;
+                }
+                pace.take_if(|timer| is_over(timer, context));
+                let (now_ms, mut state) = (self.cluster.net().now_ms(), self.state.lock());
+                let waves = state.lanes.each_mut().map(|lane| lane.next_wave(now_ms));
+                let starts_pacing = pace.is_none() && state.lanes.iter().any(Lane::is_held_back);
+                state.is_pacing = pace.is_some() || starts_pacing;
+                state.waker = Some(context.waker().clone());
+                drop(state);
+                if starts_pacing {
+                    pace = Some(self.timer(PACE_MS));
+                } else if waves.iter().all(Vec::is_empty) {
+                    return Poll::Pending;
+                }
+                for (wave, writes) in waves.into_iter().zip([false, true]) {
+                    wave.into_iter().for_each(|program| requests.push(self.request(program, writes)));
+                }
             }
-        }
+        })
+        .await;
     }
 
-    /// A request gives up at the earliest deadline of its batches. If it had no effect, the others are queued again.
-    fn fail(&self, id: QueueId, waiters: Vec<Waiter>, error: &ClusterError) {
-        let now_ms = self.cluster.net().now_ms();
+    /// Fails the batches whose deadline has passed while they were queued. Returns false if the task is to end.
+    fn reap(&self) -> bool {
+        let (now_ms, mut state) = (self.cluster.net().now_ms(), self.state.lock());
+        for (region, waiter) in state.lanes.iter_mut().flat_map(|lane| lane.take_late(now_ms)) {
+            waiter.answer(Err(ClusterError::NoLeader(region).into()));
+        }
+        state.is_running = !state.lanes.iter().all(Lane::is_idle);
+        state.is_running
+    }
+
+    async fn request(&self, Program { region, wave, waiters, code }: Program, writes: bool) {
+        let mut again = Vec::new();
+        match self.run(&waiters, &code, writes).await {
+            Ok(Some(reports)) => self.deliver(writes, waiters, reports),
+            Ok(None) => waiters.into_iter().for_each(|waiter| waiter.answer(Err(malformed()))),
+            Err(error) => again = self.fail(waiters, &error),
+        }
+        self.state.lock().lanes[usize::from(writes)].end(region, wave, again);
+    }
+
+    /// A request gives up at the earliest deadline of its batches. If it had no effect, returns the others, to be queued
+    /// again.
+    fn fail(&self, waiters: Vec<Waiter>, error: &ClusterError) -> Vec<Waiter> {
+        let late_ms = self.cluster.net().now_ms() + REAP_MS;
         let has_timed_out = error.next_step() == NextStep::TryAgain
-            && waiters.iter().any(|waiter| waiter.deadline_ms <= now_ms + REAP_MS);
-        for waiter in waiters.into_iter().rev() {
-            if has_timed_out && waiter.deadline_ms > now_ms + REAP_MS {
-                self.queues.lock().by_id.entry(id).or_default().waiting.push_front(waiter);
-            } else {
-                waiter.answer(Err(error.clone().into()));
-            }
-        }
+            && waiters.iter().any(|waiter| waiter.deadline_ms <= late_ms);
+        let (again, failed): (Vec<_>, Vec<_>) =
+            waiters.into_iter().partition(|waiter| has_timed_out && waiter.deadline_ms > late_ms);
+        failed.into_iter().for_each(|waiter| waiter.answer(Err(error.clone().into())));
+        again
     }
 
     fn deliver(&self, writes: bool, waiters: Vec<Waiter>, mut reports: Vec<RedisReport>) {
@@ -188,8 +262,7 @@ impl<N: Net> Batcher<N> {
             if waits && report.replies.is_empty() {
                 locked.entry(report.lock).or_default().push(waiter);
             } else {
-                let report = units::read_report(report, waiter.db).ok_or_else(malformed);
-                waiter.answer(report);
+                waiter.answer(Ok(report));
             }
         }
         for (lock, waiters) in locked {
@@ -203,41 +276,10 @@ impl<N: Net> Batcher<N> {
                 let late_ms = cluster.net().now_ms() + REAP_MS;
                 for waiter in waiters {
                     let result = if waiter.deadline_ms > late_ms { Ok(()) } else { gone.clone() };
-                    waiter.answer(result.map(|()| UnitReport::default()));
+                    waiter.answer(result.map(|()| RedisReport::default()));
                 }
             }));
         }
-    }
-
-    /// Dequeues the batches of the next request, at least one, with their code. `None` tells the sending task to exit.
-    fn next_program(&self, id: QueueId) -> Option<(Vec<Waiter>, Vec<Code>)> {
-        let queues = &mut self.queues.lock().by_id;
-        let queue = queues.get_mut(&id)?;
-        let Some(version) = queue.waiting.front().map(|waiter| waiter.version) else {
-            queue.running -= 1;
-            if queue.running == 0 {
-                queues.remove(&id);
-            }
-            return None;
-        };
-        let (mut waiters, mut code) = (Vec::new(), Vec::<Code>::new());
-        let (mut commands, mut bytes, mut numbers) = (0, 0, 0_u32);
-        while let Some(waiter) = queue.waiting.front() {
-            let is_new = |new: &&Code| !code.iter().any(|known| Arc::ptr_eq(&known.text, &new.text));
-            let new: Vec<Code> = waiter.code.iter().filter(is_new).cloned().collect();
-            commands += waiter.batch.commands.len();
-            bytes += FRAME_BYTES
-                + waiter.batch.encoded_len()
-                + new.iter().map(|code| FRAME_BYTES + code.text.len()).sum::<usize>();
-            numbers = numbers.saturating_add(waiter.numbers());
-            let fits = commands <= COMMANDS_MAX && bytes <= PROGRAM_BYTES_MAX && numbers <= NUMBERS_MAX;
-            if !waiters.is_empty() && (!fits || waiter.version != version) {
-                break;
-            }
-            code.extend(new);
-            waiters.extend(queue.waiting.pop_front());
-        }
-        Some((waiters, code))
     }
 
     /// Sends one request. `None` if the reply is malformed.
@@ -248,29 +290,33 @@ impl<N: Net> Batcher<N> {
         writes: bool,
     ) -> std::result::Result<Option<Vec<RedisReport>>, ClusterError> {
         let code = code.iter().map(units::write_code).collect();
-        let mut program =
-            RedisProgram { batches: Vec::new(), code, attaches: self.layout.colocates() }.encode_to_vec();
+        let header = RedisProgram { batches: Vec::new(), code, attaches: self.layout.colocates() };
+        let len = header.encoded_len() + waiters.iter().map(|waiter| waiter.encoded.len()).sum::<usize>();
+        let mut program = Vec::with_capacity(len);
+        header.encode_raw(&mut program);
         // The waiters keep their batches, because a request may have to be built again.
-        for waiter in waiters {
-            program.push(BATCHES_TAG);
-            program.extend(waiter.batch.encode_length_delimited_to_vec());
-        }
+        waiters.iter().for_each(|waiter| program.extend_from_slice(&waiter.encoded));
         let deadline_ms = waiters.iter().map(|waiter| waiter.deadline_ms).min().unwrap_or(0);
-        let cluster = self.cluster.under(waiters[0].version).until(deadline_ms);
-        let cluster =
-            if planted::is(Bug::LeadersIgnoreSharedVersion) { self.cluster.clone() } else { cluster };
-        let numbers = waiters.iter().map(Waiter::numbers).sum();
-        let Some(reply) =
-            cluster.run_coprocessor(waiters[0].key.clone(), program.into(), writes, numbers).await?
-        else {
+        let cluster = if planted::is(Bug::LeadersIgnoreSharedVersion) {
+            self.cluster.clone()
+        } else {
+            self.cluster.under(waiters[0].version).until(deadline_ms)
+        };
+        let (key, numbers) = (waiters[0].key.clone(), waiters.iter().map(|waiter| waiter.numbers).sum());
+        let reply = if writes || waiters.iter().any(|waiter| waiter.needs_time) {
+            cluster.run_coprocessor(key, program.into(), writes, numbers).await?
+        } else {
+            cluster.read_coprocessor(key, program.into()).await?
+        };
+        let Some(reply) = reply else {
             self.paused_until_ms.store(cluster.net().now_ms() + PAUSE_MS, Ordering::Relaxed);
             return Ok(Some(vec![RedisReport { declined: true, ..RedisReport::default() }; waiters.len()]));
         };
-        let decoded =
-            RedisReports::decode(reply).ok().filter(|decoded| decoded.reports.len() == waiters.len());
-        Ok(decoded.map(|RedisReports { reports, hints }| {
-            hints.iter().for_each(|hint| self.expiry_index.want(&hint.key, hint.exists));
-            reports
-        }))
+        let mut decoded = RedisReports { reports: Vec::with_capacity(waiters.len()), hints: Vec::new() };
+        if decoded.merge(reply).is_err() || decoded.reports.len() != waiters.len() {
+            return Ok(None);
+        }
+        decoded.hints.iter().for_each(|hint| self.expiry_index.want(&hint.key, hint.exists));
+        Ok(Some(decoded.reports))
     }
 }

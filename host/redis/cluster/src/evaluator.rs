@@ -9,6 +9,7 @@ use nokv_proto::Message;
 use nokv_proto::v1::{RedisProgram, RedisReport, RedisReports};
 use nokv_raftstore::group::coprocessor::{CoprocessorRows, Evaluator, Obstacle};
 use nokv_redis::cluster::leader::Runner;
+use nokv_redis::store::backend::Backend;
 use nokv_redis_data::router::Stop;
 
 use crate::batcher::{COMMANDS_MAX, PROGRAM_BYTES_MAX};
@@ -51,15 +52,15 @@ fn run_batches(
     let now = rows.unix_ms();
     let region = Region::new(rows, program.attaches);
     let (mut reports, mut number) = (Vec::new(), start.checked_add(2)?);
-    let code = units::read_code(program.code)?;
+    let mut code = units::read_code(program.code)?;
+    let backend: Arc<dyn Backend> = Arc::new(region.clone());
     runner.begin_request();
     for batch in program.batches {
         let (mut batch, count) = units::read_batch(batch)?;
-        batch.caller.code.clone_from(&code);
+        batch.caller.code = std::mem::take(&mut code);
         let numbers = number..number.checked_add(count)?;
         number = numbers.end;
-        let mut report =
-            runner.run_units(&batch, Arc::new(region.clone()), (now, numbers), || region.has_budget());
+        let mut report = runner.run_units(&batch, backend.clone(), (now, numbers), || region.has_budget());
         let mut lock = Bytes::new();
         match region.take_obstacle() {
             _ if !matches!(report.stop, Stop::NeedsTransaction) => {}
@@ -68,8 +69,13 @@ fn run_batches(
             None if region.is_postponed() => report.stop = Stop::Resend,
             None => {}
         }
-        reports.push(RedisReport { lock, ..units::write_report(report, &batch.caller) });
+        units::append_report(
+            &mut reports,
+            &RedisReport { lock, ..units::write_report(report, &batch.caller) },
+        );
+        code = batch.caller.code;
     }
     let (rows, hints) = region.finish()?;
-    Some((rows, RedisReports { reports, hints }.encode_to_vec().into()))
+    RedisReports { reports: Vec::new(), hints }.encode_raw(&mut reports);
+    Some((rows, reports.into()))
 }

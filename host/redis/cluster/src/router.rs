@@ -1,5 +1,6 @@
 //! What a gateway offers beside its tables: [`Cluster`], and the non-blocking [`Router`] and [`Transaction`].
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use nokv_client::space::front::{self, NOTES};
@@ -9,6 +10,7 @@ use nokv_db::Result;
 use nokv_redis::cluster::{Batch, Card, Cluster, Heard, KeyRoute, Later, News, Report};
 use nokv_redis::store::backend::{Backend, Table};
 use nokv_redis_data::router::{Lease, Router, SpaceKey, Target, Transaction, UnitBatch, UnitReport};
+use nokv_redis_data::unit::Unit;
 
 use crate::gateway::Gateway;
 use crate::layout::key_of;
@@ -67,8 +69,8 @@ impl<N: BlockingNet> Router for Gateway<N> {
         Box::pin(async move { shared.cluster().net().sleep(ms).await })
     }
 
-    fn evaluate(&self, target: Target, batch: UnitBatch) -> Later<Result<UnitReport>> {
-        match key_of(Table::Keys(target.key.0), &target.key.1) {
+    fn evaluate(&self, target: Target<'_>, batch: UnitBatch<Cow<'_, Unit>>) -> Later<Result<UnitReport>> {
+        match key_of(Table::Keys(target.key.0), target.key.1) {
             Ok(key) => self.shared.batcher.send(&target, key, batch),
             Err(error) => Box::pin(std::future::ready(Err(error))),
         }
@@ -154,8 +156,10 @@ impl<N: BlockingNet> Cluster for Gateway<N> {
 
     fn forward(&self, region: u64, key: &[u8], writes: bool, batch: Batch) -> Later<Result<Report>> {
         let (version, deadline_ms) = (self.shared_version(), self.now_ms() + self.timeout_ms());
-        let target = Target { region, key: (batch.space, key.to_vec()), version, deadline_ms };
-        let report = self.evaluate(target, UnitBatch { writes, ..batch.into() });
+        let target = Target { region, key: (batch.space, key), needs_time: true, version, deadline_ms };
+        let UnitBatch { caller, units, reports_writes, .. } = batch.into();
+        let units = units.into_iter().map(Cow::Owned).collect();
+        let report = self.evaluate(target, UnitBatch { caller, units, writes, reports_writes });
         Box::pin(async { report.await.map(Report::from) })
     }
 

@@ -1,14 +1,15 @@
 //! Converts units and their reports to and from the messages of `redis.proto`. Readers return `None` for a malformed
 //! message.
 
+use std::borrow::Borrow;
 use std::time::Duration;
 
 use nokv_db::core::formats::redis::{SPACES, decode_spaces};
-use nokv_proto::Bytes;
 use nokv_proto::v1::{
-    RedisArgs, RedisBatch, RedisCaller, RedisCalls, RedisCode, RedisCommand, RedisEvent, RedisExpiry,
-    RedisKey, RedisLog, RedisMessage, RedisMulti, RedisReport, RedisSubscribers, RedisWait, RedisWatch,
+    RedisBatch, RedisCaller, RedisCalls, RedisCode, RedisCommand, RedisEvent, RedisExpiry, RedisKey,
+    RedisLog, RedisMessage, RedisMulti, RedisReport, RedisSubscribers, RedisWait, RedisWatch,
 };
+use nokv_proto::{Bytes, Message};
 use nokv_redis_data::commands::args::STRING_BYTES_MAX;
 use nokv_redis_data::commands::{Settings, Wait};
 use nokv_redis_data::resp::reply::{Protocol, Reply};
@@ -18,6 +19,8 @@ use nokv_redis_data::store::effects::{Class, Listeners};
 use nokv_redis_data::unit::{Audience, Caller, Calls, Code, Multi, Unit, Watched};
 
 use crate::messages::space;
+
+mod fields;
 
 fn each<A, B: From<A>>(all: Vec<A>) -> Vec<B> {
     all.into_iter().map(B::from).collect()
@@ -44,9 +47,9 @@ pub(crate) fn read_code(code: Vec<RedisCode>) -> Option<Vec<Code>> {
     code.into_iter().map(read).collect()
 }
 
-/// Encodes a batch, except for its code, which all batches of a request share.
-pub(crate) fn write_batch(batch: UnitBatch) -> RedisBatch {
-    let numbers = u32::try_from(batch.numbers()).unwrap_or(u32::MAX);
+/// Encodes a batch as an element of `RedisProgram.batches`, except for its code, which all batches of a request share.
+/// It is assigned `numbers` timestamps. The arguments are copied once, from the units to their place in the result.
+pub(crate) fn write_batch<U: Borrow<Unit>>(batch: UnitBatch<U>, numbers: u32) -> Vec<u8> {
     let UnitBatch { caller, units, writes, reports_writes } = batch;
     let Caller { db, spaces, protocol, settings, events, user, audience, .. } = caller;
     let subscribers = |to, name: Vec<u8>, count| RedisSubscribers {
@@ -54,8 +57,8 @@ pub(crate) fn write_batch(batch: UnitBatch) -> RedisBatch {
         count: count as u64,
         sharded: to == Listeners::Shards,
     };
-    RedisBatch {
-        commands: units.into_iter().map(write_unit).collect(),
+    let header = RedisBatch {
+        commands: Vec::new(),
         db: db.into(),
         space: spaces[usize::from(db) % SPACES].into(),
         resp3: protocol == Protocol::V3,
@@ -81,26 +84,14 @@ pub(crate) fn write_batch(batch: UnitBatch) -> RedisBatch {
                 .collect(),
             has_all_subscribers: audience.is_complete,
         }),
-    }
-}
-
-fn write_unit(Unit { args, multi, ready }: Unit) -> RedisCommand {
-    let write_watch = |Watched { db, condition, existed, is_dirty }| {
-        let space = if let Table::Keys(space) = condition.table { space.into() } else { 0 };
-        RedisWatch {
-            db: db.into(),
-            space,
-            key: condition.key.into(),
-            since: condition.since,
-            existed,
-            dirty: is_dirty,
-        }
     };
-    let multi = multi.map(|multi| RedisMulti {
-        commands: multi.commands.into_iter().map(|args| RedisArgs { args: each(args) }).collect(),
-        watches: multi.watches.into_iter().map(write_watch).collect(),
-    });
-    RedisCommand { args: each(args), multi, ready: ready.map(Bytes::from) }
+    let units = || units.iter().map(Borrow::borrow);
+    let len = header.encoded_len() + units().map(|unit| fields::size(fields::unit_len(unit))).sum::<usize>();
+    let mut out = Vec::with_capacity(fields::size(len));
+    fields::begin(&mut out, fields::FIRST, len);
+    units().for_each(|unit| fields::write_unit(&mut out, unit));
+    header.encode_raw(&mut out);
+    out
 }
 
 /// Decodes a batch without its code. Also returns the number of timestamps that it is assigned.
@@ -212,6 +203,12 @@ pub(crate) fn write_report(report: UnitReport, caller: &Caller) -> RedisReport {
             .collect(),
         logs: report.logs.into_iter().map(|(level, text)| RedisLog { level: level.into(), text }).collect(),
     }
+}
+
+/// Encodes a report as the next element of `RedisReports.reports`.
+pub(crate) fn append_report(out: &mut Vec<u8>, report: &RedisReport) {
+    fields::begin(out, fields::FIRST, report.encoded_len());
+    report.encode_raw(out);
 }
 
 /// Decodes the report of a batch for the database `db`, which has the key space `own_space`.

@@ -1,5 +1,6 @@
 //! The non-blocking interface of a cluster. Every method returns at once; only the future that it returns waits.
 
+use std::borrow::{Borrow, Cow};
 use std::sync::Arc;
 
 use nokv_core::{Error, Result};
@@ -42,7 +43,7 @@ pub trait Router: Send + Sync {
     fn sleep(&self, ms: u64) -> Later<()>;
 
     /// Has a region's leader run a batch, at most once.
-    fn evaluate(&self, target: Target, batch: UnitBatch) -> Later<Result<UnitReport>>;
+    fn evaluate(&self, target: Target<'_>, batch: UnitBatch<Cow<'_, Unit>>) -> Later<Result<UnitReport>>;
 
     /// Begins a transaction, and fetches `keys` in the same round. It does not block until it is told to. A key that
     /// cannot be fetched fails only the reads of that key.
@@ -86,11 +87,13 @@ pub struct Lease {
 
 /// Where a batch goes.
 #[derive(Debug, Clone)]
-pub struct Target {
+pub struct Target<'k> {
     /// The region, as far as the gateway knows.
     pub region: u64,
-    /// A key of the batch.
-    pub key: SpaceKey,
+    /// A key of the batch, with its key space.
+    pub key: (u8, &'k [u8]),
+    /// The batch may use the time for more than telling whether keys have expired.
+    pub needs_time: bool,
     /// The version of the shared state that the batch depends on.
     pub version: u64,
     /// When to give up.
@@ -99,23 +102,23 @@ pub struct Target {
 
 /// Units of one client, in order.
 #[derive(Debug, Clone)]
-pub struct UnitBatch {
+pub struct UnitBatch<U = Unit> {
     /// The client.
     pub caller: Caller,
     /// The units.
-    pub units: Vec<Unit>,
+    pub units: Vec<U>,
     /// The batch may write. Its report is then stored with its writes.
     pub writes: bool,
     /// Report the keys that transactions and scripts write, because clients may be blocked on them.
     pub reports_writes: bool,
 }
 
-impl UnitBatch {
+impl<U: Borrow<Unit>> UnitBatch<U> {
     /// How many collections a leader lets these units create.
     pub fn numbers(&self) -> u64 {
         /// Beyond that, a script needs a transaction.
         const PER_SCRIPT: usize = 16;
-        let commands: usize = self.units.iter().map(|unit| unit.commands().len().max(1)).sum();
+        let commands: usize = self.units.iter().map(|unit| unit.borrow().commands().len().max(1)).sum();
         let calls_scripts = !self.caller.code.is_empty();
         (commands + if calls_scripts { PER_SCRIPT * self.units.len() } else { 0 }) as u64
             * u64::from(self.writes)

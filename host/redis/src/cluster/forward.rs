@@ -1,6 +1,7 @@
 //! The leader route: a batch of one client's units goes to the leader of their region in one request, and the gateway
 //! answers from the leader's report.
 
+use std::borrow::Cow;
 use std::time::{Duration, Instant};
 
 use nokv_core::Error;
@@ -52,17 +53,27 @@ impl Task {
     }
 }
 
+/// Returns whether a unit may use the time for more than telling whether keys have expired, as `TTL` and `XPENDING` do.
+fn needs_time(unit: &Pending) -> bool {
+    let reads_only_values = matches!(
+        unit.entry.command.group,
+        "string" | "bitmap" | "hash" | "list" | "set" | "sorted-set" | "geo" | "json" | "bf"
+    );
+    unit.writes() || !reads_only_values
+}
+
 impl Server {
-    fn batch(
+    fn batch<'u>(
         &self,
         client: &ClientRef,
-        units: &[Pending],
+        units: &'u [Pending],
         region: u64,
         deadline_ms: u64,
-    ) -> (Target, UnitBatch) {
+    ) -> (Target<'u>, UnitBatch<Cow<'u, Unit>>) {
         let first = &units[0];
-        let (space, key) = first.space_keys(&self.keys).next().unwrap_or((self.keys.space(first.db), &[]));
-        let target = Target { region, key: (space, key.to_vec()), version: first.version, deadline_ms };
+        let (db, key) = first.keys.first().map_or((first.db, &[][..]), |(db, key)| (*db, &key[..]));
+        let (key, needs_time) = ((self.keys.space(db), key), units.iter().any(needs_time));
+        let target = Target { region, key, needs_time, version: first.version, deadline_ms };
         let batch = UnitBatch {
             caller: self.caller(client, units),
             units: units.iter().map(|unit| self.for_leader(&unit.unit)).collect(),
@@ -72,19 +83,20 @@ impl Server {
         (target, batch)
     }
 
-    /// A copy of a unit with the usual names of its commands: the leader does not know `rename-command`.
-    fn for_leader(&self, unit: &Unit) -> Unit {
-        let mut unit = unit.clone();
-        if !self.state.config.renamed.is_empty() {
-            let rename = |args: &mut Args| {
-                if let Some(command) = self.state.table.find(&args[0]) {
-                    args[0] = command.name.into();
-                }
-            };
-            rename(&mut unit.args);
-            unit.multi.iter_mut().flat_map(|multi| &mut multi.commands).for_each(rename);
+    /// A unit with the usual names of its commands: the leader does not know `rename-command`.
+    fn for_leader<'u>(&self, unit: &'u Unit) -> Cow<'u, Unit> {
+        if self.state.config.renamed.is_empty() {
+            return Cow::Borrowed(unit);
         }
-        unit
+        let rename = |args: &mut Args| {
+            if let Some(command) = self.state.table.find(&args[0]) {
+                args[0] = command.name.into();
+            }
+        };
+        let mut unit = unit.clone();
+        rename(&mut unit.args);
+        unit.multi.iter_mut().flat_map(|multi| &mut multi.commands).for_each(rename);
+        Cow::Owned(unit)
     }
 
     /// Publishes the effects of the units that have run, and answers them.

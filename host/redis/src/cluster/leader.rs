@@ -27,6 +27,8 @@ use crate::store::keyspace::Keyspace;
 
 /// The replies of a batch that writes are stored. A read with a longer reply ends it, and comes again in a batch of reads.
 const STORED_READ_BYTES_MAX: usize = 128;
+/// Room for a reply, so that a usual one is encoded without growing its buffer.
+const REPLY_BYTES: usize = 120;
 /// The memory of one unit, including its scripts.
 const UNIT_BYTES_MAX: usize = 4 << 20;
 /// The reply and the effects of one unit. A request takes no more units once it has reported this much.
@@ -171,7 +173,7 @@ impl Runner {
             }
             Reply::Error(fail.line().into_owned().into())
         });
-        let mut encoded = Vec::new();
+        let mut encoded = Vec::with_capacity(REPLY_BYTES);
         reply.write(caller.protocol, &mut encoded);
         let writes = !has_failed && !keys.txn().changes().is_empty();
         if batch.writes && !writes && !report.replies.is_empty() && encoded.len() > STORED_READ_BYTES_MAX {

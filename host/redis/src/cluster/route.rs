@@ -2,7 +2,7 @@
 //!
 //! | units | route | rounds |
 //! |---|---|---|
-//! | their declared keys lie in one region | [leader](super::forward) | timestamp, leader |
+//! | their declared keys lie in one region | [leader](super::forward) | timestamp, leader; at once for reads of a rarely written region |
 //! | keys in several regions, key scans, server commands, or a leader has declined | [transaction](super::transaction) | timestamp, reads, commit |
 //! | a pipeline of single commands that jumps between regions | one transaction for up to [`SHARED_MAX`] | as above |
 //! | `INFO`, `TIME` and others that show the cluster's state | inline, after a short wait for fresh state | timestamp |
@@ -96,6 +96,7 @@ impl Detours {
 }
 
 impl Task {
+    /// Every command allocates and moves this future, so the large futures of the rare steps are boxed.
     pub(crate) async fn run_on_cluster(
         &self,
         router: &dyn Router,
@@ -109,7 +110,7 @@ impl Task {
         let mut grace = (0, 0);
         while !units.is_empty() && client.borrow().close.is_none() {
             if self.server().state.needs_no_transaction(&units[0]) {
-                self.run_when_fresh(router, client, units.remove(0)).await;
+                Box::pin(self.run_when_fresh(router, client, units.remove(0))).await;
                 continue;
             }
             let now_ms = router.now_ms();
@@ -121,7 +122,7 @@ impl Task {
             // Such a script may need no row, and then nothing else would check the version.
             let tries_inline = next == Next::Any && self.server().state.is_keyless_script(&units[0]);
             if tries_inline && is_current.is_none() {
-                is_current = Some(self.update_shared_state(router, FRESH_WAIT_MS).await);
+                is_current = Some(Box::pin(self.update_shared_state(router, FRESH_WAIT_MS)).await);
             }
             // A script is named by its text, but a function may have been loaded, replaced or deleted elsewhere. So if
             // the cluster is slow, a function takes a route that checks the version.
@@ -148,7 +149,7 @@ impl Task {
                     self.forward(router, client, (&mut units, count), region, deadline_ms).await
                 }
                 Route::Transaction { .. } => {
-                    self.transact(router, client, (&mut units, count), deadline_ms).await?
+                    Box::pin(self.transact(router, client, (&mut units, count), deadline_ms)).await?
                 }
             };
             let mut own = client.borrow_mut();
@@ -171,7 +172,7 @@ impl Task {
         if !self.server().renew(client, units) {
             return Ok(false);
         }
-        if units[0].needs_server && self.fetch_scripts(router, &units[0], deadline_ms).await? {
+        if units[0].needs_server && Box::pin(self.fetch_scripts(router, &units[0], deadline_ms)).await? {
             // No version is this high, so the unit is described again, with its scripts.
             units[0].version = u64::MAX;
             return Ok(self.server().renew(client, units));
@@ -197,7 +198,8 @@ impl Task {
             let keys = declared_keys(units, &self.server().keys);
             let owned = owners.owned_by_others(keys.iter().map(|(space, key)| (*space, &key[..])), None);
             if !owned.is_empty() {
-                within(router, OWNER_WAIT_MS, owners.enqueue(&owned).granted()).await;
+                Box::pin(async { within(router, OWNER_WAIT_MS, owners.enqueue(&owned).granted()).await })
+                    .await;
             }
         }
     }

@@ -35,6 +35,8 @@ mod snapshots;
 mod tap;
 #[path = "time.rs"]
 mod time;
+#[path = "untimed_reads.rs"]
+mod untimed_reads;
 
 pub use self::leaders::*;
 pub use self::log_writer::*;
@@ -46,6 +48,7 @@ pub use self::requests::*;
 pub use self::shared_state::*;
 pub use self::snapshots::*;
 pub use self::time::*;
+pub use self::untimed_reads::*;
 
 pub type Outcome = Result<(), String>;
 

@@ -100,6 +100,9 @@ scenarios! {
     a_new_leader_learns_the_shared_version_before_it_writes
     a_reading_coprocessor_request_is_refused_by_a_new_leader
     a_retry_under_an_old_version_finds_its_outcome
+    untimed_reads_end_with_a_write_and_need_all_stores_upgraded
+    an_untimed_read_obeys_the_shared_version_and_expiry
+    a_delayed_write_commits_above_what_preceded_an_untimed_read
     an_invented_version_spares_plain_clients_and_lapses
     a_deadline_binds_an_operation_but_not_its_background_work
     locks_of_a_dead_client_are_resolved_by_region

@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::fmt::Write;
 
+use super::gateway::Reply;
 use super::lab::{Lab, Shared};
 use super::process::Process;
 
@@ -176,13 +177,17 @@ fn twenty_clients_share_their_rounds() {
         ("GET", "GET b:#"),
         ("SET", "SET b:# 1"),
         ("script", &script),
+        ("GET in four regions", "GET @:#"),
+        ("SET in four regions", "SET @:# 1"),
         ("MGET", "MGET a:# b:# c:# d:#"),
         ("MSET", "MSET a:# 1 b:# 1 c:# 1 d:# 1"),
     ] {
         let connect = |meter: &mut Meter| Vec::from_iter((0..20).map(|_| meter.lab.connect()));
         meter.record(name, connect, |meter, clients| {
-            let start =
-                |(at, client): (usize, _)| meter.lab.start(client, &[command.replace('#', &at.to_string())]);
+            let start = |(at, client): (usize, _)| {
+                let command = command.replace('@', ["a", "b", "c", "d"][at % 4]);
+                meter.lab.start(client, &[command.replace('#', &at.to_string())])
+            };
             let answers = futures_util::future::join_all(clients.iter().enumerate().map(start));
             assert!(
                 meter.lab.wait(answers).into_iter().all(|answers| answers.expect("an answer").0[0].is_ok())
@@ -194,9 +199,55 @@ fn twenty_clients_share_their_rounds() {
         "GET: 2 rounds, 1 Run, 1 Time
          SET: 2 rounds, 1 Run, 1 Time
          script: 2 rounds, 1 Run, 1 Time
+         GET in four regions: 2 rounds, 4 Run, 1 Time
+         SET in four regions: 2 rounds, 4 Run, 1 Time
          MGET: 2 rounds, 4 Get, 1 Time
          MSET: 6 rounds, 80 Commit, 4 Get, 80 Prewrite, 3 Time",
     );
+}
+
+#[test]
+fn reads_of_a_rarely_written_region_take_one_round() {
+    let mut meter = Meter::new();
+    meter.prepare(&["SET b:short 1 PX 30000"]);
+    let rounds = |meter: &mut Meter, command: &str| {
+        let run = |_| {
+            meter.gateway.start_trace();
+            let reply = meter.lab.ask(&meter.redis, command).expect("a reply");
+            (meter.gateway.trace().rounds, reply)
+        };
+        (0..3).map(run).min_by_key(|(rounds, _)| *rounds).expect("three runs")
+    };
+    let one = || Reply::Word("1".to_owned());
+    assert_eq!(rounds(&mut meter, "GET b"), (2, one()));
+    meter.lab.clients.run(600);
+    (0..70).for_each(|_| meter.prepare(&["GET b"]));
+    assert_eq!(rounds(&mut meter, "GET b"), (1, one()));
+    assert_eq!(rounds(&mut meter, "GET b:short"), (1, one()));
+    meter.lab.clients.run(10_000);
+    let (taken, left) = rounds(&mut meter, "PTTL b:short");
+    assert!(taken == 2 && left.number() < 20_000, "{left:?} in {taken} rounds");
+
+    let (_, other) = meter.lab.gateway();
+    meter.lab.ask(&other, "SWAPDB 0 1").expect("a swap");
+    assert_eq!(meter.lab.ask(&meter.redis, "GET b"), Ok(Reply::Nil));
+}
+
+#[test]
+fn batches_that_arrive_during_a_wave_leave_together() {
+    let mut meter = Meter::new();
+    let clients = Vec::from_iter((0..20).map(|_| meter.lab.connect()));
+    meter.settle();
+    meter.gateway.set_lag(50);
+    let mut answers = Vec::new();
+    for (at, client) in clients.iter().enumerate() {
+        answers.push(meter.lab.start(client, &[format!("GET {}:{at}", ["a", "b", "c", "d"][at % 4])]));
+        meter.lab.clients.run(u64::from(at % 2 == 0));
+    }
+    let answers = meter.lab.wait(futures_util::future::join_all(answers));
+    assert!(answers.into_iter().all(|answers| answers.expect("an answer").0[0].is_ok()));
+    let requests = meter.gateway.trace().requests;
+    assert!(requests["Time"] <= 4, "{requests:?}");
 }
 
 #[track_caller]

@@ -143,7 +143,7 @@ impl Task {
     /// Loads the shared state if a newer version is known.
     pub(super) async fn catch_up(&self, router: &dyn Router, deadline_ms: u64) -> Answer<()> {
         if self.server().state.shared_version() < router.shared_version() {
-            return self.reload(router, deadline_ms).await;
+            return Box::pin(self.reload(router, deadline_ms)).await;
         }
         let now_ms = router.now_ms();
         let due = self

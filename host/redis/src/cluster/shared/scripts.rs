@@ -178,7 +178,7 @@ impl Task {
             });
         }
         let Some(write) = write else { return false };
-        write.run_briefly(self, router, NOTE_WAIT_MS, Self::write_notes).await;
+        Box::pin(write.run_briefly(self, router, NOTE_WAIT_MS, Self::write_notes)).await;
         true
     }
 

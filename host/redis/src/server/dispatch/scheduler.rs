@@ -274,7 +274,8 @@ impl Task {
             return self.run_on_cluster(&*router, client, units).await;
         }
         for unit in units {
-            self.run_locally(client, unit).await?;
+            // Boxed, because a gateway would otherwise allocate this large future for every command.
+            Box::pin(self.run_locally(client, unit)).await?;
         }
         Some(())
     }

@@ -1,0 +1,166 @@
+//! The queues of the reads, or of the writes, of one gateway, and the choice of the batches that leave together.
+//!
+//! A *wave* is the requests that leave at one moment, for all regions. They share one timestamp request and one message
+//! for each store, so the cost of a wave follows the number of stores.
+//!
+//! 1. Few waves are in flight, and batches that arrive meanwhile form the next one. Without this limit, many regions
+//!    would give nearly every batch a request and a message of its own.
+//! 2. A wave that is older than [`PACE_MS`] does not count, so a slow region holds others back only briefly.
+//! 3. A region has at most [`IN_FLIGHT_MAX`] requests in flight.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use nokv_redis_data::unit::Code;
+
+use super::{COMMANDS_MAX, PROGRAM_BYTES_MAX, Waiter};
+
+/// The maximum number of timestamps of one request, for new collections.
+const NUMBERS_MAX: u32 = 32 << 10;
+/// The framing overhead of one batch or script in a coprocessor request.
+const FRAME_BYTES: usize = 64;
+/// Concurrent requests per region: one can fetch its timestamp while the other is being replicated.
+const IN_FLIGHT_MAX: usize = 2;
+/// How long a wave counts towards the limit.
+pub(super) const PACE_MS: u64 = 5;
+/// This many commands are worth a wave of their own, however many are in flight.
+const FULL_WAVE: usize = 128;
+
+/// The batches of one coprocessor request, at least one.
+pub(super) struct Program {
+    pub(super) region: u64,
+    pub(super) wave: u64,
+    pub(super) waiters: Vec<Waiter>,
+    pub(super) code: Vec<Code>,
+}
+
+#[derive(Default)]
+struct Queue {
+    waiting: VecDeque<Waiter>,
+    running: usize,
+}
+
+struct Wave {
+    id: u64,
+    begun_ms: u64,
+    running: usize,
+}
+
+/// See the module.
+pub(super) struct Lane {
+    /// By region id. Each has a waiting batch or a request in flight.
+    queues: BTreeMap<u64, Queue>,
+    waves: Vec<Wave>,
+    waves_max: usize,
+    last_wave: u64,
+    /// The commands that were queued since the last wave.
+    arrived: usize,
+    /// A wave might take a batch that the last one could not.
+    has_news: bool,
+}
+
+impl Lane {
+    pub(super) const fn new(waves_max: usize) -> Self {
+        Self {
+            queues: BTreeMap::new(),
+            waves: Vec::new(),
+            waves_max,
+            last_wave: 0,
+            arrived: 0,
+            has_news: false,
+        }
+    }
+
+    /// Returns whether no batch is queued or in flight.
+    pub(super) fn is_idle(&self) -> bool {
+        self.queues.is_empty()
+    }
+
+    /// Returns whether batches wait only for a wave to end or to grow old.
+    pub(super) const fn is_held_back(&self) -> bool {
+        self.has_news && self.waves.len() >= self.waves_max && self.arrived < FULL_WAVE
+    }
+
+    /// Returns whether the next wave can leave.
+    pub(super) const fn is_due(&self) -> bool {
+        self.has_news && !self.is_held_back()
+    }
+
+    pub(super) fn push(&mut self, region: u64, waiter: Waiter) {
+        (self.arrived, self.has_news) = (self.arrived + waiter.commands, true);
+        self.queues.entry(region).or_default().waiting.push_back(waiter);
+    }
+
+    /// Ends a request. The batches in `again` go back to the head of their queue.
+    pub(super) fn end(&mut self, region: u64, wave: u64, again: Vec<Waiter>) {
+        self.waves.retain_mut(|known| {
+            known.running -= usize::from(known.id == wave);
+            known.running > 0
+        });
+        let Some(queue) = self.queues.get_mut(&region) else { return };
+        queue.running -= 1;
+        again.into_iter().rev().for_each(|waiter| queue.waiting.push_front(waiter));
+        self.has_news |= !queue.waiting.is_empty();
+        if queue.running == 0 && queue.waiting.is_empty() {
+            self.queues.remove(&region);
+        }
+    }
+
+    /// Removes the queued batches whose deadline has passed, and returns them with their regions.
+    pub(super) fn take_late(&mut self, now_ms: u64) -> Vec<(u64, Waiter)> {
+        let mut all = Vec::new();
+        self.queues.retain(|region, queue| {
+            let (late, waiting): (VecDeque<_>, _) =
+                queue.waiting.drain(..).partition(|waiter| waiter.deadline_ms <= now_ms);
+            queue.waiting = waiting;
+            all.extend(late.into_iter().map(|waiter| (*region, waiter)));
+            queue.running > 0 || !queue.waiting.is_empty()
+        });
+        all
+    }
+
+    /// Returns the requests of the next wave; none if it is not due.
+    pub(super) fn next_wave(&mut self, now_ms: u64) -> Vec<Program> {
+        self.waves.retain(|wave| now_ms < wave.begun_ms + PACE_MS);
+        let mut programs = Vec::new();
+        if !self.is_due() {
+            return programs;
+        }
+        (self.arrived, self.has_news, self.last_wave) = (0, false, self.last_wave + 1);
+        for (&region, queue) in &mut self.queues {
+            while queue.running < IN_FLIGHT_MAX && !queue.waiting.is_empty() {
+                queue.running += 1;
+                let (waiters, code) = queue.take();
+                programs.push(Program { region, wave: self.last_wave, waiters, code });
+            }
+        }
+        if !programs.is_empty() {
+            self.waves.push(Wave { id: self.last_wave, begun_ms: now_ms, running: programs.len() });
+        }
+        programs
+    }
+}
+
+impl Queue {
+    /// Dequeues the batches that fit in one request, at least one, with their code.
+    fn take(&mut self) -> (Vec<Waiter>, Vec<Code>) {
+        let (mut count, mut code) = (0, Vec::<Code>::new());
+        let (mut commands, mut bytes, mut numbers) = (0, 0, 0_u32);
+        for waiter in &self.waiting {
+            let is_new = |new: &&Code| !code.iter().any(|known| Arc::ptr_eq(&known.text, &new.text));
+            let new: Vec<Code> = waiter.code.iter().filter(is_new).cloned().collect();
+            commands += waiter.commands;
+            bytes += FRAME_BYTES
+                + waiter.encoded.len()
+                + new.iter().map(|code| FRAME_BYTES + code.text.len()).sum::<usize>();
+            numbers = numbers.saturating_add(waiter.numbers);
+            let fits = commands <= COMMANDS_MAX && bytes <= PROGRAM_BYTES_MAX && numbers <= NUMBERS_MAX;
+            if count > 0 && (!fits || waiter.version != self.waiting[0].version) {
+                break;
+            }
+            code.extend(new);
+            count += 1;
+        }
+        (self.waiting.drain(..count).collect(), code)
+    }
+}
