@@ -5,14 +5,14 @@
 
 use std::sync::Arc;
 
-use nokv_db::core::formats::{KeyRef, cluster};
-use nokv_db::{CfId, Db, Entry, Error, IterOptions, MemIndex, Result, Version, Vfs};
+use nokv_db::core::formats::KeyRef;
+use nokv_db::{CfId, Db, Error, IterOptions, MemIndex, Result, Version, Vfs};
 use nokv_percolator::{FinalStatus, Lock, MutationKind};
+use nokv_proto::Message;
 use nokv_proto::v1::{OldLock, StoredLock};
-use nokv_proto::{Message, attached};
 
+use crate::garbage::{Findings, GarbageScan};
 use crate::group::coprocessor::Applied;
-use crate::planted::{self, Bug};
 
 mod cached;
 
@@ -44,7 +44,7 @@ pub trait Data {
     /// Scans one page of `start..end` for garbage. Returns, for each key, the newest version that no reader at or above
     /// the safe point `from` can see; all older versions are garbage too.
     ///
-    /// Skips keys that have no version at or above the timestamp `since`. Lowers `expires_at` to the earliest future
+    /// Skips keys that have no version between the timestamps `since` and `from`. Lowers `expires_at` to the earliest future
     /// expiry time found.
     ///
     /// # Errors
@@ -136,55 +136,30 @@ impl<V: Vfs, I: MemIndex> Data for Db<V, I> {
         (since, from): (u64, u64),
         expires_at: &mut u64,
     ) -> Result<Page<(Vec<u8>, u64)>> {
-        page(self, CfId::DEFAULT, (start, end), (since, from), |key, entry| {
-            // `entry` is the key's version visible at the safe point. If it is a tombstone or has expired, it is
-            // garbage itself.
-            let found = cluster::Version::decode(&entry.value)
-                .map_err(|m| Error::malformed("family default", 0, m))?;
-            let is_over = match found {
-                cluster::Version::Deleted => true,
-                cluster::Version::Value { expires_at: 0, .. } => {
-                    // MVCC GC does not delete the row that holds a Redis collection's expiry time. The Redis server
-                    // does, because it must also delete the collection's elements and emit an event.
-                    if let Some(at) = attached::expiry(&key) {
-                        let is_overdue =
-                            at <= nokv_percolator::unix_ms(from) && self.newest(&key)? == entry.version.0;
-                        *expires_at = if is_overdue {
-                            attached::OVERDUE
-                        } else {
-                            at.clamp(attached::OVERDUE, *expires_at)
-                        };
-                    }
-                    false
-                }
-                cluster::Version::Value { expires_at: at, .. } if at <= nokv_percolator::unix_ms(from) => {
-                    true
-                }
-                cluster::Version::Value { expires_at: at, .. } => {
-                    *expires_at = at.min(*expires_at);
-                    false
-                }
-            };
-            let below = Version(entry.version.0.saturating_sub(1));
-            if is_over || planted::is(Bug::SweepsTakeTheNewest) {
-                return Ok(Some((key, entry.version.0)));
-            }
-            let hidden = self.engine().get_unread(KeyRef::new(CfId::DEFAULT, &key), below)?;
-            Ok(hidden.map(|hidden| (key, hidden.version.0)))
-        })
+        let scan = GarbageScan { family: CfId::DEFAULT, start, end, since, upto: from, budget: PAGE_ROWS };
+        let mut findings = Findings { bytes: 0, expires_at: *expires_at };
+        scan.run(self, &mut findings).inspect(|_| *expires_at = findings.expires_at)
     }
 
     fn outcomes_below(&self, start: &[u8], end: Option<&[u8]>, from: u64) -> Result<Page<(Vec<u8>, u64)>> {
-        page(self, CfId::WRITE, (start, end), (0, from.saturating_sub(1)), |key, entry| {
-            Ok(Some((key, entry.version.0)))
-        })
+        let upto = from.saturating_sub(1);
+        let scan = GarbageScan { family: CfId::WRITE, start, end, since: 0, upto, budget: PAGE_ROWS };
+        scan.run(self, &mut Findings { bytes: 0, expires_at: u64::MAX })
     }
 
     fn locks(&self, start: &[u8], end: Option<&[u8]>) -> Result<Page<OldLock>> {
-        page(self, CfId::LOCK, (start, end), (0, u64::MAX), |key, entry| {
-            let lock = decode_lock(&entry.value)?;
-            Ok(Some(OldLock { key: key.into(), primary: lock.primary.into(), start: lock.start }))
-        })
+        let (lower, upper) = (Some(start.to_vec()), end.map(<[u8]>::to_vec));
+        let (mut found, mut work) = (Vec::new(), SEEK_ROWS);
+        for row in self.iter(IterOptions { cf: CfId::LOCK, lower, upper, ..Default::default() })? {
+            let (key, row) = row?;
+            if work >= PAGE_ROWS {
+                return Ok(Page { found, work, next: Some(key) });
+            }
+            work += 1 + key.len() / ROW_BYTES + row.len() / ROW_BYTES;
+            let lock = decode_lock(&row)?;
+            found.push(OldLock { key: key.into(), primary: lock.primary.into(), start: lock.start });
+        }
+        Ok(Page { found, work, next: None })
     }
 
     fn plain(&self, key: &[u8]) -> Result<Option<Vec<u8>>> {
@@ -209,41 +184,11 @@ impl<V: Vfs, I: MemIndex> Data for Db<V, I> {
     }
 }
 
-/// A GC scan ends its page once it has read `PAGE_ROWS` rows. The initial seek counts as `SEEK_ROWS` rows, and every
+/// A scan ends its page once it has read `PAGE_ROWS` rows. The initial seek counts as `SEEK_ROWS` rows, and every
 /// `ROW_BYTES` bytes of a key or value count as one extra row.
 const PAGE_ROWS: usize = 500;
 const SEEK_ROWS: usize = 5;
 const ROW_BYTES: usize = 4 << 10;
-
-/// Scans one page of a key range. For each key that has a version at or above the timestamp `since`, passes the key's
-/// newest version at or below the timestamp `at` to the callback `look`.
-fn page<V: Vfs, I: MemIndex, T>(
-    db: &Db<V, I>,
-    cf: CfId,
-    (start, end): (&[u8], Option<&[u8]>),
-    (since, at): (u64, u64),
-    mut look: impl FnMut(Vec<u8>, Entry) -> Result<Option<T>>,
-) -> Result<Page<T>> {
-    // Iterate over the latest versions to bound the work per page: an iterator at the older timestamp `at` could skip
-    // any number of newer keys in one step.
-    let (lower, upper) = (Some(start.to_vec()), end.map(<[u8]>::to_vec));
-    let mut iter = db.iter(IterOptions { cf, lower, upper, key_only: true, ..Default::default() })?;
-    let (mut found, mut work) = (Vec::new(), SEEK_ROWS);
-    iter.rewind()?;
-    while work < PAGE_ROWS
-        && let (Some(key), Some(newest)) = (iter.key().map(<[u8]>::to_vec), iter.entry()?)
-    {
-        work += 1 + key.len() / ROW_BYTES;
-        if newest.version.0 >= since
-            && let Some(entry) = db.get_versioned_entry(cf, &key, Version(at))?
-        {
-            work += entry.value.len() / ROW_BYTES;
-            found.extend(look(key, entry)?);
-        }
-        iter.next_entry()?;
-    }
-    Ok(Page { found, work, next: iter.key().map(<[u8]>::to_vec) })
-}
 
 /// Encodes a lock for the `lock` column family.
 pub fn encode_lock(lock: &Lock) -> Vec<u8> {

@@ -6,6 +6,7 @@
 
 pub mod data;
 mod deprecated;
+mod garbage;
 pub mod group;
 pub mod limits;
 #[doc(hidden)]

@@ -714,6 +714,9 @@ pub struct RegionStep {
     /// With `forget`: see `PeerState.outcomes_from`.
     #[prost(uint64, tag = "6")]
     pub outcomes_from: u64,
+    /// With `forget`: the size of the rows that garbage collection has deleted since the last such report.
+    #[prost(uint64, tag = "50")]
+    pub collected_bytes: u64,
     #[prost(oneof = "region_step::Step", tags = "1, 2, 3, 4, 5")]
     pub step: ::core::option::Option<region_step::Step>,
 }
@@ -1681,6 +1684,9 @@ pub struct StoreOverview {
     /// The store's wall clock minus that of the majority of stores, in milliseconds; 0 if less than a second.
     #[prost(sint64, tag = "10")]
     pub clock_skew_ms: i64,
+    /// If not 0, the store is short of disk space, and has shortened the cluster's GC lifetime to this many milliseconds.
+    #[prost(uint64, tag = "50")]
+    pub shortened_history_ms: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RegionOverview {

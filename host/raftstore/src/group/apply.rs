@@ -100,7 +100,9 @@ impl Group {
                         return Ok(self.split_off(split).map(Box::new).map(Neighbour::Born));
                     }
                     Step::Merge(right) => return Ok(self.take_over(right).map(Neighbour::Merged)),
-                    Step::Forget(from) => self.apply_safe_point(from, step.outcomes_from),
+                    Step::Forget(from) => {
+                        self.apply_safe_point(from, step.outcomes_from, step.collected_bytes)
+                    }
                     Step::Freeze(left) => self.set_frozen(Some(left)),
                     Step::GiveUp(_) => self.set_frozen(None),
                 }

@@ -96,7 +96,10 @@ impl Group {
                 self.load_locks(ctx);
                 self.read(ticket, get.at, Read::Get(get));
             }
-            Command::Scan(scan) => self.read(ticket, scan.at, Read::Scan(scan)),
+            Command::Scan(scan) => {
+                let scan = self.skip_dead_keys(scan);
+                self.read(ticket, scan.at, Read::Scan(scan));
+            }
             Command::Changes(changes) => self.read(ticket, changes.at, Read::Changes(changes)),
             Command::Time(time) => {
                 self.read_queue.push(ticket, 0, AfterReadIndex::Time(time.count, time.above))

@@ -3,7 +3,8 @@
 //! ```text
 //! scheduler       sends the safe point (`readable_from`) and a timestamp below which no lock remains (`outcomes_from`)
 //! Raft entry      makes every replica refuse reads and writes below the safe point
-//! leader's pass   page by page: finds old locks, deletes shadowed versions, deletes status records
+//! leader's pass   on another thread, page by page: finds old locks, shadowed versions and status records
+//! Raft entries    delete them; a last one tells every replica how many bytes a compaction would free
 //! region report   gives the start timestamp below which this region has no lock and never will
 //! ```
 //! 1. The safe point is applied before anything is deleted, so no read that is still served can miss a version.
@@ -11,6 +12,9 @@
 //!    incomplete.
 //! 3. A status record stays while any region may hold a lock of that transaction. Later status checks get "forgotten",
 //!    never "rolled back".
+//! 4. Garbage stays garbage, so a page is valid however late it arrives.
+
+use std::task::Poll;
 
 use nokv_db::Result;
 use nokv_db::core::formats::{CfId, Kind, Version};
@@ -18,15 +22,27 @@ use nokv_percolator::{Rows, unix_ms};
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::region_step::Step;
 use nokv_proto::v1::request::Command;
-use nokv_proto::v1::{OldLock, PeerState, RegionReport, Verdict};
+use nokv_proto::v1::{OldLock, PeerState, RegionReport, RegionStep, Verdict};
 
+use self::pass::Bounds;
+pub(super) use self::pass::{GcPage, GcPass};
+use super::background::{BackgroundScan, Slot};
 use super::evaluate::{Evaluation, push_op};
 use super::{Group, StoreContext};
+use crate::garbage::Findings;
+use crate::limits::ENTRY_BYTES;
 use crate::planted::{self, Bug};
-use crate::region::upper;
 
-/// Maximum number of transactions with old locks that one GC pass records.
-const LOCKS_MAX: usize = 256;
+mod pass;
+
+/// The deletes of one page, and of all regions of a store in one tick, while GC keeps up.
+pub(crate) const GC_PAGE_DELETES: usize = 2000;
+/// A region whose GC falls behind doubles its pages up to this many times.
+const HASTE_MAX: u32 = 5;
+/// Deleted bytes are reported to the replicas from this amount on.
+const REPORT_BYTES_MIN: u64 = 256 << 10;
+/// The lowest cluster version at which stores use that report.
+const REPORT_CLUSTER_VERSION: u32 = 5;
 /// Maximum number of old locks in one region report.
 const LOCKS_REPORTED_MAX: usize = 16;
 
@@ -37,7 +53,15 @@ pub(super) struct GcState {
     pub written: Option<u64>,
     /// Whether the safe point has advanced since the last GC pass began.
     is_due: bool,
+    /// The current pass is either here, or with the scan that fills the slot.
     pass: Option<GcPass>,
+    scan: Option<Slot<GcPage>>,
+    /// How many times the page size is doubled.
+    haste: u32,
+    /// The bytes that this leader has deleted and not yet reported.
+    deleted_bytes: u64,
+    /// On every replica: the reported bytes that the store has not yet taken.
+    collected_bytes: u64,
     /// The timestamp bounds, for versions and for transaction status records, of the last complete GC pass.
     collected: Bounds,
     /// The last GC pass saw all versions below this timestamp. A transaction whose lock the pass found may add versions
@@ -51,24 +75,6 @@ pub(super) struct GcState {
     /// field holds the transaction statuses that this region looked up for old locks of other regions.
     pub locks: Vec<OldLock>,
     pub verdicts: Vec<Verdict>,
-}
-
-#[derive(Debug, Default, Clone, Copy)]
-struct Bounds {
-    versions: u64,
-    outcomes: u64,
-}
-
-#[derive(Debug)]
-struct GcPass {
-    to: Bounds,
-    /// The column family and key at which the GC pass resumes.
-    family: CfId,
-    key: Vec<u8>,
-    /// The GC pass skips keys that have no version at or above this timestamp.
-    since: u64,
-    oldest_lock: u64,
-    expires_at: u64,
 }
 
 impl GcState {
@@ -90,15 +96,20 @@ impl GcState {
         self.expires_at.is_some_and(|at| at <= unix_ms(timestamp))
     }
 
-    /// The next column family that may hold garbage, or `None` if the pass is complete.
-    fn family_after(&self, pass: &GcPass) -> Option<CfId> {
+    /// The column families that a pass must scan, the first one last.
+    fn families(&self, to: Bounds) -> Vec<CfId> {
         let is_due = |collected: u64, to: u64| collected < to && self.was_written_above(collected);
-        let has_expired = self.has_expired(pass.to.versions);
-        if pass.family == CfId::LOCK && (has_expired || is_due(self.collected.versions, pass.to.versions)) {
-            return Some(CfId::DEFAULT);
-        }
-        (pass.family != CfId::WRITE && is_due(self.collected.outcomes, pass.to.outcomes))
-            .then_some(CfId::WRITE)
+        let has_versions = self.has_expired(to.versions) || is_due(self.collected.versions, to.versions);
+        let all = [
+            (CfId::WRITE, is_due(self.collected.outcomes, to.outcomes)),
+            (CfId::DEFAULT, has_versions),
+            (CfId::LOCK, true),
+        ];
+        all.into_iter().filter_map(|(family, is_due)| is_due.then_some(family)).collect()
+    }
+
+    const fn is_in_pass(&self) -> bool {
+        self.pass.is_some() || self.scan.is_some()
     }
 }
 
@@ -110,14 +121,24 @@ impl Group {
         }
     }
 
-    /// Applies a safe point entry and schedules a GC pass.
-    pub(super) fn apply_safe_point(&mut self, from: u64, outcomes_from: u64) {
+    /// Applies a safe point entry. It either schedules a GC pass, or reports the result of one.
+    pub(super) fn apply_safe_point(&mut self, from: u64, outcomes_from: u64, collected_bytes: u64) {
         self.next_state = Some(PeerState {
             readable_from: from.max(self.state.readable_from),
             outcomes_from: outcomes_from.max(self.state.outcomes_from),
             ..self.state.clone()
         });
-        self.gc.is_due = true;
+        if collected_bytes > 0 {
+            self.gc.collected_bytes = self.gc.collected_bytes.saturating_add(collected_bytes);
+        } else {
+            self.gc.is_due = true;
+            self.gc.haste = (self.gc.haste + u32::from(self.gc.is_in_pass())).min(HASTE_MAX);
+        }
+    }
+
+    /// Takes the number of bytes that GC has deleted in this replica since the last call.
+    pub(crate) fn take_collected_bytes(&mut self) -> u64 {
+        std::mem::take(&mut self.gc.collected_bytes)
     }
 
     /// Returns the refusal for a command whose transaction started below the GC safe point, or whose transaction status
@@ -143,86 +164,103 @@ impl Group {
         Ok(rows.outcome(first, start)?.is_none().then_some(Why::RolledBack(true)))
     }
 
-    /// Whether [`Group::gc_step`] has work to do.
+    /// Whether a GC pass is due or under way.
     pub fn needs_gc(&self) -> bool {
-        (self.gc.is_due || self.gc.pass.is_some()) && self.serves() && !self.is_frozen()
+        (self.gc.is_due || self.gc.is_in_pass()) && self.serves() && !self.is_frozen()
     }
 
-    /// Garbage-collects the next page of rows if this replica is the leader. Returns the cost, in rows.
+    /// Whether a GC scan is running, or its page waits for [`Group::gc_step`].
+    pub(crate) const fn has_gc_scan(&self) -> bool {
+        self.gc.scan.is_some()
+    }
+
+    /// Returns the scan for the next page, if one is due.
+    pub(crate) fn next_gc_scan(&mut self, ctx: &StoreContext<'_>) -> Option<BackgroundScan> {
+        if !self.needs_gc() || self.has_gc_scan() {
+            return None;
+        }
+        let pass = self.gc.pass.take().unwrap_or_else(|| self.begin_gc_pass(ctx));
+        let (ours, theirs) = Slot::pair();
+        self.gc.scan = Some(ours);
+        Some(BackgroundScan::Gc(Box::new(pass), GC_PAGE_DELETES << self.gc.haste, theirs))
+    }
+
+    /// If this replica is the leader and a background scan has found a page of garbage, deletes it. Returns the cost,
+    /// in rows.
     ///
     /// # Errors
     /// Returns the engine's error if a read fails or a row is corrupt. The store must then stop.
     pub fn gc_step(&mut self, ctx: &StoreContext<'_>) -> Result<usize> {
         self.check_leadership();
-        if !self.needs_gc() {
+        if !self.needs_gc() || self.is_overloaded() {
             return Ok(0);
         }
-        let mut pass = self.gc.pass.take().unwrap_or_else(|| self.begin_gc_pass(ctx));
-        let (next, work) = if pass.family == CfId::LOCK {
-            self.find_locks(&mut pass, ctx)?
-        } else {
-            self.delete_old(&mut pass, ctx)?
+        let Some(Poll::Ready(page)) = self.gc.scan.as_mut().map(Slot::poll) else { return Ok(0) };
+        self.gc.scan = None;
+        let Some(GcPage { mut pass, deletes, finished, cost }) = page.transpose()? else {
+            self.gc.is_due = true;
+            return Ok(0);
         };
-        let next_family = || Some((self.gc.family_after(&pass)?, self.region().start.to_vec()));
-        match next.map(|key| (pass.family, key)).or_else(next_family) {
-            Some((family, key)) => self.gc.pass = Some(GcPass { family, key, ..pass }),
-            None => self.gc.collected = pass.to,
+        let cost = cost >> self.gc.haste;
+        if finished.contains(&CfId::LOCK) {
+            (self.gc.settled, self.gc.locks) = (pass.oldest_lock, std::mem::take(&mut pass.locks));
         }
-        Ok(work)
+        if finished.contains(&CfId::DEFAULT) {
+            self.gc.expires_at = Some(pass.findings.expires_at).filter(|at| *at != u64::MAX);
+            self.gc.seen = pass.oldest_lock;
+        }
+        self.gc.deleted_bytes += std::mem::take(&mut pass.findings.bytes);
+        if pass.families.is_empty() {
+            self.gc.collected = pass.to;
+            self.gc.haste = self.gc.haste.saturating_sub((!self.gc.is_due).into());
+        } else {
+            self.gc.pass = Some(pass);
+        }
+        // A dropped proposal resets the progress, so that is recorded first.
+        for (family, key, version) in deletes {
+            self.begin();
+            push_op(&mut self.change, Kind::Delete, (family, &key), Version(version), 0, &[]);
+            if self.change.len() >= ENTRY_BYTES {
+                self.propose_change();
+                if !self.serves() {
+                    break;
+                }
+            }
+        }
+        if !self.gc.is_in_pass()
+            && self.gc.deleted_bytes >= REPORT_BYTES_MIN
+            && ctx.level >= REPORT_CLUSTER_VERSION
+        {
+            let collected_bytes = std::mem::take(&mut self.gc.deleted_bytes);
+            self.propose_region_step(&RegionStep {
+                step: Some(Step::Forget(0)),
+                outcomes_from: 0,
+                collected_bytes,
+            });
+        }
+        Ok(cost)
     }
 
     fn begin_gc_pass(&mut self, ctx: &StoreContext<'_>) -> GcPass {
         // If the region's highest write timestamp is unknown, assume that earlier leaders wrote up to the current time.
         self.gc.written.get_or_insert(ctx.time_limit);
         self.gc.is_due = false;
-        self.gc.locks.clear();
         let to = Bounds { versions: self.state.readable_from, outcomes: self.state.outcomes_from };
         let (since, expires_at) = match &self.gc {
             gc if gc.has_expired(to.versions) => (0, u64::MAX),
             gc => (gc.seen, gc.expires_at.unwrap_or(u64::MAX)),
         };
+        let region = self.region();
         GcPass {
             to,
-            family: CfId::LOCK,
+            start: region.start.clone(),
+            end: region.end.clone(),
+            families: self.gc.families(to),
+            key: region.start.to_vec(),
             since,
-            key: self.region().start.to_vec(),
+            locks: Vec::new(),
             oldest_lock: to.versions,
-            expires_at,
+            findings: Findings { bytes: 0, expires_at },
         }
-    }
-
-    fn find_locks(&mut self, pass: &mut GcPass, ctx: &StoreContext<'_>) -> Result<(Option<Vec<u8>>, usize)> {
-        let page = ctx.data.locks(&pass.key, upper(self.region()))?;
-        let is_old =
-            |lock: &OldLock| lock.start < pass.to.versions && !planted::is(Bug::OutcomesGoBeforeLocks);
-        for lock in page.found.into_iter().filter(is_old) {
-            pass.oldest_lock = pass.oldest_lock.min(lock.start);
-            let known = &mut self.gc.locks;
-            if known.len() < LOCKS_MAX && known.iter().all(|known| known.start != lock.start) {
-                known.push(lock);
-            }
-        }
-        if page.next.is_none() {
-            self.gc.settled = pass.oldest_lock;
-        }
-        Ok((page.next, page.work))
-    }
-
-    fn delete_old(&mut self, pass: &mut GcPass, ctx: &StoreContext<'_>) -> Result<(Option<Vec<u8>>, usize)> {
-        let end = upper(self.region());
-        let page = if pass.family == CfId::DEFAULT {
-            ctx.data.hidden(&pass.key, end, (pass.since, pass.to.versions), &mut pass.expires_at)?
-        } else {
-            ctx.data.outcomes_below(&pass.key, end, pass.to.outcomes)?
-        };
-        if pass.family == CfId::DEFAULT && page.next.is_none() {
-            self.gc.expires_at = (pass.expires_at != u64::MAX).then_some(pass.expires_at);
-            self.gc.seen = pass.oldest_lock;
-        }
-        for (key, version) in &page.found {
-            self.begin();
-            push_op(&mut self.change, Kind::Delete, (pass.family, key), Version(*version), 0, &[]);
-        }
-        Ok((page.next, page.work))
     }
 }

@@ -39,6 +39,7 @@ use crate::limits;
 use crate::refusal::refused;
 
 mod apply;
+pub(crate) mod background;
 mod busy_keys;
 mod call;
 mod cold_reads;
@@ -47,6 +48,7 @@ mod contact;
 pub mod control;
 mod control_leader;
 pub mod coprocessor;
+mod dead_ranges;
 mod evaluate;
 mod follower_read;
 mod gc;
@@ -76,6 +78,7 @@ pub use self::apply::{Applying, Neighbour};
 pub(crate) use self::cold_reads::ReadPool;
 #[doc(hidden)]
 pub use self::cold_reads::{ColdRead, ColdReadId};
+pub(crate) use self::gc::GC_PAGE_DELETES;
 pub use crate::deprecated::group::*;
 
 /// A request id chosen by the driver. The reply carries the same id.

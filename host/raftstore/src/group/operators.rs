@@ -70,13 +70,17 @@ impl Group {
 
     /// Proposes an admin entry. If the proposal is dropped, the scheduler sends the operator again.
     pub(super) fn propose_step(&mut self, step: Step, outcomes_from: u64) {
+        self.propose_region_step(&RegionStep { step: Some(step), outcomes_from, collected_bytes: 0 });
+    }
+
+    pub(super) fn propose_region_step(&mut self, step: &RegionStep) {
         // Commands that are already evaluated must precede the admin entry in the log.
         self.propose_change();
         let is_free = self.serves() && !self.raft.has_pending_conf_change();
         let Some(position) = self.raft.next_position().filter(|_| is_free) else { return };
         let mut change = Vec::new();
         begin_step(&mut change);
-        change.extend_from_slice(&RegionStep { step: Some(step), outcomes_from }.encode_to_vec());
+        change.extend_from_slice(&step.encode_to_vec());
         set_change_position(&mut change, position.term, position.index);
         if self.raft.propose(change.into()).is_ok() {
             self.barrier = Some(self.raft.last_index());

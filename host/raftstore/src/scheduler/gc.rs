@@ -1,14 +1,78 @@
 //! The scheduler's part in garbage collection: distributes the safe point, and routes old locks between regions.
+//!
+//! History is bounded by space as well as by time: while a store with data is short of disk space, the GC lifetime of
+//! the whole cluster is [`SHORT_HISTORY_MS`]. Snapshot pins hold the safe point back as always.
 
 use nokv_percolator::unix_ms;
 use nokv_proto::v1::order::What;
 use nokv_proto::v1::{Beat, Order};
 
-use super::{MIN_CLUSTER_VERSION, RegionStatus, Scheduler};
+use super::{MIN_CLUSTER_VERSION, REPORT_MS, RegionStatus, Scheduler, StoreStatus};
+use crate::garbage::SHORT_OF_SPACE_RESERVES;
 use crate::group::StoreContext;
-use crate::group::control::REGION;
+use crate::group::control::{PIN_GRACE_MS, REGION};
+
+/// The GC lifetime under disk pressure. Single requests have no pin, and a client retries them for this long.
+const SHORT_HISTORY_MS: u64 = 10_000;
+
+/// A period in which stores are short of disk space.
+#[derive(Debug)]
+pub(super) struct DiskPressure {
+    since_ms: u64,
+    stores: Vec<u64>,
+}
 
 impl Scheduler {
+    /// Updates the set of stores that are short of disk space. Call it before [`Scheduler::history_ms`].
+    pub fn check_disk_pressure(&mut self, ctx: &StoreContext<'_>) {
+        let now_ms = ctx.now.mono_ms;
+        // Pressure ends at more free space than it begins, so that it does not come and go with each compaction.
+        let reserves = SHORT_OF_SPACE_RESERVES + u64::from(self.pressure.is_some());
+        let has_data = |store: u64| {
+            let mut regions = self.regions.values().filter(|status| status.region.id != REGION);
+            regions.any(|status| status.region.peers.iter().any(|peer| peer.store == store))
+        };
+        let is_short = |(id, store): &(&u64, &StoreStatus)| {
+            (1..store.reserve_bytes.saturating_mul(reserves)).contains(&store.free_bytes)
+                && now_ms < store.at_ms + REPORT_MS
+                && ctx.history_ms > SHORT_HISTORY_MS
+                && has_data(**id)
+        };
+        let stores: Vec<u64> = self.stores.iter().filter(is_short).map(|(id, _)| *id).collect();
+        let since_ms = self.pressure.take().map(|pressure| pressure.since_ms);
+        match (since_ms, stores.is_empty()) {
+            (None, false) => tracing::warn!(
+                ?stores,
+                history_ms = SHORT_HISTORY_MS,
+                "disk space is short, so history is shortened: only open snapshots keep older versions"
+            ),
+            (Some(_), true) => tracing::info!("history grows to the GC lifetime again"),
+            _ => {}
+        }
+        self.pressure =
+            (!stores.is_empty()).then(|| DiskPressure { since_ms: since_ms.unwrap_or(now_ms), stores });
+    }
+
+    /// The GC lifetime that decides which snapshots need a pin.
+    pub const fn pin_history_ms(&self, ctx: &StoreContext<'_>) -> u64 {
+        if self.pressure.is_some() { SHORT_HISTORY_MS } else { ctx.history_ms }
+    }
+
+    /// The GC lifetime in force. It shrinks only after clients have had time to pin their open snapshots.
+    pub fn history_ms(&self, ctx: &StoreContext<'_>) -> u64 {
+        let is_short = self
+            .pressure
+            .as_ref()
+            .is_some_and(|pressure| ctx.now.mono_ms >= pressure.since_ms + PIN_GRACE_MS);
+        if is_short { SHORT_HISTORY_MS } else { ctx.history_ms }
+    }
+
+    /// The GC lifetime that this store's lack of space imposes; 0 if it has enough.
+    pub(super) fn shortened_history_ms(&self, store: u64) -> u64 {
+        let is_short = self.pressure.as_ref().is_some_and(|pressure| pressure.stores.contains(&store));
+        if is_short { SHORT_HISTORY_MS } else { 0 }
+    }
+
     /// Sends the safe point to all regions, at most four times per GC lifetime, as long as any region may hold garbage.
     pub fn advance_safe_point(&mut self, readable_from: u64, ctx: &StoreContext<'_>) {
         let now_ms = ctx.now.mono_ms;
@@ -21,7 +85,7 @@ impl Scheduler {
             || readable_from == 0
             || self
                 .safe_point_sent_ms
-                .is_some_and(|sent_ms| now_ms.saturating_sub(sent_ms) < ctx.history_ms / 4)
+                .is_some_and(|sent_ms| now_ms.saturating_sub(sent_ms) < self.history_ms(ctx) / 4)
             || regions().all(is_clean)
         {
             return;

@@ -124,6 +124,7 @@ pub struct Scheduler {
     cluster_version: u32,
     /// The time of the last GC safe point update, in monotonic milliseconds.
     safe_point_sent_ms: Option<u64>,
+    pressure: Option<gc::DiskPressure>,
     /// Until this time (monotonic milliseconds), every store heartbeat triggers scheduling, not only those with full
     /// region reports. It is set after a change in the cluster.
     changed_until: u64,
@@ -313,6 +314,7 @@ impl Scheduler {
             let (view, status) = (views.get(&info.id), self.stores.get(&info.id));
             let state = view.map_or(StoreState::Gone, |view| view.state);
             StoreOverview {
+                shortened_history_ms: self.shortened_history_ms(info.id),
                 store: Some(info),
                 state: state.into(),
                 replicas: status.map_or(0, |status| status.replicas),

@@ -221,7 +221,8 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
             snapshots::install(self.inputs.clone(), region, install);
         }
         for reclaim in out.reclaims {
-            let lock = self.reclaiming.clone().lock_owned();
+            let lock =
+                if reclaim.is_scan() { Default::default() } else { self.reclaiming.clone() }.lock_owned();
             tokio::spawn(async move {
                 let _guard = lock.await;
                 spawn_blocking(|| reclaim.run()).await

@@ -18,8 +18,6 @@ const LOG_TICKS: u64 = 64;
 const FLUSH_TICKS: u64 = 300;
 /// A received snapshot file is kept for at least this many ticks while its Raft message has not arrived.
 const FILE_TICKS: u64 = 400;
-/// Number of rows that garbage collection examines per tick, across all regions.
-const GC_ROWS_PER_TICK: usize = 1000;
 /// Soft memory limit for all in-memory Raft logs together, as a multiple of the limit for one region.
 const LOGS_KEPT: usize = 4;
 /// Hard memory limit for all in-memory Raft logs together, as a multiple of the limit for one region. It applies
@@ -37,7 +35,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.check_health(now);
         }
         self.watch_idle();
-        self.tick_groups(now)?;
+        self.tick_groups(now);
+        self.collect_garbage(now, out)?;
         self.watch_suspects();
         self.continue_shutdown();
         // A deposed leader sends no snapshots, so release the engine snapshots that its exports hold.
@@ -89,8 +88,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.flush_at = Some(self.ticks);
     }
 
-    fn tick_groups(&mut self, now: Now) -> Result<()> {
-        let (campaigns, mut collecting) = (std::mem::take(&mut self.campaigns), Vec::new());
+    fn tick_groups(&mut self, now: Now) {
+        let campaigns = std::mem::take(&mut self.campaigns);
         for region in self.running.keys().filter(|region| !self.installing.contains_key(region)) {
             let Some(group) = self.groups.get_mut(region) else { continue };
             group.tick();
@@ -103,25 +102,12 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             if self.ticks.is_multiple_of(HEARTBEAT_TICKS) {
                 group.load().end_window(now.mono_ms, self.options.split_load);
             }
-            if group.needs_gc() {
-                collecting.push(*region);
-            }
             self.awake.insert(*region);
         }
         // Hibernating groups keep their caches, so this covers all groups.
         if self.ticks.is_multiple_of(HEARTBEAT_TICKS) && self.cache_memory.used() > 0 {
             self.groups.values_mut().for_each(|group| group.cache().evict(now.mono_ms));
         }
-        let (mut rows, first) = (0, self.ticks as usize % collecting.len().max(1));
-        collecting.rotate_left(first);
-        for region in collecting {
-            while rows < GC_ROWS_PER_TICK
-                && let Some(group) = self.groups.get_mut(&region).filter(|group| group.needs_gc())
-            {
-                rows += group.gc_step(&context!(self, now))?;
-            }
-        }
-        Ok(())
     }
 
     /// Truncates the in-memory Raft logs to a shared budget of `logs` times the per-region limit. Short logs leave

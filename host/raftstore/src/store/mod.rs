@@ -100,6 +100,7 @@ mod peers;
 mod raft_batch;
 mod read_pool;
 mod ready;
+mod reclaim;
 mod removal;
 mod settings;
 mod shared;
@@ -114,7 +115,7 @@ mod workers;
 pub use self::cluster_version::CLUSTER_VERSION;
 #[doc(hidden)]
 pub use self::log::LogBatch;
-pub use self::removal::Reclaim;
+pub use self::reclaim::Reclaim;
 pub use self::sync_counters::trust_disks;
 #[doc(hidden)]
 pub use self::workers::{Job, Workers};
@@ -190,7 +191,7 @@ pub struct Outbox<V: Vfs, I: MemIndex = BuiltinIndex> {
     pub snapshots: Vec<(GroupMessage, Export<V, I>)>,
     /// Snapshot installations to run on any thread. Report each result with [`Event::Installed`].
     pub installs: Vec<(u64, Install<V, I>)>,
-    /// Compactions of removed replicas' ranges, to run on any thread, one at a time.
+    /// Garbage collection scans and compactions, to run on any thread. Run one compaction at a time.
     pub reclaims: Vec<Reclaim<V, I>>,
     /// Replies to client commands.
     pub replies: Vec<(Ticket, Reply)>,
@@ -258,6 +259,7 @@ pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     heartbeat_is_due: bool,
     /// The store's tick count at which the active memtable is to be flushed; `None` if no flush is scheduled.
     flush_at: Option<u64>,
+    reclaimable: reclaim::Reclaimable,
     /// The id of the last ReadIndex request sent by a follower on this store.
     read_index_id: u64,
     /// Regions that may have a Raft Ready to process.

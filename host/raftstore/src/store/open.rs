@@ -196,6 +196,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             contacts: Default::default(),
             heartbeat_is_due: true,
             flush_at: None,
+            reclaimable: Default::default(),
             read_index_id: options.seed,
             active: BTreeMap::new(),
             installing: BTreeMap::new(),

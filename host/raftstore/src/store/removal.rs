@@ -10,41 +10,19 @@
 //! 2. After a crash the split is reapplied, and the new replica continues with the log it had. So the parent's log must
 //!    record the split as committed before anything relies on the new replica's log.
 
-use nokv_db::{CfId, Db, MemIndex, Result, Seq, Vfs, WriteBatch};
+use nokv_db::{MemIndex, Result, Seq, Vfs, WriteBatch};
 use nokv_proto::v1::refusal::Why;
-use nokv_proto::v1::{AppliedState, PeerState, RaftEntry, RaftVote, Region, RemovedPeer};
+use nokv_proto::v1::{AppliedState, PeerState, RaftEntry, RaftVote, RemovedPeer};
 
 use super::heartbeat::LOST_TICKS;
 use super::init::LOG_START;
 use super::log::Record;
 use super::open::ReplayedLog;
-use super::{Outbox, Store};
+use super::{Outbox, Reclaim, Store};
 use crate::group::raft::Start;
 use crate::group::{Group, Reply};
 use crate::refusal::refused;
-use crate::region::upper;
 use crate::{rows, snapshot};
-
-/// A removed replica smaller than this many bytes is left to the engine's regular compactions.
-const RECLAIM_BYTES_MIN: u64 = 1 << 20;
-
-/// A task that reclaims a removed replica's disk space. Regular compactions would do so only after many more writes.
-pub struct Reclaim<V: Vfs, I: MemIndex> {
-    db: Db<V, I>,
-    range: Region,
-}
-
-impl<V: Vfs, I: MemIndex> Reclaim<V, I> {
-    /// Compacts the replica's range. A failure is only logged: the space is then reclaimed later.
-    pub fn run(self) {
-        let (start, end) = (&self.range.start[..], upper(&self.range));
-        if self.db.engine().approximate_size(CfId::DEFAULT, start, end) >= RECLAIM_BYTES_MIN
-            && let Err(error) = self.db.compact_range(CfId::DEFAULT, Some(start), end)
-        {
-            tracing::warn!(region = self.range.id, %error, "failed to reclaim the space of a removed replica");
-        }
-    }
-}
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Adds the metadata of this store's replica of a newly split region to the split's write batch. Returns `None` if
@@ -109,7 +87,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         tracing::info!(region, peer, "a replica was removed");
         let unknown = |ticket| (ticket, Reply::Answer(refused(Why::UnknownRegion(region))));
         out.replies.extend(group.queued_calls().map(unknown));
-        out.reclaims.push(Reclaim { db: self.db.clone(), range: group.region().clone() });
+        out.reclaims.push(Reclaim::of_removed(self.db.clone(), group.region().clone()));
         self.tombstone(region, seq);
         self.flush_soon();
         Ok(())

@@ -13,6 +13,7 @@ mod contention;
 mod disks;
 mod failover;
 mod forming;
+mod history;
 mod idle;
 mod logs;
 mod settings;

@@ -191,6 +191,10 @@ impl Report {
             caveats
                 .push(format!("an older release runs on {}: load and lag are unknown there", stores(&old)));
         }
+        caveats.extend(self.members().filter(|store| store.shortened_history_ms != 0).map(|store| {
+            let history = whole_seconds(store.shortened_history_ms / 1000);
+            format!("history is shortened to {history}, because {} is short of disk space", named(store))
+        }));
         caveats
     }
 

@@ -119,6 +119,7 @@ fn store(facts: &Facts, map: Option<&Answered>, info: &StoreInfo) -> StoreView {
         sick,
         free_bytes: (free != 0).then_some(free),
         clock_skew_ms: row.map_or(0, |row| row.clock_skew_ms),
+        shortened_history_ms: row.map_or(0, |row| row.shortened_history_ms),
         ..known
     }
 }

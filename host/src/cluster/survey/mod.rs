@@ -67,6 +67,8 @@ pub struct StoreView {
     pub free_bytes: Option<u64>,
     /// Its wall clock minus that of the majority; 0 if less than a second.
     pub clock_skew_ms: i64,
+    /// If not 0, it is short of disk space, and has shortened the GC lifetime to this many milliseconds.
+    pub shortened_history_ms: u64,
     /// Totals over the regions that have a replica on it.
     pub totals: Totals,
     /// Its latencies, events and busiest keys; `None` if it is down or runs an older release.

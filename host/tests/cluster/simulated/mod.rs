@@ -10,6 +10,7 @@ mod gateway;
 mod history;
 mod lab;
 mod lists;
+mod mass_expiry;
 mod outage;
 #[cfg(feature = "planted")]
 mod planted;

@@ -19,6 +19,7 @@ use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{self, Order, StoreInfo, TimeRange};
 
+pub(crate) use self::snapshot_pins::GRACE_MS as PIN_GRACE_MS;
 use self::store_ids::StoreIds;
 use self::tso::Oracle;
 use super::evaluate::push_op;
@@ -252,7 +253,9 @@ impl Control {
             if self.scheduler.cluster_version() > ctx.level {
                 map::set_cluster_version(self.scheduler.cluster_version(), ops);
             }
-            let readable_from = snapshot_pins::safe_point(self.oracle.time(ctx.now), ctx, ops)?
+            self.scheduler.check_disk_pressure(ctx);
+            let history_ms = self.scheduler.history_ms(ctx);
+            let readable_from = snapshot_pins::safe_point(self.oracle.time(ctx.now), history_ms, ctx, ops)?
                 .min(self.oracle.durable_time());
             self.scheduler.advance_safe_point(readable_from, ctx);
             if let Some(count) = self.scheduler.wants_ids() {
@@ -298,7 +301,7 @@ impl Control {
                 return Ok(Some(Answer::Held(snapshot_pins::pin(
                     hold.at,
                     self.oracle.time(ctx.now),
-                    ctx,
+                    self.scheduler.pin_history_ms(ctx),
                     ops,
                 ))));
             }

@@ -25,15 +25,19 @@ const LEASE_MS_MAX: u64 = 900_000;
 /// time.
 const REPORT_MS_MAX: u64 = 2_000;
 /// After a change of the GC lifetime, clients have this many milliseconds to report their open snapshots again.
-const GRACE_MS: u64 = 2 * REPORT_MS_MAX + 1_000;
+pub const GRACE_MS: u64 = 2 * REPORT_MS_MAX + 1_000;
+
+fn lease_ms(history_ms: u64) -> u64 {
+    history_ms.clamp(LEASE_MS_MIN, LEASE_MS_MAX)
+}
 
 /// Creates or renews the pin for the snapshot at timestamp `at`. `now` is the current timestamp.
-pub fn pin(at: u64, now: u64, ctx: &StoreContext<'_>, ops: &mut Vec<u8>) -> Held {
+pub fn pin(at: u64, now: u64, history_ms: u64, ops: &mut Vec<u8>) -> Held {
     let (at_ms, now_ms) = (unix_ms(at), unix_ms(now));
-    let step_ms = (ctx.history_ms / 4).max(1);
+    let step_ms = (history_ms / 4).max(1);
     if (step_ms..SNAPSHOT_PIN_MS_MAX).contains(&now_ms.saturating_sub(at_ms)) {
         let shared = (at_ms - at_ms % step_ms) << COUNTER_BITS;
-        let until = now_ms.saturating_add(ctx.history_ms.clamp(LEASE_MS_MIN, LEASE_MS_MAX));
+        let until = now_ms.saturating_add(lease_ms(history_ms));
         put(ops, &[PINS, &shared.to_be_bytes()].concat(), &until.to_le_bytes());
     }
     let lowest = now_ms.saturating_sub(SNAPSHOT_PIN_MS_MAX) << COUNTER_BITS;
@@ -46,16 +50,21 @@ pub fn pin_all(now: u64, ops: &mut Vec<u8>) {
 }
 
 /// Computes the GC safe point: the lowest timestamp that must stay readable. Appends deletes of expired pins to `ops`.
+/// While `history_ms` is below the configured GC lifetime, also shortens the leases from before.
 ///
 /// # Errors
 /// Returns the engine's error if a read fails or a row is corrupt.
-pub fn safe_point(now: u64, ctx: &StoreContext<'_>, ops: &mut Vec<u8>) -> Result<u64> {
-    let mut lowest = unix_ms(now).saturating_sub(ctx.history_ms) << COUNTER_BITS;
+pub fn safe_point(now: u64, history_ms: u64, ctx: &StoreContext<'_>, ops: &mut Vec<u8>) -> Result<u64> {
+    let mut lowest = unix_ms(now).saturating_sub(history_ms) << COUNTER_BITS;
     for (key, row) in ctx.data.plain_rows(PINS)? {
         let (Ok(at), Ok(until)) = (key[PINS.len()..].try_into(), row.try_into()) else {
             return Err(Error::corrupt("control region", 0, "a snapshot pin"));
         };
-        if u64::from_le_bytes(until) > unix_ms(now) {
+        let (until, until_max) = (u64::from_le_bytes(until), unix_ms(now) + lease_ms(history_ms));
+        if history_ms < ctx.history_ms && until > until_max {
+            put(ops, &key, &until_max.to_le_bytes());
+        }
+        if until > unix_ms(now) {
             lowest = lowest.min(u64::from_be_bytes(at));
         } else {
             push_op(ops, Kind::Delete, (CfId::DEFAULT, &key), Version::MAX, 0, &[]);

@@ -19,6 +19,7 @@ use nokv_proto::v1::{Region, Value};
 use super::range_index::{Progress, RangeIndex};
 use super::recent::RecentWrites;
 use crate::data::Data;
+use crate::group::dead_ranges::DeadRanges;
 use crate::group::overlay::Overlay;
 use crate::memory::RaftMemory;
 use crate::region::upper;
@@ -125,6 +126,7 @@ pub(crate) struct LeaderCache {
     pub(crate) recent: RecentWrites,
     /// Indexes of disjoint ranges, by start key.
     indexes: BTreeMap<Bytes, RangeIndex>,
+    pub(in crate::group) dead: DeadRanges,
 }
 
 impl LeaderCache {
@@ -139,6 +141,7 @@ impl LeaderCache {
     pub(crate) fn clear(&mut self) {
         (self.locks, self.locks_retry_ms, self.locks_attempts) = (None, 0, 0);
         self.indexes.clear();
+        self.dead = DeadRanges::default();
     }
 
     /// Drops what has not been used lately.
@@ -151,6 +154,9 @@ impl LeaderCache {
     /// Records a proposed version.
     pub(crate) fn write(&mut self, key: &[u8], version: &Value) {
         self.recent.add_version(key, version.version, || self.memory.reservation());
+        if !version.deleted {
+            self.dead.cut(key);
+        }
         if let Some(index) = self.index_of(key) {
             index.write(key, version);
         }
@@ -163,6 +169,7 @@ impl LeaderCache {
 
     /// Records that a lock is proposed, or its removal.
     pub(crate) fn set_lock(&mut self, key: &[u8], is_locked: bool) {
+        self.dead.cut(key);
         self.locks.take_if(|locks| !locks.set(key, is_locked));
     }
 

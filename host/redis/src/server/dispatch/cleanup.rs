@@ -34,8 +34,14 @@ impl Server {
         }
     }
 
+    /// The earliest expiry time, if keys may be due and active expiry is on.
+    fn overdue_since(&self) -> Option<u64> {
+        Some(self.keys.next_due())
+            .filter(|due| self.state.config.active_expire && *due <= self.clock.unix_ms())
+    }
+
     fn has_garbage(&mut self, scheduler: &Scheduler) -> bool {
-        let is_due = self.state.config.active_expire && self.keys.next_due() <= self.clock.unix_ms();
+        let is_due = self.overdue_since().is_some();
         self.may_expire() && (is_due || self.keys.has_leftovers() || !scheduler.met.borrow().is_empty())
     }
 
@@ -56,7 +62,15 @@ impl Task {
                 return;
             }
             let router = self.scheduler.router.as_deref();
-            match (self.clean_once().await, router) {
+            let began_ms = router.map_or(0, |router| router.now_ms());
+            let mut result = self.clean_once().await;
+            let due_ms = self.server().overdue_since();
+            // More keys are due than one transaction deletes.
+            if let (Some(Ok(true)), Some(router), Some(due_ms)) = (&result, router, due_ms) {
+                self.pace_expiry(router, began_ms, due_ms).await;
+                result = self.expire_at_leaders(router).await.map(|done| done.map(|()| true));
+            }
+            match (result, router) {
                 (Some(Ok(true)), _) => {}
                 (Some(Err(fail)), router) => {
                     self.server().warn_of_cleanup(&fail);
@@ -117,7 +131,7 @@ impl Task {
         Some(result.map(|is_full| is_full || !self.scheduler.met.borrow().is_empty()))
     }
 
-    async fn cleanup_snapshot(&self) -> Answer<Arc<dyn Backend>> {
+    pub(super) async fn cleanup_snapshot(&self) -> Answer<Arc<dyn Backend>> {
         let Some(router) = &self.scheduler.router else {
             let snapshot = self.server().keys.txn().backend().snapshot()?;
             return snapshot.ok_or(Fail::of("ERR the backend has no snapshots"));

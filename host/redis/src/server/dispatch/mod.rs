@@ -10,6 +10,7 @@
 //! owners      queues of units per key, so that a slow unit does not starve
 //! publish     effects, statistics and the reply
 //! cleanup     expiry and garbage in the background
+//! mass_expiry many expired keys on a cluster, at their leaders
 //! ```
 //! The routes on a cluster are in [`crate::cluster`].
 //!
@@ -40,6 +41,7 @@ mod cleanup;
 mod inline;
 mod job;
 mod local;
+mod mass_expiry;
 mod owners;
 mod pending;
 mod publish;

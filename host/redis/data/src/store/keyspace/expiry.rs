@@ -137,6 +137,13 @@ impl Keyspace {
         self.due.first
     }
 
+    /// Each space that may have rows due at `now`, with the row at which its scan continues.
+    #[doc(hidden)]
+    pub fn due_positions(&self, now: u64) -> Vec<(u8, Vec<u8>)> {
+        let due = self.due.times().filter(|(_, time)| *time <= now);
+        due.map(|(space, _)| (space, self.due.place(space))).collect()
+    }
+
     /// Somebody else may have added a row of this time, or a later one.
     #[doc(hidden)]
     pub fn expect_expiry(&mut self, space: u8, time: u64) {

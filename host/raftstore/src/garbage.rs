@@ -1,0 +1,197 @@
+//! Finds the rows that MVCC garbage collection may delete. The scans run on any thread and bypass the block cache.
+//!
+//! Only a write creates garbage. So a scan takes its candidate keys from the memtables, and from the SSTables whose
+//! version range includes a timestamp that no earlier scan has covered. Data that nobody writes is not read.
+
+use nokv_db::core::engine::Entries;
+use nokv_db::core::formats::{EntryRef, KeyRef, ValuePtr, cluster};
+use nokv_db::core::read::merge::MergeCursor;
+use nokv_db::core::read::range_set::RangeSet;
+use nokv_db::core::read::scan::{SourceCursor, sources};
+use nokv_db::core::table::CursorOptions;
+use nokv_db::{CfId, Db, Error, Kind, MemIndex, Result, Seq, Vfs};
+use nokv_percolator::unix_ms;
+use nokv_proto::attached;
+
+use crate::data::Page;
+use crate::planted::{self, Bug};
+
+/// A disk is short of space when less than this many times its reserve is free.
+pub(crate) const SHORT_OF_SPACE_RESERVES: u64 = 4;
+/// Reading this many entries costs as much as replicating one delete.
+const ENTRIES_PER_DELETE: usize = 25;
+/// Every so many bytes of a key that is deleted, or of a value that is read, count as one more delete or entry.
+const KEY_BYTES: usize = 256;
+const VALUE_BYTES: usize = 4 << 10;
+/// The cursor steps over at most this many entries to reach the next candidate key. Then it seeks.
+const STEPS_BEFORE_SEEK: usize = 8;
+/// What an entry takes in an SSTable beside its key and value, about.
+const ENTRY_BYTES: usize = 16;
+
+/// A scan of one column family.
+pub(crate) struct GarbageScan<'a> {
+    pub family: CfId,
+    pub start: &'a [u8],
+    pub end: Option<&'a [u8]>,
+    /// Only keys with a version in `since..=upto` are examined.
+    pub since: u64,
+    pub upto: u64,
+    /// The page ends when it has cost this many deletes.
+    pub budget: usize,
+}
+
+/// What a scan has learned beside its page.
+#[derive(Debug)]
+pub(crate) struct Findings {
+    /// The size of the garbage, including its values in the value log.
+    pub bytes: u64,
+    /// The earliest expiry time among the values that stay.
+    pub expires_at: u64,
+}
+
+/// A cursor over the entries of all memtables and SSTables.
+struct AllVersions<V: Vfs, I: MemIndex> {
+    entries: Entries<SourceCursor<V, I>>,
+    cleared: Option<RangeSet>,
+    seq: Seq,
+    steps: usize,
+}
+
+impl<V: Vfs, I: MemIndex> AllVersions<V, I> {
+    /// Calls `visit` with each stored version of `key` that is not deleted, newest first. Keys must ascend.
+    fn visit(&mut self, key: KeyRef<'_>, mut visit: impl FnMut(&EntryRef<'_>) -> Result<()>) -> Result<()> {
+        let mut steps = 0;
+        while steps < STEPS_BEFORE_SEEK && self.entries.valid() && self.entries.key() < key {
+            self.entries.next()?;
+            steps += 1;
+        }
+        if !self.entries.valid() || self.entries.key() < key {
+            self.entries.seek(key)?;
+        }
+        let cleared = self.cleared.as_ref().and_then(|ranges| ranges.newest_covering(key, self.seq));
+        let (mut deleted, mut previous) = (cleared.unwrap_or_default(), None);
+        while let Some((entry, _)) = self.entries.entry()
+            && self.entries.key() == key
+        {
+            if entry.seq <= self.seq {
+                let is_shadowed = previous.replace(entry.version) == Some(entry.version);
+                if entry.kind == Kind::Delete {
+                    deleted = deleted.max(entry.seq);
+                } else if entry.kind.has_value() && !is_shadowed && entry.seq > deleted {
+                    visit(&entry)?;
+                }
+            }
+            self.entries.next()?;
+            steps += 1;
+        }
+        self.steps += steps;
+        Ok(())
+    }
+}
+
+impl GarbageScan<'_> {
+    /// Returns, for each key with garbage, the highest version that is garbage. In the column family `default`, `upto`
+    /// is the safe point; in `write`, every row up to it is garbage.
+    pub(crate) fn run<V: Vfs, I: MemIndex>(
+        &self,
+        db: &Db<V, I>,
+        findings: &mut Findings,
+    ) -> Result<Page<(Vec<u8>, u64)>> {
+        // The snapshot comes first, so that the view has all that it sees.
+        let (snapshot, view) = (db.snapshot()?, db.engine().view());
+        let start = KeyRef::new(self.family, self.start);
+        let end =
+            self.end.map_or(KeyRef::new(CfId(self.family.0 + 1), &[]), |end| KeyRef::new(self.family, end));
+        let tables = view.tables.tables().filter(|table| {
+            let props = &table.meta().props;
+            let overlaps = props.smallest.as_ref() < end && start <= props.largest.as_ref();
+            overlaps && props.version_max.0 >= self.since && props.version_min.0 <= self.upto
+        });
+        let options = CursorOptions { fill_cache: false, ..CursorOptions::SCAN };
+        let memtables = view.memtables().map(|memtable| SourceCursor::Mem(memtable.index().cursor()));
+        let recent: Vec<SourceCursor<V, I>> =
+            memtables.chain(tables.map(|table| SourceCursor::Table(table.cursor(options)))).collect();
+        let mut recent = Entries::new(MergeCursor::new(recent));
+        let entries = Entries::new(MergeCursor::new(sources(&view, options)));
+        let mut all = AllVersions { entries, cleared: view.ranges()?, seq: snapshot.seq(), steps: 0 };
+        let (mut found, mut deletes, mut next) = (Vec::new(), 0, None);
+        let (mut is_new_key, mut is_examined) = (true, false);
+        recent.seek(start)?;
+        while let Some((entry, _)) = recent.entry()
+            && recent.key() < end
+        {
+            let key = recent.key();
+            if is_new_key && deletes + all.steps / ENTRIES_PER_DELETE >= self.budget.max(1) {
+                next = Some(key.user_key.to_vec());
+                break;
+            }
+            is_examined &= !is_new_key;
+            if !is_examined && entry.kind.has_value() && (self.since..=self.upto).contains(&entry.version.0) {
+                is_examined = true;
+                if let Some(version) = self.examine(db, &mut all, key, findings)? {
+                    found.push((key.user_key.to_vec(), version));
+                    deletes += 1 + key.user_key.len() / KEY_BYTES;
+                }
+            }
+            all.steps += 1;
+            is_new_key = recent.next()?;
+        }
+        Ok(Page { found, work: deletes + all.steps / ENTRIES_PER_DELETE, next })
+    }
+
+    /// Returns the highest version of `key` that is garbage.
+    fn examine<V: Vfs, I: MemIndex>(
+        &self,
+        db: &Db<V, I>,
+        all: &mut AllVersions<V, I>,
+        key: KeyRef<'_>,
+        findings: &mut Findings,
+    ) -> Result<Option<u64>> {
+        let (mut is_newest, mut is_visible) = (true, self.family == CfId::DEFAULT);
+        let (mut highest, mut value_bytes) = (None, 0);
+        all.visit(key, |entry| {
+            let is_newest = std::mem::take(&mut is_newest);
+            if entry.version.0 > self.upto {
+                return Ok(());
+            }
+            if std::mem::take(&mut is_visible) {
+                let row = db.engine().value_of(key, entry)?;
+                value_bytes = row.len();
+                if self.is_alive(key.user_key, &row, is_newest, &mut findings.expires_at)?
+                    && !planted::is(Bug::SweepsTakeTheNewest)
+                {
+                    return Ok(());
+                }
+            }
+            highest.get_or_insert(entry.version.0);
+            let pointer = (entry.kind == Kind::Pointer).then(|| ValuePtr::decode(entry.value).ok()).flatten();
+            let bytes = pointer.map_or(entry.value.len(), |to| to.value_len as usize);
+            findings.bytes += (ENTRY_BYTES + key.user_key.len() + bytes) as u64;
+            Ok(())
+        })?;
+        all.steps += value_bytes / VALUE_BYTES;
+        Ok(highest)
+    }
+
+    /// Whether the version that is visible at the safe point must stay: it is no tombstone, and has not expired.
+    fn is_alive(&self, key: &[u8], row: &[u8], is_newest: bool, expires_at: &mut u64) -> Result<bool> {
+        let now_ms = unix_ms(self.upto);
+        Ok(match cluster::Version::decode(row).map_err(|m| Error::malformed("family default", 0, m))? {
+            cluster::Version::Deleted => false,
+            cluster::Version::Value { expires_at: 0, .. } => {
+                // MVCC GC does not delete the row that holds a Redis collection's expiry time. The Redis server does,
+                // because it must also delete the collection's elements and emit an event.
+                if let Some(at) = attached::expiry(key) {
+                    let at = if at <= now_ms && is_newest { attached::OVERDUE } else { at };
+                    *expires_at = at.max(attached::OVERDUE).min(*expires_at);
+                }
+                true
+            }
+            cluster::Version::Value { expires_at: at, .. } if at <= now_ms => false,
+            cluster::Version::Value { expires_at: at, .. } => {
+                *expires_at = at.min(*expires_at);
+                true
+            }
+        })
+    }
+}

@@ -1,0 +1,46 @@
+//! Scans that a leader hands to another thread, so that the Raft loop does not wait for the disk.
+
+use std::sync::{Arc, OnceLock};
+use std::task::Poll;
+
+use nokv_db::{Db, MemIndex, Result, Vfs};
+
+use super::dead_ranges::{DeadKeys, Probe};
+use super::gc::{GcPage, GcPass};
+
+/// Where a scan leaves its result. The leader and the scan have one handle each.
+#[derive(Debug)]
+pub(crate) struct Slot<T>(Arc<OnceLock<Result<T>>>);
+
+impl<T> Slot<T> {
+    pub(super) fn pair() -> (Self, Self) {
+        let shared = Arc::new(OnceLock::new());
+        (Self(shared.clone()), Self(shared))
+    }
+
+    fn fill(self, result: Result<T>) {
+        self.0.get_or_init(|| result);
+    }
+
+    /// Takes the result once the scan has ended. It is `None` if the driver dropped the scan.
+    pub(super) fn poll(&mut self) -> Poll<Option<Result<T>>> {
+        Arc::get_mut(&mut self.0).map_or(Poll::Pending, |result| Poll::Ready(result.take()))
+    }
+}
+
+/// A scan that only reads. Its result is dropped if the leadership or the region's range has changed meanwhile.
+#[derive(Debug)]
+pub(crate) enum BackgroundScan {
+    /// The next page of a GC pass, with its budget.
+    Gc(Box<GcPass>, usize, Slot<GcPage>),
+    DeadKeys(Probe, Slot<Option<DeadKeys>>),
+}
+
+impl BackgroundScan {
+    pub(crate) fn run<V: Vfs, I: MemIndex>(self, db: &Db<V, I>) {
+        match self {
+            Self::Gc(pass, budget, slot) => slot.fill(pass.next_page(db, budget)),
+            Self::DeadKeys(probe, slot) => slot.fill(probe.run(db)),
+        }
+    }
+}

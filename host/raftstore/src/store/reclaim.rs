@@ -1,0 +1,166 @@
+//! The store's part in garbage collection: paces the leaders' scans, and gives the space of deleted rows back.
+//!
+//! One delete can cover any number of versions, so the engine cannot tell from its tombstones that a compaction is
+//! worthwhile. Leaders therefore report through the Raft log how many bytes they have deleted, and each store compacts
+//! a region once those are a large share of it. The counts are hints: after a crash, regular compactions free the space.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use nokv_db::{CfId, Db, Error, MemIndex, Result, Vfs};
+use nokv_proto::v1::Region;
+
+use super::{Outbox, Store};
+use crate::garbage::SHORT_OF_SPACE_RESERVES;
+use crate::group::background::BackgroundScan;
+use crate::group::{GC_PAGE_DELETES, Now};
+use crate::region::upper;
+
+/// A removed replica smaller than this many bytes is left to the engine's regular compactions.
+const REMOVED_BYTES_MIN: u64 = 1 << 20;
+/// The number of regions whose GC scans run or wait to be proposed at once.
+const SCANS_MAX: usize = 8;
+/// Ticks between two looks for a region to compact.
+const COMPACT_TICKS: u64 = 16;
+/// A region is compacted when its garbage has at least this many bytes, and is one part in so many of the region.
+const WORTH: (u64, u64) = (8 << 20, 2);
+const WORTH_WHEN_SHORT: (u64, u64) = (256 << 10, 16);
+/// On a disk that is short of space, value-log segments with this share of dead bytes are collected at once.
+const DISCARD_RATIO: f64 = 0.2;
+
+/// A background task that finds garbage, or compacts a key range to free its space. Regular compactions would do that
+/// only after many more writes.
+pub struct Reclaim<V: Vfs, I: MemIndex> {
+    db: Db<V, I>,
+    task: Task,
+}
+
+enum Task {
+    Removed(Region),
+    /// `bytes` is the region's count of deleted bytes, which a successful compaction resets.
+    Collected {
+        range: Region,
+        bytes: Arc<AtomicU64>,
+        is_short: bool,
+    },
+    Scan(BackgroundScan),
+}
+
+impl<V: Vfs, I: MemIndex> Reclaim<V, I> {
+    pub(super) const fn of_removed(db: Db<V, I>, range: Region) -> Self {
+        Self { db, task: Task::Removed(range) }
+    }
+
+    /// Whether the task is a short scan, which should not wait behind compactions. The store bounds their number.
+    #[doc(hidden)]
+    pub const fn is_scan(&self) -> bool {
+        matches!(self.task, Task::Scan(_))
+    }
+
+    /// Runs the task. A failed compaction is only logged: the space is then reclaimed later.
+    pub fn run(self) {
+        let db = &self.db;
+        match self.task {
+            Task::Scan(scan) => scan.run(db),
+            Task::Removed(range) => {
+                let (start, end) = (&range.start[..], upper(&range));
+                if db.engine().approximate_size(CfId::DEFAULT, start, end) >= REMOVED_BYTES_MIN
+                    && let Err(error) = db.compact_range(CfId::DEFAULT, Some(start), end)
+                {
+                    tracing::warn!(region = range.id, %error, "failed to reclaim the space of a removed replica");
+                }
+            }
+            Task::Collected { range, bytes, is_short } => {
+                let deleted = bytes.swap(0, Ordering::Relaxed);
+                if let Err(error) = compact(db, &range, is_short) {
+                    tracing::warn!(region = range.id, %error, "failed to reclaim the space of old versions");
+                    // Large amounts are tried again, but not for ever.
+                    bytes.fetch_add(deleted / 2, Ordering::Relaxed);
+                }
+            }
+        }
+    }
+}
+
+fn compact<V: Vfs, I: MemIndex>(db: &Db<V, I>, range: &Region, is_short: bool) -> Result<()> {
+    for family in [CfId::DEFAULT, CfId::WRITE] {
+        db.compact_range(family, Some(&range.start), upper(range))?;
+    }
+    match is_short.then(|| db.run_value_log_gc(DISCARD_RATIO)) {
+        None | Some(Ok(_) | Err(Error::NothingToCollect | Error::GcRejected)) => Ok(()),
+        Some(Err(error)) => Err(error),
+    }
+}
+
+/// The space that a store could free.
+#[derive(Default)]
+pub(super) struct Reclaimable {
+    /// For each region, the bytes that GC has deleted since its last compaction. A running compaction shares the count.
+    bytes: BTreeMap<u64, Arc<AtomicU64>>,
+    /// The WAL's active segment at the last look.
+    segment: u64,
+}
+
+impl<V: Vfs, I: MemIndex> Store<V, I> {
+    /// Call at each tick.
+    pub(super) fn collect_garbage(&mut self, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
+        let (mut scans, mut collecting, mut scanning) = (Vec::new(), Vec::new(), 0);
+        for region in self.running.keys().filter(|region| !self.installing.contains_key(region)) {
+            let Some(group) = self.groups.get_mut(region) else { continue };
+            if let bytes @ 1.. = group.take_collected_bytes() {
+                self.reclaimable.bytes.entry(*region).or_default().fetch_add(bytes, Ordering::Relaxed);
+            }
+            scans.extend(group.probe_dead_ranges()?);
+            if group.needs_gc() {
+                collecting.push(*region);
+                scanning += usize::from(group.has_gc_scan());
+            }
+        }
+        let (mut cost, first) = (0, self.ticks as usize % collecting.len().max(1));
+        collecting.rotate_left(first);
+        for region in collecting {
+            let Some(group) = self.groups.get_mut(&region).filter(|_| cost < GC_PAGE_DELETES) else {
+                continue;
+            };
+            scanning -= usize::from(group.has_gc_scan());
+            cost += group.gc_step(&context!(self, now))?;
+            if scanning < SCANS_MAX {
+                scans.extend(group.next_gc_scan(&context!(self, now)));
+            }
+            scanning += usize::from(group.has_gc_scan());
+        }
+        out.reclaims
+            .extend(scans.into_iter().map(|scan| Reclaim { db: self.db.clone(), task: Task::Scan(scan) }));
+        if self.ticks.is_multiple_of(COMPACT_TICKS) {
+            self.free_space(out);
+        }
+        Ok(())
+    }
+
+    fn free_space(&mut self, out: &mut Outbox<V, I>) {
+        let disk = self.health.heartbeat(&self.options);
+        let is_short =
+            (1..disk.reserve_bytes.saturating_mul(SHORT_OF_SPACE_RESERVES)).contains(&disk.free_bytes);
+        // Only a flush releases the Raft log's older segments, and large values fill the memtable slowly.
+        let segment = self.db.wal().end().map_or(0, |end| u64::from(end.segment));
+        if std::mem::replace(&mut self.reclaimable.segment, segment) != segment && is_short {
+            self.flush_at_next_tick();
+        }
+        let (counts, groups) = (&mut self.reclaimable.bytes, &self.groups);
+        if counts.values().any(|bytes| Arc::strong_count(bytes) > 1) {
+            return;
+        }
+        let (bytes_min, parts) = if is_short { WORTH_WHEN_SHORT } else { WORTH };
+        counts.retain(|region, bytes| groups.contains_key(region) && bytes.load(Ordering::Relaxed) > 0);
+        let worthwhile = counts.iter().filter_map(|(region, bytes)| {
+            let (range, deleted) = (groups.get(region)?.region(), bytes.load(Ordering::Relaxed));
+            let size = || self.db.engine().approximate_size(CfId::DEFAULT, &range.start, upper(range));
+            (deleted >= bytes_min && deleted >= size() / parts).then_some((deleted, range, bytes))
+        });
+        if let Some((_, range, bytes)) = worthwhile.max_by_key(|(deleted, ..)| *deleted) {
+            let task = Task::Collected { range: range.clone(), bytes: bytes.clone(), is_short };
+            out.reclaims.push(Reclaim { db: self.db.clone(), task });
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! Old versions: the space that they take, the work of collecting them, and scans that meet them.
+
+use nokv_client::Page;
+
+use super::*;
+
+fn used(world: &World, store: u64) -> u64 {
+    world.store(store).expect("it runs").db().engine().fs().used()
+}
+
+fn versions(world: &World, store: u64, family: CfId) -> usize {
+    let db = world.store(store).expect("it runs").db();
+    db.versions(&db.snapshot().expect("a snapshot"), family, b"\x01", None).expect("versions").count()
+}
+
+/// The lookups in the block caches of all stores.
+fn lookups(world: &World) -> u64 {
+    let caches = world.running().map(|store| store.db().engine().stats().cache);
+    caches.flat_map(|cache| [cache.level_0, cache.deeper]).map(|count| count.hits + count.misses).sum()
+}
+
+fn compact(world: &World) {
+    for store in world.running() {
+        for family in [CfId::DEFAULT, CfId::WRITE] {
+            store.db().compact_range(family, Some(b"\x01"), None).expect("a compaction");
+        }
+    }
+}
+
+/// Writes `count` versions of one key, each of so many kilobytes.
+fn rewrite(clients: &mut Clients, count: u64, kilobytes: u64) {
+    with(clients, async move |cluster| {
+        for round in 0..count {
+            let bytes: Vec<u8> = (0..kilobytes).flat_map(|part| value(round * kilobytes + part)).collect();
+            cluster.write(vec![put(key(1), bytes)]).await?;
+        }
+        Ok(())
+    })
+    .expect("written");
+}
+
+fn shortened_by(clients: &mut Clients) -> Vec<u64> {
+    let stores = with(clients, async |cluster| cluster.overview().await).expect("an overview").stores;
+    stores
+        .into_iter()
+        .filter(|row| row.shortened_history_ms != 0)
+        .filter_map(|row| Some(row.store?.id))
+        .collect()
+}
+
+#[test]
+fn one_store_that_is_short_of_space_shortens_history_and_gets_the_space_back() {
+    // Large values with room to spare, and small ones on a disk that is already in its reserve.
+    for (count, kilobytes, free_percent) in [(40, 100, 300), (600, 5, 90)] {
+        let mut clients = regions(1, WorldOptions::default());
+        let before = with(&mut clients, async |cluster| cluster.timestamps(1).await).expect("a timestamp");
+        rewrite(&mut clients, count, kilobytes);
+        clients.run(20_000);
+        let full = used(&clients.world, 3);
+        assert_eq!(
+            (versions(&clients.world, 3, CfId::DEFAULT), shortened_by(&mut clients)),
+            (count as usize, vec![])
+        );
+        clients.world.set_disk(3, nokv_sim::Disk::Free(free_percent));
+        until(&mut clients, 30, |world| {
+            let left = (versions(world, 3, CfId::DEFAULT), versions(world, 3, CfId::WRITE), used(world, 3));
+            that((left.0, left.1) == (1, 0) && left.2 + count * kilobytes * 800 < full, (left, full))
+        });
+        assert_eq!(shortened_by(&mut clients), [3]);
+        let old = with(&mut clients, async move |cluster| cluster.get_many_at(before, &[key(1)]).await);
+        assert_eq!(old, Err(ClusterError::RolledBack));
+
+        clients.world.set_disk(3, nokv_sim::Disk::Well);
+        clients.run(5_000);
+        rewrite(&mut clients, 2, 1);
+        clients.run(30_000);
+        assert_eq!((versions(&clients.world, 3, CfId::DEFAULT), shortened_by(&mut clients)), (3, vec![]));
+    }
+}
+
+#[test]
+fn disk_pressure_spares_an_open_snapshot_but_not_the_lease_of_a_closed_one() {
+    // After 20 seconds a snapshot has no pin in the control region yet, and after 240 it has one with a long lease.
+    for age_ms in [20_000, 240_000] {
+        let mut clients = regions(1, WorldOptions::default());
+        rewrite(&mut clients, 1, 1);
+        let at = with(&mut clients, async |cluster| cluster.timestamps(1).await).expect("a timestamp");
+        let pin = clients.client(ClusterOptions::default()).pin_snapshot(at);
+        rewrite(&mut clients, 3, 2);
+        clients.run(age_ms);
+        (1..=3).for_each(|store| clients.world.set_disk(store, nokv_sim::Disk::Free(300)));
+        clients.run(30_000);
+        let found = with(&mut clients, async move |cluster| cluster.get_many_at(at, &[key(1)]).await);
+        assert_eq!(found.expect("a read").remove(0).expect("a value").value, value(0));
+        drop(pin);
+        until(&mut clients, 30, |world| that(versions(world, 1, CfId::DEFAULT) == 1, age_ms));
+    }
+}
+
+#[test]
+fn the_versions_of_a_hot_key_leave_the_disk_without_further_writes() {
+    let mut clients = regions(1, WorldOptions { stores: 1, history_ms: 20_000, ..WorldOptions::default() });
+    rewrite(&mut clients, 100, 100);
+    compact(&clients.world);
+    let size = |world: &World| {
+        world.store(1).expect("it runs").db().engine().approximate_size(CfId::DEFAULT, b"\x01", None)
+    };
+    assert!(size(&clients.world) > 9_000_000);
+    until(&mut clients, 40, |world| that(size(world) < 500_000, size(world)));
+}
+
+#[test]
+fn garbage_collection_reads_neither_old_tables_nor_through_the_block_cache() {
+    let mut clients = regions(1, WorldOptions { stores: 1, history_ms: 4_000, ..WorldOptions::default() });
+    write(&mut clients);
+    clients.run(30_000);
+    compact(&clients.world);
+    let reads = std::sync::Arc::new(std::sync::Mutex::new(BTreeSet::new()));
+    let (seen, fs) = (reads.clone(), clients.world.store(1).expect("it runs").db().engine().fs().clone());
+    let tables = nokv_db::Vfs::list(&fs, "db/tables").expect("tables").len();
+    rewrite(&mut clients, 5, 1);
+    fs.set_call_hook(Box::new(move |_, _, path| {
+        seen.lock().expect("a lock").extend(path.ends_with(".sst").then(|| path.to_owned()));
+    }));
+    let blocks = |world: &World| world.store(1).expect("it runs").db().engine().stats().cache.blocks;
+    let cached = blocks(&clients.world);
+    clients.run(12_000);
+    let read = reads.lock().expect("a lock").len();
+    assert!(tables > 30 && read <= 6 && blocks(&clients.world) <= cached + 6, "{read} of {tables} tables");
+    assert_eq!(versions(&clients.world, 1, CfId::DEFAULT), ROWS as usize);
+}
+
+/// Scans for the first pair. Also returns the number of block cache lookups.
+fn first(clients: &mut Clients, at: u64, reverse: bool) -> (Option<Bytes>, u64) {
+    let before = lookups(&clients.world);
+    let span = Span { start: key(0), end: key(ROWS), reverse, ..Span::default() };
+    let page: Page = with(clients, async move |cluster| {
+        let at = if at == 0 { cluster.timestamps(1).await? } else { at };
+        cluster.scan(at, &span, 1).await
+    })
+    .expect("a page");
+    (page.pairs.into_iter().next().map(|pair| pair.key), lookups(&clients.world) - before)
+}
+
+#[test]
+fn repeated_scans_skip_deleted_keys_but_no_write_and_no_history() {
+    let mut clients = regions(1, WorldOptions::default());
+    write(&mut clients);
+    let before = with(&mut clients, async |cluster| cluster.timestamps(1).await).expect("a timestamp");
+    let deletes = (0..1400).chain(1600..ROWS).map(key).map(delete).collect();
+    with(&mut clients, async |cluster| cluster.write(deletes).await).expect("deleted");
+    clients.run(500);
+    compact(&clients.world);
+    for (leader, reverse, alive, oldest, inside) in
+        [(1, false, 1400, 0, 700), (2, true, 1599, ROWS - 1, 2000)]
+    {
+        with(&mut clients, async move |cluster| cluster.move_leader(2, leader).await).expect("moved");
+        let (_, slow) = first(&mut clients, 0, reverse);
+        first(&mut clients, 0, reverse);
+        clients.run(200);
+        let (found, fast) = first(&mut clients, 0, reverse);
+        assert!(found == Some(key(alive)) && fast * 10 < slow, "{found:?}: {fast} lookups, at first {slow}");
+        assert_eq!(first(&mut clients, before, reverse).0, Some(key(oldest)));
+        for (mutation, wanted) in [(put(key(inside), ""), inside), (delete(key(inside)), alive)] {
+            with(&mut clients, async |cluster| cluster.write(vec![mutation]).await).expect("written");
+            assert_eq!(first(&mut clients, 0, reverse).0, Some(key(wanted)));
+        }
+    }
+}
+
+#[test]
+fn a_queue_that_transactions_fill_at_its_front_loses_no_key_to_a_scan() {
+    let mut clients = regions(1, WorldOptions::default());
+    with(&mut clients, async |cluster| cluster.split_at(key(ROWS)).await).expect("split");
+    with(&mut clients, async |cluster| {
+        let (mut rng, mut model) = (Rng::new(7), BTreeSet::new());
+        for round in 0..300 {
+            let (number, reverse) = (rng.below(400), round / 100 == 1);
+            // The second key is in another region, so the first one is locked for a while.
+            cluster.write(vec![put(key(ROWS + 1), ""), put(key(number), "")]).await?;
+            model.insert(number);
+            cluster.net().sleep(rng.below(3) * 40).await;
+            let span = Span { start: key(0), end: key(ROWS), reverse, ..Span::default() };
+            let page = cluster.scan(cluster.timestamps(1).await?, &span, 1).await?;
+            let wanted = if reverse { model.pop_last() } else { model.pop_first() }.map(key);
+            assert_eq!(page.pairs.first().map(|pair| &pair.key), wanted.as_ref(), "round {round}");
+            cluster.write(wanted.into_iter().map(delete).collect()).await?;
+        }
+        Ok(())
+    })
+    .expect("done");
+}

@@ -1,0 +1,58 @@
+//! Many keys that expire together.
+
+use nokv_client::Span;
+use nokv_proto::attached;
+
+use super::lab::Lab;
+
+#[test]
+fn leaders_delete_most_keys_and_each_expires_once() {
+    const KEYS: u64 = 2400;
+    let mut lab = Lab::with_regions(3);
+    let cluster = lab.cluster.clone();
+    lab.wait(async move { cluster.allow_attached().await }).expect("the cluster version");
+    let (process, redis) = lab.gateway();
+    let at = lab.ask(&redis, "TIME").expect("the time").parts()[0].number() + 20;
+    let name = |n: u64| format!("{}{n}", ["a", "b", "c"][n as usize % 3]);
+    let commands = (0..KEYS).flat_map(|n| match n % 10 {
+        0 => vec![format!("ZADD {} 1 x 2 y", name(n)), format!("EXPIREAT {} {at}", name(n))],
+        _ => vec![format!("SET {} 1 EXAT {at}", name(n))],
+    });
+    for commands in commands.collect::<Vec<_>>().chunks(300) {
+        assert!(lab.pipeline(&redis, commands).0.iter().all(Result::is_ok));
+    }
+    assert_eq!(lab.number(&redis, &format!("PERSIST {}", name(1001))), 1);
+    assert_eq!(lab.number(&redis, &format!("EXPIRE {} 1000", name(2002))), 1);
+    lab.ask(&redis, "CONFIG SET notify-keyspace-events Ex").expect("a reply");
+    let subscriber = lab.connect();
+    lab.ask(&subscriber, "SUBSCRIBE __keyevent@0__:expired").expect("a reply");
+    process.start_trace();
+    lab.clients.run(30_000);
+
+    // Transactions alone would need ten commits, each with a prewrite in all four regions.
+    let requests = process.trace().requests;
+    assert!(
+        requests.get("Prewrite").is_none_or(|count| *count <= 8) && requests["Run"] >= 24,
+        "{requests:?}"
+    );
+    assert_eq!(lab.number(&redis, "DBSIZE"), 3);
+    // Each PING reads one message that came before its reply.
+    let events = lab.pipeline(&subscriber, &vec!["PING"; KEYS as usize - 1]).0;
+    let (mut expired, last): (Vec<_>, Vec<_>) =
+        events.into_iter().map(|event| event.expect("a message")).partition(|event| event.parts().len() == 3);
+    expired.sort_by_key(|event| event.parts()[2].word().to_owned());
+    expired.dedup();
+    assert_eq!((expired.len() as u64, last.len()), (KEYS - 2, 1));
+
+    let cluster = lab.cluster.clone();
+    let left = lab.wait(async move {
+        let (mut rest, mut left) = (Some(Span { start: vec![1].into(), ..Span::default() }), 0);
+        while let Some(span) = rest {
+            let page = cluster.scan(0, &span, 0).await.expect("a page");
+            left += page.pairs.iter().filter(|pair| attached::split(&pair.key).is_some()).count();
+            rest = page.rest;
+        }
+        left
+    });
+    assert_eq!(left, 2, "only the expiry row and the index entry of the prolonged key stay");
+}
