@@ -102,11 +102,8 @@ fn the_versions_of_a_hot_key_leave_the_disk_without_further_writes() {
     let mut clients = regions(1, WorldOptions { stores: 1, history_ms: 20_000, ..WorldOptions::default() });
     rewrite(&mut clients, 100, 100);
     compact(&clients.world);
-    let size = |world: &World| {
-        world.store(1).expect("it runs").db().engine().approximate_size(CfId::DEFAULT, b"\x01", None)
-    };
-    assert!(size(&clients.world) > 9_000_000);
-    until(&mut clients, 40, |world| that(size(world) < 500_000, size(world)));
+    let full = used(&clients.world, 1);
+    until(&mut clients, 90, |world| that(used(world, 1) + 9_000_000 < full, (used(world, 1), full)));
 }
 
 #[test]

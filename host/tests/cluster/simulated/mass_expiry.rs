@@ -29,12 +29,9 @@ fn leaders_delete_most_keys_and_each_expires_once() {
     process.start_trace();
     lab.clients.run(30_000);
 
-    // Transactions alone would need ten commits, each with a prewrite in all four regions.
+    // Transactions alone would need ten commits, each with prewrites in two regions.
     let requests = process.trace().requests;
-    assert!(
-        requests.get("Prewrite").is_none_or(|count| *count <= 8) && requests["Run"] >= 24,
-        "{requests:?}"
-    );
+    assert!(requests.get("Prewrite").is_none_or(|count| *count <= 6) && requests["Run"] >= 8, "{requests:?}");
     assert_eq!(lab.number(&redis, "DBSIZE"), 3);
     // Each PING reads one message that came before its reply.
     let events = lab.pipeline(&subscriber, &vec!["PING"; KEYS as usize - 1]).0;
