@@ -47,6 +47,7 @@ impl Pool {
 }
 
 /// An input to the event loop.
+#[allow(clippy::large_enum_variant, reason = "nearly all inputs are commands or Raft batches")]
 pub(super) enum Input {
     Call {
         request: Request,

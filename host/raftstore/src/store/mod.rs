@@ -156,6 +156,7 @@ pub struct StoreOptions {
 
 /// An input to [`Store::step`].
 #[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "nearly all events are commands or Raft batches")]
 pub enum Event {
     /// One tick has passed. Ticks are the time unit of [`StoreOptions::raft`].
     Tick,

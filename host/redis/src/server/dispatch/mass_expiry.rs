@@ -7,6 +7,7 @@
 //!    such as large collections.
 //! 3. The work is paced, so that clients keep most of their speed.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use nokv_core::formats::redis::{expiry_key, split_expiry_key};
@@ -152,14 +153,14 @@ impl Server {
         by_region
     }
 
-    fn expiry_batch(
+    fn expiry_batch<'k>(
         &self,
         region: u64,
         space: u8,
-        keys: &[&[u8]],
+        keys: &[&'k [u8]],
         deadline_ms: u64,
-    ) -> Option<(Target, UnitBatch)> {
-        let (key, version) = ((space, keys.first()?.to_vec()), self.state.shared_version());
+    ) -> Option<(Target<'k>, UnitBatch<Cow<'static, Unit>>)> {
+        let (key, version) = ((space, *keys.first()?), self.state.shared_version());
         let spaces = self.keys.spaces();
         let caller = Caller {
             db: spaces.iter().position(|other| *other == space)? as u8,
@@ -176,9 +177,13 @@ impl Server {
             args: [&b"PEXPIREAT"[..], key, b"0", b"XX", b"GT"].map(<[u8]>::to_vec).into(),
             ..Unit::default()
         };
-        let batch =
-            UnitBatch { caller, units: keys.iter().map(unit).collect(), writes: true, reports_writes: false };
-        Some((Target { region, key, version, deadline_ms }, batch))
+        let batch = UnitBatch {
+            caller,
+            units: keys.iter().map(unit).map(Cow::Owned).collect(),
+            writes: true,
+            reports_writes: false,
+        };
+        Some((Target { region, key, needs_time: true, version, deadline_ms }, batch))
     }
 
     fn publish_expired(&mut self, db: u8, keys: &[&[u8]], report: &UnitReport) {
