@@ -27,7 +27,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     /// The regions of this iteration whose leader has uncommitted entries, each with its last entry.
     pub(crate) fn proposals(&self) -> impl Iterator<Item = (u64, LogPosition)> {
-        self.active.keys().filter_map(|region| {
+        self.run_queue.active().filter_map(|region| {
             let group = self.groups.get(region)?;
             let (term, index) = (group.leader_term()?, group.raft().last_index());
             (index > group.raft().committed()).then_some((*region, LogPosition { term, index }))
@@ -43,7 +43,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Returns each data region's most requested keys since the last call.
     pub(crate) fn take_busy_keys(&mut self) -> Vec<BusyKey> {
         let mut found = Vec::new();
-        for region in self.running.keys().copied().filter(|region| *region != control::REGION) {
+        for region in self.run_queue.running().copied().filter(|region| *region != control::REGION) {
             let Some(group) = self.groups.get_mut(&region) else { continue };
             found.extend(group.busy_keys.take().map(|(key, count)| BusyKey {
                 key: key.into(),

@@ -38,6 +38,8 @@ const REPORTED_MAX: usize = 4;
 /// may be reachable.
 #[derive(Debug, Default)]
 pub(super) struct AddressBook {
+    /// The address to which each store's messages are sent.
+    current: BTreeMap<u64, String>,
     /// The persisted address of each store, including this one.
     stored: BTreeMap<u64, String>,
     /// Addresses of other stores given in the configuration, as pairs of store id (0 if unknown) and address.
@@ -51,38 +53,76 @@ pub(super) struct AddressBook {
 }
 
 impl AddressBook {
-    /// Loads the address book at startup. Also returns the address to use for each other store.
-    pub fn open<V: Vfs, I: MemIndex>(
-        db: &Db<V, I>,
-        options: &StoreOptions,
-    ) -> Result<(Self, BTreeMap<u64, String>)> {
+    /// Loads the address book at startup.
+    pub fn open<V: Vfs, I: MemIndex>(db: &Db<V, I>, options: &StoreOptions) -> Result<Self> {
         let hints = &options.others;
         let pair = |store: StoreInfo| (store.id, store.address);
         let (stored, mapped) = (rows::addresses(db)?, control::map::stores(db)?);
         let all = hints.iter().cloned().chain(mapped).map(pair).chain(stored.clone());
-        let addresses =
+        let current =
             all.filter(|(id, address)| ![0, options.id].contains(id) && !address.is_empty()).collect();
         let hints = hints.iter().cloned().map(pair).collect();
-        Ok((Self { stored, hints, ..Self::default() }, addresses))
+        Ok(Self { current, stored, hints, ..Self::default() })
+    }
+
+    /// The address to which each store's messages are sent.
+    pub const fn current(&self) -> &BTreeMap<u64, String> {
+        &self.current
+    }
+
+    pub fn set(&mut self, store: u64, address: String) {
+        self.current.insert(store, address);
+    }
+
+    fn add_hints(&mut self, hints: Vec<StoreInfo>, tick: u64) {
+        for StoreInfo { id, address, .. } in hints {
+            self.hints.remove(&(0, address.clone()));
+            self.current.entry(id).or_insert_with(|| address.clone());
+            self.hints.insert((id, address));
+        }
+        self.changed = tick;
+    }
+
+    /// Keeps a reported address of an unresponsive store, to be probed.
+    fn add_candidate(&mut self, store: u64, address: &str, tick: u64) {
+        let reported = self.reported.entry(store).or_default();
+        if reported.iter().all(|other| other != address) {
+            reported.push(address.to_owned());
+            reported.drain(..reported.len().saturating_sub(REPORTED_MAX));
+            self.changed = tick;
+        }
+    }
+
+    /// The configured and reported addresses, with their store ids.
+    fn candidates(&self) -> impl Iterator<Item = (u64, &str)> {
+        let hints = self.hints.iter().map(|(id, address)| (*id, &address[..]));
+        hints.chain(self.reported.iter().flat_map(|(id, all)| all.iter().map(|at| (*id, &at[..]))))
+    }
+
+    /// The ticks between rounds of probes.
+    const fn probe_period(&self, tick: u64) -> u64 {
+        if tick < self.changed + EAGER_TICKS { HEARTBEAT_TICKS } else { LAZY_TICKS }
+    }
+
+    /// Forgets which store is at which address. Only for a store that belongs to no cluster.
+    pub fn forget_store_ids(&mut self) {
+        self.current.clear();
+        self.reported.clear();
+        self.hints.retain(|(id, _)| *id == 0);
+    }
+
+    /// Records that a store's address has been written to its metadata row.
+    pub fn mark_stored(&mut self, known: KnownStore) {
+        self.reported.remove(&known.store);
+        self.stored.insert(known.store, known.address);
     }
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Adds address hints, like those of [`StoreOptions::others`].
     pub(super) fn add_hints(&mut self, hints: Vec<StoreInfo>) {
-        for StoreInfo { id, address, .. } in hints {
-            self.book.hints.remove(&(0, address.clone()));
-            self.addresses.entry(id).or_insert_with(|| address.clone());
-            self.book.hints.insert((id, address));
-        }
-        (self.heartbeat_is_due, self.book.changed) = (true, self.ticks);
-    }
-
-    /// Forgets which store is at which address. Only for a store that belongs to no cluster.
-    pub(super) fn forget_store_ids(&mut self) {
-        self.addresses.clear();
-        self.book.reported.clear();
-        self.book.hints.retain(|(id, _)| *id == 0);
+        self.directory.addresses.add_hints(hints, self.ticks);
+        self.reports.send_soon();
     }
 
     /// Records an unconfirmed network address for `store`. Raft messages use it only if no address is known for that
@@ -91,25 +131,17 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if store == 0 || store == self.options.id || address.is_empty() {
             return;
         }
-        let known = self.addresses.entry(store).or_insert_with(|| address.to_owned());
+        let known = self.directory.addresses.current.entry(store).or_insert_with(|| address.to_owned());
         if known == address || !self.is_silent(store) {
             return;
         }
-        let reported = self.book.reported.entry(store).or_default();
-        if reported.iter().all(|other| other != address) {
-            reported.push(address.to_owned());
-            reported.drain(..reported.len().saturating_sub(REPORTED_MAX));
-            self.book.changed = self.ticks;
-        }
+        self.directory.addresses.add_candidate(store, address, self.ticks);
     }
 
     /// Returns all known and candidate addresses of other stores, with their ids.
     pub(super) fn all_addresses(&self) -> BTreeSet<(u64, &str)> {
-        let hints = self.book.hints.iter().map(|(id, address)| (*id, &address[..]));
-        let reported = self.book.reported.iter().flat_map(|(id, all)| all.iter().map(|at| (*id, &at[..])));
         self.others()
-            .chain(hints)
-            .chain(reported)
+            .chain(self.directory.addresses.candidates())
             .filter(|(id, _)| *id == 0 || *id != self.options.id)
             .collect()
     }
@@ -118,7 +150,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     pub(super) fn address_redirect(&self, reply: &mut Reply) {
         if let Reply::Answer(Answer::Refusal(Refusal { why: Some(Why::NotLeader(hint)) })) = reply
             && let Some((id, address)) =
-                hint.leader.and_then(|peer| self.addresses.get_key_value(&peer.store))
+                hint.leader.and_then(|peer| self.directory.addresses.current().get_key_value(&peer.store))
         {
             hint.store = Some(StoreInfo { id: *id, address: address.clone(), ..StoreInfo::default() });
         }
@@ -126,16 +158,16 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     /// Returns the address probes that are due, each with its destination. Call it after each [`super::Event::Tick`].
     pub fn probes(&mut self, now: Now) -> Vec<(String, RaftBatch)> {
-        let period = if self.ticks < self.book.changed + EAGER_TICKS { HEARTBEAT_TICKS } else { LAZY_TICKS };
+        let period = self.directory.addresses.probe_period(self.ticks);
         if self.identity.is_none() || !self.ticks.is_multiple_of(period) {
             return Vec::new();
         }
         let targets = self.probe_targets();
-        let round = targets.iter().cycle().skip(self.book.sent % targets.len().max(1));
+        let round = targets.iter().cycle().skip(self.directory.addresses.sent % targets.len().max(1));
         let probe =
             |(store, address): &(u64, &str)| ((*address).to_owned(), self.batch_to(*store, Vec::new(), now));
         let probes: Vec<_> = round.take(targets.len().min(PROBES_MAX)).map(probe).collect();
-        self.book.sent += probes.len();
+        self.directory.addresses.sent += probes.len();
         probes
     }
 
@@ -146,13 +178,15 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let mut targets = self.all_addresses();
         // A configured address hint may have no store id or a wrong one, so probe that address for every cluster
         // member. If no store responds, do the same with the persisted addresses: members may have swapped them.
-        let hints = self.book.hints.iter().map(|(_, address)| &address[..]);
-        let swapped = self.book.stored.values().map(String::as_str).filter(|_| heard.is_empty());
+        let hints = self.directory.addresses.hints.iter().map(|(_, address)| &address[..]);
+        let swapped =
+            self.directory.addresses.stored.values().map(String::as_str).filter(|_| heard.is_empty());
         for address in hints.chain(swapped) {
-            targets.extend(self.disks.keys().map(|member| (*member, address)));
+            targets.extend(self.directory.members().map(|member| (*member, address)));
         }
         targets.retain(|(store, address)| {
-            let is_in_use = self.addresses.get(store).is_some_and(|known| known == address);
+            let is_in_use =
+                self.directory.addresses.current().get(store).is_some_and(|known| known == address);
             let is_taken = heard.contains(address) || *address == self.options.address;
             *store != 0 && self.is_silent(*store) && !is_in_use && !is_taken
         });
@@ -162,26 +196,22 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Persists changed addresses: this store's own, and those of responsive stores.
     pub(super) fn save_addresses(&mut self) -> Result<()> {
         let heard = self.others().filter(|(id, _)| !self.is_silent(*id));
-        let heard = heard.filter_map(|(id, address)| Some((id, *self.disks.get(&id)?, address)));
+        let heard = heard.filter_map(|(id, address)| Some((id, self.directory.disk_of(id)?, address)));
         let own = self.identity.map(|own| (own.store, own.disk, &self.options.address[..]));
         let changed: Vec<KnownStore> = heard
             .chain(own)
-            .filter(|(id, _, address)| self.book.stored.get(id).map_or("", String::as_str) != *address)
+            .filter(|(id, _, address)| {
+                self.directory.addresses.stored.get(id).map_or("", String::as_str) != *address
+            })
             .map(|(store, disk, address)| KnownStore { store, disk, address: address.to_owned() })
             .collect();
         let mut batch = WriteBatch::new();
         changed.iter().try_for_each(|known| rows::put_store(&mut batch, known))?;
         // If the engine cannot accept the write now, the addresses are saved at the next store heartbeat.
         if !changed.is_empty() && self.try_write(&batch)?.is_some() {
-            changed.into_iter().for_each(|known| self.address_is_stored(known));
+            changed.into_iter().for_each(|known| self.directory.addresses.mark_stored(known));
             self.flush_at_next_tick();
         }
         Ok(())
-    }
-
-    /// Records that a store's address has been written to its metadata row.
-    pub(super) fn address_is_stored(&mut self, known: KnownStore) {
-        self.book.reported.remove(&known.store);
-        self.book.stored.insert(known.store, known.address);
     }
 }

@@ -131,7 +131,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         now: Now,
         out: &mut Outbox<V, I>,
     ) -> Result<Vec<u64>> {
-        let (active, mut left) = (std::mem::take(&mut self.active), Vec::new());
+        let (active, mut left) = (self.run_queue.take_active(), Vec::new());
         let stage = ApplyStage { shared: shared!(self, now) };
         for output in run_stage(&stage, &mut self.groups, active.keys().copied(), workers)? {
             merge(&mut out.replies, output.replies);
@@ -145,7 +145,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
             // A group that made no progress waits for something else, such as a tick. Running it again would spin.
             let has_progressed = |region: &u64| active.get(region) == Some(&true);
-            self.awake.extend(output.busy.into_iter().filter(has_progressed));
+            self.run_queue.schedule_all(output.busy.into_iter().filter(has_progressed));
             output.lagging.into_iter().try_for_each(|region| self.offer_snapshot(region))?;
             left.extend(output.left);
         }
@@ -182,7 +182,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.log.retention.applied(peer, seq, last.index, true);
             if region == control::REGION {
                 self.raise_cluster_version(control::map::cluster_version(&self.db)?)?;
-                self.time_limit = self.time_limit.max(control::time_limit(&self.db)?);
+                self.clock.raise_limit(control::time_limit(&self.db)?);
                 self.reload_settings()?;
             }
             let Some(group) = self.groups.get_mut(&region) else { return Ok(()) };
@@ -190,8 +190,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             let leads = group.leader_term().is_some();
             let gc_follows = group.state().readable_from > readable_from;
             if epoch(group.region()) != before {
-                self.sizes.remove(&region);
-                self.heartbeat_is_due = true;
+                self.reports.forget_size(region);
+                self.reports.send_soon();
             }
             if changes_region {
                 // ORDER: after applying a change to the region's membership or range, persist the commit index before
@@ -199,7 +199,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 // could forget in a crash that the change is committed, and elect a leader with an outdated membership.
                 self.log.push(Record::vote(peer, RaftVote { commit: last.index, ..group.vote() }));
             }
-            self.active.insert(region, true);
+            self.run_queue.activate([(region, true)]);
             if gc_follows {
                 self.flush_soon();
             }

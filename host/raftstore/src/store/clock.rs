@@ -60,9 +60,24 @@ pub(super) struct Clock {
     /// The monotonic time and the term since which this store has led the control region without having started the
     /// TSO's clock.
     waits_since: Option<(u64, u64)>,
+    /// An upper bound on the timestamps that the TSO has issued. It never decreases.
+    limit: u64,
 }
 
 impl Clock {
+    pub const fn limit(&self) -> u64 {
+        self.limit
+    }
+
+    pub fn raise_limit(&mut self, limit: u64) {
+        self.limit = self.limit.max(limit);
+    }
+
+    /// Returns the highest timestamp that a command may carry now, by both the estimate and the TSO's limit.
+    pub fn command_limit(&self, mono_ms: u64, cluster_version: u32) -> u64 {
+        self.timestamp_bound(mono_ms, cluster_version).min(self.limit)
+    }
+
     pub fn reading(&self, mono_ms: u64) -> Option<ClockReading> {
         let (base, since_ms) = self.base?;
         let passed_ms = mono_ms.saturating_sub(since_ms);
@@ -171,7 +186,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     fn wall_clocks(&self, now: Now) -> WallClocks {
         let age = |heard: &Now| now.mono_ms.saturating_sub(heard.mono_ms);
-        let others = self.clocks.iter().filter(|(_, heard)| age(heard) < WALL_MS);
+        let others = self.directory.heard().iter().filter(|(_, heard)| age(heard) < WALL_MS);
         let others = others.map(|(store, heard)| (*store, heard.unix_ms.saturating_add(age(heard))));
         let by_store: BTreeMap<u64, u64> = others.chain([(self.options.id, now.unix_ms)]).collect();
         let missing = self.groups.get(&control::REGION).map_or(0, |group| {

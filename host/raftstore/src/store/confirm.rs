@@ -97,7 +97,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             questions.must_widen |= link.is_late;
         }
         if std::mem::take(&mut questions.must_widen) {
-            for region in self.running.keys() {
+            for region in self.run_queue.running() {
                 let Some(group) = self.groups.get_mut(region) else { continue };
                 group.widen_round();
                 questions.collect(group);
@@ -132,7 +132,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         for ((&region, &peer), (&term, &round)) in rows {
             let Some(group) = self.groups.get_mut(&region) else { continue };
             if group.on_confirmation(Question { region, peer, term, round }) {
-                self.awake.insert(region);
+                self.run_queue.schedule(region);
             } else {
                 questions.collect(group);
             }

@@ -32,7 +32,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         // ORDER: the id must be durable before `init` gives it replicas, or the new cluster might never get a quorum.
         self.db.flush()?;
         self.options.id = id;
-        self.sync_counters.set_store(id);
+        self.log.sync_counters.set_store(id);
         Ok(())
     }
 
@@ -42,7 +42,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if assigned_id != 0 && [self.options.id, enlist.duplicate_id] == [assigned_id; 2] {
             self.set_id(0)?;
             // The run of `init` that assigned this id was also wrong about the ids of the others.
-            self.forget_store_ids();
+            self.directory.addresses.forget_store_ids();
         }
         if self.options.id == 0 && enlist.id != 0 {
             self.set_id(enlist.id)?;

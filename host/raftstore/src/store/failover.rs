@@ -43,7 +43,7 @@ pub(super) struct Suspects(BTreeMap<u64, Suspect>);
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     fn life_of(&self, store: u64) -> Option<u64> {
-        self.sync_counters.of(store).map(|mark| mark.life)
+        self.log.sync_counters.of(store).map(|mark| mark.life)
     }
 
     /// Handles the transport's failure to reach `store`.
@@ -90,7 +90,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let led = self
             .groups
             .iter()
-            .filter(|(id, group)| group.follows_store(store) && !self.installing.contains_key(id));
+            .filter(|(id, group)| group.follows_store(store) && !self.snapshots.is_paused(id));
         let led: Vec<u64> = led.map(|(region, _)| *region).take(ELECTIONS_MAX).collect();
         self.set_verdict(store, if led.len() < ELECTIONS_MAX { Verdict::Handled } else { Verdict::Down });
         for region in led {

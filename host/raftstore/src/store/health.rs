@@ -167,7 +167,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let heard = health.others.len();
         health.others.retain(|_, other| self.ticks < other.tick + SILENT_TICKS);
         if health.others.len() < heard {
-            (health.has_changed, self.heartbeat_is_due) = (true, true);
+            health.has_changed = true;
+            self.reports.send_soon();
         }
         health.free_bytes = engine.fs().free_space(engine.dir()).ok().filter(|free| *free != u64::MAX);
         let state = match (health.free_bytes, health.recovering) {
@@ -179,7 +180,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         };
         if state != health.state {
             tracing::warn!(store = self.options.id, state = ?state, free_bytes = health.free_bytes, "the health of the disk changed");
-            (health.state, self.heartbeat_is_due) = (state, true);
+            health.state = state;
+            self.reports.send_soon();
         }
         let all =
             health.others.iter().map(|(id, other)| (*id, other.state)).chain([(self.options.id, state)]);

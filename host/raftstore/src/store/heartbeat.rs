@@ -19,22 +19,11 @@ pub(super) const FULL_HEARTBEAT_TICKS: u64 = 4 * HEARTBEAT_TICKS;
 pub(super) const SILENT_TICKS: u64 = 3 * HEARTBEAT_TICKS;
 /// A replica without a leader for this many ticks is reported, because it may have been removed from its region.
 pub(super) const LOST_TICKS: u64 = 100;
-/// Number of cached region sizes that are refreshed per heartbeat.
-const SIZES: usize = 16;
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// Drops the next few cached region sizes in round-robin order, so that the heartbeat measures them again.
-    pub(super) fn age_sizes(&mut self) {
-        let behind = self.sizes.range(self.sized + 1..).chain(self.sizes.range(..=self.sized));
-        for region in behind.map(|(region, _)| *region).take(SIZES).collect::<Vec<_>>() {
-            self.sizes.remove(&region);
-            self.sized = region;
-        }
-    }
-
     /// Returns a region's approximate size in bytes, and its split key if it is too large.
     fn size(&mut self, region: u64) -> Result<(u64, Bytes)> {
-        if let Some(size) = self.sizes.get(&region) {
+        if let Some(size) = self.reports.size(region) {
             return Ok(size.clone());
         }
         let range = self.groups.get(&region).map(Group::region).filter(|_| region != control::REGION);
@@ -46,7 +35,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         } else {
             None
         };
-        Ok(self.sizes.entry(region).or_insert((bytes, split_key.unwrap_or_default().into())).clone())
+        Ok(self.reports.cache_size(region, (bytes, split_key.unwrap_or_default().into())).clone())
     }
 
     /// Adds the report of a region that this store leads to the heartbeat.
@@ -54,7 +43,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let (bytes, by_size) = self.size(region)?;
         let Some(group) = self.groups.get_mut(&region) else { return Ok(()) };
         // The split thresholds are not known before the control region's leader has sent the cluster settings.
-        let has_settings = self.control_store.is_some();
+        let has_settings = self.reports.control_store().is_some();
         // Merge only up to half the split size, so that merges and splits do not undo each other.
         let merge_bytes =
             if has_settings && !group.load().is_busy() { self.options.split_bytes / 2 } else { 0 };
@@ -84,8 +73,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 
     pub(super) fn heartbeat(&mut self, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
-        let is_full =
-            std::mem::take(&mut self.heartbeat_is_due) || self.ticks.is_multiple_of(FULL_HEARTBEAT_TICKS);
+        let is_full = self.reports.take_due() || self.ticks.is_multiple_of(FULL_HEARTBEAT_TICKS);
         let others = self.others().map(|(id, address)| StoreInfo {
             id,
             address: address.to_owned(),
@@ -95,16 +83,16 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let mut heartbeat = Beat {
             replicas: self.groups.len() as u64,
             stores: others.collect(),
-            brief: !is_full && self.control_knows_all_regions && !self.idle.is_empty(),
+            brief: !is_full && self.reports.may_be_brief() && !self.run_queue.idle().is_empty(),
             knows_all: self.groups.get(&control::REGION).is_some_and(Group::knows_all_regions),
             settings: self.settings_to_send(),
-            stopping: self.is_stopping,
+            stopping: self.lifecycle.is_announced(),
             ..self.health.heartbeat(&self.options)
         };
         let mut led = Vec::new();
-        let idle = self.idle.keys().take_while(|_| !heartbeat.brief);
+        let idle = self.run_queue.idle().keys().take_while(|_| !heartbeat.brief);
         for (region, group) in
-            self.running.keys().chain(idle).filter_map(|id| Some((id, self.groups.get(id)?)))
+            self.run_queue.running().chain(idle).filter_map(|id| Some((id, self.groups.get(id)?)))
         {
             // Report the region even while an admin command is pending. GC safe point updates are admin commands and
             // can coincide with every heartbeat, so the region might otherwise never be reported.
@@ -129,13 +117,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// at most the control region's.
     pub(super) fn heartbeat_for(&self, store: u64, heartbeat: &Beat) -> Beat {
         let control = usize::from(heartbeat.led.first().is_some_and(|first| first.id == control::REGION));
-        let sends_all =
-            control == 0 && self.control_store.is_none_or(|leader| leader == store || self.is_silent(leader));
+        let sends_all = control == 0
+            && self.reports.control_store().is_none_or(|leader| leader == store || self.is_silent(leader));
         let count = if sends_all { heartbeat.led.len() } else { control };
         Beat {
             led: heartbeat.led[..count].to_vec(),
             reports: heartbeat.reports[..count].to_vec(),
-            idle: self.idle_with(store),
+            idle: self.run_queue.idle_with(self.options.id, store),
             lost: heartbeat.lost.clone(),
             stores: heartbeat.stores.clone(),
             frozen: heartbeat.frozen.clone(),
@@ -149,15 +137,11 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let is_own = from.id == self.options.id;
         if !is_own {
             self.health.on_store_heartbeat(from.id, heartbeat, self.ticks);
-            self.on_idle_report(from.id, &heartbeat.idle);
+            self.run_queue.on_idle_report(from.id, &heartbeat.idle, self.ticks);
             self.receive_settings(heartbeat);
         }
         if heartbeat.led.iter().any(|region| region.id == control::REGION) {
-            // A new control region leader has no region reports yet, so send it a full heartbeat.
-            self.heartbeat_is_due |= self.control_store.replace(from.id) != Some(from.id);
-            self.heartbeat_is_due |=
-                std::mem::replace(&mut self.control_knows_all_regions, heartbeat.knows_all)
-                    && !heartbeat.knows_all;
+            self.reports.on_control_heartbeat(from.id, heartbeat.knows_all);
         }
         if self.wake(control::REGION)
             && let Some(group) = self.groups.get_mut(&control::REGION)

@@ -6,9 +6,7 @@ use nokv_proto::v1::group_message::Note;
 use super::heartbeat::HEARTBEAT_TICKS;
 use super::{Outbox, Store};
 use crate::group::Now;
-use crate::group::raft::Role;
 use crate::planted::{self, Bug};
-use crate::snapshot;
 
 /// Ticks between disk health checks.
 const HEALTH_TICKS: u64 = 4;
@@ -39,18 +37,15 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.collect_garbage(now, out)?;
         self.watch_suspects();
         self.continue_shutdown();
-        // A deposed leader sends no snapshots, so release the engine snapshots that its exports hold.
-        let groups = &self.groups;
-        self.exports
-            .retain(|(region, _), _| groups.get(region).is_some_and(|g| g.raft().role() == Role::Leader));
+        self.snapshots.drop_stale_exports(&self.groups);
         let is_due = self.ticks.is_multiple_of(HEARTBEAT_TICKS);
         if is_due {
             self.give_up_empty();
-            self.age_sizes();
+            self.reports.age_sizes();
             self.evict_leaders();
             self.save_addresses()?;
         }
-        if self.heartbeat_is_due || is_due {
+        if self.reports.is_due() || is_due {
             self.heartbeat(now, out)?;
         }
         self.dispatch_operators(now, out)?;
@@ -61,9 +56,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.log.is_due |= self.identity.is_some();
         }
         if self.ticks.is_multiple_of(FILE_TICKS) && !planted::is(Bug::SnapshotFilesStay) {
-            self.remove_unused_files();
+            self.snapshots.remove_unused_files(&self.db, &self.groups);
         }
-        if self.flush_at.take_if(|at| *at <= self.ticks).is_some() {
+        if self.space.take_due_flush(self.ticks) {
             match self.db.engine().rotate_memtable() {
                 Err(error) if error.is_no_space() || matches!(error, Error::Busy(_)) => self.flush_soon(),
                 rotated => rotated?,
@@ -72,26 +67,22 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(())
     }
 
-    /// Removes received snapshot files whose Raft message was lost or rejected.
-    fn remove_unused_files(&mut self) {
-        let regions = self.installing.keys().chain(self.coming.keys());
-        let busy: Vec<u64> = regions.filter_map(|region| Some(self.groups.get(region)?.peer())).collect();
-        self.unused_files = snapshot::sweep_unused(&self.db, &busy, &self.unused_files);
-    }
-
     /// Schedules a memtable flush, so that the space of deleted data is reclaimed.
     pub(super) fn flush_soon(&mut self) {
-        self.flush_at.get_or_insert(self.ticks + FLUSH_TICKS);
+        self.space.request_flush(self.ticks + FLUSH_TICKS);
     }
 
     pub(crate) const fn flush_at_next_tick(&mut self) {
-        self.flush_at = Some(self.ticks);
+        self.space.set_flush(self.ticks);
     }
 
     fn tick_groups(&mut self, now: Now) {
-        let campaigns = std::mem::take(&mut self.campaigns);
-        for region in self.running.keys().filter(|region| !self.installing.contains_key(region)) {
-            let Some(group) = self.groups.get_mut(region) else { continue };
+        let campaigns = self.run_queue.take_campaigns();
+        self.run_queue.schedule_running(|region| {
+            if self.snapshots.is_paused(region) {
+                return false;
+            }
+            let Some(group) = self.groups.get_mut(region) else { return false };
             group.tick();
             if self.cluster_version >= 2 && group.misses_leader() {
                 group.broadcast(Note::Wake(true));
@@ -102,10 +93,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             if self.ticks.is_multiple_of(HEARTBEAT_TICKS) {
                 group.load().end_window(now.mono_ms, self.options.split_load);
             }
-            self.awake.insert(*region);
-        }
+            true
+        });
         // Hibernating groups keep their caches, so this covers all groups.
-        if self.ticks.is_multiple_of(HEARTBEAT_TICKS) && self.cache_memory.used() > 0 {
+        if self.ticks.is_multiple_of(HEARTBEAT_TICKS) && self.resources.has_cached() {
             self.groups.values_mut().for_each(|group| group.cache().evict(now.mono_ms));
         }
     }
@@ -116,7 +107,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let groups = self
             .groups
             .iter_mut()
-            .filter(|(id, group)| group.raft().log_bytes() > 0 && !self.installing.contains_key(id));
+            .filter(|(id, group)| group.raft().log_bytes() > 0 && !self.snapshots.is_paused(id));
         let mut groups: Vec<_> = groups.map(|(_, group)| group).collect();
         groups.sort_by_key(|group| std::cmp::Reverse(group.raft().log_bytes()));
         let mut left = self.options.raft.log_bytes_kept.saturating_mul(logs);

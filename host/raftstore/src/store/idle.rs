@@ -17,54 +17,32 @@ use nokv_proto::v1::group_message::Note;
 
 use super::Store;
 use super::heartbeat::{FULL_HEARTBEAT_TICKS, HEARTBEAT_TICKS, SILENT_TICKS};
+use super::run_queue::IdleGroup;
 
 /// A region hibernates after this many ticks without work.
 const IDLE_TICKS: u64 = 40;
 /// Maximum number of hibernating replicas woken per tick after a store fails or returns.
 const WAKES_MAX: usize = 64;
 
-/// The state of a hibernating replica.
-pub(super) struct IdleGroup {
-    /// The id of the leader's store, and the tick at which that store's heartbeat last listed the region as
-    /// hibernating.
-    leader: u64,
-    reported_tick: u64,
-    /// A bitmask with the [`bit`] of each store that has a replica.
-    stores: u64,
-}
-
-/// Maps a store id to one of 64 bits. A collision only makes a heartbeat list a few unnecessary regions.
-const fn bit(store: u64) -> u64 {
-    1 << (store % 64)
-}
-
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Returns the number of hibernating replicas.
     pub fn idle_groups(&self) -> usize {
-        self.idle.len()
+        self.run_queue.idle().len()
     }
 
     /// Wakes a replica and marks it as having work. Returns false if it does not exist or is installing a snapshot.
     pub(super) fn wake(&mut self, region: u64) -> bool {
-        let is_here = self.groups.contains_key(&region) && !self.installing.contains_key(&region);
+        let is_here = self.groups.contains_key(&region) && !self.snapshots.is_paused(&region);
         if is_here {
-            self.mark_running(region);
+            self.run_queue.wake(region, self.ticks);
         }
         is_here
-    }
-
-    /// Like [`Store::wake`], for a replica that is known to exist and not to be installing a snapshot.
-    pub(super) fn mark_running(&mut self, region: u64) {
-        if self.running.insert(region, self.ticks).is_none() {
-            self.idle.remove(&region);
-        }
-        self.awake.insert(region);
     }
 
     /// Like [`Store::wake`], but a hibernating follower also wakes the other members, which do not know about the new
     /// work.
     pub(super) fn wake_all(&mut self, region: u64) -> bool {
-        if self.idle.get(&region).is_some_and(|idle_group| idle_group.leader != self.options.id)
+        if self.run_queue.idle().get(&region).is_some_and(|idle_group| idle_group.leader != self.options.id)
             && let Some(group) = self.groups.get_mut(&region)
         {
             group.broadcast(Note::Wake(true));
@@ -80,19 +58,18 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Hibernates the regions that this store leads and that have no work, and wakes those that need attention.
     pub(super) fn watch_idle(&mut self) {
         let own = self.options.id;
-        let unused = self.running.iter().filter(|(_, used)| **used + IDLE_TICKS <= self.ticks);
-        let quiet: Vec<u64> =
-            unused.map(|(region, _)| *region).filter(|region| self.may_idle(*region)).collect();
+        let unused = self.run_queue.unused_for(IDLE_TICKS, self.ticks);
+        let quiet: Vec<u64> = unused.filter(|region| self.may_idle(*region)).collect();
         for region in quiet {
             if let Some(group) = self.groups.get_mut(&region)
                 && let Some(idle) = group.idle_state()
             {
                 group.broadcast(Note::Idle(idle));
-                self.awake.insert(region);
+                self.run_queue.schedule(region);
                 self.sleep(region, own);
             }
         }
-        if self.needed.is_empty() && self.ticks.is_multiple_of(HEARTBEAT_TICKS) {
+        if !self.run_queue.has_wakeups() && self.ticks.is_multiple_of(HEARTBEAT_TICKS) {
             let looks = std::mem::take(&mut self.health.has_changed)
                 || self.ticks.is_multiple_of(FULL_HEARTBEAT_TICKS);
             let is_needed = |region: u64, idle_group: &IdleGroup| {
@@ -102,14 +79,11 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                     idle_group.reported_tick + SILENT_TICKS <= self.ticks
                 }
             };
-            self.needed = self
-                .idle
-                .iter()
-                .filter(|(region, idle_group)| is_needed(**region, idle_group))
-                .map(|(region, _)| *region)
-                .collect();
+            let needed =
+                self.run_queue.idle().iter().filter(|(region, idle_group)| is_needed(**region, idle_group));
+            self.run_queue.queue_wakeups(needed.map(|(region, _)| *region).collect());
         }
-        for region in self.needed.split_off(self.needed.len().saturating_sub(WAKES_MAX)) {
+        for region in self.run_queue.take_wakeups(WAKES_MAX) {
             self.wake_all(region);
         }
     }
@@ -127,35 +101,15 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 
     fn sleep(&mut self, region: u64, leader: u64) {
-        if self.installing.contains_key(&region) {
+        if self.snapshots.is_paused(&region) {
             return;
         }
-        self.running.remove(&region);
-
         let mut peers = self.groups.get(&region).into_iter().flat_map(|group| &group.region().peers);
-        let stores = peers.clone().fold(0, |stores, peer| stores | bit(peer.store));
-        self.idle.insert(region, IdleGroup { leader, reported_tick: self.ticks, stores });
+        self.run_queue.sleep(region, leader, peers.clone(), self.ticks);
         if !peers.any(|peer| self.is_silent(peer.store))
             && let Some(group) = self.groups.get_mut(&region)
         {
             group.trim_log(0, true);
-        }
-    }
-
-    /// Returns the hibernating regions that this store leads and that have a replica on `store`.
-    pub(super) fn idle_with(&self, store: u64) -> Vec<u64> {
-        let led = self.idle.iter().filter(|(_, idle_group)| idle_group.leader == self.options.id);
-        led.filter(|(_, idle_group)| idle_group.stores & bit(store) != 0).map(|(region, _)| *region).collect()
-    }
-
-    /// Handles the list of hibernating regions in another store's heartbeat, as a sign of life from their leaders.
-    pub(super) fn on_idle_report(&mut self, store: u64, regions: &[u64]) {
-        for region in regions {
-            if let Some(idle_group) =
-                self.idle.get_mut(region).filter(|idle_group| idle_group.leader == store)
-            {
-                idle_group.reported_tick = self.ticks;
-            }
         }
     }
 }

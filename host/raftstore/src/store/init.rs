@@ -159,7 +159,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
         self.write_cluster(init, regions)?;
         for store in init.stores.iter().filter(|store| store.id != own) {
-            self.addresses.insert(store.id, store.address.clone());
+            self.directory.addresses.set(store.id, store.address.clone());
         }
         Ok(Answer::Done(v1::Done {}))
     }

@@ -11,11 +11,12 @@
 
 use std::collections::BTreeSet;
 
-use nokv_db::{Db, MemIndex, Position, RecordKind, Result, TypedSection, Vfs};
+use nokv_db::{Db, MemIndex, Position, RecordKind, Result, Seq, TypedSection, Vfs};
 use nokv_proto::Message;
 use nokv_proto::v1::{RaftEntry, RaftRecord, RaftVote};
 
-use super::{Store, sync_counters};
+use super::Store;
+use super::sync_counters::{self, SyncCounters};
 use crate::group::Now;
 use crate::group::raft::LogProgress;
 use crate::limits::record_bytes;
@@ -135,10 +136,11 @@ pub(super) struct LogQueue {
     /// True if old segments are to be released with the next batch.
     pub cleanup_is_due: bool,
     pub retention: LogRetention,
+    pub sync_counters: SyncCounters,
 }
 
 impl LogQueue {
-    pub const fn new(retention: LogRetention) -> Self {
+    pub const fn new(retention: LogRetention, sync_counters: SyncCounters) -> Self {
         Self {
             records: Vec::new(),
             bytes: 0,
@@ -148,6 +150,7 @@ impl LogQueue {
             is_due: false,
             cleanup_is_due: false,
             retention,
+            sync_counters,
         }
     }
 
@@ -180,6 +183,28 @@ impl LogQueue {
             || self.in_flight.as_ref().is_some_and(|in_flight| in_flight.votes.contains(&peer))
     }
 
+    /// Makes the queued records the batch in flight. `flushed` is the engine's flushed sequence number.
+    fn seal(&mut self, unneeded: Option<Position>, flushed: Seq) {
+        let bytes = self.sync_counters.next(flushed).encode_to_vec();
+        self.push(Record { kind: RecordKind::RaftState, peer: sync_counters::PEER, bytes, last: None });
+        let records = std::mem::take(&mut self.records);
+        let votes = records.iter().filter(|record| record.last.is_none()).map(|record| record.peer).collect();
+        let batch = LogBatch { positions: Vec::with_capacity(records.len()), records, unneeded };
+        (self.in_flight, self.bytes, self.is_due) =
+            (Some(InFlight { batch: Some(batch), votes, ticks: 0 }), 0, false);
+    }
+
+    /// Records that the batch in flight is durable.
+    fn written(&mut self, batch: LogBatch) {
+        assert_eq!(batch.positions.len(), batch.records.len(), "the batch is written");
+        for (record, at) in batch.records.into_iter().zip(batch.positions) {
+            self.retention.stored(record.peer, at, record.last, record.kind == RecordKind::RaftState);
+        }
+        self.sync_counters.synced();
+        self.in_flight = None;
+        self.durable += 1;
+    }
+
     pub const fn tick(&mut self) {
         if let Some(in_flight) = &mut self.in_flight {
             in_flight.ticks += 1;
@@ -199,14 +224,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             return;
         }
         let unneeded = if std::mem::take(&mut self.log.cleanup_is_due) { self.clean_log() } else { None };
-        let log = &mut self.log;
-        let bytes = self.sync_counters.next(self.db.engine().flushed_seq()).encode_to_vec();
-        log.push(Record { kind: RecordKind::RaftState, peer: sync_counters::PEER, bytes, last: None });
-        let records = std::mem::take(&mut log.records);
-        let votes = records.iter().filter(|record| record.last.is_none()).map(|record| record.peer).collect();
-        let batch = LogBatch { positions: Vec::with_capacity(records.len()), records, unneeded };
-        (log.in_flight, log.bytes, log.is_due) =
-            (Some(InFlight { batch: Some(batch), votes, ticks: 0 }), 0, false);
+        self.log.seal(unneeded, self.db.engine().flushed_seq());
         self.health.syncing_ms = Some(now.mono_ms);
     }
 
@@ -224,12 +242,12 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         for peer in self.log.retention.behind(Position { segment: end.segment, offset: 0 }) {
             let group = self.groups.values().find(|group| group.peer() == peer);
             if peer == sync_counters::PEER
-                || group.is_some_and(|group| self.installing.contains_key(&group.region().id))
+                || group.is_some_and(|group| self.snapshots.is_paused(&group.region().id))
             {
                 continue;
             }
             let uninitialized = || {
-                let logged = self.uninitialized.get(&peer)?;
+                let logged = self.absent.log(peer)?;
                 let vote = RaftVote { commit: logged.commit, ..logged.vote.unwrap_or_default() };
                 Some((vote, 0, logged.entries.clone()))
             };
@@ -238,7 +256,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 (vote, group.state().generation, group.raft().unapplied())
             });
             let needed = alive.or_else(uninitialized);
-            if needed.is_none() && self.tombstoned.iter().any(|(_, tombstoned)| *tombstoned == peer) {
+            if needed.is_none() && self.absent.tombstoned().any(|tombstoned| tombstoned == peer) {
                 continue;
             }
             self.log.retention.forget(peer);
@@ -289,14 +307,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 
     fn on_log_written(&mut self, batch: LogBatch) {
-        assert_eq!(batch.positions.len(), batch.records.len(), "the batch is written");
-        for (record, at) in batch.records.into_iter().zip(batch.positions) {
-            self.log.retention.stored(record.peer, at, record.last, record.kind == RecordKind::RaftState);
-        }
-        self.sync_counters.synced();
-        self.log.in_flight = None;
-        self.log.durable += 1;
-        self.awake.append(&mut self.log.waiting);
-        self.resume_installed();
+        self.log.written(batch);
+        self.run_queue.schedule_all(std::mem::take(&mut self.log.waiting));
+        self.snapshots.resume_logged(self.log.durable, |region| self.run_queue.schedule(region));
     }
 }

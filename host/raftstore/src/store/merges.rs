@@ -14,14 +14,14 @@ use nokv_db::{MemIndex, Seq, Vfs};
 use nokv_proto::v1::{Epoch, Order, PeerState, Region, RemovedPeer};
 
 use super::Store;
-use super::snapshots::Installing;
+use super::snapshot_table::Installing;
 use crate::group::Group;
 use crate::planted::{self, Bug};
 use crate::region::{epoch, replaces};
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     fn at_epoch(&self, wanted: Epoch) -> Option<&Group> {
-        let is_here = !self.installing.contains_key(&wanted.region);
+        let is_here = !self.snapshots.is_paused(&wanted.region);
         self.groups.get(&wanted.region).filter(|group| is_here && epoch(group.region()) == wanted)
     }
 
@@ -71,17 +71,17 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         replaces(range, old)
             && range.start < old.start
             && !group.has_unapplied()
-            && !self.installing.contains_key(&old.id)
+            && !self.snapshots.is_paused(&old.id)
     }
 
     /// Stops the replicas that the incoming snapshot of `region` replaces. Their ranges stay reserved until it is
     /// installed.
     pub(super) fn stop_replaced(&mut self, region: u64) -> Vec<PeerState> {
-        let Some(range) = self.coming.get(&region) else { return Vec::new() };
+        let Some(range) = self.snapshots.reserved().get(&region).cloned() else { return Vec::new() };
         let mut states = Vec::new();
-        for (id, group) in self.groups.iter().filter(|(_, group)| replaces(range, group.region())) {
-            self.active.remove(id);
-            self.installing.insert(*id, Installing::Replaced);
+        for (id, group) in self.groups.iter().filter(|(_, group)| replaces(&range, group.region())) {
+            self.run_queue.deactivate(*id);
+            self.snapshots.pause(*id, Installing::Replaced);
             states.push(group.state().clone());
         }
         states
@@ -90,8 +90,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Drops the replicas that an installed snapshot of `range` has replaced. Their rows are already durably deleted.
     pub(super) fn tombstone_replaced(&mut self, range: &Region) {
         let is_replaced = |id: &u64| self.groups.get(id).is_some_and(|group| replaces(range, group.region()));
-        for region in self.installing.keys().copied().filter(is_replaced).collect::<Vec<_>>() {
-            self.installing.remove(&region);
+        for region in self.snapshots.paused().copied().filter(is_replaced).collect::<Vec<_>>() {
+            self.snapshots.resume(region);
             self.tombstone(region, Seq(0));
         }
     }

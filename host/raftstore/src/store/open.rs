@@ -8,15 +8,20 @@
 //! | a commit index above the applied index | those entries are applied first, so that splits from before the crash are redone |
 //! | a state row with `installing` set | the received snapshot is installed first |
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use nokv_db::{Db, Error, MemIndex, RecordKind, Result, Seq, Vfs};
 use nokv_proto::Message;
 use nokv_proto::v1::{AppliedState, PeerState, RaftEntry, RaftRecord, RaftVote, StoredMarks};
 
+use super::absent::AbsentReplicas;
 use super::addresses::AddressBook;
+use super::contacts::Contacts;
+use super::directory::Directory;
 use super::log::LogQueue;
 use super::removal::last_known;
+use super::reports::Reports;
+use super::snapshot_table::SnapshotTable;
 use super::sync_counters::{self, SyncCounters};
 use super::{CLUSTER_VERSION, Store, StoreOptions};
 use crate::group::control;
@@ -168,54 +173,25 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             (*state, *applied) = Install::new(db.clone(), state.clone(), state.installing, vote).run()?;
         }
         snapshot::sweep(&db)?;
-        let (book, addresses) = AddressBook::open(&db, &options)?;
         let mut store = Self {
-            addresses,
-            book,
             identity,
-            disks: disks.iter().map(|known| (known.store, known.disk)).collect(),
-            clocks: BTreeMap::new(),
-            clock: Default::default(),
-            cache_memory: Default::default(),
-            memory: Default::default(),
-            sync_counters: SyncCounters::new(options.id, options.seed, sync_counters),
-            unused_files: Vec::new(),
-            groups: Default::default(),
-            uninitialized: BTreeMap::new(),
-            tombstoned: Vec::new(),
-            control_store: None,
-            control_knows_all_regions: false,
-            removed: removed.iter().map(|removed| (removed.region, removed.peer)).collect(),
-            peer_stores: BTreeMap::new(),
-            awake: BTreeSet::new(),
-            running: BTreeMap::new(),
-            idle: BTreeMap::new(),
-            needed: Vec::new(),
-            activity: super::activity::Activity::default(),
-            health: Default::default(),
-            contacts: Default::default(),
-            heartbeat_is_due: true,
-            flush_at: None,
-            reclaimable: Default::default(),
-            read_index_id: options.seed,
-            active: BTreeMap::new(),
-            installing: BTreeMap::new(),
-            coming: BTreeMap::new(),
-            campaigns: Vec::new(),
-            sizes: BTreeMap::new(),
-            sized: 0,
-            exports: BTreeMap::new(),
-            // Start at a random id, so that snapshot files of different senders or restarts do not collide at a
-            // receiver.
-            next_file: options.seed,
-            time_limit: 0,
-            read_pool: None,
             cluster_version: identity.map_or(rows::FORM, |identity| identity.form),
-            log: LogQueue::new(log),
             ticks: 0,
             settings: super::settings::StoreSettings::new(&options),
-            is_stopping: false,
-            shutdown: None,
+            groups: Default::default(),
+            absent: AbsentReplicas::new(&removed),
+            run_queue: Default::default(),
+            log: LogQueue::new(log, SyncCounters::new(options.id, options.seed, sync_counters)),
+            snapshots: SnapshotTable::new(options.seed),
+            directory: Directory::new(AddressBook::open(&db, &options)?, &disks),
+            contacts: Contacts::new(options.seed),
+            reports: Reports::new(),
+            clock: Default::default(),
+            health: Default::default(),
+            space: Default::default(),
+            resources: Default::default(),
+            lifecycle: Default::default(),
+            activity: Default::default(),
             options,
             db,
         };
@@ -223,15 +199,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             let of_peer = logged.remove(&peer_of(&state)).unwrap_or_default();
             store.restart_group(state, &applied, of_peer)?;
         }
-        // Discard the Raft logs of removed replicas. Such a log remains if the store crashed before it logged the
-        // removal.
-        for peer in store.removed.values() {
-            if logged.remove(peer).is_some() {
-                store.log.retention.forget(*peer);
-            }
-        }
-        store.uninitialized = logged;
-        store.time_limit = control::time_limit(&store.db)?;
+        store.absent.recover(logged, &mut store.log.retention);
+        store.clock.raise_limit(control::time_limit(&store.db)?);
         Ok(store)
     }
 

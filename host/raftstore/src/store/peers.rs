@@ -44,12 +44,12 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 self.options.id, batch.cluster
             )));
         }
-        if is_ours && let lost @ 1.. = self.sync_counters.lost(&batch) {
+        if is_ours && let lost @ 1.. = self.log.sync_counters.lost(&batch) {
             // ORDER: before stopping, durably record that this store's disk has lost synced writes. After a restart,
             // the store might reach only stores that cannot detect the loss.
             sync_counters::write(
                 &self.db,
-                &StoredMarks { lost, ..self.sync_counters.next(self.db.engine().flushed_seq()) },
+                &StoredMarks { lost, ..self.log.sync_counters.next(self.db.engine().flushed_seq()) },
             )?;
             return Err(sync_counters::refusal(self.options.id, lost));
         }
@@ -61,7 +61,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             );
             return Ok(());
         }
-        self.time_limit = self.time_limit.max(batch.time_limit);
+        self.clock.raise_limit(batch.time_limit);
         if !self.raise_cluster_version(batch.level)? {
             return Ok(());
         }
@@ -80,13 +80,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 tracing::warn!(store = from.id, "ignoring a store whose disk id has changed");
                 return Ok(());
             }
-            if !self.sync_counters.on_peer_mark(from.id, batch.from_mark) {
+            if !self.log.sync_counters.on_peer_mark(from.id, batch.from_mark) {
                 if batch.beat.is_some() {
                     tracing::warn!(store = from.id, "ignoring a store whose disk has lost synced writes");
                 }
                 return Ok(());
             }
-            self.clocks.insert(from.id, Now { mono_ms: now.mono_ms, unix_ms: batch.unix_ms });
+            self.directory.on_batch(from.id, Now { mono_ms: now.mono_ms, unix_ms: batch.unix_ms });
             if let Some(reading) = batch.clock {
                 self.clock.on_reading(now.mono_ms, reading);
             }
@@ -94,7 +94,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 heartbeat.stores.iter().for_each(|other| self.add_reported_address(other.id, &other.address));
                 self.on_store_heartbeat(now, &from, &heartbeat)?;
             }
-            self.addresses.insert(from.id, from.address);
+            self.directory.addresses.set(from.id, from.address);
             self.acquit(sender);
             batch.question.into_iter().for_each(|question| self.on_question(sender, question));
             batch.answer.iter().for_each(|answer| self.on_answer(now, sender, answer));
@@ -126,7 +126,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             _ => return Ok(()),
         };
         let region = message.region;
-        if to.store != self.options.id || self.installing.contains_key(&region) {
+        if to.store != self.options.id || self.snapshots.is_paused(&region) {
             return Ok(());
         }
         if let Some(note) = message.note
@@ -143,7 +143,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             if !self.groups.contains_key(&region) && !self.make_peer(to, range.clone())? {
                 return Ok(());
             }
-            self.peer_stores.insert(from.id, from.store);
+            self.directory.add_peer(from);
         }
         if let Some(offer) = &raft.snapshot {
             let Some(range) = message.range else { return Ok(()) };
@@ -152,7 +152,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             // another local replica depends on.
             if !snapshot::is_here(&self.db, to.id, offer.file)
                 || !self.is_free(region, &range, |group| self.gives_way(group, &range))
-                || self.coming.contains_key(&region)
+                || self.snapshots.reserved().contains_key(&region)
                 || self
                     .groups
                     .get(&region)
@@ -160,9 +160,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             {
                 return Ok(());
             }
-            self.coming.insert(region, range);
+            self.snapshots.reserve(region, range);
         }
-        if self.shutdown.is_some() && Raft::is_transfer(&raft) {
+        if self.lifecycle.is_shutting_down() && Raft::is_transfer(&raft) {
             return Ok(());
         }
         if Raft::is_vote_request(&raft) {
@@ -177,14 +177,14 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 return Ok(());
             }
             if !group.region().peers.contains(&from) {
-                self.peer_stores.insert(from.id, from.store);
+                self.directory.add_peer(from);
             }
             let is_heartbeat_response = group.raft().is_heartbeat_response(&raft);
             group.queue_message(raft);
             if is_heartbeat_response {
-                self.awake.insert(region);
+                self.run_queue.schedule(region);
             } else {
-                self.mark_running(region);
+                self.run_queue.wake(region, self.ticks);
             }
         }
         Ok(())
@@ -201,7 +201,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 .peers
                 .iter()
                 .filter(|peer| peer.store != candidate && voters.contains(&peer.id));
-            (2 + others.filter(|peer| self.clocks.contains_key(&peer.store)).count()) * 2 > voters.len()
+            (2 + others.filter(|peer| self.directory.heard().contains_key(&peer.store)).count()) * 2
+                > voters.len()
         })
     }
 
@@ -219,8 +220,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             sender.iter().try_for_each(|sender| rows::put_store(&mut batch, sender))?;
             self.belong_to(from.cluster, batch)?;
             if let Some(sender) = sender {
-                self.disks.insert(sender.store, sender.disk);
-                self.address_is_stored(sender);
+                self.directory.add_member(sender);
             }
         }
         Ok(self.cluster() == from.cluster)
@@ -234,8 +234,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Returns whether `disk` is the disk id that the sending store has always had. Persists the id on first contact.
     fn knows(&mut self, from: &StoreInfo, disk: u64) -> Result<bool> {
         let store = from.id;
-        if let Some(known) = self.disks.get(&store) {
-            return Ok(*known == disk || planted::is(Bug::EmptyDisksMayVote));
+        if let Some(known) = self.directory.disk_of(store) {
+            return Ok(known == disk || planted::is(Bug::EmptyDisksMayVote));
         }
         let mut batch = WriteBatch::new();
         let row = KnownStore { store, disk, address: from.address.clone() };
@@ -245,8 +245,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             Err(error) if error.is_no_space() => return Ok(false),
             known => known?,
         }
-        self.disks.insert(store, disk);
-        self.address_is_stored(row);
+        self.directory.add_member(row);
         Ok(true)
     }
 
@@ -267,7 +266,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         // member.
         self.db.flush()?;
         self.identity = Some(identity);
-        self.address_is_stored(own);
+        self.directory.addresses.mark_stored(own);
         Ok(())
     }
 
@@ -276,13 +275,15 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     fn is_free(&self, region: u64, range: &Region, gives_way: impl Fn(&Group) -> bool) -> bool {
         let here =
             self.groups.iter().filter(|(_, group)| !gives_way(group)).map(|(id, group)| (id, group.region()));
-        here.chain(&self.coming).all(|(id, other)| *id == region || !overlap(other, range))
+        here.chain(self.snapshots.reserved()).all(|(id, other)| *id == region || !overlap(other, range))
             || planted::is(Bug::SnapshotsOverlap)
     }
 
     /// Creates an uninitialised replica. Returns false if it would overlap another replica, or has been removed.
     fn make_peer(&mut self, peer: Peer, range: Region) -> Result<bool> {
-        if range.id == 0 || self.was_removed(range.id, peer.id) || !self.is_free(range.id, &range, |_| false)
+        if range.id == 0
+            || self.absent.was_removed(range.id, peer.id)
+            || !self.is_free(range.id, &range, |_| false)
         {
             tracing::debug!(region = range.id, "dropped a message for a removed or overlapping replica");
             return Ok(false);
@@ -307,7 +308,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         mut start: Start,
     ) -> Result<()> {
         let (region, peer) = (state.region.as_ref().map_or(0, |region| region.id), start.id);
-        let vote = self.uninitialized.remove(&peer).and_then(|logged| logged.vote).unwrap_or_default();
+        let vote = self.absent.take_vote(peer);
         if vote.term >= start.hard.term {
             start.hard = HardState { term: vote.term, vote: vote.vote, ..start.hard };
         }

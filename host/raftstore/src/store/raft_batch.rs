@@ -1,15 +1,11 @@
 //! Packs outgoing Raft messages, leadership questions and answers, scheduling operators and the store heartbeat into
 //! batches for each destination store.
 
-use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
-
 use nokv_db::{MemIndex, Vfs};
 use nokv_proto::Message;
-use nokv_proto::v1::{GroupMessage, LeaderCheck, RaftBatch, RaftMessage, Region};
+use nokv_proto::v1::{GroupMessage, RaftBatch, RaftMessage, Region};
 
-use super::confirm::Questions;
-use super::failover::Suspects;
+use super::contacts::Checks;
 use super::{Outbox, Store};
 use crate::group::{Group, Now};
 use crate::limits::BATCH_BYTES;
@@ -19,37 +15,6 @@ const BRIEF_CLUSTER_VERSION: u32 = 5;
 /// Upper bounds on the encoded bytes of a message without range and entries, and of an entry without its payloads.
 const MESSAGE_BYTES: usize = 192;
 const ENTRY_BYTES: usize = 48;
-
-/// The state of a store's exchanges with other stores that span regions.
-#[derive(Default)]
-pub(super) struct Contacts {
-    pub questions: Questions,
-    pub suspects: Suspects,
-    pub outgoing: Outgoing,
-}
-
-/// What the next batches to one store must carry besides the contents of the [`Outbox`].
-#[derive(Default)]
-pub(super) struct Checks {
-    pub questions: Vec<LeaderCheck>,
-    pub answers: Vec<LeaderCheck>,
-}
-
-/// The [`Checks`] by store. The mutex is never contended: it lets [`Store::take_raft_batches`] take them through
-/// `&self`.
-#[derive(Default)]
-pub(super) struct Outgoing(Mutex<BTreeMap<u64, Checks>>);
-
-impl Outgoing {
-    /// Returns the checks for `store`, and makes sure that it is sent a batch even if they stay empty.
-    pub fn to(&mut self, store: u64) -> &mut Checks {
-        self.0.get_mut().unwrap_or_else(PoisonError::into_inner).entry(store).or_default()
-    }
-
-    fn take(&self) -> BTreeMap<u64, Checks> {
-        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-}
 
 /// Returns the range to send with a group's `message`, from which the receiver can create its replica.
 pub(super) fn range_for(group: &Group, message: &RaftMessage, level: u32) -> Option<Region> {

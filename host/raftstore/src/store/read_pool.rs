@@ -15,13 +15,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     #[doc(hidden)]
     pub fn enable_read_pool(&mut self, rows_max: u64) {
         let pool = ReadPool::new(Arc::new(self.db.clone()), self.options.evaluator.clone(), rows_max);
-        self.read_pool.get_or_insert(Arc::new(pool));
+        self.resources.enable_read_pool(pool);
     }
 
     /// Takes the new jobs. Call it after [`Store::work`], and report each job with [`Store::cold_read_ended`].
     #[doc(hidden)]
     pub fn take_cold_reads(&self) -> Vec<ColdRead> {
-        self.read_pool.as_ref().map(|pool| std::mem::take(&mut *pool.jobs())).unwrap_or_default()
+        self.resources.take_cold_reads()
     }
 
     /// Reports that a job has ended. The next [`Store::work`] retries its request.

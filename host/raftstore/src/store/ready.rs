@@ -1,12 +1,11 @@
 //! The Raft stage: each group with work handles its inputs and proposes, and its Ready becomes messages and log records.
 
-use std::collections::BTreeMap;
-
 use nokv_db::core::formats::versions::CLUSTER_STEP;
 use nokv_db::{Db, MemIndex, Result, Vfs};
 use nokv_proto::v1::{GroupMessage, Peer, RaftEntry, RaftEntryKind, RaftMessage, RaftVote};
 
 use super::confirm::Questions;
+use super::directory::Directory;
 use super::log::Record;
 use super::raft_batch::range_for;
 use super::shared::Shared;
@@ -20,8 +19,7 @@ struct RaftStage<'a, V: Vfs, I: MemIndex> {
     shared: Shared<'a, V, I>,
     /// The time for the control region's proposals, whose wall clock is corrected.
     control_now: Now,
-    /// The store id of each peer that has sent a message.
-    peer_stores: &'a BTreeMap<u64, u64>,
+    directory: &'a Directory,
     questions: &'a Questions,
     log: LogProgress,
     /// The id of the ReadIndex requests that followers send in this iteration.
@@ -98,7 +96,7 @@ impl<V: Vfs, I: MemIndex> RaftStage<'_, V, I> {
         let (from, own) = (group.state().peer, group.region());
         for message in messages {
             let known = own.peers.iter().find(|peer| peer.id == message.to).map(|peer| peer.store);
-            let Some(store) = known.or_else(|| self.peer_stores.get(&message.to).copied()) else { continue };
+            let Some(store) = known.or_else(|| self.directory.store_of(message.to)) else { continue };
             if !message.entries.is_empty() && self.shared.health.withholds_data(store, group) {
                 continue;
             }
@@ -183,19 +181,19 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         now: Now,
         out: &mut Outbox<V, I>,
     ) -> Result<()> {
-        let mut awake = std::mem::take(&mut self.awake);
-        for region in self.installing.keys() {
+        let mut awake = self.run_queue.take_scheduled();
+        for region in self.snapshots.paused() {
             awake.remove(region);
         }
         let control_now = if awake.contains(&control::REGION) { self.keep_time(now)? } else { now };
-        self.read_index_id = self.read_index_id.wrapping_add(1);
+        let read_index_id = self.contacts.new_read_index_id();
         let stage = RaftStage {
             shared: shared!(self, now),
             control_now,
-            peer_stores: &self.peer_stores,
+            directory: &self.directory,
             questions: &self.contacts.questions,
             log: self.log.progress(),
-            read_index_id: self.read_index_id,
+            read_index_id,
         };
         let mut installs = Vec::new();
         for output in run_stage(&stage, &mut self.groups, awake.into_iter(), workers)? {
@@ -205,7 +203,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.log.extend(output.records);
             self.log.is_due |= output.needs_batch;
             self.log.waiting.extend(output.waiting);
-            self.active.extend(output.active);
+            self.run_queue.activate(output.active);
             self.activity.elections += output.elections;
             installs.extend(output.installs);
         }

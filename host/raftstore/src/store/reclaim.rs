@@ -95,21 +95,39 @@ fn compact<V: Vfs, I: MemIndex>(db: &Db<V, I>, range: &Region, is_short: bool) -
 
 /// The space that a store could free.
 #[derive(Default)]
-pub(super) struct Reclaimable {
+pub(super) struct Space {
+    /// The tick at which the active memtable is to be flushed; `None` if no flush is scheduled.
+    flush_at: Option<u64>,
     /// For each region, the bytes that GC has deleted since its last compaction. A running compaction shares the count.
     bytes: BTreeMap<u64, Arc<AtomicU64>>,
     /// The WAL's active segment at the last look.
     segment: u64,
 }
 
+impl Space {
+    /// Schedules a memtable flush for `tick`, unless one is scheduled.
+    pub fn request_flush(&mut self, tick: u64) {
+        self.flush_at.get_or_insert(tick);
+    }
+
+    /// Schedules a memtable flush for `tick`, in place of any other.
+    pub const fn set_flush(&mut self, tick: u64) {
+        self.flush_at = Some(tick);
+    }
+
+    pub fn take_due_flush(&mut self, tick: u64) -> bool {
+        self.flush_at.take_if(|at| *at <= tick).is_some()
+    }
+}
+
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Call at each tick.
     pub(super) fn collect_garbage(&mut self, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
         let (mut scans, mut collecting, mut scanning) = (Vec::new(), Vec::new(), 0);
-        for region in self.running.keys().filter(|region| !self.installing.contains_key(region)) {
+        for region in self.run_queue.running().filter(|region| !self.snapshots.is_paused(region)) {
             let Some(group) = self.groups.get_mut(region) else { continue };
             if let bytes @ 1.. = group.take_collected_bytes() {
-                self.reclaimable.bytes.entry(*region).or_default().fetch_add(bytes, Ordering::Relaxed);
+                self.space.bytes.entry(*region).or_default().fetch_add(bytes, Ordering::Relaxed);
             }
             scans.extend(group.probe_dead_ranges()?);
             if group.needs_gc() {
@@ -144,10 +162,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             (1..disk.reserve_bytes.saturating_mul(SHORT_OF_SPACE_RESERVES)).contains(&disk.free_bytes);
         // Only a flush releases the Raft log's older segments, and large values fill the memtable slowly.
         let segment = self.db.wal().end().map_or(0, |end| u64::from(end.segment));
-        if std::mem::replace(&mut self.reclaimable.segment, segment) != segment && is_short {
+        if std::mem::replace(&mut self.space.segment, segment) != segment && is_short {
             self.flush_at_next_tick();
         }
-        let (counts, groups) = (&mut self.reclaimable.bytes, &self.groups);
+        let (counts, groups) = (&mut self.space.bytes, &self.groups);
         if counts.values().any(|bytes| Arc::strong_count(bytes) > 1) {
             return;
         }

@@ -17,7 +17,6 @@ use nokv_proto::v1::{AppliedState, PeerState, RaftEntry, RaftVote, RemovedPeer};
 use super::heartbeat::LOST_TICKS;
 use super::init::LOG_START;
 use super::log::Record;
-use super::open::ReplayedLog;
 use super::{Outbox, Reclaim, Store};
 use crate::group::raft::Start;
 use crate::group::{Group, Reply};
@@ -32,7 +31,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let Some(peer) = region.peers.iter().find(|peer| peer.store == self.options.id).copied() else {
             return Ok(None);
         };
-        if self.groups.contains_key(&region.id) || self.was_removed(region.id, peer.id) {
+        if self.groups.contains_key(&region.id) || self.absent.was_removed(region.id, peer.id) {
             return Ok(None);
         }
         let vote = RaftVote { term: LOG_START.term, ..RaftVote::default() };
@@ -50,23 +49,17 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let members = state.members.clone().unwrap_or_default();
         let options = self.options.raft.clone();
         let mut start = Start { options, members, ..Start::of_new_group(peer, &[], self.options.seed) };
-        if let Some(logged) = self.uninitialized.get_mut(&peer) {
-            let (vote, commit) = (logged.vote, logged.commit);
-            (start.before, start.entries) = std::mem::take(logged).log_of(LOG_START);
-            logged.vote = vote;
+        if let Some(logged) = self.absent.take_log(peer) {
+            let commit = logged.commit;
+            (start.before, start.entries) = logged.log_of(LOG_START);
             start.hard.commit = last_known(commit, &start.entries, LOG_START.index);
         }
         self.log.retention.applied(peer, seq, LOG_START.index, false);
         self.start_group(state, LOG_START, start)?;
         if leads {
-            self.campaigns.push(region);
+            self.run_queue.campaign_at_next_tick(region);
         }
         Ok(())
-    }
-
-    /// Returns whether this peer, or a later peer of its region, was removed from this store.
-    pub(super) fn was_removed(&self, region: u64, peer: u64) -> bool {
-        self.removed.get(&region).is_some_and(|removed| *removed >= peer)
     }
 
     /// Destroys a replica and its data. If the disk is full, the replica stays until the scheduler repeats the
@@ -97,26 +90,21 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// metadata.
     pub(super) fn tombstone(&mut self, region: u64, seq: Seq) {
         let Some(peer) = self.forget_group(region).map(|group| group.peer()) else { return };
-        self.removed.insert(region, peer);
-        self.tombstoned.push((seq, peer));
+        self.absent.tombstone(region, peer, seq);
     }
 
     /// Removes a replica from all in-memory indexes.
     fn forget_group(&mut self, region: u64) -> Option<Box<Group>> {
-        self.awake.remove(&region);
-        self.running.remove(&region);
-        self.idle.remove(&region);
-        self.coming.remove(&region);
-        self.active.remove(&region);
-        self.sizes.remove(&region);
-        self.exports.retain(|(of, _), _| *of != region);
+        self.run_queue.forget(region);
+        self.snapshots.forget(region);
+        self.reports.forget_size(region);
         self.groups.remove(&region)
     }
 
     /// Releases the log records of removed replicas whose tombstone rows have been flushed.
     pub(super) fn drop_logs_of_removed(&mut self) {
         let flushed = self.db.engine().flushed_seq();
-        for (_, peer) in self.tombstoned.extract_if(.., |(seq, _)| *seq <= flushed) {
+        for peer in self.absent.take_flushed(flushed) {
             self.log.retention.forget(peer);
             self.log.push(Record::vote(peer, RaftVote { gone: true, ..RaftVote::default() }));
         }
@@ -126,13 +114,14 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// are kept.
     pub(super) fn give_up_empty(&mut self) {
         let waits = |group: &&Group| group.region().version == 0 && group.ticks_without_leader() > LOST_TICKS;
-        let is_free =
-            |region: &u64| !self.installing.contains_key(region) && !self.coming.contains_key(region);
+        let is_free = |region: &u64| {
+            !self.snapshots.is_paused(region) && !self.snapshots.reserved().contains_key(region)
+        };
         let empty: Vec<u64> =
             self.groups.iter().filter(|(_, group)| waits(group)).map(|(id, _)| *id).collect();
         for region in empty.into_iter().filter(is_free).collect::<Vec<_>>() {
             if let Some(group) = self.forget_group(region) {
-                self.uninitialized.insert(group.peer(), ReplayedLog::of_vote(group.vote()));
+                self.absent.keep_vote(group.peer(), group.vote());
             }
         }
     }

@@ -80,7 +80,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         options.split_bytes = set.split_bytes.unwrap_or(defaults.split_bytes());
         options.split_load = set.split_load.unwrap_or(defaults.split_load());
         // The cached split keys depend on the split size.
-        self.sizes.clear();
-        self.heartbeat_is_due = true;
+        self.reports.forget_sizes();
+        self.reports.send_soon();
     }
 }

@@ -24,7 +24,7 @@ const WAKES_MAX: usize = 256;
 const RETRY_MS: u32 = 20;
 
 /// The state of a shutdown in progress.
-pub(super) struct Shutdown {
+struct Shutdown {
     /// The deadline, in monotonic milliseconds.
     until_ms: u64,
     /// Whether any leader transfer was in progress at the last tick.
@@ -33,10 +33,28 @@ pub(super) struct Shutdown {
     quiet_ticks: u64,
 }
 
+/// How far a store is on its way to stopping. A shutdown may be announced before it begins.
+#[derive(Default)]
+pub(super) struct Lifecycle {
+    is_announced: bool,
+    shutdown: Option<Shutdown>,
+}
+
+impl Lifecycle {
+    pub const fn is_announced(&self) -> bool {
+        self.is_announced
+    }
+
+    pub const fn is_shutting_down(&self) -> bool {
+        self.shutdown.is_some()
+    }
+}
+
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Reports in heartbeats and in the status that the store is about to stop. It continues to serve as before.
     pub(crate) const fn announce_shutdown(&mut self) {
-        (self.is_stopping, self.heartbeat_is_due) = (true, true);
+        self.lifecycle.is_announced = true;
+        self.reports.send_soon();
     }
 
     /// Starts a graceful shutdown. The driver continues to run the store until [`Store::is_shut_down`] returns true.
@@ -44,11 +62,11 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// # Errors
     /// Any error is fatal: the driver must drop the store.
     pub fn begin_shutdown(&mut self, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
-        if self.shutdown.is_some() {
+        if self.lifecycle.is_shutting_down() {
             return Ok(());
         }
         let until_ms = now.mono_ms + SHUTDOWN_MS_MAX;
-        self.shutdown = Some(Shutdown { until_ms, has_transfers: false, quiet_ticks: 0 });
+        self.lifecycle.shutdown = Some(Shutdown { until_ms, has_transfers: false, quiet_ticks: 0 });
         self.announce_shutdown();
         self.heartbeat(now, out)?;
         self.continue_shutdown();
@@ -57,7 +75,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     /// Returns whether a graceful shutdown has completed or has run out of time.
     pub fn is_shut_down(&self, now: Now) -> bool {
-        self.shutdown.as_ref().is_some_and(|shutdown| {
+        self.lifecycle.shutdown.as_ref().is_some_and(|shutdown| {
             shutdown.quiet_ticks >= LINGER_TICKS
                 || now.mono_ms >= shutdown.until_ms
                 || self.identity.is_none()
@@ -66,15 +84,15 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     /// Starts a transfer for each region that this store still leads. Called at every tick.
     pub(super) fn continue_shutdown(&mut self) {
-        if self.shutdown.is_none() {
+        if self.lifecycle.shutdown.is_none() {
             return;
         }
         let transfer = |region: &u64| {
             let group = self.groups.get(region).filter(|group| group.leader_term().is_some())?;
             Some((*region, self.successor(group)?))
         };
-        let active = self.running.keys().filter_map(transfer);
-        let idle = self.idle.keys().filter_map(transfer).take(WAKES_MAX);
+        let active = self.run_queue.running().filter_map(transfer);
+        let idle = self.run_queue.idle().keys().filter_map(transfer).take(WAKES_MAX);
         for (region, to) in active.chain(idle).collect::<Vec<_>>() {
             if self.wake(region)
                 && let Some(group) = self.groups.get_mut(&region)
@@ -82,10 +100,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 group.transfer_leader(to);
             }
         }
-        let active = || self.running.keys().filter_map(|region| self.groups.get(region));
+        let active = || self.run_queue.running().filter_map(|region| self.groups.get(region));
         let has_transfers = active().any(|group| group.transfer_target().is_some());
         let is_quiet = !has_transfers && active().all(|group| group.waiting() == 0);
-        if let Some(shutdown) = &mut self.shutdown {
+        if let Some(shutdown) = &mut self.lifecycle.shutdown {
             shutdown.has_transfers = has_transfers;
             shutdown.quiet_ticks = if is_quiet { shutdown.quiet_ticks + 1 } else { 0 };
         }
@@ -107,7 +125,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Checks whether a shutdown still allows the request. Turns a follower read into an ordinary one, which a
     /// follower redirects to its leader.
     pub(super) fn admit(&self, request: &mut Request) -> std::result::Result<(), Why> {
-        let Some(shutdown) = &self.shutdown else { return Ok(()) };
+        let Some(shutdown) = &self.lifecycle.shutdown else { return Ok(()) };
         request.any_replica = false;
         let leads = self.groups.get(&request.region).is_some_and(|group| group.leader_term().is_some());
         if leads && !shutdown.has_transfers { Err(Why::Busy(RETRY_MS)) } else { Ok(()) }

@@ -26,7 +26,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     /// The status with the Raft state of every replica, and with what this store knows about the others.
     pub(super) fn detailed_status(&self, now: Now) -> Result<StatusAnswer> {
-        let has_map = !self.installing.contains_key(&control::REGION)
+        let has_map = !self.snapshots.is_paused(&control::REGION)
             && self.groups.get(&control::REGION).is_some_and(|group| group.region().version > 0);
         Ok(StatusAnswer {
             replicas: self.groups.iter().map(|(id, group)| self.replica_status(*id, group)).collect(),
@@ -38,9 +38,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     fn replica_status(&self, id: u64, group: &Group) -> ReplicaStatus {
         let (raft, region) = (group.raft(), group.region());
-        let installing = self.installing.contains_key(&id);
+        let installing = self.snapshots.is_paused(&id);
         let follows = raft.leader().is_some_and(|leader| leader != group.peer());
-        let bytes = match self.sizes.get(&id) {
+        let bytes = match self.reports.size(id) {
             _ if follows || installing || id == control::REGION || region.version == 0 => 0,
             Some((bytes, _)) if raft.serves() => *bytes,
             _ => self.db.engine().approximate_size(CfId::DEFAULT, &region.start, upper(region)),
@@ -56,7 +56,11 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             applied: group.applied_position().index,
             members: group.state().members.clone(),
             bytes,
-            commands_per_second: if self.idle.contains_key(&id) { 0 } else { group.commands_per_second() },
+            commands_per_second: if self.run_queue.idle().contains_key(&id) {
+                0
+            } else {
+                group.commands_per_second()
+            },
         }
     }
 
@@ -76,12 +80,14 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             let store = member.store.take().unwrap_or_default();
             member.store = Some(StoreInfo { id, address: address.to_owned(), ..store });
             member.heard = !self.is_silent(id);
-            member.silent_ms = self.clocks.get(&id).map(|last| now.mono_ms.saturating_sub(last.mono_ms));
+            member.silent_ms =
+                self.directory.heard().get(&id).map(|last| now.mono_ms.saturating_sub(last.mono_ms));
         }
         let (own, health) =
             (members.entry(self.options.id).or_default(), self.health.heartbeat(&self.options));
         (own.store, own.heard) = (Some(self.info()), true);
-        (own.sick, own.free_bytes, own.stopping) = (health.sick, health.free_bytes, self.is_stopping);
+        (own.sick, own.free_bytes, own.stopping) =
+            (health.sick, health.free_bytes, self.lifecycle.is_announced());
         Ok(members.into_values().collect())
     }
 }
