@@ -12,7 +12,7 @@ use nokv_proto::v1::region_step::Step;
 use nokv_proto::v1::{AppliedState, Epoch, PeerState, RaftEntry, RaftEntryKind, RegionStep};
 
 use super::raft::LogPosition;
-use super::{Group, Reply, StoreContext};
+use super::{Group, StoreContext};
 use crate::rows;
 
 /// Summary of the committed entries that [`Group::batch`] put into a write batch.
@@ -44,13 +44,13 @@ impl Group {
     /// # Errors
     /// Returns [`Error::Corrupt`] if this release cannot decode an entry. The store must then stop.
     pub fn batch(&mut self, batch: &mut WriteBatch, bytes_max: usize) -> Result<Option<Applying>> {
-        self.next_state = None;
+        self.applied.discard_staged();
         let committed = self.raft.committed();
-        if committed <= self.applied.index {
+        if committed <= self.applied.index() {
             return Ok(None);
         }
-        let entries = self.raft.entries(self.applied.index + 1, committed, bytes_max);
-        let (mut last, mut neighbour) = (self.applied, None);
+        let entries = self.raft.entries(self.applied.index() + 1, committed, bytes_max);
+        let (mut last, mut neighbour) = (self.applied.position(), None);
         for entry in &entries {
             last = LogPosition { term: entry.term, index: entry.index };
             if entry.kind != RaftEntryKind::Normal as i32 {
@@ -58,19 +58,19 @@ impl Group {
             } else if !entry.data.is_empty() {
                 neighbour = self.entry(entry, batch)?;
             }
-            if self.next_state.is_some() {
+            if self.applied.staged().is_some() {
                 break;
             }
         }
-        if last == self.applied {
+        if last == self.applied.position() {
             return Ok(None);
         }
-        if let Some(state) = &self.next_state {
+        if let Some(state) = self.applied.staged() {
             rows::put_state(batch, state)?;
         }
-        let row = AppliedState { index: last.index, term: last.term, vote: Some(self.vote) };
+        let row = AppliedState { index: last.index, term: last.term, vote: Some(self.role.vote()) };
         rows::put_applied(batch, self.peer(), &row)?;
-        Ok(Some(Applying { last, changes_region: self.next_state.is_some(), neighbour }))
+        Ok(Some(Applying { last, changes_region: self.applied.staged().is_some(), neighbour }))
     }
 
     /// See [`Raft::assume_committed`](super::raft::Raft::assume_committed).
@@ -116,23 +116,20 @@ impl Group {
     /// # Errors
     /// Returns the engine's error if a read fails or a row is corrupt. The store must then stop.
     pub fn applied(&mut self, last: LogPosition, ctx: &StoreContext<'_>) -> Result<()> {
-        if let Some(state) = self.next_state.take() {
-            if state.region.as_ref().is_some_and(|next| next.end != self.region().end) {
-                // The key range changed, so GC progress, load statistics and the cache no longer apply.
-                (self.gc, self.load) = Default::default();
-                self.overlay.cache.clear();
-            }
-            self.state = state;
+        let next = self.applied.staged().and_then(|state| state.region.as_ref());
+        if next.is_some_and(|next| next.end != self.region().end) {
+            // The key range changed, so GC progress, load statistics and the cache no longer apply.
+            (self.gc, self.stats.load) = Default::default();
+            self.leader.overlay.cache.clear();
         }
-        self.applied = last;
+        self.applied.advance(last);
         self.raft.applied(last.index);
-        self.overlay.applied(last.index);
-        while self.proposed.front().is_some_and(|(index, ..)| *index <= last.index) {
-            let Some((_, ticket, answer)) = self.proposed.pop_front() else { break };
-            self.replies.push((ticket, Reply::Answer(answer)));
+        self.leader.overlay.applied(last.index);
+        while let Some((ticket, answer)) = self.proposals.pop_applied(last.index) {
+            self.mailbox.answer(ticket, answer);
         }
         self.lift_barrier();
-        if let Some(control) = &mut self.control {
+        if let Some(control) = &mut self.duties.control {
             for (ticket, count, above) in control.applied(ctx.data)? {
                 self.issue_timestamps(ticket, (count, above), ctx.now);
             }

@@ -8,7 +8,7 @@ use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 
 use super::raft::Role;
-use super::validate::{is_for_control, keys_of, timestamp_of};
+use super::validate::{is_for_control, timestamp_of};
 use super::{AfterReadIndex, Group, Read, Reply, StoreContext, Ticket};
 use crate::limits;
 use crate::planted::{self, Bug};
@@ -38,20 +38,13 @@ impl Group {
             return Ok(());
         }
         if let Err(why) = self.check(&request, ctx) {
-            self.replies.push((ticket, Reply::Answer(refused(why))));
+            self.mailbox.refuse(ticket, why);
             return Ok(());
         }
         let Some(command) = &request.command else { return Ok(()) };
-        self.max_request_ts = self.max_request_ts.max(timestamp_of(command));
-        self.max_issued_ts = self.max_issued_ts.max(self.max_request_ts.min(self.cluster_time_ts));
-        // Record the command's keys in the region's load statistics. A coprocessor request is recorded later, because
-        // its keys are known only after it has run.
-        let is_new = !self.cold.is_retry();
-        if is_new && !matches!(command, Command::Run(_)) {
-            self.load.count_keys(keys_of(command));
-        }
-        if is_new && matches!(command, Command::Get(_) | Command::Write(_) | Command::Prewrite(_)) {
-            keys_of(command).for_each(|key| self.busy_keys.count(key));
+        self.timestamps.on_request(timestamp_of(command));
+        if !self.reads.cold.is_retry() {
+            self.stats.count(command);
         }
         planted::instead!(
             ExpiredKeysAreRenewed
@@ -72,7 +65,7 @@ impl Group {
         ctx: &StoreContext<'_>,
     ) -> Result<()> {
         if request.command.as_ref().is_some_and(|command| !self.admit_untimed(command, ctx)) {
-            self.replies.push((ticket, Reply::Answer(refused(Why::RolledBack(true)))));
+            self.mailbox.refuse(ticket, Why::RolledBack(true));
             return Ok(());
         }
         let token = request.time_token;
@@ -83,12 +76,12 @@ impl Group {
             superseded_by: self.check_shared_version(&request, ctx),
         };
         if self.lacks_shared_version(&request) {
-            self.replies.push((ticket, Reply::Answer(refused(Why::StaleTime(self.time_token())))));
+            self.mailbox.refuse(ticket, Why::StaleTime(self.time_token()));
             return Ok(());
         }
         let Some(command) = request.command else { return Ok(()) };
         if let (Command::Get(_) | Command::Scan(_), Some(highest)) = (&command, options.superseded_by) {
-            self.replies.push((ticket, Reply::Answer(refused(Why::StaleState(highest)))));
+            self.mailbox.refuse(ticket, Why::StaleState(highest));
             return Ok(());
         }
         match command {
@@ -102,33 +95,36 @@ impl Group {
             }
             Command::Changes(changes) => self.read(ticket, changes.at, Read::Changes(changes)),
             Command::Time(time) => {
-                self.read_queue.push(ticket, 0, AfterReadIndex::Time(time.count, time.above))
+                self.reads.queue.push(ticket, 0, AfterReadIndex::Time(time.count, time.above))
             }
-            Command::Write(write) if self.fresh_token != self.time_token() && token != self.time_token() => {
+            Command::Write(write)
+                if !self.timestamps.is_fresh(self.time_token()) && token != self.time_token() =>
+            {
                 // Earlier leaders of this region may have served reads above the write's timestamp. Reject the write,
                 // so that the client fetches a new timestamp.
                 let why = Why::StaleTime(self.time_token());
                 debug_assert!(write.start <= ctx.time_limit);
-                self.replies.push((ticket, Reply::Answer(refused(why))));
+                self.mailbox.refuse(ticket, why);
             }
-            Command::Run(run) if run.writes && self.fresh_token != self.time_token() => {
-                self.replies.push((ticket, Reply::Answer(refused(Why::StaleTime(self.time_token())))));
+            Command::Run(run) if run.writes && !self.timestamps.is_fresh(self.time_token()) => {
+                self.mailbox.refuse(ticket, Why::StaleTime(self.time_token()));
             }
             Command::LeaseRanges(lease) => {
-                self.replies.push((ticket, Reply::Answer(self.leases.lease(&lease, ctx.now.mono_ms))));
+                self.mailbox.answer(ticket, self.leader.leases.lease(&lease, ctx.now.mono_ms));
             }
             Command::DeferPushes(defer) => {
-                self.replies.push((ticket, Reply::Answer(self.leases.defer_pushes(&defer, ctx.now.mono_ms))));
+                self.mailbox.answer(ticket, self.leader.leases.defer_pushes(&defer, ctx.now.mono_ms));
             }
             Command::Post(post) => {
-                self.message_bus.set_cluster_version(ctx.level);
-                let answer = self.message_bus.post(post, self.leadership.1, ctx.now.mono_ms);
-                self.replies.push((ticket, Reply::Answer(answer)));
+                self.duties.message_bus.set_cluster_version(ctx.level);
+                let answer = self.duties.message_bus.post(post, self.role.term(), ctx.now.mono_ms);
+                self.mailbox.answer(ticket, answer);
             }
             Command::Listen(listen) => {
-                self.message_bus.set_cluster_version(ctx.level);
-                let refusal = self.message_bus.listen(ticket, listen, self.leadership.1, ctx.now.mono_ms);
-                self.replies.extend(refusal.map(|answer| (ticket, Reply::Answer(answer))));
+                self.duties.message_bus.set_cluster_version(ctx.level);
+                let refusal =
+                    self.duties.message_bus.listen(ticket, listen, self.role.term(), ctx.now.mono_ms);
+                self.mailbox.replies.extend(refusal.map(|answer| (ticket, Reply::Answer(answer))));
             }
             command => {
                 self.evaluate_or_park(ticket, Request { command: Some(command), ..request }, options, ctx)?
@@ -138,8 +134,8 @@ impl Group {
     }
 
     fn read(&mut self, ticket: Ticket, at: u64, read: Read) {
-        if at != 0 && at < self.state.readable_from && !planted::is(Bug::OldReadsAreServed) {
-            return self.replies.push((ticket, Reply::Answer(refused(Why::RolledBack(true)))));
+        if at != 0 && at < self.applied.state().readable_from && !planted::is(Bug::OldReadsAreServed) {
+            return self.mailbox.refuse(ticket, Why::RolledBack(true));
         }
         if self.raft.role() != Role::Leader {
             return self.read_as_follower(ticket, at, read);
@@ -150,10 +146,10 @@ impl Group {
         );
         // Raising `max_read_ts` makes later writes commit above the read timestamp. Writes that are already proposed
         // may commit at or below it, so the read waits until they are applied.
-        self.max_read_ts = self.max_read_ts.max(at);
+        self.timestamps.on_read(at);
         let need = if at == 0 { 0 } else { self.last_proposed() };
         let version = self.region().version;
-        self.read_queue.push(ticket, need, AfterReadIndex::Read(read, version));
+        self.reads.queue.push(ticket, need, AfterReadIndex::Read(read, version));
     }
 
     pub(super) fn evaluate(
@@ -163,23 +159,21 @@ impl Group {
         options: RequestOptions,
         ctx: &StoreContext<'_>,
     ) -> Result<()> {
-        self.begin();
-        let before = self.change.len();
+        self.proposals.begin();
+        let before = self.proposals.pending_bytes();
         let answer = match self.control_command(command, ctx)? {
             Some(answer) => answer,
             None => self.data_command(command, options, ctx)?,
         };
-        if self.change.len() > before {
-            self.staged.push((ticket, answer));
+        if self.proposals.pending_bytes() > before {
+            self.proposals.stage(ticket, answer);
         } else {
-            if before == nokv_db::core::formats::cluster::CHANGE_HEAD_BYTES {
-                self.change.clear();
-            }
+            self.proposals.discard_if_empty();
             planted::instead!(AnswersAtOnce, self.wrong_answer(ticket, answer));
             let need = self.last_proposed();
-            self.read_queue.push(ticket, need, AfterReadIndex::Answer(answer));
+            self.reads.queue.push(ticket, need, AfterReadIndex::Answer(answer));
         }
-        if self.change.len() >= limits::ENTRY_BYTES {
+        if self.proposals.pending_bytes() >= limits::ENTRY_BYTES {
             self.propose_change();
         }
         Ok(())
@@ -189,13 +183,13 @@ impl Group {
         if !is_for_control(command) {
             return Ok(None);
         }
-        let Some(control) = &mut self.control else { return Ok(Some(refused(Why::Busy(2)))) };
+        let Some(control) = &mut self.duties.control else { return Ok(Some(refused(Why::Busy(2)))) };
         if let Command::Ids(ids) = command {
-            return Ok(Some(Answer::IdRange(control.ids(ids.count, &mut self.change))));
+            return Ok(Some(Answer::IdRange(control.ids(ids.count, self.proposals.ops()))));
         }
         if let Command::Announce(announce) = command {
-            return Ok(Some(control.announce(announce.version, ctx, &mut self.change)));
+            return Ok(Some(control.announce(announce.version, ctx, self.proposals.ops())));
         }
-        control.admin_command(command, ctx, &mut self.change)
+        control.admin_command(command, ctx, self.proposals.ops())
     }
 }

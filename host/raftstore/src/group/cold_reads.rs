@@ -15,7 +15,6 @@ use std::collections::BTreeMap;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use nokv_db::core::formats::cluster::CHANGE_HEAD_BYTES;
 use nokv_db::core::read::ReadBudget;
 use nokv_db::{Error, Result};
 use nokv_proto::v1::refusal::Why;
@@ -29,7 +28,6 @@ use super::validate::{is_for_control, keys_of};
 use super::{Group, NO_REGION, Permit, Read, Reply, StoreContext, Ticket};
 use crate::data::{CachedRows, Data, NonBlocking};
 use crate::read::point;
-use crate::refusal::refused;
 use crate::region::upper;
 
 /// How often a request is parked before it may wait for the disk. The caches need not admit what a job has read.
@@ -164,6 +162,24 @@ pub(super) struct ColdReads {
 }
 
 impl ColdReads {
+    /// Parks a request, and returns the number of the job that is to load its rows.
+    fn park(&mut self, ticket: Ticket, request: Request) -> u64 {
+        self.last += 1;
+        self.jobs += 1;
+        self.parked.insert(self.last, Parked { ticket, request, misses: self.misses + 1 });
+        self.last
+    }
+
+    /// Makes the request that waited for the job due.
+    fn on_job_ended(&mut self, number: u64) {
+        if number == LOCKS_JOB {
+            self.awaits_locks = false;
+        } else {
+            self.jobs = self.jobs.saturating_sub(1);
+            self.due.extend(self.parked.remove(&number));
+        }
+    }
+
     pub(super) fn len(&self) -> usize {
         self.parked.len() + self.due.len()
     }
@@ -192,40 +208,46 @@ impl ColdReads {
 impl Group {
     /// Makes this replica use the store's read pool, if there is one.
     pub(crate) fn use_read_pool(&mut self, pool: Option<&Arc<ReadPool>>) {
-        if let (None, Some(pool)) = (&self.cold.access, pool) {
+        if let (None, Some(pool)) = (&self.reads.cold.access, pool) {
             let rows = |bytes| CachedRows::new(pool.db.clone(), ReadBudget::new(pool.rows_max, bytes));
             let (commands, points) = (rows(u64::MAX), rows(ANSWER_BYTES_MAX as u64));
-            self.cold.access = Some(Access { pool: pool.clone(), commands, points });
+            self.reads.cold.access = Some(Access { pool: pool.clone(), commands, points });
         }
     }
 
     fn start_job(&self, number: u64, command: Option<Command>, clock_offset_ms: i64) {
-        let Some(Access { pool, .. }) = &self.cold.access else { return };
-        let (data, evaluator, state) = (pool.db.applied(), pool.evaluator.clone(), self.state.clone());
-        let time = (self.max_read_ts, clock_offset_ms);
+        let Some(Access { pool, .. }) = &self.reads.cold.access else { return };
+        let (data, evaluator, state) =
+            (pool.db.applied(), pool.evaluator.clone(), self.applied.state().clone());
+        let time = (self.timestamps.max_read_ts(), clock_offset_ms);
         pool.jobs().push(ColdRead { number, data, evaluator, state, time, command });
     }
 
     /// Reads the region's locks into the leader's cache, if that is due. Without them, commands look up each key.
     pub(super) fn load_locks(&mut self, ctx: &StoreContext<'_>) {
-        if self.cold.awaits_locks || !self.overlay.cache.wants_locks(ctx.now.mono_ms) || !self.serves() {
+        if self.reads.cold.awaits_locks
+            || !self.leader.overlay.cache.wants_locks(ctx.now.mono_ms)
+            || !self.serves()
+        {
             return;
         }
-        let data: &dyn Data = match &self.cold.access {
-            Some(Access { commands, .. }) if self.cold.lock_misses < MISSES_MAX => {
+        let data: &dyn Data = match &self.reads.cold.access {
+            Some(Access { commands, .. }) if self.reads.cold.lock_misses < MISSES_MAX => {
                 commands.begin();
                 commands
             }
             _ => ctx.data,
         };
-        let (region, mut cache) = (self.state.region.as_ref(), std::mem::take(&mut self.overlay.cache));
-        let loaded = cache.load_locks(region.unwrap_or(&NO_REGION), data, &self.overlay, ctx.now.mono_ms);
-        self.overlay.cache = cache;
+        let (region, mut cache) =
+            (self.applied.state().region.as_ref(), std::mem::take(&mut self.leader.overlay.cache));
+        let loaded =
+            cache.load_locks(region.unwrap_or(&NO_REGION), data, &self.leader.overlay, ctx.now.mono_ms);
+        self.leader.overlay.cache = cache;
         match loaded {
-            Ok(()) => self.cold.lock_misses = 0,
+            Ok(()) => self.reads.cold.lock_misses = 0,
             Err(Error::WouldBlock) => {
-                self.cold.awaits_locks = true;
-                self.cold.lock_misses += 1;
+                self.reads.cold.awaits_locks = true;
+                self.reads.cold.lock_misses += 1;
                 self.start_job(LOCKS_JOB, None, 0);
             }
             Err(error) => {
@@ -247,9 +269,9 @@ impl Group {
             return self.evaluate(ticket, command, options, ctx);
         }
         self.load_locks(ctx);
-        let access = self.cold.access.as_ref().filter(|_| self.cold.misses < MISSES_MAX);
+        let access = self.reads.cold.access.as_ref().filter(|_| self.reads.cold.misses < MISSES_MAX);
         let Some(rows) = access.map(|access| access.commands.clone()) else {
-            self.cold.take_miss();
+            self.reads.cold.take_miss();
             return self.evaluate(ticket, command, options, ctx);
         };
         rows.begin();
@@ -261,39 +283,31 @@ impl Group {
     }
 
     fn park(&mut self, ticket: Ticket, request: Request) {
-        if self.change.len() == CHANGE_HEAD_BYTES {
-            self.change.clear();
+        self.proposals.discard_if_empty();
+        if self.reads.cold.jobs >= JOBS_MAX {
+            return self.mailbox.refuse(ticket, Why::Busy(10));
         }
-        if self.cold.jobs >= JOBS_MAX {
-            return self.replies.push((ticket, Reply::Answer(refused(Why::Busy(10)))));
-        }
-        self.cold.last += 1;
-        self.cold.jobs += 1;
-        self.start_job(self.cold.last, request.command.clone(), request.clock_offset_ms);
-        self.cold.parked.insert(self.cold.last, Parked { ticket, request, misses: self.cold.misses + 1 });
+        let (command, clock_offset_ms) = (request.command.clone(), request.clock_offset_ms);
+        let number = self.reads.cold.park(ticket, request);
+        self.start_job(number, command, clock_offset_ms);
     }
 
     /// Records that a job has ended. It may stem from an earlier replica of the region, which at worst causes an early
     /// retry.
     pub(crate) fn cold_read_ended(&mut self, id: ColdReadId) {
-        if id.number == LOCKS_JOB {
-            self.cold.awaits_locks = false;
-        } else {
-            self.cold.jobs = self.cold.jobs.saturating_sub(1);
-            self.cold.due.extend(self.cold.parked.remove(&id.number));
-        }
+        self.reads.cold.on_job_ended(id.number);
     }
 
     /// Handles the requests whose job has ended.
     pub(super) fn retry_parked(&mut self, ctx: &StoreContext<'_>) -> Result<()> {
         // A merge may destroy a frozen replica, so it refuses its requests without waiting for their jobs.
         if self.is_frozen() {
-            self.cold.due.extend(std::mem::take(&mut self.cold.parked).into_values());
+            self.reads.cold.due.extend(std::mem::take(&mut self.reads.cold.parked).into_values());
         }
-        for Parked { ticket, request, misses } in std::mem::take(&mut self.cold.due) {
-            self.cold.misses = misses;
+        for Parked { ticket, request, misses } in std::mem::take(&mut self.reads.cold.due) {
+            self.reads.cold.misses = misses;
             let result = self.call(ticket, request, ctx);
-            self.cold.misses = 0;
+            self.reads.cold.misses = 0;
             result?;
         }
         Ok(())
@@ -306,18 +320,18 @@ impl Group {
 
     /// Returns `None` for a read that must be refused or that fails: the driver repeats it, and reports why.
     fn read_from_memory(&self, permit: &Permit) -> Option<Answer> {
-        let (Some(Access { points, .. }), Read::Get(get)) = (&self.cold.access, &permit.read) else {
+        let (Some(Access { points, .. }), Read::Get(get)) = (&self.reads.cold.access, &permit.read) else {
             return None;
         };
         // Only a leader that is not waiting for a change of its region knows the region's locks.
-        let is_current = self.serves() && self.leadership == (true, self.raft.term());
-        let is_valid =
-            permit.region.1 == self.region().version && (get.at == 0 || get.at >= self.state.readable_from);
+        let is_current = self.serves() && self.role.led_in(self.raft.term());
+        let is_valid = permit.region.1 == self.region().version
+            && (get.at == 0 || get.at >= self.applied.state().readable_from);
         if !is_current || !is_valid || get.keys.len() > point::QUICK_KEYS_MAX {
             return None;
         }
         points.begin();
-        let may_be_locked = |key: &[u8]| self.overlay.may_have_applied_lock(key);
+        let may_be_locked = |key: &[u8]| self.leader.overlay.may_have_applied_lock(key);
         point::get_unless_foreign(get, permit.handed, may_be_locked, &|cf, key, at| points.entry(cf, key, at))
             .ok()
     }

@@ -52,15 +52,15 @@ impl Group {
     pub(super) fn start_round(&mut self, ctx: &StoreContext<'_>) {
         if ctx.level < MIN_CLUSTER_VERSION {
             let raft = &mut self.raft;
-            return self.read_queue.start(|| raft.read_index());
+            return self.reads.queue.start(|| raft.read_index());
         }
-        let rounds = &mut self.contact.rounds;
-        if self.read_queue.has_waiting()
+        let rounds = &mut self.role.contact.rounds;
+        if self.reads.queue.has_waiting()
             && let Some(index) = self.raft.commit_for_reads()
         {
             rounds.latest += 1;
             rounds.ask = rounds.ask.max(Ask::Quorum);
-            self.read_queue.start_shared(rounds.latest, index);
+            self.reads.queue.start_shared(rounds.latest, index);
         }
         if rounds.ask != Ask::Nobody {
             // A sole voter needs no answer, and a new membership may need fewer than have arrived.
@@ -70,14 +70,14 @@ impl Group {
 
     /// Repeats the open question to all voters, in case a message was lost.
     pub(super) fn tick_rounds(&mut self) {
-        if self.read_queue.has_asked() {
-            self.contact.rounds.ask = Ask::All;
+        if self.reads.queue.has_asked() {
+            self.role.contact.rounds.ask = Ask::All;
         }
     }
 
     /// Puts the open question to all voters, unless that has been done.
     pub(crate) fn widen_round(&mut self) {
-        if self.contact.rounds.asked_all < self.contact.rounds.latest {
+        if self.role.contact.rounds.asked_all < self.role.contact.rounds.latest {
             self.tick_rounds();
         }
     }
@@ -89,12 +89,12 @@ impl Group {
         delay: impl Fn(u64) -> Option<u64>,
         questions: &mut Vec<(u64, Question)>,
     ) {
-        let ask = std::mem::take(&mut self.contact.rounds.ask);
-        let Some(term) = self.leader_term().filter(|_| ask != Ask::Nobody && self.read_queue.has_asked())
+        let ask = std::mem::take(&mut self.role.contact.rounds.ask);
+        let Some(term) = self.leader_term().filter(|_| ask != Ask::Nobody && self.reads.queue.has_asked())
         else {
             return;
         };
-        let (members, round, first) = (self.raft.members(), self.contact.rounds.latest, questions.len());
+        let (members, round, first) = (self.raft.members(), self.role.contact.rounds.latest, questions.len());
         let votes =
             |peer: &&Peer| members.voters.contains(&peer.id) || members.voters_outgoing.contains(&peer.id);
         let others = self.region().peers.iter().filter(|peer| peer.id != self.peer()).filter(votes);
@@ -110,7 +110,7 @@ impl Group {
         {
             questions.truncate(first + needed);
         } else {
-            self.contact.rounds.asked_all = round;
+            self.role.contact.rounds.asked_all = round;
         }
     }
 
@@ -122,11 +122,11 @@ impl Group {
 
     /// Handles a peer's answer. Returns whether it completed a round.
     pub(crate) fn on_confirmation(&mut self, Question { peer, term, round, .. }: Question) -> bool {
-        if self.leader_term() != Some(term) || round > self.contact.rounds.latest {
+        if self.leader_term() != Some(term) || round > self.role.contact.rounds.latest {
             self.widen_round();
             return false;
         }
-        let (confirmed, members) = (&mut self.contact.rounds.confirmed, self.raft.members());
+        let (confirmed, members) = (&mut self.role.contact.rounds.confirmed, self.raft.members());
         if let Some((_, latest)) = confirmed.iter_mut().find(|(id, _)| *id == peer) {
             *latest = round.max(*latest);
         } else {
@@ -137,12 +137,12 @@ impl Group {
     }
 
     fn count_confirmations(&mut self) -> bool {
-        let (own, rounds) = (self.peer(), &mut self.contact.rounds);
+        let (own, rounds) = (self.peer(), &mut self.role.contact.rounds);
         let of_other =
             |peer| rounds.confirmed.iter().find(|(id, _)| *id == peer).map_or(0, |(_, round)| *round);
         let round =
             self.raft.reached_by_quorum(|peer| if peer == own { rounds.latest } else { of_other(peer) });
-        let has_completed = self.read_queue.done_shared(round);
+        let has_completed = self.reads.queue.done_shared(round);
         rounds.has_completed |= has_completed;
         has_completed
     }
@@ -150,6 +150,6 @@ impl Group {
     /// Whether a round has completed since the last call. Replying to its requests may leave work for another
     /// iteration: a commit index to send to a reading follower, or a timestamp window to propose.
     pub(crate) fn take_completed_round(&mut self) -> bool {
-        std::mem::take(&mut self.contact.rounds.has_completed)
+        std::mem::take(&mut self.role.contact.rounds.has_completed)
     }
 }

@@ -35,9 +35,9 @@ struct EarlyElection {
 impl Group {
     /// Ticks Raft, and repeats the questions and pre-vote requests that are still open.
     pub(super) fn tick_contact(&mut self) {
-        self.raft.tick_filtered(&mut self.contact.heartbeats);
+        self.raft.tick_filtered(&mut self.role.contact.heartbeats);
         self.tick_rounds();
-        if let Some(election) = &mut self.contact.election {
+        if let Some(election) = &mut self.role.contact.election {
             election.ticks += 1;
             self.stand_early();
         }
@@ -56,20 +56,20 @@ impl Group {
         // Region ids are allocated at regular distances, so they are hashed.
         let first = nokv_db::core::splitmix::nth(self.region().id, 0) % order.len().max(1) as u64;
         order.rotate_left(first as usize);
-        self.contact.election = Some(EarlyElection { term: self.raft.term(), order, ticks: 0 });
+        self.role.contact.election = Some(EarlyElection { term: self.raft.term(), order, ticks: 0 });
         self.raft.forget_leader();
         self.stand_early();
     }
 
     /// The early election, unless it has timed out, a leader is known, or a candidate has won the pre-vote.
     fn early_election(&self) -> Option<&EarlyElection> {
-        self.contact.election.as_ref().filter(|election| {
+        self.role.contact.election.as_ref().filter(|election| {
             election.ticks < EARLY_TICKS && election.term == self.raft.term() && self.raft.leader().is_none()
         })
     }
 
     fn stand_early(&mut self) {
-        let Some(election) = self.early_election() else { return self.contact.election = None };
+        let Some(election) = self.early_election() else { return self.role.contact.election = None };
         if election.order.iter().take(election.ticks + 1).any(|id| *id == self.peer()) {
             self.raft.campaign();
         }

@@ -6,7 +6,7 @@ use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::response::Answer;
 
 use super::control::Control;
-use super::{Group, Now, Reply, StoreContext, Ticket};
+use super::{Group, Now, StoreContext, Ticket};
 use crate::data::Data;
 use crate::refusal::refused;
 
@@ -27,63 +27,62 @@ impl Group {
         if !self.serves() {
             return Ok(());
         }
-        let Some(control) = &mut self.control else { return Ok(()) };
+        let Some(control) = &mut self.duties.control else { return Ok(()) };
         let mut ops = Vec::new();
         // The cluster map update is computed by comparing this store heartbeat with the applied map, so skip it while
         // an earlier update is not yet applied. The next heartbeat triggers it again.
-        if self.applied.index >= self.map_index {
+        if self.applied.index() >= self.duties.map_index {
             control.update_map(from, heartbeat, ctx, &mut ops)?;
             if !ops.is_empty() {
-                self.map_index = self.raft.last_index() + 1;
+                self.duties.map_index = self.raft.last_index() + 1;
             }
         }
         control.on_store_heartbeat(from, heartbeat, ctx, is_own, &mut ops)?;
         if !ops.is_empty() {
-            self.begin();
-            self.change.extend_from_slice(&ops);
+            self.proposals.append(&ops);
         }
         Ok(())
     }
 
     /// Whether this replica leads the control region and its scheduler has reports that cover the whole key space.
     pub fn knows_all_regions(&self) -> bool {
-        self.control.as_ref().is_some_and(Control::knows_all_regions)
+        self.duties.control.as_ref().is_some_and(Control::knows_all_regions)
     }
 
     /// Takes the scheduler's pending operators, each with the id of the store to send it to.
     pub fn take_operators(&mut self) -> Vec<(u64, v1::Order)> {
-        self.control.as_mut().map(Control::take_operators).unwrap_or_default()
+        self.duties.control.as_mut().map(Control::take_operators).unwrap_or_default()
     }
 
     /// Returns the current Raft term if this replica is a leader that is ready to serve commands.
     pub(crate) fn serving_term(&mut self) -> Option<u64> {
         self.check_leadership();
-        self.serves().then_some(self.leadership.1)
+        self.serves().then_some(self.role.term())
     }
 
     /// Starts the timestamp oracle and the scheduler on a new leader of the control region. `start.unix_ms` is the
     /// cluster time.
     pub(crate) fn take_control(&mut self, data: &dyn Data, start: Now) -> Result<()> {
-        self.control = Some(Control::new(data, start)?);
+        self.duties.control = Some(Control::new(data, start)?);
         Ok(())
     }
 
     /// Returns what wall clocks should read now, in Unix milliseconds: cluster time plus its recorded offset from wall
     /// time. `None` unless this replica runs the timestamp oracle.
     pub(crate) fn expected_wall_ms(&self, now: Now) -> Option<u64> {
-        self.control.as_ref().map(|control| control.oracle.expected_wall_ms(now))
+        self.duties.control.as_ref().map(|control| control.oracle.expected_wall_ms(now))
     }
 
     pub(super) fn issue_timestamps(&mut self, ticket: Ticket, request: (u32, u64), now: Now) {
-        let Some(control) = &mut self.control else {
+        let Some(control) = &mut self.duties.control else {
             let answer = refused(self.not_leader());
-            return self.replies.push((ticket, Reply::Answer(answer)));
+            return self.mailbox.answer(ticket, answer);
         };
         let answer = match control.request_timestamps(now, ticket, request) {
             Ok(None) => return,
             Ok(Some(range)) => Answer::TimeRange(range),
             Err(limit) => refused(Why::TimeAhead(limit)),
         };
-        self.replies.push((ticket, Reply::Answer(answer)));
+        self.mailbox.answer(ticket, answer);
     }
 }

@@ -28,7 +28,7 @@ use nokv_proto::v1::{Mutation, MutationKind, PeerState, Ran, Run};
 
 use self::rows::Effects;
 use super::evaluate::{Evaluation, Writing};
-use super::txn::{count_as_read, mutations};
+use super::txn::mutations;
 use super::{Group, StoreContext, control};
 use crate::refusal::{refusal_of, refused};
 
@@ -133,7 +133,7 @@ pub(super) fn rehearse(
 impl Group {
     /// What this replica keeps between coprocessor requests while it is the leader.
     pub(crate) const fn cache(&mut self) -> &mut LeaderCache {
-        &mut self.overlay.cache
+        &mut self.leader.overlay.cache
     }
 
     /// Runs a coprocessor request and adds its writes to the pending Raft entry.
@@ -146,10 +146,10 @@ impl Group {
         if let Some(answer) = self.earlier_answer(run, ctx)? {
             return Ok(answer);
         }
-        if run.writes && run.start < self.state.outcomes_from {
+        if run.writes && run.start < self.applied.state().outcomes_from {
             return Ok(refused(Why::Forgotten(run.start)));
         }
-        if run.start < self.state.readable_from && (run.writes || run.start != 0) {
+        if run.start < self.applied.state().readable_from && (run.writes || run.start != 0) {
             return Ok(refused(Why::RolledBack(true)));
         }
         let declined =
@@ -160,29 +160,34 @@ impl Group {
         let is_full = self.is_full(ctx);
         // Mark timestamps as read only up to one below the newest issued timestamp. The write that started at the
         // newest one can then still commit at its start timestamp + 1.
-        let known = self.max_issued_ts.saturating_sub(1).max(run.start);
-        count_as_read(&mut self.max_read_ts, known);
-        let at = self.max_read_ts.max(known);
+        let known = self.timestamps.max_issued_ts().saturating_sub(1).max(run.start);
+        self.timestamps.count_as_read(known);
+        let at = self.timestamps.max_read_ts().max(known);
         // The coprocessor takes ownership of its view of the rows, so move the overlay (the proposed but unapplied
         // writes) and the cache out of `self` during the call. The cache is lost if the view is not returned.
-        let mut cache = std::mem::take(&mut self.overlay.cache);
+        let mut cache = std::mem::take(&mut self.leader.overlay.cache);
         cache.prepare(ctx.now.mono_ms);
-        let overlay = Arc::new(std::mem::take(&mut self.overlay));
+        let overlay = Arc::new(std::mem::take(&mut self.leader.overlay));
         let proposed = (overlay.clone(), cache);
-        let rows =
-            CoprocessorRows::new(ctx.data.applied(), proposed, &self.state, (at, clock_offset_ms), is_full);
+        let rows = CoprocessorRows::new(
+            ctx.data.applied(),
+            proposed,
+            self.applied.state(),
+            (at, clock_offset_ms),
+            is_full,
+        );
         let result = evaluator.run(&run.program, run.start, rows).map(|(rows, reply)| (rows.finish(), reply));
-        self.overlay = Arc::try_unwrap(overlay).unwrap_or_else(|shared| shared.without_cache());
+        self.leader.overlay = Arc::try_unwrap(overlay).unwrap_or_else(|shared| shared.without_cache());
         let result = result.map(|((effects, cache), reply)| {
-            self.overlay.cache = cache;
+            self.leader.overlay.cache = cache;
             (effects, reply)
         });
-        if self.cold.take_miss() {
+        if self.reads.cold.take_miss() {
             return Err(Error::WouldBlock);
         }
         let Some((effects, reply)) = result else { return declined() };
-        self.load.count_units(&effects.touched);
-        effects.touched.iter().for_each(|(lowest, _)| self.busy_keys.count(lowest));
+        self.stats.load.count_units(&effects.touched);
+        effects.touched.iter().for_each(|(lowest, _)| self.stats.busy_keys.count(lowest));
         if reply.len() > REPLY_BYTES_MAX || !(run.writes || effects.writes.is_empty()) {
             return declined();
         }
@@ -201,10 +206,10 @@ impl Group {
     /// Returns the stored response if this coprocessor request is a retry of one that already committed or was rolled
     /// back.
     fn earlier_answer(&mut self, run: &Run, ctx: &StoreContext<'_>) -> Result<Option<Answer>> {
-        if !run.writes || !self.overlay.cache.recent.may_have_outcome(&run.key, run.start) {
+        if !run.writes || !self.leader.overlay.cache.recent.may_have_outcome(&run.key, run.start) {
             return Ok(None);
         }
-        let outcome = match self.overlay.outcome(&run.key, run.start) {
+        let outcome = match self.leader.overlay.outcome(&run.key, run.start) {
             None => ctx.data.applied().outcome_with_reply(&run.key, run.start)?,
             pending => pending,
         };
@@ -226,18 +231,18 @@ impl Group {
         }
         let (index, data) = (self.next_index(), ctx.data);
         let rows = &mut Evaluation {
-            overlay: &mut self.overlay,
+            overlay: &mut self.leader.overlay,
             data,
-            ops: &mut self.change,
+            ops: self.proposals.ops(),
             index,
             reply: reply.clone(),
         };
-        let has_waited = unix_ms(self.max_issued_ts.saturating_sub(run.start)) > YIELD_MS_MAX;
-        if !has_waited && self.contended.holds_up(&writes, rows, ctx.now.mono_ms)? {
+        let has_waited = unix_ms(self.timestamps.max_issued_ts().saturating_sub(run.start)) > YIELD_MS_MAX;
+        if !has_waited && self.leader.contended.holds_up(&writes, rows, ctx.now.mono_ms)? {
             return Ok(refused(Why::Busy(2)));
         }
         for key in &unread {
-            newest = newest.max(rows.newest_above(key, self.max_read_ts.max(run.start))?);
+            newest = newest.max(rows.newest_above(key, self.timestamps.max_read_ts().max(run.start))?);
         }
         self.gc.written = self.gc.written.max(Some(ctx.time_limit));
         // The status record is stored under the first mutation's key, so put the request's key first.
@@ -251,18 +256,18 @@ impl Group {
                 run.start,
                 &list,
                 true,
-                (self.max_read_ts.max(newest), deadline_ms),
+                (self.timestamps.max_read_ts().max(newest), deadline_ms),
             )
         });
         match written {
             Ok(Some(written)) => {
-                count_as_read(&mut self.max_read_ts, written.commit);
+                self.timestamps.count_as_read(written.commit);
                 Ok(self.coprocessor_answer(reply, written.commit))
             }
             // A value that the request read would expire before the commit timestamp. The retry sees that value as
             // expired.
             Ok(None) => {
-                self.max_read_ts = self.max_read_ts.max(deadline_ms << control::COUNTER_BITS);
+                self.timestamps.on_read(deadline_ms << control::COUNTER_BITS);
                 Ok(refused(Why::Busy(0)))
             }
             Err(refusal) => refusal_of(refusal),
@@ -274,7 +279,7 @@ impl Group {
     fn coprocessor_answer(&self, reply: Bytes, newest: u64) -> Answer {
         Answer::Ran(Ran {
             reply,
-            pass: if newest > self.max_issued_ts { newest } else { 0 },
+            pass: if newest > self.timestamps.max_issued_ts() { newest } else { 0 },
             valid_until_ms: 0,
         })
     }

@@ -177,7 +177,9 @@ impl DeadRanges {
 impl Group {
     /// Moves the first key of a scan past the keys that are known to be deleted.
     pub(super) fn skip_dead_keys(&mut self, mut scan: Scan) -> Scan {
-        let Some(region) = self.state.region.as_ref().filter(|_| self.serves()) else { return scan };
+        let Some(region) = self.applied.state().region.as_ref().filter(|_| self.serves()) else {
+            return scan;
+        };
         let start = (&scan.start[..]).max(&region.start[..]);
         let ends = [&scan.end[..], &region.end[..]].into_iter().filter(|end| !end.is_empty());
         let end = ends.min().unwrap_or(LAST_KEY);
@@ -191,7 +193,7 @@ impl Group {
             return scan;
         }
         let (origin, far) = if scan.reverse { (end, start) } else { (start, end) };
-        let Some(range) = self.overlay.cache.dead.of(origin, scan.reverse) else { return scan };
+        let Some(range) = self.leader.overlay.cache.dead.of(origin, scan.reverse) else { return scan };
         let far = Bytes::copy_from_slice(far);
         if scan.at >= range.newest {
             *(if scan.reverse { &mut scan.end } else { &mut scan.start }) = range.nearer(&range.edge, &far);
@@ -202,19 +204,19 @@ impl Group {
 
     /// Call at each tick. Returns the probes to run.
     pub(crate) fn probe_dead_ranges(&mut self) -> Result<Vec<BackgroundScan>> {
-        let mut ranges = std::mem::take(&mut self.overlay.cache.dead.ranges);
+        let mut ranges = std::mem::take(&mut self.leader.overlay.cache.dead.ranges);
         ranges.retain(|range| range.idle_ticks < IDLE_TICKS);
         let mut scans = Vec::new();
         for range in &mut ranges {
             let Some(probe) = range.tick()? else { continue };
-            for key in self.overlay.keys(&probe.start, &probe.end) {
+            for key in self.leader.overlay.keys(&probe.start, &probe.end) {
                 range.cut(key);
             }
             let (ours, theirs) = Slot::pair();
             range.probe = Some(ours);
             scans.push(BackgroundScan::DeadKeys(probe, theirs));
         }
-        self.overlay.cache.dead.ranges = ranges;
+        self.leader.overlay.cache.dead.ranges = ranges;
         Ok(scans)
     }
 }

@@ -11,9 +11,8 @@ use nokv_proto::v1::group_message::Note;
 use nokv_proto::v1::{ReadPermission, ReadQuestion};
 
 use super::read_index::ReadIndexQueue;
-use super::{AfterReadIndex, Group, INTERNAL_TICKET, Read, Reply, StoreContext, Ticket};
+use super::{AfterReadIndex, Group, INTERNAL_TICKET, Read, StoreContext, Ticket};
 use crate::planted::{self, Bug};
-use crate::refusal::refused;
 
 /// Waiting follower reads are redirected to the leader after this many ticks without progress.
 const READ_TIMEOUT_TICKS: u64 = 4;
@@ -30,19 +29,19 @@ pub(super) struct FollowerReads {
 
 impl Group {
     pub(super) fn read_as_follower(&mut self, ticket: Ticket, at: u64, read: Read) {
-        self.readers.at = self.readers.at.max(at);
+        self.reads.follower.at = self.reads.follower.at.max(at);
         let version = self.region().version;
-        self.readers.read_queue.push(ticket, 0, AfterReadIndex::Read(read, version));
+        self.reads.follower.read_queue.push(ticket, 0, AfterReadIndex::Read(read, version));
     }
 
     /// Sends the leader a ReadIndex request for the waiting reads. `id` must return a request id that this store has
     /// never used, even before a restart.
     pub fn request_read_index(&mut self, id: impl FnOnce() -> u64) {
-        let at = if planted::is(Bug::FollowersKeepTheirTimestamps) { 0 } else { self.readers.at };
-        let shared_version = self.shared.highest;
-        self.readers.read_queue.start(|| {
+        let at = if planted::is(Bug::FollowersKeepTheirTimestamps) { 0 } else { self.reads.follower.at };
+        let shared_version = self.leader.shared.highest;
+        self.reads.follower.read_queue.start(|| {
             let (leader, id) = (self.raft.leader()?, id());
-            self.notes.push((leader, Note::ReadQuestion(ReadQuestion { id, at, shared_version })));
+            self.mailbox.send(leader, Note::ReadQuestion(ReadQuestion { id, at, shared_version }));
             Some(id)
         });
     }
@@ -51,25 +50,25 @@ impl Group {
     pub fn on_read_index_request(&mut self, from: u64, question: ReadQuestion, ctx: &StoreContext<'_>) {
         self.check_leadership();
         if self.serves() && !self.is_overloaded() && question.at <= ctx.time_limit {
-            self.max_read_ts = self.max_read_ts.max(question.at);
+            self.timestamps.on_read(question.at);
             self.raise_shared_version(question.shared_version, ctx);
             let need = if question.at == 0 { 0 } else { self.last_proposed() };
-            self.read_queue.push(INTERNAL_TICKET, need, AfterReadIndex::Follower(from, question.id));
+            self.reads.queue.push(INTERNAL_TICKET, need, AfterReadIndex::Follower(from, question.id));
         }
     }
 
     /// Handles the leader's ReadIndex response at a follower.
     pub fn on_read_index_response(&mut self, permission: ReadPermission) {
-        self.max_issued_ts = self.max_issued_ts.max(permission.handed);
+        self.timestamps.on_issued(permission.handed);
         let index = if planted::is(Bug::FollowersReadAtOnce) { 0 } else { permission.index };
-        self.readers.read_queue.done(permission.id, index);
+        self.reads.follower.read_queue.done(permission.id, index);
     }
 
     pub(super) fn tick_readers(&mut self) {
-        self.readers.ticks += u64::from(self.readers.read_queue.len() > 0);
-        if self.readers.ticks > READ_TIMEOUT_TICKS {
-            for ticket in std::mem::take(&mut self.readers).read_queue.take_from(0) {
-                self.replies.push((ticket, Reply::Answer(refused(self.not_leader()))));
+        self.reads.follower.ticks += u64::from(self.reads.follower.read_queue.len() > 0);
+        if self.reads.follower.ticks > READ_TIMEOUT_TICKS {
+            for ticket in std::mem::take(&mut self.reads.follower).read_queue.take_from(0) {
+                self.mailbox.refuse(ticket, self.not_leader());
             }
         }
     }

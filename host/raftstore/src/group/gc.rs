@@ -116,17 +116,17 @@ impl GcState {
 impl Group {
     /// Proposes a new safe point if it is higher than the applied one.
     pub(super) fn propose_safe_point(&mut self, from: u64, outcomes_from: u64) {
-        if from > self.state.readable_from || outcomes_from > self.state.outcomes_from {
+        if from > self.applied.state().readable_from || outcomes_from > self.applied.state().outcomes_from {
             self.propose_step(Step::Forget(from), outcomes_from);
         }
     }
 
     /// Applies a safe point entry. It either schedules a GC pass, or reports the result of one.
     pub(super) fn apply_safe_point(&mut self, from: u64, outcomes_from: u64, collected_bytes: u64) {
-        self.next_state = Some(PeerState {
-            readable_from: from.max(self.state.readable_from),
-            outcomes_from: outcomes_from.max(self.state.outcomes_from),
-            ..self.state.clone()
+        self.applied.stage(PeerState {
+            readable_from: from.max(self.applied.state().readable_from),
+            outcomes_from: outcomes_from.max(self.applied.state().outcomes_from),
+            ..self.applied.state().clone()
         });
         if collected_bytes > 0 {
             self.gc.collected_bytes = self.gc.collected_bytes.saturating_add(collected_bytes);
@@ -146,7 +146,9 @@ impl Group {
     pub(super) fn too_old(&mut self, command: &Command, ctx: &StoreContext<'_>) -> Result<Option<Why>> {
         let (start, first) = match command {
             Command::Prewrite(prewrite) => {
-                return Ok((prewrite.start < self.state.readable_from).then_some(Why::RolledBack(true)));
+                return Ok(
+                    (prewrite.start < self.applied.state().readable_from).then_some(Why::RolledBack(true))
+                );
             }
             Command::Write(write) => (write.start, write.mutations.first().map(|first| &first.key)),
             Command::Commit(commit) => (commit.start, None),
@@ -154,12 +156,14 @@ impl Group {
             Command::CheckTxn(check) => (check.start, None),
             _ => return Ok(None),
         };
-        if start < self.state.outcomes_from && !planted::is(Bug::ForgottenMeansRolledBack) {
+        if start < self.applied.state().outcomes_from && !planted::is(Bug::ForgottenMeansRolledBack) {
             return Ok(Some(Why::Forgotten(start)));
         }
-        let Some(first) = first.filter(|_| start < self.state.readable_from) else { return Ok(None) };
+        let Some(first) = first.filter(|_| start < self.applied.state().readable_from) else {
+            return Ok(None);
+        };
         let index = self.next_index();
-        let (overlay, ops) = (&mut self.overlay, &mut Vec::new());
+        let (overlay, ops) = (&mut self.leader.overlay, &mut Vec::new());
         let rows = Evaluation { overlay, data: ctx.data, ops, index, reply: Default::default() };
         Ok(rows.outcome(first, start)?.is_none().then_some(Why::RolledBack(true)))
     }
@@ -218,9 +222,9 @@ impl Group {
         }
         // A dropped proposal resets the progress, so that is recorded first.
         for (family, key, version) in deletes {
-            self.begin();
-            push_op(&mut self.change, Kind::Delete, (family, &key), Version(version), 0, &[]);
-            if self.change.len() >= ENTRY_BYTES {
+            self.proposals.begin();
+            push_op(self.proposals.ops(), Kind::Delete, (family, &key), Version(version), 0, &[]);
+            if self.proposals.pending_bytes() >= ENTRY_BYTES {
                 self.propose_change();
                 if !self.serves() {
                     break;
@@ -245,7 +249,10 @@ impl Group {
         // If the region's highest write timestamp is unknown, assume that earlier leaders wrote up to the current time.
         self.gc.written.get_or_insert(ctx.time_limit);
         self.gc.is_due = false;
-        let to = Bounds { versions: self.state.readable_from, outcomes: self.state.outcomes_from };
+        let to = Bounds {
+            versions: self.applied.state().readable_from,
+            outcomes: self.applied.state().outcomes_from,
+        };
         let (since, expires_at) = match &self.gc {
             gc if gc.has_expired(to.versions) => (0, u64::MAX),
             gc => (gc.seen, gc.expires_at.unwrap_or(u64::MAX)),

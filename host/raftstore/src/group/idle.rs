@@ -14,10 +14,11 @@ impl Group {
     /// Returns the replica's term and applied index if it is idle: it has applied its whole log and has no pending
     /// requests or background work.
     pub fn idle_state(&self) -> Option<Idle> {
-        let is_done =
-            self.applied.index == self.last_proposed() && self.waiting() == 0 && self.transfer.is_none();
+        let is_done = self.applied.index() == self.last_proposed()
+            && self.waiting() == 0
+            && self.role.transfer.is_none();
         let has_duties = self.region().id == control::REGION || self.is_frozen() || self.needs_gc();
-        (is_done && !has_duties).then(|| Idle { term: self.raft.term(), index: self.applied.index })
+        (is_done && !has_duties).then(|| Idle { term: self.raft.term(), index: self.applied.index() })
     }
 
     /// Whether this replica leads a Raft group that may hibernate. Peers on responsive stores must be caught up and
@@ -36,8 +37,8 @@ impl Group {
     /// Whether this replica is a learner that must wake its group. A voter without a leader does so by requesting
     /// votes; a learner cannot.
     pub fn misses_leader(&self) -> bool {
-        self.ticks_without_leader > 0
-            && self.ticks_without_leader.is_multiple_of(WAKE_TICKS)
+        self.role.ticks_without_leader() > 0
+            && self.role.ticks_without_leader().is_multiple_of(WAKE_TICKS)
             && self.raft.members().learners.contains(&self.peer())
             && !planted::is(Bug::LearnersDoNotCall)
     }
@@ -45,7 +46,7 @@ impl Group {
     /// Queues the non-Raft message `note` for all other peers of the region.
     pub fn broadcast(&mut self, note: Note) {
         let own = self.peer();
-        let peers = self.state.region.iter().flat_map(|region| &region.peers);
-        self.notes.extend(peers.filter(|peer| peer.id != own).map(|peer| (peer.id, note)));
+        let peers = self.applied.state().region.iter().flat_map(|region| &region.peers);
+        peers.filter(|peer| peer.id != own).for_each(|peer| self.mailbox.send(peer.id, note));
     }
 }

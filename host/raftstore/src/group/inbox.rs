@@ -29,27 +29,27 @@ impl Inbox {
 impl Group {
     /// Queues a client request for [`Group::call`].
     pub(crate) fn queue_call(&mut self, ticket: Ticket, request: Request) {
-        self.inbox.0.push(Input::Call(ticket, request));
+        self.mailbox.inbox.0.push(Input::Call(ticket, request));
     }
 
     /// Queues a Raft message for [`Group::message`].
     pub(crate) fn queue_message(&mut self, message: RaftMessage) {
-        self.inbox.0.push(Input::Message(message));
+        self.mailbox.inbox.0.push(Input::Message(message));
     }
 
     /// The number of queued inputs.
     pub(crate) const fn queued(&self) -> usize {
-        self.inbox.0.len()
+        self.mailbox.inbox.0.len()
     }
 
     /// The tickets of the queued requests.
     pub(crate) fn queued_calls(&self) -> impl Iterator<Item = Ticket> {
-        self.inbox.tickets()
+        self.mailbox.inbox.tickets()
     }
 
     /// Handles the queued inputs.
     pub(crate) fn drain_inbox(&mut self, ctx: &StoreContext<'_>) -> Result<()> {
-        let mut inputs = std::mem::take(&mut self.inbox.0);
+        let mut inputs = std::mem::take(&mut self.mailbox.inbox.0);
         let used = inputs.len();
         for input in inputs.drain(..) {
             match input {
@@ -58,7 +58,7 @@ impl Group {
             }
         }
         if inputs.capacity() <= CAPACITY_KEPT.max(4 * used) {
-            self.inbox.0 = inputs;
+            self.mailbox.inbox.0 = inputs;
         }
         Ok(())
     }

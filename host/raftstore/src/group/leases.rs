@@ -121,13 +121,17 @@ impl Leases {
 impl Group {
     /// Whether a range lease delays the `writes` of the transaction that started at `start` and owns `lease` (0: none).
     pub(super) fn is_leased(&self, writes: &[Mutation], start: u64, lease: u64, now_ms: u64) -> bool {
-        let now = if self.cluster_time_ts == u64::MAX { self.max_issued_ts } else { self.cluster_time_ts };
+        let now = if self.timestamps.cluster_time() == u64::MAX {
+            self.timestamps.max_issued_ts()
+        } else {
+            self.timestamps.cluster_time()
+        };
         let has_waited = unix_ms(now.saturating_sub(start)) > LEASE_MS_MAX;
         let is_written = |range: &KeyRange| {
             let mut writes = writes.iter().filter(|write| write.kind() != MutationKind::Check);
             writes.any(|write| write.key >= range.start && is_before_end(&write.key, range))
         };
         !has_waited
-            && self.leases.older_ranges(if lease == 0 { start } else { lease }, now_ms).any(is_written)
+            && self.leader.leases.older_ranges(if lease == 0 { start } else { lease }, now_ms).any(is_written)
     }
 }

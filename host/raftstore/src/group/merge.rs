@@ -19,14 +19,13 @@ use nokv_proto::v1::region_step::Step;
 use nokv_proto::v1::{Borders, Epoch, Order, PeerState, Region};
 
 use super::Group;
-use crate::planted::{self, Bug};
 use crate::region::{epoch, share_stores};
 
 impl Group {
     /// The region's merge state: its right neighbour, whether it came from an automatic split, and whether it is
     /// frozen.
     pub fn borders(&self) -> Borders {
-        self.state.borders.unwrap_or_default()
+        self.applied.state().borders.unwrap_or_default()
     }
 
     /// Whether the region is frozen, waiting to be merged into its left neighbour.
@@ -51,7 +50,7 @@ impl Group {
     pub(super) fn set_frozen(&mut self, frozen_for: Option<Epoch>) {
         let region = Some(Region { version: self.region().version + 1, ..self.region().clone() });
         let borders = Some(Borders { frozen_for, ..self.borders() });
-        self.next_state = Some(PeerState { region, borders, ..self.state.clone() });
+        self.applied.stage(PeerState { region, borders, ..self.applied.state().clone() });
     }
 
     /// Applies a region merge by extending this region over its right neighbour. Returns the neighbour's epoch. The
@@ -59,20 +58,20 @@ impl Group {
     pub(super) fn take_over(&mut self, right: PeerState) -> Option<Epoch> {
         let (own, range) = (self.region().clone(), right.region?);
         let version = own.version.max(range.version) + 1;
-        self.next_state = Some(PeerState {
+        self.applied.stage(PeerState {
             region: Some(Region { end: range.end.clone(), version, ..own }),
             borders: Some(Borders { right: right.borders.unwrap_or_default().right, ..self.borders() }),
-            readable_from: self.state.readable_from.max(right.readable_from),
-            outcomes_from: self.state.outcomes_from.max(right.outcomes_from),
-            ..self.state.clone()
+            readable_from: self.applied.state().readable_from.max(right.readable_from),
+            outcomes_from: self.applied.state().outcomes_from.max(right.outcomes_from),
+            ..self.applied.state().clone()
         });
-        self.merges += u64::from(!planted::is(Bug::MergesForgetReaders));
+        self.timestamps.on_merge();
         Some(epoch(&range))
     }
 
     /// Returns a value that changes with each Raft term, region merge and period of untimed reads. A change means that
     /// this region's keys may have had reads that `max_read_ts` does not cover.
     pub(super) fn time_token(&self) -> u64 {
-        self.raft.term() ^ (self.merges + self.untimed.periods).reverse_bits()
+        self.timestamps.token(self.raft.term())
     }
 }

@@ -60,7 +60,7 @@ pub(super) struct MessageBus {
 impl super::Group {
     /// Sets the memory limit of the region's message bus.
     pub(crate) const fn limit_message_bus(&mut self, memory: RaftMemory) {
-        self.message_bus.memory = memory;
+        self.duties.message_bus.memory = memory;
     }
 }
 

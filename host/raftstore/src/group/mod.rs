@@ -10,6 +10,20 @@
 //! batch, applied         committed, durable entries are written to the engine; their requests are answered
 //! stored                 in a later iteration: returns the messages that had to wait for the log
 //! ```
+//! The state is divided into components. The methods of [`Group`] coordinate them with Raft.
+//!
+//! | component | holds | file |
+//! |---|---|---|
+//! | mailbox | queued inputs, replies and non-Raft messages | `mailbox.rs` |
+//! | role | the vote, contact with the leader, leader transfer | `role.rs` |
+//! | timestamps | bounds on the timestamps read and issued | `timestamps.rs` |
+//! | leader state | what commands are evaluated against, besides applied data | `leader_state.rs` |
+//! | proposals | the pending entry, and answers that wait for entries | `proposals.rs` |
+//! | reads | requests that wait for ReadIndex or for the disk | `reads.rs` |
+//! | applied state | the region's metadata and the applied index | `applied.rs` |
+//! | control duties | the TSO, scheduler and message bus | `duties.rs` |
+//! | background work | GC progress; load statistics | `gc.rs`, `stats.rs` |
+//!
 //! 1. The log holds the results of commands, never the commands. Applying an entry reads nothing and cannot be refused.
 //! 2. An entry records the term and index for which it was evaluated. Every replica skips an entry that ends up at
 //!    another position.
@@ -19,7 +33,7 @@
 //! 5. A commit that checked or read keys of the region counts as a read at its commit timestamp. A coprocessor request
 //!    counts as a read at its start timestamp.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use nokv_db::{Error, Result};
 use nokv_proto::v1::group_message::Note;
@@ -27,17 +41,14 @@ use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{self, NotLeader, PeerState, RaftMessage, RaftVote, RegionChanged};
 
-use self::control::Control;
-use self::follower_read::FollowerReads;
 use self::gc::GcState;
 use self::load::Load;
-use self::overlay::Overlay;
 use self::raft::{BadMessage, LogPosition, Raft, Role};
-use self::read_index::ReadIndexQueue;
 use crate::data::Data;
 use crate::limits;
 use crate::refusal::refused;
 
+mod applied;
 mod apply;
 pub(crate) mod background;
 mod busy_keys;
@@ -49,23 +60,31 @@ pub mod control;
 mod control_leader;
 pub mod coprocessor;
 mod dead_ranges;
+mod duties;
 mod evaluate;
 mod follower_read;
 mod gc;
 mod idle;
 mod inbox;
+mod leader_state;
 mod leases;
 mod linking;
 pub(crate) mod load;
+mod mailbox;
 mod merge;
 mod message_bus;
 mod operators;
 mod overlay;
+mod proposals;
 mod propose;
 pub mod raft;
 mod read_index;
+mod reads;
 mod resolve_locks;
+mod role;
 mod shared_version;
+mod stats;
+mod timestamps;
 mod transfer;
 mod txn;
 mod untimed_reads;
@@ -162,113 +181,45 @@ const INTERNAL_TICKET: Ticket = Ticket::MAX;
 
 /// A replica of a region.
 pub struct Group {
-    state: PeerState,
-    /// The state that the replica will have once the engine has accepted the current batch of committed entries.
-    next_state: Option<PeerState>,
     raft: Raft,
-    inbox: inbox::Inbox,
-    overlay: Overlay,
-    cold: cold_reads::ColdReads,
-    contended: coprocessor::Contended,
-    leases: leases::Leases,
-    shared: shared_version::SharedVersion,
-    untimed: untimed_reads::UntimedReads,
-    message_bus: message_bus::MessageBus,
-    /// The pending Raft entry, and the answers to send once it is applied.
-    change: Vec<u8>,
-    staged: Vec<(Ticket, Answer)>,
-    /// Answers of proposed entries, each with the log index that must be applied first.
-    proposed: VecDeque<(u64, Ticket, Answer)>,
-    read_queue: ReadIndexQueue<AfterReadIndex>,
-    replies: Vec<(Ticket, Reply)>,
-    /// Whether this replica was the leader, and in which term, when it accepted its pending proposals and requests.
-    leadership: (bool, u64),
-    /// A barrier, set after a dropped proposal or a change to the region's metadata: the leader evaluates no command
-    /// until this log index is applied.
-    barrier: Option<u64>,
-    /// The highest timestamp at which the region served a read. It may be ahead of the timestamp oracle (TSO).
-    max_read_ts: u64,
-    /// The highest timestamp that the oracle is known to have issued.
-    max_issued_ts: u64,
-    /// The highest timestamp in any client request. A client could send one that the timestamp oracle (TSO) never
-    /// issued, so the value is trusted only up to the cluster's current time (`cluster_time_ts`).
-    max_request_ts: u64,
-    /// A lower bound on the cluster's current time, as a timestamp. It limits how far timestamps in requests are
-    /// trusted. `u64::MAX` (no limit) while the store has no estimate of that time.
-    cluster_time_ts: u64,
-    /// Identifies the leadership period ([`Group::time_token`]) in which `max_read_ts` was last raised above the
-    /// timestamps of all reads served by earlier leaders. The next field counts the region merges that this replica has
-    /// applied.
-    fresh_token: u64,
-    merges: u64,
-    control: Option<Control>,
-    vote: RaftVote,
-    applied: LogPosition,
-    /// Ticks since the last message from a leader.
-    ticks_without_leader: u64,
+    applied: applied::Applied,
+    mailbox: mailbox::Mailbox,
+    role: role::RoleState,
+    timestamps: timestamps::Timestamps,
+    leader: leader_state::LeaderState,
+    proposals: proposals::Proposals,
+    reads: reads::Reads,
+    duties: duties::ControlDuties,
     gc: GcState,
-    pub(crate) busy_keys: busy_keys::BusyKeys,
-    load: Load,
-    readers: FollowerReads,
-    contact: contact::Contact,
-    /// Outgoing non-Raft messages, each with the id of the receiving peer.
-    notes: Vec<(u64, Note)>,
-    /// Log index of the last entry that updates the cluster map.
-    map_index: u64,
-    transfer: Option<transfer::Transfer>,
+    pub(crate) stats: stats::Statistics,
 }
 
 impl Group {
     /// Creates a replica from its persisted state.
     pub fn new(state: PeerState, raft: Raft, vote: RaftVote, applied: LogPosition) -> Self {
         Self {
-            state,
-            next_state: None,
             raft,
-            inbox: inbox::Inbox::default(),
-            overlay: Overlay::default(),
-            cold: cold_reads::ColdReads::default(),
-            contended: coprocessor::Contended::default(),
-            leases: leases::Leases::default(),
-            shared: shared_version::SharedVersion::default(),
-            untimed: untimed_reads::UntimedReads::default(),
-            message_bus: message_bus::MessageBus::default(),
-            change: Vec::new(),
-            staged: Vec::new(),
-            proposed: VecDeque::new(),
-            read_queue: ReadIndexQueue::default(),
-            replies: Vec::new(),
-            leadership: (false, 0),
-            barrier: None,
-            max_read_ts: 0,
-            max_issued_ts: 0,
-            max_request_ts: 0,
-            cluster_time_ts: u64::MAX,
-            fresh_token: 0,
-            merges: 0,
-            control: None,
-            vote,
-            applied,
-            ticks_without_leader: 0,
+            applied: applied::Applied::new(state, applied),
+            mailbox: Default::default(),
+            role: role::RoleState::new(vote),
+            timestamps: timestamps::Timestamps::new(),
+            leader: Default::default(),
+            proposals: Default::default(),
+            reads: Default::default(),
+            duties: Default::default(),
             gc: GcState::default(),
-            busy_keys: busy_keys::BusyKeys::default(),
-            load: Load::default(),
-            readers: FollowerReads::default(),
-            contact: contact::Contact::default(),
-            notes: Vec::new(),
-            map_index: 0,
-            transfer: None,
+            stats: Default::default(),
         }
     }
 
     /// The region's metadata as of the applied index.
     pub fn region(&self) -> &v1::Region {
-        self.state.region.as_ref().unwrap_or(&NO_REGION)
+        self.applied.state().region.as_ref().unwrap_or(&NO_REGION)
     }
 
     /// The replica's persistent state as of the applied index.
     pub const fn state(&self) -> &PeerState {
-        &self.state
+        self.applied.state()
     }
 
     /// The replica's Raft node.
@@ -283,8 +234,13 @@ impl Group {
 
     /// Reports to Raft that the peers on `store` are unreachable.
     pub fn unreachable(&mut self, store: u64) {
-        for peer in
-            self.state.region.iter().flat_map(|region| &region.peers).filter(|peer| peer.store == store)
+        for peer in self
+            .applied
+            .state()
+            .region
+            .iter()
+            .flat_map(|region| &region.peers)
+            .filter(|peer| peer.store == store)
         {
             self.raft.unreachable(peer.id);
         }
@@ -314,30 +270,28 @@ impl Group {
 
     /// Adopts the state of a snapshot that has been installed.
     pub fn installed(&mut self, state: PeerState, applied: LogPosition) {
-        self.overlay.cache.clear();
-        self.state = state;
-        self.next_state = None;
-        self.applied = applied;
+        self.leader.overlay.cache.clear();
+        self.applied = applied::Applied::new(state, applied);
     }
 
     /// The peer id of this replica.
     pub fn peer(&self) -> u64 {
-        self.state.peer.as_ref().map_or(0, |peer| peer.id)
+        self.applied.state().peer.as_ref().map_or(0, |peer| peer.id)
     }
 
     /// Position of the last applied entry.
     pub const fn applied_position(&self) -> LogPosition {
-        self.applied
+        self.applied.position()
     }
 
     /// Whether any committed entries are not yet applied.
     pub fn has_unapplied(&self) -> bool {
-        self.raft.committed() > self.applied.index
+        self.raft.committed() > self.applied.index()
     }
 
     /// Whether this replica is the leader and is ready to serve commands.
     pub fn serves(&self) -> bool {
-        self.raft.serves() && self.barrier.is_none()
+        self.raft.serves() && !self.proposals.has_barrier()
     }
 
     /// The current term if this replica is the leader, otherwise `None`.
@@ -347,8 +301,7 @@ impl Group {
 
     /// Advances the Raft clock by one tick.
     pub fn tick(&mut self) {
-        self.ticks_without_leader =
-            if self.raft.role() == Role::Leader { 0 } else { self.ticks_without_leader + 1 };
+        self.role.tick(self.raft.role() == Role::Leader);
         if !self.raft.members().voters_outgoing.is_empty() {
             // The tick may append the entry that leaves joint consensus. Commands that are already evaluated assume the
             // next log index, so they must be proposed first.
@@ -362,12 +315,12 @@ impl Group {
 
     /// The region's load statistics.
     pub const fn load(&mut self) -> &mut Load {
-        &mut self.load
+        &mut self.stats.load
     }
 
     /// The commands per second that this replica has recently served.
     pub(crate) const fn commands_per_second(&self) -> u64 {
-        self.load.commands_per_second()
+        self.stats.load.commands_per_second()
     }
 
     /// Shrinks the in-memory Raft log. See [`Raft::trim`].
@@ -377,19 +330,15 @@ impl Group {
 
     /// Takes the outgoing non-Raft messages, each with the id of the receiving peer.
     pub fn notes(&mut self) -> Vec<(u64, Note)> {
-        std::mem::take(&mut self.notes)
+        self.mailbox.take_notes()
     }
 
     /// The number of requests that wait for an answer.
     pub(crate) fn waiting(&self) -> usize {
-        let timestamps = self.control.as_ref().map_or(0, |control| control.oracle.waiting());
-        self.read_queue.len()
-            + self.readers.read_queue.len()
-            + self.proposed.len()
-            + self.staged.len()
-            + self.inbox.tickets().count()
-            + self.cold.len()
-            + timestamps
+        self.reads.waiting()
+            + self.proposals.waiting()
+            + self.mailbox.inbox.tickets().count()
+            + self.duties.waiting()
     }
 
     fn is_overloaded(&self) -> bool {
@@ -398,7 +347,7 @@ impl Group {
 
     /// Ticks since the last message from a leader of this region.
     pub const fn ticks_without_leader(&self) -> u64 {
-        self.ticks_without_leader
+        self.role.ticks_without_leader()
     }
 
     /// Handles a Raft message from another peer. New entries are dropped while this replica's apply backlog is too
@@ -414,7 +363,9 @@ impl Group {
         let is_from_leader = self.raft.is_from_leader(&message);
         match self.raft.step(message) {
             Ok(()) => {
-                self.ticks_without_leader = if is_from_leader { 0 } else { self.ticks_without_leader };
+                if is_from_leader {
+                    self.role.on_leader_message();
+                }
                 Ok(())
             }
             Err(bad @ BadMessage::LostLog { .. }) => Err(Error::InvalidArgument(format!(
@@ -437,31 +388,25 @@ impl Group {
 
     /// After a change of role or term, discards leader state and fails the pending requests.
     fn check_leadership(&mut self) {
-        let leadership = (self.raft.role() == Role::Leader, self.raft.term());
-        if leadership == self.leadership {
+        if !self.role.observe(self.raft.role() == Role::Leader, self.raft.term()) {
             return;
         }
-        self.leadership = leadership;
-        self.barrier = None;
         // Reset GC progress and load statistics: a new leader does not know how far earlier leaders got.
-        (self.gc, self.load, self.map_index) = Default::default();
-        self.leases = leases::Leases::default();
-        self.overlay.clear();
-        self.overlay.cache.clear();
-        self.change.clear();
-        for (_, ticket, _) in std::mem::take(&mut self.proposed) {
+        (self.gc, self.stats.load) = Default::default();
+        self.leader.reset();
+        let (proposed, mut open) = self.proposals.reset();
+        for ticket in proposed {
             // The outcome is unknown: the Raft entry was proposed, so a later leader may still commit it.
-            self.replies.push((ticket, Reply::Answer(refused(Why::UnknownOutcome(true)))));
+            self.mailbox.refuse(ticket, Why::UnknownOutcome(true));
         }
-        let mut open: Vec<Ticket> = self.staged.drain(..).map(|(ticket, _)| ticket).collect();
-        open.extend(self.read_queue.take_from(0));
-        open.extend(self.message_bus.close());
-        open.extend(self.cold.close());
-        open.extend(self.control.take().map(Control::step_down).unwrap_or_default());
+        open.extend(self.reads.queue.take_from(0));
+        open.extend(self.duties.message_bus.close());
+        open.extend(self.reads.cold.close());
+        open.extend(self.duties.step_down());
         for ticket in open {
             if !self.hold(ticket) {
                 let answer = refused(self.not_leader());
-                self.replies.push((ticket, Reply::Answer(answer)));
+                self.mailbox.answer(ticket, answer);
             }
         }
     }
@@ -478,12 +423,12 @@ impl Group {
 
     /// Sets the store's estimate of cluster time. Called before each command.
     pub(crate) const fn set_time_ms(&mut self, time_ms: u64) {
-        self.cluster_time_ts = time_ms << control::COUNTER_BITS;
+        self.timestamps.set_time_ms(time_ms);
     }
 
     /// The term and vote to persist.
     pub const fn vote(&self) -> RaftVote {
-        self.vote
+        self.role.vote()
     }
 }
 

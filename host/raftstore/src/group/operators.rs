@@ -60,10 +60,10 @@ impl Group {
     /// The region's report for the scheduler. The store fills in the size.
     pub fn report(&self) -> RegionReport {
         RegionReport {
-            members: self.state.members.clone(),
+            members: self.applied.state().members.clone(),
             ready: self.raft.ready(),
-            borders: self.state.borders,
-            cut: self.load.split_key(),
+            borders: self.applied.state().borders,
+            cut: self.stats.load.split_key(),
             ..self.gc.report()
         }
     }
@@ -83,7 +83,7 @@ impl Group {
         change.extend_from_slice(&step.encode_to_vec());
         set_change_position(&mut change, position.term, position.index);
         if self.raft.propose(change.into()).is_ok() {
-            self.barrier = Some(self.raft.last_index());
+            self.proposals.set_barrier(self.raft.last_index());
         }
     }
 
@@ -104,7 +104,7 @@ impl Group {
             && right.end == own.end
             && (own.end.is_empty() || right.start < own.end)
             && right.id != own.id;
-        let members = self.state.members.as_ref().filter(|members| {
+        let members = self.applied.state().members.as_ref().filter(|members| {
             is_inside && members.voters_outgoing.is_empty() && right.peers.len() == own.peers.len()
         })?;
         let new = |old: &u64| {
@@ -124,12 +124,12 @@ impl Group {
         let region =
             Some(Region { end: right.start.clone(), version: right.version, ..self.region().clone() });
         let borders = Some(Borders { right: right.id, ..self.borders() });
-        self.next_state = Some(PeerState { region, borders, ..self.state.clone() });
+        self.applied.stage(PeerState { region, borders, ..self.applied.state().clone() });
         Some(PeerState {
             region: Some(right),
             members: split.members,
-            readable_from: self.state.readable_from,
-            outcomes_from: self.state.outcomes_from,
+            readable_from: self.applied.state().readable_from,
+            outcomes_from: self.applied.state().outcomes_from,
             borders: Some(Borders { automatic: split.automatic, ..self.borders() }),
             ..PeerState::default()
         })
@@ -161,8 +161,11 @@ impl Group {
         region.peers.extend(new.learners.iter().filter(|new| !self.region().peers.contains(new)));
         region.peers.retain(|peer| is_member(peer.id));
         region.members_version += 1;
-        self.next_state =
-            Some(PeerState { region: Some(region), members: Some(members), ..self.state.clone() });
+        self.applied.stage(PeerState {
+            region: Some(region),
+            members: Some(members),
+            ..self.applied.state().clone()
+        });
         Ok(())
     }
 

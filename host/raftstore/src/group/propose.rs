@@ -2,15 +2,15 @@
 //! that are due.
 
 use nokv_db::Result;
-use nokv_db::core::formats::cluster::{begin_change, set_change_position};
+use nokv_db::core::formats::cluster::set_change_position;
 use nokv_proto::v1::group_message::Note;
 use nokv_proto::v1::refusal::Why;
-use nokv_proto::v1::{self, RaftMessage, RaftVote};
+use nokv_proto::v1::{self, RaftMessage};
 
 use super::control::{self, Control};
 use super::gc::GcState;
 use super::raft::{AfterPersist, LogProgress, Work};
-use super::{AfterReadIndex, Group, INTERNAL_TICKET, Now, Permit, Reply, StoreContext, Ticket};
+use super::{AfterReadIndex, Group, Now, Permit, Reply, StoreContext, Ticket};
 use crate::planted::{self, Bug};
 use crate::refusal::refused;
 
@@ -30,14 +30,13 @@ impl Group {
         self.retry_parked(ctx)?;
         if self.serves() && !log.is_writing() {
             if !self.is_transfer_sent()
-                && let Some(control) = &mut self.control
+                && let Some(control) = &mut self.duties.control
             {
                 let mut ops = Vec::new();
-                (control.oracle.term, control.oracle.cluster_version) = (self.leadership.1, ctx.level);
+                (control.oracle.term, control.oracle.cluster_version) = (self.role.term(), ctx.level);
                 control.renew_window(ctx.now, &mut ops);
                 if !ops.is_empty() {
-                    self.begin();
-                    self.change.extend_from_slice(&ops);
+                    self.proposals.append(&ops);
                 }
             }
             self.propose_change();
@@ -45,7 +44,7 @@ impl Group {
         self.send_transfer(ctx.now);
         // Followers can wait for the next message to learn that a data write is committed. Commits that change a region
         // or the cluster map are broadcast at once, because stores act on them.
-        self.raft.announce_commits(self.barrier.is_some() || self.region().id == control::REGION);
+        self.raft.announce_commits(self.proposals.has_barrier() || self.region().id == control::REGION);
         self.start_round(ctx);
         Ok(())
     }
@@ -55,10 +54,8 @@ impl Group {
         let controls = self.region().id == control::REGION && self.serves() && !self.is_transfer_sent();
         self.raft.has_work()
             || self.is_transfer_due()
-            || self.cold.is_due()
-            || self.read_queue.is_due()
-            || self.readers.read_queue.is_due()
-            || controls && self.control.as_ref().is_none_or(Control::has_waiters)
+            || self.reads.is_due()
+            || controls && self.duties.control.as_ref().is_none_or(Control::has_waiters)
     }
 
     /// The log index that the next proposed Raft entry will get.
@@ -69,44 +66,37 @@ impl Group {
     /// The log index that must be applied before a read sees every write this leader has accepted, including writes not
     /// yet proposed.
     pub(super) fn last_proposed(&self) -> u64 {
-        self.raft.last_index() + u64::from(!self.change.is_empty())
-    }
-
-    /// Starts encoding the next Raft entry to propose, unless one is already started.
-    pub(super) fn begin(&mut self) {
-        if self.change.is_empty() {
-            begin_change(&mut self.change);
-        }
+        self.raft.last_index() + u64::from(self.proposals.has_pending())
     }
 
     pub(super) fn propose_change(&mut self) {
-        if self.change.is_empty() {
+        if !self.proposals.has_pending() {
             return;
         }
-        let mut change = std::mem::take(&mut self.change);
+        let mut change = self.proposals.take_pending();
         let position = self.raft.next_position();
         if let Some(position) = position {
             set_change_position(&mut change, position.term, position.index);
         }
         match position.map(|position| (position, self.raft.propose(change.into()))) {
             Some((position, Ok(at))) if at == position => {
-                self.proposed
-                    .extend(self.staged.drain(..).map(|(ticket, answer)| (at.index, ticket, answer)));
+                self.proposals.appended(at.index);
             }
             // Raft dropped the proposal, or appended it at an unexpected log position, where all replicas skip it.
             // Replies computed from its writes are therefore invalid.
             other => {
                 let from = position.map_or(0, |position| position.index);
                 tracing::debug!(region = self.region().id, ?other, "a Raft proposal was dropped");
-                let mut open: Vec<Ticket> = self.staged.drain(..).map(|(ticket, _)| ticket).collect();
-                open.extend(self.read_queue.take_from(from));
-                self.replies
+                let mut open = self.proposals.abandon_staged();
+                open.extend(self.reads.queue.take_from(from));
+                self.mailbox
+                    .replies
                     .extend(open.into_iter().map(|ticket| (ticket, Reply::Answer(refused(Why::Busy(10))))));
-                self.barrier = Some(self.raft.last_index());
+                self.proposals.set_barrier(self.raft.last_index());
                 // Restart MVCC garbage collection, because the dropped proposal may have contained its deletes.
                 self.gc = GcState::default();
-                self.overlay.cache.clear();
-                if let Some(control) = &mut self.control {
+                self.leader.overlay.cache.clear();
+                if let Some(control) = &mut self.duties.control {
                     control.dropped();
                 }
                 self.lift_barrier();
@@ -115,9 +105,8 @@ impl Group {
     }
 
     pub(super) fn lift_barrier(&mut self) {
-        if self.barrier.is_some_and(|index| self.applied.index >= index) {
-            self.overlay.clear();
-            self.barrier = None;
+        if self.proposals.lift_barrier(self.applied.index()) {
+            self.leader.overlay.clear();
         }
     }
 
@@ -131,7 +120,7 @@ impl Group {
         let work = self.raft.work_at(log)?;
         if let Some(hard) = &work.hard {
             let vote = if planted::is(Bug::VotesAreNotStored) { 0 } else { hard.vote };
-            self.vote = RaftVote { term: hard.term, vote, ..RaftVote::default() };
+            self.role.set_vote(hard.term, vote);
         }
         Some(work)
     }
@@ -154,7 +143,7 @@ impl Group {
 
     fn after_persist(&mut self, AfterPersist { messages, reads, .. }: AfterPersist) -> Vec<RaftMessage> {
         for (round, index) in reads {
-            self.read_queue.done(round, index);
+            self.reads.queue.done(round, index);
         }
         self.check_leadership();
         messages
@@ -162,41 +151,41 @@ impl Group {
 
     /// Whether this replica has more to do once the log writer has finished its batch.
     pub(crate) fn waits_for_log(&self) -> bool {
-        self.raft.waits_for_log() || !self.change.is_empty() || self.control.is_some()
+        self.raft.waits_for_log() || self.proposals.has_pending() || self.duties.control.is_some()
     }
 
     /// Takes the replies that are ready, each with its request's ticket.
     pub fn replies(&mut self, now: Now) -> Vec<(Ticket, Reply)> {
-        for (ticket, count, above) in self.control.iter().flat_map(|c| c.oracle.waiters()).collect::<Vec<_>>()
+        for (ticket, count, above) in
+            self.duties.control.iter().flat_map(|c| c.oracle.waiters()).collect::<Vec<_>>()
         {
             self.issue_timestamps(ticket, (count, above), now);
         }
-        let readers = self.readers.read_queue.ready(self.applied.index);
-        if !readers.is_empty() {
-            self.readers.ticks = 0;
-        }
-        for waiter in self.read_queue.ready(self.applied.index).into_iter().chain(readers) {
+        for waiter in self.reads.take_ready(self.applied.index()) {
             match waiter.what {
                 AfterReadIndex::Follower(peer, id) => {
                     self.raft.announce_commit(peer, waiter.need);
-                    let permission =
-                        v1::ReadPermission { id, index: waiter.need, handed: self.max_issued_ts };
-                    self.notes.push((peer, Note::ReadPermission(permission)));
+                    let permission = v1::ReadPermission {
+                        id,
+                        index: waiter.need,
+                        handed: self.timestamps.max_issued_ts(),
+                    };
+                    self.mailbox.send(peer, Note::ReadPermission(permission));
                 }
                 AfterReadIndex::Time(count, above) => {
                     self.issue_timestamps(waiter.ticket, (count, above), now)
                 }
-                AfterReadIndex::Answer(answer) => self.replies.push((waiter.ticket, Reply::Answer(answer))),
+                AfterReadIndex::Answer(answer) => self.mailbox.answer(waiter.ticket, answer),
                 AfterReadIndex::Read(read, version) => {
                     let region = (self.region().id, version);
-                    let permit = Permit { region, peer: self.peer(), read, handed: self.max_issued_ts };
-                    self.replies.push((waiter.ticket, self.serve_read(permit)));
+                    let permit =
+                        Permit { region, peer: self.peer(), read, handed: self.timestamps.max_issued_ts() };
+                    self.mailbox.replies.push((waiter.ticket, self.serve_read(permit)));
                 }
             }
         }
         self.check_transfer();
-        self.message_bus.answer(self.leadership.1, now.mono_ms, &mut self.replies);
-        self.replies.retain(|(ticket, _)| *ticket != INTERNAL_TICKET);
-        std::mem::take(&mut self.replies)
+        self.duties.message_bus.answer(self.role.term(), now.mono_ms, &mut self.mailbox.replies);
+        self.mailbox.take_replies()
     }
 }

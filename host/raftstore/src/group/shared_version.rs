@@ -45,10 +45,10 @@ pub(super) struct SharedVersion {
 impl Group {
     /// Records a version that a client or a follower has reported.
     pub(super) fn raise_shared_version(&mut self, version: u64, ctx: &StoreContext<'_>) {
-        if version >= self.shared.highest {
-            let now = self.cluster_time_ts.max(ctx.time_limit);
-            self.shared.highest = version;
-            self.shared.trusted_until = now.saturating_add(TRUST_MS << COUNTER_BITS);
+        if version >= self.leader.shared.highest {
+            let now = self.timestamps.cluster_time().max(ctx.time_limit);
+            self.leader.shared.highest = version;
+            self.leader.shared.trusted_until = now.saturating_add(TRUST_MS << COUNTER_BITS);
         }
     }
 
@@ -56,23 +56,24 @@ impl Group {
     pub(super) fn check_shared_version(&mut self, request: &Request, ctx: &StoreContext<'_>) -> Option<u64> {
         if request.compare_only {
             let version = request.under_version?;
-            let is_trusted = request.command.as_ref().map_or(0, timestamp_of) <= self.shared.trusted_until;
-            let highest = is_trusted.then_some(self.shared.highest).max(request.shared_version);
+            let is_trusted =
+                request.command.as_ref().map_or(0, timestamp_of) <= self.leader.shared.trusted_until;
+            let highest = is_trusted.then_some(self.leader.shared.highest).max(request.shared_version);
             return highest.filter(|highest| version < *highest);
         }
         if let Some(version) = request.shared_version {
             self.raise_shared_version(version, ctx);
             if request.time_token == self.time_token() {
-                self.shared.fresh_token = request.time_token;
+                self.leader.shared.fresh_token = request.time_token;
             }
         }
         let version = request.under_version?;
-        if request.command.as_ref().map_or(0, timestamp_of) > self.shared.trusted_until {
-            self.shared.highest = version;
+        if request.command.as_ref().map_or(0, timestamp_of) > self.leader.shared.trusted_until {
+            self.leader.shared.highest = version;
         }
         self.raise_shared_version(version, ctx);
-        (version < self.shared.highest && !planted::is(Bug::StaleStateIsAccepted))
-            .then_some(self.shared.highest)
+        (version < self.leader.shared.highest && !planted::is(Bug::StaleStateIsAccepted))
+            .then_some(self.leader.shared.highest)
     }
 
     /// Whether `request` must wait for a fresh timestamp, because earlier leaders may have seen a higher version. A
@@ -81,7 +82,7 @@ impl Group {
         request.under_version.is_some()
             && !request.compare_only
             && !matches!(request.command, Some(Command::Get(_) | Command::Scan(_)))
-            && self.shared.fresh_token != self.time_token()
+            && self.leader.shared.fresh_token != self.time_token()
             && !planted::is(Bug::NewLeadersForgetSharedVersion)
     }
 
@@ -103,12 +104,12 @@ impl Group {
             Command::Run(run) if run.writes => (run.start, &run.key),
             _ => return stale,
         };
-        if start < self.state.outcomes_from {
+        if start < self.applied.state().outcomes_from {
             return Ok(None);
         }
         self.gc.written = self.gc.written.max(Some(ctx.time_limit));
         let index = self.next_index();
-        let (overlay, ops) = (&mut self.overlay, &mut self.change);
+        let (overlay, ops) = (&mut self.leader.overlay, self.proposals.ops());
         let rows = &mut Evaluation { overlay, data: ctx.data, ops, index, reply: Bytes::new() };
         match rules::rollback(rows, start, &[primary]) {
             Ok(()) => stale,

@@ -10,9 +10,8 @@
 use nokv_proto::v1::refusal::Why;
 
 use super::raft::Role;
-use super::{Group, Now, Reply, Ticket};
+use super::{Group, Now, Ticket};
 use crate::limits;
-use crate::refusal::refused;
 
 /// The longest wait for proposed writes, in ticks. A store with a stalled disk may never apply them.
 const DRAIN_TICKS: u64 = 3;
@@ -36,15 +35,16 @@ impl Group {
     /// progress.
     pub fn transfer_leader(&mut self, to: u64) {
         self.check_leadership();
-        if self.raft.role() == Role::Leader && self.transfer.is_none() {
+        if self.raft.role() == Role::Leader && self.role.transfer.is_none() {
             let held = Vec::new();
-            self.transfer = Some(Transfer { to, is_sent: false, drain_ticks: 0, election_ticks: 0, held });
+            self.role.transfer =
+                Some(Transfer { to, is_sent: false, drain_ticks: 0, election_ticks: 0, held });
         }
     }
 
     /// The id of the target store of the leader transfer in progress, if there is one.
     pub(crate) fn transfer_target(&self) -> Option<u64> {
-        let to = self.transfer.as_ref()?.to;
+        let to = self.role.transfer.as_ref()?.to;
         Some(self.region().peers.iter().find(|peer| peer.id == to).map_or(0, |peer| peer.store))
     }
 
@@ -60,12 +60,13 @@ impl Group {
     pub(super) fn hold(&mut self, ticket: Ticket) -> bool {
         // A merge may destroy a frozen replica, and with it the requests that it holds.
         let is_frozen = self.is_frozen();
-        let transfer = self.transfer.as_mut().filter(|t| !is_frozen && t.held.len() < limits::WAITING_MAX);
+        let transfer =
+            self.role.transfer.as_mut().filter(|t| !is_frozen && t.held.len() < limits::WAITING_MAX);
         transfer.map(|transfer| transfer.held.push(ticket)).is_some()
     }
 
     pub(super) fn tick_transfer(&mut self) {
-        match &mut self.transfer {
+        match &mut self.role.transfer {
             Some(transfer) if self.raft.role() == Role::Leader => transfer.drain_ticks += 1,
             Some(transfer) => transfer.election_ticks += 1,
             None => {}
@@ -74,13 +75,13 @@ impl Group {
 
     /// Whether Raft has been told to transfer leadership, and so accepts no proposals.
     pub(super) fn is_transfer_sent(&self) -> bool {
-        self.transfer.as_ref().is_some_and(|transfer| transfer.is_sent)
+        self.role.transfer.as_ref().is_some_and(|transfer| transfer.is_sent)
     }
 
     /// Whether draining has ended, so that [`Group::send_transfer`] has work to do.
     pub(super) fn is_transfer_due(&self) -> bool {
-        self.transfer.as_ref().is_some_and(|transfer| {
-            let is_drained = self.proposed.is_empty() || transfer.drain_ticks >= DRAIN_TICKS;
+        self.role.transfer.as_ref().is_some_and(|transfer| {
+            let is_drained = !self.proposals.has_in_flight() || transfer.drain_ticks >= DRAIN_TICKS;
             !transfer.is_sent && is_drained && self.raft.role() == Role::Leader
         })
     }
@@ -92,14 +93,13 @@ impl Group {
         }
         let mut ops = Vec::new();
         if self.serves()
-            && let Some(control) = &mut self.control
+            && let Some(control) = &mut self.duties.control
         {
             control.oracle.release_window(now, &mut ops);
-            self.begin();
-            self.change.extend_from_slice(&ops);
+            self.proposals.append(&ops);
         }
         self.propose_change();
-        if let Some(transfer) = &mut self.transfer {
+        if let Some(transfer) = &mut self.role.transfer {
             transfer.is_sent = true;
             self.raft.transfer(transfer.to);
         }
@@ -107,7 +107,7 @@ impl Group {
 
     /// Answers the held requests if the leader transfer has succeeded or failed.
     pub(super) fn check_transfer(&mut self) {
-        let Some(transfer) = &self.transfer else { return };
+        let Some(transfer) = &self.role.transfer else { return };
         let has_ended = match self.raft.role() {
             // Raft accepts proposals again once it has given up.
             Role::Leader => transfer.is_sent && self.raft.next_position().is_some(),
@@ -120,8 +120,8 @@ impl Group {
 
     fn end_transfer(&mut self) {
         let why = if self.raft.role() == Role::Leader { Why::Busy(0) } else { self.not_leader() };
-        for ticket in self.transfer.take().into_iter().flat_map(|transfer| transfer.held) {
-            self.replies.push((ticket, Reply::Answer(refused(why.clone()))));
+        for ticket in self.role.transfer.take().into_iter().flat_map(|transfer| transfer.held) {
+            self.mailbox.refuse(ticket, why.clone());
         }
     }
 }

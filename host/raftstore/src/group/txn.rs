@@ -27,8 +27,8 @@ impl Group {
         ctx: &StoreContext<'_>,
     ) -> Result<Answer> {
         let token = self.time_token();
-        let highest = self.max_read_ts.max(self.max_request_ts).max(ctx.time_limit);
-        self.overlay.cache.recent.prepare(token, (self.fresh_token == token).then_some(highest));
+        let highest = self.timestamps.max_seen().max(ctx.time_limit);
+        self.leader.overlay.cache.recent.prepare(token, self.timestamps.is_fresh(token).then_some(highest));
         if let Some(highest) = options.superseded_by
             && let Some(answer) = self.refuse_stale(command, highest, ctx)?
         {
@@ -49,9 +49,9 @@ impl Group {
         self.gc.written = self.gc.written.max(Some(ctx.time_limit));
         let index = self.next_index();
         let rows = &mut Evaluation {
-            overlay: &mut self.overlay,
+            overlay: &mut self.leader.overlay,
             data: ctx.data,
-            ops: &mut self.change,
+            ops: self.proposals.ops(),
             index,
             reply: Bytes::new(),
         };
@@ -64,13 +64,9 @@ impl Group {
                 };
                 // A new leader does not know which reads earlier leaders served. Its first write carries a fresh start
                 // timestamp, which is above all of them, so raise `max_read_ts` to that timestamp.
-                self.max_read_ts = if self.fresh_token == token {
-                    self.max_read_ts
-                } else {
-                    self.max_read_ts.max(write.start)
-                };
-                self.fresh_token = token;
-                let max_read_ts = if planted::is(Bug::CommitsBelowReads) { 0 } else { self.max_read_ts };
+                self.timestamps.refresh(token, write.start);
+                let max_read_ts =
+                    if planted::is(Bug::CommitsBelowReads) { 0 } else { self.timestamps.max_read_ts() };
                 let blind = write.blind || planted::is(Bug::ConflictsAreIgnored);
                 let above = if blind { write.start.max(max_read_ts) } else { write.start };
                 let writing = &mut Writing::new(rows, &write.mutations, above);
@@ -80,9 +76,10 @@ impl Group {
                             return expire(rows, write.start, list[0].key);
                         };
                         if !write.blind && list.iter().any(|m| m.kind == MutationKind::Check) {
-                            count_as_read(&mut self.max_read_ts, commit);
+                            self.timestamps.count_as_read(commit);
                         }
-                        let is_new = commit > self.max_issued_ts && !planted::is(Bug::NobodyPasses);
+                        let is_new =
+                            commit > self.timestamps.max_issued_ts() && !planted::is(Bug::NobodyPasses);
                         Ok(Answer::Written(v1::Written { commit, pass: if is_new { commit } else { 0 } }))
                     })
             }
@@ -106,11 +103,11 @@ impl Group {
                     let bounds = (commit.commit, options.deadline_ms);
                     rules::commit_primary_before(linking, start, primary, &keys, bounds).and_then(|at| {
                         let Some(at) = at else { return expire(rows, start, primary) };
-                        count_as_read(&mut self.max_read_ts, at);
+                        self.timestamps.count_as_read(at);
                         Ok(txn_answer(txn_status::Status::Committed(at)))
                     })
                 } else {
-                    count_as_read(&mut self.max_read_ts, commit.commit);
+                    self.timestamps.count_as_read(commit.commit);
                     rules::commit(linking, start, primary, &keys, commit.commit)
                         .map(|()| Answer::Done(v1::Done {}))
                 }
@@ -120,7 +117,7 @@ impl Group {
                 rules::rollback(rows, rollback.start, &keys).map(|()| Answer::Done(v1::Done {}))
             }
             Command::CheckTxn(check) => {
-                if self.leases.defers_pushes(check.start, &check.primary, ctx.now.mono_ms)
+                if self.leader.leases.defers_pushes(check.start, &check.primary, ctx.now.mono_ms)
                     && rules::Rows::lock(rows, &check.primary)?
                         .is_some_and(|lock| lock.start == check.start && check.push >= lock.commit_min)
                 {
@@ -139,8 +136,9 @@ impl Group {
             _ => return invalid("this region does not accept this kind of command"),
         };
         if let Err(rules::Refusal::Conflict { key, version }) = &result {
-            let age_ms = rules::unix_ms(self.max_issued_ts.saturating_sub(timestamp_of(command)));
-            self.contended.note(key, *version, age_ms, ctx.now.mono_ms);
+            let age_ms =
+                rules::unix_ms(self.timestamps.max_issued_ts().saturating_sub(timestamp_of(command)));
+            self.leader.contended.note(key, *version, age_ms, ctx.now.mono_ms);
         }
         result.or_else(refusal_of)
     }
@@ -162,14 +160,6 @@ pub(super) fn mutations(list: &[v1::Mutation]) -> std::result::Result<Vec<Mutati
         out.push(Mutation { kind, key: &m.key, value: &m.value, meta, expires_at: m.expires_at });
     }
     Ok(out)
-}
-
-/// Treats a commit as a read: raises `max_read_ts` so that later writes commit above the timestamp `commit`. A key that
-/// the transaction only checked for conflicts gets no new version that would enforce this order.
-pub(super) fn count_as_read(max_read_ts: &mut u64, commit: u64) {
-    if !planted::is(Bug::CommitsAreNoReads) {
-        *max_read_ts = commit.max(*max_read_ts);
-    }
 }
 
 /// Rolls back a transaction that missed its deadline, so that a duplicate of the request cannot commit it.

@@ -37,8 +37,8 @@ impl Group {
     /// Whether the region admits untimed reads now.
     pub(super) const fn admits_untimed_reads(&self, ctx: &StoreContext<'_>) -> bool {
         ctx.level >= MIN_CLUSTER_VERSION
-            && self.untimed.reads >= READS_MIN
-            && ctx.now.mono_ms >= self.untimed.written_ms + QUIET_MS
+            && self.timestamps.untimed.reads >= READS_MIN
+            && ctx.now.mono_ms >= self.timestamps.untimed.written_ms + QUIET_MS
     }
 
     /// Records a command before it is dispatched. Returns false for an untimed read that must get a timestamp.
@@ -46,13 +46,15 @@ impl Group {
         match command {
             Command::Run(run) if !run.writes && run.start == 0 => {
                 let is_admitted = self.admits_untimed_reads(ctx);
-                self.untimed.is_used |= is_admitted;
+                self.timestamps.untimed.is_used |= is_admitted;
                 return is_admitted;
             }
-            Command::Run(run) if !run.writes => self.untimed.reads = self.untimed.reads.saturating_add(1),
+            Command::Run(run) if !run.writes => {
+                self.timestamps.untimed.reads = self.timestamps.untimed.reads.saturating_add(1)
+            }
             Command::Run(_) | Command::Write(_) => {
-                let periods = self.untimed.periods + u64::from(self.untimed.is_used);
-                self.untimed =
+                let periods = self.timestamps.untimed.periods + u64::from(self.timestamps.untimed.is_used);
+                self.timestamps.untimed =
                     UntimedReads { written_ms: ctx.now.mono_ms, reads: 0, is_used: false, periods };
             }
             _ => {}

@@ -53,22 +53,26 @@ impl Group {
             Read::Get(_) => false,
         };
         if !is_unrecorded {
-            self.max_read_ts = self.max_read_ts.max(at);
+            self.timestamps.on_read(at);
         }
         let (id, version) = (self.region().id, self.region().version);
         if is(Bug::ReadsWithoutRound) {
-            let permit =
-                Permit { region: (id, version), peer: self.peer(), read, handed: self.max_issued_ts };
-            return self.replies.push((ticket, Reply::Read(permit)));
+            let permit = Permit {
+                region: (id, version),
+                peer: self.peer(),
+                read,
+                handed: self.timestamps.max_issued_ts(),
+            };
+            return self.mailbox.replies.push((ticket, Reply::Read(permit)));
         }
         let need = if at == 0 || is(Bug::ReadsPassProposals) { 0 } else { self.last_proposed() };
-        self.read_queue.push(ticket, need, AfterReadIndex::Read(read, version));
+        self.reads.queue.push(ticket, need, AfterReadIndex::Read(read, version));
     }
 
     /// Injected bug: replies to a command that wrote nothing without waiting for ReadIndex or for the proposals that
     /// the command saw.
     pub(super) fn wrong_answer(&mut self, ticket: Ticket, answer: Answer) -> Result<()> {
-        self.replies.push((ticket, Reply::Answer(answer)));
+        self.mailbox.answer(ticket, answer);
         Ok(())
     }
 }

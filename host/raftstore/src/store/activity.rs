@@ -45,7 +45,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let mut found = Vec::new();
         for region in self.run_queue.running().copied().filter(|region| *region != control::REGION) {
             let Some(group) = self.groups.get_mut(&region) else { continue };
-            found.extend(group.busy_keys.take().map(|(key, count)| BusyKey {
+            found.extend(group.stats.busy_keys.take().map(|(key, count)| BusyKey {
                 key: key.into(),
                 region,
                 count,
