@@ -2,6 +2,7 @@
 //! Keys that begin with `a` to `d` lie in four regions.
 
 use std::cell::RefCell;
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::fmt::Write;
 
@@ -42,7 +43,8 @@ impl Meter {
     }
 
     /// Adds a row for the requests of `work`, and returns the rounds. Periodic work and first uses only add requests,
-    /// so the cheapest of three runs counts.
+    /// so the cheapest of three runs counts. Among equals the slowest does: a periodic retry of a blocked client can
+    /// overlap the push that serves it.
     fn record<T>(&mut self, name: &str, setup: impl Fn(&mut Self) -> T, work: impl Fn(&mut Self, T)) -> u64 {
         let run = |_| {
             let prepared = setup(self);
@@ -51,9 +53,9 @@ impl Meter {
             let rounds = self.gateway.trace().rounds;
             self.lab.clients.run(50);
             let requests = self.gateway.trace().requests;
-            (requests.values().sum::<u64>(), rounds, requests)
+            (requests.values().sum::<u64>(), Reverse(rounds), requests)
         };
-        let (_, rounds, requests) = (0..3).map(run).min().expect("three runs");
+        let (_, Reverse(rounds), requests) = (0..3).map(run).min().expect("three runs");
         let requests: Vec<String> =
             requests.iter().map(|(kind, count)| format!(", {count} {kind}")).collect();
         writeln!(self.table, "{name}: {rounds} rounds{}", requests.concat()).expect("a string");
