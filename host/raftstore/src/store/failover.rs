@@ -1,9 +1,9 @@
-//! Detects from the transport's failures that another store's process has ended, and replaces its leaders without
-//! waiting for an election timeout.
+//! Detects that another store's process has ended, and replaces its leaders without waiting for an election timeout.
 //!
-//! A process that ends breaks its connections and refuses new ones. So a store counts as down after two failures with
-//! no message from it in between. A wrong verdict costs only pre-votes: see `group::contact`. A machine that falls
-//! silent causes no failures, and is left to the election timeout.
+//! A process that ends breaks its connections and refuses new ones. So a store counts as down after two transport
+//! failures with no message from it in between. If it is restarted sooner, its new incarnation id tells the same. A
+//! wrong verdict costs only pre-votes: see `group::contact`. A machine that falls silent causes no failures, and is
+//! left to the election timeout.
 
 use std::collections::BTreeMap;
 
@@ -24,85 +24,84 @@ enum Verdict {
     /// A message has arrived since the last failure.
     Heard,
     Suspected,
-    /// The store is down, and replicas may still follow leaders on it.
+    /// The store's leaders are being replaced. If only the link is broken, its further failures start no elections.
     Down,
-    /// The elections have started. If only the link to the store is broken, its further failures start no more.
-    Handled,
 }
 
-struct Suspect {
-    verdict: Verdict,
-    failed_tick: u64,
-    /// The store's incarnation at the first failure.
-    life: Option<u64>,
-}
-
-/// The stores that the transport has recently failed to reach.
+/// The state of failure detection.
 #[derive(Default)]
-pub(super) struct Suspects(BTreeMap<u64, Suspect>);
+pub(super) struct Suspects {
+    /// The stores that the transport has recently failed to reach, each with the tick of the last failure.
+    stores: BTreeMap<u64, (Verdict, u64)>,
+    /// The regions that wait for their early election, each with the term of its lost leader.
+    orphans: Vec<(u64, u64)>,
+}
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    fn life_of(&self, store: u64) -> Option<u64> {
+    /// The last known incarnation id of `store`. Older releases send none.
+    pub(super) fn life_of(&self, store: u64) -> Option<u64> {
         self.log.sync_counters.of(store).map(|mark| mark.life)
     }
 
     /// Handles the transport's failure to reach `store`.
     pub(super) fn suspect(&mut self, store: u64) {
         self.contacts.questions.on_unreachable(store);
-        let new = Suspect { verdict: Verdict::Heard, failed_tick: 0, life: self.life_of(store) };
-        let suspect = self.contacts.suspects.0.entry(store).or_insert(new);
-        suspect.failed_tick = self.ticks;
-        match suspect.verdict {
-            Verdict::Heard => suspect.verdict = Verdict::Suspected,
-            Verdict::Suspected => self.replace_leaders(store),
-            Verdict::Down | Verdict::Handled => {}
+        let stores = &mut self.contacts.suspects.stores;
+        let before = stores.get(&store).map_or(Verdict::Heard, |(verdict, _)| *verdict);
+        let verdict = if before == Verdict::Heard { Verdict::Suspected } else { Verdict::Down };
+        stores.insert(store, (verdict, self.ticks));
+        if before == Verdict::Suspected {
+            self.replace_leaders(store);
         }
     }
 
-    /// Records that a batch from `store` has arrived.
-    pub(super) fn acquit(&mut self, store: u64) {
-        let Some(suspect) = self.contacts.suspects.0.get(&store) else { return };
-        if suspect.life != self.life_of(store) || suspect.failed_tick + REPAIRED_TICKS < self.ticks {
-            self.contacts.suspects.0.remove(&store);
-        } else if matches!(suspect.verdict, Verdict::Heard | Verdict::Suspected) {
-            self.set_verdict(store, Verdict::Heard);
-        } else {
-            self.set_verdict(store, Verdict::Handled);
+    /// Records that a batch from `store` has arrived. `life` is the store's incarnation id before that batch. Call it
+    /// before the batch's messages are handled.
+    pub(super) fn on_sign_of_life(&mut self, store: u64, life: Option<u64>) {
+        let has_restarted = life.is_some() && life != self.life_of(store);
+        let stores = &mut self.contacts.suspects.stores;
+        if has_restarted {
+            stores.remove(&store);
+            return self.replace_leaders(store);
+        }
+        match stores.get_mut(&store) {
+            Some((_, failed_tick)) if *failed_tick + REPAIRED_TICKS < self.ticks => {
+                stores.remove(&store);
+            }
+            Some((verdict @ Verdict::Suspected, _)) => *verdict = Verdict::Heard,
+            _ => {}
         }
     }
 
-    /// Probes suspected stores, and continues to replace the leaders of those that are down. Called at every tick.
+    /// Probes suspected stores, and starts further early elections. Called at every tick.
     pub(super) fn watch_suspects(&mut self) {
-        let mut down = Vec::new();
-        for (store, suspect) in &self.contacts.suspects.0 {
-            match suspect.verdict {
-                Verdict::Heard | Verdict::Suspected if self.ticks <= suspect.failed_tick + PROBE_TICKS => {
-                    self.contacts.outgoing.to(*store);
-                }
-                Verdict::Down => down.push(*store),
-                _ => {}
+        for (store, (verdict, failed_tick)) in &self.contacts.suspects.stores {
+            if *verdict != Verdict::Down && self.ticks <= failed_tick + PROBE_TICKS {
+                self.contacts.outgoing.to(*store);
             }
         }
-        down.into_iter().for_each(|store| self.replace_leaders(store));
+        self.start_elections();
     }
 
     fn replace_leaders(&mut self, store: u64) {
-        let led = self
-            .groups
-            .iter()
-            .filter(|(id, group)| group.follows_store(store) && !self.snapshots.is_paused(id));
-        let led: Vec<u64> = led.map(|(region, _)| *region).take(ELECTIONS_MAX).collect();
-        self.set_verdict(store, if led.len() < ELECTIONS_MAX { Verdict::Handled } else { Verdict::Down });
-        for region in led {
+        let orphans = &mut self.contacts.suspects.orphans;
+        let led = self.groups.iter().filter(|(_, group)| group.follows_store(store));
+        orphans.extend(led.map(|(region, group)| (*region, group.raft().term())));
+        // All stores go through the regions in the same order, starting with the control region.
+        orphans.sort_unstable();
+        orphans.dedup();
+        self.start_elections();
+    }
+
+    fn start_elections(&mut self) {
+        let orphans = &mut self.contacts.suspects.orphans;
+        for (region, term) in orphans.drain(..orphans.len().min(ELECTIONS_MAX)).collect::<Vec<_>>() {
             if self.wake(region)
                 && let Some(group) = self.groups.get_mut(&region)
+                && group.raft().term() == term
             {
                 group.on_leader_down();
             }
         }
-    }
-
-    fn set_verdict(&mut self, store: u64, verdict: Verdict) {
-        self.contacts.suspects.0.entry(store).and_modify(|suspect| suspect.verdict = verdict);
     }
 }

@@ -80,6 +80,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 tracing::warn!(store = from.id, "ignoring a store whose disk id has changed");
                 return Ok(());
             }
+            let life = self.life_of(sender);
             if !self.log.sync_counters.on_peer_mark(from.id, batch.from_mark) {
                 if batch.beat.is_some() {
                     tracing::warn!(store = from.id, "ignoring a store whose disk has lost synced writes");
@@ -95,7 +96,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 self.on_store_heartbeat(now, &from, &heartbeat)?;
             }
             self.directory.addresses.set(from.id, from.address);
-            self.acquit(sender);
+            self.on_sign_of_life(sender, life);
             batch.question.into_iter().for_each(|question| self.on_question(sender, question));
             batch.answer.iter().for_each(|answer| self.on_answer(now, sender, answer));
         }

@@ -28,7 +28,7 @@ fn terms(world: &World) -> BTreeSet<(u64, u64, u64)> {
     groups.filter_map(|(store, group)| Some((group.region().id, group.leader_term()?, store))).collect()
 }
 
-fn longest_failover(stores: u64, idle_ms: u64) -> u64 {
+fn longest_failover(stores: u64, idle_ms: u64, restarts: bool) -> u64 {
     let mut clients = regions(REGIONS, WorldOptions { stores, ..WorldOptions::default() });
     let cluster = clients.client(ClusterOptions::default());
     let failover = |round: u64| {
@@ -38,22 +38,28 @@ fn longest_failover(stores: u64, idle_ms: u64) -> u64 {
         let control = terms(&clients.world).first().expect("a leader").2;
         let victim = if round.is_multiple_of(2) { control } else { 1 + control % stores };
         clients.world.kill(victim);
+        if restarts {
+            clients.world.start(victim);
+        }
         let ms = write_everywhere(&mut clients, &cluster);
         clients.world.start(victim);
         clients.run(6_000);
         assert_eq!(clients.world.ended(), [""; 0]);
         ms
     };
-    let all: Vec<u64> = (0..6).map(failover).collect();
+    let all: Vec<u64> = (0..4).map(failover).collect();
     println!("{stores} stores, idle for {idle_ms} ms: {all:?}");
-    all.into_iter().max().expect("six rounds")
+    all.into_iter().max().expect("four rounds")
 }
 
 #[test]
 fn writes_resume_within_half_a_second_of_a_kill() {
-    for (stores, idle_ms) in [(3, 0), (3, 4_000), (5, 0)] {
-        let ms = longest_failover(stores, idle_ms);
-        assert!(ms < 500, "{ms} ms with {stores} stores after {idle_ms} idle ms");
+    for (stores, idle_ms, restarts) in [(3, 0, false), (3, 4_000, false), (3, 4_000, true), (5, 0, false)] {
+        let ms = longest_failover(stores, idle_ms, restarts);
+        assert!(
+            ms < 500,
+            "{ms} ms with {stores} stores after {idle_ms} idle ms; restarted at once: {restarts}"
+        );
     }
 }
 

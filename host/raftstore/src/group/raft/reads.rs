@@ -94,3 +94,26 @@ impl Raft {
         self.leads() && self.node.raft.commit_to_current_term()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use nokv_proto::v1::RaftMembers;
+
+    use super::super::{Raft, Start};
+
+    #[test]
+    fn a_round_needs_a_majority_of_both_sets_of_voters_and_no_learner() {
+        let reached = |voters: &[u64], outgoing: &[u64], rounds: [u64; 6]| {
+            let (voters, voters_outgoing) = (voters.to_vec(), outgoing.to_vec());
+            let members =
+                RaftMembers { voters, voters_outgoing, learners: vec![6], ..RaftMembers::default() };
+            let raft = Raft::new(Start { members, ..Start::of_new_group(1, &[], 0) }).expect("a member");
+            raft.reached_by_quorum(|id| rounds[id as usize - 1])
+        };
+        assert_eq!(reached(&[1], &[], [9, 0, 0, 0, 0, 0]), 9);
+        assert_eq!(reached(&[1, 2], &[], [9, 0, 0, 0, 0, 9]), 0);
+        assert_eq!(reached(&[1, 2, 3], &[], [9, 4, 7, 0, 0, 9]), 7);
+        assert_eq!(reached(&[1, 2, 3], &[1, 4, 5], [9, 9, 9, 2, 3, 9]), 3);
+        assert_eq!(reached(&[1, 2, 3], &[1, 4, 5], [9, 0, 1, 9, 9, 9]), 1);
+    }
+}
