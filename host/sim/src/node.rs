@@ -42,6 +42,8 @@ pub(crate) struct Node {
     pub(crate) workers: SimWorkers,
     /// Whether an iteration of the store's event loop is in progress.
     pub(crate) is_in_turn: bool,
+    /// Whether a timer will wake the event loop.
+    pub(crate) has_timer: bool,
     /// Whether a graceful shutdown is to begin in the next iteration of the event loop.
     pub(crate) is_terminated: bool,
     /// Whether the simulated store process is suspended, as by SIGSTOP.
@@ -94,6 +96,7 @@ impl Node {
             written: None,
             workers: SimWorkers::new(id),
             is_in_turn: false,
+            has_timer: false,
             is_terminated: false,
             paused: false,
             frozen_since: None,
@@ -184,7 +187,7 @@ impl Node {
         self.store = None;
         self.fs = fs;
         self.inbox.clear();
-        (self.written, self.is_in_turn, self.is_terminated) = (None, false, false);
+        (self.written, self.is_in_turn, self.has_timer, self.is_terminated) = (None, false, false, false);
         (self.paused, self.frozen_since) = (false, None);
     }
 

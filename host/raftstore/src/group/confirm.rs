@@ -16,6 +16,16 @@ use crate::planted::{self, Bug};
 /// The first cluster version in which stores answer shared rounds.
 const MIN_CLUSTER_VERSION: u32 = 5;
 
+/// Who carries a leader's ReadIndex rounds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ReadIndexBy {
+    /// The region's own Raft heartbeats, which every driver delivers.
+    Region,
+    /// The store's shared questions, if the cluster version has them. The driver must send the store's Raft batches,
+    /// and wake the store at its deadlines.
+    Store,
+}
+
 /// One region's question to one peer, or that peer's confirmation.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Question {
@@ -49,8 +59,8 @@ pub(super) struct Rounds {
 
 impl Group {
     /// Starts a ReadIndex round if requests wait for one.
-    pub(super) fn start_round(&mut self, ctx: &StoreContext<'_>) {
-        if ctx.level < MIN_CLUSTER_VERSION {
+    pub(super) fn start_round(&mut self, ctx: &StoreContext<'_>, by: ReadIndexBy) {
+        if by == ReadIndexBy::Region || ctx.level < MIN_CLUSTER_VERSION {
             let raft = &mut self.raft;
             return self.reads.queue.start(|| raft.read_index());
         }

@@ -81,11 +81,6 @@ impl Proposals {
         self.proposed.pop_front().map(|(_, ticket, answer)| (ticket, answer))
     }
 
-    /// Whether any answer waits for an entry that is already proposed.
-    pub fn has_in_flight(&self) -> bool {
-        !self.proposed.is_empty()
-    }
-
     /// The number of answers that are held.
     pub fn waiting(&self) -> usize {
         self.proposed.len() + self.staged.len()

@@ -7,6 +7,7 @@ use nokv_proto::v1::group_message::Note;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::{self, RaftMessage};
 
+use super::confirm::ReadIndexBy;
 use super::control::{self, Control};
 use super::gc::GcState;
 use super::raft::{AfterPersist, LogProgress, Work};
@@ -20,12 +21,17 @@ impl Group {
     /// # Errors
     /// Returns the engine's error if a read fails or a row is corrupt. The store must then stop.
     pub fn propose(&mut self, ctx: &StoreContext<'_>) -> Result<()> {
-        self.propose_at(ctx, LogProgress::default())
+        self.propose_at(ctx, LogProgress::default(), ReadIndexBy::Region)
     }
 
     /// Like [`Group::propose`], but leaves the writes in the pending entry while the log writer is busy. They could not
     /// become durable any sooner, and one larger entry costs less than several small ones.
-    pub(crate) fn propose_at(&mut self, ctx: &StoreContext<'_>, log: LogProgress) -> Result<()> {
+    pub(crate) fn propose_at(
+        &mut self,
+        ctx: &StoreContext<'_>,
+        log: LogProgress,
+        by: ReadIndexBy,
+    ) -> Result<()> {
         self.check_leadership();
         self.retry_parked(ctx)?;
         if self.serves() && !log.is_writing() {
@@ -45,7 +51,7 @@ impl Group {
         // Followers can wait for the next message to learn that a data write is committed. Commits that change a region
         // or the cluster map are broadcast at once, because stores act on them.
         self.raft.announce_commits(self.proposals.has_barrier() || self.region().id == control::REGION);
-        self.start_round(ctx);
+        self.start_round(ctx, by);
         Ok(())
     }
 

@@ -81,7 +81,7 @@ impl Group {
     /// Whether draining has ended, so that [`Group::send_transfer`] has work to do.
     pub(super) fn is_transfer_due(&self) -> bool {
         self.role.transfer.as_ref().is_some_and(|transfer| {
-            let is_drained = !self.proposals.has_in_flight() || transfer.drain_ticks >= DRAIN_TICKS;
+            let is_drained = self.proposals.waiting() == 0 || transfer.drain_ticks >= DRAIN_TICKS;
             !transfer.is_sent && is_drained && self.raft.role() == Role::Leader
         })
     }

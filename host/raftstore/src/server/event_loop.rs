@@ -125,7 +125,11 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
                 yield_now().await;
                 receiver.try_recv().ok()
             } else {
-                match timeout_at(next_tick.into(), receiver.recv()).await {
+                let wait =
+                    |at_ms| Duration::from_millis(at_ms).saturating_sub(uptime().saturating_sub(self.since));
+                let deadline = self.store.next_deadline_ms().map(|at_ms| Instant::now() + wait(at_ms));
+                let until = deadline.map_or(next_tick, |deadline| deadline.min(next_tick));
+                match timeout_at(until.into(), receiver.recv()).await {
                     Ok(None) => return Ok(()),
                     Ok(input) => input,
                     Err(_) => None,
@@ -222,7 +226,7 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
         }
         for reclaim in out.reclaims {
             let lock =
-                if reclaim.is_scan() { Default::default() } else { self.reclaiming.clone() }.lock_owned();
+                if reclaim.is_short() { Default::default() } else { self.reclaiming.clone() }.lock_owned();
             tokio::spawn(async move {
                 let _guard = lock.await;
                 spawn_blocking(|| reclaim.run()).await

@@ -11,6 +11,7 @@ use super::ready::{merge, send_notes};
 use super::shared::Shared;
 use super::workers::{Inline, Stage, Workers, run_stage};
 use super::{Outbox, Store};
+use crate::group::confirm::ReadIndexBy;
 use crate::group::{Applying, Group, Neighbour, Now, Reply, Ticket, control};
 use crate::limits::apply_bytes;
 use crate::region::epoch;
@@ -100,7 +101,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Any error is fatal: the driver must drop the store.
     pub fn finish(&mut self, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
         self.health.synced(now.mono_ms);
-        self.run_raft_stage(&mut Inline, now, out)?;
+        self.run_raft_stage(&mut Inline, ReadIndexBy::Region, now, out)?;
         self.apply_on(&mut Inline, now, out)
     }
 

@@ -34,6 +34,12 @@ struct Link {
 }
 
 impl Link {
+    /// The time from which the open question is late; `None` if there is none, or the store is already late.
+    fn late_at_ms(&self) -> Option<u64> {
+        let since_ms = self.silent_since_ms.filter(|_| !self.is_late)?;
+        Some(since_ms + 2 * self.round_trip_ms + SLACK_MS + 1)
+    }
+
     fn take_question(&mut self, now_ms: u64) -> Option<LeaderCheck> {
         if self.queued.is_empty() || self.silent_since_ms.is_some() && now_ms < self.sent_ms + HOLD_MS {
             return None;
@@ -88,12 +94,19 @@ impl Questions {
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
+    /// Returns the monotonic time at which [`Store::work_on`] has a question to send, even without a new event.
+    #[doc(hidden)]
+    pub fn next_deadline_ms(&self) -> Option<u64> {
+        let deadlines =
+            |link: &Link| [link.late_at_ms(), (!link.queued.is_empty()).then_some(link.sent_ms + HOLD_MS)];
+        self.contacts.questions.links.values().flat_map(deadlines).flatten().min()
+    }
+
     /// Releases the collected questions for the next Raft batches. Call it once per iteration, after all groups.
     pub(super) fn send_questions(&mut self, now: Now) {
         let questions = &mut self.contacts.questions;
         for link in questions.links.values_mut().filter(|link| !link.is_late) {
-            let wait_ms = 2 * link.round_trip_ms + SLACK_MS;
-            link.is_late = link.silent_since_ms.is_some_and(|since_ms| now.mono_ms > since_ms + wait_ms);
+            link.is_late = link.late_at_ms().is_some_and(|at_ms| now.mono_ms >= at_ms);
             questions.must_widen |= link.is_late;
         }
         if std::mem::take(&mut questions.must_widen) {

@@ -11,12 +11,12 @@
 
 use std::collections::BTreeSet;
 
-use nokv_db::{Db, MemIndex, Position, RecordKind, Result, Seq, TypedSection, Vfs};
+use nokv_db::{Db, Error, MemIndex, Position, RecordKind, Result, Seq, TypedSection, Vfs};
 use nokv_proto::Message;
 use nokv_proto::v1::{RaftEntry, RaftRecord, RaftVote};
 
-use super::Store;
 use super::sync_counters::{self, SyncCounters};
+use super::{Outbox, Reclaim, Store};
 use crate::group::Now;
 use crate::group::raft::LogProgress;
 use crate::limits::record_bytes;
@@ -77,8 +77,6 @@ pub struct LogBatch {
     records: Vec<Record>,
     /// The positions of the records that are already appended.
     positions: Vec<Position>,
-    /// No replica needs the log before this position.
-    unneeded: Option<Position>,
 }
 
 impl LogBatch {
@@ -88,26 +86,39 @@ impl LogBatch {
     /// # Errors
     /// Any error is fatal, because it is unknown which records reached the disk.
     pub fn write<V: Vfs, I: MemIndex>(&mut self, db: &Db<V, I>) -> Result<bool> {
+        Ok(self.append(db)? && self.sync(db).map(|()| true)?)
+    }
+
+    /// The first half of [`LogBatch::write`].
+    ///
+    /// # Errors
+    /// See [`LogBatch::write`].
+    pub fn append<V: Vfs, I: MemIndex>(&mut self, db: &Db<V, I>) -> Result<bool> {
         let (wal, bytes_max) = (db.wal(), record_bytes(db.options().mem_table_bytes));
-        // Releasing segments writes to the manifest, which fails on a full disk. The next cleanup repeats it.
-        if let Some(Err(error)) = self.unneeded.take().map(|at| wal.release_typed_before(at))
-            && !error.is_no_space()
-        {
-            return Err(error);
-        }
         // A WAL record has a size limit, so several may be needed.
         while let rest @ [_, ..] = &self.records[self.positions.len()..] {
             let count = fitting(rest.iter().map(|record| record.bytes.len()), bytes_max);
             let sections = rest[..count].iter();
             let sections = sections.map(|r| TypedSection { kind: r.kind, group: r.peer, bytes: &r.bytes });
-            let sync = count == rest.len() && !planted::is(Bug::AcknowledgedBeforeSync);
-            let at = match wal.append_sections(&sections.collect::<Vec<_>>(), sync) {
+            let at = match wal.append_sections(&sections.collect::<Vec<_>>(), false) {
                 Err(error) if error.is_no_space() => return Ok(false),
                 at => at?,
             };
             self.positions.extend(std::iter::repeat_n(at, count));
         }
         Ok(true)
+    }
+
+    /// The second half of [`LogBatch::write`], once [`LogBatch::append`] has returned true.
+    ///
+    /// # Errors
+    /// See [`LogBatch::write`].
+    pub fn sync<V: Vfs, I: MemIndex>(&self, db: &Db<V, I>) -> Result<()> {
+        match db.wal().end() {
+            Some(_) if planted::is(Bug::AcknowledgedBeforeSync) => Ok(()),
+            Some(end) => db.engine().sync_log_to(end),
+            None => Err(Error::Closed),
+        }
     }
 }
 
@@ -184,12 +195,12 @@ impl LogQueue {
     }
 
     /// Makes the queued records the batch in flight. `flushed` is the engine's flushed sequence number.
-    fn seal(&mut self, unneeded: Option<Position>, flushed: Seq) {
+    fn seal(&mut self, flushed: Seq) {
         let bytes = self.sync_counters.next(flushed).encode_to_vec();
         self.push(Record { kind: RecordKind::RaftState, peer: sync_counters::PEER, bytes, last: None });
         let records = std::mem::take(&mut self.records);
         let votes = records.iter().filter(|record| record.last.is_none()).map(|record| record.peer).collect();
-        let batch = LogBatch { positions: Vec::with_capacity(records.len()), records, unneeded };
+        let batch = LogBatch { positions: Vec::with_capacity(records.len()), records };
         (self.in_flight, self.bytes, self.is_due) =
             (Some(InFlight { batch: Some(batch), votes, ticks: 0 }), 0, false);
     }
@@ -219,12 +230,15 @@ impl LogQueue {
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Makes the queued records a batch, unless the previous batch is still in flight.
-    pub(super) fn seal_log_batch(&mut self, now: Now) {
+    pub(super) fn seal_log_batch(&mut self, now: Now, out: &mut Outbox<V, I>) {
         if !self.log.is_ready() {
             return;
         }
-        let unneeded = if std::mem::take(&mut self.log.cleanup_is_due) { self.clean_log() } else { None };
-        self.log.seal(unneeded, self.db.engine().flushed_seq());
+        if std::mem::take(&mut self.log.cleanup_is_due) {
+            let unneeded = self.clean_log();
+            out.reclaims.extend(unneeded.map(|before| Reclaim::of_log(self.db.clone(), before)));
+        }
+        self.log.seal(self.db.engine().flushed_seq());
         self.health.syncing_ms = Some(now.mono_ms);
     }
 

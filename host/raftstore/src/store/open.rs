@@ -93,12 +93,12 @@ fn replay<V: Vfs, I: MemIndex>(
     generations: &BTreeMap<u64, u64>,
     log: &mut LogRetention,
 ) -> Result<(BTreeMap<u64, ReplayedLog>, StoredMarks)> {
-    let mut sync_counters = StoredMarks::default();
+    let mut sync_counters = sync_counters::Replayed::default();
     let mut logged: BTreeMap<u64, ReplayedLog> = BTreeMap::new();
     db.wal().replay_all(|peer, kind, at, bytes| {
         let damaged = |_| Error::corrupt(format!("log segment {}", at.segment), at.offset, "a Raft record");
         if peer == sync_counters::PEER {
-            sync_counters = StoredMarks::decode(bytes).map_err(damaged)?;
+            sync_counters.add(StoredMarks::decode(bytes).map_err(damaged)?);
             log.stored(peer, at, None, true);
             return Ok(());
         }
@@ -129,7 +129,7 @@ fn replay<V: Vfs, I: MemIndex>(
         }
         Ok(())
     })?;
-    Ok((logged, sync_counters))
+    Ok((logged, sync_counters.finish()))
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {

@@ -11,7 +11,7 @@ use super::raft_batch::range_for;
 use super::shared::Shared;
 use super::workers::{Inline, Stage, Workers, run_stage};
 use super::{Outbox, Store};
-use crate::group::confirm::Question;
+use crate::group::confirm::{Question, ReadIndexBy};
 use crate::group::raft::{LogProgress, Work};
 use crate::group::{Group, Now, control};
 
@@ -22,6 +22,7 @@ struct RaftStage<'a, V: Vfs, I: MemIndex> {
     directory: &'a Directory,
     questions: &'a Questions,
     log: LogProgress,
+    read_index_by: ReadIndexBy,
     /// The id of the ReadIndex requests that followers send in this iteration.
     read_index_id: u64,
 }
@@ -60,7 +61,7 @@ impl<V: Vfs, I: MemIndex> Stage for RaftStage<'_, V, I> {
         if region == control::REGION {
             ctx.now = self.control_now;
         }
-        group.propose_at(&ctx, self.log)?;
+        group.propose_at(&ctx, self.log, self.read_index_by)?;
         group.take_questions(|store| self.questions.delay(store), &mut output.questions);
         group.request_read_index(|| self.read_index_id);
         send_notes(group, &mut output.messages);
@@ -161,23 +162,27 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// # Errors
     /// Any error is fatal: the driver must drop the store.
     pub fn work(&mut self, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
-        self.work_on(&mut Inline, now, out)
+        self.run_raft_stage(&mut Inline, ReadIndexBy::Region, now, out)?;
+        self.seal_log_batch(now, out);
+        Ok(())
     }
 
-    /// Like [`Store::work`], on `workers`. Then [`Store::take_log_batch`] may have a batch.
+    /// Like [`Store::work`], on `workers`. Then [`Store::take_log_batch`] may have a batch. Send the messages with
+    /// [`Store::take_raft_batches`], and call this again by [`Store::next_deadline_ms`].
     ///
     /// # Errors
     /// Any error is fatal: the driver must drop the store.
     #[doc(hidden)]
     pub fn work_on(&mut self, workers: &mut dyn Workers, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
-        self.run_raft_stage(workers, now, out)?;
-        self.seal_log_batch(now);
+        self.run_raft_stage(workers, ReadIndexBy::Store, now, out)?;
+        self.seal_log_batch(now, out);
         Ok(())
     }
 
     pub(super) fn run_raft_stage(
         &mut self,
         workers: &mut dyn Workers,
+        read_index_by: ReadIndexBy,
         now: Now,
         out: &mut Outbox<V, I>,
     ) -> Result<()> {
@@ -193,6 +198,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             directory: &self.directory,
             questions: &self.contacts.questions,
             log: self.log.progress(),
+            read_index_by,
             read_index_id,
         };
         let mut installs = Vec::new();

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use nokv_db::{CfId, Db, Error, MemIndex, Result, Vfs};
+use nokv_db::{CfId, Db, Error, MemIndex, Position, Result, Vfs};
 use nokv_proto::v1::Region;
 
 use super::{Outbox, Store};
@@ -45,6 +45,8 @@ enum Task {
         is_short: bool,
     },
     Scan(BackgroundScan),
+    /// Deletes the log's segments before this position.
+    Log(Position),
 }
 
 impl<V: Vfs, I: MemIndex> Reclaim<V, I> {
@@ -52,10 +54,14 @@ impl<V: Vfs, I: MemIndex> Reclaim<V, I> {
         Self { db, task: Task::Removed(range) }
     }
 
-    /// Whether the task is a short scan, which should not wait behind compactions. The store bounds their number.
+    pub(super) const fn of_log(db: Db<V, I>, before: Position) -> Self {
+        Self { db, task: Task::Log(before) }
+    }
+
+    /// Whether the task is short, and should not wait behind compactions. The store bounds the number of such tasks.
     #[doc(hidden)]
-    pub const fn is_scan(&self) -> bool {
-        matches!(self.task, Task::Scan(_))
+    pub const fn is_short(&self) -> bool {
+        matches!(self.task, Task::Scan(_) | Task::Log(_))
     }
 
     /// Runs the task. A failed compaction is only logged: the space is then reclaimed later.
@@ -63,6 +69,12 @@ impl<V: Vfs, I: MemIndex> Reclaim<V, I> {
         let db = &self.db;
         match self.task {
             Task::Scan(scan) => scan.run(db),
+            // The next cleanup repeats it. If the failure is fatal, the engine refuses the next log batch.
+            Task::Log(before) => {
+                if let Err(error) = db.wal().release_typed_before(before) {
+                    tracing::warn!(%error, "failed to delete old segments of the log");
+                }
+            }
             Task::Removed(range) => {
                 let (start, end) = (&range.start[..], upper(&range));
                 if db.engine().approximate_size(CfId::DEFAULT, start, end) >= REMOVED_BYTES_MIN

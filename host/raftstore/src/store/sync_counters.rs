@@ -140,7 +140,41 @@ pub fn trust_disks<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<()> {
         }
         Ok(())
     })?;
-    newest.map_or(Ok(()), |sync_counters| {
-        write(db, &StoredMarks { others: Vec::new(), lost: 0, ..sync_counters })
-    })
+    let Some(newest) = newest else { return Ok(()) };
+    // Twice, because a loss also counts in the last record but one.
+    (0..2).try_for_each(|_| write(db, &StoredMarks { others: Vec::new(), lost: 0, ..newest }))
+}
+
+/// Finds the newest counters among the log's records.
+#[derive(Default)]
+pub(super) struct Replayed {
+    newest: StoredMarks,
+    lost_before: u64,
+}
+
+impl Replayed {
+    pub fn add(&mut self, record: StoredMarks) {
+        self.lost_before = std::mem::replace(&mut self.newest, record).lost;
+    }
+
+    /// A loss also counts in the last record but one. When the store recorded it, the log writer may still have had a
+    /// batch to append, whose counters know nothing of it.
+    pub fn finish(self) -> StoredMarks {
+        StoredMarks { lost: self.newest.lost.max(self.lost_before), ..self.newest }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_loss_outlasts_the_batch_in_flight_and_is_erased_by_two_records() {
+        let lost_after = |records: &[u64]| {
+            let mut replayed = Replayed::default();
+            records.iter().for_each(|&lost| replayed.add(StoredMarks { lost, ..StoredMarks::default() }));
+            replayed.finish().lost
+        };
+        assert_eq!([&[0, 7][..], &[0, 7, 0], &[7, 0, 0], &[7, 0, 0, 0]].map(lost_after), [7, 7, 0, 0]);
+    }
 }

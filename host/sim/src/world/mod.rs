@@ -132,8 +132,11 @@ enum Scheduled {
     Tick,
     /// An event loop iteration reaches its apply stage.
     Apply,
-    /// The log writer appends and syncs a batch.
-    WriteLog(Box<LogBatch>),
+    /// A deadline of the store may have passed.
+    Wake,
+    /// The log writer appends a batch, and takes this many milliseconds for the sync.
+    AppendLog(Box<LogBatch>, u64),
+    SyncLog(Box<LogBatch>),
     /// The log writer reports a durable batch to the event loop.
     LogWritten(Box<LogBatch>),
     Event(Box<Event>),
@@ -156,8 +159,10 @@ impl Scheduled {
         match self {
             Self::Tick => 1,
             Self::Apply => 2,
-            Self::WriteLog(_) => 20,
-            Self::LogWritten(_) => 21,
+            Self::Wake => 9,
+            Self::AppendLog(..) => 10,
+            Self::SyncLog(_) => 11,
+            Self::LogWritten(_) => 12,
             Self::Event(event) => match &**event {
                 Event::Raft(batch) => {
                     let entries = batch

@@ -1,6 +1,6 @@
 //! Drives a store's event loop as the real server does. A *turn* is one iteration of that loop.
 //!
-//! The log writer runs beside the turns. Its write and its report are separate events, so a turn, a message or a crash can
+//! The log writer runs beside the turns. Its append, its sync and its report are separate events, so a turn, a message or a crash can
 //! come before, between or after them.
 
 use nokv_db::Result;
@@ -65,10 +65,14 @@ impl World {
                     node.inbox.push_back(Box::new(Event::Installed(region, result)));
                 }
             },
-            Scheduled::WriteLog(mut batch) => {
-                if !batch.write(store.db())? {
-                    self.push(200, id, Scheduled::WriteLog(batch));
-                } else if self.rng.chance(self.options.faults.slow_sync) {
+            Scheduled::Wake => node.has_timer = false,
+            Scheduled::AppendLog(mut batch, sync_ms) => match batch.append(store.db())? {
+                true => self.push(sync_ms, id, Scheduled::SyncLog(batch)),
+                false => self.push(200, id, Scheduled::AppendLog(batch, sync_ms)),
+            },
+            Scheduled::SyncLog(batch) => {
+                batch.sync(store.db())?;
+                if self.rng.chance(self.options.faults.slow_sync) {
                     // The writer's thread is preempted between the sync and its report.
                     let after = self.rng.below(TICK_MS);
                     self.push(after, id, Scheduled::LogWritten(batch));
@@ -98,7 +102,12 @@ impl World {
         let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };
         let now = node.now(self.time);
         let Some(store) = node.store.as_mut().filter(|_| !node.is_in_turn) else { return Ok(()) };
-        if node.inbox.is_empty() && node.written.is_none() && !store.is_busy() {
+        let wait_ms = store.next_deadline_ms().map(|at_ms| at_ms.saturating_sub(now.mono_ms));
+        if node.inbox.is_empty() && node.written.is_none() && !store.is_busy() && wait_ms != Some(0) {
+            if wait_ms.is_some() && !std::mem::replace(&mut node.has_timer, true) {
+                // One timer at a time, and a short one, because the deadline may move either way.
+                self.push(wait_ms.unwrap_or(0).min(2), id, Scheduled::Wake);
+            }
             return Ok(());
         }
         let mut out = Outbox::default();
@@ -167,7 +176,8 @@ impl World {
                 }
                 _ => self.options.turn_ms,
             };
-            self.push(sync_ms, id, Scheduled::WriteLog(Box::new(batch)));
+            let append_ms = if node.workers.coin() { 0 } else { sync_ms };
+            self.push(append_ms, id, Scheduled::AppendLog(Box::new(batch), sync_ms - append_ms));
         }
         self.send_probes(id, probes);
         self.send(id, out)?;

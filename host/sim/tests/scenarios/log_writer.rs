@@ -121,3 +121,19 @@ pub fn a_hanging_store_that_cannot_hand_over_stops_its_heartbeats() -> Outcome {
     lab.write("2");
     Ok(())
 }
+
+/// A write waits for the leader's log writer when a transfer starts. Its client must get the result.
+pub fn a_transfer_completes_the_writes_that_wait_for_the_log() -> Outcome {
+    let mut lab = Lab::new();
+    let (leader, start) = (lab.leader(DATA), lab.times(4));
+    lab.0.world.set_disk(leader, Disk::Slow(30));
+    let first = lab.call(leader, DATA, write_of(start, "1", true));
+    lab.0.run(5);
+    let second = lab.call(leader, DATA, write_of(start + 2, "2", true));
+    lab.0.run(5);
+    lab.0.world.terminate(leader);
+    match [first, second].map(|call| lab.0.world.wait(call, 1_000)) {
+        [Some(Answer::Written(_)), Some(Answer::Written(_))] => Ok(()),
+        other => Err(format!("the writes were answered {other:?}")),
+    }
+}
