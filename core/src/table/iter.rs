@@ -273,9 +273,12 @@ impl Walk {
             if at < end {
                 return self.enter_or(open, at);
             }
-            let i = self.number + 1;
+            let mut i = self.number + 1;
             if i >= open.loaded.index.blocks() {
                 return Ok(());
+            }
+            if open.loaded.index.continues(i) && open.loaded.index.continues(i + 1) {
+                i = self.last_block_of_key(open).max(i);
             }
             self.load(open, i)?;
             at = HEADER_BYTES;
@@ -290,6 +293,14 @@ impl Walk {
                 None => return Ok(()),
             }
         }
+    }
+
+    /// The last block that holds no key above the current one. The blocks up to it, which a frequently written key can
+    /// fill by the thousand, need not be read.
+    #[cold]
+    fn last_block_of_key<V: Vfs>(&self, open: &Open<'_, V>) -> usize {
+        let successor = [&self.key.user_key[..], &[0]].concat();
+        open.loaded.index.find(KeyRef::new(self.key.cf, &successor)).saturating_sub(1)
     }
 
     /// To the last key that starts before offset `before` of the current block.
@@ -317,6 +328,10 @@ impl Walk {
                 self.last_before(open, before)?;
                 if self.head_at > HEADER_BYTES || !open.loaded.index.continues(i) {
                     return Ok(());
+                }
+                if i > 1 && open.loaded.index.continues(i - 1) {
+                    // The key starts in the block that the index finds, or in the next. Skip those behind them.
+                    i = i.min(open.loaded.index.find(self.key.as_ref()) + 2);
                 }
             }
             // The block's first key started in the block before.

@@ -187,3 +187,23 @@ fn a_queue_that_transactions_fill_at_its_front_loses_no_key_to_a_scan() {
     })
     .expect("done");
 }
+
+#[test]
+fn a_scan_does_not_read_the_history_of_a_hot_key() {
+    let mut clients = regions(1, WorldOptions { stores: 1, ..WorldOptions::default() });
+    with(&mut clients, async |cluster| cluster.write(vec![put(key(0), ""), put(key(2), "")]).await)
+        .expect("written");
+    rewrite(&mut clients, 400, 2);
+    compact(&clients.world);
+    for (reverse, numbers) in [(false, [0, 1, 2]), (true, [2, 1, 0])] {
+        let before = lookups(&clients.world);
+        let span = Span { start: key(0), end: key(ROWS), reverse, ..Span::default() };
+        let pairs =
+            with(&mut clients, async move |cluster| cluster.scan(0, &span, 0).await).expect("a page").pairs;
+        assert!(pairs.iter().map(|pair| pair.key.clone()).eq(numbers.map(key)));
+        assert_eq!(pairs[1].value.as_ref().expect("a value").value, [value(798), value(799)].concat());
+        // The versions fill more than a hundred blocks.
+        let blocks = lookups(&clients.world) - before;
+        assert!(blocks < 30, "{blocks} blocks");
+    }
+}
