@@ -113,11 +113,32 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return Err(Error::InvalidArgument("a log record without sections".to_string()));
         }
         let pieces: Vec<_> = sections.iter().map(|s| [s.bytes]).collect();
+        self.check_writable()?;
+        self.prepare_segment_for(sections)?;
         let mut commit = self.commit.lock();
         self.check_writable()?;
         let appended = self.append_sections(&commit, &to_sections(sections, &pieces))?;
         self.bound_log(&mut commit, appended.end.segment)?;
         Ok(appended)
+    }
+
+    /// Creates the next segment of the log if `sections` may need it. That takes syncs, for which writes that bypass the
+    /// log would wait if it happened under the commit lock.
+    fn prepare_segment_for(&self, sections: &[TypedSection<'_>]) -> Result<()> {
+        /// More than the framing of a record, or of one of its sections.
+        const FRAMING_BYTES: u64 = 64;
+        let bytes = sections.iter().fold(FRAMING_BYTES, |sum, s| sum + FRAMING_BYTES + s.bytes.len() as u64);
+        let Some(batch_log) = self.batch_log.as_ref().filter(|log| log.free_bytes() < bytes) else {
+            return Ok(());
+        };
+        match batch_log.prepare_next() {
+            // The append reports a full disk, if it does need the segment.
+            Err(error) if !background::is_transient(&error) => {
+                self.poison(&error);
+                Err(Error::OutcomeUnknown(error.to_string()))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Seals a memtable that takes so few batches that it would keep the log of ever more typed records.

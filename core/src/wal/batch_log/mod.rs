@@ -351,6 +351,11 @@ impl<V: Vfs> BatchLog<V> {
         self.tail.wants_next()
     }
 
+    /// Bytes left in the active segment.
+    pub(crate) fn free_bytes(&self) -> u64 {
+        self.tail.state().free_bytes()
+    }
+
     /// Size of the segment behind the active one, in bytes.
     pub(crate) fn next_bytes(&self) -> u64 {
         self.tail.config.bytes_of(self.tail.state().active.segment.number.saturating_add(1))
