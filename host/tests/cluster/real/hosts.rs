@@ -126,9 +126,11 @@ impl Hosts {
         let role = if STORES.contains(&host) {
             let others = STORES.filter(|other| *other != host);
             let peers: String = others.map(|other| format!(" --peer {other}={}", address(other))).collect();
+            // Every other store runs with the threads of a larger machine.
+            let threads = if host.is_multiple_of(2) { "--network-threads 2 --raft-workers 2" } else { "" };
             format!(
                 "serve --store-id {host} --workdir {} --config /run/options.toml --history 10s \
-                 --reserve-bytes {RESERVE_BYTES} {peers}",
+                 --reserve-bytes {RESERVE_BYTES} {threads} {peers}",
                 workdir(host)
             )
         } else {

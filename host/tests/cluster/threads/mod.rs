@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use nokv::cluster::{Client, ClusterOptions, NodeThreads, StoreInfo};
 
 mod local;
+mod log;
 #[cfg(target_os = "linux")]
 mod processes;
 mod reads;
