@@ -61,7 +61,7 @@ fn three_workers_serve_bursts_of_writes_and_reads_in_many_regions() {
     let cluster = client.cluster();
     let key = |n: usize| Bytes::from(vec![1, (n % 256) as u8 % REGIONS, (n / 256) as u8, (n % 256) as u8]);
     for cut in 1..REGIONS {
-        client.wait(cluster.split(vec![1, cut].into())).expect("a split");
+        client.wait(cluster.split_at(vec![1, cut].into())).expect("a split");
     }
     let value = |n: usize| Bytes::from(vec![n as u8; [10, 5000][n % 2]]);
     let writes = (0..1000).map(|n| cluster.write(vec![put(key(n), value(n))]));
