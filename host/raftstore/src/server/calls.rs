@@ -3,6 +3,7 @@
 //! ```text
 //! admit     takes quota for each request, authorises it, and passes batches of them to the event loop
 //! respond   executes permitted reads, and sends batches of responses
+//! cold      queues the reads that need the read pool
 //! ```
 //! 1. A request needs quota from both its stream and the store. While it waits, no more requests are read from the
 //!    stream.
@@ -29,6 +30,7 @@ use crate::group::Reply;
 use crate::limits;
 
 mod admit;
+mod cold;
 mod respond;
 
 /// Small responses are coalesced into one write, up to this many bytes.
@@ -126,6 +128,8 @@ struct Share {
     id: u64,
     /// The kind of request and its time of arrival, if its latency is recorded.
     timed: Option<(Timed, Instant)>,
+    /// When the client stops waiting for the response.
+    deadline: Instant,
     held: MemoryCharge,
     /// `None` if this command's response does not count towards the backlog.
     backlog: Option<Arc<Backlog>>,

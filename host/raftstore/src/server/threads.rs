@@ -61,6 +61,8 @@ pub(super) struct Readers {
     pub blocking: Handle,
     /// One permit for each thread of the read pool. A read that waits here is cancelled with its stream.
     pub permits: Pool,
+    /// A scan or a read of many keys takes one of these first. They are fewer, so some threads stay free for point reads.
+    pub long_permits: Pool,
     /// The network threads, if there are several.
     pub network: Option<Handle>,
 }
@@ -101,6 +103,7 @@ impl Runtimes {
         Readers {
             blocking: self.reads.handle().clone(),
             permits: Pool::new(self.read_threads),
+            long_permits: Pool::new(self.read_threads - self.read_threads / 4),
             network: several.map(|network| network.handle().clone()),
         }
     }

@@ -5,7 +5,8 @@
 //! 2. A client has at most one batch in flight, so `maxclients` bounds the queues.
 //! 3. A write batch that encounters a lock waits outside its queue. The server then sends it again.
 //! 4. Every batch has its own deadline, also while it is queued.
-//! 5. The connection thread wakes the task once for all batches of one of its turns.
+//! 5. A batch is queued when it is sent, and leaves whether or not any future is polled.
+//! 6. The connection thread wakes the task once for all batches of one of its turns.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -75,8 +76,16 @@ struct State {
     waker: Option<Waker>,
     /// The task has a timer for the age of waves.
     is_pacing: bool,
-    /// A [`Flush`] exists.
+    /// A [`Flush`] was created since the last check of the deadlines, and still exists.
     will_flush: bool,
+}
+
+impl State {
+    /// Returns the task's waker, unless its timer will bring it to the new batches in time.
+    fn take_waker(&mut self) -> Option<Waker> {
+        let wakes = !self.is_pacing || self.lanes.iter().any(Lane::is_due);
+        self.waker.take_if(|_| wakes)
+    }
 }
 
 /// See the module.
@@ -88,6 +97,15 @@ pub(crate) struct Batcher<N: Net> {
     paused_until_ms: AtomicU64,
 }
 
+/// When the task learns of a new batch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Wake {
+    Now,
+    /// After the thread's other ready tasks have sent their batches, so that all share a wave. If the first one's future
+    /// is neither awaited nor dropped, they leave at the next check of the deadlines.
+    AfterTurn,
+}
+
 /// Tells the task about new batches when it is dropped.
 struct Flush<N: Net>(Arc<Batcher<N>>);
 
@@ -95,15 +113,9 @@ impl<N: Net> Drop for Flush<N> {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
         state.will_flush = false;
-        let starts = !std::mem::replace(&mut state.is_running, true);
-        let wakes = !state.is_pacing || state.lanes.iter().any(Lane::is_due);
-        let waker = state.waker.take_if(|_| wakes);
+        let waker = state.take_waker();
         drop(state);
-        if starts {
-            self.0.cluster.net().spawn(Box::pin(self.0.clone().drive()));
-        } else if let Some(waker) = waker {
-            waker.wake();
-        }
+        waker.into_iter().for_each(Waker::wake);
     }
 }
 
@@ -143,13 +155,13 @@ impl<N: Net> Batcher<N> {
         until_ms == 0 || until_ms <= self.cluster.net().now_ms()
     }
 
-    /// Returns a future that queues a batch and gives its result. `key` is the cluster key by which the request is
-    /// routed.
+    /// Queues a batch and returns a future for its result. `key` is the cluster key by which the request is routed.
     pub(crate) fn send<U: Borrow<Unit>>(
         self: &Arc<Self>,
         target: &Target<'_>,
         key: Bytes,
         mut batch: UnitBatch<U>,
+        wake: Wake,
     ) -> Later<Result<UnitReport>> {
         let (sender, receiver) = oneshot::channel();
         let db = (batch.caller.db, batch.caller.spaces[usize::from(batch.caller.db) % SPACES]);
@@ -159,15 +171,19 @@ impl<N: Net> Batcher<N> {
         let (code, encoded) = (std::mem::take(&mut batch.caller.code), units::write_batch(batch, numbers));
         let waiter =
             Waiter { key, version, deadline_ms, needs_time, encoded, commands, numbers, code, sender };
-        let batcher = self.clone();
+        let mut state = self.state.lock();
+        state.lanes[usize::from(writes)].push(region, waiter);
+        let starts = !std::mem::replace(&mut state.is_running, true);
+        let is_first = wake == Wake::AfterTurn && !std::mem::replace(&mut state.will_flush, true);
+        let waker = if wake == Wake::Now { state.take_waker() } else { None };
+        drop(state);
+        waker.into_iter().for_each(Waker::wake);
+        if starts {
+            self.cluster.net().spawn(Box::pin(self.clone().drive()));
+        }
+        let flush = is_first.then(|| Flush(self.clone()));
         Box::pin(async move {
-            let is_first = {
-                let mut state = batcher.state.lock();
-                state.lanes[usize::from(writes)].push(region, waiter);
-                !std::mem::replace(&mut state.will_flush, true)
-            };
-            if is_first {
-                let _flush = Flush(batcher);
+            if let Some(_flush) = flush {
                 let_others_run().await;
             }
             units::read_report(receiver.await.unwrap_or(Err(Error::Closed))?, db).ok_or_else(malformed)
@@ -224,6 +240,8 @@ impl<N: Net> Batcher<N> {
         for (region, waiter) in state.lanes.iter_mut().flat_map(|lane| lane.take_late(now_ms)) {
             waiter.answer(Err(ClusterError::NoLeader(region).into()));
         }
+        // A future that nobody polls may hold the `Flush`. Later batches must not rely on it.
+        state.will_flush = false;
         state.is_running = !state.lanes.iter().all(Lane::is_idle);
         state.is_running
     }

@@ -12,6 +12,7 @@ use nokv_redis::store::backend::{Backend, Table};
 use nokv_redis_data::router::{Lease, Router, SpaceKey, Target, Transaction, UnitBatch, UnitReport};
 use nokv_redis_data::unit::Unit;
 
+use crate::batcher::Wake;
 use crate::gateway::Gateway;
 use crate::layout::key_of;
 
@@ -19,6 +20,20 @@ use crate::layout::key_of;
 const LEASE_MS: u64 = 1000;
 /// How long a scan waits for its cursor to be stored. The notes may be in a region that the scan does not need.
 const NOTE_MS: u64 = 1000;
+
+impl<N: BlockingNet> Gateway<N> {
+    fn send(
+        &self,
+        target: &Target<'_>,
+        batch: UnitBatch<Cow<'_, Unit>>,
+        wake: Wake,
+    ) -> Later<Result<UnitReport>> {
+        match key_of(Table::Keys(target.key.0), target.key.1) {
+            Ok(key) => self.shared.batcher.send(target, key, batch, wake),
+            Err(error) => Box::pin(std::future::ready(Err(error))),
+        }
+    }
+}
 
 impl<N: BlockingNet> Router for Gateway<N> {
     fn now_ms(&self) -> u64 {
@@ -70,10 +85,7 @@ impl<N: BlockingNet> Router for Gateway<N> {
     }
 
     fn evaluate(&self, target: Target<'_>, batch: UnitBatch<Cow<'_, Unit>>) -> Later<Result<UnitReport>> {
-        match key_of(Table::Keys(target.key.0), target.key.1) {
-            Ok(key) => self.shared.batcher.send(&target, key, batch),
-            Err(error) => Box::pin(std::future::ready(Err(error))),
-        }
+        self.send(&target, batch, Wake::AfterTurn)
     }
 
     fn begin(
@@ -159,7 +171,7 @@ impl<N: BlockingNet> Cluster for Gateway<N> {
         let target = Target { region, key: (batch.space, key), needs_time: true, version, deadline_ms };
         let UnitBatch { caller, units, reports_writes, .. } = batch.into();
         let units = units.into_iter().map(Cow::Owned).collect();
-        let report = self.evaluate(target, UnitBatch { caller, units, writes, reports_writes });
+        let report = self.send(&target, UnitBatch { caller, units, writes, reports_writes }, Wake::Now);
         Box::pin(async { report.await.map(Report::from) })
     }
 

@@ -42,7 +42,7 @@ pub trait Router: Send + Sync {
     /// Waits for `ms` milliseconds.
     fn sleep(&self, ms: u64) -> Later<()>;
 
-    /// Has a region's leader run a batch, at most once.
+    /// Has a region's leader run a batch, at most once. The batch is queued by this call, not by its future.
     fn evaluate(&self, target: Target<'_>, batch: UnitBatch<Cow<'_, Unit>>) -> Later<Result<UnitReport>>;
 
     /// Begins a transaction, and fetches `keys` in the same round. It does not block until it is told to. A key that

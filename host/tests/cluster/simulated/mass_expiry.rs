@@ -53,3 +53,24 @@ fn leaders_delete_most_keys_and_each_expires_once() {
     });
     assert_eq!(left, 2, "only the expiry row and the index entry of the prolonged key stay");
 }
+
+#[test]
+fn a_step_reaches_all_its_regions_in_one_wave() {
+    let mut lab = Lab::with_regions(3);
+    let cluster = lab.cluster.clone();
+    lab.wait(async move { cluster.allow_attached().await }).expect("the cluster version");
+    let (process, redis) = lab.gateway();
+    let at = lab.ask(&redis, "TIME").expect("the time").parts()[0].number() + 5;
+    // A transaction deletes the first 256 keys. The others make one step.
+    for (prefix, count) in [("a", 300), ("b", 30), ("c", 30), ("d", 30)] {
+        let commands = Vec::from_iter((0..count).map(|n| format!("SET {prefix}{n} 1 EXAT {at}")));
+        assert!(lab.pipeline(&redis, &commands).0.iter().all(Result::is_ok));
+    }
+    process.set_lag(200);
+    process.start_trace();
+    let first_requests = (0..10_000).find_map(|_| {
+        lab.clients.run(1);
+        process.trace().requests.get("Run").copied()
+    });
+    assert_eq!(first_requests, Some(4));
+}

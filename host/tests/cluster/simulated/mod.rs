@@ -4,6 +4,7 @@
 mod backups;
 mod commands;
 mod databases;
+mod forwarding;
 mod found;
 mod functions;
 mod gateway;
@@ -15,6 +16,7 @@ mod outage;
 #[cfg(feature = "planted")]
 mod planted;
 mod process;
+mod queue_cost;
 mod queues;
 mod recovery;
 mod rounds;

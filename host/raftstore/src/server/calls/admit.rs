@@ -83,20 +83,22 @@ pub(super) async fn run<V: Vfs, I: MemIndex, R: Requests>(
         let command = request.command.as_ref();
         let is_large = matches!(command, Some(Command::Run(_) | Command::Status(_) | Command::Overview(_)));
         let timed = command.and_then(Timed::of).map(|kind| (kind, came));
-        let share = Share { id: request.id, timed, held, backlog: is_large.then(|| backlog.clone()), quota };
+        let deadline =
+            came + Duration::from_millis(u64::from(request.timeout_ms).clamp(1, limits::TIMEOUT_MS_MAX));
+        let share = Share {
+            id: request.id,
+            timed,
+            deadline,
+            held,
+            backlog: is_large.then(|| backlog.clone()),
+            quota,
+        };
         let to = ReplyTo { stream: stream.clone(), share };
         if let Some(Err(lack)) = command.map(|command| authorize::check(caller, command)) {
             to.send(Reply::Answer(refused(Why::Denied(lack))));
         } else {
             let slot = if is_large { Some(batch.before(calls.slots.take(1)).await) } else { None };
-            let timeout =
-                Duration::from_millis(u64::from(request.timeout_ms).clamp(1, limits::TIMEOUT_MS_MAX));
-            batch.admitted.push(Input::Call {
-                request,
-                to,
-                quotas: (of_store, slot),
-                deadline: came + timeout,
-            });
+            batch.admitted.push(Input::Call { request, to, quotas: (of_store, slot), deadline });
         }
         batch.count += 1;
         if batch.count == BATCH_MAX {

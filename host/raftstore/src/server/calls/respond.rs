@@ -5,7 +5,8 @@
 //! | a point read that hits memory | on the stream's thread; of many at once, most on the other network threads |
 //! | a point read that would wait for the disk, or any range read | on the read pool |
 //!
-//! Reads that wait for the pool queue beside the stream's other replies, and do not delay them.
+//! Reads that wait for the pool queue beside the stream's other replies, and do not delay them. Point reads have
+//! their own queue, so they do not wait behind scans.
 
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -14,14 +15,13 @@ use nokv_db::{Db, MemIndex, Vfs};
 use nokv_net::{Account, Caller, Level};
 use nokv_proto::tonic::Status;
 use nokv_proto::v1::Response;
-use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::response::Answer;
 use tokio::sync::mpsc;
-use tokio::task::{JoinError, JoinSet};
+use tokio::task::JoinError;
 
+use super::cold::{ReadQueue, Replies, failed, is_long};
 use super::{Calls, PARCEL_BYTES, Responses, Share, weight};
 use crate::group::{Permit, Read, Reply};
-use crate::refusal::refused;
 use crate::server::authorize::{self, ResponseFilter};
 use crate::server::diagnostics::Answered;
 use crate::server::input::Quota;
@@ -34,18 +34,15 @@ const KEYS_PER_TURN: usize = 1024;
 /// The number of point reads that are worth passing to another network thread.
 const CHUNK_READS: usize = 32;
 
-type Replies = Vec<(Reply, Share)>;
-
 struct Responder<'a, V: Vfs, I: MemIndex> {
     calls: &'a Calls<V, I>,
     account: &'a Account,
     filter: ResponseFilter,
     /// The replies to send next.
     ready: VecDeque<(Reply, Share)>,
-    /// Reads for the read pool that have not started.
-    cold: VecDeque<(Permit, Share)>,
-    /// Reads on other threads; `None` if one has panicked.
-    running: JoinSet<Option<Replies>>,
+    /// Point reads on other threads, or waiting for one; and scans and reads of many keys.
+    points: ReadQueue,
+    long: ReadQueue,
     /// The latencies of the current batch of responses.
     answered: Vec<Answered>,
     /// The keys read on this thread since the stream last yielded.
@@ -64,8 +61,8 @@ pub(super) async fn run<V: Vfs, I: MemIndex>(
         account,
         filter: ResponseFilter { caller: caller.clone(), resolver: calls.resolver.clone() },
         ready: VecDeque::new(),
-        cold: VecDeque::new(),
-        running: JoinSet::new(),
+        points: ReadQueue::default(),
+        long: ReadQueue::default(),
         answered: Vec::new(),
         keys: 0,
     };
@@ -82,54 +79,33 @@ pub(super) async fn run<V: Vfs, I: MemIndex>(
 }
 
 impl<V: Vfs, I: MemIndex> Responder<'_, V, I> {
-    fn may_start_read(&self) -> bool {
-        self.running.is_empty()
-            || (self.running.len() < limits::READS_AT_ONCE && !self.account.is_under_memory_pressure())
-    }
-
     /// Starts reads, and waits for replies to send. Returns false if none can come. Reads start only here, when all
     /// earlier results have been sent, which bounds the results in memory.
     async fn refill(
         &mut self,
         replies: &mut mpsc::UnboundedReceiver<(Reply, Share)>,
     ) -> Result<bool, Status> {
-        while self.may_start_read()
-            && let Some((permit, share)) = self.cold.pop_front()
-        {
-            self.start_cold(permit, share);
-        }
         // An idle stream is not charged for the capacity of its queues.
         self.ready = VecDeque::new();
-        if self.cold.is_empty() {
-            self.cold = VecDeque::new();
+        for queue in [&mut self.points, &mut self.long] {
+            queue.advance(self.calls, self.account, &mut self.ready);
+        }
+        if !self.ready.is_empty() {
+            return Ok(true);
         }
         let mut fresh = Vec::new();
         let finished = tokio::select! {
             1.. = replies.recv_many(&mut fresh, BATCH_MAX) => None,
-            Some(finished) = self.running.join_next() => Some(finished),
+            Some(finished) = self.points.running.join_next() => Some(finished),
+            Some(finished) = self.long.running.join_next() => Some(finished),
             else => return Ok(false),
         };
         self.spread(fresh);
-        let all = finished.into_iter().chain(std::iter::from_fn(|| self.running.try_join_next()));
-        for finished in all {
+        let next = || self.points.running.try_join_next().or_else(|| self.long.running.try_join_next());
+        for finished in finished.into_iter().chain(std::iter::from_fn(next)) {
             self.ready.extend(joined(finished)?);
         }
         Ok(true)
-    }
-
-    fn start_cold(&mut self, permit: Permit, mut share: Share) {
-        let readers = &self.calls.readers;
-        let (db, permits, pool) = (self.calls.db.clone(), readers.permits.clone(), readers.blocking.clone());
-        // Reserve memory quota for the response before the read runs, so that under memory pressure client streams stop
-        // starting reads before their responses exceed the limit.
-        share.held.set(share.held.bytes() + limits::ANSWER_BYTES);
-        self.running.spawn(async move {
-            let thread = permits.take(1).await;
-            let find = move || (read::run(&db, &permit).unwrap_or_else(|error| failed(&error)), thread);
-            let (answer, _thread) = pool.spawn_blocking(find).await.ok()?;
-            share.held.set(weight(&answer));
-            Some(vec![(Reply::Answer(answer), share)])
-        });
     }
 
     /// Queues replies for sending. Passes chunks of their point reads to other network threads, so that one connection
@@ -142,14 +118,14 @@ impl<V: Vfs, I: MemIndex> Responder<'_, V, I> {
         let (mut reads, others): (Replies, Replies) = replies
             .into_iter()
             .partition(|(reply, _)| matches!(reply, Reply::Read(Permit { read: Read::Get(_), .. })));
-        while reads.len() >= 2 * CHUNK_READS && self.may_start_read() {
+        while reads.len() >= 2 * CHUNK_READS && self.points.has_room(self.account) {
             let (db, chunk) = (self.calls.db.clone(), reads.split_off(reads.len() - CHUNK_READS));
             let reserved = self.account.charge(limits::ANSWER_BYTES);
             let read = async move {
                 let _reserved = reserved;
                 Some(read_chunk(&db, chunk))
             };
-            self.running.spawn_on(read, network);
+            self.points.running.spawn_on(read, network);
         }
         self.ready.extend(others.into_iter().chain(reads));
     }
@@ -169,7 +145,8 @@ impl<V: Vfs, I: MemIndex> Responder<'_, V, I> {
                 Reply::Read(permit) => {
                     self.keys += keys_of(&permit);
                     let Some(answer) = read_cached(&self.calls.db, &permit) else {
-                        self.cold.push_back((permit, share));
+                        let queue = if is_long(&permit) { &mut self.long } else { &mut self.points };
+                        queue.waiting.push_back((permit, share));
                         continue;
                     };
                     answer
@@ -204,10 +181,6 @@ impl<V: Vfs, I: MemIndex> Responder<'_, V, I> {
 
 fn joined(finished: Result<Option<Replies>, JoinError>) -> Result<Replies, Status> {
     finished.ok().flatten().ok_or_else(|| Status::internal("a read failed"))
-}
-
-fn failed(error: &nokv_db::Error) -> Answer {
-    refused(Why::Failed(error.to_string()))
 }
 
 fn keys_of(permit: &Permit) -> usize {

@@ -1,0 +1,90 @@
+//! A queue of one client stream's reads for the read pool.
+//!
+//! A read whose deadline has passed is not started. Its client has sent it again or given up, so on an overloaded disk
+//! it would only make the reads behind it late too.
+
+use std::collections::VecDeque;
+use std::time::Instant;
+
+use nokv_db::{MemIndex, Vfs};
+use nokv_net::Account;
+use nokv_proto::v1::refusal::Why;
+use nokv_proto::v1::response::Answer;
+use tokio::task::JoinSet;
+
+use super::{Calls, Share, weight};
+use crate::group::{Permit, Read, Reply};
+use crate::read::point::QUICK_KEYS_MAX;
+use crate::refusal::refused;
+use crate::{limits, read};
+
+pub(super) type Replies = Vec<(Reply, Share)>;
+
+#[derive(Default)]
+pub(super) struct ReadQueue {
+    /// Reads that have not started.
+    pub waiting: VecDeque<(Permit, Share)>,
+    /// Reads on other threads; `None` if one has panicked.
+    pub running: JoinSet<Option<Replies>>,
+}
+
+/// Returns whether a read is a scan or has many keys.
+pub(super) fn is_long(permit: &Permit) -> bool {
+    !matches!(&permit.read, Read::Get(get) if get.keys.len() <= QUICK_KEYS_MAX)
+}
+
+pub(super) fn failed(error: &nokv_db::Error) -> Answer {
+    refused(Why::Failed(error.to_string()))
+}
+
+fn too_late(share: Share) -> (Reply, Share) {
+    (Reply::Answer(refused(Why::Deadline(true))), share)
+}
+
+impl ReadQueue {
+    pub fn has_room(&self, account: &Account) -> bool {
+        self.running.is_empty()
+            || (self.running.len() < limits::READS_AT_ONCE && !account.is_under_memory_pressure())
+    }
+
+    /// Starts the reads for which there is room. Adds the refusals of late ones to `ready`.
+    pub fn advance<V: Vfs, I: MemIndex>(
+        &mut self,
+        calls: &Calls<V, I>,
+        account: &Account,
+        ready: &mut VecDeque<(Reply, Share)>,
+    ) {
+        while let Some((permit, share)) = self.waiting.pop_front() {
+            if share.deadline <= Instant::now() {
+                ready.push_back(too_late(share));
+            } else if self.has_room(account) {
+                self.start(calls, permit, share);
+            } else {
+                self.waiting.push_front((permit, share));
+                return;
+            }
+        }
+        // An idle stream is not charged for the capacity of its queues.
+        self.waiting = VecDeque::new();
+    }
+
+    fn start<V: Vfs, I: MemIndex>(&mut self, calls: &Calls<V, I>, permit: Permit, mut share: Share) {
+        let readers = &calls.readers;
+        let (db, permits, pool) = (calls.db.clone(), readers.permits.clone(), readers.blocking.clone());
+        let long_permits = is_long(&permit).then(|| readers.long_permits.clone());
+        // Reserve memory quota for the response before the read runs, so that under memory pressure client streams stop
+        // starting reads before their responses exceed the limit.
+        share.held.set(share.held.bytes() + limits::ANSWER_BYTES);
+        self.running.spawn(async move {
+            let long = if let Some(permits) = long_permits { Some(permits.take(1).await) } else { None };
+            let thread = (long, permits.take(1).await);
+            if share.deadline <= Instant::now() {
+                return Some(vec![too_late(share)]);
+            }
+            let find = move || (read::run(&db, &permit).unwrap_or_else(|error| failed(&error)), thread);
+            let (answer, _thread) = pool.spawn_blocking(find).await.ok()?;
+            share.held.set(weight(&answer));
+            Some(vec![(Reply::Answer(answer), share)])
+        });
+    }
+}

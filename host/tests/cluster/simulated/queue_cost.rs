@@ -1,0 +1,113 @@
+//! Collections that serve as queues. The rows of finished jobs stay for the GC lifetime, and must not make later jobs
+//! cost more.
+
+use nokv::CfId;
+
+use super::lab::{Lab, Shared};
+use super::process::Process;
+
+/// The jobs that are always waiting, that are measured at each end, and that are done in between.
+const BACKLOG: u64 = 10;
+const MEASURED: u64 = 20;
+const JOBS: u64 = 3000;
+
+struct Queue {
+    lab: Lab,
+    gateway: Process,
+    redis: Shared,
+    /// The commands of one job. `NEW` stands for the number of the job that is added, `OLD` for the oldest one.
+    job: &'static [&'static str],
+    done: u64,
+}
+
+impl Queue {
+    /// Does `count` jobs in one pipeline.
+    fn work(&mut self, count: u64) {
+        let commands = (self.done + 1..=self.done + count).flat_map(|old| {
+            let (new, old) = (format!("{:06}", old + BACKLOG), format!("{old:06}"));
+            self.job.iter().map(move |command| command.replace("NEW", &new).replace("OLD", &old))
+        });
+        let commands = Vec::from_iter(commands);
+        for (command, answer) in commands.iter().zip(self.lab.pipeline(&self.redis, &commands).0) {
+            assert!(answer.is_ok_and(|reply| reply != super::gateway::Reply::Nil), "{command}");
+        }
+        self.done += count;
+    }
+
+    /// The lookups in the block caches of all stores.
+    fn blocks(&self) -> u64 {
+        let caches = self.lab.clients.world.running().map(|store| store.db().engine().stats().cache);
+        caches.flat_map(|cache| [cache.level_0, cache.deeper]).map(|count| count.hits + count.misses).sum()
+    }
+
+    /// Returns the requests and the block lookups of some jobs, done one by one.
+    fn cost(&mut self) -> (u64, u64) {
+        // A walk over rows can be counted only once they are in tables.
+        for store in self.lab.clients.world.running() {
+            store.db().flush().expect("a flush");
+            for family in [CfId::DEFAULT, CfId::WRITE] {
+                store.db().compact_range(family, None, None).expect("a compaction");
+            }
+        }
+        self.gateway.start_trace();
+        let before = self.blocks();
+        (0..MEASURED).for_each(|_| self.work(1));
+        (self.gateway.trace().requests.values().sum(), self.blocks() - before)
+    }
+}
+
+/// The first command of `job` adds an element.
+fn assert_steady(setup: &[&str], job: &'static [&'static str]) {
+    let mut lab = Lab::new();
+    let cluster = lab.cluster.clone();
+    lab.wait(async move { cluster.allow_attached().await }).expect("the cluster version");
+    let (gateway, redis) = lab.gateway();
+    let backlog = (1..=BACKLOG).map(|new| job[0].replace("NEW", &format!("{new:06}")));
+    let commands = Vec::from_iter(setup.iter().map(ToString::to_string).chain(backlog));
+    assert!(lab.pipeline(&redis, &commands).0.iter().all(Result::is_ok));
+    let mut queue = Queue { lab, gateway, redis, job, done: 0 };
+    queue.work(BACKLOG);
+    let first = queue.cost();
+    (0..JOBS / 50).for_each(|_| queue.work(50));
+    let last = queue.cost();
+    eprintln!("COST {job:?} {first:?} {last:?}");
+    // The slack is for periodic requests, and for rows that now lie on both sides of the end of a block.
+    assert!(
+        last.0 <= first.0 + MEASURED / 2 && last.1 <= first.1 + 3 * MEASURED,
+        "requests and blocks: {first:?} at first, {last:?} at last"
+    );
+}
+
+#[test]
+fn a_list() {
+    assert_steady(&[], &["RPUSH jobs NEW", "LINDEX jobs 0", "LRANGE jobs 0 -1", "LPOP jobs"]);
+}
+
+#[test]
+fn a_stream_that_is_trimmed() {
+    assert_steady(&[], &["XADD jobs NEW-0 job 1", "XRANGE jobs - + COUNT 1", "XTRIM jobs MAXLEN 10"]);
+}
+
+#[test]
+fn a_stream_with_a_consumer_group() {
+    assert_steady(
+        &["XGROUP CREATE jobs workers 0 MKSTREAM"],
+        &[
+            "XADD jobs NEW-0 job 1",
+            "XREADGROUP GROUP workers one COUNT 1 STREAMS jobs >",
+            "XPENDING jobs workers - + 10",
+            "XACK jobs workers OLD-0",
+            "XDEL jobs OLD-0",
+        ],
+    );
+}
+
+#[test]
+fn a_set() {
+    assert_steady(&[], &["SADD jobs job-NEW", "SPOP jobs"]);
+}
+
+#[test]
+fn a_sorted_set() {
+    assert_steady(&[], &["ZADD jobs NEW job-NEW", "ZRANGEBYSCORE jobs -inf +inf LIMIT 0 1", "ZPOPMIN jobs"]);
+}
