@@ -40,7 +40,8 @@ impl Queue {
         caches.flat_map(|cache| [cache.level_0, cache.deeper]).map(|count| count.hits + count.misses).sum()
     }
 
-    /// Returns the requests and the block lookups of some jobs, done one by one.
+    /// Does some jobs one by one. Returns the requests of the cheapest, because periodic work adds some, and the block
+    /// lookups of all.
     fn cost(&mut self) -> (u64, u64) {
         // A walk over rows can be counted only once they are in tables.
         for store in self.lab.clients.world.running() {
@@ -49,10 +50,14 @@ impl Queue {
                 store.db().compact_range(family, None, None).expect("a compaction");
             }
         }
-        self.gateway.start_trace();
         let before = self.blocks();
-        (0..MEASURED).for_each(|_| self.work(1));
-        (self.gateway.trace().requests.values().sum(), self.blocks() - before)
+        let job = |_| {
+            self.gateway.start_trace();
+            self.work(1);
+            self.gateway.trace().requests.values().sum::<u64>()
+        };
+        let requests = (0..MEASURED).map(job).min().expect("some jobs");
+        (requests, self.blocks() - before)
     }
 }
 
@@ -70,10 +75,9 @@ fn assert_steady(setup: &[&str], job: &'static [&'static str]) {
     let first = queue.cost();
     (0..JOBS / 50).for_each(|_| queue.work(50));
     let last = queue.cost();
-    eprintln!("COST {job:?} {first:?} {last:?}");
-    // The slack is for periodic requests, and for rows that now lie on both sides of the end of a block.
+    // The slack is for periodic work, and for rows that now lie on both sides of the end of a block.
     assert!(
-        last.0 <= first.0 + MEASURED / 2 && last.1 <= first.1 + 3 * MEASURED,
+        last.0 <= first.0 && last.1 <= first.1 + 3 * MEASURED,
         "requests and blocks: {first:?} at first, {last:?} at last"
     );
 }
