@@ -1,7 +1,8 @@
 //! Finds the rows that MVCC garbage collection may delete. The scans run on any thread and bypass the block cache.
 //!
 //! Only a write creates garbage. So a scan takes its candidate keys from the memtables, and from the SSTables whose
-//! version range includes a timestamp that no earlier scan has covered. Data that nobody writes is not read.
+//! version range includes a timestamp that no earlier scan has covered. Expiry is the exception: to find
+//! the values that have expired, a scan must read the whole range.
 
 use nokv_db::core::engine::Entries;
 use nokv_db::core::formats::{EntryRef, KeyRef, ValuePtr, cluster};
@@ -22,7 +23,7 @@ pub(crate) const SHORT_OF_SPACE_RESERVES: u64 = 4;
 const ENTRIES_PER_DELETE: usize = 25;
 /// Every so many bytes of a key that is deleted, or of a value that is read, count as one more delete or entry.
 const KEY_BYTES: usize = 256;
-const VALUE_BYTES: usize = 4 << 10;
+const VALUE_BYTES: usize = 256;
 /// The cursor steps over at most this many entries to reach the next candidate key. Then it seeks.
 const STEPS_BEFORE_SEEK: usize = 8;
 /// What an entry takes in an SSTable beside its key and value, about.
@@ -38,6 +39,8 @@ pub(crate) struct GarbageScan<'a> {
     pub upto: u64,
     /// The page ends when it has cost this many deletes.
     pub budget: usize,
+    /// How many times the cost of deletes is halved. The cost of reading is not, so the read rate stays bounded.
+    pub haste: u32,
 }
 
 /// What a scan has learned beside its page.
@@ -121,7 +124,7 @@ impl GarbageScan<'_> {
             && recent.key() < end
         {
             let key = recent.key();
-            if is_new_key && deletes + all.steps / ENTRIES_PER_DELETE >= self.budget.max(1) {
+            if is_new_key && self.cost(deletes, all.steps) >= self.budget.max(1) {
                 next = Some(key.user_key.to_vec());
                 break;
             }
@@ -136,7 +139,11 @@ impl GarbageScan<'_> {
             all.steps += 1;
             is_new_key = recent.next()?;
         }
-        Ok(Page { found, work: deletes + all.steps / ENTRIES_PER_DELETE, next })
+        Ok(Page { found, work: self.cost(deletes, all.steps), next })
+    }
+
+    const fn cost(&self, deletes: usize, steps: usize) -> usize {
+        (deletes >> self.haste) + steps / ENTRIES_PER_DELETE
     }
 
     /// Returns the highest version of `key` that is garbage.

@@ -31,15 +31,15 @@ impl<T> Slot<T> {
 /// A scan that only reads. Its result is dropped if the leadership or the region's range has changed meanwhile.
 #[derive(Debug)]
 pub(crate) enum BackgroundScan {
-    /// The next page of a GC pass, with its budget.
-    Gc(Box<GcPass>, usize, Slot<GcPage>),
+    /// The next page of a GC pass, with the region's haste.
+    Gc(Box<GcPass>, u32, Slot<GcPage>),
     DeadKeys(Probe, Slot<Option<DeadKeys>>),
 }
 
 impl BackgroundScan {
     pub(crate) fn run<V: Vfs, I: MemIndex>(self, db: &Db<V, I>) {
         match self {
-            Self::Gc(pass, budget, slot) => slot.fill(pass.next_page(db, budget)),
+            Self::Gc(pass, haste, slot) => slot.fill(pass.next_page(db, haste)),
             Self::DeadKeys(probe, slot) => slot.fill(probe.run(db)),
         }
     }

@@ -10,6 +10,8 @@
 //! 2. A job returns no data, so nothing that it read can be outdated.
 //! 3. A small point read needs no permit if its rows are in memory. The replica's own state stands in for the engine
 //!    snapshot, because no entry of the region is applied while the replica runs.
+//!
+//! The resolution of old locks does not use the pool: see `resolve_locks.rs`.
 
 use std::collections::BTreeMap;
 use std::panic::{RefUnwindSafe, UnwindSafe};
@@ -23,7 +25,7 @@ use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{PeerState, Request};
 
 use super::call::RequestOptions;
-use super::coprocessor::{self, Evaluator};
+use super::coprocessor::{self, ColdRanges, Evaluator};
 use super::validate::{is_for_control, keys_of};
 use super::{Group, NO_REGION, Permit, Read, Reply, StoreContext, Ticket};
 use crate::data::{CachedRows, Data, NonBlocking};
@@ -82,6 +84,8 @@ pub struct ColdRead {
     time: (u64, i64),
     /// `None` reads the region's locks.
     command: Option<Command>,
+    /// Where the command could not continue to build range indexes.
+    ranges: ColdRanges,
 }
 
 impl ColdRead {
@@ -109,6 +113,7 @@ impl ColdRead {
             Command::Rollback(rollback) => (rollback.start, false),
             Command::CheckTxn(check) => (check.start, false),
             Command::Run(run) => {
+                self.ranges.read(&*self.data)?;
                 if let Some(evaluator) = &self.evaluator {
                     coprocessor::rehearse(&**evaluator, run, &self.data, &self.state, self.time)?;
                 }
@@ -215,12 +220,13 @@ impl Group {
         }
     }
 
-    fn start_job(&self, number: u64, command: Option<Command>, clock_offset_ms: i64) {
+    fn start_job(&mut self, number: u64, command: Option<Command>, clock_offset_ms: i64) {
         let Some(Access { pool, .. }) = &self.reads.cold.access else { return };
         let (data, evaluator, state) =
             (pool.db.applied(), pool.evaluator.clone(), self.applied.state().clone());
         let time = (self.timestamps.max_read_ts(), clock_offset_ms);
-        pool.jobs().push(ColdRead { number, data, evaluator, state, time, command });
+        let ranges = std::mem::take(&mut self.leader.overlay.cache.cold_ranges);
+        pool.jobs().push(ColdRead { number, data, evaluator, state, time, command, ranges });
     }
 
     /// Reads the region's locks into the leader's cache, if that is due. Without them, commands look up each key.
@@ -300,10 +306,6 @@ impl Group {
 
     /// Handles the requests whose job has ended.
     pub(super) fn retry_parked(&mut self, ctx: &StoreContext<'_>) -> Result<()> {
-        // A merge may destroy a frozen replica, so it refuses its requests without waiting for their jobs.
-        if self.is_frozen() {
-            self.reads.cold.due.extend(std::mem::take(&mut self.reads.cold.parked).into_values());
-        }
         for Parked { ticket, request, misses } in std::mem::take(&mut self.reads.cold.due) {
             self.reads.cold.misses = misses;
             let result = self.call(ticket, request, ctx);

@@ -42,6 +42,7 @@ mod sorted_rows;
 pub use self::applied::Applied;
 pub(crate) use self::applied::outcome_of;
 pub(crate) use self::cache::{CacheMemory, LeaderCache};
+pub(crate) use self::range_index::ColdRanges;
 pub use self::rows::{CoprocessorRows, NeedsTransaction, Obstacle, Page};
 
 /// The lowest cluster version at which all stores can decode a transaction status record that includes a reply.
@@ -118,6 +119,7 @@ impl<R: Rows<Error = nokv_db::Error>> Rows for Admitted<'_, R> {
 }
 
 /// Runs a request against the applied rows and discards the result, so that the rows it reads are in memory afterwards.
+/// It builds no range index, because it lacks the leader's progress. [`ColdRanges`] covers those rows.
 pub(super) fn rehearse(
     evaluator: &dyn Evaluator,
     run: &Run,
@@ -125,7 +127,8 @@ pub(super) fn rehearse(
     state: &PeerState,
     time: (u64, i64),
 ) -> Result<()> {
-    let rows = CoprocessorRows::new(data.clone(), Default::default(), state, time, false);
+    let rows =
+        CoprocessorRows::new(data.clone(), Default::default(), state, time, false).without_index_builds();
     let Some((rows, _)) = evaluator.run(&run.program, run.start, rows) else { return Ok(()) };
     rows.finish().0.unread.iter().try_for_each(|key| data.newest(key).map(drop))
 }

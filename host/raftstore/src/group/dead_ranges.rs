@@ -104,8 +104,8 @@ impl DeadRange {
         }
     }
 
-    /// Takes the result of the running probe, and returns the next probe if one is due.
-    fn tick(&mut self) -> Result<Option<Probe>> {
+    /// Takes the result of the running probe, and returns the next probe if one is due and may start.
+    fn tick(&mut self, may_probe: bool) -> Result<Option<Probe>> {
         (self.idle_ticks, self.pause_ticks) = (self.idle_ticks + 1, self.pause_ticks.saturating_sub(1));
         if let Some(slot) = &mut self.probe {
             let Poll::Ready(result) = slot.poll() else { return Ok(None) };
@@ -118,7 +118,7 @@ impl DeadRange {
             }
             (self.probe, self.watched) = (None, self.edge.clone());
         }
-        let Some(far) = self.wanted.take_if(|_| self.pause_ticks == 0) else { return Ok(None) };
+        let Some(far) = self.wanted.take_if(|_| may_probe && self.pause_ticks == 0) else { return Ok(None) };
         let (start, end) = if self.reverse { (&far, &self.edge) } else { (&self.edge, &far) };
         if start >= end {
             return Ok(None);
@@ -202,13 +202,13 @@ impl Group {
         scan
     }
 
-    /// Call at each tick. Returns the probes to run.
-    pub(crate) fn probe_dead_ranges(&mut self) -> Result<Vec<BackgroundScan>> {
+    /// Call at each tick. Returns at most `count_max` probes to run.
+    pub(crate) fn probe_dead_ranges(&mut self, count_max: usize) -> Result<Vec<BackgroundScan>> {
         let mut ranges = std::mem::take(&mut self.leader.overlay.cache.dead.ranges);
         ranges.retain(|range| range.idle_ticks < IDLE_TICKS);
         let mut scans = Vec::new();
         for range in &mut ranges {
-            let Some(probe) = range.tick()? else { continue };
+            let Some(probe) = range.tick(scans.len() < count_max)? else { continue };
             for key in self.leader.overlay.keys(&probe.start, &probe.end) {
                 range.cut(key);
             }
@@ -216,6 +216,8 @@ impl Group {
             range.probe = Some(ours);
             scans.push(BackgroundScan::DeadKeys(probe, theirs));
         }
+        // The ranges take turns if not all may be probed.
+        ranges.rotate_left(scans.len());
         self.leader.overlay.cache.dead.ranges = ranges;
         Ok(scans)
     }

@@ -4,7 +4,7 @@
 //! scheduler       sends the safe point (`readable_from`) and a timestamp below which no lock remains (`outcomes_from`)
 //! Raft entry      makes every replica refuse reads and writes below the safe point
 //! leader's pass   on another thread, page by page: finds old locks, shadowed versions and status records
-//! Raft entries    delete them; a last one tells every replica how many bytes a compaction would free
+//! Raft entries    delete them; the next safe point tells every replica how many bytes a compaction would free
 //! region report   gives the start timestamp below which this region has no lock and never will
 //! ```
 //! 1. The safe point is applied before anything is deleted, so no read that is still served can miss a version.
@@ -13,6 +13,8 @@
 //! 3. A status record stays while any region may hold a lock of that transaction. Later status checks get "forgotten",
 //!    never "rolled back".
 //! 4. Garbage stays garbage, so a page is valid however late it arrives.
+//! 5. A leader's first pass reads the whole region, and so does a pass for expired values. The configured GC lifetime
+//!    limits how often the latter runs, also while history is shortened.
 
 use std::task::Poll;
 
@@ -37,8 +39,11 @@ mod pass;
 
 /// The deletes of one page, and of all regions of a store in one tick, while GC keeps up.
 pub(crate) const GC_PAGE_DELETES: usize = 2000;
-/// A region whose GC falls behind doubles its pages up to this many times.
+/// A region whose GC falls behind doubles the deletes of its pages up to this many times.
 const HASTE_MAX: u32 = 5;
+/// The most passes for expired values per GC lifetime. It is one more than the safe points that normally arrive in that
+/// time, so that none of those comes too early.
+const FULL_PASSES_MAX: u64 = 5;
 /// Deleted bytes are reported to the replicas from this amount on.
 const REPORT_BYTES_MIN: u64 = 256 << 10;
 /// The lowest cluster version at which stores use that report.
@@ -56,8 +61,10 @@ pub(super) struct GcState {
     /// The current pass is either here, or with the scan that fills the slot.
     pass: Option<GcPass>,
     scan: Option<Slot<GcPage>>,
-    /// How many times the page size is doubled.
+    /// How many times the deletes of a page are doubled.
     haste: u32,
+    /// The monotonic time at which the last pass over the whole region began.
+    full_pass_ms: u64,
     /// The bytes that this leader has deleted and not yet reported.
     deleted_bytes: u64,
     /// On every replica: the reported bytes that the store has not yet taken.
@@ -82,10 +89,15 @@ impl GcState {
         RegionReport {
             settled: self.settled,
             expires_at: self.expires_at.unwrap_or(0),
-            clean: !self.was_written_above(self.collected.outcomes),
+            // A report of deleted bytes needs one more safe point.
+            clean: !self.was_written_above(self.collected.outcomes) && self.bytes_to_report() == 0,
             locks: self.locks.iter().take(LOCKS_REPORTED_MAX).cloned().collect(),
             ..RegionReport::default()
         }
+    }
+
+    const fn bytes_to_report(&self) -> u64 {
+        if self.deleted_bytes >= REPORT_BYTES_MIN { self.deleted_bytes } else { 0 }
     }
 
     fn was_written_above(&self, timestamp: u64) -> bool {
@@ -97,9 +109,9 @@ impl GcState {
     }
 
     /// The column families that a pass must scan, the first one last.
-    fn families(&self, to: Bounds) -> Vec<CfId> {
+    fn families(&self, to: Bounds, finds_expired: bool) -> Vec<CfId> {
         let is_due = |collected: u64, to: u64| collected < to && self.was_written_above(collected);
-        let has_versions = self.has_expired(to.versions) || is_due(self.collected.versions, to.versions);
+        let has_versions = finds_expired || is_due(self.collected.versions, to.versions);
         let all = [
             (CfId::WRITE, is_due(self.collected.outcomes, to.outcomes)),
             (CfId::DEFAULT, has_versions),
@@ -114,26 +126,30 @@ impl GcState {
 }
 
 impl Group {
-    /// Proposes a new safe point if it is higher than the applied one.
+    /// Proposes a safe point if it is higher than the applied one, or if there are deleted bytes to report with it.
     pub(super) fn propose_safe_point(&mut self, from: u64, outcomes_from: u64) {
-        if from > self.applied.state().readable_from || outcomes_from > self.applied.state().outcomes_from {
-            self.propose_step(Step::Forget(from), outcomes_from);
+        let (state, collected_bytes) = (self.applied.state(), self.gc.bytes_to_report());
+        if (from > state.readable_from || outcomes_from > state.outcomes_from || collected_bytes > 0)
+            && self.propose_region_step(&RegionStep {
+                step: Some(Step::Forget(from)),
+                outcomes_from,
+                collected_bytes,
+            })
+        {
+            self.gc.deleted_bytes = self.gc.deleted_bytes.saturating_sub(collected_bytes);
         }
     }
 
-    /// Applies a safe point entry. It either schedules a GC pass, or reports the result of one.
+    /// Applies a safe point entry, which schedules a GC pass.
     pub(super) fn apply_safe_point(&mut self, from: u64, outcomes_from: u64, collected_bytes: u64) {
         self.applied.stage(PeerState {
             readable_from: from.max(self.applied.state().readable_from),
             outcomes_from: outcomes_from.max(self.applied.state().outcomes_from),
             ..self.applied.state().clone()
         });
-        if collected_bytes > 0 {
-            self.gc.collected_bytes = self.gc.collected_bytes.saturating_add(collected_bytes);
-        } else {
-            self.gc.is_due = true;
-            self.gc.haste = (self.gc.haste + u32::from(self.gc.is_in_pass())).min(HASTE_MAX);
-        }
+        self.gc.collected_bytes = self.gc.collected_bytes.saturating_add(collected_bytes);
+        self.gc.is_due = true;
+        self.gc.haste = (self.gc.haste + u32::from(self.gc.is_in_pass())).min(HASTE_MAX);
     }
 
     /// Takes the number of bytes that GC has deleted in this replica since the last call.
@@ -173,7 +189,7 @@ impl Group {
         (self.gc.is_due || self.gc.is_in_pass()) && self.serves() && !self.is_frozen()
     }
 
-    /// Whether a GC scan is running, or its page waits for [`Group::gc_step`].
+    /// Whether a GC scan is running, or its page waits for [`Group::finish_gc_scan`].
     pub(crate) const fn has_gc_scan(&self) -> bool {
         self.gc.scan.is_some()
     }
@@ -186,26 +202,40 @@ impl Group {
         let pass = self.gc.pass.take().unwrap_or_else(|| self.begin_gc_pass(ctx));
         let (ours, theirs) = Slot::pair();
         self.gc.scan = Some(ours);
-        Some(BackgroundScan::Gc(Box::new(pass), GC_PAGE_DELETES << self.gc.haste, theirs))
+        Some(BackgroundScan::Gc(Box::new(pass), self.gc.haste, theirs))
     }
 
-    /// If this replica is the leader and a background scan has found a page of garbage, deletes it. Returns the cost,
-    /// in rows.
+    /// If this replica is the leader and a GC pass is due, scans the next page on the calling thread and deletes its
+    /// garbage. Returns the cost, in rows. A [`Store`](crate::store::Store) scans in the background instead.
     ///
     /// # Errors
     /// Returns the engine's error if a read fails or a row is corrupt. The store must then stop.
     pub fn gc_step(&mut self, ctx: &StoreContext<'_>) -> Result<usize> {
+        self.check_leadership();
+        if !self.needs_gc() {
+            return Ok(0);
+        }
+        let pass = self.gc.pass.take().unwrap_or_else(|| self.begin_gc_pass(ctx));
+        Ok(self.delete_garbage(pass.next_small_page(ctx.data)?, ctx))
+    }
+
+    /// If a background scan has found a page of garbage, deletes it. Returns the page's cost.
+    pub(crate) fn finish_gc_scan(&mut self, ctx: &StoreContext<'_>) -> Result<usize> {
         self.check_leadership();
         if !self.needs_gc() || self.is_overloaded() {
             return Ok(0);
         }
         let Some(Poll::Ready(page)) = self.gc.scan.as_mut().map(Slot::poll) else { return Ok(0) };
         self.gc.scan = None;
-        let Some(GcPage { mut pass, deletes, finished, cost }) = page.transpose()? else {
+        let Some(page) = page.transpose()? else {
             self.gc.is_due = true;
             return Ok(0);
         };
-        let cost = cost >> self.gc.haste;
+        Ok(self.delete_garbage(page, ctx))
+    }
+
+    fn delete_garbage(&mut self, page: GcPage, ctx: &StoreContext<'_>) -> usize {
+        let GcPage { mut pass, deletes, finished, cost } = page;
         if finished.contains(&CfId::LOCK) {
             (self.gc.settled, self.gc.locks) = (pass.oldest_lock, std::mem::take(&mut pass.locks));
         }
@@ -213,7 +243,9 @@ impl Group {
             self.gc.expires_at = Some(pass.findings.expires_at).filter(|at| *at != u64::MAX);
             self.gc.seen = pass.oldest_lock;
         }
-        self.gc.deleted_bytes += std::mem::take(&mut pass.findings.bytes);
+        if ctx.level >= REPORT_CLUSTER_VERSION {
+            self.gc.deleted_bytes += std::mem::take(&mut pass.findings.bytes);
+        }
         if pass.families.is_empty() {
             self.gc.collected = pass.to;
             self.gc.haste = self.gc.haste.saturating_sub((!self.gc.is_due).into());
@@ -231,18 +263,7 @@ impl Group {
                 }
             }
         }
-        if !self.gc.is_in_pass()
-            && self.gc.deleted_bytes >= REPORT_BYTES_MIN
-            && ctx.level >= REPORT_CLUSTER_VERSION
-        {
-            let collected_bytes = std::mem::take(&mut self.gc.deleted_bytes);
-            self.propose_region_step(&RegionStep {
-                step: Some(Step::Forget(0)),
-                outcomes_from: 0,
-                collected_bytes,
-            });
-        }
-        Ok(cost)
+        cost
     }
 
     fn begin_gc_pass(&mut self, ctx: &StoreContext<'_>) -> GcPass {
@@ -253,16 +274,22 @@ impl Group {
             versions: self.applied.state().readable_from,
             outcomes: self.applied.state().outcomes_from,
         };
-        let (since, expires_at) = match &self.gc {
-            gc if gc.has_expired(to.versions) => (0, u64::MAX),
-            gc => (gc.seen, gc.expires_at.unwrap_or(u64::MAX)),
+        let finds_expired = self.gc.has_expired(to.versions)
+            && ctx.now.mono_ms >= self.gc.full_pass_ms + ctx.history_ms / FULL_PASSES_MAX;
+        let (since, expires_at) = if finds_expired {
+            (0, u64::MAX)
+        } else {
+            (self.gc.seen, self.gc.expires_at.unwrap_or(u64::MAX))
         };
+        if since == 0 {
+            self.gc.full_pass_ms = ctx.now.mono_ms;
+        }
         let region = self.region();
         GcPass {
             to,
             start: region.start.clone(),
             end: region.end.clone(),
-            families: self.gc.families(to),
+            families: self.gc.families(to, finds_expired),
             key: region.start.to_vec(),
             since,
             locks: Vec::new(),

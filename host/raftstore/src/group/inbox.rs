@@ -24,6 +24,13 @@ impl Inbox {
             Input::Message(_) => None,
         })
     }
+
+    /// Removes the queued requests, and returns their tickets. The Raft messages stay.
+    pub fn take_calls(&mut self) -> Vec<Ticket> {
+        let tickets = self.tickets().collect();
+        self.0.retain(|input| matches!(input, Input::Message(_)));
+        tickets
+    }
 }
 
 impl Group {
@@ -40,11 +47,6 @@ impl Group {
     /// The number of queued inputs.
     pub(crate) const fn queued(&self) -> usize {
         self.mailbox.inbox.0.len()
-    }
-
-    /// The tickets of the queued requests.
-    pub(crate) fn queued_calls(&self) -> impl Iterator<Item = Ticket> {
-        self.mailbox.inbox.tickets()
     }
 
     /// Handles the queued inputs.

@@ -394,6 +394,16 @@ impl Group {
         // Reset GC progress and load statistics: a new leader does not know how far earlier leaders got.
         (self.gc, self.stats.load) = Default::default();
         self.leader.reset();
+        for ticket in self.abandon_leader_requests() {
+            if !self.hold(ticket) {
+                let answer = refused(self.not_leader());
+                self.mailbox.answer(ticket, answer);
+            }
+        }
+    }
+
+    /// Fails the requests whose entries are proposed. Returns the leader's other requests, which have had no effect.
+    fn abandon_leader_requests(&mut self) -> Vec<Ticket> {
         let (proposed, mut open) = self.proposals.reset();
         for ticket in proposed {
             // The outcome is unknown: the Raft entry was proposed, so a later leader may still commit it.
@@ -403,12 +413,20 @@ impl Group {
         open.extend(self.duties.message_bus.close());
         open.extend(self.reads.cold.close());
         open.extend(self.duties.step_down());
+        open
+    }
+
+    /// Returns a reply for every request that this replica holds. Call it when the replica stops running: it is
+    /// destroyed, or paused for a snapshot. Its clients then look for another replica.
+    pub(crate) fn release_requests(&mut self) -> Vec<(Ticket, Reply)> {
+        self.end_transfer();
+        let mut open = self.abandon_leader_requests();
+        open.extend(std::mem::take(&mut self.reads.follower).read_queue.take_from(0));
+        open.extend(self.mailbox.inbox.take_calls());
         for ticket in open {
-            if !self.hold(ticket) {
-                let answer = refused(self.not_leader());
-                self.mailbox.answer(ticket, answer);
-            }
+            self.mailbox.refuse(ticket, Why::UnknownRegion(self.region().id));
         }
+        self.mailbox.take_replies()
     }
 
     fn not_leader(&self) -> Why {

@@ -73,18 +73,21 @@ impl Group {
         self.propose_region_step(&RegionStep { step: Some(step), outcomes_from, collected_bytes: 0 });
     }
 
-    pub(super) fn propose_region_step(&mut self, step: &RegionStep) {
+    /// Returns whether the entry was appended to the log.
+    pub(super) fn propose_region_step(&mut self, step: &RegionStep) -> bool {
         // Commands that are already evaluated must precede the admin entry in the log.
         self.propose_change();
         let is_free = self.serves() && !self.raft.has_pending_conf_change();
-        let Some(position) = self.raft.next_position().filter(|_| is_free) else { return };
+        let Some(position) = self.raft.next_position().filter(|_| is_free) else { return false };
         let mut change = Vec::new();
         begin_step(&mut change);
         change.extend_from_slice(&step.encode_to_vec());
         set_change_position(&mut change, position.term, position.index);
-        if self.raft.propose(change.into()).is_ok() {
+        let is_appended = self.raft.propose(change.into()).is_ok();
+        if is_appended {
             self.proposals.set_barrier(self.raft.last_index());
         }
+        is_appended
     }
 
     fn split(&mut self, right: &Region, automatic: bool) {

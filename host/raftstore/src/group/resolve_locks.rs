@@ -6,6 +6,9 @@
 //! verdict         the transaction's applied status  -> scheduler -> `resolve` at the lock's region
 //! ```
 //! Both steps use the commands that a client would send. If a message is lost, the lock is reported again.
+//!
+//! Unlike client requests, both steps bypass the read pool and may wait for the disk on the store's thread. They are
+//! rare, as a lock must be older than the safe point, and each reads one status record or one page of locks.
 
 use nokv_db::Result;
 use nokv_percolator::FinalStatus;

@@ -23,7 +23,8 @@ pub(super) struct DiskPressure {
 }
 
 impl Scheduler {
-    /// Updates the set of stores that are short of disk space. Call it before [`Scheduler::history_ms`].
+    /// Updates the set of stores that are short of disk space. Call it before [`Scheduler::history_ms`], and
+    /// only if all clients report their open snapshots within the grace period.
     pub fn check_disk_pressure(&mut self, ctx: &StoreContext<'_>) {
         let now_ms = ctx.now.mono_ms;
         // Pressure ends at more free space than it begins, so that it does not come and go with each compaction.

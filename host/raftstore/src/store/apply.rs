@@ -115,7 +115,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let mut left = self.run_apply_stage(workers, now, out)?;
         if !left.is_empty() {
             left.sort_unstable();
-            left.into_iter().try_for_each(|region| self.apply(region, now))?;
+            left.into_iter().try_for_each(|region| self.apply(region, now, out))?;
             self.run_apply_stage(&mut Inline, now, out)?;
         }
         for (_, reply) in &mut out.replies {
@@ -158,7 +158,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 
     /// Applies a region's committed entries on the coordinator, and carries out their effects on the store.
-    pub(super) fn apply(&mut self, region: u64, now: Now) -> Result<()> {
+    pub(super) fn apply(&mut self, region: u64, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
         let (mut batch, bytes_max) = (WriteBatch::new(), apply_bytes(self.db.options().mem_table_bytes));
         while let Some(group) = self.groups.get_mut(&region)
             && let Some(Applying { last, changes_region, neighbour }) = group.batch(&mut batch, bytes_max)?
@@ -206,6 +206,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
             if let Some(right) = merged {
                 tracing::info!(region, right, "two regions were merged");
+                self.release_requests(right, out);
                 self.tombstone(right, seq);
             }
             if let Some(child) = child {

@@ -7,7 +7,7 @@ use nokv_db::core::formats::versions::CLUSTER_STEP;
 use nokv_db::{Error, MemIndex, Result, Vfs, WriteBatch};
 use nokv_proto::v1::{RaftEntry, RaftEntryKind, TimeWindow};
 
-use super::Store;
+use super::{Outbox, Store};
 use crate::group::{Group, Neighbour, Now, control};
 use crate::limits::apply_bytes;
 
@@ -71,7 +71,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let position = |store: &Self| store.groups.get(&region).map(Group::applied_position);
         let (first, mut flushed_at) = (position(self), None);
         loop {
-            self.apply(region, Now::default())?;
+            self.apply(region, Now::default(), &mut Outbox::default())?;
             let (mut batch, bytes_max) = (WriteBatch::new(), apply_bytes(self.db.options().mem_table_bytes));
             let next = self.groups.get_mut(&region).map(|group| group.batch(&mut batch, bytes_max));
             let is_stalled = next.transpose()?.flatten().is_some_and(|next| match next.neighbour {

@@ -21,6 +21,8 @@ use crate::region::upper;
 const REMOVED_BYTES_MIN: u64 = 1 << 20;
 /// The number of regions whose GC scans run or wait to be proposed at once.
 const SCANS_MAX: usize = 8;
+/// The number of probes for deleted keys that run at once. They have their own limit, so that they cannot starve GC.
+const PROBES_MAX: usize = 8;
 /// Ticks between two looks for a region to compact.
 const COMPACT_TICKS: u64 = 16;
 /// A region is compacted when its garbage has at least this many bytes, and is one part in so many of the region.
@@ -44,7 +46,8 @@ enum Task {
         bytes: Arc<AtomicU64>,
         is_short: bool,
     },
-    Scan(BackgroundScan),
+    /// A probe holds a handle of [`Space::probes`] until it ends.
+    Scan(BackgroundScan, Option<Arc<()>>),
     /// Deletes the log's segments before this position.
     Log(Position),
 }
@@ -61,14 +64,14 @@ impl<V: Vfs, I: MemIndex> Reclaim<V, I> {
     /// Whether the task is short, and should not wait behind compactions. The store bounds the number of such tasks.
     #[doc(hidden)]
     pub const fn is_short(&self) -> bool {
-        matches!(self.task, Task::Scan(_) | Task::Log(_))
+        matches!(self.task, Task::Scan(..) | Task::Log(_))
     }
 
     /// Runs the task. A failed compaction is only logged: the space is then reclaimed later.
     pub fn run(self) {
         let db = &self.db;
         match self.task {
-            Task::Scan(scan) => scan.run(db),
+            Task::Scan(scan, _running) => scan.run(db),
             // The next cleanup repeats it. If the failure is fatal, the engine refuses the next log batch.
             Task::Log(before) => {
                 if let Err(error) = db.wal().release_typed_before(before) {
@@ -114,6 +117,10 @@ pub(super) struct Space {
     bytes: BTreeMap<u64, Arc<AtomicU64>>,
     /// The WAL's active segment at the last look.
     segment: u64,
+    /// Has one more handle for each unfinished probe.
+    probes: Arc<()>,
+    /// The region that last started a probe.
+    last_probed: u64,
 }
 
 impl Space {
@@ -135,13 +142,13 @@ impl Space {
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Call at each tick.
     pub(super) fn collect_garbage(&mut self, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
+        self.start_probes(out)?;
         let (mut scans, mut collecting, mut scanning) = (Vec::new(), Vec::new(), 0);
         for region in self.run_queue.running().filter(|region| !self.snapshots.is_paused(region)) {
             let Some(group) = self.groups.get_mut(region) else { continue };
             if let bytes @ 1.. = group.take_collected_bytes() {
                 self.space.bytes.entry(*region).or_default().fetch_add(bytes, Ordering::Relaxed);
             }
-            scans.extend(group.probe_dead_ranges()?);
             if group.needs_gc() {
                 collecting.push(*region);
                 scanning += usize::from(group.has_gc_scan());
@@ -154,16 +161,34 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 continue;
             };
             scanning -= usize::from(group.has_gc_scan());
-            cost += group.gc_step(&context!(self, now))?;
+            cost += group.finish_gc_scan(&context!(self, now))?;
             if scanning < SCANS_MAX {
                 scans.extend(group.next_gc_scan(&context!(self, now)));
             }
             scanning += usize::from(group.has_gc_scan());
         }
-        out.reclaims
-            .extend(scans.into_iter().map(|scan| Reclaim { db: self.db.clone(), task: Task::Scan(scan) }));
+        out.reclaims.extend(
+            scans.into_iter().map(|scan| Reclaim { db: self.db.clone(), task: Task::Scan(scan, None) }),
+        );
         if self.ticks.is_multiple_of(COMPACT_TICKS) {
             self.free_space(out);
+        }
+        Ok(())
+    }
+
+    /// Starts the due probes for deleted keys, as far as the limit allows. The regions take turns.
+    fn start_probes(&mut self, out: &mut Outbox<V, I>) -> Result<()> {
+        let last = self.space.last_probed;
+        let later = self.run_queue.running().filter(|region| **region > last);
+        let regions = later.chain(self.run_queue.running().take_while(|region| **region <= last));
+        for region in regions.filter(|region| !self.snapshots.is_paused(region)) {
+            let Some(group) = self.groups.get_mut(region) else { continue };
+            let running = Arc::strong_count(&self.space.probes) - 1;
+            for probe in group.probe_dead_ranges(PROBES_MAX.saturating_sub(running))? {
+                self.space.last_probed = *region;
+                let task = Task::Scan(probe, Some(self.space.probes.clone()));
+                out.reclaims.push(Reclaim { db: self.db.clone(), task });
+            }
         }
         Ok(())
     }

@@ -11,16 +11,14 @@
 //!    record the split as committed before anything relies on the new replica's log.
 
 use nokv_db::{MemIndex, Result, Seq, Vfs, WriteBatch};
-use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::{AppliedState, PeerState, RaftEntry, RaftVote, RemovedPeer};
 
 use super::heartbeat::LOST_TICKS;
 use super::init::LOG_START;
 use super::log::Record;
 use super::{Outbox, Reclaim, Store};
+use crate::group::Group;
 use crate::group::raft::Start;
-use crate::group::{Group, Reply};
-use crate::refusal::refused;
 use crate::{rows, snapshot};
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
@@ -78,16 +76,20 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         rows::remove_peer(&mut batch, RemovedPeer { region, peer })?;
         let Some(seq) = self.try_write(&batch)? else { return Ok(()) };
         tracing::info!(region, peer, "a replica was removed");
-        let unknown = |ticket| (ticket, Reply::Answer(refused(Why::UnknownRegion(region))));
-        out.replies.extend(group.queued_calls().map(unknown));
         out.reclaims.push(Reclaim::of_removed(self.db.clone(), group.region().clone()));
+        self.release_requests(region, out);
         self.tombstone(region, seq);
         self.flush_soon();
         Ok(())
     }
 
+    /// Answers all requests of a replica that is about to be destroyed, or is paused.
+    pub(super) fn release_requests(&mut self, region: u64, out: &mut Outbox<V, I>) {
+        out.replies.extend(self.groups.get_mut(&region).map(Group::release_requests).unwrap_or_default());
+    }
+
     /// Drops a removed replica from memory after the engine write with sequence number `seq` has deleted its data and
-    /// metadata.
+    /// metadata. Its requests must have been released.
     pub(super) fn tombstone(&mut self, region: u64, seq: Seq) {
         let Some(peer) = self.forget_group(region).map(|group| group.peer()) else { return };
         self.absent.tombstone(region, peer, seq);

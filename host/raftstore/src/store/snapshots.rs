@@ -20,6 +20,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             out.installs.push((region, install.replacing(self.stop_replaced(region))));
             self.run_queue.deactivate(region);
             self.snapshots.pause(region, Installing::Running(work));
+            // These include the replicas that the snapshot replaces.
+            for paused in self.snapshots.paused().copied().collect::<Vec<_>>() {
+                self.release_requests(paused, out);
+            }
         }
         self.snapshots.drop_rejected(&self.db, &self.groups);
     }

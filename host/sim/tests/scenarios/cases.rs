@@ -25,6 +25,8 @@ mod old_disks;
 mod ranges;
 #[path = "regions.rs"]
 mod regions;
+#[path = "released.rs"]
+mod released;
 #[path = "requests.rs"]
 mod requests;
 #[path = "shared_state.rs"]
@@ -44,6 +46,7 @@ pub use self::lookups::*;
 pub use self::old_disks::*;
 pub use self::ranges::*;
 pub use self::regions::*;
+pub use self::released::*;
 pub use self::requests::*;
 pub use self::shared_state::*;
 pub use self::snapshots::*;

@@ -3,6 +3,7 @@
 use nokv_db::CfId;
 use nokv_proto::v1::Run;
 use nokv_raftstore::rows;
+use nokv_sim::Faults;
 
 use super::regions::{RIGHT, expect, value};
 use super::tap::{key, left_and_right, same};
@@ -152,4 +153,34 @@ pub fn commands_finish_once_although_the_cache_admits_nothing() -> Outcome {
         }
     }
     lab.ends_with(&format!("0{}", "+".repeat(21)))
+}
+
+/// The leader is cut off while the read pool is slow. Its requests are redirected without waiting for their jobs, and
+/// the jobs' late ends revive none of them.
+pub fn parked_requests_are_redirected_when_the_leader_steps_down() -> Outcome {
+    let mut lab = Lab::with(WorldOptions { mem_table_bytes: 256 << 10, ..left_and_right() });
+    lab.client(async |cluster| cluster.move_leader(RIGHT, 1).await)?;
+    lab.write("0");
+    let first = lab.times(20);
+    lab.0.run(100);
+    lab.0.world.set_faults(Faults { slow_sync: 1000, slow_sync_ms: 30_000, ..Faults::NONE });
+    let calls: Vec<u64> = (0..10).map(|call| lab.call(1, RIGHT, append(first + 2 * call))).collect();
+    lab.0.world.run(4);
+    lab.0.world.set_faults(Faults::NONE);
+    lab.cut_off(1);
+    lab.0.world.run(1_500);
+    for &call in &calls {
+        match lab.0.world.answer(call) {
+            Some(Answer::Refusal(refusal)) if matches!(refusal.why, Some(Why::NotLeader(_))) => {}
+            other => return Err(format!("a parked request was answered {other:?}")),
+        }
+    }
+    lab.0.world.heal();
+    lab.0.run(1_000);
+    lab.client(async |cluster| cluster.move_leader(RIGHT, 1).await)?;
+    lab.write("1");
+    lab.0.world.run(30_000);
+    same("second answers", calls.into_iter().filter_map(|call| lab.0.world.answer(call)).count(), 0)?;
+    lab.0.run(1);
+    lab.ends_with("1")
 }

@@ -80,6 +80,10 @@ scenarios! {
     a_new_leader_finds_what_the_old_one_wrote
     a_read_does_not_overtake_the_commit_of_a_lock
     commands_finish_once_although_the_cache_admits_nothing
+    parked_requests_are_redirected_when_the_leader_steps_down
+    a_removed_replica_answers_its_waiting_reads
+    a_merged_replica_answers_its_waiting_reads
+    a_paused_replica_answers_its_waiting_reads
     a_range_check_sees_the_changes_that_count
     a_range_is_compared_with_the_snapshot_that_was_read
     a_validated_commit_keeps_its_deadline

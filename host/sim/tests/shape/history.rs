@@ -1,6 +1,11 @@
 //! Old versions: the space that they take, the work of collecting them, and scans that meet them.
 
-use nokv_client::Page;
+use nokv_client::{Mutation, Page};
+use nokv_db::WriteBatch;
+use nokv_proto::v1::order::What;
+use nokv_proto::v1::{Order, Region};
+use nokv_raftstore::group::raft::{Raft, Start};
+use nokv_raftstore::group::{Group, StoreContext};
 
 use super::*;
 
@@ -206,4 +211,145 @@ fn a_scan_does_not_read_the_history_of_a_hot_key() {
         let blocks = lookups(&clients.world) - before;
         assert!(blocks < 30, "{blocks} blocks");
     }
+}
+
+/// An earlier release lets a client wait a quarter of the GC lifetime, here 60 seconds, before it reports again.
+#[test]
+fn history_shrinks_only_after_the_clients_of_an_old_leader_have_reported() {
+    for lowers_lifetime in [false, true] {
+        let options = WorldOptions {
+            old_builds: vec![3],
+            old_level: 3,
+            history_ms: 240_000,
+            ..WorldOptions::default()
+        };
+        let mut clients = regions(1, options);
+        rewrite(&mut clients, 1, 1);
+        let at = with(&mut clients, async |cluster| cluster.timestamps(1).await).expect("a timestamp");
+        rewrite(&mut clients, 3, 2);
+        clients.world.set_disk(1, nokv_sim::Disk::Free(300));
+        clients.run(25_000);
+        assert_eq!(shortened_by(&mut clients), [0; 0]);
+
+        clients.world.kill(3);
+        clients.world.upgrade(3);
+        clients.world.start(3);
+        until(&mut clients, 10, |world| {
+            that(world.running().all(|store| store.cluster_version() == 5), "old")
+        });
+        // A new leader of the control region must know of the upgrade too.
+        (1..=3).for_each(|store| clients.world.kill(store));
+        (1..=3).for_each(|store| clients.world.start(store));
+        if lowers_lifetime {
+            with(&mut clients, async |cluster| cluster.configure("gc-lifetime", Some(10_000)).await)
+                .expect("set");
+        } else {
+            clients.world.set_disk(1, nokv_sim::Disk::Free(300));
+        }
+        clients.run(55_000);
+        let pin = clients.client(ClusterOptions::default()).pin_snapshot(at);
+        clients.run(30_000);
+        let found = with(&mut clients, async move |cluster| cluster.get_many_at(at, &[key(1)]).await);
+        assert_eq!(found.expect("a read").remove(0).expect("a value").value, value(0));
+        drop(pin);
+        until(&mut clients, 30, |world| that(versions(world, 1, CfId::DEFAULT) == 1, lowers_lifetime));
+    }
+}
+
+#[test]
+fn disk_pressure_does_not_repeat_the_full_pass_for_each_expiry() {
+    let mut clients = regions(1, WorldOptions { stores: 1, history_ms: 600_000, ..WorldOptions::default() });
+    write(&mut clients);
+    let expiring = |now: u64| {
+        let row = |second| Mutation { expires_at: now + 1000 * second, ..put(key(ROWS + second), "") };
+        (30..60).map(row).collect()
+    };
+    with(&mut clients, async move |cluster| cluster.write_with(expiring).await).expect("written");
+    let written = with(&mut clients, async |cluster| cluster.timestamps(1).await).expect("a timestamp");
+    clients.run(15_000);
+    compact(&clients.world);
+    clients.world.set_disk(1, nokv_sim::Disk::Free(300));
+    clients.run(60_000);
+    // The safe point has passed every expiry, one after the other. Only a full pass would have found these values.
+    let group = clients.world.store(1).expect("it runs").groups().find(|group| group.region().id == 2);
+    assert!(group.expect("the region").state().readable_from > written + (60_000 << 18));
+    assert_eq!(versions(&clients.world, 1, CfId::DEFAULT), ROWS as usize + 30);
+    assert_eq!(shortened_by(&mut clients), [1]);
+    until(&mut clients, 60, |world| {
+        that(versions(world, 1, CfId::DEFAULT) == ROWS as usize, "expired values")
+    });
+}
+
+#[test]
+fn garbage_collection_keeps_up_with_25_000_rewrites_a_second() {
+    const KEYS: u64 = 25_000;
+    let options =
+        WorldOptions { stores: 1, history_ms: 1_000, mem_table_bytes: 64 << 20, ..WorldOptions::default() };
+    let mut clients = regions(1, options);
+    with(&mut clients, async |cluster| {
+        let start_ms = cluster.net().now_ms();
+        for batch in 0..6 * KEYS / 1000 {
+            let first = batch * 1000 % KEYS;
+            cluster.write((first..first + 1000).map(|number| put(key(number), "")).collect()).await?;
+            let due_ms = start_ms + (batch + 1) * 1_000_000 / KEYS;
+            cluster
+                .net()
+                .sleep(due_ms.checked_sub(cluster.net().now_ms()).expect("writes keep the pace"))
+                .await;
+        }
+        Ok(())
+    })
+    .expect("written");
+    // Each key has its current version, one for the GC lifetime, and those since the last safe point.
+    let left = versions(&clients.world, 1, CfId::DEFAULT);
+    assert!(left <= 4 * KEYS as usize, "{left} versions");
+    until(&mut clients, 3, |world| that(versions(world, 1, CfId::DEFAULT) == KEYS as usize, "old versions"));
+}
+
+#[test]
+fn a_group_without_a_store_collects_garbage_in_gc_step() {
+    let mut clients = regions(1, WorldOptions { stores: 1, ..WorldOptions::default() });
+    (0..2).for_each(|_| write(&mut clients));
+    let from = with(&mut clients, async |cluster| cluster.timestamps(2).await).expect("a timestamp") + 1;
+    // The simulation stands still from here on, and a new group takes over the rows.
+    let store = clients.world.store(1).expect("it runs");
+    let (db, old) = (store.db(), store.groups().find(|group| group.region().id == 2).expect("the region"));
+    let start = Start::of_new_group(old.peer(), &[old.peer()], 1);
+    let (applied, raft) = (start.applied, Raft::new(start).expect("a valid start"));
+    let mut group = Group::new(old.state().clone(), raft, Default::default(), applied);
+    let ctx = StoreContext {
+        now: Default::default(),
+        time_limit: from,
+        level: 3,
+        data: db,
+        evaluator: None,
+        history_ms: 1_000,
+        full: &[],
+        heard: &Default::default(),
+    };
+    let settle = |group: &mut Group| {
+        group.propose(&ctx).expect("proposed");
+        while group.work().is_some() {
+            group.stored();
+        }
+        let mut batch = WriteBatch::new();
+        while let Some(applying) = group.batch(&mut batch, 1 << 20).expect("a batch") {
+            db.apply(std::mem::take(&mut batch)).expect("written");
+            group.applied(applying.last, &ctx).expect("applied");
+        }
+    };
+    group.campaign();
+    settle(&mut group);
+    let &Region { id, version, members_version, .. } = group.region();
+    let what = Some(What::ReadableFrom(from));
+    let order = Order { region: id, version, members_version, what, outcomes_from: from, ..Order::default() };
+    group.handle_operator(&order, &ctx).expect("handled");
+    settle(&mut group);
+    assert_eq!(versions(&clients.world, 1, CfId::DEFAULT), 2 * ROWS as usize);
+    for _ in 0..50 {
+        group.gc_step(&ctx).expect("a step");
+        settle(&mut group);
+    }
+    let left = [CfId::DEFAULT, CfId::WRITE].map(|family| versions(&clients.world, 1, family));
+    assert_eq!((group.needs_gc(), left), (false, [ROWS as usize, 0]));
 }

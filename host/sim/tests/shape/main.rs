@@ -16,6 +16,7 @@ mod forming;
 mod history;
 mod idle;
 mod logs;
+mod range_index;
 mod settings;
 mod shutdown;
 mod store_ids;

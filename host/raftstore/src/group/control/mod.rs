@@ -20,6 +20,7 @@ use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{self, Order, StoreInfo, TimeRange};
 
 pub(crate) use self::snapshot_pins::GRACE_MS as PIN_GRACE_MS;
+use self::snapshot_pins::ReportPace;
 use self::store_ids::StoreIds;
 use self::tso::Oracle;
 use super::evaluate::push_op;
@@ -58,6 +59,7 @@ pub struct Control {
     pub(super) oracle: Oracle,
     next_id: u64,
     store_ids: StoreIds,
+    report_pace: ReportPace,
     /// The applied shared-state version, and the highest one that has been proposed.
     shared_version: u64,
     proposed_shared_version: u64,
@@ -115,6 +117,7 @@ impl Control {
             oracle: Oracle::new(data, now)?,
             next_id: number(data, IDS)?.max(FIRST_ID),
             store_ids: StoreIds::new(data)?,
+            report_pace: ReportPace::load(data)?,
             shared_version: number(data, SHARED_VERSION)?,
             proposed_shared_version: 0,
             scheduler: Scheduler::default(),
@@ -250,13 +253,17 @@ impl Control {
             for store in self.scheduler.take_replaced() {
                 map::set_state(&v1::SetStore { store, state: v1::StoreState::Gone.into() }, ops);
             }
+            let now = self.oracle.time(ctx.now);
             if self.scheduler.cluster_version() > ctx.level {
                 map::set_cluster_version(self.scheduler.cluster_version(), ops);
+                self.report_pace.on_upgrade(now, ctx, ops);
             }
-            self.scheduler.check_disk_pressure(ctx);
+            if self.report_pace.is_fast(now, ctx) {
+                self.scheduler.check_disk_pressure(ctx);
+            }
             let history_ms = self.scheduler.history_ms(ctx);
-            let readable_from = snapshot_pins::safe_point(self.oracle.time(ctx.now), history_ms, ctx, ops)?
-                .min(self.oracle.durable_time());
+            let readable_from =
+                snapshot_pins::safe_point(now, history_ms, ctx, ops)?.min(self.oracle.durable_time());
             self.scheduler.advance_safe_point(readable_from, ctx);
             if let Some(count) = self.scheduler.wants_ids() {
                 let ids = self.ids(count, ops);
@@ -289,7 +296,9 @@ impl Control {
             Command::Configure(_) | Command::NewStoreId(_) if ctx.level < SETTINGS_CLUSTER_VERSION => {
                 below_settings_version(ctx.data)?
             }
-            Command::Configure(change) => settings::change(change, self.oracle.time(ctx.now), ops),
+            Command::Configure(change) => {
+                settings::change(change, self.oracle.time(ctx.now), self.report_pace, ops)
+            }
             Command::NewStoreId(new) => {
                 return Ok(Some(Answer::IdRange(self.store_ids.allocate(&new.taken, ctx.data, ops)?)));
             }

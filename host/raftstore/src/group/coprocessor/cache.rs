@@ -16,7 +16,7 @@ use nokv_db::Result;
 use nokv_proto::Bytes;
 use nokv_proto::v1::{Region, Value};
 
-use super::range_index::{Progress, RangeIndex};
+use super::range_index::{ColdRanges, Progress, RangeIndex};
 use super::recent::RecentWrites;
 use crate::data::Data;
 use crate::group::dead_ranges::DeadRanges;
@@ -126,6 +126,8 @@ pub(crate) struct LeaderCache {
     pub(crate) recent: RecentWrites,
     /// Indexes of disjoint ranges, by start key.
     indexes: BTreeMap<Bytes, RangeIndex>,
+    /// The index builds that missed the cache in the last coprocessor request.
+    pub(in crate::group) cold_ranges: ColdRanges,
     pub(in crate::group) dead: DeadRanges,
 }
 
@@ -174,7 +176,8 @@ impl LeaderCache {
     }
 
     /// Prepares for a coprocessor request.
-    pub(super) const fn prepare(&mut self, now_ms: u64) {
+    pub(super) fn prepare(&mut self, now_ms: u64) {
+        self.cold_ranges = ColdRanges::default();
         self.now_ms = now_ms;
     }
 

@@ -7,12 +7,14 @@
 //!    the writes that came between the steps.
 //! 3. A range with a row that expires is not indexed, because garbage collection removes such a row without a write.
 
+use std::collections::BTreeSet;
+
 use nokv_proto::Bytes;
 use nokv_proto::v1::Value;
 
 use super::applied::Applied;
 use super::cache::Reservation;
-use super::rows::ROW_BYTES;
+use super::rows::{BUILD_BYTES, ROW_BYTES};
 use super::sorted_rows::{Row, SortedRows};
 use crate::group::overlay::Overlay;
 
@@ -27,6 +29,37 @@ pub(super) enum Progress {
     Complete,
     /// The range cannot be indexed. The empty index remains for a while, so that it is not built again and again.
     Abandoned,
+}
+
+/// What building an index charges for a row.
+fn cost(key: &[u8], version: &Value) -> usize {
+    ROW_BYTES + key.len() + version.value.len()
+}
+
+/// The unread parts of the indexes whose next rows were not in memory.
+#[derive(Debug, Default)]
+pub(crate) struct ColdRanges(Vec<(Bytes, Bytes)>);
+
+impl ColdRanges {
+    pub(super) fn insert(&mut self, range: (Bytes, Bytes)) {
+        self.0.push(range);
+    }
+
+    /// Reads the rows that one request would add to these indexes, which brings them into the caches.
+    pub(crate) fn read(&self, applied: &dyn Applied) -> nokv_db::Result<()> {
+        let (mut budget, mut seen) = (BUILD_BYTES, BTreeSet::new());
+        for (from, end) in self.0.iter().filter(|range| seen.insert(*range)) {
+            if budget == 0 {
+                break;
+            }
+            // Like a build, this stops at the first row beyond the budget.
+            applied.values((from, end), false, &mut |key, version| {
+                let left = budget.saturating_sub(cost(&key, &version));
+                std::mem::replace(&mut budget, left) > 0
+            })?;
+        }
+        Ok(())
+    }
 }
 
 #[derive(Debug)]
@@ -105,7 +138,7 @@ impl RangeIndex {
                 next = Some(key);
                 return false;
             }
-            *budget = budget.saturating_sub(ROW_BYTES + key.len() + version.value.len());
+            *budget = budget.saturating_sub(cost(&key, &version));
             self.write(&key, &version);
             self.progress != Progress::Abandoned
         });

@@ -29,7 +29,7 @@ pub(super) const ROW_BYTES: usize = 512;
 /// The same charge for a point read of a row that the request has read or written before.
 const KNOWN_ROW_BYTES: usize = 128;
 /// What one request may spend on building range indexes, in addition to its budget.
-const BUILD_BYTES: usize = 2 << 20;
+pub(super) const BUILD_BYTES: usize = 2 << 20;
 
 /// The command cannot run in the coprocessor: a row is in another region, locked or unreadable, or the budget is spent.
 /// The caller falls back to a transaction, which also reports any read error.
@@ -154,6 +154,12 @@ impl CoprocessorRows {
             full: is_full.then_some(region.id),
             obstacle: None,
         }
+    }
+
+    /// Leaves every range index incomplete.
+    pub(super) const fn without_index_builds(mut self) -> Self {
+        self.build_bytes_left = 0;
+        self
     }
 
     pub(super) fn finish(mut self) -> (Effects, LeaderCache) {

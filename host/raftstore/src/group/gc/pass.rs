@@ -5,7 +5,8 @@ use nokv_db::{CfId, Db, MemIndex, Result, Vfs};
 use nokv_proto::Bytes;
 use nokv_proto::v1::OldLock;
 
-use crate::data::Data;
+use super::GC_PAGE_DELETES;
+use crate::data::{Data, Page};
 use crate::garbage::{Findings, GarbageScan};
 use crate::planted::{self, Bug};
 
@@ -48,15 +49,34 @@ pub(crate) struct GcPage {
 }
 
 impl GcPass {
-    /// Scans until the pass is complete or has cost `budget` deletes.
-    pub(crate) fn next_page<V: Vfs, I: MemIndex>(mut self, db: &Db<V, I>, budget: usize) -> Result<GcPage> {
+    /// Scans until the pass is complete or the page is full. `haste` is as in [`GarbageScan`].
+    pub(crate) fn next_page<V: Vfs, I: MemIndex>(self, db: &Db<V, I>, haste: u32) -> Result<GcPage> {
+        self.advance(db, (GC_PAGE_DELETES, haste), |scan, findings| scan.run(db, findings))
+    }
+
+    /// Scans one of the small pages that [`Data`] offers. It does not tell the size of the garbage.
+    pub(super) fn next_small_page(self, data: &dyn Data) -> Result<GcPage> {
+        self.advance(data, (1, 0), |scan, findings| match scan.family {
+            CfId::DEFAULT => {
+                data.hidden(scan.start, scan.end, (scan.since, scan.upto), &mut findings.expires_at)
+            }
+            _ => data.outcomes_below(scan.start, scan.end, scan.upto + 1),
+        })
+    }
+
+    fn advance(
+        mut self,
+        data: &dyn Data,
+        (budget, haste): (usize, u32),
+        find: impl Fn(&GarbageScan<'_>, &mut Findings) -> Result<Page<(Vec<u8>, u64)>>,
+    ) -> Result<GcPage> {
         let (mut deletes, mut finished, mut cost) = (Vec::new(), Vec::new(), 0);
         while cost < budget
             && let Some(&family) = self.families.last()
         {
             let end = (!self.end.is_empty()).then_some(&self.end[..]);
             let (next, work) = if family == CfId::LOCK {
-                let page = db.locks(&self.key, end)?;
+                let page = data.locks(&self.key, end)?;
                 page.found.into_iter().for_each(|lock| self.note_lock(lock));
                 (page.next, page.work)
             } else {
@@ -64,8 +84,9 @@ impl GcPass {
                     CfId::DEFAULT => (self.since, self.to.versions),
                     _ => (0, self.to.outcomes.saturating_sub(1)),
                 };
-                let scan = GarbageScan { family, start: &self.key, end, since, upto, budget: budget - cost };
-                let page = scan.run(db, &mut self.findings)?;
+                let scan =
+                    GarbageScan { family, start: &self.key, end, since, upto, budget: budget - cost, haste };
+                let page = find(&scan, &mut self.findings)?;
                 deletes.extend(page.found.into_iter().map(|(key, version)| (family, key, version)));
                 (page.next, page.work)
             };

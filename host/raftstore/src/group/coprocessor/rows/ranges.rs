@@ -123,7 +123,13 @@ impl CoprocessorRows {
         let is_here =
             range.0 < range.1 && self.covers(range.0) && (self.end.is_empty() || *range.1 <= *self.end);
         let Some(index) = is_here.then(|| self.cache.open(range)).flatten() else { return Ok(false) };
-        index.build(&*self.applied, &self.overlay, &mut self.build_bytes_left)?;
+        if let Err(error) = index.build(&*self.applied, &self.overlay, &mut self.build_bytes_left) {
+            if let Progress::Building(from) = &index.progress {
+                let rest = (from.clone(), index.end.clone());
+                self.cache.cold_ranges.insert(rest);
+            }
+            return Err(error.into());
+        }
         self.unit.awaits_index = matches!(index.progress, Progress::Building(_));
         Ok(index.progress == Progress::Complete)
     }
