@@ -28,7 +28,7 @@ fn append(letter: &str) -> Batch {
 fn log_after(main: impl FnOnce(&Gateway<Process>, &Process, u64) + Send + 'static) -> String {
     Lab::new().program(|client| {
         let (cluster, gateway) = (client.cluster(), Gateway::new(client.clone()));
-        let read = || client.wait(cluster.get(key("log").into())).expect("a read");
+        let read = || client.wait(cluster.get(key("log"))).expect("a read");
         assert!(read().is_none());
         main(&gateway, cluster.net(), gateway.place(0, b"log").expect("a known region").region);
         cluster.net().block_on(cluster.net().sleep(1000));
