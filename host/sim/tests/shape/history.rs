@@ -7,6 +7,8 @@ use nokv_proto::v1::{Order, Region};
 use nokv_raftstore::group::raft::{Raft, Start};
 use nokv_raftstore::group::{Group, StoreContext};
 
+use nokv_db::core::vfs::{OpenMode, Vfs, VfsFile};
+
 use super::*;
 
 fn used(world: &World, store: u64) -> u64 {
@@ -117,18 +119,28 @@ fn garbage_collection_reads_neither_old_tables_nor_through_the_block_cache() {
     write(&mut clients);
     clients.run(30_000);
     compact(&clients.world);
-    let reads = std::sync::Arc::new(std::sync::Mutex::new(BTreeSet::new()));
-    let (seen, fs) = (reads.clone(), clients.world.store(1).expect("it runs").db().engine().fs().clone());
-    let tables = nokv_db::Vfs::list(&fs, "db/tables").expect("tables").len();
+    let fs = clients.world.store(1).expect("it runs").db().engine().fs().clone();
+    let mut tables = fs.list("db/tables").expect("tables");
+    tables.sort();
+    assert!(tables.len() > 30, "{tables:?}");
+    // Damages or repairs the first block of the tables in the middle of the key range. Reading one stops the store.
+    let flip = || {
+        for name in &tables[8..tables.len() - 8] {
+            let (file, mut byte) =
+                (fs.open(&format!("db/tables/{name}"), OpenMode::ReadWrite).expect("a table"), [0]);
+            file.read_exact_at(&mut byte, 100)
+                .and_then(|()| file.write_at(&[!byte[0]], 100))
+                .expect("a byte");
+        }
+    };
     rewrite(&mut clients, 5, 1);
-    fs.set_call_hook(Box::new(move |_, _, path| {
-        seen.lock().expect("a lock").extend(path.ends_with(".sst").then(|| path.to_owned()));
-    }));
     let blocks = |world: &World| world.store(1).expect("it runs").db().engine().stats().cache.blocks;
     let cached = blocks(&clients.world);
+    flip();
     clients.run(12_000);
-    let read = reads.lock().expect("a lock").len();
-    assert!(tables > 30 && read <= 6 && blocks(&clients.world) <= cached + 6, "{read} of {tables} tables");
+    assert!(clients.world.ended().is_empty(), "{:?}", clients.world.ended());
+    assert!(blocks(&clients.world) <= cached + 6);
+    flip();
     assert_eq!(versions(&clients.world, 1, CfId::DEFAULT), ROWS as usize);
 }
 
