@@ -120,7 +120,8 @@ fn garbage_collection_reads_neither_old_tables_nor_through_the_block_cache() {
     clients.run(30_000);
     compact(&clients.world);
     let fs = clients.world.store(1).expect("it runs").db().engine().fs().clone();
-    let mut tables = fs.list("db/tables").expect("tables");
+    let mut tables: Vec<_> =
+        fs.list("db/tables").expect("tables").into_iter().map(|entry| entry.name).collect();
     tables.sort();
     assert!(tables.len() > 30, "{tables:?}");
     // Damages or repairs the first block of the tables in the middle of the key range. Reading one stops the store.
