@@ -50,6 +50,16 @@ struct CachedRegion {
     admits_untimed: bool,
 }
 
+impl CachedRegion {
+    /// Returns the store of the next peer that has one of the known addresses.
+    fn next_store(&self, known: &BTreeMap<u64, Arc<str>>) -> Option<u64> {
+        let peers = &self.region.peers;
+        let at = peers.iter().position(|peer| peer.store == self.store).unwrap_or(0);
+        let mut others = peers.iter().cycle().skip(at + 1).take(peers.len()).map(|peer| peer.store);
+        others.find(|store| *store != self.store && known.contains_key(store))
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct RegionCache {
     /// Regions by start key.
@@ -206,6 +216,18 @@ impl RegionCache {
         true
     }
 
+    /// Like [`RegionCache::switch_peer`], for a store that has not answered. Its other regions switch too, because each
+    /// would otherwise wait for a timeout of its own. If the store still leads them, their next peer redirects to it.
+    pub(crate) fn leave_store(&mut self, route: &Route) {
+        let is_first = self.cached(route).is_some_and(|cached| cached.store == route.store);
+        self.switch_peer(route);
+        for cached in self.regions.values_mut().take_while(|_| is_first) {
+            if cached.store == route.store {
+                cached.store = cached.next_store(&self.stores).unwrap_or(cached.store);
+            }
+        }
+    }
+
     /// Switches to the region's next peer after a failure. Once all peers have failed, invalidates the region, because
     /// its membership may have changed.
     pub(crate) fn switch_peer(&mut self, route: &Route) {
@@ -214,10 +236,7 @@ impl RegionCache {
             regions.get_mut(&route.region.start).filter(|cached| cached.region.id == route.region.id);
         // A concurrent request may already have switched to another peer.
         let Some(cached) = cached.filter(|cached| cached.store == route.store) else { return };
-        let peers = &cached.region.peers;
-        let at = peers.iter().position(|peer| peer.store == cached.store).unwrap_or(0);
-        let others = peers.iter().cycle().skip(at + 1).take(peers.len()).map(|peer| peer.store);
-        let next = others.into_iter().find(|store| *store != cached.store && stores.contains_key(store));
+        let next = cached.next_store(stores);
         cached.failures += 1;
         match next {
             Some(next) if cached.failures < cached.region.peers.len() => cached.store = next,

@@ -172,7 +172,12 @@ impl<N: Net> Cluster<N> {
                 Ok(answer)
             }
             Err((cause, lost)) => {
-                self.inner.region_cache.lock().switch_peer(route);
+                let mut cache = self.inner.region_cache.lock();
+                if lost {
+                    cache.leave_store(route)
+                } else {
+                    cache.switch_peer(route)
+                }
                 Err(AttemptError::Retry(Retry { lost, ..Retry::soon(cause) }))
             }
         }

@@ -21,6 +21,8 @@ pub(super) struct Contact {
     pub rounds: Rounds,
     heartbeats: HeartbeatFilter,
     election: Option<EarlyElection>,
+    /// The last term in which this replica was a candidate, and when that was first seen.
+    candidacy: (u64, u64),
 }
 
 #[derive(Debug)]
@@ -41,6 +43,19 @@ impl Group {
             election.ticks += 1;
             self.stand_early();
         }
+    }
+
+    /// Whether this replica became a candidate less than `delay_ms` ago. It must not be ticked then: with slow disks it
+    /// would time out before the votes are durable, in every term.
+    pub(crate) fn awaits_slow_votes(&mut self, now_ms: u64, delay_ms: u64) -> bool {
+        if !self.raft.awaits_votes() {
+            return false;
+        }
+        let (term, since_ms) = &mut self.role.contact.candidacy;
+        if std::mem::replace(term, self.raft.term()) != self.raft.term() {
+            *since_ms = now_ms;
+        }
+        now_ms < *since_ms + delay_ms
     }
 
     /// Whether this replica follows a leader on `store`, which must be another store.

@@ -25,6 +25,8 @@ const WINDOW_MS: u64 = 1000;
 const SLOW_MS: u64 = 40;
 const SLOW_FACTOR: u64 = 5;
 const SLOW_WINDOWS: u32 = 3;
+/// The longest extra time that a candidate waits for votes from slow disks, in milliseconds.
+const VOTE_DELAY_MS_MAX: u64 = 8000;
 /// The engine counts as stalled after rejecting writes for this many milliseconds.
 const STALL_MS: u64 = 3000;
 /// A slow or stalled store stays degraded for this many milliseconds, because without leaders it may look healthier
@@ -74,15 +76,32 @@ impl Health {
             return;
         }
         (self.window, self.sync_ms) = ((now_ms, 0, 0), sum_ms / count);
-        let mut others: Vec<u64> =
-            self.others.values().map(|other| other.sync_ms).filter(|ms| *ms > 0).collect();
-        others.sort_unstable();
-        let usual = others.get(others.len() / 2).copied().unwrap_or(u64::MAX);
-        let is_slow = self.sync_ms >= SLOW_MS.max(usual.saturating_mul(SLOW_FACTOR));
+        let is_slow = self.is_slow(self.sync_ms);
         self.slow_windows = if is_slow { self.slow_windows.saturating_add(1) } else { 0 };
         if self.slow_windows >= SLOW_WINDOWS {
             self.recovering = Some((Sickness::Slow, now_ms + RECOVERY_MS));
         }
+    }
+
+    /// Whether a sync of this duration is much slower than the other stores' syncs.
+    fn is_slow(&self, sync_ms: u64) -> bool {
+        let mut others: Vec<u64> =
+            self.others.values().map(|other| other.sync_ms).filter(|ms| *ms > 0).collect();
+        others.sort_unstable();
+        let usual = others.get(others.len() / 2).copied().unwrap_or(u64::MAX);
+        sync_ms >= SLOW_MS.max(usual.saturating_mul(SLOW_FACTOR))
+    }
+
+    /// Whether the sync in progress is already much slower than the other stores' syncs.
+    pub fn is_sync_overdue(&self, now_ms: u64) -> bool {
+        self.syncing_ms.is_some_and(|began_ms| self.is_slow(now_ms.saturating_sub(began_ms)))
+    }
+
+    /// How long slow disks may delay the votes for a candidate: the candidate and the voter each finish one sync, and
+    /// make another.
+    pub fn vote_delay_ms(&self) -> u64 {
+        let slowest = self.others.values().map(|other| other.sync_ms).fold(self.sync_ms, u64::max);
+        if slowest < SLOW_MS { 0 } else { slowest.saturating_mul(4).min(VOTE_DELAY_MS_MAX) }
     }
 
     /// Records whether the engine accepted a batch of committed entries, for stall detection.

@@ -77,13 +77,15 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 
     fn tick_groups(&mut self, now: Now) {
-        let campaigns = self.run_queue.take_campaigns();
+        let (campaigns, vote_delay_ms) = (self.run_queue.take_campaigns(), self.health.vote_delay_ms());
         self.run_queue.schedule_running(|region| {
             if self.snapshots.is_paused(region) {
                 return false;
             }
             let Some(group) = self.groups.get_mut(region) else { return false };
-            group.tick();
+            if !group.awaits_slow_votes(now.mono_ms, vote_delay_ms) {
+                group.tick();
+            }
             if self.cluster_version >= 2 && group.misses_leader() {
                 group.broadcast(Note::Wake(true));
             }

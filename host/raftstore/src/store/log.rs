@@ -16,6 +16,7 @@ use nokv_proto::Message;
 use nokv_proto::v1::{RaftEntry, RaftRecord, RaftVote};
 
 use super::sync_counters::{self, SyncCounters};
+use super::watchdog::Verdict;
 use super::{Outbox, Reclaim, Store};
 use crate::group::Now;
 use crate::group::raft::LogProgress;
@@ -130,6 +131,7 @@ struct InFlight {
     votes: Vec<u64>,
     /// The ticks since it was sealed.
     ticks: u64,
+    verdict: Verdict,
 }
 
 /// The store's side of the log.
@@ -202,7 +204,7 @@ impl LogQueue {
         let votes = records.iter().filter(|record| record.last.is_none()).map(|record| record.peer).collect();
         let batch = LogBatch { positions: Vec::with_capacity(records.len()), records };
         (self.in_flight, self.bytes, self.is_due) =
-            (Some(InFlight { batch: Some(batch), votes, ticks: 0 }), 0, false);
+            (Some(InFlight { batch: Some(batch), votes, ticks: 0, verdict: Verdict::InTime }), 0, false);
     }
 
     /// Records that the batch in flight is durable.
@@ -216,15 +218,22 @@ impl LogQueue {
         self.durable += 1;
     }
 
-    pub const fn tick(&mut self) {
-        if let Some(in_flight) = &mut self.in_flight {
+    /// Returns the ticks for which the batch in flight has been waiting for the disk, including this one.
+    pub fn tick(&mut self) -> u64 {
+        self.in_flight.as_mut().map_or(0, |in_flight| {
             in_flight.ticks += 1;
-        }
+            in_flight.ticks
+        })
     }
 
-    /// The ticks for which the batch in flight has been waiting for the disk.
-    pub fn ticks_in_flight(&self) -> u64 {
-        self.in_flight.as_ref().map_or(0, |in_flight| in_flight.ticks)
+    pub fn verdict(&self) -> Verdict {
+        self.in_flight.as_ref().map_or(Verdict::InTime, |in_flight| in_flight.verdict)
+    }
+
+    pub const fn set_verdict(&mut self, verdict: Verdict) {
+        if let Some(in_flight) = &mut self.in_flight {
+            in_flight.verdict = verdict;
+        }
     }
 }
 

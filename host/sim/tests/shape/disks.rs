@@ -1,5 +1,6 @@
 //! Slow, hanging and full disks.
 
+use nokv_proto::v1::Sickness;
 use nokv_sim::Disk;
 
 use super::*;
@@ -32,6 +33,61 @@ fn leaders_leave_a_degraded_store_and_return_when_it_is_healthy() {
                 .and_then(|()| is_whole(world))
         });
     }
+}
+
+/// Writes one key in each of `count` regions at once, ten times. Returns the longest round in milliseconds.
+fn longest_round(clients: &mut Clients, count: u64) -> u64 {
+    let round = async move |cluster: Cluster<SimNet>| {
+        let start_ms = cluster.net().now_ms();
+        let writes = (0..count).map(|region| cluster.write(vec![put(key(region), "")]));
+        futures_util::future::try_join_all(writes).await.map(|_| cluster.net().now_ms() - start_ms)
+    };
+    (0..10).map(|_| with(clients, round).expect("all writes")).max().expect("ten rounds")
+}
+
+#[test]
+fn a_cluster_whose_disks_are_all_slow_keeps_its_leaders_and_replaces_a_dead_one() {
+    for sync_ms in [300, 500, 900] {
+        let mut clients = regions(10, WorldOptions::default());
+        (1..=3).for_each(|store| clients.world.set_disk(store, Disk::Slow(sync_ms)));
+        longest_round(&mut clients, 10);
+        let longest = longest_round(&mut clients, 10);
+        assert!(longest <= 6 * sync_ms, "{longest} ms with syncs of {sync_ms} ms");
+        assert!(clients.world.running().all(|store| store.disk_health() == Sickness::Well));
+        clients.world.kill(1);
+        until(&mut clients, 30, |world| that(led(world, 2) + led(world, 3) == 11, sync_ms));
+        longest_round(&mut clients, 10);
+    }
+}
+
+#[test]
+fn a_slow_store_keeps_voting_while_the_majority_needs_it() {
+    for sync_ms in [900, 1500] {
+        let mut clients = regions(10, WorldOptions::default());
+        clients.world.set_disk(1, Disk::Slow(sync_ms));
+        clients.world.kill(3);
+        until(&mut clients, 30, |world| that(led(world, 1) + led(world, 2) == 11, sync_ms));
+        longest_round(&mut clients, 10);
+    }
+}
+
+#[test]
+fn a_silent_store_costs_a_client_one_timeout_for_all_its_regions() {
+    let mut clients = regions(12, WorldOptions::default());
+    let cluster = clients.client(ClusterOptions::default());
+    let read_all = async |cluster: Cluster<SimNet>| {
+        let start_ms = cluster.net().now_ms();
+        for region in 0..12 {
+            cluster.get(key(region)).await.expect("a read");
+        }
+        cluster.net().now_ms() - start_ms
+    };
+    clients.wait(60_000, read_all(cluster.clone())).expect("all reads");
+    assert!(led(&clients.world, 2) >= 3);
+    clients.world.pause(2);
+    clients.run(10_000);
+    let elapsed_ms = clients.wait(60_000, read_all(cluster)).expect("all reads");
+    assert!(elapsed_ms < 2 * ClusterOptions::default().try_ms, "{elapsed_ms} ms");
 }
 
 #[test]

@@ -38,6 +38,11 @@ impl Raft {
         }
     }
 
+    /// Whether this member has won the pre-vote, and waits for the votes.
+    pub(crate) fn awaits_votes(&self) -> bool {
+        self.node.raft.state == StateRole::Candidate
+    }
+
     /// Makes a follower forget its leader, so that it grants pre-votes before its election timeout has passed. The
     /// leader's next message undoes this.
     pub(crate) fn forget_leader(&mut self) {

@@ -116,8 +116,10 @@ impl Raft {
 
     /// Advances the election and heartbeat timers by one tick.
     pub fn tick(&mut self) {
-        if !self.leads() && !self.log_is_stored() {
-            // A member must not win an election with entries that it has not persisted.
+        let is_voting = self.waits_for_log() && (self.term(), self.node.raft.vote) != self.durable;
+        if !self.leads() && (!self.log_is_stored() || is_voting) {
+            // A member must not win an election with entries that it has not persisted. And until its vote has been
+            // sent, it cannot expect to hear from a leader.
             return;
         }
         let election_elapsed = self.node.raft.election_elapsed;

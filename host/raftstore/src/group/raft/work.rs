@@ -4,7 +4,7 @@
 //! - A follower's responses and a candidate's requests promise a vote, a term or entries, so they are sent afterwards.
 //! - A leader's appends promise nothing about its own disk, so they may be sent first. But its term must be durable, or
 //!   after a crash it could lead the same term again with other entries. That can happen only if it is the sole voter.
-//! - A heartbeat response promises only the term, so it may be sent first once the term is durable.
+//! - Heartbeat responses and pre-votes promise only the term, so they may be sent first once the term is durable.
 //!
 //! The member keeps running while its state is written. raft-rs reports an entry as committed only once it is also durable
 //! in the member's own log.
@@ -133,8 +133,12 @@ impl Raft {
             messages.append(&mut early);
         } else {
             early.extend(messages.extract_if(.., |message| {
-                message.get_msg_type() == MessageType::MsgHeartbeatResponse
-                    || planted::is(Bug::ResponsesPassTheLog)
+                matches!(
+                    message.get_msg_type(),
+                    MessageType::MsgHeartbeatResponse
+                        | MessageType::MsgRequestPreVote
+                        | MessageType::MsgRequestPreVoteResponse
+                ) || planted::is(Bug::ResponsesPassTheLog)
             }));
         }
         let mut work = Work {
