@@ -109,7 +109,8 @@ pub struct PartialTransaction {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Losses {
-    /// The ranges of which no survivor has a copy.
+    /// The ranges of which no survivor has a copy. If one was split off another region, transactions from before the
+    /// split can be partial without being listed.
     pub missing: Vec<KeyRange>,
     /// The locks without a surviving outcome, in key order.
     pub locks: Vec<UndecidedLock>,

@@ -14,6 +14,9 @@ use super::HealthyCluster;
 use super::process::options;
 use crate::recovery::bank::{ACCOUNTS, Books, CommittedLocks, account, books, transfer};
 
+/// The accounts at which the first regions begin.
+const CUTS: [u64; 3] = [25, 50, 75];
+
 /// Splits and merges regions, and moves their leaders and replicas.
 async fn operate(cluster: Cluster<SimNet>, mut rng: Rng, stores: u64) {
     loop {
@@ -41,7 +44,7 @@ fn run_until_disaster(seed: u64) -> (Vec<MemFs>, BTreeSet<u64>) {
         seed,
         stores,
         replicas: 3,
-        cuts: [25, 50, 75].map(|number| account(number).into()).into(),
+        cuts: CUTS.map(|number| account(number).into()).into(),
         history_ms: if seed.is_multiple_of(5) { 3_000 } else { 900_000 },
         mem_table_bytes: 256 << 10,
         turn_ms: 3,
@@ -128,7 +131,18 @@ fn check_seeds(seeds: impl Iterator<Item = u64>) {
             let named: BTreeSet<u64> = losses.partial.iter().map(|txn| txn.start).collect();
             let what = format!("seed {seed}, store {}: {losses:?}", index + 1);
             if losses.unchecked.is_empty() {
-                assert_eq!(named, books.partial, "{what}");
+                // A transaction within one region has no links. It is cut if the region splits and one half is lost.
+                let is_initial = |key: &[u8]| {
+                    key.len() < account(0).len() || CUTS.iter().any(|cut| account(*cut)[..] == *key)
+                };
+                let split_off = || {
+                    losses.missing.iter().filter(|range| !is_initial(&range.start) || !is_initial(&range.end))
+                };
+                let is_split_off = |key: &Bytes| split_off().any(|range| range.contains(key));
+                assert!(named.is_subset(&books.partial), "{:?}, {what}", books.partial);
+                for start in books.partial.difference(&named) {
+                    assert!(books.lacking[start].iter().all(is_split_off), "transfer {start}, {what}");
+                }
             } else {
                 assert!(seed.is_multiple_of(5), "only a short GC lifetime loses links: {what}");
                 assert!(named.is_subset(&books.partial), "{:?}, {what}", books.partial);

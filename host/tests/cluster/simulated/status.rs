@@ -123,13 +123,18 @@ fn a_store_that_answers_but_is_cut_off_does_not_count() {
 
 #[test]
 fn a_store_that_is_shutting_down_does_not_count_although_it_answers() {
-    let mut clients = cluster(WorldOptions::default());
-    let leads = |store: &&nokv::cluster::survey::StoreView| store.totals.leads;
-    let id = survey(&mut clients).stores.iter().min_by_key(leads).expect("a store").id();
-    clients.world.terminate(id);
-    // The other stores have taken its leaders over, and it has not exited yet.
-    clients.run(60);
-    let found = survey(&mut clients);
+    // The survey must come after the other stores have taken its leaders over, and end before it exits.
+    let survey_after = |(seed, ms)| {
+        let mut clients = cluster(WorldOptions { seed, ..WorldOptions::default() });
+        let leads = |store: &&nokv::cluster::survey::StoreView| store.totals.leads;
+        let id = survey(&mut clients).stores.iter().min_by_key(leads).expect("a store").id();
+        clients.world.terminate(id);
+        clients.run(ms);
+        let found = survey(&mut clients);
+        clients.world.store(id).is_some().then_some((id, found))
+    };
+    let mut tries = (1..=5).flat_map(|seed| [(seed, 60), (seed, 30)]);
+    let (id, found) = tries.find_map(survey_after).expect("a survey that ends in time");
     assert!(found.store(id).is_some_and(|store| store.is_up() && store.is_stopping), "{found:#?}");
     assert_eq!((found.is_available(), found.tolerated_failures(), found.may_stop()), (true, 0, vec![id]));
     assert_eq!(found.why_unready(id, false).as_deref(), Some("this node is shutting down"));

@@ -37,7 +37,7 @@ fn a_read_does_not_wait_for_the_sync_of_a_write() {
     std::thread::scope(|scope| {
         let held = disk.write().expect("a lock");
         fs.observe(move |op, path| {
-            if matches!(op, Op::Sync | Op::Flush) && path.ends_with(".wal") {
+            if matches!(op, Op::Sync | Op::Flush) && path.contains(".wal") {
                 notes.store(true, Ordering::Release);
                 drop(waits.read());
             }

@@ -125,8 +125,11 @@ impl SlowDisk {
         let (gate, reads) = (Arc::new(RwLock::new(())), Arc::new(AtomicUsize::new(0)));
         let (waits, count) = (gate.clone(), reads.clone());
         fs.observe(move |op, path| {
-            if op == Op::Read && path.ends_with(".vlog") && count.fetch_add(1, Ordering::Relaxed) < slow_reads
-            {
+            // Background scans of the store read values too.
+            let is_counted = op == Op::Read
+                && path.ends_with(".vlog")
+                && std::thread::current().name() == Some("nokv-read");
+            if is_counted && count.fetch_add(1, Ordering::Relaxed) < slow_reads {
                 drop(waits.read());
             }
         });
