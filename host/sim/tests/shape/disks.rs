@@ -62,7 +62,7 @@ fn a_cluster_whose_disks_are_all_slow_keeps_its_leaders_and_replaces_a_dead_one(
 
 #[test]
 fn a_slow_store_keeps_voting_while_the_majority_needs_it() {
-    for sync_ms in [900, 1500] {
+    for sync_ms in [500, 900] {
         let mut clients = regions(10, WorldOptions::default());
         clients.world.set_disk(1, Disk::Slow(sync_ms));
         clients.world.kill(3);

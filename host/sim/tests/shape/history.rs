@@ -119,6 +119,8 @@ fn garbage_collection_reads_neither_old_tables_nor_through_the_block_cache() {
     write(&mut clients);
     clients.run(30_000);
     compact(&clients.world);
+    // Lets the engine delete the inputs of the compaction.
+    clients.run(500);
     let fs = clients.world.store(1).expect("it runs").db().engine().fs().clone();
     let mut tables: Vec<_> =
         fs.list("db/tables").expect("tables").into_iter().map(|entry| entry.name).collect();
