@@ -162,9 +162,8 @@ pub fn parked_requests_are_redirected_when_the_leader_steps_down() -> Outcome {
     lab.client(async |cluster| cluster.move_leader(RIGHT, 1).await)?;
     lab.write("0");
     let first = lab.times(20);
-    // Until the TSO is idle and between two ticks, so that the fault slows the read pool but no log batch.
-    let to_tick = 50 - lab.0.world.time() % 50;
-    lab.0.run(2_000 + to_tick + 20);
+    // The TSO becomes idle, so that the fault slows the read pool but no log batch.
+    lab.0.run(2_000);
     lab.0.world.set_faults(Faults { slow_sync: 1000, slow_sync_ms: 30_000, ..Faults::NONE });
     let calls: Vec<u64> = (0..10).map(|call| lab.call(1, RIGHT, append(first + 2 * call))).collect();
     lab.0.world.run(4);
