@@ -16,6 +16,9 @@ use super::{Bucket, TEMPORARY, UNSUPPORTED};
 /// Opening an object reads this much. Files that are replaced while they may be read are smaller, so that one request
 /// returns all of one version.
 const FIRST_WINDOW_BYTES: u64 = 256 << 10;
+/// How often the first download of an object starts over. The crate resumes a download that was cut, but not if the object
+/// has been replaced meanwhile, as the newest segment of a change feed is all the time.
+const RESTARTS_MAX: usize = 3;
 const WINDOW_BYTES: u64 = 4 << 20;
 /// A table is read in two places: its data, and its index at the end.
 const WINDOWS: usize = 2;
@@ -50,11 +53,18 @@ impl Object {
     pub(super) fn open(bucket: &Bucket, path: &str) -> IoResult<Self> {
         let (key, options) = (bucket.key(path)?, GetOptions::new().with_range(Some(0..FIRST_WINDOW_BYTES)));
         let found = bucket.wait(async {
-            match bucket.0.clients.store.get_opts(&key, options).await {
-                Ok(found) => Ok(Some((found.meta.clone(), found.bytes().await?))),
-                // An empty object satisfies no range.
-                Err(error) if error.to_string().contains("416 Range Not Satisfiable") => Ok(None),
-                Err(error) => Err(error),
+            let mut restarts = 0..RESTARTS_MAX;
+            loop {
+                let found = match bucket.0.clients.store.get_opts(&key, options.clone()).await {
+                    // An empty object satisfies no range.
+                    Err(error) if error.to_string().contains("416 Range Not Satisfiable") => return Ok(None),
+                    found => found?,
+                };
+                let meta = found.meta.clone();
+                match found.bytes().await {
+                    Err(_) if restarts.next().is_some() => {}
+                    first => return Ok(Some((meta, first?))),
+                }
             }
         })?;
         let (size, e_tag, first) = match found {
