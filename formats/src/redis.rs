@@ -135,7 +135,7 @@ pub struct Head {
     pub count: u64,
     /// Bytes of the longest element that it ever had.
     pub longest: u32,
-    /// Bits of [`Head::NOT_INTEGERS`], [`Head::HAS_GAPS`].
+    /// Bits of [`Head::NOT_INTEGERS`], [`Head::HAS_GAPS`], [`Head::EXPIRING_FIELDS`].
     pub flags: u8,
     /// Of a list: the positions of its first and its last element. Of a sorted set: no member has a score with bits below
     /// the first or above the second; it may have none of them itself, and `None` says nothing.
@@ -149,6 +149,8 @@ impl Head {
     pub const NOT_INTEGERS: u8 = 1;
     /// The positions of a list are not one stride apart everywhere.
     pub const HAS_GAPS: u8 = 2;
+    /// Fields of a hash may have expiries of their own. Releases without field expiry refuse such a head.
+    pub const EXPIRING_FIELDS: u8 = 4;
 
     /// Is this bit set?
     pub const fn has(&self, flag: u8) -> bool {
@@ -180,7 +182,10 @@ impl Head {
         if form != FORM {
             return Err(Malformed::new(0, "form of a collection's head"));
         }
-        if flags & !(Self::NOT_INTEGERS | Self::HAS_GAPS) != 0 || zero_low != 0 || zero_high != 0 {
+        if flags & !(Self::NOT_INTEGERS | Self::HAS_GAPS | Self::EXPIRING_FIELDS) != 0
+            || zero_low != 0
+            || zero_high != 0
+        {
             return Err(Malformed::new(1, "flags of a collection's head"));
         }
         let longest = reader.u32(HEAD)?;
