@@ -4,10 +4,14 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use super::eviction::Eviction;
+use super::rdb::Target;
 use super::store::effects::Class;
 
 #[doc(inline)]
 pub use nokv_redis_data::encodings::{Encodings, Small};
+
+pub(crate) const RDB_TARGET: &str = "nokv-rdb-target";
+pub(crate) const SKIP_UNSUPPORTED: &str = "nokv-skip-unsupported";
 
 /// When what was acknowledged is synced: `appendfsync`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -291,7 +295,8 @@ pub struct Config {
     pub debug: DebugAccess,
     /// Who may change what is protected.
     pub protected_settings: DebugAccess,
-    /// Settings that change nothing here and differ from their default: name and value.
+    /// Settings without a field of their own that differ from their default: name and value. Except for `nokv-*`, they
+    /// change nothing here.
     pub noted: BTreeMap<&'static str, String>,
     /// Keys expire actively: `DEBUG SET-ACTIVE-EXPIRE`.
     pub active_expire: bool,
@@ -366,10 +371,22 @@ impl Default for Config {
 impl Config {
     /// Says once which settings change nothing.
     pub(crate) fn tell_noted(&self) {
-        if !self.noted.is_empty() {
-            let names: Vec<&str> = self.noted.keys().copied().collect();
+        let names: Vec<&str> = self.noted.keys().copied().filter(|name| !name.starts_with("nokv-")).collect();
+        if !names.is_empty() {
             tracing::info!(settings = names.join(" "), "these settings change nothing here");
         }
+    }
+
+    /// `nokv-rdb-target`.
+    pub(crate) fn rdb_target(&self) -> Target {
+        let name = self.noted.get(RDB_TARGET);
+        let found = name.and_then(|name| Target::NAMES.into_iter().find(|(known, _)| known == name));
+        found.map_or_else(Target::default, |(_, target)| target)
+    }
+
+    /// `nokv-skip-unsupported`.
+    pub(crate) fn skips_unsupported(&self) -> bool {
+        self.noted.contains_key(SKIP_UNSUPPORTED)
     }
 
     /// What may wait for each class of clients. A replica may always have as much to read as the backlog holds: it would get

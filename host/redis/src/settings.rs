@@ -7,10 +7,12 @@
 use std::path::{Path, PathBuf};
 
 use super::config::{
-    Config, DebugAccess, LogLevel, OutputLimit, OutputLimits, Supervised, SyncPolicy, TlsClients,
+    Config, DebugAccess, LogLevel, OutputLimit, OutputLimits, RDB_TARGET, SKIP_UNSUPPORTED, Supervised,
+    SyncPolicy, TlsClients,
 };
 use super::eviction::Policy;
 use super::notify;
+use crate::rdb::Target;
 use crate::resp::request::Limits;
 
 pub mod noted;
@@ -587,6 +589,25 @@ pub const SETTINGS: &[Setting] = &[
         },
     ),
     shared(
+        RDB_TARGET,
+        "The server that must load dumps and `DUMP` payloads: `redis` or `valkey`; not a setting of Redis",
+        |c| c.rdb_target().name().into(),
+        |c, v| {
+            let target = one_of(v, &Target::NAMES)?;
+            keep_as_text(c, RDB_TARGET, (target != Target::default()).then(|| target.name()));
+            Ok(())
+        },
+    ),
+    shared(
+        SKIP_UNSUPPORTED,
+        "`yes`: keys of unsupported types in `dump.rdb` or from a master are skipped and logged; not a setting of Redis",
+        |c| yes_or_no(c.skips_unsupported()),
+        |c, v| {
+            keep_as_text(c, SKIP_UNSUPPORTED, truth(v)?.then_some("yes"));
+            Ok(())
+        },
+    ),
+    shared(
         "notify-keyspace-events",
         "Events to publish: letters of `KEg$lshzxetmdnA`",
         |c| notify::print(c.notify),
@@ -974,6 +995,14 @@ pub const fn sync_name(policy: SyncPolicy) -> &'static str {
         SyncPolicy::EverySecond => "everysec",
         SyncPolicy::No => "no",
     }
+}
+
+/// Stores a setting that has no field in [`Config`]; `None` is its default.
+fn keep_as_text(config: &mut Config, name: &'static str, value: Option<&str>) {
+    match value {
+        Some(value) => config.noted.insert(name, value.to_owned()),
+        None => config.noted.remove(name),
+    };
 }
 
 fn shown(path: Option<&Path>) -> String {

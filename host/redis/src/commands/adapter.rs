@@ -136,6 +136,7 @@ impl State {
             stream_node_entries: self.config.stream_node_entries,
             small: self.config.small,
             eviction: self.config.eviction,
+            rdb_target: self.config.rdb_target(),
         }
     }
 

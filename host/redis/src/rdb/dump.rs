@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use nokv_core::formats::redis::stream::State;
 use nokv_core::formats::redis::{self, Head, Kind, SPACES, SYSTEM_FUNCTION};
 
-use super::file::{OP_ABOUT, OP_DATABASE, OP_END, OP_EXPIRY_MS, OP_FUNCTION};
+use super::file::{MAGIC, MAGIC_VALKEY, OP_ABOUT, OP_DATABASE, OP_END, OP_EXPIRY_MS, OP_FUNCTION};
 use super::writer::{push_length, push_string, type_of};
 use super::*;
 use crate::commands::connection::REDIS_VERSION;
@@ -20,10 +20,14 @@ use crate::store::keyspace::{Keyspace, part_of};
 /// What says of a copy for replicas which database the stream behind it has selected.
 pub(crate) const ABOUT_STREAM_DB: &[u8] = b"repl-stream-db";
 
+const STOPPED: Fail = Fail::of("ERR the dump was stopped");
+
 /// The keys of all databases at one moment.
 pub struct Source {
     /// The database that the stream behind it has selected, if it is for a replica.
     pub stream_db: Option<u8>,
+    /// The server that has to load the file.
+    pub target: Target,
     view: Box<dyn View>,
     /// The space of each database.
     spaces: [u8; SPACES],
@@ -37,7 +41,13 @@ impl Source {
     /// What the store met.
     pub fn new(keys: &mut Keyspace, unix_ms: u64) -> Answer<Option<Self>> {
         let Some(view) = keys.txn().backend().view()? else { return Ok(None) };
-        Ok(Some(Self { stream_db: None, view, spaces: keys.spaces(), now: unix_ms }))
+        Ok(Some(Self {
+            stream_db: None,
+            target: Target::default(),
+            view,
+            spaces: keys.spaces(),
+            now: unix_ms,
+        }))
     }
 }
 
@@ -85,7 +95,11 @@ pub fn not_written(error: &io::Error) -> Fail {
 /// What the store or `to` met; `stop` was set meanwhile.
 pub fn write(source: &Source, to: &mut dyn Write, stop: &AtomicBool) -> Answer<Written> {
     let mut out = Out { to, bytes: 0, crc: 0 };
-    out.push(format!("REDIS{VERSION:04}").as_bytes())?;
+    let header = match version(source, stop)? {
+        VERSION_VALKEY => format!("{MAGIC_VALKEY}{VERSION_VALKEY:03}"),
+        version => format!("{MAGIC}{version:04}"),
+    };
+    out.push(header.as_bytes())?;
     let seconds = (source.now / 1000).to_string();
     for (name, value) in [("redis-ver", REDIS_VERSION), ("redis-bits", "64"), ("ctime", &seconds)] {
         let mut about = vec![OP_ABOUT];
@@ -110,7 +124,7 @@ pub fn write(source: &Source, to: &mut dyn Write, stop: &AtomicBool) -> Answer<W
         let mut is_first = true;
         while cursor.advance()? {
             if stop.load(Ordering::Relaxed) {
-                return Err(Fail::of("ERR the dump was stopped"));
+                return Err(STOPPED);
             }
             let expires_at = cursor.expires_at()?;
             // A replica passes expired keys on to its own replicas: the master may still write to them.
@@ -118,7 +132,7 @@ pub fn write(source: &Source, to: &mut dyn Write, stop: &AtomicBool) -> Answer<W
                 continue;
             }
             let stored = cursor.entry()?;
-            let Some(type_byte) = type_of(kind_of(&stored)?) else {
+            let Some(of) = written_type(&stored, source.target)? else {
                 left_out += 1;
                 continue;
             };
@@ -129,7 +143,7 @@ pub fn write(source: &Source, to: &mut dyn Write, stop: &AtomicBool) -> Answer<W
                 out.push(&[OP_EXPIRY_MS])?;
                 out.push(&expires_at.to_le_bytes())?;
             }
-            out.push(&[type_byte])?;
+            out.push(&[dialect::type_byte(of)])?;
             write_key(source, *space, cursor.key(), &stored, &mut out)?;
             keys += 1;
         }
@@ -145,6 +159,32 @@ pub fn write(source: &Source, to: &mut dyn Write, stop: &AtomicBool) -> Answer<W
     out.push(&crc.to_le_bytes())?;
     out.to.flush().map_err(|error| not_written(&error))?;
     Ok(Written { keys, bytes: out.bytes, left_out })
+}
+
+/// The `TYPE_*` constant that a key is written as.
+fn written_type(stored: &Stored, _target: Target) -> Answer<Option<u8>> {
+    Ok(type_of(kind_of(stored)?))
+}
+
+/// The oldest version that can hold the data. It stands in the header, so finding it takes a pass over the keys.
+fn version(source: &Source, stop: &AtomicBool) -> Answer<u16> {
+    let mut libraries = source.view.scan(Table::System, SYSTEM_FUNCTION, None)?;
+    let has_libraries = libraries.advance()? && libraries.key().starts_with(SYSTEM_FUNCTION);
+    let mut version = if has_libraries { functions::VERSION } else { VERSION };
+    for space in source.spaces {
+        let mut cursor = source.view.scan(Table::Keys(space), &[], None)?;
+        while cursor.advance()? {
+            if stop.load(Ordering::Relaxed) {
+                return Err(STOPPED);
+            }
+            // The type of any other value does not depend on its contents, which may be large.
+            if matches!(Kind::from_byte(cursor.measure()?.kind), Some(Kind::Hash | Kind::Stream)) {
+                let of = written_type(&cursor.entry()?, source.target)?;
+                version = version.max(of.map_or(VERSION, dialect::version_of));
+            }
+        }
+    }
+    Ok(version)
 }
 
 fn kind_of(stored: &Stored) -> Answer<Kind> {

@@ -29,9 +29,10 @@ use crate::fail::{Answer, Fail};
 
 mod pieces;
 
-const MAGIC: &[u8] = b"REDIS";
+pub(super) const MAGIC: &str = "REDIS";
+pub(super) const MAGIC_VALKEY: &str = "VALKEY";
 /// The first version with a checksum at its end.
-const VERSION_WITH_CRC: u32 = 5;
+const VERSION_WITH_CRC: u16 = 5;
 
 pub(super) const OP_FUNCTION: u8 = 0xf5;
 const OP_FUNCTION_EARLY: u8 = 0xf6;
@@ -137,7 +138,8 @@ pub struct FileReader<R> {
     input: R,
     offset: u64,
     crc: u64,
-    version: u32,
+    version: u16,
+    dialect: Dialect,
     db: u8,
     /// The element at hand, as it stands in the file.
     raw: Vec<u8>,
@@ -149,32 +151,29 @@ impl<R: Read> FileReader<R> {
     /// # Errors
     /// It is no such file, or of a newer version.
     pub fn new(input: R) -> Outcome<Self> {
-        let mut reader = Self { input, offset: 0, crc: 0, version: 0, db: 0, raw: Vec::new() };
+        let mut reader =
+            Self { input, offset: 0, crc: 0, version: 0, dialect: Dialect::Redis, db: 0, raw: Vec::new() };
         let wrong = |what: Cow<'static, str>| Trouble::File { offset: 0, what };
         let first: [u8; 9] = reader.array().map_err(|trouble| match trouble {
             Trouble::File { what, .. } if what == CUT => wrong("this is no RDB file: it is too short".into()),
             trouble => trouble,
         })?;
-        let (magic, digits) = first.split_at(MAGIC.len());
-        let version = std::str::from_utf8(digits).ok().and_then(|digits| digits.parse::<u32>().ok());
-        match version {
-            Some(version @ 1..) if magic == MAGIC => reader.version = version,
-            _ if first.starts_with(b"VALKEY") => {
-                let what = format!(
-                    "the file has the format of Valkey 9 or later: RDB versions up to {VERSION_MAX} are read"
-                );
-                return Err(wrong(what.into()));
-            }
+        let number = |magic: &str| {
+            let digits = first.strip_prefix(magic.as_bytes())?;
+            std::str::from_utf8(digits).ok()?.parse::<u16>().ok().filter(|version| *version > 0)
+        };
+        (reader.dialect, reader.version) = match (number(MAGIC), number(MAGIC_VALKEY)) {
+            (Some(version), _) => (Dialect::Redis, version),
+            (_, Some(version)) => (Dialect::Valkey, version),
             _ => return Err(wrong("this is no RDB file: it does not begin with REDIS and a version".into())),
-        }
-        if reader.version > u32::from(VERSION_MAX) {
-            let version = reader.version;
-            return Err(wrong(
-                format!(
-                    "the file has version {version}, of a newer Redis: versions up to {VERSION_MAX} are read"
-                )
-                .into(),
-            ));
+        };
+        if Dialect::of_version(reader.version) != Some(reader.dialect) {
+            let what = format!(
+                "the file has RDB version {}: supported are Redis' versions up to {VERSION_MAX} and Valkey's \
+                 version {VERSION_VALKEY}",
+                reader.version
+            );
+            return Err(wrong(what.into()));
         }
         Ok(reader)
     }
@@ -358,11 +357,14 @@ impl<R: Read> FileReader<R> {
                         self.damaged(at, "functions of a release candidate of Redis 7.0 are not read")
                     );
                 }
-                of => {
+                byte => {
+                    let unknown =
+                        || Trouble::File { offset: at, what: format!("opcode {byte} is not known").into() };
+                    let of = self.dialect.value_type(byte).ok_or_else(unknown)?;
                     let name = self.string(Limit::NAME)?;
                     let key = Key { db: self.db, name, expires_at, kind: kind_of(of), of };
                     if key.kind.is_none() && of != TYPE_MODULE {
-                        let what = format!("type {of} of a key is not known").into();
+                        let what = format!("type {byte} of a key is not known").into();
                         return Err(Trouble::File { offset: at, what });
                     }
                     return Ok(Some(Record::Key(key)));

@@ -11,7 +11,7 @@ use crate::fail::{Answer, Fail};
 
 const LIBRARY: u8 = 245;
 /// The first version with functions.
-const VERSION: u16 = 10;
+pub(super) const VERSION: u16 = 10;
 /// Bytes of one library in a file, and of all compressed ones in a payload.
 pub(super) const CODE_BYTES_MAX: usize = 64 << 20;
 
@@ -34,7 +34,7 @@ pub fn write<'l>(libraries: impl Iterator<Item = &'l [u8]>) -> Vec<u8> {
 /// What Redis says of a wrong one.
 pub fn read(payload: &[u8]) -> Answer<Vec<Vec<u8>>> {
     let body = super::body(payload).ok_or(Fail::of("ERR DUMP payload version or checksum are wrong"))?;
-    let mut reader = Reader::unpacking_up_to(body, CODE_BYTES_MAX);
+    let mut reader = Reader::unpacking_up_to(body.bytes, CODE_BYTES_MAX);
     let mut libraries = Vec::new();
     while !reader.is_at_end() {
         if reader.byte() != Some(LIBRARY) {

@@ -10,7 +10,9 @@ pub mod save;
 pub mod start;
 pub mod unread;
 
-pub use nokv_redis_data::rdb::{Element, TYPE_OF_STREAMS, Writer, body, check, each, payload, write_stream};
+pub use nokv_redis_data::rdb::{
+    Element, TYPE_OF_STREAMS, Target, Writer, body, check, each, payload, write_stream,
+};
 
 use nokv_redis_data::rdb::crc::crc64_on;
 use nokv_redis_data::rdb::*;

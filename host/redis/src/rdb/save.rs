@@ -135,7 +135,8 @@ fn start(keys: &mut Keyspace, state: &mut State) -> Answer<bool> {
     }
     let path = dir.join(&state.config.dump_file);
     let now = keys.now();
-    let Some(source) = Source::new(keys, now)? else { return Ok(false) };
+    let Some(mut source) = Source::new(keys, now)? else { return Ok(false) };
+    source.target = state.config.rdb_target();
     note_started(keys)?;
     let backend: Arc<dyn Backend> = keys.txn().backend().clone();
     let (seq, stop) = (backend.seq(), Arc::new(AtomicBool::new(false)));

@@ -15,7 +15,8 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "dump",
         arity: 2,
-        flags: Flags::READ,
+        // Its result depends on `nokv-rdb-target`, which a leader does not know.
+        flags: Flags::READ.and(Flags::LOCAL),
         keys: Keys::ONE,
         handler: dump,
         since: "2.6.0",
@@ -172,7 +173,12 @@ fn restore(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 /// Gives a key that holds nothing (any more) its value: the elements go from the payload to the store one by one.
-fn store(call: &mut Call<'_>, key: &[u8], (kind, body): (Kind, &[u8]), expires_at: u64) -> Answer<()> {
+fn store(
+    call: &mut Call<'_>,
+    key: &[u8],
+    (kind, body): (Kind, rdb::Body<'_>),
+    expires_at: u64,
+) -> Answer<()> {
     let (keys, db) = (&mut *call.keys, call.db);
     if kind == Kind::String {
         return rdb::each(body, |element| {

@@ -4,6 +4,7 @@ use super::{Answer, Reply};
 use crate::cursors::Cursors;
 use crate::encodings::Encodings;
 use crate::eviction::Eviction;
+use crate::rdb::Target;
 use crate::resp::reply::Protocol;
 use crate::steps::Rest;
 use crate::store::effects::Listeners;
@@ -23,6 +24,8 @@ pub struct Settings {
     pub small: Encodings,
     /// `maxmemory` and its policy.
     pub eviction: Eviction,
+    /// `nokv-rdb-target`.
+    pub rdb_target: Target,
 }
 
 impl Settings {
@@ -30,7 +33,16 @@ impl Settings {
     pub fn for_leader(bulk_bytes_max: usize, hll_sparse_bytes_max: usize, stream_node_entries: u64) -> Self {
         let (request_bytes_max, small, eviction) =
             (crate::budget::REQUEST_BYTES, Encodings::default(), Eviction::default());
-        Self { bulk_bytes_max, request_bytes_max, hll_sparse_bytes_max, stream_node_entries, small, eviction }
+        let rdb_target = Target::default();
+        Self {
+            bulk_bytes_max,
+            request_bytes_max,
+            hll_sparse_bytes_max,
+            stream_node_entries,
+            small,
+            eviction,
+            rdb_target,
+        }
     }
 }
 

@@ -39,6 +39,7 @@ fn run(keys: &mut Keyspace, line: &str, in_exec: bool) -> (String, Session) {
         stream_node_entries: 100,
         small: Encodings::default(),
         eviction: Eviction::default(),
+        rdb_target: crate::rdb::Target::default(),
     };
     let mut session = Session::new(settings, Protocol::V2);
     keys.starts(command.flags.has(Flags::WRITE));

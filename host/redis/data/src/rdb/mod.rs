@@ -28,6 +28,7 @@
 //! strings: [`check`] reads a payload, and [`each`] reads it again for whoever stores it.
 
 pub mod crc;
+pub mod dialect;
 mod lzf;
 mod packed;
 pub mod reader;
@@ -36,15 +37,18 @@ mod stream_writer;
 pub mod value;
 pub mod writer;
 
+pub use dialect::{Dialect, Target};
 pub use stream_writer::write_stream;
 pub use value::{Element, check, each};
 pub use writer::{Writer, payload};
 
 use crc::crc64;
 
-/// Versions up to here are read: the one of Redis 7.2.
-pub const VERSION_MAX: u16 = 11;
-/// The version that is written: older ones do not differ in the types that are.
+/// Versions up to here are read: the one of Redis 8.8.
+pub const VERSION_MAX: u16 = 14;
+/// The version of Valkey 9, which is read too.
+pub const VERSION_VALKEY: u16 = 80;
+/// The version that is written unless a value needs a newer one: see [`dialect::version_of`].
 pub const VERSION: u16 = 9;
 /// Version and CRC.
 const FOOTER_BYTES: usize = 10;
@@ -67,18 +71,29 @@ pub const TYPE_LIST_QUICKLIST_2: u8 = 18;
 pub const TYPE_STREAM_2: u8 = 19;
 pub const TYPE_SET_LISTPACK: u8 = 20;
 pub const TYPE_STREAM_3: u8 = 21;
+/// Valkey's type 22: a hash with field expiry. See [`Dialect::value_type`].
+pub const TYPE_HASH_VALKEY: u8 = dialect::VALKEY_ONLY | 22;
 
 /// The type of what [`write_stream`] writes.
 pub const TYPE_OF_STREAMS: u8 = TYPE_STREAM_2;
 
+/// A payload without its version and CRC.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Body<'p> {
+    /// What its type byte means.
+    pub dialect: Dialect,
+    /// Type and value.
+    pub bytes: &'p [u8],
+}
+
 /// Type and value of a payload whose version and CRC are right.
-pub fn body(payload: &[u8]) -> Option<&[u8]> {
-    let (body, footer) = payload.split_at_checked(payload.len().checked_sub(FOOTER_BYTES)?)?;
+pub fn body(payload: &[u8]) -> Option<Body<'_>> {
+    let (bytes, footer) = payload.split_at_checked(payload.len().checked_sub(FOOTER_BYTES)?)?;
     let (version, crc) = footer.split_first_chunk::<2>()?;
     let crc: [u8; 8] = crc.try_into().ok()?;
     let covered = &payload[..payload.len() - crc.len()];
-    let is_right = u16::from_le_bytes(*version) <= VERSION_MAX && u64::from_le_bytes(crc) == crc64(covered);
-    is_right.then_some(body)
+    let dialect = Dialect::of_version(u16::from_le_bytes(*version))?;
+    (u64::from_le_bytes(crc) == crc64(covered)).then_some(Body { dialect, bytes })
 }
 
 #[cfg(test)]

@@ -17,7 +17,12 @@ enum Loaded {
     Stream(Vec<(Vec<u8>, Vec<u8>)>),
 }
 
+pub(super) const fn redis(bytes: &[u8]) -> Body<'_> {
+    Body { dialect: Dialect::Redis, bytes }
+}
+
 fn load(body: &[u8]) -> Option<Loaded> {
+    let body = redis(body);
     let kind = check(body, |_| Ok(())).ok()?;
     let (mut single, mut scored, mut pairs) = (Vec::new(), Vec::new(), Vec::new());
     let read = each(body, |element| {
@@ -66,7 +71,7 @@ fn a_payload_gives_no_more_than_its_size_may_hold() {
     let small = [&[18, 1, 2], &zeros(500_000)[..]].concat();
     assert!(small.len() < 12_000, "{}", small.len());
     let mut count = 0;
-    let counted = each(&small, |element| {
+    let counted = each(redis(&small), |element| {
         count += usize::from(element == Element::Single(b"0"));
         Ok(())
     });
@@ -74,11 +79,11 @@ fn a_payload_gives_no_more_than_its_size_may_hold() {
     assert_eq!(count, 500_000);
     let large = [&[18, 1, 2], &zeros(4_000_000)[..]].concat();
     assert!((90_000..92_000).contains(&large.len()), "{}", large.len());
-    let refused = check(&large, |_| Ok(())).expect_err("too many");
+    let refused = check(redis(&large), |_| Ok(())).expect_err("too many");
     assert!(refused.line().starts_with("ERR Bad data format: the payload has more elements"), "{refused:?}");
     // Members have to differ: the second one is refused.
     let set = [&[20], &zeros(4_000_000)[..]].concat();
-    assert_eq!(check(&set, |_| Ok(())).expect_err("twice").line(), "ERR Bad data format");
+    assert_eq!(check(redis(&set), |_| Ok(())).expect_err("twice").line(), "ERR Bad data format");
 }
 
 /// What LZF cannot make is not allocated; nor is more than a string may have.
@@ -92,7 +97,7 @@ fn what_lzf_unpacks_to_is_bounded() {
     let many: Vec<u8> = std::iter::repeat_n(zeros(8_000_000), 40).flatten().collect();
     let list = [&[1, 40], &many[..]].concat();
     let mut given = 0;
-    let stopped = each(&list, |element| {
+    let stopped = each(redis(&list), |element| {
         let Element::Single(element) = element else { return Ok(()) };
         given += element.len();
         Ok(())
@@ -114,8 +119,9 @@ fn texts(texts: &[&str]) -> Vec<Vec<u8>> {
 #[test]
 fn the_footer_is_checked() {
     let good = payload(b"\x00\x01a", 11);
-    assert_eq!(body(&good), Some(&b"\x00\x01a"[..]));
-    assert_eq!(body(&payload(b"\x00\x01a", 12)), None);
+    assert_eq!(body(&good), Some(redis(b"\x00\x01a")));
+    let dialects = [14, 15, 79, 80, 81].map(|version| body(&payload(b"", version)).map(|body| body.dialect));
+    assert_eq!(dialects, [Some(Dialect::Redis), None, None, Some(Dialect::Valkey), None]);
     for at in 0..good.len() {
         let mut bad = good.clone();
         bad[at] ^= 1;
@@ -196,7 +202,7 @@ proptest! {
             sorted.scored(field, f64::from(*score));
             list.single(value);
         }
-        let read = |writer: Writer| body(&writer.finish()).and_then(load);
+        let read = |writer: Writer| body(&writer.finish()).and_then(|body| load(body.bytes));
         let pairs = fields.iter().map(|(field, (value, _))| (field.clone(), value.clone())).collect();
         prop_assert_eq!(read(hash), Some(Loaded::Hash(pairs)));
         let scored = fields.iter().map(|(field, (_, score))| (field.clone(), f64::from(*score))).collect();

@@ -74,13 +74,20 @@ pub fn kind_of(of: u8) -> Option<Kind> {
     })
 }
 
+/// The `TYPE_*` constant of a payload, and a reader of its value.
+pub(super) fn open(body: Body<'_>) -> Answer<(u8, Reader<'_>)> {
+    let mut reader = Reader::new(body.bytes);
+    let of = reader.byte().and_then(|byte| body.dialect.value_type(byte)).ok_or(DAMAGED)?;
+    Ok((of, reader))
+}
+
 /// The type of a payload that is sound: it reads to its end, no collection is empty, no member or field is there twice,
 /// and `name` takes all of these.
 ///
 /// # Errors
 /// What Redis says; what `name` says.
-pub fn check(body: &[u8], name: fn(&[u8]) -> Answer<()>) -> Answer<Kind> {
-    let kind = body.first().and_then(|of| kind_of(*of)).ok_or(DAMAGED)?;
+pub fn check(body: Body<'_>, name: fn(&[u8]) -> Answer<()>) -> Answer<Kind> {
+    let kind = kind_of(open(body)?.0).ok_or(DAMAGED)?;
     let mut names = Names::default();
     let mut count = 0;
     each(body, |element| {
@@ -117,10 +124,9 @@ impl Names {
 ///
 /// # Errors
 /// What Redis says of damage, at the latest behind the last element; what `take` says.
-pub fn each(body: &[u8], mut take: impl FnMut(Element<'_>) -> Answer<()>) -> Answer<()> {
-    let mut reader = Reader::new(body);
-    let of = reader.byte().ok_or(DAMAGED)?;
-    let mut left = elements_max(body.len());
+pub fn each(body: Body<'_>, mut take: impl FnMut(Element<'_>) -> Answer<()>) -> Answer<()> {
+    let (of, mut reader) = open(body)?;
+    let mut left = elements_max(body.bytes.len());
     let take = &mut |element: Element<'_>| {
         left = left.checked_sub(1).ok_or(TOO_MANY)?;
         take(element)

@@ -66,9 +66,13 @@ pub const fn type_of(kind: Kind) -> Option<u8> {
     })
 }
 
-/// The payload of a type and its value.
+/// The payload of a `TYPE_*` constant and its value, in the oldest version that has the type.
 pub fn payload(mut body: Vec<u8>) -> Vec<u8> {
-    body.extend_from_slice(&VERSION.to_le_bytes());
+    let mut version = VERSION;
+    if let Some(of) = body.first_mut() {
+        (version, *of) = (dialect::version_of(*of), dialect::type_byte(*of));
+    }
+    body.extend_from_slice(&version.to_le_bytes());
     let crc = crc64(&body);
     body.extend_from_slice(&crc.to_le_bytes());
     body

@@ -237,7 +237,14 @@ fn other_files_are_refused() {
     for (file, what) in [
         (&b"REDIS"[..], "this is no RDB file: it is too short"),
         (b"hello world", "this is no RDB file: it does not begin with REDIS and a version"),
-        (b"REDIS0012\xff", "the file has version 12, of a newer Redis: versions up to 11 are read"),
+        (
+            b"REDIS0015\xff",
+            "the file has RDB version 15: supported are Redis' versions up to 14 and Valkey's version 80",
+        ),
+        (
+            b"VALKEY081\xff",
+            "the file has RDB version 81: supported are Redis' versions up to 14 and Valkey's version 80",
+        ),
     ] {
         let Err(Trouble::File { what: said, .. }) = check(file) else { panic!("{what}") };
         assert_eq!(said, what);
@@ -290,9 +297,11 @@ fn many_ordinary_blocks_have_no_limit() {
 #[test]
 fn payloads_name_the_limit_of_their_compressed_strings() {
     let string = [&[0], &lzf(b"ab", (512 << 20) / 264 + 1)[..]].concat();
-    let fail = crate::rdb::check(&string, |_| Ok(())).expect_err("too large");
+    let fail = crate::rdb::check(Body { dialect: Dialect::Redis, bytes: &string }, |_| Ok(()))
+        .expect_err("too large");
     assert_eq!(fail.line(), "ERR Bad data format: compressed strings expand to more than 512 MiB");
-    let library = crate::rdb::payload([&[0xf5], &lzf(b"ab", (64 << 20) / 264 + 1)[..]].concat());
+    let library = [&[0xf5], &lzf(b"ab", (64 << 20) / 264 + 1)[..], &[10, 0]].concat();
+    let library = [&library[..], &crc::crc64(&library).to_le_bytes()].concat();
     let fail = functions::read(&library).expect_err("too large");
     assert!(fail.line().ends_with("it expands to more than 64 MiB"), "{}", fail.line());
 }

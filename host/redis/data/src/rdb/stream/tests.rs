@@ -51,6 +51,7 @@ fn body(of: u8) -> Vec<u8> {
 
 /// Its parts as text.
 fn shown(body: &[u8]) -> Answer<Vec<String>> {
+    let body = super::super::tests::redis(body);
     check(body, |_| Ok(()))?;
     let mut shown = Vec::new();
     each(body, |element| {
