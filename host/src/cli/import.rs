@@ -18,6 +18,7 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use super::records::source::Source;
+use super::records::text::Head;
 use super::records::{ReadError, Record, RecordReader, csv, deb822, detect, json, jsonl, limits, tsv};
 use super::store::{Failure, Result, Store};
 use super::{args, progress::Progress};
@@ -52,7 +53,8 @@ pub fn reader(args: &args::Import, source: Source) -> Result<Box<dyn RecordReade
     let (input_bytes, max) = (source.bytes_read(), args.max_record_bytes);
     let Source { reader: input, head, name, .. } = source;
     let field = args.key.as_deref();
-    let format = args.format.or_else(|| detect::format_of(&head, field)).ok_or_else(|| {
+    let detect = || detect::format_of(&head, field).or_else(|| detect::nearest_format(&head, field));
+    let format = args.format.or_else(detect).ok_or_else(|| {
         if head.bytes.trim_ascii().is_empty() {
             let next = "check the file, or pass --format to accept empty input";
             return Failure::new("the input is empty", name.clone(), next);
@@ -74,9 +76,17 @@ pub fn reader(args: &args::Import, source: Source) -> Result<Box<dyn RecordReade
             let separator = csv::find_separator(&head, field).unwrap_or_else(|| csv::usual_separator(&head));
             Box::new(csv::Reader::new(input, separator, field).limited(max))
         }
-        (args::InputFormat::Tsv, None) => {
-            Box::new(tsv::Reader::new(input, args.escapes, head.had_mark).limited(max))
-        }
+        (args::InputFormat::Tsv, None) => match (header(args, &head), args.escapes) {
+            (Some(tsv::Header::Table), _) => Box::new(csv::Reader::new(input, b'\t', None).limited(max)),
+            (Some(tsv::Header::Possible), None) => {
+                let next = "pass the key column with --key, or add --escapes yes or --escapes no if the line is a record";
+                return Err(Failure::new("the first line may be a header", name, next));
+            }
+            (header, escapes) => {
+                let reader = tsv::Reader::new(input, escapes, head.had_mark).limited(max);
+                Box::new(reader.with_header(header == Some(tsv::Header::KeyValue)))
+            }
+        },
         (args::InputFormat::Tsv, Some(field)) => {
             Box::new(csv::Reader::new(input, b'\t', Some(field)).limited(max))
         }
@@ -102,6 +112,18 @@ pub fn reader(args: &args::Import, source: Source) -> Result<Box<dyn RecordReade
         }
     };
     Ok(Box::new(FirstRead { first, given: None, reader, records: 0, input_bytes }))
+}
+
+/// Returns how the first line of TSV input resembles a header. `--escapes yes` announces an export, which has none.
+fn header(args: &args::Import, head: &Head) -> Option<tsv::Header> {
+    let is_tsv = args.key.is_none() && args.format.is_none_or(|format| format == args::InputFormat::Tsv);
+    tsv::Header::find(head).filter(|_| is_tsv && args.escapes != Some(tsv::Escapes::Yes))
+}
+
+/// Returns a note if the first line is read as a header. An earlier release may have exported it as a record.
+pub(super) fn header_note(args: &args::Import, head: &Head) -> Option<&'static str> {
+    matches!(header(args, head), Some(tsv::Header::KeyValue | tsv::Header::Table))
+        .then_some("the first line is read as a header: add --escapes yes if it is a record")
 }
 
 /// Wraps a reader whose first record was read ahead. Also limits the number of records relative to the input size.

@@ -151,7 +151,7 @@ impl<B: Backend> Session<'_, B> {
                 &mut csv
             }
             args::OutputFormat::Jsonl => &mut jsonl::Writer::default(),
-            args::OutputFormat::Tsv => &mut tsv::Writer,
+            args::OutputFormat::Tsv => &mut tsv::Export::default(),
         };
         self.print_records(store, IterOptions::default(), None, "export", writer)?;
         if csv.changed == 0 {

@@ -440,6 +440,9 @@ impl<B: Backend> Session<'_, B> {
             return self.import_rdb(dir, args, source);
         }
         let (name, total, read) = (source.name.clone(), source.bytes_total, source.bytes_read());
+        if let Some(note) = import::header_note(args, &source.head) {
+            self.note(note)?;
+        }
         let mut reader = import::reader(args, source)?;
         args.service.start_log()?;
         let store = self.open_records(dir, Access::Create)?;

@@ -8,24 +8,29 @@
 //! `007` stays a string. Without a key column name, the table must have the columns `key` and `value`, and the value is
 //! that cell.
 //!
-//! Empty rows are skipped. So are rows above the header, such as a title, if they have fewer non-empty cells than the
-//! header.
+//! Empty rows and comment lines are skipped. So are rows above the header, such as a title, if they have fewer non-empty
+//! cells than the header. A row may omit empty last cells.
 
-use std::collections::HashSet;
+mod comments;
+mod quotes;
+
+use std::collections::{HashSet, VecDeque};
 use std::io::BufRead;
 
 use csv_core::{ReadRecordResult, ReaderBuilder};
 
+use self::comments::Marked;
+use self::quotes::Quotes;
 use super::limits::{self, BlankRun, RECORD_BYTES_DEFAULT};
 use super::text::Head;
-use super::{ReadError, Record, RecordReader, check_limits, fill};
+use super::{ReadError, Record, RecordReader, check_limits, fill, list_names};
 
 /// The candidate delimiters, the most common first.
-const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
+pub(super) const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
 
 /// Maximum total size of the column names, which every record repeats.
 const NAMES_BYTES_MAX: usize = 1 << 20;
-/// Maximum bytes of a cell that are escaped at once or shown in a message.
+/// Maximum bytes of a cell that are escaped at once.
 const PIECE_BYTES: usize = 4096;
 /// Maximum cells per row, the column limit of common spreadsheets.
 const CELLS_MAX: usize = 16 << 10;
@@ -41,7 +46,15 @@ const CONVERT: &str = "save it as UTF-8 (in spreadsheets: \"CSV UTF-8\"), or con
 pub struct Reader<R> {
     input: R,
     parser: csv_core::Reader,
+    separator: u8,
     line: u64,
+    /// A line that starts with `#` and is a row. The parser takes it before more input.
+    marked: VecDeque<u8>,
+    /// Of the last row.
+    quotes: Quotes,
+    /// The last row ended without a line end.
+    is_unterminated: bool,
+    has_short_rows: bool,
     /// Maximum size of a row and of its JSON object. Also bounds an unclosed quote, which would swallow the rest of the
     /// input.
     bytes_max: u64,
@@ -61,6 +74,8 @@ pub struct Reader<R> {
 struct Columns {
     /// Each column name as a JSON prefix (`"name":`), or empty for an unnamed column.
     names: Vec<String>,
+    /// The cells as the file has them.
+    header: Vec<Vec<u8>>,
     key: usize,
     /// The index of the `value` column, if no key column name was given.
     value: Option<usize>,
@@ -72,7 +87,12 @@ impl<R: BufRead> Reader<R> {
         Self {
             input,
             parser: ReaderBuilder::new().delimiter(separator).build(),
+            separator,
             line: 1,
+            marked: VecDeque::new(),
+            quotes: Quotes::default(),
+            is_unterminated: false,
+            has_short_rows: false,
             bytes_max: RECORD_BYTES_DEFAULT,
             blank: BlankRun::default(),
             text: Vec::new(),
@@ -91,9 +111,11 @@ impl<R: BufRead> Reader<R> {
         self
     }
 
-    /// Reads the next non-empty row and returns its first line number, or `None` at the end.
-    fn row(&mut self) -> Result<Option<u64>, ReadError> {
+    /// Reads the next non-empty row and returns its first line number, or `None` at the end. `columns` is `None`
+    /// above the header.
+    fn row(&mut self, columns: Option<usize>) -> Result<Option<u64>, ReadError> {
         loop {
+            self.skip_to_row(columns)?;
             let row = self.any_row()?;
             if row.is_none() || self.filled() > 0 {
                 self.blank.end();
@@ -104,25 +126,74 @@ impl<R: BufRead> Reader<R> {
         }
     }
 
-    fn any_row(&mut self) -> Result<Option<u64>, ReadError> {
-        // The parser skips empty lines too, but would not report the line on which the row starts.
-        while let Some(end @ (b'\n' | b'\r')) = fill(&mut self.input, self.line)?.first().copied() {
-            self.blank.add(1, self.line)?;
-            self.line += u64::from(end == b'\n');
-            self.input.consume(1);
+    /// Skips comments and empty lines. The parser skips empty lines too, but would not report where the row starts.
+    fn skip_to_row(&mut self, columns: Option<usize>) -> Result<(), ReadError> {
+        loop {
+            match fill(&mut self.input, self.line)?.first().copied() {
+                Some(end @ (b'\n' | b'\r')) => {
+                    self.blank.add(1, self.line)?;
+                    self.line += u64::from(end == b'\n');
+                    self.input.consume(1);
+                }
+                Some(b'#') => {
+                    let line = self.take_line()?;
+                    match comments::classify(&line, self.separator, columns) {
+                        Marked::Comment => self.blank.add(line.len() as u64, self.line)?,
+                        // `export` writes such keys without quotes.
+                        Marked::Unclear if self.field.is_some() => {
+                            let next = "remove the line, or put its first cell into quotes";
+                            return Err(ReadError::new(
+                                self.line,
+                                "the line may be a comment or a row",
+                                next,
+                            ));
+                        }
+                        Marked::Row | Marked::Unclear => {
+                            self.marked = line.into();
+                            return Ok(());
+                        }
+                    }
+                    self.line += count(&line, b'\n');
+                }
+                _ => return Ok(()),
+            }
         }
+    }
+
+    /// Takes the rest of a line from the input, with its line end.
+    fn take_line(&mut self) -> Result<Vec<u8>, ReadError> {
+        let mut line = Vec::new();
+        loop {
+            let there = fill(&mut self.input, self.line)?;
+            let end = there.iter().position(|b| matches!(b, b'\n' | b'\r'));
+            let take = end.map_or(there.len(), |at| at + 1);
+            limits::reserve(&mut line, take, self.bytes_max, self.line)?;
+            line.extend_from_slice(&there[..take]);
+            self.input.consume(take);
+            if take == 0 || end.is_some() {
+                return Ok(line);
+            }
+        }
+    }
+
+    fn any_row(&mut self) -> Result<Option<u64>, ReadError> {
         let first = self.line;
-        let (mut filled, mut quotes) = (0, 0);
+        let mut filled = 0;
+        self.quotes = Quotes::default();
         self.cells = 0;
         self.text.shrink_to(1 << 20);
         loop {
-            let there = fill(&mut self.input, self.line)?;
-            let is_end = there.is_empty();
+            let is_marked = !self.marked.is_empty();
+            let there = if is_marked { self.marked.as_slices().0 } else { fill(&mut self.input, self.line)? };
+            self.is_unterminated = there.is_empty();
             let (result, taken, written, cells) =
                 self.parser.read_record(there, &mut self.text[filled..], &mut self.ends[self.cells..]);
             self.line += count(&there[..taken], b'\n');
-            quotes += count(&there[..taken], b'"');
-            self.input.consume(taken);
+            self.quotes.take(&there[..taken], self.separator);
+            match is_marked {
+                true => self.marked.consume(taken),
+                false => self.input.consume(taken),
+            }
             filled += written;
             self.cells += cells;
             match result {
@@ -136,7 +207,9 @@ impl<R: BufRead> Reader<R> {
                     return Err(ReadError::new(first, what, "check --format"));
                 }
                 ReadRecordResult::OutputEndsFull => self.ends.resize((self.ends.len() * 2).max(64), 0),
-                ReadRecordResult::Record if is_end && quotes % 2 == 1 && self.line > first + 1 => {
+                ReadRecordResult::Record
+                    if self.quotes.is_open() || (self.quotes.has_stray && self.quotes.spans_lines) =>
+                {
                     let next = "close it, or write a quote inside a cell twice";
                     return Err(ReadError::new(first, "a quote of the row is not closed", next));
                 }
@@ -147,7 +220,7 @@ impl<R: BufRead> Reader<R> {
     }
 
     fn cell(&self, at: usize) -> &[u8] {
-        if at < self.cells { cell_of(&self.text, &self.ends, at) } else { b"" }
+        cell_of(&self.text, &self.ends[..self.cells], at)
     }
 
     /// Counts the non-empty cells.
@@ -160,29 +233,35 @@ impl<R: BufRead> Reader<R> {
         let cells = || (0..self.cells).map(|at| (at, self.cell(at).trim_ascii()));
         let mut alike = cells().filter(|(_, cell)| cell.eq_ignore_ascii_case(name.as_bytes()));
         let same = cells().find(|(_, cell)| *cell == name.as_bytes());
-        same.or_else(|| alike.next().filter(|_| alike.next().is_none())).map(|(at, _)| at)
+        let found = same.or_else(|| alike.next().filter(|_| alike.next().is_none())).map(|(at, _)| at);
+        // Some programs write the header as a comment.
+        let marked = self.cell(0).strip_prefix(b"#").map(<[u8]>::trim_ascii);
+        found.or_else(|| (self.cells > 1 && marked == Some(name.as_bytes())).then_some(0))
     }
 
     /// Reads up to and including the header row.
     fn find_columns(&mut self) -> Result<Columns, ReadError> {
         // Track the row with the most cells, the likeliest header, for the error message.
         let mut most = (0, 1, String::new());
+        // The most cells of a row above that is no comment.
+        let mut widest = 0;
         for _ in 0..ROWS_ABOVE_MAX {
-            let Some(line) = self.row()? else { break };
+            let Some(line) = self.row(None)? else { break };
             let found = match &self.field {
                 Some(field) => self.find(field).map(|key| (key, None)),
                 None => self.find("key").zip(self.find("value")).map(|(key, value)| (key, Some(value))),
             };
             let filled = self.filled();
             if let Some((key, value)) = found
-                && filled > most.0
+                && filled > widest
             {
                 return self.name_columns(line, key, value);
             }
             if filled > most.0 {
-                let cells = (0..self.cells.min(20)).map(|at| self.cell(at).trim_ascii());
-                let cells = cells.map(|cell| String::from_utf8_lossy(&cell[..cell.len().min(PIECE_BYTES)]));
-                most = (filled, line, cells.collect::<Vec<_>>().join(", ").chars().take(200).collect());
+                most = (filled, line, list_names((0..self.cells).map(|at| self.cell(at).trim_ascii())));
+            }
+            if !self.cell(0).starts_with(b"#") {
+                widest = widest.max(filled);
             }
         }
         let (filled, line, names) = most;
@@ -211,7 +290,8 @@ impl<R: BufRead> Reader<R> {
             }
             names.push(text);
         }
-        Ok(Columns { names, key, value })
+        let header = (0..self.cells).map(|at| self.cell(at).to_vec()).collect();
+        Ok(Columns { names, header, key, value })
     }
 
     /// Puts the row into `value` as a JSON object.
@@ -244,16 +324,51 @@ impl<R: BufRead> Reader<R> {
         Ok(())
     }
 
-    fn take_row(&mut self, columns: &Columns, line: u64) -> Result<(), ReadError> {
-        let (cells, names) = (self.cells, columns.names.len());
-        let has_more = (names..cells).any(|at| !self.cell(at).is_empty());
-        if cells < names || has_more {
+    /// Refuses a row whose cells may be other than its author meant.
+    fn check_row(&mut self, names: usize, line: u64) -> Result<(), ReadError> {
+        let cells = self.cells;
+        if self.quotes.has_stray {
+            let next = "put the whole cell into quotes, and write a quote inside it twice";
+            return Err(ReadError::new(line, "text follows a closing quote", next));
+        }
+        if (names..cells).any(|at| !self.cell(at).is_empty()) {
             let what = format!("the row has {cells} cells, and there are {names} columns");
-            let next = "put cells with a separator, a quote or a line end into quotes";
+            let next = match self.quotes.has_indented {
+                true => "remove the spaces before opening quotes",
+                false => "put cells with a separator, a quote or a line end into quotes",
+            };
             return Err(ReadError::new(line, what, next));
         }
+        if cells >= names {
+            return Ok(());
+        }
+        let first = self.cell(0).trim_ascii();
+        let is_word = first.iter().any(|b| b.is_ascii_alphanumeric() || !b.is_ascii())
+            && !first.iter().any(|b| *b == b' ' || SEPARATORS.contains(b));
+        if cells == 1 && !is_word {
+            let what = format!("the row has one cell, and there are {names} columns");
+            let next = "remove the line if it is a note, or add the separators of the other cells";
+            return Err(ReadError::new(line, what, next));
+        }
+        if self.is_unterminated && !self.has_short_rows {
+            let next = "check that the file is complete, then end its last line";
+            return Err(ReadError::new(line, "the last row is short and has no line end", next));
+        }
+        self.has_short_rows = true;
+        Ok(())
+    }
+
+    /// Returns whether the row repeats the header, as in concatenated files. In an export, such a row is a record.
+    fn is_header_again(&self, columns: &Columns) -> bool {
+        let cells = (0..self.cells).map(|at| self.cell(at));
+        self.field.is_some() && self.cells > 1 && cells.eq(columns.header.iter().map(Vec::as_slice))
+    }
+
+    fn take_row(&mut self, columns: &Columns, line: u64) -> Result<(), ReadError> {
+        self.check_row(columns.names.len(), line)?;
+        let ends = &self.ends[..self.cells];
         self.key.clear();
-        self.key.extend_from_slice(cell_of(&self.text, &self.ends, columns.key));
+        self.key.extend_from_slice(cell_of(&self.text, ends, columns.key));
         if self.key.is_empty() {
             let next = "fill the cell or remove the row, or use another --key";
             return Err(ReadError::new(line, "the cell of the key is empty", next));
@@ -262,7 +377,7 @@ impl<R: BufRead> Reader<R> {
             None => self.write_object(columns, line),
             Some(at) => {
                 self.value.clear();
-                self.value.extend_from_slice(cell_of(&self.text, &self.ends, at));
+                self.value.extend_from_slice(cell_of(&self.text, ends, at));
                 Ok(())
             }
         }
@@ -291,8 +406,9 @@ fn push_string(to: &mut Vec<u8>, mut text: &str, bytes_max: u64, line: u64) -> R
     Ok(())
 }
 
+/// Returns a cell. One that the row omits is empty.
 fn cell_of<'a>(text: &'a [u8], ends: &[usize], at: usize) -> &'a [u8] {
-    &text[at.checked_sub(1).map_or(0, |before| ends[before])..ends[at]]
+    ends.get(at).map_or(&[], |end| &text[at.checked_sub(1).map_or(0, |before| ends[before])..*end])
 }
 
 fn count(bytes: &[u8], what: u8) -> u64 {
@@ -305,7 +421,12 @@ impl<R: BufRead> RecordReader for Reader<R> {
             Some(columns) => columns,
             None => self.find_columns()?,
         };
-        let Some(line) = self.row()? else { return Ok(None) };
+        let line = loop {
+            let Some(line) = self.row(Some(columns.names.len()))? else { return Ok(None) };
+            if !self.is_header_again(&columns) {
+                break line;
+            }
+        };
         self.take_row(&columns, line)?;
         self.columns = Some(columns);
         check_limits(&self.key, &self.value, line)?;
@@ -321,7 +442,7 @@ pub fn find_separator(head: &Head, field: Option<&str>) -> Option<u8> {
         let columns = reader.find_columns().ok()?.names.len();
         let mut like_it = 0;
         for _ in 0..ROWS_SAMPLED {
-            match reader.row() {
+            match reader.row(Some(columns)) {
                 Ok(Some(_)) => like_it += usize::from(reader.cells == columns),
                 _ => break,
             }
@@ -337,8 +458,10 @@ pub fn find_separator(head: &Head, field: Option<&str>) -> Option<u8> {
         .map(|(_, s)| s)
 }
 
-/// Returns the most frequent delimiter in the first line, as a fallback when the required columns are missing.
+/// Returns the most frequent delimiter in the first line that has one and is no comment, as a fallback when the required
+/// columns are missing.
 pub fn usual_separator(head: &Head) -> u8 {
-    let line = head.bytes.trim_ascii_start().split(|b| *b == b'\n').next().unwrap_or_default();
+    let mut lines = head.bytes.split(|b| *b == b'\n').filter(|line| !line.starts_with(b"# "));
+    let line = lines.find(|line| line.iter().any(|b| SEPARATORS.contains(b))).unwrap_or_default();
     SEPARATORS.into_iter().rev().max_by_key(|separator| count(line, *separator)).unwrap_or(b',')
 }

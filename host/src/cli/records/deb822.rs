@@ -13,7 +13,7 @@
 
 use std::io::BufRead;
 
-use super::{Lines, ReadError, Record, RecordReader, check_limits};
+use super::{Lines, ReadError, Record, RecordReader, check_limits, list_names};
 
 /// Reads stanzas.
 pub struct Reader<R> {
@@ -35,22 +35,26 @@ impl<R: BufRead> Reader<R> {
         self
     }
 
-    /// Reads the next stanza and returns its first line number, or `None` at the end.
+    /// Reads the next stanza and returns its first line number, or `None` at the end. Comments alone are no stanza.
     fn collect(&mut self) -> Result<Option<u64>, ReadError> {
         self.stanza.clear();
         self.stanza.shrink_to(1 << 20);
-        let mut first = None;
+        let (mut first, mut has_text) = (None, false);
         loop {
             let start = self.stanza.len();
             if !self.lines.append(&mut self.stanza)? {
-                return Ok(first);
+                return Ok(first.filter(|_| has_text));
             }
             if is_blank(&self.stanza[start..]) {
                 self.stanza.truncate(start);
-                if first.is_some() {
+                if has_text {
                     return Ok(first);
                 }
+                self.stanza.clear();
+                first = None;
             } else {
+                let line = &self.stanza[start..];
+                has_text |= !line.starts_with(b"#") && !line.trim_ascii().is_empty();
                 first.get_or_insert(self.lines.number);
             }
         }
@@ -97,7 +101,10 @@ impl<R: BufRead> Reader<R> {
         if trimmed.is_empty() {
             let what = match found {
                 true => format!("the field {} of the stanza is empty", self.field),
-                false => format!("the stanza has no field {}", self.field),
+                false => {
+                    let names = self.stanza.split(|b| *b == b'\n').filter_map(field_name);
+                    format!("the stanza has no field {}, but {}", self.field, list_names(names))
+                }
             };
             let next = "use a --key field that every stanza has, or fix the stanza";
             return Err(ReadError::new(first, what, next));
@@ -108,6 +115,12 @@ impl<R: BufRead> Reader<R> {
         self.key.truncate(len);
         Ok(())
     }
+}
+
+/// Returns the name of the field that starts in `line`.
+pub(super) fn field_name(line: &[u8]) -> Option<&[u8]> {
+    let name = &line[..line.iter().position(|b| *b == b':')?];
+    (!name.is_empty() && name[0] != b'#' && !name.iter().any(u8::is_ascii_whitespace)).then_some(name)
 }
 
 /// Returns whether the line is empty and thus separates stanzas.

@@ -1,13 +1,13 @@
 //! Decompresses gzip, bzip2, xz, zstd and lz4 input, detected by magic bytes.
 //!
-//! 1. Concatenated streams, as from `cat a.gz b.gz`, are read as one.
+//! 1. Concatenated streams, as from `cat a.gz b.gz`, are read as one. Zeros after the last are padding.
 //! 2. A header cannot force a large allocation: the window is limited to [`WINDOW_BYTES_MAX`].
 //! 3. A truncated file is an error, not a shorter input.
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read};
 
-use bzip2::bufread::MultiBzDecoder;
-use flate2::bufread::MultiGzDecoder;
+use bzip2::bufread::BzDecoder;
+use flate2::bufread::GzDecoder;
 use lz4_flex::frame::FrameDecoder as Lz4Frame;
 use lzma_rust2::XzReader;
 use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder as ZstdFrame};
@@ -26,9 +26,9 @@ const LZ4: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 /// Returns a reader of the decompressed input, and whether the input was compressed. `magic` holds its first bytes.
 pub fn decompress(magic: &[u8], compressed: impl BufRead + 'static) -> (Box<dyn BufRead>, bool) {
     let decompressed: Box<dyn Read> = if magic.starts_with(&[0x1f, 0x8b]) {
-        Box::new(MultiGzDecoder::new(compressed))
+        Box::new(Streams::new(compressed, GzDecoder::new, GzDecoder::into_inner))
     } else if magic.starts_with(b"BZh") {
-        Box::new(MultiBzDecoder::new(compressed))
+        Box::new(Streams::new(compressed, BzDecoder::new, BzDecoder::into_inner))
     } else if magic.starts_with(b"\xfd7zXZ\0") {
         let kib = u32::try_from(WINDOW_BYTES_MAX >> 10).unwrap_or(u32::MAX) + 1024;
         Box::new(XzReader::new_mem_limit(compressed, true, kib))
@@ -51,9 +51,56 @@ fn invalid(what: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Err
     io::Error::new(ErrorKind::InvalidData, what)
 }
 
+/// Skips the zeros that tapes and block devices add after the last stream. Returns whether the input has ended.
+fn is_at_end(compressed: &mut impl BufRead) -> io::Result<bool> {
+    if compressed.fill_buf()?.first().is_some_and(|byte| *byte != 0) {
+        return Ok(false);
+    }
+    loop {
+        let padding = compressed.fill_buf()?;
+        if padding.iter().any(|byte| *byte != 0) {
+            return Err(invalid("data follows the padding after the compressed stream"));
+        }
+        match padding.len() {
+            0 => return Ok(true),
+            len => compressed.consume(len),
+        }
+    }
+}
+
+/// Decompresses a sequence of gzip or bzip2 streams, with one decoder for each.
+struct Streams<R, D> {
+    decoder: Option<D>,
+    open: fn(R) -> D,
+    close: fn(D) -> R,
+}
+
+impl<R, D> Streams<R, D> {
+    fn new(compressed: R, open: fn(R) -> D, close: fn(D) -> R) -> Self {
+        Self { decoder: Some(open(compressed)), open, close }
+    }
+}
+
+impl<R: BufRead, D: Read> Read for Streams<R, D> {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        while let Some(decoder) = &mut self.decoder {
+            let read = decoder.read(buf)?;
+            if read > 0 || buf.is_empty() {
+                return Ok(read);
+            }
+            if let Some(mut compressed) = self.decoder.take().map(self.close)
+                && !is_at_end(&mut compressed)?
+            {
+                self.decoder = Some((self.open)(compressed));
+            }
+        }
+        Ok(0)
+    }
+}
+
 /// Returns the magic of the next frame that is not skippable, or `None` at the end.
 fn next_frame(compressed: &mut impl BufRead) -> io::Result<Option<[u8; 4]>> {
-    while !compressed.fill_buf()?.is_empty() {
+    while !is_at_end(compressed)? {
         let mut magic = [0; 4];
         compressed.read_exact(&mut magic)?;
         if !is_skippable(&magic) {

@@ -89,13 +89,18 @@ impl<R: BufRead> Reader<R> {
     }
 }
 
+/// Returns whether the line is blank or a comment.
+pub(super) fn is_skipped(line: &[u8]) -> bool {
+    matches!(line.trim_ascii_start(), [] | [b'#', ..] | [b'/', b'/', ..])
+}
+
 impl<R: BufRead> RecordReader for Reader<R> {
     fn next(&mut self) -> Result<Option<Record<'_>>, ReadError> {
         loop {
             if !self.lines.next(&mut self.line)? {
                 return Ok(None);
             }
-            if !self.line.trim_ascii().is_empty() {
+            if !is_skipped(&self.line) {
                 break;
             }
         }
@@ -252,6 +257,7 @@ impl<'de> Visitor<'de> for FieldOf<'_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
         let (mut found, mut below) = (None, None);
+        let mut others = Vec::new();
         while let Some(Text(name)) = map.next_key()? {
             let rest = self.0.strip_prefix(&*name).and_then(|rest| rest.strip_prefix('.'));
             if name == self.0 {
@@ -264,9 +270,16 @@ impl<'de> Visitor<'de> for FieldOf<'_> {
                 }
             } else {
                 map.next_value::<IgnoredAny>()?;
+                if found.is_none() && others.len() < 20 {
+                    others.push(name);
+                }
             }
         }
-        let missing = || A::Error::custom(format!("there is no field {}", self.0));
+        let missing = || {
+            let names = super::list_names(others.iter().map(|name| name.as_bytes()));
+            let but = if names.is_empty() { "" } else { ", but " };
+            A::Error::custom(format!("there is no field {}{but}{names}", self.0))
+        };
         match (found, below) {
             (Some(found), _) => Ok(found),
             // The recursion ends: the path gets shorter, and the outer parse has already walked the nested value.

@@ -96,6 +96,12 @@ fn check_limits(key: &[u8], value: &[u8], line: u64) -> Result<(), ReadError> {
     Ok(())
 }
 
+/// Lists the first names of columns or fields for a message.
+fn list_names<'a>(names: impl Iterator<Item = &'a [u8]>) -> String {
+    let names = names.take(20).map(|name| String::from_utf8_lossy(&name[..name.len().min(200)]));
+    names.collect::<Vec<_>>().join(", ").chars().take(200).collect()
+}
+
 /// Returns the buffered input, refilling it if necessary; empty at the end. `line` is used in errors.
 fn fill(input: &mut impl BufRead, line: u64) -> Result<&[u8], ReadError> {
     loop {

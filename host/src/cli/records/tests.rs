@@ -113,7 +113,10 @@ fn line_ends_of_windows_belong_to_no_value() {
 fn deb822_names_the_line_of_what_is_wrong() {
     let complain =
         |text: &str| drain(deb822::Reader::new(text.as_bytes(), "Package")).unwrap_err().to_string();
-    assert!(complain("Package: a\n\nSize: 1\n").starts_with("line 3: the stanza has no field Package: "));
+    assert!(
+        complain("Package: a\n\nSize: 1\n")
+            .starts_with("line 3: the stanza has no field Package, but Size: ")
+    );
     assert!(complain("Package:\n").starts_with("line 1: the field Package of the stanza is empty: "));
     assert!(complain("Package: a\nPackage: b\n").starts_with("line 2: the field Package appears twice: "));
     assert!(complain("Package: a\nwhat\n").starts_with("line 2: this is not a field: "));
@@ -247,5 +250,6 @@ fn short_input_is_no_magic() {
 mod backslashes;
 mod encodings;
 mod limits;
+mod ordinary;
 mod packed;
 mod tables;

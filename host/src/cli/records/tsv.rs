@@ -18,6 +18,7 @@ use std::io::{self, BufRead, Write};
 use clap::ValueEnum;
 use nokv_core::formats::shown::Escaped;
 
+use super::text::Head;
 use super::{Lines, ReadError, Record, RecordReader, RecordWriter, check_limits, hex_digit};
 
 /// How the reader interprets backslashes.
@@ -34,6 +35,8 @@ pub struct Reader<R> {
     lines: Lines<R>,
     escapes: Option<Escapes>,
     had_mark: bool,
+    /// The next line is the header.
+    has_header: bool,
     line: Vec<u8>,
     key: Vec<u8>,
     value: Vec<u8>,
@@ -44,7 +47,13 @@ impl<R: BufRead> Reader<R> {
     /// was a byte order mark, which export never writes.
     pub fn new(input: R, escapes: Option<Escapes>, had_mark: bool) -> Self {
         let (line, key, value) = (Vec::new(), Vec::new(), Vec::new());
-        Self { lines: Lines::new(input), escapes, had_mark, line, key, value }
+        Self { lines: Lines::new(input), escapes, had_mark, has_header: false, line, key, value }
+    }
+
+    /// Skips the first line if `has_header`.
+    pub(in crate::cli) const fn with_header(mut self, has_header: bool) -> Self {
+        self.has_header = has_header;
+        self
     }
 
     /// Rejects records longer than `bytes_max` bytes.
@@ -60,7 +69,7 @@ impl<R: BufRead> RecordReader for Reader<R> {
             if !self.lines.next(&mut self.line)? {
                 return Ok(None);
             }
-            if !is_blank(&self.line) {
+            if !is_skipped(&self.line) && !std::mem::take(&mut self.has_header) {
                 break;
             }
         }
@@ -115,6 +124,49 @@ impl<R: BufRead> RecordReader for Reader<R> {
 /// Returns whether the line holds only spaces and carriage returns. Such lines are skipped.
 pub fn is_blank(line: &[u8]) -> bool {
     line.iter().all(|byte| matches!(byte, b' ' | b'\r'))
+}
+
+/// Returns whether the line is blank or a comment. With a TAB, a line that starts with `#` is a record.
+pub(super) fn is_skipped(line: &[u8]) -> bool {
+    is_blank(line) || (line.starts_with(b"#") && !line.contains(&b'\t'))
+}
+
+/// How a first line resembles a header.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::cli) enum Header {
+    /// `key`, TAB, `value`.
+    KeyValue,
+    /// The same names in quotes or in the other order: the input is a table.
+    Table,
+    /// Other common column names, such as `id` and `name`.
+    Possible,
+}
+
+impl Header {
+    /// Examines the first line of an input.
+    pub(in crate::cli) fn find(head: &Head) -> Option<Self> {
+        let line = head.lines().split(|b| *b == b'\n').find(|line| !is_skipped(line))?;
+        let tab = line.iter().position(|b| *b == b'\t')?;
+        Self::of(&line[..tab], &line[tab + 1..])
+    }
+
+    fn of(first: &[u8], second: &[u8]) -> Option<Self> {
+        const KEYS: [&str; 5] = ["key", "id", "name", "code", "word"];
+        const VALUES: [&str; 7] = ["value", "val", "name", "data", "description", "count", "text"];
+        let is = |cell: &[u8], name: &str| {
+            let (cell, name) = (cell.trim_ascii(), name.as_bytes());
+            matches!(cell, [b'"', inner @ .., b'"'] if inner.eq_ignore_ascii_case(name))
+                || cell.eq_ignore_ascii_case(name)
+        };
+        if is(first, "key") && is(second, "value") {
+            Some(if is_quoted(first) { Self::Table } else { Self::KeyValue })
+        } else if is(first, "value") && is(second, "key") {
+            Some(Self::Table)
+        } else {
+            (KEYS.iter().any(|key| is(first, key)) && VALUES.iter().any(|value| is(second, value)))
+                .then_some(Self::Possible)
+        }
+    }
 }
 
 fn is_quoted(text: &[u8]) -> bool {
@@ -247,5 +299,24 @@ impl RecordWriter for Writer {
         out.write_all(b"\t")?;
         write_escaped(out, value)?;
         out.write_all(b"\n")
+    }
+}
+
+/// Writes a file for `import`: like [`Writer`], but a first record that resembles a header starts with an escape.
+#[derive(Debug, Default)]
+pub(in crate::cli) struct Export {
+    has_started: bool,
+}
+
+impl RecordWriter for Export {
+    fn write(&mut self, out: &mut dyn Write, key: &[u8], value: &[u8]) -> io::Result<()> {
+        let is_first = !std::mem::replace(&mut self.has_started, true);
+        match key {
+            [first, rest @ ..] if is_first && Header::of(key, value).is_some() => {
+                write_hex_escapes(out, &[*first])?;
+                Writer.write(out, rest, value)
+            }
+            _ => Writer.write(out, key, value),
+        }
     }
 }

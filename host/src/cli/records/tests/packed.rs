@@ -33,6 +33,23 @@ fn each_packer_is_found_by_its_bytes_and_parts_follow_each_other() {
 }
 
 #[test]
+fn zeros_after_the_last_stream_are_padding() {
+    let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    gzip.write_all(b"a\t1\nb\t2\n").unwrap();
+    let mut all = vec![("gzip", gzip.finish().unwrap())];
+    for (name, hex) in PACKED {
+        let mut packed = Vec::new();
+        assert!(read_hex(hex, &mut packed), "{name}");
+        all.push((name, packed));
+    }
+    for (name, packed) in all {
+        let padded = [&packed[..], &packed, &[0; 512]].concat();
+        assert_eq!(read(&padded).unwrap(), b"a\t1\nb\t2\n".repeat(2), "{name}");
+        assert!(read(&[&padded[..], b"more text here"].concat()).is_err(), "{name}");
+    }
+}
+
+#[test]
 fn a_packed_file_that_was_cut_or_damaged_is_an_error() {
     for (name, hex) in PACKED {
         let mut packed = Vec::new();

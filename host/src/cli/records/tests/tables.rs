@@ -62,7 +62,6 @@ fn a_wrong_table_is_named_by_its_line() {
     assert!(complain("nr,name\n1,a\n").starts_with("line 1: there is no column id, but nr, name: "));
     assert!(complain("ID,Id\n1,a\n").starts_with("line 1: there is no column id, but ID, Id: "));
     assert!(complain("id,name\n1,a\n2,b,c\n").starts_with("line 3: the row has 3 cells, and there are 2"));
-    assert!(complain("id,name\n1,a\n2\n").starts_with("line 3: the row has 1 cells, and there are 2"));
     assert!(complain("id,name\n,a\n").starts_with("line 2: the cell of the key is empty"));
     assert!(complain("id,a,a\n1,2,3\n").starts_with("line 1: the column a appears twice"));
     assert!(complain("id,a\n1,\"b\n2,c\n3,d\n").starts_with("line 2: a quote of the row is not closed"));
